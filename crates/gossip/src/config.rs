@@ -34,6 +34,9 @@ pub struct Config {
     pub branches: usize,
     /// To how many a change is announced beside the tree.
     pub neighbours: usize,
+    /// How often changes are told at most. One that comes alone leaves at once; those of a busy node share a message, and a write to the disk
+    /// of whoever hears them.
+    pub tell_every: Duration,
     /// For how long announcements are gathered.
     pub gather: Duration,
     /// For how long a change that was announced may take to arrive before it is asked for.
@@ -93,6 +96,7 @@ impl Config {
             star_nodes_max: 8,
             branches: 6,
             neighbours: 3,
+            tell_every: ms(10),
             gather: ms(50),
             patience: ms(100),
             request_max: ms(250),

@@ -41,6 +41,7 @@ pub(crate) struct Rumours {
     announce_at: Time,
     /// What is told next, and to whom.
     telling: BTreeMap<NodeId, Vec<Delta>>,
+    tell_at: Time,
     /// Whose news are wanted from whom no longer.
     pruning: BTreeMap<NodeId, BTreeSet<NodeId>>,
 }
@@ -77,6 +78,7 @@ impl Rumours {
             announcing: BTreeMap::new(),
             announce_at: Time::ZERO,
             telling: BTreeMap::new(),
+            tell_at: Time::ZERO,
             pruning: BTreeMap::new(),
         }
     }
@@ -281,12 +283,13 @@ impl Rumours {
     }
 
     pub fn deadline(&self) -> Option<Time> {
-        if !self.telling.is_empty() || !self.pruning.is_empty() {
+        if !self.pruning.is_empty() {
             return Some(Time::ZERO);
         }
         let announced = self.announced.keys().next().map(|(at, _)| *at);
         let announcing = (!self.announcing.is_empty()).then_some(self.announce_at);
-        announced.into_iter().chain(announcing).min()
+        let telling = (!self.telling.is_empty()).then_some(self.tell_at);
+        announced.into_iter().chain(announcing).chain(telling).min()
     }
 
     /// Sends what has gathered, and asks for what is late, unless it comes with the ranges that are being fetched.
@@ -301,8 +304,11 @@ impl Rumours {
         for (node, of) in core::mem::take(&mut self.pruning) {
             send(out, node, Rumour::Prune { of: of.into_iter().collect() });
         }
-        for (node, deltas) in core::mem::take(&mut self.telling) {
-            tell(config, node, deltas, out);
+        if self.tell_at <= now {
+            for (node, deltas) in core::mem::take(&mut self.telling) {
+                self.tell_at = now + config.tell_every;
+                tell(config, node, deltas, out);
+            }
         }
         if self.announce_at <= now {
             for (node, dots) in core::mem::take(&mut self.announcing) {

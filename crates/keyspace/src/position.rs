@@ -5,6 +5,7 @@ use base::Slot;
 use base::database::ScanPosition;
 use base::slot::slot_of;
 use siphasher::sip::SipHasher13;
+use std::cell::RefCell;
 
 /// How many bits of the 64 are hash.
 pub(crate) const HASH_BITS: u32 = 50;
@@ -63,12 +64,17 @@ pub(crate) struct Placement {
     hasher: SipHasher13,
     /// Which bits of the hash count; all of them, except where a test wants collisions.
     mask: u64,
+    /// The key that was asked for last, and where it stands: a command asks for its key several times.
+    last: RefCell<(Vec<u8>, Option<Position>)>,
 }
+
+/// A longer key isn't remembered.
+const REMEMBERED_BYTES_MAX: usize = 256;
 
 impl Placement {
     /// Under this key.
     pub(crate) fn new(key: [u64; 2]) -> Self {
-        Self { hasher: SipHasher13::new_with_keys(key[0], key[1]), mask: u64::MAX }
+        Self { hasher: SipHasher13::new_with_keys(key[0], key[1]), mask: u64::MAX, last: RefCell::default() }
     }
 
     /// Only `bits` upper bits of the hash count, so that keys collide.
@@ -91,6 +97,20 @@ impl Placement {
     /// Where `key` stands.
     #[inline]
     pub(crate) fn of(&self, key: &[u8]) -> Position {
+        if key.len() > REMEMBERED_BYTES_MAX {
+            return self.compute(key);
+        }
+        let (last, known) = &mut *self.last.borrow_mut();
+        if last != key {
+            key.clone_into(last);
+            *known = None;
+        }
+        *known.get_or_insert_with(|| self.compute(key))
+    }
+
+    /// The same, for a key that isn't the next to be asked for again.
+    #[inline]
+    pub(crate) fn compute(&self, key: &[u8]) -> Position {
         let hash = self.hasher.hash(key) & self.mask;
         Position(u64::from(slot_of(key).number()) << HASH_BITS | hash >> (64 - HASH_BITS))
     }

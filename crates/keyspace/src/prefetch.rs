@@ -6,7 +6,18 @@ use crate::keyspace::Keyspace;
 use crate::position::Position;
 use crate::slot::Slot;
 use base::DatabaseId;
-use std::hint::black_box;
+use prefetch_index::prefetch_index;
+
+/// What the processor's cache takes in at once, on most.
+const LINE_BYTES: usize = 64;
+
+/// Asks for the memory of all these, and doesn't wait for it.
+#[inline]
+pub(crate) fn ask_for<T>(all: &[T]) {
+    let step = (LINE_BYTES / size_of::<T>()).max(1);
+    (0..all.len()).step_by(step).for_each(|index| prefetch_index(all, index));
+    prefetch_index(all, all.len().saturating_sub(1));
+}
 
 /// A lookup to come. It finds nothing and changes nothing, and the lookup itself doesn't rely on it.
 #[derive(Clone, Copy, Debug)]
@@ -19,8 +30,9 @@ impl Keyspace {
     /// The first step: where the key's slot is.
     #[inline]
     pub fn prefetch(&self, database: DatabaseId, key: &[u8]) -> Option<Prefetch<'_>> {
-        let position = self.placement.of(key);
+        let position = self.placement.compute(key);
         let slot = self.stores[self.store(database)?].table.slot(position)?;
+        ask_for(std::slice::from_ref(slot));
         Some(Prefetch { slot, position })
     }
 }
@@ -29,16 +41,14 @@ impl Prefetch<'_> {
     /// The second step, once the slots of all keys were asked for: the part of the slot's array in which the key should be.
     #[inline]
     pub fn entries(self) {
-        for entry in self.slot.lines_around(self.position) {
-            black_box(entry.position);
-        }
+        ask_for(self.slot.around(self.position));
     }
 
     /// The third step: the record.
     #[inline]
     pub fn record(self) {
         if let Some(entry) = self.slot.first_from(self.position) {
-            black_box(entry.record.kind());
+            ask_for(entry.record.front(LINE_BYTES));
         }
     }
 }

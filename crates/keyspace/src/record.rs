@@ -91,6 +91,12 @@ impl Record {
         }
     }
 
+    /// Its first bytes, so many at most; none of them is looked at.
+    #[inline]
+    pub(crate) fn front(&self, bytes_max: usize) -> &[u8] {
+        &self.0[..self.0.len().min(bytes_max)]
+    }
+
     /// The type of the value.
     #[inline]
     pub(crate) fn kind(&self) -> Kind {

@@ -16,8 +16,6 @@ const ENTRIES_PER_CELL_MIN: usize = 16;
 
 /// How many entries are looked at around the place where one should be.
 const WINDOW: usize = 16;
-/// How many entries a cache line of the usual 64 bytes holds.
-const LINE: usize = 64 / size_of::<Entry>();
 
 /// One key's place and record.
 #[derive(Debug)]
@@ -100,9 +98,9 @@ impl Slot {
         entries.get(first_from(entries, depth, position))
     }
 
-    /// Some entries of each cache line that [`Slot::first_from`] will most likely look at.
+    /// The entries that [`Slot::first_from`] will most likely look at.
     #[inline]
-    pub(crate) fn lines_around(&self, position: Position) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn around(&self, position: Position) -> &[Entry] {
         let (entries, depth): (&[Entry], u32) = match self {
             Slot::Small(entries) => (entries, 0),
             Slot::Large(directory) => {
@@ -111,7 +109,7 @@ impl Slot {
             }
         };
         let start = guess(entries.len(), depth, position);
-        entries[start..entries.len().min(start + WINDOW)].iter().step_by(LINE)
+        &entries[start..entries.len().min(start + WINDOW)]
     }
 
     /// The entry that was located.
@@ -449,7 +447,7 @@ fn tail(entries: &[Entry], from: Position) -> &[Entry] {
 
 #[cfg(test)]
 mod tests {
-    use super::{Entry, LINE, Slot, WINDOW};
+    use super::{Entry, Slot, WINDOW};
     use crate::position::Placement;
     use crate::record::{About, Record};
     use base::database::Kind;
@@ -473,22 +471,17 @@ mod tests {
         let placement = Placement::new([3, 4]);
         for keys in [1, 5, 40, 100, 3_000] {
             let slot = filled(&placement, keys);
-            let (mut near, mut lines) = (0, 0);
+            let mut near = 0;
             for number in 0..keys {
                 let position = placement.of(format!("{{t}}{number}").as_bytes());
                 let first = slot.first_from(position).expect("it is there");
                 assert_eq!(first.position, position);
-                let address = std::ptr::from_ref(first).addr();
-                let line = LINE * size_of::<Entry>();
-                near += u32::from(slot.lines_around(position).any(|entry| {
-                    (0..line).contains(&address.wrapping_sub(std::ptr::from_ref(entry).addr()))
-                }));
-                lines += slot.lines_around(position).count();
+                near += u32::from(slot.around(position).iter().any(|entry| entry.position == position));
+                assert!(slot.around(position).len() <= WINDOW);
             }
             assert!(near * 10 >= keys * 9, "{near} of {keys} were near");
-            assert!(lines <= keys as usize * WINDOW.div_ceil(LINE));
         }
         assert!(Slot::EMPTY.first_from(placement.of(b"k")).is_none());
-        assert_eq!(Slot::EMPTY.lines_around(placement.of(b"k")).count(), 0);
+        assert!(Slot::EMPTY.around(placement.of(b"k")).is_empty());
     }
 }

@@ -83,7 +83,12 @@ impl<T: Element> Tree<T> {
     /// How many elements come before the first for which `is_before` is false. It must be true for all elements with a
     /// smaller key than `key`, false for all with a greater one, and never become true again among those with that key.
     pub(crate) fn search(&self, key: T::Key, is_before: impl Fn(&T) -> bool) -> usize {
-        self.root.as_ref().map_or(0, |root| root.search(key, &is_before))
+        self.search_last(key, is_before).0
+    }
+
+    /// The same, and the last of those that come before.
+    pub(crate) fn search_last(&self, key: T::Key, is_before: impl Fn(&T) -> bool) -> (usize, Option<&T>) {
+        self.root.as_ref().map_or((0, None), |root| root.search(key, &is_before))
     }
 
     /// The elements from `rank` on that lie in one node; empty only at the end.

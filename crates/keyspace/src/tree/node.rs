@@ -1,7 +1,7 @@
 //! Nodes, and what is done with one and its neighbours. Every node but the root is at least a quarter full.
 
 use super::{Element, Tree};
-use std::cmp::Ordering;
+use crate::prefetch::ask_for;
 use std::sync::Arc;
 
 pub(super) const LEAF_MAX: usize = 64;
@@ -114,19 +114,26 @@ impl<T: Element> Child<T> {
         }
     }
 
-    pub(super) fn search(&self, key: T::Key, is_before: &impl Fn(&T) -> bool) -> usize {
+    /// How many elements come before the first for which `is_before` is false, and the last of them.
+    pub(super) fn search(&self, key: T::Key, is_before: &impl Fn(&T) -> bool) -> (usize, Option<&T>) {
         visit();
+        // Halving waits for memory at every step, unless the whole node is on its way.
         match &*self.node {
-            Node::Leaf(elements) => elements.partition_point(is_before),
-            Node::Inner(children) => {
-                let count = children.partition_point(|child| match child.first.cmp(&key) {
-                    Ordering::Less => true,
-                    Ordering::Equal => is_before(child.first_element()),
-                    Ordering::Greater => false,
+            Node::Leaf(elements) => {
+                ask_for(elements);
+                let count = elements.partition_point(|element| {
+                    if element.key() == key { is_before(element) } else { element.key() < key }
                 });
-                let Some(last) = count.checked_sub(1) else { return 0 };
-                let before: usize = children[..last].iter().map(|child| child.len).sum();
-                before + children[last].search(key, is_before)
+                (count, elements[..count].last())
+            }
+            Node::Inner(children) => {
+                ask_for(children);
+                let count = children.partition_point(|child| {
+                    if child.first == key { is_before(child.first_element()) } else { child.first < key }
+                });
+                let Some((last, others)) = children[..count].split_last() else { return (0, None) };
+                let (within, element) = last.search(key, is_before);
+                (others.iter().map(|child| child.len).sum::<usize>() + within, element)
             }
         }
     }

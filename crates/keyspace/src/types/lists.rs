@@ -203,6 +203,8 @@ impl Lists for View<'_> {
             let before = list.count();
             match list {
                 Form::Packed(packed) => _ = packed.replace::<&[u8]>(packed.span::<&[u8]>(from, count), &[]),
+                // To cut a tree and join it again costs many times as much.
+                Form::Tree(tree) if count == 1 && from < before => _ = tree.remove(from),
                 Form::Tree(tree) => {
                     let removed = tree.remove_range(from, count);
                     Form::Tree(Box::new(removed)).into_collection().retire(graveyard);

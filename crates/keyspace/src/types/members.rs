@@ -7,6 +7,8 @@ use crate::tree::{Element, Tree};
 /// A scan over no more elements has them all in one step, whatever it asks for, as Redis does it with what is a listpack there: programs rely
 /// on it.
 const SCANNED_AT_ONCE_MAX: usize = if cfg!(test) { 8 } else { 128 };
+/// With a longer name it is no listpack there, and programs rely on getting it page by page.
+const SCANNED_AT_ONCE_NAME_BYTES_MAX: usize = 64;
 
 /// What one cursor stands for are the elements whose hashes agree in all but these low bits. So a cursor has 53 bits, which every client can hold.
 const DROPPED_BITS: u32 = 10;
@@ -38,22 +40,22 @@ impl<T: Named> Members<T> {
         self.order.of(name)
     }
 
-    /// The rank of `name` (`Ok`), or what it would be (`Err`).
-    fn locate(&self, name: &[u8]) -> Result<usize, usize> {
-        let hash = self.hash(name);
-        let rank = self.tree.search(hash, |element| (element.key(), element.name()) < (hash, name));
-        let found = self.tree.get(rank).is_some_and(|found| found.key() == hash && found.name() == name);
-        if found { Ok(rank) } else { Err(rank) }
+    /// The rank and the element of a name with this hash (`Ok`), or what its rank would be (`Err`).
+    fn locate(&self, hash: u64, name: &[u8]) -> Result<(usize, &T), usize> {
+        match self.tree.search_last(hash, |element| (element.key(), element.name()) <= (hash, name)) {
+            (count, Some(last)) if last.key() == hash && last.name() == name => Ok((count - 1, last)),
+            (count, _) => Err(count),
+        }
     }
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<&T> {
-        self.tree.get(self.locate(name).ok()?)
+        Some(self.locate(self.hash(name), name).ok()?.1)
     }
 
     /// Adds an element, or puts it in the place of the one with its name, which comes back.
     pub(crate) fn put(&mut self, element: T) -> Option<T> {
-        match self.locate(element.name()) {
-            Ok(rank) => Some(self.tree.update(rank, |found| std::mem::replace(found, element))),
+        match self.locate(element.key(), element.name()) {
+            Ok((rank, _)) => Some(self.tree.update(rank, |found| std::mem::replace(found, element))),
             Err(rank) => {
                 self.tree.insert(rank, element);
                 None
@@ -63,13 +65,13 @@ impl<T: Named> Members<T> {
 
     /// Adds an element unless there is one with its name; whether it was added.
     pub(crate) fn add(&mut self, element: T) -> bool {
-        let Err(rank) = self.locate(element.name()) else { return false };
+        let Err(rank) = self.locate(element.key(), element.name()) else { return false };
         self.tree.insert(rank, element);
         true
     }
 
     pub(crate) fn remove(&mut self, name: &[u8]) -> Option<T> {
-        let rank = self.locate(name).ok()?;
+        let (rank, _) = self.locate(self.hash(name), name).ok()?;
         Some(self.tree.remove(rank))
     }
 
@@ -85,7 +87,9 @@ impl<T: Named> Members<T> {
     pub(crate) fn scan(&self, cursor: u64, limit: usize, mut visit: impl FnMut(&T)) -> Option<u64> {
         let from = cursor.saturating_mul(1 << DROPPED_BITS);
         let start = self.tree.search(from, |element| element.key() < from);
-        let mut left = if self.tree.len() <= SCANNED_AT_ONCE_MAX { usize::MAX } else { limit.max(1) };
+        let is_small = self.tree.len() <= SCANNED_AT_ONCE_MAX
+            && self.tree.iter().all(|element| element.name().len() <= SCANNED_AT_ONCE_NAME_BYTES_MAX);
+        let mut left = if is_small { usize::MAX } else { limit.max(1) };
         let mut last = None;
         for element in self.tree.iter_from(start) {
             let place = element.key() >> DROPPED_BITS;

@@ -448,6 +448,16 @@ impl Spec {
         keys
     }
 
+    /// The key of a command that always has one, as its first argument, and nothing else that stands for keys: as most have.
+    #[inline]
+    pub fn only_key<'a>(&self, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+        let [KeySpec { begin: Begin::Index(1), find: Find::Range { last: 0, .. }, flags, .. }] = self.keys
+        else {
+            return None;
+        };
+        args.get(1).copied().filter(|_| !flags.has(KeyFlags::NOT_KEY) && !self.flags.has(Flags::MOVABLEKEYS))
+    }
+
     /// Which of `args` are keys, and what this very request does to each, also where that depends on its options.
     pub fn key_places(&self, args: &[&[u8]]) -> SmallVec<[KeyPlace; 4]> {
         let mut places = SmallVec::new();

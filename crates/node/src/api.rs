@@ -247,6 +247,8 @@ pub enum JoinReply {
 /// What the driver measures about the machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
+    /// The system's number of the process.
+    pub process_id: u32,
     /// Resident memory of the process.
     pub memory_bytes: u64,
     /// Memory of the machine.
@@ -292,6 +294,8 @@ pub struct Config {
     pub append_bytes_max: usize,
     /// How large a piece of a snapshot is, about.
     pub snapshot_chunk_bytes: usize,
+    /// From this size on, scripts and commands over shards take a value from this node's own copy instead of having its leader send it.
+    pub nearby_bytes_min: u64,
     /// Bytes of replies that may wait for one client before it is hung up on, whatever its class; with a fraction of them, reading from
     /// it pauses.
     pub client_output_bytes_max: usize,
@@ -400,6 +404,10 @@ pub struct Bugs {
     pub runs_ignore_versions: bool,
     /// Those of the protocol for several shards.
     pub twophase: twophase::bugs::Bugs,
+    /// Those of available databases.
+    pub crdt: crdt::bugs::Bugs,
+    /// Clients that keep what they have read hear only of changes that their own node has led.
+    pub followers_invalidate_nothing: bool,
 }
 
 impl Default for Config {
@@ -422,6 +430,7 @@ impl Default for Config {
             log_cache_bytes: 4 << 20,
             append_bytes_max: 1 << 20,
             snapshot_chunk_bytes: 256 << 10,
+            nearby_bytes_min: 2 << 10,
             client_output_bytes_max: 256 << 20,
             output_limits: OutputLimits::default(),
             idle_timeout: Duration::ZERO,

@@ -248,7 +248,14 @@ impl Node {
             let request = Request { spec, database, target: None, protocol, words: kept };
             let whose = Whose::Blocked { id, waited };
             let requests = vec![request];
-            return self.start_run(Plan { whose, requests, watched: Vec::new(), user: None, keeps: false });
+            return self.start_run(Plan {
+                whose,
+                requests,
+                watched: Vec::new(),
+                user: None,
+                keeps: false,
+                batches: false,
+            });
         }
         let Some(group) = command.groups.keys().next().copied() else { return };
         let words = words_of(&kept);
@@ -409,12 +416,16 @@ impl Node {
         }
     }
 
-    /// Ends a client's waiting with a reply.
+    /// Ends a client's waiting with a reply; with an empty one if it has gone.
     fn end_waiting(&mut self, id: u64, reply: &[u8]) {
         self.wait_no_more(id);
         let Some(command) = self.blocked.commands.remove(&id) else { return };
         self.blocked.by_client.remove(&command.ticket.client());
         self.hub.clients.answer(command.ticket, reply);
+        if reply.is_empty() && self.hub.clients.of(command.ticket).is_some() {
+            // It may still read, and would take the next reply for this one's.
+            self.hang_up(command.ticket.slot());
+        }
     }
 
     /// Tells the leaders that know of it that a command waits there no more.

@@ -2,10 +2,12 @@
 //! subscriptions; the gateway puts the answers together. A node that can't be reached, or doesn't answer in time, is left out: its clients
 //! hear nothing of it either.
 //!
-//! Links keep order, so what one node publishes arrives everywhere in the order in which it was published.
+//! What one node publishes is heard everywhere once at most, in the order in which it was published: a connection keeps order, and what comes
+//! late all the same, by one that was replaced, is known by its number.
 
 use crate::api::ClientId;
 use crate::clients::Ticket;
+use crate::meta::BATCHES_VERSION;
 use crate::node::Node;
 use crate::subscriptions::{Kind, Subscriptions};
 use crate::wire::PeerMessage;
@@ -60,6 +62,31 @@ pub struct Findings {
 pub struct Broadcasts {
     asked: BTreeMap<u64, Asked>,
     next: u64,
+    /// The last question of this node, and of each of the others.
+    sent: Option<Serial>,
+    heard: BTreeMap<NodeId, Serial>,
+}
+
+/// The place of a question among those of its sender.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Serial {
+    /// Drawn by chance for each start: a node that comes from a backup would count its starts again.
+    pub start: u64,
+    /// Rises with every question.
+    pub number: u64,
+}
+
+impl Encode for Serial {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u64(self.start);
+        to.u64(self.number);
+    }
+}
+
+impl Decode for Serial {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self { start: from.u64()?, number: from.u64()? })
+    }
 }
 
 #[derive(Debug)]
@@ -225,9 +252,7 @@ impl Node {
         let ticket = self.hub.clients.ticket(slot, None);
         self.broadcasts.next += 1;
         let id = self.broadcasts.next;
-        for node in &others {
-            self.hub.send(*node, &PeerMessage::Question { id, question: question.clone() });
-        }
+        self.ask_others(id, question.clone());
         let since = self.hub.now;
         self.broadcasts
             .asked
@@ -238,16 +263,27 @@ impl Node {
     pub(crate) fn publish_everywhere(&mut self, sharded: bool, channel: Bytes, message: Bytes) {
         let question = Question::Publish { sharded, channel, message };
         self.find(&question);
-        let others: Vec<NodeId> =
-            self.hub.peers.iter().filter(|(_, peer)| peer.up).map(|(node, _)| *node).collect();
-        for node in others {
-            self.hub.send(node, &PeerMessage::Question { id: 0, question: question.clone() });
-        }
+        self.ask_others(0, question);
+    }
+
+    fn ask_others(&mut self, id: u64, question: Question) {
+        let sent =
+            self.broadcasts.sent.get_or_insert_with(|| Serial { start: self.hub.rng.next_u64(), number: 0 });
+        sent.number += 1;
+        let serial = (self.hub.cluster_version >= BATCHES_VERSION).then_some(*sent);
+        self.hub.send_to_all(&PeerMessage::Question { serial, id, question });
     }
 
     /// Another node asks; `id` 0 wants no answer.
-    pub(crate) fn asked_by(&mut self, node: NodeId, id: u64, question: &Question) {
-        let findings = self.find(question);
+    pub(crate) fn asked_by(&mut self, node: NodeId, serial: Option<Serial>, id: u64, question: &Question) {
+        let both = serial.zip(self.broadcasts.heard.get(&node));
+        let findings =
+            if both.is_some_and(|(this, last)| this.start == last.start && this.number <= last.number) {
+                look(&self.subscriptions, question)
+            } else {
+                self.broadcasts.heard.extend(serial.map(|serial| (node, serial)));
+                self.find(question)
+            };
         if id > 0 {
             self.hub.send(node, &PeerMessage::Findings { id, findings });
         }

@@ -3,13 +3,12 @@
 //! Commands may finish out of order (they overlap over shards); replies never leave so. Every command that can't be
 //! answered at once gets a `Ticket` for its place in the client's queue.
 
-use crate::api::{ClientId, Effect, OutputLimits};
+use crate::api::ClientId;
 use crate::machine::WallClock;
 use crate::timings::Timings;
 use crate::transactions::Gathering;
 use crate::users::Access;
-use base::{DatabaseIndex, GroupId, Outbox, Time};
-use bytes::Bytes;
+use base::{DatabaseIndex, GroupId, Time};
 use command::Spec;
 use resp::Protocol;
 use resp::request::Reader;
@@ -17,6 +16,8 @@ use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+/// Replies leave.
+mod output;
 /// Replies of several parts.
 mod parts;
 
@@ -26,9 +27,6 @@ type Waiting = SmallVec<[u8; 24]>;
 /// The longest name of an error that is counted by itself, and how many such names there may be.
 const ERROR_NAME_MAX: usize = 32;
 const ERROR_NAMES_MAX: usize = 128;
-
-/// Output that is smaller than this keeps its allocation for the next replies.
-const OUTPUT_KEPT_BYTES: usize = 64 << 10;
 
 /// The place of a command's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +120,8 @@ pub struct Client {
     finished: bool,
     /// Nothing is parsed until a read that asks a majority has been answered: what comes after it must not overtake it.
     pub held: bool,
+    /// What keeps the order of all its commands under way, if it isn't their shards: the next one goes there, too, or waits.
+    pub batch: Option<Batch>,
     /// Parsing stopped because too many commands wait, or too long ones, or too much output.
     pub stopped: bool,
     /// How long the commands are together that were taken since all before them were answered.
@@ -167,6 +167,15 @@ pub struct Client {
     /// How many commands wait at each group.
     at_groups: SmallVec<[(GroupId, u32); 4]>,
     dirty: bool,
+}
+
+/// Commands of one connection that concern several shards, and are under way together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Batch {
+    /// They are in the batch of transactions with this number.
+    Transactions(u64),
+    /// They are scripts, which take turns.
+    Scripts,
 }
 
 /// What has become of a command that was taken.
@@ -233,6 +242,7 @@ impl Client {
             closing: false,
             finished: false,
             held: false,
+            batch: None,
             stopped: false,
             pending_bytes: 0,
             input: Vec::new(),
@@ -606,68 +616,6 @@ impl Clients {
     /// A client whose command was held up may go on.
     pub fn resume(&mut self, slot: u32) {
         self.resumable.push(slot);
-    }
-
-    /// Looks again at clients whose output has been waiting.
-    pub fn tend_output(&mut self) {
-        for slot in std::mem::take(&mut self.over_soft) {
-            self.touch(slot);
-        }
-    }
-
-    /// Hands all waiting output to the driver; answers how many bytes left.
-    pub fn flush(&mut self, output_bytes_max: usize, limits: &OutputLimits, out: &mut Outbox<Effect>) -> u64 {
-        let now = self.now;
-        let mut sent = 0;
-        for slot in std::mem::take(&mut self.dirty) {
-            let Some(client) = self.slots[slot as usize].as_deref_mut() else { continue };
-            client.dirty = false;
-            let limit = limits.of(client.listens);
-            let waits = client.output_bytes();
-            if limit.soft_bytes > 0 && waits > limit.soft_bytes {
-                client.soft_since.get_or_insert(now);
-                self.over_soft.insert(slot);
-            } else {
-                client.soft_since = None;
-            }
-            let long = client.soft_since.is_some_and(|since| now.since(since) > limit.soft_time);
-            let overfull = long || (limit.hard_bytes > 0 && waits > limit.hard_bytes);
-            if overfull {
-                // What it doesn't read is not worth the memory.
-                client.output = Vec::new();
-            }
-            if !client.output.is_empty() {
-                sent += client.output.len() as u64;
-                let before = if client.backlog > 0 { client.long_bytes } else { 0 };
-                let length = client.output.len();
-                client.long_bytes = if length > output_bytes_max { length.max(before) } else { before };
-                let bytes = take_output(&mut client.output);
-                out.push(Effect::Send { client: client.id, bytes });
-                if client.stopped {
-                    self.resumable.push(slot);
-                }
-            }
-            let overfull = overfull || client.backlog > output_bytes_max + client.long_bytes;
-            if overfull || client.is_done() {
-                out.push(Effect::Close { client: client.id });
-            }
-            if overfull {
-                client.closing = true;
-            }
-        }
-        sent
-    }
-}
-
-/// The output as bytes for the driver. Small output is copied out, so that the buffer, grown to what the client needs,
-/// serves again; large output is given away whole.
-fn take_output(output: &mut Vec<u8>) -> Bytes {
-    if output.len() < OUTPUT_KEPT_BYTES {
-        let bytes = Bytes::copy_from_slice(output);
-        output.clear();
-        bytes
-    } else {
-        Bytes::from(std::mem::take(output))
     }
 }
 

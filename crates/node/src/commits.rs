@@ -2,27 +2,31 @@
 //! or on none, and what came of it is handed back. What concerns one shard only is a plain entry of its log.
 
 use crate::api::ClientId;
-use crate::clients::Ticket;
+use crate::clients::{Batch, Ticket};
 use crate::hub::{Said, Waiter};
 use crate::journey::{Errand, Kind, Name};
 use crate::lanes;
 use crate::locking::{self, Manner};
 use crate::node::{Copy, Node};
 use crate::op::{Invocation, Op, Transaction, encode_op};
-use crate::routes::Route;
 use crate::split::{Merge, Replies, Split, merge};
-use base::{Core, DatabaseIndex, GroupId, NodeId, Outbox, SessionId, Time};
+use base::{Core, GroupId, NodeId, Outbox, SessionId, Time};
+use batches::{Batches, Member};
 use bytes::Bytes;
-use command::{Place, Spec};
+use command::Spec;
 use resp::Protocol;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use twophase::gateway::{Effect, Input, Limit};
-use twophase::{Gateway, GatewayConfig, Party, Reply, ReplyBody, RequestBody};
+use twophase::{Gateway, GatewayConfig, Part, Party, Reply, ReplyBody, RequestBody};
+
+/// Transactions that go together.
+mod batches;
 
 /// What a node does for its clients over several shards.
 #[derive(Debug)]
 pub(crate) struct Commits {
     pub(crate) gateway: Gateway,
+    pub(crate) batches: Batches,
     config: GatewayConfig,
     effects: Outbox<Effect>,
     under_way: BTreeMap<u64, Commit>,
@@ -62,6 +66,13 @@ pub(crate) enum After {
         groups: Vec<GroupId>,
         merge: Merge,
     },
+    /// Several of the first kind or the last, which go as one.
+    Batch {
+        /// They, in order; at least one.
+        members: Vec<Member>,
+        /// What their connection has asked for behind them, where a batch was taken apart.
+        behind: VecDeque<Member>,
+    },
 }
 
 /// What came of it: every shard's replies, each behind its length; `None` if a watched or read key has changed and nothing was done; or
@@ -72,6 +83,7 @@ impl Commits {
     pub(crate) fn new(config: GatewayConfig) -> Self {
         Self {
             gateway: Gateway::new(config.clone()),
+            batches: Batches::default(),
             config,
             effects: Outbox::new(),
             under_way: BTreeMap::new(),
@@ -148,34 +160,47 @@ impl Node {
         manner: Manner,
         parts: BTreeMap<GroupId, Transaction<'_>>,
     ) {
-        let leaderless = parts.keys().find(|group| self.lacks_majority(**group));
-        let ticket = self.begin_commit(after, since, None);
-        if let Some(group) = leaderless {
-            return self.committed(ticket, Err(lanes::no_quorum(*group)));
-        }
-        let deadline = since + self.hub.config.request_timeout;
-        if deadline <= self.hub.now {
-            return self.committed(ticket, Err(lanes::try_again()));
-        }
-        let input = if parts.values().any(changes) {
-            let parts =
-                parts.into_iter().map(|(group, part)| (group, locking::part_that_changes(manner, part)));
-            Input::Begin { ticket, parts: parts.collect(), deadline }
+        let writes = parts.values().any(changes);
+        let parts = if writes {
+            parts_that_change(manner, parts)
         } else {
-            let parts = parts.into_iter().map(|(group, part)| (group, locking::part_that_reads(part)));
-            Input::Read { ticket, parts: parts.collect(), deadline }
+            parts.into_iter().map(|(group, part)| (group, locking::part_that_reads(part))).collect()
         };
-        self.step_gateway(input);
+        self.begin_protocol(after, since, writes, parts);
+    }
+
+    /// Answers the number of the commit, which may be over already.
+    fn begin_protocol(
+        &mut self,
+        after: After,
+        since: Time,
+        writes: bool,
+        parts: BTreeMap<GroupId, Part>,
+    ) -> u64 {
+        let ticket = self.begin_commit(after, since, None);
+        let deadline = since + self.hub.config.request_timeout;
+        match self.refusal_to_begin(parts.keys().copied(), since) {
+            Some(error) => self.committed(ticket, Err(error)),
+            None if writes => self.step_gateway(Input::Begin { ticket, parts, deadline }),
+            None => self.step_gateway(Input::Read { ticket, parts, deadline }),
+        }
+        ticket
+    }
+
+    /// Why it is of no use to ask these shards for what is waited for since then.
+    fn refusal_to_begin(&self, mut groups: impl Iterator<Item = GroupId>, since: Time) -> Option<Bytes> {
+        let is_late = since + self.hub.config.request_timeout <= self.hub.now;
+        let leaderless = groups.find(|group| self.lacks_majority(*group));
+        leaderless.map(lanes::no_quorum).or_else(|| is_late.then(lanes::try_again))
     }
 
     pub(crate) fn begin_commit(&mut self, after: After, since: Time, only: Option<GroupId>) -> u64 {
         let known = match &after {
-            After::Exec(ticket) | After::Command { ticket, .. } => Name::Client(ticket.client()),
-            After::Run(run, _) => Name::Run(*run),
-            After::Still { client, .. } => Name::Client(*client),
+            After::Run(run, _) => Some(Name::Run(*run)),
+            after => self.client_after(after).map(Name::Client),
         };
         let id = self.commits.begin(after, since, only);
-        if self.hub.journeys.is_on() {
+        if let Some(known) = known.filter(|_| self.hub.journeys.is_on()) {
             self.hub.journeys.also(known, Name::Commit(id));
         }
         id
@@ -186,14 +211,16 @@ impl Node {
         let mut parts = BTreeMap::new();
         split.add_to(invocation, &mut parts);
         let ticket = self.hub.clients.ticket(slot, None);
-        if let Some(client) = self.hub.clients.get(slot) {
-            // What comes behind it must not overtake it on any shard.
-            client.held = true;
-        }
         let Invocation { spec, protocol, .. } = *invocation;
         let groups = split.parts.keys().copied().collect();
         let after = After::Command { ticket, spec, protocol, groups, merge: split.merge.clone() };
-        self.commit_by_protocol(after, ticket.since(), Split::manner(spec), parts);
+        self.hub.clients.hold_if(slot, true);
+        if let Some(batch) = self.commit_in_batch(after, ticket.since(), Split::manner(spec), parts)
+            && let Some(client) = self.hub.clients.get(slot)
+        {
+            // What comes behind it must not overtake it on any shard: it goes in the same batch, or waits.
+            (client.held, client.batch) = (false, Some(Batch::Transactions(batch)));
+        }
     }
 
     /// Has every shard do a command over all of them, on these databases, at one moment.
@@ -203,6 +230,8 @@ impl Node {
         invocation: &Invocation<'_>,
         databases: &[base::DatabaseId],
     ) {
+        // Or a client that begins to keep what it reads right afterwards is told to throw that away, a heartbeat later.
+        self.hub.want_notices();
         let mut parts: BTreeMap<GroupId, Transaction<'_>> = BTreeMap::new();
         let mut groups = Vec::new();
         for group in self.view.groups_of(invocation.database) {
@@ -219,7 +248,12 @@ impl Node {
 
     /// The client for whom something is committed, if it is known under this number.
     pub(crate) fn client_of_commit(&self, id: u64) -> Option<ClientId> {
-        match &self.commits.under_way.get(&id)?.after {
+        self.client_after(&self.commits.under_way.get(&id)?.after)
+    }
+
+    fn client_after(&self, after: &After) -> Option<ClientId> {
+        match after {
+            After::Batch { .. } => None,
             After::Exec(ticket) | After::Command { ticket, .. } => Some(ticket.client()),
             After::Run(run, _) => self.client_of_run(*run),
             After::Still { client, .. } => Some(*client),
@@ -235,7 +269,12 @@ impl Node {
 
     fn committed(&mut self, id: u64, committed: Committed) {
         let Some(commit) = self.commits.under_way.remove(&id) else { return };
-        match commit.after {
+        self.tell_committed(id, commit.after, committed);
+    }
+
+    fn tell_committed(&mut self, id: u64, after: After, committed: Committed) {
+        match after {
+            After::Batch { members, behind } => self.batch_committed(id, members, behind, committed),
             After::Exec(ticket) => self.executed_over_shards(ticket, committed),
             After::Run(run, round) => self.run_committed(run, round, committed.map(|done| done.is_some())),
             After::Still { job, .. } => match committed {
@@ -427,15 +466,10 @@ impl Node {
         let new = shards.iter().filter(|group| !self.view.shards.contains(group));
         self.commits.ungreeted.extend(new.copied());
     }
+}
 
-    /// Whether a command's keys lie on several shards, so that it waits for whatever its connection has asked before.
-    pub(crate) fn spans_shards(&self, index: DatabaseIndex, spec: &Spec, words: &[&[u8]]) -> bool {
-        spec.place == Place::Script
-            || spec.place == Place::Keys
-                && words.len() > 2
-                && spec.may_name_several_keys()
-                && !matches!(self.route(index, spec, words), Route::One(_))
-    }
+fn parts_that_change(manner: Manner, parts: BTreeMap<GroupId, Transaction<'_>>) -> BTreeMap<GroupId, Part> {
+    parts.into_iter().map(|(group, part)| (group, locking::part_that_changes(manner, part))).collect()
 }
 
 /// Whether a part changes anything.

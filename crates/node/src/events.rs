@@ -53,9 +53,13 @@ pub(crate) fn note_lookups(view: &mut View<'_>, spec: &Spec, words: &[&[u8]]) {
     if !is_used && spec.name == "memory|usage" {
         return;
     }
-    for key in spec.keys(words) {
+    let mut note = |key| {
         let is_there = if is_used { view.touch(key) } else { view.kind(key).is_some() };
         view.count_lookup(is_there);
+    };
+    match spec.only_key(words) {
+        Some(key) => note(key),
+        None => spec.keys(words).into_iter().for_each(note),
     }
 }
 

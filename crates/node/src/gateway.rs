@@ -4,7 +4,7 @@
 use crate::access::PROTECTED;
 use crate::api::{ClientId, Effect};
 use crate::blocking::NOTHING;
-use crate::clients::Fate;
+use crate::clients::{Batch, Fate};
 use crate::disk::DiskQueue;
 use crate::everywhere::is_everywhere;
 use crate::hub::{Verdict, Waiter, Work};
@@ -302,20 +302,12 @@ impl Node {
         }
         let Some(spec) = self.resolved(slot, words) else { return true };
         let now = self.hub.now;
-        let strict = self.hub.config.pipeline_order_strict;
         let Some(client) = self.hub.clients.get(slot) else { return true };
         let gathers = client.transaction.is_gathering() && !is_immediate(spec, words);
-        let index = client.database;
-        if !gathers
-            && client.pending() > 0
-            && (strict
-                || spec.place == Place::Cluster
-                || self.waits_for_earlier(spec)
-                || self.spans_shards(index, spec, words))
-        {
-            if let Some(client) = self.hub.clients.get(slot) {
-                client.held = true;
-            }
+        if client.pending() == 0 {
+            client.batch = None;
+        } else if !gathers && self.waits_its_turn(slot, spec, words) {
+            self.hub.clients.hold_if(slot, true);
             return false;
         }
         self.hub.counters.commands += 1;
@@ -456,9 +448,10 @@ impl Node {
         let keeps =
             !is_script && !self.tracking.is_empty() && !spec.is_write() && self.note_read(slot, spec, words);
         let ticket = self.hub.clients.ticket(slot, None);
+        let batches = is_script && self.script_batches(slot, spec, words);
         if let Some(client) = self.hub.clients.get(slot) {
-            // What comes behind waits for it.
-            client.held = true;
+            // What comes behind waits for it: here, or in the queue of its connection's scripts.
+            (client.held, client.batch) = (!batches, batches.then_some(Batch::Scripts));
         }
         let requests = vec![Request::of(&invocation)];
         let user = self.user_of(slot);
@@ -468,6 +461,7 @@ impl Node {
             watched: Vec::new(),
             user,
             keeps: is_script && self.keeps_answers(slot),
+            batches,
         };
         self.start_run(plan);
         if is_script {

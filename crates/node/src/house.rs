@@ -172,8 +172,10 @@ impl Node {
         self.tend_closings();
         self.greet_shards();
         self.tend_tracking();
+        self.hub.tend_notices();
         self.tend_blocked();
         self.tend_runs();
+        self.tend_batches();
         self.tend_everywhere();
         self.tend_pause();
         self.tend_sleepers();

@@ -11,6 +11,7 @@ use crate::invalidations::{By, Change};
 use crate::journey::{Errand, Hop, Journeys, Kind};
 use crate::machine::WallClock;
 use crate::memory::Memory;
+use crate::notices::Notices;
 use crate::op::Provenance;
 use crate::overview::Counters;
 use crate::scratch::fetch;
@@ -259,6 +260,8 @@ pub struct Hub {
     pub config: Config,
     /// This node.
     pub me: NodeId,
+    /// The newest behaviour that all members know, as far as meta has said.
+    pub cluster_version: u32,
     /// This start of this node.
     pub session: SessionId,
     /// The present input's time.
@@ -298,6 +301,8 @@ pub struct Hub {
     pub handed_back: bool,
     /// Groups that must be flushed.
     pub dirty: Vec<GroupId>,
+    /// Who wants to hear at once what they commit.
+    pub notices: Notices,
     /// What keyspaces that lead here have told, to be published.
     pub events: Vec<keyspace::keyspace::Event>,
     /// Which events are told, by the cluster's settings.
@@ -344,6 +349,7 @@ impl Hub {
         let rng = Rng::new(config.seed ^ (u64::from(session.node.0) << 32) ^ session.start);
         Self {
             me: session.node,
+            cluster_version: 0,
             session,
             now,
             clock: WallClock::new(now, wall),
@@ -364,6 +370,7 @@ impl Hub {
             verdicts: VecDeque::new(),
             handed_back: false,
             dirty: Vec::new(),
+            notices: Notices::default(),
             events: Vec::new(),
             listening: base::database::EventClasses::default(),
             encodings: keyspace::Encodings::default(),
@@ -466,6 +473,13 @@ impl Hub {
         if peer.frame.len() >= FRAME_BYTES {
             let bytes = Bytes::from(std::mem::take(&mut peer.frame));
             self.out.push(Effect::Peer { to, bytes });
+        }
+    }
+
+    /// The same to every other member.
+    pub(crate) fn send_to_all(&mut self, message: &PeerMessage) {
+        for node in self.peers.keys().copied().collect::<Vec<_>>() {
+            self.send(node, message);
         }
     }
 

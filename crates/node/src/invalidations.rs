@@ -60,6 +60,10 @@ pub(crate) fn note_changes(
     waiter: Waiter,
     changed: Vec<ChangedKey>,
 ) {
+    #[cfg(feature = "bugs")]
+    if hub.config.bugs.followers_invalidate_nothing && waiter == Waiter::Nobody {
+        return;
+    }
     let by = hub.changer(group, from, waiter);
     hub.changes.extend(changed.into_iter().map(|what| Change { what, by }));
 }
@@ -183,6 +187,7 @@ impl Node {
     /// Whether this node's copies say which keys change.
     pub(crate) fn note_trackers(&mut self) {
         self.hub.tracks = !self.tracking.is_empty();
+        self.hub.tend_notices();
         if !self.hub.tracks {
             self.tracking.unheard = BTreeSet::new();
             self.hub.writers = BTreeMap::new();

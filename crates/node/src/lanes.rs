@@ -429,5 +429,10 @@ pub fn unknown() -> Bytes {
     )
 }
 
+/// Whether an error says that what was asked for may have been executed.
+pub(crate) fn is_unknown(error: &[u8]) -> bool {
+    error.starts_with(b"-UNKNOWN ")
+}
+
 #[cfg(test)]
 mod tests;

@@ -88,7 +88,8 @@ impl Node {
         self.database_named(word).is_some_and(|index| self.database(index).is_some() || known(index))
     }
 
-    fn knows_program(&mut self, spec: &Spec, name: &[u8]) -> bool {
+    /// Whether this node can tell what the script or function of this name is without asking anybody.
+    pub(crate) fn knows_program(&mut self, spec: &Spec, name: &[u8]) -> bool {
         match spec.name {
             "evalsha" | "evalsha_ro" => Sha::parse(name).is_none_or(|sha| self.script(sha).is_some()),
             "fcall" | "fcall_ro" => {

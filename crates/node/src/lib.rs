@@ -35,8 +35,9 @@ pub mod everywhere;
 mod eviction;
 /// All shards as one file.
 mod export;
-/// Pieces of a snapshot, from whoever has them.
+/// What is told to a Redis that follows.
 mod feed;
+/// Pieces of a snapshot, from whoever has them.
 mod fetch;
 /// What a node new to its cluster lacks of the available databases.
 mod filling;
@@ -62,6 +63,7 @@ pub mod journey;
 pub mod lanes;
 /// What this node may not have heard of yet.
 mod learning;
+/// How a node leaves its cluster.
 mod leaving;
 /// From a snapshot on the disk to a group's state.
 mod load;
@@ -87,6 +89,8 @@ mod modes;
 pub mod monitor;
 /// Composition and dispatch.
 pub mod node;
+/// Followers that want to hear at once what is committed.
+mod notices;
 /// What has changed is offered to who waits for it.
 mod offers;
 /// What a group's log says.

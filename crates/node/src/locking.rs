@@ -20,7 +20,12 @@ pub(crate) enum Manner {
     AllOrNone,
     /// Nothing is done; the rest are the bytes that the client is to hear.
     Refuse,
+    /// As [`Manner::Each`], for several transactions at once: refused if the replies exceed [`BATCH_REPLIES_BYTES_MAX`].
+    Batch,
 }
+
+/// A shard's replies are kept by all its copies and travel as one message, which mustn't grow with the number of clients.
+pub(crate) const BATCH_REPLIES_BYTES_MAX: usize = 4 << 20;
 
 impl Manner {
     const fn code(self) -> u8 {
@@ -28,11 +33,14 @@ impl Manner {
             Manner::Each => 1,
             Manner::AllOrNone => 2,
             Manner::Refuse => 3,
+            Manner::Batch => 4,
         }
     }
 
     fn of_code(code: u8) -> Option<Self> {
-        [Manner::Each, Manner::AllOrNone, Manner::Refuse].into_iter().find(|manner| manner.code() == code)
+        [Manner::Each, Manner::AllOrNone, Manner::Refuse, Manner::Batch]
+            .into_iter()
+            .find(|manner| manner.code() == code)
     }
 }
 

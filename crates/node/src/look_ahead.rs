@@ -4,7 +4,7 @@
 //! Reads are looked up when they come in, writes on every copy when their entry is applied.
 
 use crate::node::Node;
-use crate::op::{byte, slice, varint};
+use crate::op::{Invocation, byte, slice, varint};
 use base::DatabaseId;
 use crdt::Store;
 use keyspace::Keyspace;
@@ -89,6 +89,15 @@ pub(crate) fn look_ahead_in_batch(keyspace: &Keyspace, available: Option<&Store>
         }
     }
     count.max(1)
+}
+
+/// Prepares for a command with many keys, as MGET and MSET have.
+#[inline]
+pub(crate) fn look_ahead_in_command(keyspace: &Keyspace, invocation: &Invocation<'_>) {
+    let Invocation { spec, database, words, .. } = invocation;
+    if words.len() > 2 * TOGETHER_MIN && spec.may_name_several_keys() {
+        look_ahead_of(keyspace, &mut spec.keys(words).into_iter().map(|key| (*database, key)));
+    }
 }
 
 /// Prepares for changes of these keys, as far as they are looked at together.

@@ -6,7 +6,7 @@
 
 use crate::events::{note_lookups, tell_misses};
 use crate::locking::KeyOf;
-use crate::look_ahead::look_ahead_in_batch;
+use crate::look_ahead::{look_ahead_in_batch, look_ahead_in_command};
 use crate::meta::databases::is_available;
 use crate::meta::{Meta, MetaCommand};
 use crate::op::{
@@ -533,6 +533,7 @@ fn run_command(
     {
         return available.run(keyspace, invocation, now, seed, to);
     }
+    look_ahead_in_command(keyspace, invocation);
     let mut view = keyspace.database(database, now);
     let reply = Writer::new(to, protocol);
     let mut context = command::Context {

@@ -173,6 +173,8 @@ pub(crate) struct View {
     pub slots: SlotMap,
     /// The shards, in order.
     pub shards: Vec<GroupId>,
+    /// For each group, the first that has its voters on the same nodes: they have a majority, or lack it, together.
+    pub quorums: BTreeMap<GroupId, GroupId>,
     /// This node's own group.
     pub own: GroupId,
     /// Who has copies of available databases, if there are any: also nodes that were removed, until they end.
@@ -215,6 +217,7 @@ impl View {
             known: false,
             slots: SlotMap::even(1, 1),
             shards: Vec::new(),
+            quorums: BTreeMap::new(),
             own: GroupId::META,
             gossipers: Vec::new(),
             databases: Vec::new(),
@@ -350,6 +353,9 @@ impl Node {
             replica.machine.bugs = self.hub.config.bugs;
             replica.machine.ledger.bugs = self.hub.config.bugs.twophase;
             replica.set_bugs(self.hub.config.bugs.twophase);
+            if let Some(available) = &mut replica.machine.available {
+                available.store.set_bugs(self.hub.config.bugs.crdt);
+            }
             replica
         };
         self.ensure_group(group);
@@ -375,6 +381,7 @@ impl Node {
         let timing = meta.timing();
         let slots = meta.slots().clone();
         let databases = databases_of(meta, self.hub.me);
+        let quorums = quorums_of(meta);
         let closing = meta.databases().values().any(|record| record.closing().is_some());
         let listening = meta.events();
         let encodings = crate::views::config::encodings::of(meta);
@@ -415,6 +422,7 @@ impl Node {
             known: true,
             slots,
             shards,
+            quorums,
             own,
             gossipers: Vec::new(),
             databases,
@@ -497,6 +505,16 @@ fn databases_of(meta: &Meta, me: NodeId) -> Vec<Option<DatabaseId>> {
         (!matches!(mode, Mode::Local(home) if home != me)).then_some(id)
     };
     (0..count).map(usable).collect()
+}
+
+/// See [`View::quorums`].
+fn quorums_of(meta: &Meta) -> BTreeMap<GroupId, GroupId> {
+    let mut firsts = BTreeMap::<BTreeSet<NodeId>, GroupId>::new();
+    let quorums = meta.placement().iter().map(|(group, placed)| {
+        let voters = placed.replicas.iter().map(|replica| replica.node).collect();
+        (*group, *firsts.entry(voters).or_insert(*group))
+    });
+    quorums.collect()
 }
 
 impl Core for Node {
@@ -591,6 +609,8 @@ impl Core for Node {
             }
             self.answer_closings();
             self.resume_clients();
+            self.send_batches();
+            self.begin_scripts();
             if self.hub.dirty.is_empty()
                 && self.lanes_dirty.is_empty()
                 && self.hub.verdicts.is_empty()
@@ -613,6 +633,7 @@ impl Core for Node {
         let mut first = self.next_tick.min(self.first_alarm());
         first = self.spreading.deadline().map_or(first, |at| first.min(at));
         first = self.runs.deadline().map_or(first, |at| first.min(at));
+        first = self.commits.batches.deadline().map_or(first, |at| first.min(at));
         // A lane that pauses goes on by itself; one that waits for a leader is woken by the news of it.
         for at in self.lanes.iter().filter_map(Lane::deadline).filter(|at| *at > self.hub.now) {
             first = first.min(at);

@@ -181,9 +181,10 @@ impl Node {
             PeerMessage::Gather(question) if question.name.session.node == from => self.page_asked(question),
             PeerMessage::Gather(_) => {}
             PeerMessage::Gathered { name, outcome } => self.page_answered(name, outcome),
+            PeerMessage::WantNotices => self.notices_wanted(from),
             PeerMessage::Gossip(message) => self.gossip_heard(from, message),
             PeerMessage::Transactional(said) => self.heard_of_transactions(from, said),
-            PeerMessage::Question { id, question } => self.asked_by(from, id, &question),
+            PeerMessage::Question { serial, id, question } => self.asked_by(from, serial, id, &question),
             PeerMessage::Findings { id, findings } => self.found_by(from, id, findings),
         }
     }

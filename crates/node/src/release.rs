@@ -46,6 +46,7 @@ impl Node {
     /// Whether this release knows how the cluster behaves. If not, the node ends: its copies would differ from the others'.
     pub(crate) fn check_version(&mut self) {
         let version = self.meta().map_or(0, |meta| meta.version());
+        self.hub.cluster_version = version;
         if version > self.hub.config.behaviour {
             self.hub.fatal(format!(
                 "this release is too old for its cluster, which has begun to behave as later ones do (version {version}, and this knows {}): start \

@@ -352,6 +352,7 @@ impl Replica {
         loop {
             let asked = self.flush_participant(hub);
             self.propose(hub);
+            hub.notices.wanted_by().for_each(|node| self.raft.announce_commit(node));
             self.raft.flush(hub.now, &mut self.effects);
             if self.effects.is_empty() {
                 if asked {

@@ -13,12 +13,11 @@ use crate::blocking::is_nothing;
 use crate::clients::Ticket;
 use crate::commits::After;
 use crate::gateway::WRITE_BYTES_MAX;
-use crate::hub::Waiter;
 use crate::journey::{Kind, Name};
 use crate::lanes;
 use crate::node::{Copy, Node};
-use crate::op::{Op, Wanted, What, encode_op};
-use crate::scratch::fetch::{self, SCRATCH_BYTES_MAX};
+use crate::op::{What, words_of};
+use crate::scratch::fetch;
 use crate::scratch::{Halt, Request, Scratch, Share, Where, too_long_for_the_log};
 use crate::scripts::Told;
 use crate::users::Access;
@@ -28,23 +27,27 @@ use base::{DatabaseId, Duration, GroupId, Time, UnixMillis};
 use bytes::Bytes;
 use command::Place;
 use keyspace::Shared;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use turns::{Turn, Turns};
 
+/// Scripts that go together.
+pub(crate) mod batches;
+/// Values come from the shards.
+mod fetching;
+/// Large values come from the copies on this node.
+mod nearby;
+/// Who goes first.
+mod turns;
 /// What a run asks first.
 mod wanted;
 
 pub(crate) use wanted::wanted_by;
 
-/// A question about more keys is split, so that no message becomes too large.
-const QUESTION_BYTES_MAX: usize = 1 << 20;
 /// After so many tries in a row, a run rests for a moment before the next.
 const TRIES_AT_ONCE: u32 = 3;
 /// The longest rest, in milliseconds.
 const REST_MS_MAX: u64 = 64;
-
-/// The most memory that the values of all runs of a node may take together, about: more wait until others have ended.
-const SCRATCHES_BYTES_MAX: u64 = 8 * SCRATCH_BYTES_MAX;
 
 /// The runs of this node.
 #[derive(Debug, Default)]
@@ -53,8 +56,9 @@ pub struct Runs {
     /// What their scratches hold.
     bytes: u64,
     next: u64,
-    /// Who has its turn at a key: the first.
-    turns: BTreeMap<KeyOf, VecDeque<u64>>,
+    turns: Turns,
+    /// Scripts that begin when this round ends.
+    arrived: Vec<u64>,
     resting: BTreeSet<(Time, u64)>,
 }
 
@@ -85,6 +89,8 @@ pub(crate) struct Plan {
     pub(crate) user: Option<Arc<Access>>,
     /// Whether the client keeps what its scripts read (CLIENT TRACKING).
     pub(crate) keeps: bool,
+    /// Whether it is a client's script that may go with others.
+    pub(crate) batches: bool,
 }
 
 #[derive(Debug)]
@@ -97,7 +103,11 @@ struct Run {
     looks_again: bool,
     plan: Plan,
     since: Time,
+    /// When the last try began, and how many came before it.
+    tried_at: Time,
     tries: u32,
+    /// In how many of them a copy on this node didn't have what its leader had.
+    misses: u32,
     /// Not here while the commands run on it.
     scratch: Option<Box<Scratch>>,
     /// What it wants to know of which keys; it only grows.
@@ -110,8 +120,9 @@ struct Run {
     round: u32,
     /// How many questions have been asked in this try.
     questions: usize,
-    /// Keys at which it takes turns.
-    turns: Vec<KeyOf>,
+    turns: Vec<Turn>,
+    /// Whom it has taken along in this try, in order.
+    along: Vec<u64>,
     /// What its scratch holds, as it was counted.
     bytes: u64,
     stage: Stage,
@@ -121,6 +132,8 @@ struct Run {
 enum Stage {
     /// Another one has its turn, or it rests.
     Waiting,
+    /// Another one has taken it along.
+    Along,
     /// Values are on their way.
     Fetching(Asked),
     /// Its scripts are at the driver's.
@@ -168,42 +181,37 @@ impl Runs {
         Some(self.live.get(&id)?.plan.whose)
     }
 
-    /// Takes a place behind those that came before.
-    fn queue(&mut self, id: u64, keys: &[KeyOf]) {
-        for key in keys {
-            self.turns.entry(key.clone()).or_default().push_back(id);
-        }
-    }
-
     fn has_turn(&self, id: u64) -> bool {
-        let Some(run) = self.live.get(&id) else { return false };
-        run.turns.iter().all(|key| self.turns.get(key).and_then(VecDeque::front) == Some(&id))
+        self.live.get(&id).is_some_and(|run| self.turns.before(id, &run.turns).next().is_none())
     }
 
-    /// A run is over; answers those that may have their turn now.
-    fn remove(&mut self, id: u64) -> Option<(Run, BTreeSet<u64>)> {
+    /// A run is over; adds to `next` those that may have their turn now.
+    fn remove(&mut self, id: u64, next: &mut BTreeSet<u64>) -> Option<Run> {
         let run = self.live.remove(&id)?;
         self.bytes -= run.bytes;
-        let mut next = BTreeSet::new();
-        for key in &run.turns {
-            let Some(queue) = self.turns.get_mut(key) else { continue };
-            if queue.front() == Some(&id) {
-                queue.pop_front();
-            } else {
-                queue.retain(|other| *other != id);
-            }
-            next.extend(queue.front());
-            if queue.is_empty() {
-                self.turns.remove(key);
+        self.turns.leave(id, &run.turns);
+        next.extend(self.turns.behind(id, &run.turns));
+        Some(run)
+    }
+
+    /// A run of a connection is over. What it has behind that comes anew: with all its time before it, and behind the others, so that a
+    /// pipeline holds nobody up for longer than one of its scripts does. Or not at all, if the client is gone: `done` may not have taken effect.
+    fn come_anew(&mut self, client: ClientId, done: u64, now: Option<Time>, next: &mut BTreeSet<u64>) {
+        for old in self.turns.of_client(client, done).collect::<Vec<u64>>() {
+            if let (Some(run), Some(since)) = (self.remove(old, next), now) {
+                let id = self.number();
+                self.turns.join(id, &run.turns);
+                self.live.insert(id, Run { since, ..run });
+                next.insert(id);
             }
         }
-        Some((run, next))
     }
 }
 
 impl Run {
     /// A fresh beginning; what it wants to know stays known.
-    fn begin_try(&mut self) {
+    fn begin_try(&mut self, now: Time) {
+        self.tried_at = now;
         (self.latest, self.moment) = (UnixMillis(0), None);
         self.questions = 0;
     }
@@ -252,21 +260,24 @@ impl Node {
         let changes = plan.requests.iter().any(|request| {
             request.spec.is_write() || request.spec.place == Place::Script && !request.spec.is_readonly()
         });
-        let turns: Vec<KeyOf> = if changes {
-            wanted.iter().filter(|(_, what)| **what != What::Version).map(|(key, _)| key.clone()).collect()
-        } else {
-            Vec::new()
-        };
+        let changed = wanted.iter().filter(|(_, what)| changes && **what != What::Version);
+        let mut turns: Vec<Turn> = changed.map(|(key, _)| Turn::Key(key.clone())).collect();
+        let batches = plan.batches;
+        if let Whose::Client(ticket) = plan.whose {
+            turns.push(Turn::Client(ticket.client()));
+        }
         let scratch = Some(Box::new(Scratch::new(place, self.hub.rng.next_u64())));
         let id = self.runs.number();
-        self.runs.queue(id, &turns);
+        self.runs.turns.join(id, &turns);
         let run = Run {
             seed: self.hub.rng.next_u64(),
             told: Told::default(),
             looks_again: false,
             plan,
             since,
+            tried_at: since,
             tries: 0,
+            misses: 0,
             scratch,
             wanted,
             latest: UnixMillis(0),
@@ -274,6 +285,7 @@ impl Node {
             round: 0,
             questions: 0,
             turns,
+            along: Vec::new(),
             bytes: 0,
             stage: Stage::Waiting,
         };
@@ -285,7 +297,7 @@ impl Node {
             self.hub.journeys.also(known, Name::Run(id));
         }
         self.runs.live.insert(id, run);
-        self.take_turn(id);
+        if batches { self.runs.arrived.push(id) } else { self.take_turn(id) }
     }
 
     /// All databases of a run are of one mode.
@@ -304,116 +316,16 @@ impl Node {
         let Some(run) = self.runs.live.get_mut(&id).filter(|run| matches!(run.stage, Stage::Waiting)) else {
             return;
         };
-        run.begin_try();
+        if self.hub.now.since(run.since) >= self.hub.config.request_timeout {
+            // It is ended with the next tick.
+            return;
+        }
+        run.begin_try(self.hub.now);
+        self.runs.take_along(id);
+        let run = &self.runs.live[&id];
         let all: Vec<_> =
             run.wanted.iter().map(|((database, key), what)| (*database, key.clone(), *what)).collect();
         self.ask(id, all);
-    }
-
-    /// Asks the shards of these keys.
-    fn ask(&mut self, id: u64, keys: Vec<(DatabaseId, Bytes, What)>) {
-        let mut by_group = BTreeMap::<GroupId, Vec<(usize, Vec<_>)>>::new();
-        for question in keys {
-            let parts = by_group.entry(self.view.group_of(question.0, &question.1)).or_default();
-            let bytes = question.1.len();
-            match parts.last_mut().filter(|(sum, _)| sum + bytes <= QUESTION_BYTES_MAX) {
-                Some((sum, part)) => {
-                    *sum += bytes;
-                    part.push(question);
-                }
-                None => parts.push((bytes, vec![question])),
-            }
-        }
-        let flat = by_group
-            .into_iter()
-            .flat_map(|(group, parts)| parts.into_iter().map(move |part| (group, part.1)));
-        let (groups, parts): (Vec<GroupId>, Vec<Vec<_>>) = flat.unzip();
-        let Some(run) = self.runs.live.get_mut(&id) else { return };
-        run.round += 1;
-        run.questions += parts.len();
-        if self.hub.journeys.is_on() {
-            let keys = parts.iter().map(Vec::len).sum::<usize>() as u64;
-            self.hub.journeys.note(self.hub.now, Name::Run(id), None, Kind::Fetches, keys);
-        }
-        let round = run.round;
-        let mut queries = Vec::new();
-        for part in &parts {
-            let wanted =
-                part.iter().map(|(database, key, what)| Wanted { database: *database, key, what: *what });
-            let mut query = Vec::new();
-            encode_op(&mut query, &Op::Fetch(wanted.collect()));
-            queries.push(Bytes::from(query));
-        }
-        run.stage = Stage::Fetching(Asked { answers: parts.iter().map(|_| None).collect(), parts });
-        if queries.is_empty() {
-            // Words that say nothing of keys: the command has something to say about them.
-            return self.run_has_values(id);
-        }
-        for (part, (group, query)) in groups.into_iter().zip(queries).enumerate() {
-            let waiter = Waiter::Run { run: id, round, part: part as u32 };
-            self.query(group, waiter, query, false);
-        }
-    }
-
-    /// An answer has come from another node, or none will.
-    pub(crate) fn run_answered(&mut self, id: u64, round: u32, part: u32, reply: Result<Bytes, Bytes>) {
-        let Some(run) = self.runs.live.get_mut(&id).filter(|run| run.round == round) else { return };
-        let reply = match reply {
-            Ok(reply) => reply,
-            // Nothing was done, and it may be asked again.
-            Err(error) if is_passing(&error) => return self.run_again(id),
-            Err(error) => return self.end_run(id, Err(error)),
-        };
-        let Stage::Fetching(asked) = &run.stage else { return };
-        let Some(questions) = asked.parts.get(part as usize) else { return };
-        match fetch::read(&reply, questions) {
-            Ok(answer) => self.run_fetched(id, round, part, answer),
-            Err(_) => self.end_run(id, Err(unknown_answer())),
-        }
-    }
-
-    /// A shard has said what keys hold.
-    pub(crate) fn run_fetched(&mut self, id: u64, round: u32, part: u32, answer: fetch::Answer) {
-        let Some(run) = self.runs.live.get_mut(&id).filter(|run| run.round == round) else { return };
-        let Stage::Fetching(asked) = &mut run.stage else { return };
-        let Some(place) = asked.answers.get_mut(part as usize) else { return };
-        *place = Some(answer);
-        if asked.answers.iter().all(Option::is_some) {
-            self.run_has_values(id);
-        }
-    }
-
-    /// All answers to the present questions are here.
-    fn run_has_values(&mut self, id: u64) {
-        let Some(run) = self.runs.live.get_mut(&id) else { return };
-        let Stage::Fetching(asked) = std::mem::replace(&mut run.stage, Stage::Waiting) else { return };
-        let Some(scratch) = &mut run.scratch else { return self.end_run(id, Err(lanes::try_again())) };
-        let watched = run.plan.watched.iter().cloned().collect();
-        for answer in asked.answers.into_iter().flatten() {
-            run.latest = run.latest.max(answer.time);
-            for fetched in answer.keys {
-                let name = (fetched.database, fetched.key.clone());
-                if wanted::is_fooled(&watched, &fetched) {
-                    return self.end_run(id, Ok(Vec::new()));
-                }
-                let wanted = run.wanted.get(&name).is_some_and(|what| *what != What::Version);
-                if wanted && !scratch.insert(fetched) {
-                    return self.run_again(id);
-                }
-            }
-        }
-        let bytes = scratch.bytes();
-        if bytes > SCRATCH_BYTES_MAX {
-            return self.end_run(id, Err(fetch::too_large()));
-        }
-        let others = self.runs.bytes - run.bytes;
-        if others > 0 && others + bytes > SCRATCHES_BYTES_MAX {
-            base::mark!("a_run_waits_for_memory");
-            return self.run_again(id);
-        }
-        self.runs.bytes = others + bytes;
-        run.bytes = bytes;
-        self.compute(id);
     }
 
     /// Runs the commands on what is held.
@@ -429,8 +341,9 @@ impl Node {
         if run.plan.requests.iter().any(|request| request.spec.place == Place::Script) {
             run.stage = Stage::Running;
             let (round, seed, whose) = (run.round, run.seed, (run.plan.user.clone(), run.plan.keeps));
-            let requests = run.plan.requests.clone();
-            return self.work_on((id, round), scratch, &requests, (time, seed), whose);
+            let is_batch = !run.along.is_empty();
+            let requests = self.runs.requests_of(id);
+            return self.work_on((id, round), scratch, (&requests, is_batch), (time, seed), whose);
         }
         let outcome = match scratch.begin(time) {
             Ok(()) => {
@@ -457,6 +370,10 @@ impl Node {
             return scratch.into_iter().for_each(|mut scratch| release(scratch.clear(), &mut self.replicas));
         };
         let Some(scratch) = scratch else { return self.end_run(id, Err(lanes::try_again())) };
+        if !run.along.is_empty() && outcome.is_ok() && told.is_personal() {
+            run.scratch = Some(scratch);
+            return self.run_one_by_one(id);
+        }
         let denied = std::mem::take(&mut told.denied);
         if run.plan.keeps
             && outcome.is_ok()
@@ -491,6 +408,9 @@ impl Node {
             Ok(replies) => self.run_has_run(id, replies),
             Err(Halt::Needs(needs)) => {
                 base::mark!("a_run_needs_more_keys");
+                if !run.along.is_empty() && self.hub.now.since(run.tried_at) >= batches::PATIENCE {
+                    return self.run_one_by_one(id);
+                }
                 if self.hub.now.since(run.since) >= self.hub.config.request_timeout {
                     let nobody_else = run.tries == 0;
                     return self.end_run(id, Err(if nobody_else { too_long() } else { busy() }));
@@ -571,6 +491,7 @@ impl Node {
     /// Others have changed something meanwhile: everything begins anew, with fresh values.
     fn run_again(&mut self, id: u64) {
         let now = self.hub.now;
+        self.runs.take_apart(id, false);
         let Some(run) = self.runs.live.get_mut(&id) else { return };
         base::mark!("a_run_begins_anew");
         run.tries += 1;
@@ -609,30 +530,52 @@ impl Node {
     pub(crate) fn tend_runs(&mut self) {
         self.note_busy_scripts();
         let (now, limit) = (self.hub.now, self.hub.config.request_timeout);
-        let waiting =
-            self.runs.live.iter().filter(|(_, run)| matches!(run.stage, Stage::Waiting | Stage::Running));
-        let over = waiting.filter(|(_, run)| now.since(run.since) >= limit);
-        let over = over.map(|(id, run)| (*id, matches!(run.stage, Stage::Running)));
-        for (id, runs) in over.collect::<Vec<(u64, bool)>>() {
+        let is_late = |run: &Run| match run.stage {
+            Stage::Waiting | Stage::Running => now.since(run.since) >= limit,
+            Stage::Fetching(_) => !run.along.is_empty() && now.since(run.tried_at) >= batches::PATIENCE,
+            Stage::Along | Stage::Committing(_) => false,
+        };
+        let late: Vec<u64> =
+            self.runs.live.iter().filter(|(_, run)| is_late(run)).map(|(id, _)| *id).collect();
+        for id in late {
+            // The end of one may have been the beginning of the next.
+            let Some(run) = self.runs.live.get(&id).filter(|run| is_late(run)) else { continue };
+            let error = if matches!(run.stage, Stage::Running) { too_long() } else { busy() };
             self.scripts.abandon(id);
-            self.end_run(id, Err(if runs { too_long() } else { busy() }));
+            self.end_run(id, Err(error));
         }
     }
 
-    fn end_run(&mut self, id: u64, outcome: Result<Vec<Vec<u8>>, Bytes>) {
-        let Some((mut run, next)) = self.runs.remove(id) else { return };
-        run.let_go(&mut self.replicas);
-        let has_done = outcome.as_ref().is_ok_and(|replies| !replies.is_empty());
-        if let (Whose::Client(ticket), [request]) = (run.plan.whose, &run.plan.requests[..])
-            && self.is_slow(self.hub.now.since(run.since))
-        {
-            let words: Vec<&[u8]> = request.words.iter().map(|word| &word[..]).collect();
-            self.note_slow_answer(ticket, run.since, request.spec, &words);
+    fn end_run(&mut self, id: u64, mut outcome: Result<Vec<Vec<u8>>, Bytes>) {
+        let is_batch = self.runs.live.get(&id).is_some_and(|run| !run.along.is_empty());
+        if is_batch && outcome.as_ref().is_err_and(|error| !lanes::is_unknown(error)) {
+            return self.run_one_by_one(id);
         }
-        self.end_run_for(run.plan.whose, outcome);
+        let (mut next, mut clients) = (BTreeSet::new(), BTreeSet::new());
+        let Some(mut first) = self.runs.remove(id, &mut next) else { return };
+        first.let_go(&mut self.replicas);
+        let along: Vec<Run> = first.along.iter().filter_map(|id| self.runs.remove(*id, &mut next)).collect();
+        let has_done = outcome.as_ref().is_ok_and(|replies| !replies.is_empty());
+        for (nth, run) in std::iter::once(&first).chain(&along).enumerate() {
+            let own = match &mut outcome {
+                Ok(replies) if is_batch => Ok(vec![std::mem::take(&mut replies[nth])]),
+                Ok(replies) => Ok(std::mem::take(replies)),
+                Err(error) => Err(error.clone()),
+            };
+            if let (Whose::Client(ticket), [request]) = (run.plan.whose, &run.plan.requests[..]) {
+                if self.is_slow(self.hub.now.since(run.since)) {
+                    self.note_slow_answer(ticket, run.since, request.spec, &words_of(&request.words));
+                }
+                if clients.insert(ticket.client()) {
+                    let now = self.hub.clients.of(ticket).map(|_| self.hub.now);
+                    self.runs.come_anew(ticket.client(), id, now, &mut next);
+                }
+            }
+            self.end_run_for(run.plan.whose, own);
+        }
         // Behind the answer, as in Redis: its client may hear what it has published itself.
         if has_done {
-            self.tell(run.told);
+            self.tell(first.told);
         }
         for id in next {
             self.take_turn(id);

@@ -85,6 +85,11 @@ impl<'a> Split<'a> {
         if matches!(spec.name, "msetnx" | "msetex") { Manner::AllOrNone } else { Manner::Each }
     }
 
+    /// Whether a command is split, changes keys, and does so on each shard whatever it finds on the others.
+    pub fn only_changes(spec: &Spec, words: &[&[u8]]) -> bool {
+        matches!((spec.name, words.len() % 2), ("mset", 1) | ("del" | "unlink", _))
+    }
+
     /// Whether a command of this name is split by its keys.
     pub fn splits(spec: &Spec) -> bool {
         matches!(spec.name, "mset" | "msetnx" | "msetex" | "mget" | "del" | "unlink" | "exists" | "touch")

@@ -345,12 +345,19 @@ impl Node {
             let watched =
                 watched.map(|of| (of.database, Bytes::copy_from_slice(of.key), of.version)).collect();
             let user = self.user_of(slot);
-            let plan = crate::runs::Plan { whose: Whose::Exec(ticket), requests, watched, user, keeps };
+            let plan = crate::runs::Plan {
+                whose: Whose::Exec(ticket),
+                requests,
+                watched,
+                user,
+                keeps,
+                batches: false,
+            };
             return self.start_run(plan);
         }
         let only = only.and_then(|group| Some((group, shards.remove(&group)?)));
         let Some((group, transaction)) = only else {
-            self.commit_by_protocol(After::Exec(ticket), ticket.since(), Manner::Each, shards);
+            self.commit_in_batch(After::Exec(ticket), ticket.since(), Manner::Each, shards);
             return;
         };
         let writes = transaction.commands.iter().any(|invocation| invocation.spec.is_write());

@@ -46,7 +46,8 @@ impl Replica {
     /// Lets go of log entries in memory that no follower is likely to need.
     pub(crate) fn tend_cache(&mut self, config: &crate::Config) {
         let kept = self.raft.log_bytes() as u64;
-        if kept > config.log_cache_bytes {
+        // A copy that is alone keeps them for nobody.
+        if kept > config.log_cache_bytes || self.raft.progress().count() == 1 {
             self.raft.release_cached(self.machine.applied);
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! A message that can't be read is dropped with the rest of its frame and noted: whoever needs an answer asks again.
 
-use crate::broadcast::{Findings, Question};
+use crate::broadcast::{Findings, Question, Serial};
 use crate::everywhere::{Outcome, PageName, Question as PageQuestion};
 use crate::hub::Said;
 use crate::journey::{Errand, Hop};
@@ -85,6 +85,8 @@ pub enum PeerMessage {
     },
     /// A node asks all others, or tells them something.
     Question {
+        /// Its place among those of its sender; none in clusters of the first version.
+        serial: Option<Serial>,
         /// Names the question; 0 wants no answer.
         id: u64,
         /// What is asked.
@@ -133,6 +135,8 @@ pub enum PeerMessage {
     },
     /// About available databases.
     Gossip(gossip::Message),
+    /// For a second, the sender's copies want to be told at once what the receiver commits as their leader.
+    WantNotices,
 }
 
 /// A leadership.
@@ -326,8 +330,9 @@ impl Encode for PeerMessage {
                 encode_session(*session, to);
                 to.u64(*id);
             }
-            PeerMessage::Question { id, question } => {
-                to.u8(12);
+            PeerMessage::Question { serial, id, question } => {
+                to.u8(if serial.is_some() { 23 } else { 12 });
+                serial.iter().for_each(|serial| serial.encode(to));
                 to.u64(*id);
                 question.encode(to);
             }
@@ -375,6 +380,7 @@ impl PeerMessage {
                 name.encode(to);
                 outcome.encode(to);
             }
+            PeerMessage::WantNotices => to.u8(22),
             PeerMessage::Gossip(message) => {
                 to.u8(21);
                 message.encode(to);
@@ -407,7 +413,10 @@ impl Decode for PeerMessage {
                 id: from.u64()?,
             },
             11 => PeerMessage::Offer { session: decode_session(from)?, id: from.u64()? },
-            12 => PeerMessage::Question { id: from.u64()?, question: Question::decode(from)? },
+            kind @ (12 | 23) => {
+                let serial = (kind == 23).then(|| Serial::decode(from)).transpose()?;
+                PeerMessage::Question { serial, id: from.u64()?, question: Question::decode(from)? }
+            }
             13 => PeerMessage::Findings { id: from.u64()?, findings: Findings::decode(from)? },
             14 => {
                 let to = GroupId(from.u32()?);
@@ -430,6 +439,7 @@ impl Decode for PeerMessage {
             },
             19 => PeerMessage::Gather(PageQuestion::decode(from)?),
             20 => PeerMessage::Gathered { name: PageName::decode(from)?, outcome: Outcome::decode(from)? },
+            22 => PeerMessage::WantNotices,
             21 => PeerMessage::Gossip(gossip::Message::decode(from)?),
             _ => return Err(DecodeError::Invalid("a message between nodes")),
         })
@@ -713,9 +723,19 @@ mod tests {
                 PeerMessage::WaitTried { group: GroupId(2), session, id: 8 },
                 "10 02000000 03000000 0500000000000000 0800000000000000",
             ),
+            (PeerMessage::WantNotices, "16"),
+            (
+                PeerMessage::Question {
+                    serial: Some(Serial { start: 6, number: 7 }),
+                    id: 8,
+                    question: Question::Names { kind: subscriptions::Kind::Pattern, pattern: None },
+                },
+                "17 0600000000000000 0700000000000000 0800000000000000 02 02 00",
+            ),
             (PeerMessage::Offer { session, id: 8 }, "0b 03000000 0500000000000000 0800000000000000"),
             (
                 PeerMessage::Question {
+                    serial: None,
                     id: 8,
                     question: Question::Publish {
                         sharded: true,
@@ -727,6 +747,7 @@ mod tests {
             ),
             (
                 PeerMessage::Question {
+                    serial: None,
                     id: 8,
                     question: Question::Names {
                         kind: subscriptions::Kind::Pattern,
@@ -737,6 +758,7 @@ mod tests {
             ),
             (
                 PeerMessage::Question {
+                    serial: None,
                     id: 8,
                     question: Question::Counts {
                         kind: subscriptions::Kind::Channel,

@@ -8,7 +8,7 @@ use crate::progress::{self, Progress, ProgressState};
 use crate::quorum::joint;
 use crate::raft::{Effect, Raft};
 use alloc::vec::Vec;
-use base::{ConfigChange, Entry, Index, Outbox, Payload, ReplicaId, Term, Time};
+use base::{ConfigChange, Entry, Index, NodeId, Outbox, Payload, ReplicaId, Term, Time};
 
 /// Entries on their way from the disk to a follower that is far behind.
 #[derive(Debug, Default)]
@@ -75,6 +75,13 @@ impl Raft {
         self.is_commit_urgent |= self.log.has_config(self.commit.next(), reached);
         self.uncommitted_bytes -= self.log.weight_between(self.commit, reached).min(self.uncommitted_bytes);
         self.commit = reached;
+    }
+
+    /// As leader: has the next flush tell the commit index to the follower on this node, if it is news, even if there is no entry for it.
+    pub fn announce_commit(&mut self, to: NodeId) {
+        for (_, progress) in self.progress.iter_mut().filter(|(peer, _)| peer.node == to) {
+            progress.is_due |= progress.can_learn(self.commit);
+        }
     }
 
     fn commit_to(&mut self, index: Index) {

@@ -13,7 +13,7 @@ pub const INSTRUCTIONS_MAX: u64 = 500_000_000;
 pub const LOAD_INSTRUCTIONS_MAX: u64 = 50_000_000;
 
 /// How many instructions a run may still take once a reply was guessed: it only shows what it will ask for.
-pub(crate) const GUESSING_INSTRUCTIONS_MAX: u64 = 2_000_000;
+pub const GUESSING_INSTRUCTIONS_MAX: u64 = 2_000_000;
 
 /// How much memory Lua may hold in a run.
 pub const MEMORY_BYTES_MAX: usize = 128 << 20;

@@ -7,6 +7,7 @@ use std::path::Path;
 /// Measures now. `dir` is where the data lies. Takes some microseconds.
 pub fn measure(dir: &Path) -> Machine {
     Machine {
+        process_id: std::process::id(),
         memory_bytes: resident_bytes().unwrap_or(0),
         memory_total_bytes: total_bytes(),
         cpu_us: processor_us().unwrap_or((0, 0)),

@@ -59,6 +59,11 @@ pub enum Input {
         /// When the node is answered at the latest.
         deadline: Time,
     },
+    /// This transaction shall wait for nothing any more and not be tried again: what has not prepared it is asked to prevent it.
+    Settle {
+        /// The node's name for it.
+        ticket: u64,
+    },
     /// Shards that stand still may go on.
     GoOn {
         /// The node's name for it.
@@ -268,6 +273,7 @@ impl Core for Gateway {
                 self.begin(now, ticket, parts, deadline, out);
                 self.hold(ticket);
             }
+            Input::Settle { ticket } => self.settle(now, ticket, out),
             Input::GoOn { ticket } => self.go_on(now, ticket, out),
             Input::Read { ticket, parts, deadline } => {
                 self.counters.reads += 1;

@@ -180,12 +180,14 @@ impl<U> Ledger<U> {
         prepared.map(|(id, _)| *id).take(self.prepared)
     }
 
-    /// What takes the prepared ones back, the oldest first.
+    /// What takes the prepared ones back, the youngest first.
     pub fn undos(&self) -> impl Iterator<Item = &U> {
-        self.records.values().filter_map(|record| match &record.state {
+        let undos = self.records.values().rev().filter_map(|record| match &record.state {
             State::Prepared { undo, .. } => Some(undo),
             State::Committed { .. } | State::Aborted(_) => None,
-        })
+        });
+        // Before them stand the outcomes of many seconds.
+        undos.take(self.prepared)
     }
 
     /// Panics naming the broken invariant.

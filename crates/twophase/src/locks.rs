@@ -40,7 +40,8 @@ pub struct LockTable<O> {
 #[derive(Clone, Debug)]
 struct DatabaseLocks<O> {
     whole: BTreeMap<O, Mode>,
-    keys: BTreeMap<Bytes, BTreeMap<O, Mode>>,
+    /// Nearly every key has one holder: a map of its own would take ten times the memory.
+    keys: BTreeMap<Bytes, Vec<(O, Mode)>>,
     /// The strongest mode in which each owner holds some key.
     intentions: BTreeMap<O, Mode>,
 }
@@ -116,7 +117,8 @@ impl<O: Ord + Copy> LockTable<O> {
             match &lock.key {
                 None => raise(&mut database.whole, owner, lock.mode),
                 Some(key) => {
-                    raise(database.keys.entry(key.clone()).or_default(), owner, lock.mode);
+                    let holders = database.keys.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1));
+                    holders.push((owner, lock.mode));
                     raise(&mut database.intentions, owner, lock.mode);
                 }
             }
@@ -133,10 +135,10 @@ impl<O: Ord + Copy> LockTable<O> {
                 }
                 Some(key) => {
                     database.intentions.remove(&owner);
-                    if let Some(holders) = database.keys.get_mut(key.as_ref()) {
-                        holders.remove(&owner);
-                        if holders.is_empty() {
-                            database.keys.remove(key.as_ref());
+                    if let Some((key, mut holders)) = database.keys.remove_entry(key.as_ref()) {
+                        holders.retain(|(holder, _)| *holder != owner);
+                        if !holders.is_empty() {
+                            database.keys.insert(key, holders);
                         }
                     }
                 }
@@ -195,7 +197,7 @@ impl<O: Ord + Copy> LockTable<O> {
     /// The keys of a database that somebody holds alone.
     pub fn changing_keys(&self, database: DatabaseId) -> impl Iterator<Item = &[u8]> {
         let keys = self.databases.get(&database).into_iter().flat_map(|database| &database.keys);
-        let changing = keys.filter(|(_, holders)| holders.values().any(|mode| *mode == Mode::Exclusive));
+        let changing = keys.filter(|(_, holders)| holders.iter().any(|(_, mode)| *mode == Mode::Exclusive));
         changing.map(|(key, _)| &key[..])
     }
 
@@ -216,14 +218,12 @@ impl<O: Ord + Copy> LockTable<O> {
         mode: Mode,
     ) -> impl Iterator<Item = O> + 'a {
         let database = self.databases.get(&database);
-        let finer = database.and_then(|database| match key {
-            // Whoever wants all of it meets whoever intends some of it.
-            None => Some(&database.intentions),
-            Some(key) => database.keys.get(key),
-        });
         let whole = database.map(|database| &database.whole);
-        let both = whole.into_iter().chain(finer).flatten();
-        both.filter(move |(_, held)| held.conflicts(mode)).map(|(owner, _)| *owner)
+        // Whoever wants all of it meets whoever intends some of it.
+        let intentions = database.filter(|_| key.is_none()).map(|database| &database.intentions);
+        let of_database = whole.into_iter().chain(intentions).flatten().map(|(owner, held)| (*owner, *held));
+        let of_key = database.and_then(|database| database.keys.get(key?)).into_iter().flatten().copied();
+        of_database.chain(of_key).filter(move |(_, held)| held.conflicts(mode)).map(|(owner, _)| owner)
     }
 }
 

@@ -4,6 +4,7 @@ use super::gates::{GONE_REPLY, Gates};
 use super::{Machine, Session, State, run_transaction};
 use crate::events::tell_misses;
 use crate::locking::{self, Manner};
+use crate::look_ahead::look_ahead_of;
 use crate::op::{BadBatch, Op};
 use base::codec::Decode;
 use base::{DatabaseId, NodeId, SessionId, UnixMillis};
@@ -140,19 +141,21 @@ impl Shard for Data<'_> {
         }
         let changed = locks.iter().filter(|lock| lock.mode == Mode::Exclusive);
         let keys = changed.filter_map(|lock| Some((lock.database, lock.key.as_deref()?)));
+        look_ahead_of(self.keyspace, &mut keys.clone());
         self.keyspace.begin_tentative(keys);
         self.keyspace.hide_usage(true);
         let mut outcome = Vec::new();
         run_transaction(self.keyspace, None, &transaction, false, self.now, self.seed, &mut outcome);
         self.keyspace.hide_usage(false);
         let before = self.keyspace.end_tentative();
-        // Behind its length, as `run_transaction` writes each.
-        let refusal: &[u8] = b"\x04\0\0\0:0\r\n";
-        if manner == Manner::AllOrNone && outcome.get(1..) == Some(refusal) {
-            self.keyspace.revert(before);
-            return Err(Bytes::from_static(b":0\r\n"));
-        }
-        Ok((outcome.into(), before))
+        let refusal: &[u8] = match manner {
+            // Behind its length, as `run_transaction` writes each.
+            Manner::AllOrNone if outcome.get(1..) == Some(b"\x04\0\0\0:0\r\n") => b":0\r\n",
+            Manner::Batch if outcome.len() > locking::BATCH_REPLIES_BYTES_MAX => b"-TRYAGAIN one by one\r\n",
+            _ => return Ok((outcome.into(), before)),
+        };
+        self.keyspace.revert(before);
+        Err(Bytes::from_static(refusal))
     }
 
     fn commit(&mut self, undo: Before) {

@@ -34,7 +34,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The version of the cluster's behaviour that this release founds; see [`Meta::version`].
-pub const CLUSTER_VERSION: u32 = 1;
+pub const CLUSTER_VERSION: u32 = BATCHES_VERSION;
+/// From this version on there are batches of transactions, notices of commits and numbered questions.
+pub(crate) const BATCHES_VERSION: u32 = 2;
 
 /// The settings that live in meta, by the names under which CONFIG knows them.
 pub mod setting {
@@ -133,7 +135,7 @@ impl Meta {
             databases: databases.collect(),
             next_database: u64::from(DATABASES) + 1,
             settings: settings.into_iter().map(|(key, value)| (key.to_string(), value)).collect(),
-            version: CLUSTER_VERSION,
+            version: config.behaviour,
             users: founding_users(),
             users_epoch: 0,
             programs: Programs::default(),

@@ -20,7 +20,7 @@ fn addresses(host: u32) -> Addresses {
 }
 
 fn founded(shards: u32) -> Meta {
-    let config = Config { addresses: addresses(1), shards, ..Config::default() };
+    let config = Config { addresses: addresses(1), shards, behaviour: 1, ..Config::default() };
     let meta = Meta::founding(&config, 77, [3, 4]);
     meta.check();
     meta

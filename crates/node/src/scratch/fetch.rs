@@ -15,7 +15,7 @@ pub const SCRATCH_BYTES_MAX: u64 = 64 << 20;
 pub fn too_large() -> Bytes {
     Bytes::from(format!(
         "-ERR not executed: more than {SCRATCH_BYTES_MAX} bytes of the values that it reads would have to be copied (scratch-bytes-max): \
-         strings are, and all that another node leads. Send it to the node that leads the shards of its keys (CLUSTER SLOTS names it); a \
+         strings are, and all of which this node has no copy that is up to date. Send it to the node that leads the shards of its keys (CLUSTER SLOTS names it); a \
          plain command has no such limit where its keys share a {{tag}}\r\n"
     ))
 }
@@ -78,12 +78,8 @@ pub struct Answer {
 pub fn look(db: &mut View<'_>, wanted: &Wanted<'_>, version: u64) -> Fetched {
     let Wanted { database, key, what } = *wanted;
     let content = db.kind(key).filter(|_| what != What::Version).map(|kind| {
-        let value = if what == What::Value {
-            db.touch(key);
-            db.share(key).map(Value::Shared)
-        } else {
-            None
-        };
+        db.touch(key);
+        let value = if what == What::Value { db.share(key).map(Value::Shared) } else { None };
         let (expires_at, lives_until) = (db.expires_at(key).flatten(), db.lives_until(key));
         Content { kind, expires_at, lives_until, value }
     });

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// How many keys that aren't held a script may name before it has to stop and wait for them.
-const MISSING_MAX: usize = 4096;
+pub(super) const MISSING_MAX: usize = 4096;
 
 /// Of what a script logs beyond this, nobody hears.
 const LOGGED_BYTES_MAX: usize = 1 << 20;
@@ -60,6 +60,15 @@ pub(crate) struct Told {
     /// What the user may not do.
     pub denied: Vec<(&'static Spec, Vec<Bytes>, Denied)>,
     pub called: Called,
+}
+
+impl Told {
+    /// Whether it matters which script has said what: one was denied something, or together they have said more than one may.
+    pub fn is_personal(&self) -> bool {
+        !self.denied.is_empty()
+            || self.published_bytes > WRITE_BYTES_MAX
+            || self.logged_bytes > LOGGED_BYTES_MAX
+    }
 }
 
 /// The host of one script.

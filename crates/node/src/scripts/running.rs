@@ -32,6 +32,9 @@ pub(crate) struct Running {
     pub replies: Vec<(Ticket, Bytes)>,
 }
 
+/// What the scripts of a batch may take together, in equal shares. One that needs more runs by itself, and holds nobody up.
+const BATCH_INSTRUCTIONS_MAX: u64 = 20_000_000;
+
 /// A run whose scripts are at the driver's.
 #[derive(Debug)]
 pub(crate) struct Away {
@@ -42,11 +45,13 @@ pub(crate) struct Away {
     pub since: Time,
     /// Whether the log has told of it.
     noted: bool,
+    /// Whether they are several clients' or a pipeline's. Those end in a moment, and nobody kills them.
+    is_batch: bool,
 }
 
 impl Away {
     fn new(killed: Arc<AtomicBool>, words: Vec<Bytes>, is_function: bool, since: Time) -> Self {
-        Self { killed, words, is_function, since, noted: false }
+        Self { killed, words, is_function, since, noted: false, is_batch: false }
     }
 }
 
@@ -79,7 +84,7 @@ impl Running {
         let is_such = |away: &&Away| away.is_function == (which == Which::Functions);
         let mut others = false;
         let mut killed = false;
-        for away in self.away.values() {
+        for away in self.away.values().filter(|away| !away.is_batch) {
             if is_such(&away) {
                 away.killed.store(true, Ordering::Relaxed);
                 killed = true;
@@ -113,13 +118,16 @@ impl Node {
         &mut self,
         (run, round): (u64, u32),
         scratch: Box<Scratch>,
-        requests: &[Request],
+        (requests, is_batch): (&[Request], bool),
         (time, seed): (UnixMillis, u64),
         whose: (Option<Arc<crate::users::Access>>, bool),
     ) {
         self.free_memory();
         let killed = Arc::new(AtomicBool::new(false));
-        let limits = Limits { killed: Arc::clone(&killed), ..Limits::default() };
+        let mut limits = Limits { killed: Arc::clone(&killed), ..Limits::default() };
+        if is_batch {
+            limits.instructions = BATCH_INSTRUCTIONS_MAX / requests.len() as u64;
+        }
         let mut steps = Vec::with_capacity(requests.len());
         for (nth, request) in (0..).zip(requests) {
             steps.push(self.step_of(request, crate::op::seed_of(seed, nth), &limits));
@@ -132,7 +140,7 @@ impl Node {
             (scratch, time),
             steps,
             whose,
-            Away::new(killed, words, is_function, self.hub.now),
+            Away { is_batch, ..Away::new(killed, words, is_function, self.hub.now) },
         );
     }
 
@@ -174,11 +182,12 @@ impl Node {
         (user, keeps): (Option<Arc<crate::users::Access>>, bool),
         away: Away,
     ) {
-        let database = match steps.first() {
-            Some(Step::Command(request)) => request.database,
-            Some(Step::Script(script)) => script.database,
-            _ => DatabaseId(0),
+        let database_of = |step: &Step| match step {
+            Step::Command(request) => Some(request.database),
+            Step::Script(script) => Some(script.database),
+            Step::Reply(_) => None,
         };
+        let database = steps.iter().find_map(database_of).unwrap_or_default();
         let databases = self.view.databases.iter();
         let databases = databases.map(|other| other.map(|other| (other, are_alike(database, other))));
         let context = Context {
@@ -187,6 +196,7 @@ impl Node {
             memory_is_full: self.hub.memory.is_full(),
             audience: Audience { monitors: !self.monitors.is_empty(), keeps },
         };
+        let is_batch = away.is_batch;
         self.scripts.away.insert(run, away);
         let task = RunTask {
             run,
@@ -194,6 +204,7 @@ impl Node {
             scratch: Some(scratch),
             time,
             steps,
+            is_batch,
             context: Arc::new(context),
             outcome: Err(Halt::Failed(Bytes::new())),
             told: Told::default(),

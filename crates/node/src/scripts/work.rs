@@ -1,11 +1,13 @@
 //! What a driver carries out away from the engine's thread: commands and scripts on a scratch, and the texts of libraries. It is a
 //! function of what it holds; the driver hands it back when it is done.
 
-use super::desk::{Context, Desk, Told};
-use crate::scratch::{Halt, Request, Scratch};
+use super::desk::{Context, Desk, MISSING_MAX, Told};
+use crate::scratch::{Halt, Needs, Request, Scratch};
 use base::UnixMillis;
 use bytes::Bytes;
+use script::limits::GUESSING_INSTRUCTIONS_MAX;
 use script::{Call, Engine, Library, Outcome, Sha, Stop};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A worker's bench: the state of Lua, with what it has compiled. It belongs to one thread.
@@ -39,6 +41,8 @@ pub(crate) struct RunTask {
     /// At about this time.
     pub time: UnixMillis,
     pub steps: Vec<Step>,
+    /// Whether each was asked for by itself, and so has a moment of its own.
+    pub is_batch: bool,
     pub context: Arc<Context>,
     /// What came of it.
     pub outcome: Result<Vec<Vec<u8>>, Halt>,
@@ -106,17 +110,34 @@ impl RunTask {
             self.outcome = Err(Halt::Failed(crate::runs::unknown_answer()));
             return;
         }
-        let mut replies = Vec::new();
+        self.outcome = self.all_steps(bench);
+    }
+
+    /// Behind a step that has missed keys the others go on, as guesses: what they miss is fetched in the same round.
+    fn all_steps(&mut self, bench: &mut Bench) -> Result<Vec<Vec<u8>>, Halt> {
+        let (mut replies, mut missing) = (Vec::new(), BTreeSet::new());
         for at in 0..self.steps.len() {
             match self.step(at, bench) {
                 Ok(reply) => replies.push(reply),
-                Err(halt) => {
-                    self.outcome = Err(halt);
-                    return;
-                }
+                Err(Halt::Needs(Needs(keys))) => missing.extend(keys),
+                Err(halt) if missing.is_empty() || halt == failed(Stop::Killed) => return Err(halt),
+                Err(Halt::Failed(_)) => break,
+            }
+            if missing.len() > MISSING_MAX {
+                break;
+            }
+            if let Some(Step::Script(next)) = self.steps.get_mut(at + 1)
+                && !missing.is_empty()
+            {
+                next.call.limits.instructions = next.call.limits.instructions.min(GUESSING_INSTRUCTIONS_MAX);
+            }
+            // Scripts name things by the time, and count on no two being equal.
+            let moment = self.scratch.as_mut().and_then(|scratch| scratch.moment.as_mut());
+            if let Some((millis, micros)) = moment.filter(|_| self.is_batch) {
+                (*millis, *micros) = (millis.plus(u64::from(*micros + 1) / 1000), (*micros + 1) % 1000);
             }
         }
-        self.outcome = Ok(replies);
+        if missing.is_empty() { Ok(replies) } else { Err(Halt::Needs(Needs(missing.into_iter().collect()))) }
     }
 
     fn step(&mut self, at: usize, bench: &mut Bench) -> Result<Vec<u8>, Halt> {

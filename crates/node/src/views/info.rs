@@ -101,6 +101,7 @@ fn server(fields: &mut Fields, overview: &Overview, _: &Config) {
     fields.field("redis_git_dirty", 0);
     fields.field("redis_mode", "standalone");
     fields.field("arch_bits", usize::BITS);
+    fields.field("process_id", overview.machine.process_id);
     if let Some(me) = me {
         fields.field("tcp_port", split_address(&me.addresses.client).1);
     }

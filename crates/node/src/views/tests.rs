@@ -90,6 +90,7 @@ fn overview() -> Overview {
         },
         memory: Default::default(),
         machine: Machine {
+            process_id: 4711,
             memory_bytes: 3_500_000,
             memory_total_bytes: 8 << 30,
             cpu_us: (1_500_000, 250_001),
@@ -113,7 +114,7 @@ fn asked(command: &[&str], protocol: Protocol) -> String {
 #[test]
 fn info_is_what_tools_parse() {
     let expected = "\
-        # Server|redis_version:7.2.0|redis_git_sha1:00000000|redis_git_dirty:0|redis_mode:standalone|arch_bits:64|tcp_port:6379|\
+        # Server|redis_version:7.2.0|redis_git_sha1:00000000|redis_git_dirty:0|redis_mode:standalone|arch_bits:64|process_id:4711|tcp_port:6379|\
         server_time_usec:1700000000000000|uptime_in_seconds:90061|uptime_in_days:1||\
         # Clients|connected_clients:1|maxclients:10000|blocked_clients:0|tracking_clients:0|total_blocking_keys:0|total_blocking_keys_on_nokey:0||\
         # Memory|used_memory:10192|used_memory_human:9.95K|used_memory_rss:3500000|used_memory_rss_human:3.34M|\

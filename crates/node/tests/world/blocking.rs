@@ -91,6 +91,19 @@ fn who_has_gone_takes_nothing_with_its_next_command_either() {
     assert_eq!(world.call(pusher, "LLEN l"), ":1\r\n");
 }
 
+/// Found by ioredis's tests: it took the OK for what BLPOP had found, and sent the SET again on its next connection.
+#[test]
+fn nothing_behind_a_command_that_is_never_answered_is_carried_out() {
+    let mut world = World::single();
+    let client = world.connect(1);
+    world.send(client, b"INCR before\r\nBLPOP l 0\r\nSET behind 1\r\n");
+    world.finish(client);
+    world.until_closed(client);
+    assert_eq!(world.take(client), ":1\r\n");
+    let other = world.connect(1);
+    assert_eq!(world.call(other, "EXISTS behind"), ":0\r\n");
+}
+
 #[test]
 fn a_client_is_let_go_on_request() {
     let mut world = World::single();

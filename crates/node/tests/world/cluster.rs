@@ -586,7 +586,7 @@ fn one_cut_link_keeps_no_node_from_any_key() {
 /// told so, because its copies would differ from the others'.
 #[test]
 fn a_newer_behaviour_waits_for_the_last_node_and_then_binds_all() {
-    let mut world = World::cluster(3);
+    let mut world = World::cluster_with(3, node::Config { behaviour: 1, ..crate::common::config() });
     let restart = |world: &mut World, node: u32, behaviour: u32| {
         world.crash(node);
         world.member(node).config.behaviour = behaviour;

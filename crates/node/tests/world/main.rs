@@ -8,6 +8,8 @@ mod answers;
 mod available;
 /// One node.
 mod basics;
+/// Transactions and scripts that go together.
+mod batches;
 /// Clients that wait for something to come.
 mod blocking;
 /// Several nodes.

@@ -405,8 +405,10 @@ fn a_long_pipeline_may_take_longer_than_one_command() {
         World::with(Config { shards: 16, request_timeout: Duration::from_millis(300), ..config() });
     let client = world.connect(1);
     assert_eq!(world.call(client, "MSET a 0 b 0"), "+OK\r\n");
+    // So long that each is a transaction of its own.
+    let long = "x".repeat(200 << 10);
     let pipeline: Vec<u8> =
-        (0..20).flat_map(|number| request(&["MSET", "a", &number.to_string(), "b", "x"])).collect();
+        (0..20).flat_map(|number| request(&["MSET", "a", &number.to_string(), "b", &long])).collect();
     let (began, mut said) = (world.now, String::new());
     world.member(1).disk_answers = Some(0);
     world.send(client, &pipeline);

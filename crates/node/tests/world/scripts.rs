@@ -62,10 +62,10 @@ fn a_script_that_goes_through_many_keys_has_them_fetched_together() {
     assert_eq!(world.member(1).works - before, 2, "once to see which keys it asks for, and once with them");
 }
 
-/// Queues live by this: small scripts on lists of any length. The bound is on what is copied, and where the node of the client leads the shard, nothing
+/// Queues live by this: small scripts on lists of any length. The bound is on what is copied, and where the node of the client has the shard, nothing
 /// is.
 #[test]
-fn a_script_copies_nothing_of_a_list_that_its_node_leads() {
+fn a_script_copies_nothing_of_a_list_of_which_its_node_has_a_copy() {
     let mut world = World::cluster(3);
     let leader = world.leader_of("jobs");
     let (client, elsewhere) = (world.connect(leader), world.connect(leader % 3 + 1));
@@ -75,7 +75,17 @@ fn a_script_copies_nothing_of_a_list_that_its_node_leads() {
         world.call_words(client, &words);
     }
     assert_eq!(eval(&mut world, client, "return redis.call('LLEN', KEYS[1])", &["1", "jobs"]), ":66\r\n");
-    let far = eval(&mut world, elsewhere, "return redis.call('LLEN', KEYS[1])", &["1", "jobs"]);
+    assert_eq!(world.call(client, "RPUSH jobs newest"), ":67\r\n");
+    let pops = crate::common::request(&["EVAL", "return redis.call('RPOP', KEYS[1])", "1", "jobs"]);
+    assert_eq!(world.talk(elsewhere, &pops), "$6\r\nnewest\r\n", "no heartbeat is waited for");
+    // As a node must that has no copy.
+    let third = (leader + 1) % 3 + 1;
+    world.kill(third);
+    world.member(third).config.nearby_bytes_min = u64::MAX;
+    world.restart(third);
+    world.until_ready();
+    let asks_the_leader = world.connect(third);
+    let far = eval(&mut world, asks_the_leader, "return redis.call('LLEN', KEYS[1])", &["1", "jobs"]);
     assert!(far.starts_with("-ERR not executed: ") && far.contains("scratch-bytes-max"), "{far}");
     assert_ne!(shard("jobs"), shard("a"));
     let moved = world.call(client, "RENAME jobs a");

@@ -445,3 +445,15 @@ fn whatever_a_cache_keeps_is_true_in_the_end() {
     }
     assert!(kept > 20 && told > 500, "{kept} {told}");
 }
+
+#[test]
+fn who_reads_through_a_follower_hears_of_a_change_without_waiting_for_a_heartbeat() {
+    let mut world = World::cluster(3);
+    let leader = world.leader_of("k");
+    let (reader, writer) = (world.connect(leader % 3 + 1), world.connect(leader));
+    for command in ["HELLO 3", "CLIENT TRACKING ON", "GET k"] {
+        world.call(reader, command);
+    }
+    assert_eq!(world.talk(writer, b"SET k v\r\n"), "+OK\r\n");
+    assert_eq!(world.take(reader), ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n", "no time has passed");
+}

@@ -102,6 +102,16 @@ impl Gateway {
         }
     }
 
+    /// From now on it only wants an outcome, whichever.
+    pub(super) fn settle(&mut self, now: Time, ticket: u64, out: &mut Outbox<Effect>) {
+        let Some(transaction) = self.transactions.get_mut(&ticket) else { return };
+        if transaction.rests {
+            return self.finish(ticket, Outcome::TryAgain, out);
+        }
+        (transaction.settles_at, transaction.next) = (now, now);
+        self.tend_transaction(now, ticket, out);
+    }
+
     /// Sends what isn't answered, or gives up.
     pub(super) fn tend_transaction(&mut self, now: Time, ticket: u64, out: &mut Outbox<Effect>) {
         let Some(transaction) = self.transactions.get_mut(&ticket) else { return };

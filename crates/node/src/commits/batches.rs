@@ -1,0 +1,271 @@
+//! Group commit for transactions over several shards: those that come to a gateway while another is under way go together, as one
+//! transaction in which each shard carries out their commands in the order in which they came. So they share a round, an entry and a lock,
+//! and those that want the same key don't wait for each other. (`docs/decisions/0020-batches-of-transactions.md`.)
+//!
+//! What it must never do: let one fail for another's sake. Only those go together that depend on the same nodes and have no condition; and a
+//! batch that is refused, or held up, is taken apart once it is sure not to be executed.
+
+use super::{After, Committed};
+use crate::locking::Manner;
+use crate::meta::BATCHES_VERSION;
+use crate::node::Node;
+use crate::op::{Op, Transaction, decode_op, encode_invocation};
+use crate::split::{Split, next_reply};
+use base::{Duration, GroupId, Time};
+use bytes::Bytes;
+use command::{Place, Spec};
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, VecDeque};
+use twophase::gateway::Input;
+
+/// A batch takes no more once its commands are this long, and none that is longer by itself: others wait for what it locks.
+const BYTES_MAX: usize = 128 << 10;
+/// A batch waits for those before it for so long at most.
+const LINGER_MAX: Duration = Duration::from_millis(5);
+/// A batch that is under way for so long is taken apart, unless it turns out to be committed.
+const PATIENCE: Duration = Duration::from_millis(100);
+
+/// The majorities that a transaction needs, in order; each is named by the first shard with its voters.
+type Quorums = SmallVec<[GroupId; 2]>;
+
+/// The batches of a gateway.
+#[derive(Debug, Default)]
+pub(crate) struct Batches {
+    /// Those that haven't left, the oldest first.
+    open: Vec<Open>,
+    /// When those have left that are under way, by their commits.
+    left: BTreeMap<u64, Time>,
+    /// The number of the last that was opened.
+    last: u64,
+    /// Before this every transaction goes by itself: something is in the way, and would hold up the next batch as well.
+    apart_until: Time,
+}
+
+#[derive(Debug)]
+struct Open {
+    number: u64,
+    quorums: Quorums,
+    since: Time,
+    bytes: usize,
+    members: Vec<Member>,
+}
+
+/// A client's transaction, or its command over several shards.
+#[derive(Debug)]
+pub(crate) struct Member {
+    after: After,
+    since: Time,
+    /// Its shards, and how many commands each has.
+    shards: Vec<(GroupId, usize)>,
+    /// These commands, as they are logged.
+    commands: Vec<u8>,
+}
+
+impl Batches {
+    /// When those that are open leave at the latest.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        let first = self.open.first()?;
+        let waits = !self.left.is_empty() && first.bytes < BYTES_MAX;
+        Some(if waits { first.since + LINGER_MAX } else { first.since })
+    }
+
+    /// Which of the open ones takes a transaction that needs these majorities.
+    fn place_for(&self, quorums: &Quorums) -> Option<usize> {
+        self.open.iter().position(|open| open.quorums == *quorums && open.bytes < BYTES_MAX)
+    }
+
+    /// Answers the number of the batch that has taken it.
+    fn add(&mut self, now: Time, quorums: Quorums, member: Member) -> u64 {
+        let place = self.place_for(&quorums).unwrap_or_else(|| {
+            self.last += 1;
+            self.open.push(Open { number: self.last, quorums, since: now, bytes: 0, members: Vec::new() });
+            self.open.len() - 1
+        });
+        let open = &mut self.open[place];
+        open.bytes += member.commands.len();
+        open.members.push(member);
+        open.number
+    }
+}
+
+impl Member {
+    fn new(after: After, since: Time, parts: &BTreeMap<GroupId, Transaction<'_>>) -> Self {
+        let shards = parts.iter().map(|(group, part)| (*group, part.commands.len())).collect();
+        let mut commands = Vec::new();
+        for invocation in parts.values().flat_map(|part| &part.commands) {
+            encode_invocation(&mut commands, invocation);
+        }
+        Self { after, since, shards, commands }
+    }
+
+    /// Adds its commands to what each shard has to do.
+    fn add_to<'a>(&'a self, parts: &mut BTreeMap<GroupId, Transaction<'a>>) {
+        let mut rest = &self.commands[..];
+        for (group, count) in &self.shards {
+            parts.entry(*group).or_default().commands.extend((0..*count).map(|_| {
+                match decode_op(&mut rest) {
+                    Ok(Op::Command(invocation)) => invocation,
+                    _ => unreachable!("the commands were written here"),
+                }
+            }));
+        }
+    }
+
+    /// Takes its replies from the front of each shard's.
+    fn take_replies(&self, replies: &mut BTreeMap<GroupId, Bytes>) -> BTreeMap<GroupId, Bytes> {
+        let take = |(group, count): &(GroupId, usize)| {
+            let all = replies.get_mut(group)?;
+            let behind = (0..*count).fold(&all[..], |rest, _| next_reply(rest).1).len();
+            Some((*group, all.split_to(all.len() - behind)))
+        };
+        self.shards.iter().filter_map(take).collect()
+    }
+}
+
+impl Node {
+    /// Has the shards carry out what a client has asked for, in a batch if that can be: then its number is answered.
+    pub(crate) fn commit_in_batch(
+        &mut self,
+        after: After,
+        since: Time,
+        manner: Manner,
+        parts: BTreeMap<GroupId, Transaction<'_>>,
+    ) -> Option<u64> {
+        let commands = || parts.values().flat_map(|part| &part.commands);
+        let is_plain = manner == Manner::Each
+            && parts.values().all(|part| part.watched.is_empty() && part.effects.is_none())
+            && commands().all(|command| command.spec.place == Place::Keys)
+            && commands().any(|command| command.spec.is_write());
+        let arguments = commands().flat_map(|command| &command.words[1..]);
+        let quorums = self.quorums_for_batch(parts.keys().copied(), arguments, since);
+        let Some(quorums) = quorums.filter(|_| is_plain) else {
+            self.commit_by_protocol(after, since, manner, parts);
+            return None;
+        };
+        Some(self.commits.batches.add(self.hub.now, quorums, Member::new(after, since, &parts)))
+    }
+
+    /// Whether a command over several shards, which came at `since`, goes into this very batch if it is taken now.
+    pub(crate) fn joins_batch(&self, number: u64, since: Time, spec: &Spec, words: &[&[u8]]) -> bool {
+        let batches = &self.commits.batches;
+        let groups = spec.keys(words).into_iter().map(|key| self.view.slots.group_of_key(key));
+        Split::only_changes(spec, words)
+            && (self.quorums_for_batch(groups, &words[1..], since))
+                .and_then(|quorums| batches.place_for(&quorums))
+                .is_some_and(|place| batches.open[place].number == number)
+    }
+
+    /// The majorities of these shards; nothing if a transaction on them with these arguments is to go by itself.
+    fn quorums_for_batch<'a>(
+        &self,
+        groups: impl Iterator<Item = GroupId>,
+        arguments: impl IntoIterator<Item = &'a &'a [u8]>,
+        since: Time,
+    ) -> Option<Quorums> {
+        let now = self.hub.now;
+        // A batch has as much time as the oldest in it; and who looks at a journey wants to see one.
+        if now < self.commits.batches.apart_until
+            || now.since(since) > PATIENCE
+            || self.hub.cluster_version < BATCHES_VERSION
+            || self.hub.journeys.is_on()
+            || arguments.into_iter().map(|word| word.len()).sum::<usize>() > BYTES_MAX
+        {
+            return None;
+        }
+        let mut quorums = Quorums::new();
+        for group in groups {
+            let is_led = self.hub.leaders.get(group.0 as usize)?.missing_since.is_none();
+            let quorum = self.view.quorums.get(&group).filter(|_| is_led)?;
+            if let Err(place) = quorums.binary_search(quorum) {
+                quorums.insert(place, *quorum);
+            }
+        }
+        Some(quorums)
+    }
+
+    /// Lets the open batches leave, if it is time.
+    pub(crate) fn send_batches(&mut self) {
+        let now = self.hub.now;
+        if self.commits.batches.deadline().is_none_or(|at| at > now) {
+            return;
+        }
+        for open in std::mem::take(&mut self.commits.batches.open) {
+            let id = self.send_together(open.members, VecDeque::new());
+            if self.commits.under_way.contains_key(&id) {
+                self.commits.batches.left.insert(id, now);
+            }
+        }
+    }
+
+    /// Begins one transaction of these; `behind` follow one by one when it is over. Answers the commit's number.
+    fn send_together(&mut self, members: Vec<Member>, behind: VecDeque<Member>) -> u64 {
+        let since = members.iter().map(|member| member.since).min().unwrap_or(self.hub.now);
+        let mut parts = BTreeMap::new();
+        members.iter().for_each(|member| member.add_to(&mut parts));
+        let manner = if members.len() > 1 { Manner::Batch } else { Manner::Each };
+        let parts = super::parts_that_change(manner, parts);
+        self.begin_protocol(After::Batch { members, behind }, since, true, parts)
+    }
+
+    /// Has batches that are held up come to an outcome: most of those in them may have nothing to do with what is in the way.
+    pub(crate) fn tend_batches(&mut self) {
+        let now = self.hub.now;
+        while let Some(first) = self.commits.batches.left.first_entry()
+            && now.since(*first.get()) >= PATIENCE
+        {
+            let (ticket, _) = first.remove_entry();
+            let after = self.commits.under_way.get(&ticket).map(|commit| &commit.after);
+            if matches!(after, Some(After::Batch { members, .. }) if members.len() > 1) {
+                self.step_gateway(Input::Settle { ticket });
+            }
+        }
+    }
+
+    /// Tells everybody in a batch what came of it; if it is sure not to be executed, each is tried by itself.
+    pub(super) fn batch_committed(
+        &mut self,
+        id: u64,
+        members: Vec<Member>,
+        mut behind: VecDeque<Member>,
+        mut committed: Committed,
+    ) {
+        self.commits.batches.left.remove(&id);
+        if members.len() > 1 && committed.as_ref().is_err_and(|error| !crate::lanes::is_unknown(error)) {
+            return self.take_apart(members);
+        }
+        let since = if committed.is_ok() { self.hub.now } else { members[0].since };
+        for member in members {
+            let own = match &mut committed {
+                Ok(Some(replies)) => Ok(Some(member.take_replies(replies))),
+                other => other.clone(),
+            };
+            self.tell_committed(id, member.after, own);
+        }
+        while let Some(mut next) = behind.pop_front() {
+            // As for whatever waits on a connection, time counts from the last thing that was done for it.
+            next.since = next.since.max(since);
+            // Looked at here, or thousands that are refused at once would each call this anew.
+            match self.refusal_to_begin(next.shards.iter().map(|(group, _)| *group), next.since) {
+                Some(error) => self.tell_committed(id, next.after, Err(error)),
+                None => {
+                    self.send_together(vec![next], behind);
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Those of one connection go one after the other.
+    fn take_apart(&mut self, members: Vec<Member>) {
+        base::mark!("a_batch_is_taken_apart");
+        self.commits.batches.apart_until = self.hub.now + PATIENCE * 10;
+        let mut by_client = BTreeMap::<_, VecDeque<Member>>::new();
+        for member in members {
+            by_client.entry(self.client_after(&member.after)).or_default().push_back(member);
+        }
+        for mut behind in by_client.into_values() {
+            let first = behind.pop_front();
+            self.send_together(first.into_iter().collect(), behind);
+        }
+    }
+}

@@ -20,6 +20,8 @@ pub mod linearizability;
 pub mod locks;
 /// Terms and commits only grow.
 pub mod logs;
+/// Messages and invalidations come once, in order, and where they must.
+pub mod news;
 /// What is put into a queue is taken out once.
 pub mod queues;
 /// Copies of available databases become equal, and don't grow by themselves.
@@ -73,6 +75,7 @@ pub fn judge(history: &History) -> Vec<Finding> {
         serializability::check,
         locks::check,
         rumours::check,
+        news::check,
     ];
     all.iter().flat_map(|check| check(history)).collect()
 }

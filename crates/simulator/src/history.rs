@@ -2,7 +2,7 @@
 //! that commands may combine them; what happens in one family is independent of every other.
 
 use crate::checkers::linearizability::Call;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// How many keys a family has.
@@ -431,6 +431,8 @@ pub struct History {
     pub leased: Vec<(u64, usize)>,
     /// What was done in an available database.
     pub rumours: Rumours,
+    /// What was pushed to those who listen.
+    pub news: News,
     /// Since when nothing goes wrong any more, and what went wrong is over.
     pub quiet_since: Option<u64>,
     /// Commands sent, of every kind.
@@ -441,4 +443,41 @@ pub struct History {
     pub refused: u64,
     /// Commands of unknown fate.
     pub unknown: u64,
+}
+
+/// What was published and counted, and what was heard of it.
+#[derive(Clone, Debug, Default)]
+pub struct News {
+    /// Whether links lose frames without breaking, also when all is healed: messages aren't sent again.
+    pub is_lossy: bool,
+    /// Every message; it says its place here.
+    pub published: Vec<Published>,
+    /// Every connection that has listened.
+    pub listeners: Vec<Listener>,
+    /// The highest that each counter was acknowledged to be.
+    pub counts: BTreeMap<u64, u64>,
+}
+
+/// A message.
+#[derive(Clone, Copy, Debug)]
+pub struct Published {
+    /// Of which listener.
+    pub by: usize,
+    /// When it was sent.
+    pub called: u64,
+    /// What came of it.
+    pub fate: Fate,
+}
+
+/// A connection that listens, and keeps what it reads.
+#[derive(Clone, Debug, Default)]
+pub struct Listener {
+    /// When it was told that it listens.
+    pub since: u64,
+    /// Whether it was still there when everything had come to rest.
+    pub stayed: bool,
+    /// Messages, in the order in which they came.
+    pub heard: Vec<usize>,
+    /// What it has read of counters, and wasn't told to throw away.
+    pub kept: BTreeMap<u64, u64>,
 }

@@ -10,6 +10,10 @@ use simulator::world::Settings;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+/// As in the server: with the system's, a tenth fewer seeds would fit into the same time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Among so many seeds is one of every style.
 const STYLES_WITHIN: u64 = 300;
 

@@ -115,6 +115,7 @@ pub fn settings(seed: u64) -> Settings {
         log_cache_bytes: rng.between(1, 8) << 10,
         append_bytes_max: *rng.pick(&[1, 300, 4_000, 1 << 20]).unwrap_or(&1),
         snapshot_chunk_bytes: 1 << 10,
+        nearby_bytes_min: if seed.is_multiple_of(3) { u64::MAX } else { 0 },
         lease_reads: rng.chance(5, 6),
         pipeline_order_strict: rng.chance(1, 5),
         version: "simulated",
@@ -147,6 +148,7 @@ fn parts(seed: u64) -> Parts {
         locks: rng.chance(1, 3),
         rumours: rng.chance(1, 2),
         leases: rng.chance(1, 3),
+        listeners: rng.chance(1, 2),
     }
 }
 

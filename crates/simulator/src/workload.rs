@@ -14,6 +14,8 @@ pub mod client;
 pub mod crew;
 /// The trade of those who take locks that end by themselves.
 pub mod leases;
+/// The trade of those who are told things without asking.
+pub mod listeners;
 /// The trade of those who take locks.
 pub mod locks;
 /// The trade of those who fill queues, and wait for them.
@@ -87,6 +89,8 @@ pub struct Parts {
     pub locks: bool,
     /// Those who take locks that end by themselves, and look by scripts whether they still have them.
     pub leases: bool,
+    /// Those who publish, listen, and keep what they have read.
+    pub listeners: bool,
 }
 
 /// How long no answer is within the promise: 5 s, on a clock that may be slow, and the way there and back.
@@ -146,7 +150,7 @@ impl Workload {
             findings: Vec::new(),
         };
         (0..FAMILIES).for_each(|_| workload.add_family());
-        let trades: [(bool, Box<dyn Trade>); 7] = [
+        let trades: [(bool, Box<dyn Trade>); 8] = [
             (parts.queues, Box::new(queues::Queues { apart: parts.apart })),
             (parts.accounts, Box::new(accounts::Accounts::default())),
             (parts.spread, Box::new(accounts::Accounts::spread())),
@@ -154,6 +158,7 @@ impl Workload {
             (parts.rumours, Box::new(rumours::Rumours::default())),
             (parts.locks, Box::new(locks::Locks::default())),
             (parts.leases, Box::new(leases::Leases::default())),
+            (parts.listeners, Box::new(listeners::Listeners::default())),
         ];
         for (_, trade) in trades.into_iter().filter(|(takes_part, _)| *takes_part) {
             let crew = Crew::new(trade, workload.clients(), hosts, &mut rng);

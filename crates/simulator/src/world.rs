@@ -184,7 +184,8 @@ impl<P: Program> World<P> {
             Chances { network: rng.fork(), disk: rng.fork(), driver: rng.fork(), mishaps: rng.fork() };
         let mut hosts_rng = rng.fork();
         let links = Links::new(settings.hosts, settings.harsh, &mut rng.fork());
-        let workload = Workload::new(rng.fork(), settings.clients, settings.hosts, settings.parts);
+        let mut workload = Workload::new(rng.fork(), settings.clients, settings.hosts, settings.parts);
+        workload.history.news.is_lossy = settings.harsh;
         let mut world = Self {
             now: 0,
             queue: Queue::default(),

@@ -9,7 +9,9 @@ use simulator::workload::Parts;
 use simulator::world::Settings;
 
 /// The checkers of what is promised; that a run was too small, say, proves no bug.
-const PROMISES: [&str; 14] = [
+const PROMISES: [&str; 16] = [
+    "rumours",
+    "news",
     "serializability",
     "elections",
     "logs",
@@ -40,6 +42,7 @@ const NOBODY_ELSE: Parts = Parts {
     rumours: false,
     locks: false,
     leases: false,
+    listeners: false,
 };
 
 /// Where what lies on several shards is asked for.
@@ -100,7 +103,7 @@ const FORGOTTEN_VOTE: Case = Case {
         settings.config.bugs.raft.restart_forgets_promise = true;
     },
     seeds: 200,
-    first: 4,
+    first: 129,
     parts: NOBODY_ELSE,
 };
 
@@ -108,7 +111,7 @@ const COMMIT_BY_COUNTING: Case = Case {
     style: Style::NewLeaders,
     bug: |settings| settings.config.bugs.raft.commit_earlier_term_by_counting = true,
     seeds: 300,
-    first: 39,
+    first: 47,
     parts: NOBODY_ELSE,
 };
 
@@ -120,7 +123,7 @@ const LEASE_OVER_PAUSE: Case = Case {
         settings.config.link_silence = Some(settings.config.heartbeat_interval * 2);
     },
     seeds: 40,
-    first: 8,
+    first: 12,
     parts: NOBODY_ELSE,
 };
 
@@ -160,7 +163,7 @@ const WIPED_UNDER_OLD_NAME: Case = Case {
     style: Style::Replacements,
     bug: |settings| settings.bugs.wiped_under_old_name = true,
     seeds: 60,
-    first: 4,
+    first: 5,
     parts: NOBODY_ELSE,
 };
 
@@ -184,7 +187,7 @@ const NOT_PUT_BACK: Case = Case {
     style: Style::Mixed,
     bug: |settings| settings.config.bugs.taken_for_who_has_gone_is_lost = true,
     seeds: 20,
-    first: 1,
+    first: 4,
     parts: Parts { queues: true, ..NOBODY_ELSE },
 };
 
@@ -370,6 +373,30 @@ fn an_offer_that_is_carried_out_twice_is_found() {
 #[test]
 fn a_transaction_that_ignores_what_is_watched_is_found() {
     BLIND_EXEC.is_found();
+}
+
+#[test]
+fn what_was_deleted_in_an_available_database_and_comes_back_is_found() {
+    let case = Case {
+        style: Style::Mixed,
+        bug: |settings| settings.config.bugs.crdt.deletions_are_unseen = true,
+        seeds: 20,
+        first: 1,
+        parts: Parts { rumours: true, ..NOBODY_ELSE },
+    };
+    case.is_found();
+}
+
+#[test]
+fn a_value_that_a_client_keeps_though_it_has_changed_is_found() {
+    let case = Case {
+        style: Style::Mixed,
+        bug: |settings| settings.config.bugs.followers_invalidate_nothing = true,
+        seeds: 20,
+        first: 1,
+        parts: Parts { listeners: true, ..NOBODY_ELSE },
+    };
+    case.is_found();
 }
 
 /// For whoever changes the worlds: says how many of a hundred seeds find each bug.

@@ -292,3 +292,19 @@ fn a_lock_is_held_by_one_over_cuts_pauses_and_new_leaders() {
     });
     holds([1, 2].map(|seed| shared(seed, Parts { locks: true, leases: true, ..Parts::default() })), &plan);
 }
+
+/// Seed 100001: links repeated and reordered frames, and subscribers heard messages twice and out of order.
+#[test]
+fn what_is_published_is_heard_once_and_in_order_whatever_links_repeat() {
+    let parts = Parts { listeners: true, ..Parts::default() };
+    let settings = simulator::world::Settings { harsh: true, parts, ..simulator::run::settings(100_001) };
+    assert_eq!(simulator::run::run_world::<Node>(settings).findings, []);
+}
+
+/// Seed 100074: the first leader outlived a short cut, nobody was elected any more, and all other faults waited for that in vain.
+#[test]
+fn a_world_that_waits_for_new_leaders_gets_some() {
+    let outcome = simulator::run::run::<Node>(100_074, false);
+    assert_eq!(outcome.findings, []);
+    assert!(outcome.size.faults > 12, "{}", outcome.size);
+}

@@ -12,13 +12,17 @@ use crate::history::{Append, Fate, History, Micro};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
 
+/// What a judge says that others have written.
+mod second_opinion;
+
 /// How long after it was sent a transaction of unknown fate may still take effect.
 const AFTERMATH: u64 = 12_000_000_000;
 
 /// Judges all transactions on lists.
 pub fn check(history: &History) -> Vec<Finding> {
     let finding = |text| Finding::new("serializability", text);
-    Judge::new(&history.appends).and_then(|judge| judge.circle()).err().map(finding).into_iter().collect()
+    let ours = Judge::new(&history.appends).and_then(|judge| judge.circle()).err();
+    ours.or_else(|| second_opinion::objection(&history.appends)).map(finding).into_iter().collect()
 }
 
 struct Judge<'a> {

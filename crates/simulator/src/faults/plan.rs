@@ -148,6 +148,8 @@ fn new_leaders(rng: &mut Rng, stage: Stage) -> Vec<Planned> {
         (Fault::NewLeader(group, what, delay_ms), rng.between(200, 1_500))
     });
     plan.extend(slow_network(rng, stage));
+    // One that outlives what befalls it would be the last.
+    plan.extend(every(rng, stage, 4_000, |_| (Fault::Leader(group, OnLeader::Cut(true, false)), 1_200)));
     plan
 }
 

@@ -1,5 +1,6 @@
 //! Those who append to lists and read them, in transactions over lists of different slots: what Elle calls list-append. Every element is
-//! appended once; what is read tells the order. Some act by one plain command, which is a transaction, too.
+//! appended once; what is read tells the order. Some act by one plain command, which is a transaction, too, and some by
+//! a pipeline of scripts, each of which is one.
 
 use super::crew::{Sending, Trade};
 use super::{MILLI, speech};
@@ -13,6 +14,10 @@ const LISTS: usize = 4;
 const TRANSACTIONS: usize = 60;
 /// So many lists are read at once at the end.
 const LAST_READS: usize = 100;
+
+/// Appends each argument to its key, or reads the key where the argument is empty.
+const SCRIPT: &[u8] = b"local replies = {} for i, key in ipairs(KEYS) do replies[i] = ARGV[i] == '' \
+    and redis.call('LRANGE', key, 0, -1) or redis.call('RPUSH', key, ARGV[i]) end return replies";
 
 /// The trade.
 #[derive(Debug, Default)]
@@ -64,6 +69,21 @@ impl Appends {
                 self.put(worker, &[b"LRANGE", &speech::list_key(*key), b"0", b"-1"], what, to);
             }
         }
+    }
+
+    /// A new transaction, as a script.
+    fn put_script(&mut self, worker: usize, now: u64, history: &mut History, to: &mut Sending) {
+        let ops: Vec<Micro> = (0..to.rng.between(1, 4)).map(|_| self.micro(history.lists, to)).collect();
+        let words_of = |micro: &Micro| match micro {
+            Micro::Append { key, element } => (speech::list_key(*key), element.to_string().into_bytes()),
+            Micro::Read { key, .. } => (speech::list_key(*key), Vec::new()),
+        };
+        let (keys, arguments): (Vec<_>, Vec<_>) = ops.iter().map(words_of).unzip();
+        let count = keys.len().to_string();
+        let mut words = vec![b"EVAL", SCRIPT, count.as_bytes()];
+        words.extend(keys.iter().chain(&arguments).map(Vec::as_slice));
+        self.put(worker, &words, What::Exec(history.appends.len()), to);
+        history.appends.push(Append { ops, called: now, returned: None, fate: Fate::Unknown });
     }
 
     fn micro(&mut self, lists: usize, to: &mut Sending) -> Micro {
@@ -136,6 +156,9 @@ impl Trade for Appends {
         if history.appends.len() >= history.lists / LISTS * TRANSACTIONS {
             history.lists += LISTS;
         }
+        if to.rng.chance(1, 6) {
+            return (0..to.rng.between(1, 4)).for_each(|_| self.put_script(worker, now, history, to));
+        }
         let count = if to.rng.chance(1, 5) { 1 } else { to.rng.between(2, 5) };
         let ops: Vec<Micro> = (0..count).map(|_| self.micro(history.lists, to)).collect();
         let number = history.appends.len();
@@ -151,9 +174,6 @@ impl Trade for Appends {
     }
 
     fn last(&mut self, worker: usize, now: u64, history: &mut History, to: &mut Sending) {
-        if worker > 0 {
-            return;
-        }
         if self.begun[worker].take().is_some() {
             self.put(worker, &[b"DISCARD"], What::Aside, to);
         }

@@ -32,6 +32,11 @@ pub trait Trade: fmt::Debug {
         history: &mut History,
     ) -> Result<bool, String>;
 
+    /// Something was pushed to a worker. Whether it is news, and not the answer to a command; or what is wrong with it.
+    fn pushed(&mut self, _worker: usize, _parts: &[Frame], _history: &mut History) -> Result<bool, String> {
+        Ok(false)
+    }
+
     /// No answer will come; `left`: because the client itself has gone.
     fn lost(&mut self, command: usize, left: bool, now: u64, history: &mut History);
 
@@ -195,10 +200,19 @@ impl Crew {
     /// Bytes came.
     pub fn received(&mut self, client: usize, bytes: &[u8], desk: &mut Desk<'_>) {
         let worker = client - self.first;
+        let has_waited = !self.workers[worker].client.pending.is_empty();
         self.workers[worker].client.receive(bytes);
         loop {
             let this = &mut self.workers[worker].client;
-            let wrong = match this.reply() {
+            let reply = this.reply();
+            if let Ok(Some(Frame::Push(parts))) = &reply {
+                match self.trade.pushed(worker, parts, desk.history) {
+                    Ok(true) => continue,
+                    Ok(false) => {}
+                    Err(wrong) => return Self::complain(client, &wrong, desk),
+                }
+            }
+            let wrong = match reply {
                 Ok(None) => break,
                 Ok(Some(frame)) => match this.next_answered(desk.now) {
                     None => format!("a reply to nothing: {frame:?}"),
@@ -223,7 +237,7 @@ impl Crew {
             return Self::complain(client, &wrong, desk);
         }
         let this = &self.workers[worker];
-        if this.client.pending.is_empty() {
+        if has_waited && this.client.pending.is_empty() {
             let at = desk.now + this.rest;
             self.set_alarm(worker, at, desk.orders);
         }

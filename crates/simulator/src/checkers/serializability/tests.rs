@@ -131,3 +131,14 @@ fn what_is_wrong_in_itself_is_said_plainly() {
     let changing = vec![done(0, 9, &[append(1, 10)]), done(0, 9, &[read(1, &[]), read(1, &[10])])];
     assert!(complaint(changing).contains("in between"));
 }
+
+#[test]
+fn the_second_judge_is_told_of_fates_and_of_real_time() {
+    let objection = |all: &[Append]| super::second_opinion::objection(all).unwrap_or_default();
+    let (write, last) = (done(0, 5, &[append(1, 10)]), done(20, 21, &[read(1, &[10])]));
+    assert_eq!(objection(&[write.clone(), done(5, 7, &[read(1, &[])]), last.clone()]), "");
+    assert!(objection(&[write, done(6, 7, &[read(1, &[])]), last.clone()]).contains("realtime"));
+    let perhaps = unknown(0, &[append(1, 10)]);
+    assert_eq!(objection(&[perhaps.clone(), done(6, 7, &[read(1, &[])]), last.clone()]), "");
+    assert!(objection(&[Append { fate: Fate::Refused, ..perhaps }, last]).contains("G1a"));
+}

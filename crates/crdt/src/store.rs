@@ -113,6 +113,11 @@ impl Store {
         &self.context
     }
 
+    /// Batches that have emptied a database of something that hasn't come here. To be taken in doesn't make them seen.
+    pub fn unclaimed(&self) -> impl Iterator<Item = Dots> {
+        self.emptied.iter().map(|emptied| emptied.dots)
+    }
+
     /// A database as commands see and change it. `shown` is what they read: what this store has shown there, and nothing else.
     pub fn view<'a>(&'a mut self, database: DatabaseId, shown: &'a mut dyn Database) -> View<'a> {
         View::new(self, database, shown)

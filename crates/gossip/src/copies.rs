@@ -154,7 +154,7 @@ impl Copies {
         let lacks = lacking(source.context(), &theirs.seen);
         let is_unequal = theirs.seen == *source.context() && theirs.all != source.digest(&Range::WHOLE);
         self.known.insert(from, theirs);
-        if is_unequal {
+        if is_unequal || source.awaits(&lacks) {
             self.fetch(from, source);
         }
         lacks

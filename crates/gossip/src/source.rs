@@ -9,6 +9,12 @@ pub trait Source {
     /// Which changes were seen.
     fn context(&self) -> &Context;
 
+    /// Whether a change among `missing` was applied here and doesn't count as seen, for it rests on others that are missing. Those may be lost
+    /// for good, and to be told it again doesn't help: the ranges of who has seen it do.
+    fn awaits(&self, _missing: &Context) -> bool {
+        false
+    }
+
     /// What lies in a range, in brief. It is asked for that of everything about once a second, so that must not cost much.
     fn digest(&self, range: &Range) -> Digest;
 

@@ -4,13 +4,10 @@
 //! available is available.
 
 use crate::api::Level;
-use crate::hub::Waiter;
 use crate::machine::available::{Available, Word};
 use crate::meta::Meta;
 use crate::meta::databases::is_available;
 use crate::node::{Copy, Node};
-use crate::op::Op;
-use base::codec::Encode;
 use base::{Context, DatabaseId, Dots, Duration, NodeId, Time};
 use command::{Place, Spec};
 use std::borrow::Cow;
@@ -139,7 +136,7 @@ impl Node {
         let mut unheard = others.iter().filter(|node| !lacks.heard.contains(*node)).peekable();
         if missing == 0 && unheard.peek().is_none() {
             self.spreading.filling = Filling::Done;
-            return self.write(self.view.own, Waiter::Nobody, &Op::Word(&Word::Filled.to_bytes()));
+            return self.log_word(&Word::Filled);
         }
         let asks = unheard.any(|node| self.hub.reaches(*node));
         // Who can't be reached and was never heard may have nothing.

@@ -538,6 +538,10 @@ impl Node {
 
     /// Has a group do something: here if its leader is here, or by the lane.
     pub(crate) fn write(&mut self, group: GroupId, waiter: Waiter, op: &Op<'_>) {
+        base::invariant!(
+            "what sessions don't count takes no lane",
+            !matches!(op, Op::Word(_) | Op::Transactional(_))
+        );
         self.keep_order(group);
         self.free_memory_for(group, op);
         if let Some(replica) = leader(&mut self.replicas, &self.lanes, group) {

@@ -146,15 +146,14 @@ impl Node {
             self.meta().map(|meta| meta.placement().clone()).unwrap_or_default();
         let stopping = self.stopping.is_some() || self.hub.clock_off;
         self.tend_snapshots();
+        self.time_out();
         for at in 0..self.replicas.len() {
             let wanted = placements.get(&GroupId(at as u32));
             self.go_on_loading(GroupId(at as u32), |load, hub| load.tend(hub, wanted));
             let Some(replica) = self.replicas[at].live() else { continue };
             replica.tend_install(&mut self.hub, wanted);
             replica.tend_cache(&self.hub.config);
-            replica.time_out(&mut self.hub);
             replica.tend_waitlist(&mut self.hub);
-            replica.tend_locks(&mut self.hub);
             if let Some(keyspace) = replica.machine.keyspace_mut() {
                 keyspace.reclaim(RECLAIMED_PER_TICK);
             }

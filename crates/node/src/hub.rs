@@ -22,6 +22,11 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use storage::{DiskRequest, Op as DiskOp, Token};
 
+/// A node that had no turn for so long, many ticks, has stood still.
+const STANDSTILL: Duration = Duration::from_millis(400);
+/// So long it may take then to hear what has come meanwhile.
+const WAKING: Duration = Duration::from_millis(200);
+
 /// A read that is looked at once more: who asks, what, and how often it may still let others go first.
 pub type ReadAgain = (Waiter, Bytes, u8);
 
@@ -266,6 +271,8 @@ pub struct Hub {
     pub session: SessionId,
     /// The present input's time.
     pub now: Time,
+    /// Until when it catches up with what has happened while it stood still.
+    wakes_until: Time,
     /// Wall time by the monotonic clock.
     pub clock: WallClock,
     /// Chance.
@@ -352,6 +359,7 @@ impl Hub {
             cluster_version: 0,
             session,
             now,
+            wakes_until: Time::ZERO,
             clock: WallClock::new(now, wall),
             rng,
             out: Vec::new(),
@@ -438,8 +446,16 @@ impl Hub {
     /// It is so late now.
     #[inline]
     pub fn set_now(&mut self, now: Time) {
+        if now > self.now.max(self.wakes_until) + STANDSTILL {
+            self.wakes_until = now + WAKING;
+        }
         self.now = self.now.max(now);
         (self.clients.now, self.clients.clock) = (self.now, self.clock);
+    }
+
+    /// Whether the process stood still until a moment ago (stopped, swapped out, its machine paused): what it hears now is old.
+    pub(crate) fn has_just_woken(&self) -> bool {
+        self.now < self.wakes_until
     }
 
     /// The wall clock now.

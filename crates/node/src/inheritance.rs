@@ -5,11 +5,8 @@
 //! An heir must know all that the start has ever told anybody (`crdt`). So it waits until nothing of that is on its way any more, and has then
 //! every node say that it has nothing of it which isn't here.
 
-use crate::hub::Waiter;
 use crate::machine::available::Word;
 use crate::node::Node;
-use crate::op::Op;
-use base::codec::Encode;
 use base::{Duration, NodeId, Origin, Range, Time};
 
 /// After so long nothing is on its way any more that was told by a start which is over, or by a node that is gone.
@@ -54,7 +51,7 @@ impl Node {
             }
         };
         if let Some(word) = word {
-            self.write(self.view.own, Waiter::Nobody, &Op::Word(&word.to_bytes()));
+            self.log_word(&word);
         }
     }
 

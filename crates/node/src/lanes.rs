@@ -6,7 +6,8 @@
 //! every failure, and nothing is done twice.
 //!
 //! A read can't be told to have happened before a write that was sent behind it and may be done by now, nor before another
-//! read behind it that has been answered: such a read isn't sent again but refused with TRYAGAIN.
+//! read behind it that has been answered: such a read isn't sent again but refused with TRYAGAIN. Reads of one connection that are
+//! sent again together are believed together: an answer to the time before may be older than what the first of them has seen since.
 
 use crate::hub::{Hub, Verdict, Waiter, Work};
 use crate::journey::{Errand, Kind, Name};
@@ -28,6 +29,9 @@ const REPEAT: Duration = Duration::from_millis(700);
 /// So many bytes of requests are under way to a leader at most, or one request; the rest waits here. On a link everything waits for what was
 /// sent before it: if that takes longer than an election, nodes that are well give each other up.
 const WINDOW_BYTES: usize = 1 << 20;
+
+/// On the wire, a request's id has [`Waiting::attempt`] above so many bits.
+const ID_BITS: u32 = 56;
 
 /// The requests of this node to one group.
 #[derive(Debug)]
@@ -73,9 +77,22 @@ struct Waiting {
     resent: bool,
     /// Something that the same client sent behind it has been done already: a read can't be done any more.
     overtaken: bool,
+    /// That was a read: what is answered only now may have been seen later than what that one saw.
+    outread: bool,
+    /// How often answers that may still be on their way were declared void.
+    attempt: u8,
 }
 
 impl Waiting {
+    /// What it is called in requests and their answers.
+    fn name(&self) -> u64 {
+        self.id | u64::from(self.attempt) << ID_BITS
+    }
+
+    fn is_read(&self) -> bool {
+        matches!(self.ask, Ask::Read { .. })
+    }
+
     /// The encoded operation or query.
     fn asked(&self) -> &Bytes {
         match &self.ask {
@@ -142,6 +159,8 @@ impl Lane {
             undone: false,
             resent: false,
             overtaken: false,
+            outread: false,
+            attempt: 0,
         });
         self.next_id += 1;
     }
@@ -189,12 +208,12 @@ impl Lane {
             }
             waiting.sent_at = Some(hub.now);
             if hub.journeys.is_on() {
-                hub.follow_request(self.group, &waiting.waiter, waiting.id, leader);
+                hub.follow_request(self.group, &waiting.waiter, waiting.name(), leader);
             }
             due.push(Request {
                 group: self.group,
                 session: hub.session,
-                id: waiting.id,
+                id: waiting.name(),
                 floor,
                 ask: waiting.ask.clone(),
             });
@@ -228,6 +247,15 @@ impl Lane {
                 hub.tell(self.group, waiting.waiter, Verdict::Refused(try_again()));
             }
         }
+        let mut clients = BTreeSet::new();
+        for waiting in self.waiting.iter_mut().filter(|waiting| waiting.sent_at.is_some()) {
+            if let Waiter::Client(ticket) = waiting.waiter
+                && !clients.insert(ticket.client())
+                && waiting.is_read()
+            {
+                waiting.attempt = waiting.attempt.wrapping_add(1);
+            }
+        }
     }
 
     fn take(&mut self, id: u64) -> Option<Waiting> {
@@ -257,14 +285,20 @@ impl Lane {
         }
     }
 
-    fn settle(&mut self, hub: &mut Hub, from: NodeId, id: u64, verdict: Verdict) {
+    fn settle(&mut self, hub: &mut Hub, from: NodeId, name: u64, verdict: Verdict) {
+        let id = name & ((1 << ID_BITS) - 1);
+        let Ok(at) = self.waiting.binary_search_by_key(&id, |waiting| waiting.id) else { return };
+        if self.waiting[at].name() != name {
+            base::mark!("an_answer_to_an_earlier_attempt_is_void");
+            return;
+        }
         let verdict = match verdict {
+            Verdict::Done(_) if self.waiting[at].outread => Verdict::Refused(try_again()),
             Verdict::Done(reply) if is_refusal(&reply) => Verdict::Refused(reply),
             verdict => verdict,
         };
         match verdict {
             Verdict::Elsewhere(_) | Verdict::Gap => {
-                let Ok(at) = self.waiting.binary_search_by_key(&id, |waiting| waiting.id) else { return };
                 let is_gap = matches!(verdict, Verdict::Gap);
                 self.waiting[at].undone = !self.waiting[at].resent;
                 // Only the news of the present target counts; an old one's refusal says nothing about it.
@@ -276,14 +310,14 @@ impl Lane {
                 self.after_gap &= is_gap;
             }
             // What its client has written before may be done elsewhere in the meantime, and then the read must see that.
-            Verdict::Done(_) if self.target != Some(from) && self.is_behind_a_write(id) => {
+            Verdict::Done(_) if self.target != Some(from) && self.is_behind_a_write(at) => {
                 base::mark!("an_old_leaders_answer_misses_a_write");
             }
             // It was asked elsewhere meanwhile, and may have been done there.
             Verdict::Refused(_) | Verdict::Unknown if self.target != Some(from) => {
                 base::mark!("an_old_leader_refuses");
             }
-            Verdict::Refused(error) if error == LOCKED && self.may_ask_again(hub, id) => {
+            Verdict::Refused(error) if error == LOCKED && self.may_ask_again(hub, at) => {
                 base::mark!("a_gateway_asks_again_for_a_lock");
                 let Some(Waiting { waiter, since, ask, .. }) = self.take(id) else { return };
                 let work = match ask {
@@ -299,7 +333,7 @@ impl Lane {
             }
             verdict => {
                 if let Some(waiting) = self.take(id) {
-                    self.note_overtaken(&waiting);
+                    self.note_overtaken(&waiting, matches!(verdict, Verdict::Done(_)));
                     let (sent_at, from) = (waiting.sent_at.unwrap_or(hub.now), u64::from(from.0));
                     let way = [(sent_at, Kind::Asked, from), (hub.now, Kind::Replied, from)];
                     hub.note_slow(self.group, waiting.waiter, waiting.asked(), &way);
@@ -311,8 +345,7 @@ impl Lane {
 
     /// Whether a request that a lock has kept can be put at the lane's end without being overtaken by another of its client, and there is
     /// time.
-    fn may_ask_again(&self, hub: &Hub, id: u64) -> bool {
-        let Ok(at) = self.waiting.binary_search_by_key(&id, |waiting| waiting.id) else { return false };
+    fn may_ask_again(&self, hub: &Hub, at: usize) -> bool {
         let asked = &self.waiting[at];
         let behind = match asked.waiter {
             Waiter::Client(ticket) => self.waiting.range(at + 1..).any(
@@ -333,13 +366,14 @@ impl Lane {
 
     /// Reads before an answered command of their client were done before it, or can't be done any more: a later look would
     /// show what the later command hadn't seen yet.
-    fn note_overtaken(&mut self, answered: &Waiting) {
+    fn note_overtaken(&mut self, answered: &Waiting, is_done: bool) {
         let Waiter::Client(by) = answered.waiter else { return };
         for earlier in self.waiting.iter_mut().take_while(|earlier| earlier.id < answered.id) {
             if let Waiter::Client(ticket) = earlier.waiter
                 && ticket.client() == by.client()
             {
                 earlier.overtaken = true;
+                earlier.outread |= is_done && answered.is_read() && earlier.is_read();
             }
         }
     }
@@ -358,8 +392,7 @@ impl Lane {
     }
 
     /// Whether this is a read, and an earlier write of the same client isn't answered.
-    fn is_behind_a_write(&self, id: u64) -> bool {
-        let Ok(at) = self.waiting.binary_search_by_key(&id, |waiting| waiting.id) else { return false };
+    fn is_behind_a_write(&self, at: usize) -> bool {
         let Waiting { waiter: Waiter::Client(by), ask: Ask::Read { .. }, .. } = &self.waiting[at] else {
             return false;
         };
@@ -378,7 +411,7 @@ impl Lane {
             .iter()
             .filter(|waiting| {
                 // Reads change nothing: without a leader they are as unexecuted as if never sent.
-                let unsent = waiting.sent_at.is_none() || matches!(waiting.ask, Ask::Read { .. });
+                let unsent = waiting.sent_at.is_none() || waiting.is_read();
                 hub.now.since(waiting.since) >= limit || (leaderless && unsent)
             })
             .map(|waiting| waiting.id)

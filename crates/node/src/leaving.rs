@@ -9,11 +9,21 @@ use base::{Duration, NodeId};
 /// A removed node that has heard nobody for so long is needed no more.
 const ALONE: Duration = Duration::from_secs(10);
 
+/// Its last words.
+const REMOVED: &str = "this node was removed from its cluster, or another one took its place: start it with an empty \
+    directory to join anew";
+
 impl Node {
     /// Keeps links with all members, and with nodes that were removed as long as their copies are needed. A removed node goes on until the last of
     /// its copies has left its group and others have all that it has of available databases, and ends then.
     pub(crate) fn tend_leaving(&mut self) {
-        let Some(meta) = self.meta() else { return };
+        let Some(meta) = self.meta() else {
+            // It was removed before it was given anything.
+            if self.dismissed && self.replicas.iter().all(|copy| matches!(copy, Copy::None)) {
+                self.hub.fatal(REMOVED.to_string());
+            }
+            return;
+        };
         let is_needed = |node: NodeId| {
             let copies = self.replicas.iter().filter_map(Copy::as_live);
             copies
@@ -45,11 +55,7 @@ impl Node {
         let mut peers = self.hub.peers.values();
         let mut is_alone = || peers.all(|peer| peer.removed || self.hub.now.since(peer.spoke) > ALONE);
         if is_done || (self.view.removed && is_alone()) {
-            self.hub.fatal(
-                "this node was removed from its cluster, or another one took its place: start it with an empty \
-                 directory to join anew"
-                    .to_string(),
-            );
+            self.hub.fatal(REMOVED.to_string());
         }
     }
 

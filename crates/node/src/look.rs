@@ -275,6 +275,12 @@ impl Node {
                 }
                 continue;
             };
+            if own.raft.is_tail_doubtful() {
+                reasons.push(format!(
+                    "the end of this node's log of {} was unreadable, and isn't made good yet",
+                    group.group
+                ));
+            }
             let membership = own.raft.membership();
             let voters = membership.voters.len();
             let wanted = meta.placement_of(group.group).map_or(1, |wanted| wanted.replicas.len());

@@ -290,7 +290,10 @@ impl Node {
 
     fn beat_heard(&mut self, from: NodeId, wall_ms: u64, leads: Vec<Lead>) {
         let mine = self.hub.wall().0;
-        if let Some(peer) = self.hub.peers.get_mut(&from) {
+        // Beats that have waited here would make every other clock seem behind.
+        if !self.hub.has_just_woken()
+            && let Some(peer) = self.hub.peers.get_mut(&from)
+        {
             if peer.clock_samples.len() == CLOCK_SAMPLES {
                 peer.clock_samples.pop_front();
             }
@@ -325,10 +328,7 @@ impl Node {
         let (wall_ms, reaches) = (self.hub.wall().0, self.hub.talks_with().collect());
         let removed = self.view.removed;
         let message = PeerMessage::Beat(Beat { wall_ms, version, willing, leads, removed, reaches });
-        let peers: Vec<NodeId> = self.hub.peers.keys().copied().collect();
-        for node in peers {
-            self.hub.send(node, &message);
-        }
+        self.hub.send_to_all(&message);
         self.hub.look_for_cuts();
         self.judge_clock();
         self.tend_version();

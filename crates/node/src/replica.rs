@@ -633,24 +633,16 @@ impl Replica {
     // Keeping house.
 
     /// Gives up waiting for what has waited too long; the proposals may still be carried out.
-    pub fn time_out(&mut self, hub: &mut Hub) {
-        let (now, limit) = (hub.now, hub.config.request_timeout);
-        // Who has waited elsewhere before has waited all the same, so everybody's own time counts; but nobody's is looked
-        // at while entries go through at once.
-        if self.inflight.front().is_none_or(|first| now.since(first.since) < STUCK) {
+    pub fn time_out(&mut self, hub: &mut Hub, is_late: impl Fn(Waiter, Time) -> bool) {
+        // Nobody's time is looked at while entries go through at once.
+        if self.inflight.front().is_none_or(|first| hub.now.since(first.since) < STUCK) {
             return;
         }
         for inflight in &mut self.inflight {
             let since = inflight.since;
-            let is_over = |waiter: &Waiter| match waiter {
-                Waiter::Client(ticket)
-                | Waiter::Meta(ticket)
-                | Waiter::Watch(ticket)
-                | Waiter::Exec(ticket) => now.since(ticket.since()) >= limit,
-                // It must hear of what it has proposed whenever that is applied.
-                Waiter::Participant(_) => false,
-                _ => now.since(since) >= limit,
-            };
+            // A participant must hear of what it has proposed whenever that is applied.
+            let is_over =
+                |waiter: &Waiter| !matches!(waiter, Waiter::Participant(_)) && is_late(*waiter, since);
             for waiter in inflight.waiters.iter_mut().filter(|waiter| is_over(waiter)) {
                 hub.tell(self.group, std::mem::replace(waiter, Waiter::Nobody), Verdict::Unknown);
             }

@@ -2,7 +2,7 @@
 //!
 //! A write is proposed if it is the next of its lane, answered from memory if it was done before, and refused if
 //! something before it is missing. While a read of a lane asks a majority, what comes behind it in the lane waits, so
-//! that no later write of the same connection overtakes it.
+//! that nothing of the same connection overtakes it.
 
 use crate::blocking::NOTHING;
 use crate::disk::DiskQueue;
@@ -23,6 +23,8 @@ pub struct Served {
     session: SessionId,
     /// The last write that was proposed here, or applied before this term.
     last: u64,
+    /// The id of the last read that came for the first time.
+    last_read: u64,
     /// What waits behind a read.
     held: VecDeque<Request>,
     /// The highest floor that it has told: for what lies below, nobody waits any more.
@@ -70,21 +72,29 @@ impl Replica {
             let served = Served {
                 session: request.session,
                 last,
+                last_read: 0,
                 held: VecDeque::new(),
                 settled: 0,
                 refused: BTreeMap::new(),
             };
             self.served.insert(request.session.node, served);
         }
-        let is_write = matches!(request.ask, Ask::Write { .. });
         let session = request.session;
-        let waits = self.held_of(session).is_some_and(|held| !held.is_empty())
-            || (is_write && self.asks_majority_for(session.node));
+        let waits =
+            self.held_of(session).is_some_and(|held| !held.is_empty()) || self.would_overtake(hub, &request);
         if !waits {
             _ = self.serve_next(hub, request);
         } else if let Some(served) = self.served.get_mut(&session.node) {
             served.held.push_back(request);
         }
+    }
+
+    /// Whether a read of its lane asks a majority, and this would be done before: all but a read that asks one, too.
+    fn would_overtake(&self, hub: &Hub, request: &Request) -> bool {
+        self.asks_majority_for(request.session.node)
+            && (matches!(request.ask, Ask::Write { .. })
+                || self.raft.lease_read(hub.now).is_ok()
+                || (self.comes_behind_writes(hub, request.session) && !self.is_settled()))
     }
 
     /// Whether clients of this gateway may have written something that is on its way here and that their reads must see. Those of this node
@@ -104,9 +114,9 @@ impl Replica {
         let nodes: Vec<NodeId> =
             self.served.iter().filter(|(_, lane)| !lane.held.is_empty()).map(|(node, _)| *node).collect();
         for node in nodes {
-            while let Some(served) = self.served.get_mut(&node) {
+            while let Some(served) = self.served.get(&node) {
                 let Some(first) = served.held.front() else { break };
-                if matches!(first.ask, Ask::Write { .. }) && self.asks_majority_for(node) {
+                if self.would_overtake(hub, first) {
                     break;
                 }
                 let Some(request) = self.served.get_mut(&node).and_then(|served| served.held.pop_front())
@@ -220,7 +230,8 @@ impl Replica {
             }
             Ask::Read { after, again, query } => {
                 let in_order = *after <= reached && (*again || *after >= served.last);
-                let behind = self.comes_behind_writes(hub, request.session);
+                let behind = self.comes_behind_writes(hub, request.session)
+                    || self.last_placed(request.session.node).is_some();
                 in_order.then(|| self.lane_waits(hub.now, query, false, behind && !self.is_settled()))?
             }
         }
@@ -265,9 +276,12 @@ impl Replica {
             },
             Ask::Read { after, again, query } => {
                 // Frames may arrive in another order than they were sent: what was sent behind it must not come before.
-                if after > reached || (!again && after < served.last) {
+                if after > reached || (!again && (after < served.last || id <= served.last_read)) {
                     hub.tell(self.group, waiter, Verdict::Gap);
                     return;
+                }
+                if !again {
+                    served.last_read = id;
                 }
                 let ordered = self.comes_behind_writes(hub, session);
                 self.read(hub, waiter, query, ordered);

@@ -14,7 +14,7 @@ use crate::op::Op;
 use crate::overview::{AvailableOverview, PeerLag};
 use crate::wire::PeerMessage;
 use base::codec::Encode;
-use base::{Context, Digest, Dots, Duration, NodeId, Origin, Outbox, Range, Term, Time};
+use base::{Context, Digest, Dot, Dots, Duration, NodeId, Origin, Outbox, Range, Term, Time};
 use bytes::Bytes;
 use crdt::{MergeError, Store};
 use gossip::{Config, Delta, Effect, Gossip, Input, Known, Source};
@@ -76,6 +76,10 @@ struct Data<'a> {
 impl Source for Data<'_> {
     fn context(&self) -> &Context {
         self.store.context()
+    }
+
+    fn awaits(&self, missing: &Context) -> bool {
+        self.store.unclaimed().any(|dots| missing.contains(Dot { origin: dots.origin, sequence: dots.first }))
     }
 
     fn digest(&self, range: &Range) -> Digest {
@@ -278,9 +282,17 @@ impl Node {
             if let Word::Delta(bytes) | Word::Range(_, bytes) = &word {
                 self.spreading.delivered_bytes += bytes.len() as u64;
             }
-            if let Some(replica) = self.replicas[self.view.own.0 as usize].live() {
-                replica.write(&mut self.hub, Waiter::Nobody, &Op::Word(&word.to_bytes()));
-            }
+            self.log_word(&word);
+        }
+    }
+
+    /// Gives the own group something to take in, if the disk has room. Never by the lane: a word has no place in a session, and all that came
+    /// behind it there would find a gap (seed 101517).
+    pub(crate) fn log_word(&mut self, word: &Word) {
+        if let Some(replica) = self.replicas[self.view.own.0 as usize].live()
+            && !self.hub.disk.is_full()
+        {
+            replica.write(&mut self.hub, Waiter::Nobody, &Op::Word(&word.to_bytes()));
         }
     }
 

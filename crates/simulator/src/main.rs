@@ -29,6 +29,9 @@ struct Cli {
     /// Tell the story as it happens.
     #[arg(long, short)]
     verbose: bool,
+    /// Tell also all that the client with this number says and hears.
+    #[arg(long, requires = "verbose")]
+    client: Option<usize>,
     /// What goes wrong mostly, instead of what the seed says: mixed, falling-leaders, new-leaders, restarts,
     /// paused-leaders, power-losses, replacements, rotten-tails, wrong-clocks.
     #[arg(long, value_parser = style)]
@@ -58,7 +61,7 @@ fn main() -> ExitCode {
     match (cli.command, cli.seed) {
         (Some(Command::Soak(span)), _) => many(&span, false),
         (Some(Command::Ci(span)), _) => many(&span, true),
-        (None, Some(Seed(seed))) => one(seed, cli.verbose, cli.style),
+        (None, Some(Seed(seed))) => one(seed, cli.verbose, cli.client, cli.style),
         (None, None) => {
             eprintln!("say which seed to run (--seed N), or soak or ci to run many; --help tells more");
             ExitCode::from(2)
@@ -71,8 +74,8 @@ fn style(name: &str) -> Result<Style, String> {
     found.map(|(_, style)| *style).ok_or_else(|| format!("{name} is no style of worlds"))
 }
 
-fn one(seed: u64, verbose: bool, style: Option<Style>) -> ExitCode {
-    let mut settings = Settings { verbose, ..run::settings(seed) };
+fn one(seed: u64, verbose: bool, overheard: Option<usize>, style: Option<Style>) -> ExitCode {
+    let mut settings = Settings { verbose, overheard, ..run::settings(seed) };
     settings.style = style.unwrap_or(settings.style);
     let outcome = run::run_world::<Node>(settings);
     println!("trace {:016x}", outcome.trace);

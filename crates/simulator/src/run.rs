@@ -133,6 +133,7 @@ pub fn settings(seed: u64) -> Settings {
         style: Style::any(&mut rng),
         bugs: Bugs::default(),
         verbose: false,
+        overheard: None,
     }
 }
 

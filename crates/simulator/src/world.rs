@@ -78,6 +78,8 @@ pub struct Settings {
     pub bugs: Bugs,
     /// Whether to tell the story as it happens.
     pub verbose: bool,
+    /// The client of which all that it says and hears is part of the story.
+    pub overheard: Option<usize>,
 }
 
 /// Classic bugs of a driver and its disk; the checkers must find each. Those of a node are in its configuration.

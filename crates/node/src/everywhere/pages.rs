@@ -241,10 +241,12 @@ impl Node {
             }
         }
     }
+}
 
+impl super::Everywhere {
     /// Since when a page is worked on.
     pub(crate) fn page_since(&self, id: u64) -> Option<Time> {
-        Some(self.everywhere.pages.get(&id)?.since)
+        Some(self.pages.get(&id)?.since)
     }
 }
 

@@ -92,3 +92,47 @@ fn who_can_not_take_anything_is_not_asked_again_at_once() {
     lane.answered(&mut hub, LEADER, 3, Verdict::Gap);
     assert!(lane.due(&mut hub, Some(LEADER)).is_empty());
 }
+
+/// Two reads of one client that were sent to the leader.
+fn pipeline() -> (Hub, Lane) {
+    let (mut hub, mut lane) = (hub(), Lane::new(GROUP));
+    let client = connect(&mut hub, 1);
+    (0..2).for_each(|_| read(&mut hub, &mut lane, client));
+    assert_eq!(lane.due(&mut hub, Some(LEADER)).len(), 2);
+    (hub, lane)
+}
+
+fn done(reply: &'static str) -> Verdict {
+    Verdict::Done(Bytes::from_static(reply.as_bytes()))
+}
+
+fn heard(hub: &mut Hub) -> String {
+    let mut out = base::Outbox::new();
+    hub.flush(&mut out);
+    let sent = out.drain().filter_map(|effect| match effect {
+        crate::Effect::Send { bytes, .. } => Some(String::from_utf8_lossy(&bytes).into_owned()),
+        _ => None,
+    });
+    sent.collect()
+}
+
+/// Seed 101536: the second read of a pipeline was done first, and the first saw what was written in between.
+#[test]
+fn a_read_that_is_answered_after_the_next_one_is_not_believed() {
+    let (mut hub, mut lane) = pipeline();
+    lane.answered(&mut hub, LEADER, 2, done("+old\r\n"));
+    lane.answered(&mut hub, LEADER, 1, done("+new\r\n"));
+    let heard = heard(&mut hub);
+    assert!(heard.starts_with("-TRYAGAIN ") && heard.ends_with("+old\r\n"), "{heard}");
+}
+
+#[test]
+fn a_pipeline_is_not_answered_first_by_the_new_leader_and_then_by_the_old() {
+    let (mut hub, mut lane) = pipeline();
+    let next = NodeId(3);
+    let again = lane.due(&mut hub, Some(next));
+    lane.answered(&mut hub, next, again[0].id, done("+new\r\n"));
+    (1..=2).for_each(|id| lane.answered(&mut hub, LEADER, id, done("+old\r\n")));
+    lane.answered(&mut hub, next, again[1].id, done("+new\r\n"));
+    assert_eq!(heard(&mut hub), "+new\r\n+new\r\n");
+}

@@ -375,16 +375,9 @@ impl Replica {
     }
 
     /// Gives up waiting for what has waited too long, and looks at lanes that a lock holds up.
-    pub(crate) fn tend_locks(&mut self, hub: &mut Hub) {
-        let (now, limit) = (hub.now, hub.config.request_timeout);
+    pub(crate) fn tend_locks(&mut self, hub: &mut Hub, is_late: impl Fn(Waiter, Time) -> bool) {
         if !self.transactions.parked.is_empty() {
-            let is_over = |parked: &Parked| {
-                let since = match parked.waiter {
-                    Waiter::Client(ticket) | Waiter::Exec(ticket) | Waiter::Watch(ticket) => ticket.since(),
-                    _ => parked.since,
-                };
-                now.since(since) >= limit
-            };
+            let is_over = |parked: &Parked| is_late(parked.waiter, parked.since);
             let (over, rest) = std::mem::take(&mut self.transactions.parked).into_iter().partition(is_over);
             self.transactions.parked = rest;
             let over: VecDeque<Parked> = over;

@@ -26,6 +26,16 @@ pub(super) struct Read {
     pub(super) turns: u8,
 }
 
+impl Read {
+    /// The node through whose lane it came, if it did.
+    fn gateway(&self) -> Option<NodeId> {
+        match self.waiter {
+            Waiter::Remote { session, .. } => Some(session.node),
+            _ => None,
+        }
+    }
+}
+
 /// What is moved on from one who waits to another comes to rest after so many entries, or is seen on its way.
 const TURNS: u8 = 4;
 
@@ -87,11 +97,18 @@ impl Replica {
         if !is_taken || !waits_alone(hub, read.waiter) {
             read.turns = 0;
         }
-        let behind = (ordered || is_taken) && !self.is_settled();
+        let comes_last = ordered || is_taken;
+        // An earlier read of its lane that still waits would see more than this one, and may be of the same client.
+        let earlier = read.gateway().filter(|_| !comes_last).and_then(|gateway| self.last_placed(gateway));
+        let behind = (comes_last || earlier.is_some()) && !self.is_settled();
         if !self.serves() {
             hub.tell(self.group, read.waiter, Verdict::Elsewhere(Some(Work::Read(read.query))));
         } else if self.hides_query(&read.query, behind) {
             self.keep_waiting(hub, read);
+        } else if let Some((entry, at)) = earlier.filter(|_| self.raft.lease_read(hub.now).is_ok()) {
+            // Not behind all that has come since, or the reads of a busy lane would wait for each other for ever.
+            let reads = self.inflight.get_mut(entry).map_or(&mut self.batch_reads, |entry| &mut entry.reads);
+            reads.insert(at + 1, (reads[at].0, read));
         } else if behind {
             // At its place in the log it needs no lease: the entry is committed after the read was asked for, so it
             // sees all that was done before. An entry that is on its way may have been committed before, and tells
@@ -114,6 +131,14 @@ impl Replica {
         }
     }
 
+    /// Where the last read of this gateway's lane has its place: in which entry under way (the batch is behind them), and as which of its reads.
+    pub(crate) fn last_placed(&self, gateway: NodeId) -> Option<(usize, usize)> {
+        let proposed = self.inflight.iter().map(|entry| &entry.reads).enumerate();
+        proposed.chain([(self.inflight.len(), &self.batch_reads)]).rev().find_map(|(entry, reads)| {
+            Some((entry, reads.iter().rposition(|(_, read)| read.gateway() == Some(gateway))?))
+        })
+    }
+
     /// Whether some read asks a majority at the moment.
     pub fn has_rounds(&self) -> bool {
         !self.rounds.is_empty()
@@ -121,9 +146,7 @@ impl Replica {
 
     /// Whether a read that came through this gateway's lane asks a majority at the moment.
     pub(crate) fn asks_majority_for(&self, gateway: NodeId) -> bool {
-        self.rounds
-            .values()
-            .any(|read| matches!(read.waiter, Waiter::Remote { session, .. } if session.node == gateway))
+        self.rounds.values().any(|read| read.gateway() == Some(gateway))
     }
 
     pub(super) fn attempt(&mut self, hub: &mut Hub, read: Read) {

@@ -5,7 +5,7 @@ use base::{Duration, NodeId};
 use node::Config;
 
 /// A cluster with an available database, and a client of each node in it.
-fn world(nodes: u64) -> (World, Vec<Connection>) {
+pub fn world(nodes: u64) -> (World, Vec<Connection>) {
     let mut world = World::cluster_with(nodes, Config { shards: 2, ..config() });
     let first = world.connect(1);
     assert_eq!(world.call(first, "DATABASE CREATE words MODE available"), ":16\r\n");
@@ -26,7 +26,7 @@ fn at(world: &mut World, node: u32) -> Connection {
 }
 
 /// Waits until all answer the same, and this.
-fn agree(world: &mut World, clients: &[Connection], command: &str, expected: &str) {
+pub fn agree(world: &mut World, clients: &[Connection], command: &str, expected: &str) {
     let mut replies = Vec::new();
     for _ in 0..300 {
         replies = clients.iter().map(|client| world.call(*client, command)).collect();

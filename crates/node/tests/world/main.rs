@@ -40,6 +40,8 @@ mod pubsub;
 mod recovery;
 /// Scripts.
 mod scripts;
+/// What the simulator has found.
+mod seeds;
 /// What concerns several shards.
 mod shards;
 /// Snapshots on the move.

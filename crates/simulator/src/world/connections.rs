@@ -106,6 +106,7 @@ impl<P: Program> World<P> {
 
     fn send(&mut self, client: usize, bytes: Vec<u8>) {
         let Some(connection) = self.connections.current[client] else { return };
+        self.overhear(connection, "says to", &bytes);
         let mut bytes = Bytes::from(bytes);
         // Now and then in two pieces, as the network likes.
         if bytes.len() > 1 && self.chances.network.chance(1, 8) {
@@ -116,6 +117,15 @@ impl<P: Program> World<P> {
         }
         let at = self.arrival(connection, 0);
         self.queue.plan(at, Event::ClientSent { connection, bytes });
+    }
+
+    fn overhear(&mut self, connection: u64, verb: &str, bytes: &[u8]) {
+        if let Some(&Connection { client, host, .. }) = self.connections.open.get(&connection)
+            && self.settings.overheard == Some(client)
+        {
+            let words = String::from_utf8_lossy(bytes).replace("\r\n", " ");
+            self.tell(|| format!("client {client} {verb} host {host}: {words}"));
+        }
     }
 
     pub(super) fn client_sent(&mut self, connection: u64, bytes: Bytes) {
@@ -184,6 +194,7 @@ impl<P: Program> World<P> {
             return self.said_in_vain(connection, bytes);
         };
         if self.connections.current[client] == Some(connection) {
+            self.overhear(connection, "hears from", bytes);
             self.workload.received(client, bytes, self.now, &mut self.orders);
         }
     }

@@ -36,6 +36,8 @@ pub(super) struct Host<P> {
     pub token: u64,
     /// The join under way.
     pub nonce: Option<u128>,
+    /// What its directory is called in joins: as in the server, the same over restarts.
+    pub directory: Option<u128>,
     /// Who is asked next for membership.
     pub next_target: usize,
     pub paused_until: Option<u64>,
@@ -102,6 +104,7 @@ impl<P> Host<P> {
             process: None,
             token: 0,
             nonce: None,
+            directory: None,
             next_target: 0,
             paused_until: None,
             pause_after_turn: false,
@@ -200,6 +203,7 @@ impl<P: Program> World<P> {
         self.tell(|| format!("host {host} starts as node {node}"));
         let this = &mut self.hosts[host];
         (this.node, this.cluster, this.nonce, this.hindered) = (node, cluster, None, self.now);
+        this.directory = None;
         this.disk.failing = this.disk.broken;
         let config = Config {
             addresses: this.addresses.clone(),

@@ -26,7 +26,7 @@ impl<P: Program> World<P> {
             return self.settle(host, &ops, peers);
         }
         let this = &mut self.hosts[host];
-        this.nonce = Some(number(&mut this.rng));
+        this.nonce = Some(*this.directory.get_or_insert_with(|| number(&mut this.rng)));
         let token = this.token;
         self.ask_join(host, token);
     }

@@ -194,6 +194,7 @@ impl<P: Program> World<P> {
         for platter in &this.platters {
             platter.wipe();
         }
+        this.directory = None;
         this.disk.rotten = false;
         this.disk.failing = false;
         this.disk.broken = false;

@@ -1,0 +1,97 @@
+//! What seeds of the simulator have found, each told as the shortest story that shows it: a seed's world changes with every change of the
+//! nodes, and these don't.
+
+use crate::available::{agree, world};
+use crate::common::{World, request};
+use base::{Duration, NodeId};
+use node::Input;
+
+/// Seed 101536. A read waited at the end of the log because somebody else had written through its gateway. Once that write was applied, the
+/// next read of the same client had nothing to wait for, and saw less than the one before it.
+#[test]
+fn of_two_reads_of_a_connection_the_second_sees_what_the_first_saw() {
+    let mut world = World::cluster(3);
+    let key = world.key_led_by(2);
+    world.pass(Duration::from_secs(2));
+    let (reader, neighbour, writer) = (world.connect(1), world.connect(1), world.connect(2));
+    world.member(1).disk_hangs = true;
+    world.member(3).disk_hangs = true;
+    assert_eq!(world.talk(neighbour, &request(&["SET", &key, "old"])), "");
+    world.member(2).disk_hangs = true;
+    assert_eq!(world.talk(writer, &request(&["SET", &key, "new"])), "");
+    assert_eq!(world.talk(reader, &request(&["GET", &key])), "");
+    world.unhang(3);
+    world.settle();
+    assert_eq!((world.take(neighbour), world.take(writer)), ("+OK\r\n".into(), String::new()));
+    assert_eq!(world.talk(reader, &request(&["GET", &key])), "");
+    world.unhang(2);
+    world.settle();
+    assert_eq!(world.take(reader), "$3\r\nnew\r\n".repeat(2));
+}
+
+/// Seed 102601 and six others. A script that had waited for its turn was given all its time anew when it came to the log.
+#[test]
+fn a_script_is_answered_in_time_wherever_it_waits() {
+    let mut world = World::single();
+    let (first, second) = (world.connect(1), world.connect(1));
+    let script = request(&["EVAL", "return redis.call('INCR', KEYS[1])", "1", "a"]);
+    world.send(first, &script);
+    world.pass(Duration::from_millis(100));
+    assert_eq!(world.take(first), ":1\r\n");
+    world.member(1).disk_hangs = true;
+    world.send(first, &script);
+    world.pass(Duration::from_secs(2));
+    world.send(second, &script);
+    world.pass(Duration::from_secs(5));
+    assert!(world.take(second).starts_with("-UNKNOWN "));
+}
+
+/// Seed 103966 and three others. A node that was stopped for longer than a request may take gave a write up a moment before its disk answered;
+/// and took its clock for fast by the beats that had waited.
+#[test]
+fn a_node_that_stood_still_hears_what_has_come_before_it_judges() {
+    let (mut world, clients) = world(3);
+    world.pass(Duration::from_secs(1));
+    world.member(2).disk_hangs = true;
+    assert_eq!(world.talk(clients[1], b"INCR likes\r\n"), "");
+    world.member(2).paused = true;
+    world.pass(Duration::from_secs(5));
+    world.member(2).paused = false;
+    world.pass(Duration::from_millis(30));
+    world.unhang(2);
+    world.pass(Duration::from_secs(1));
+    assert_eq!(world.take(clients[1]), ":1\r\n");
+    let notes = format!("{:?}", world.member(2).notes);
+    assert!(!notes.contains("ahead of the majority"), "{notes}");
+}
+
+/// Seeds 101232 and 102050. A node emptied a database, and was lost with a change that it had never told. Whoever emptied the database after
+/// it had deleted that change, too; the others waited for it, and asked for the same news again and again.
+#[test]
+fn a_flush_counts_as_heard_though_something_that_it_deleted_is_lost() {
+    let (mut world, clients) = world(3);
+    world.pass(Duration::from_secs(1));
+    world.isolate(3);
+    assert_eq!(world.call(clients[2], "SET untold 1"), "+OK\r\n");
+    assert_eq!(world.call(clients[0], "SET told 1"), "+OK\r\n");
+    world.pass(Duration::from_millis(100));
+    world.heal();
+    world.settle();
+    assert_eq!(world.call(clients[2], "FLUSHDB"), "+OK\r\n");
+    world.pass(Duration::from_millis(15));
+    world.crash(3);
+    assert_eq!(world.call(clients[0], "FLUSHDB"), "+OK\r\n");
+    agree(&mut world, &clients[..2], "DBSIZE", ":0\r\n");
+    assert_eq!(world.call(clients[0], "WAIT 1 3000"), ":1\r\n");
+}
+
+/// Seed 101840. A late request to join from the same address took the place of a node that had just been welcomed, which then waited for ever.
+#[test]
+fn a_node_that_is_removed_before_it_has_anything_ends_and_says_why() {
+    let mut world = World::cluster(3);
+    (1..=3).for_each(|node| world.cut(node, 4));
+    let new = world.join();
+    world.give(new, Input::Dismissed { by: NodeId(1) });
+    world.pass(Duration::from_secs(1));
+    assert!(world.member(new).ended.as_ref().is_some_and(|why| why.contains("join anew")));
+}

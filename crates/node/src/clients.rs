@@ -627,15 +627,21 @@ fn note_answer(fate: &mut Fate, reply: &[u8]) {
     }
 }
 
-/// Counts an error reply by its first word. Scripts answer what they like: what is no error's name, or one too many, counts as ERR.
+/// The first word of a reply that is an error. Scripts answer what they like: what is no error's name counts as ERR.
 #[inline]
-fn count_error(errors: &mut BTreeMap<String, u64>, reply: &[u8]) {
-    if let Some((b'-', text)) = reply.split_first() {
-        let word = text.split(|byte| byte.is_ascii_whitespace()).next().unwrap_or_default();
-        let is_name = word.len() <= ERROR_NAME_MAX && word.iter().all(|byte| byte.is_ascii_alphanumeric());
-        let word = std::str::from_utf8(word).ok().filter(|_| is_name);
-        let word = word.filter(|word| errors.len() < ERROR_NAMES_MAX || errors.contains_key(*word));
-        *errors.entry(word.unwrap_or("ERR").to_string()).or_default() += 1;
+pub(crate) fn error_name(reply: &[u8]) -> Option<&str> {
+    let word = reply.strip_prefix(b"-")?.split(u8::is_ascii_whitespace).next()?;
+    let is_name =
+        word.len() <= ERROR_NAME_MAX && word.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
+    Some(std::str::from_utf8(word).ok().filter(|_| is_name).unwrap_or("ERR"))
+}
+
+/// Counts an error reply by its name; one name too many counts as ERR.
+#[inline]
+pub(crate) fn count_error(errors: &mut BTreeMap<String, u64>, reply: &[u8]) {
+    if let Some(name) = error_name(reply) {
+        let has_room = errors.len() < ERROR_NAMES_MAX || errors.contains_key(name);
+        *errors.entry(if has_room { name } else { "ERR" }.to_string()).or_default() += 1;
     }
 }
 

@@ -95,7 +95,7 @@ impl Node {
             self.wait_for_copies(slot, copies.max(0) as usize, until);
             return Ok(());
         }
-        let certain = self.disks_for_certain().saturating_sub(1);
+        let certain = self.database(index).map_or(0, |database| self.copies_for_certain(database));
         self.reply(slot, |reply| reply.count(certain as u64));
         Ok(())
     }
@@ -137,6 +137,11 @@ impl Node {
             replica.map_or(1, |replica| replica.raft.membership().voters.len() / 2 + 1)
         };
         self.view.shards.iter().map(majority).min().unwrap_or(0)
+    }
+
+    /// How many other nodes have for certain what was acknowledged in this database.
+    pub(crate) fn copies_for_certain(&self, database: base::DatabaseId) -> usize {
+        if is_consistent(database) { self.disks_for_certain().saturating_sub(1) } else { 0 }
     }
 
     /// Whether fewer other nodes are certain to have what is acknowledged than the cluster wants.

@@ -373,7 +373,9 @@ fn retell_act(key: &[u8], act: &Act<'_>) -> Option<Option<Line>> {
     let told = match act {
         Act::Tell { .. } | Act::SetUsage { .. } => return Some(None),
         Act::PutString { value, expiry: Expiry::Clear } => line(&[b"SET", key, value]),
-        Act::PutString { value, expiry: Expiry::Keep } => line(&[b"SET", key, value, b"KEEPTTL"]),
+        Act::PutString { value, expiry: Expiry::Keep } | Act::AddToString { sum: value } => {
+            line(&[b"SET", key, value, b"KEEPTTL"])
+        }
         Act::PutString { value, expiry: Expiry::At(at) } => {
             line(&[b"SET", key, value, b"PXAT", at.0.to_string().as_bytes()])
         }
@@ -383,6 +385,16 @@ fn retell_act(key: &[u8], act: &Act<'_>) -> Option<Option<Line>> {
         Act::Rename { to } => line(&[b"RENAME", key, to]),
         Act::SetAdd { members } => line(&[&[b"SADD", key], &members[..]].concat()),
         Act::SetRemove { members } => line(&[&[b"SREM", key], &members[..]].concat()),
+        Act::HashSet { fields, expiry: Expiry::Clear } => {
+            let pairs = fields.iter().flat_map(|(field, value)| line(&[field, value]));
+            line(&[b"HSET", key]).into_iter().chain(pairs).collect()
+        }
+        Act::SortedSetPut { members } => {
+            let pairs =
+                members.iter().flat_map(|(member, score)| line(&[format!("{score:?}").as_bytes(), member]));
+            line(&[b"ZADD", key]).into_iter().chain(pairs).collect()
+        }
+        Act::SortedSetAdd { member, sum } => line(&[b"ZADD", key, format!("{sum:?}").as_bytes(), member]),
         Act::HashRemove { fields } => line(&[&[b"HDEL", key], &fields[..]].concat()),
         Act::SortedSetRemove { members } => line(&[&[b"ZREM", key], &members[..]].concat()),
         _ => return None,

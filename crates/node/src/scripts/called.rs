@@ -2,6 +2,7 @@
 //! it is told once what they did has taken effect.
 
 use crate::api::ClientId;
+use crate::clients::{count_error, error_name};
 use crate::node::Node;
 use base::DatabaseId;
 use bytes::Bytes;
@@ -24,6 +25,10 @@ pub(crate) struct Audience {
 #[derive(Debug, Default)]
 pub(crate) struct Called {
     counts: BTreeMap<CommandId, Count>,
+    /// The errors that scripts have heard and not passed on, by name.
+    errors: BTreeMap<String, u64>,
+    /// The last one that the present script has heard. If it ends with that, it is counted as its reply.
+    last_error: Vec<u8>,
     shown: Vec<(DatabaseId, &'static Spec, Vec<Bytes>)>,
     shown_bytes: usize,
     read: BTreeSet<Bytes>,
@@ -42,6 +47,21 @@ impl Called {
     /// A command was refused before it could be carried out.
     pub fn refused(&mut self, spec: &Spec) {
         self.counts.entry(spec.id).or_default().rejected += 1;
+    }
+
+    /// A script has got this answer.
+    pub fn heard(&mut self, reply: &[u8]) {
+        if error_name(reply).is_some() {
+            count_error(&mut self.errors, &std::mem::replace(&mut self.last_error, reply.to_vec()));
+        }
+    }
+
+    /// A script has ended with this reply.
+    pub fn ended(&mut self, reply: &[u8]) {
+        let last = std::mem::take(&mut self.last_error);
+        if error_name(&last) != error_name(reply) {
+            count_error(&mut self.errors, &last);
+        }
     }
 
     /// A command was carried out.
@@ -100,6 +120,9 @@ impl Node {
         for (id, count) in called.counts {
             let Some(spec) = command::by_id(id) else { continue };
             self.hub.clients.timings.note_called(spec, count.calls, count.failed, count.rejected);
+        }
+        for (name, count) in called.errors {
+            *self.hub.clients.errors.entry(name).or_default() += count;
         }
         for (database, spec, words) in called.shown {
             let words: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();

@@ -2,7 +2,7 @@
 
 use super::called::{Audience, Called};
 use super::work::Script;
-use crate::gateway::WRITE_BYTES_MAX;
+use crate::gateway::{NO_REPLICAS, WRITE_BYTES_MAX};
 use crate::memory::OUT_OF_MEMORY;
 use crate::modes;
 use crate::op::{Invocation, Words};
@@ -34,6 +34,10 @@ pub(crate) struct Context {
     pub databases: Vec<Option<(DatabaseId, bool)>>,
     /// Whether memory was full when it began.
     pub memory_is_full: bool,
+    /// On how many other nodes is for certain what was acknowledged before it.
+    pub copies: usize,
+    /// Whether the cluster wants more than there are (`min-replicas-to-write`).
+    pub lacks_replicas: bool,
     /// Who wants to know what is called.
     pub audience: Audience,
 }
@@ -127,6 +131,9 @@ impl Desk {
         if self.reads_only && (spec.is_write() || spec.flags.has(Flags::MAY_REPLICATE)) {
             return Some("ERR Write commands are not allowed from read-only scripts.".into());
         }
+        if spec.is_write() && self.context.lacks_replicas {
+            return Some(NO_REPLICAS.into());
+        }
         if spec.flags.has(Flags::DENYOOM)
             && self.context.memory_is_full
             && !self.allows_oom
@@ -147,6 +154,7 @@ impl Desk {
         match (spec.name, &words[1..]) {
             ("ping", []) => out.simple("PONG"),
             ("ping", [text]) | ("echo", [text]) => out.bulk(text),
+            ("wait", _) => out.count(self.context.copies as u64),
             ("time", _) => {
                 let (UnixMillis(now), micros) = self.scratch.moment.unwrap_or((self.scratch.now(), 0));
                 out.array(2);
@@ -209,12 +217,14 @@ impl Host for Desk {
         if let Some(error) = self.refusal(spec, words) {
             out.error(error);
             self.told.called.refused(spec);
+            self.told.called.heard(&reply[before..]);
             return Ok(Answer::Known);
         }
         let database = self.database;
         self.carry_out(spec, words, protocol, &mut out)?;
         let failed = reply.get(before) == Some(&b'-');
         self.told.called.done(self.context.audience, database, spec, words, failed);
+        self.told.called.heard(&reply[before..]);
         Ok(if self.missing.is_empty() { Answer::Known } else { Answer::Guessed })
     }
 

@@ -2,6 +2,7 @@
 //! scripts that were run are remembered by the node that ran them.
 
 use super::work::{Program, Script, Step};
+use crate::gateway::NO_REPLICAS;
 use crate::meta::Programs;
 use crate::node::Node;
 use crate::scratch::Request;
@@ -121,6 +122,9 @@ impl Node {
         if let Some(flags) = flags {
             if spec.is_readonly() && !flags.has(Flags::NO_WRITES) {
                 return Err("ERR Can not execute a script with write flag using *_ro command.".into());
+            }
+            if self.lacks_replicas() && !flags.has(Flags::NO_WRITES) {
+                return Err(NO_REPLICAS.into());
             }
             if self.hub.memory.is_full() && !flags.has(Flags::ALLOW_OOM) && !flags.has(Flags::NO_WRITES) {
                 return Err("OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'".into());

@@ -194,6 +194,8 @@ impl Node {
             user,
             databases: databases.collect(),
             memory_is_full: self.hub.memory.is_full(),
+            copies: self.copies_for_certain(database),
+            lacks_replicas: self.lacks_replicas(),
             audience: Audience { monitors: !self.monitors.is_empty(), keeps },
         };
         let is_batch = away.is_batch;

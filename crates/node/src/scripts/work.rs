@@ -161,7 +161,10 @@ impl RunTask {
         match (outcome, halt) {
             (Outcome::Stopped(Stop::Killed), _) => Err(failed(Stop::Killed)),
             (_, Some(halt)) => Err(halt),
-            (Outcome::Replied(reply), None) => Ok(reply),
+            (Outcome::Replied(reply), None) => {
+                self.told.called.ended(&reply);
+                Ok(reply)
+            }
             (Outcome::Stopped(why), None) => Err(failed(why)),
         }
     }

@@ -60,6 +60,9 @@ fn changes_are_told_as_commands_that_do_the_same_at_any_time() {
         ("LMPOP 2 {l}none l RIGHT COUNT 2", "RPOP l 2"),
         ("BLPOP l 0", "LPOP l"),
         ("XADD x 5-1 f v", "XADD x 5-1 f v"),
+        ("EVAL redis.call('INCR',KEYS[1]) 1 i", "SET i 1 KEEPTTL"),
+        ("EVAL redis.call('HSET',KEYS[1],'f','v') 1 h", "HSET h f v"),
+        ("EVAL redis.call('ZADD',KEYS[1],'-inf','m') 1 z", "ZADD z -inf m"),
         ("PUBLISH news it", "PUBLISH news it"),
     ] {
         world.call(client, command);
@@ -78,7 +81,7 @@ fn changes_are_told_as_commands_that_do_the_same_at_any_time() {
 }
 
 /// Commands of all kinds.
-const COMMANDS: [&str; 47] = [
+const COMMANDS: [&str; 49] = [
     "SET K V",
     "SET K V EX 1000",
     "SET K V KEEPTTL GET",
@@ -125,6 +128,8 @@ const COMMANDS: [&str; 47] = [
     "SORT K ALPHA STORE K",
     "EVAL redis.call('SET',KEYS[1],ARGV[1]) 1 K V",
     "EVAL return{redis.pcall('SPOP',KEYS[1]),redis.pcall('RPUSH',KEYS[2],1)} 2 K K",
+    "EVAL return{redis.pcall('HSET',KEYS[1],ARGV[1],1),redis.pcall('INCR',KEYS[1])} 1 K V",
+    "EVAL return{redis.pcall('ZADD',KEYS[1],0.1,ARGV[1]),redis.pcall('ZINCRBY',KEYS[1],0.2,ARGV[2])} 1 K V V",
     "HEXPIRE K 1000 FIELDS 1 V",
 ];
 

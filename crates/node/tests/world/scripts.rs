@@ -431,3 +431,42 @@ fn errors_that_scripts_make_up_are_counted_in_a_bounded_way() {
     assert!(names.len() <= 129, "{}", names.len());
     assert!(names.iter().all(|line| line.matches(':').count() == 1), "{names:?}");
 }
+
+#[test]
+fn a_script_is_no_way_around_min_replicas_to_write() {
+    let mut world = World::single();
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "CONFIG SET min-replicas-to-write 1"), "+OK\r\n");
+    for script in ["return redis.call('SET', 'a', 1)", "#!lua\nreturn 1"] {
+        assert!(eval(&mut world, client, script, &["0"]).starts_with("-NOREPLICAS "), "{script}");
+    }
+    assert_eq!(eval(&mut world, client, "return redis.call('EXISTS', 'a')", &["0"]), ":0\r\n");
+}
+
+#[test]
+fn wait_names_no_copy_that_is_not_there_in_a_script_or_outside() {
+    let mut world = World::cluster(3);
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "DATABASE CREATE mine MODE local"), ":16\r\n");
+    for (database, copies) in [("0", ":1\r\n"), ("mine", ":0\r\n")] {
+        assert_eq!(world.call_words(client, &["SELECT", database]), "+OK\r\n");
+        assert_eq!(world.call(client, "WAIT 1 0"), copies);
+        assert_eq!(eval(&mut world, client, "return redis.call('WAIT', 1, 0)", &["0"]), copies);
+    }
+}
+
+#[test]
+fn an_error_within_a_script_counts_once_whether_it_is_caught_or_not() {
+    let mut world = World::single();
+    let client = world.connect(1);
+    world.call(client, "SET a 1");
+    for script in [
+        "redis.pcall('LLEN', 'a')",
+        "redis.pcall('LLEN', 'a') redis.call('LLEN', 'a')",
+        "redis.pcall('LLEN', 'a') return redis.error_reply('MY_OWN no')",
+    ] {
+        eval(&mut world, client, script, &["0"]);
+    }
+    let counted = [("MY_OWN".to_string(), 1), ("WRONGTYPE".to_string(), 4)];
+    assert_eq!(world.overview(1).counters.errors, counted.into());
+}

@@ -25,6 +25,18 @@ const CLOCK_GROSS_MS: u64 = 30_000;
 /// A wall clock that is this far from where it should be by the monotonic one has been set.
 const CLOCK_JUMP_MS: u64 = 50;
 
+impl Peer {
+    /// Says how far its clock is ahead, if its beats are enough for that.
+    fn estimate_clock(&mut self) {
+        let ahead = self.clock_samples.iter().copied().max();
+        // No beat is so late that it could make up for this.
+        let gross = ahead.is_some_and(|ahead| ahead.unsigned_abs() > CLOCK_GROSS_MS);
+        if self.clock_samples.len() == CLOCK_SAMPLES || gross {
+            self.clock_ahead_ms = ahead;
+        }
+    }
+}
+
 impl Node {
     pub(crate) fn tell_peers(&mut self) {
         let me = self.hub.me;
@@ -298,12 +310,7 @@ impl Node {
                 peer.clock_samples.pop_front();
             }
             peer.clock_samples.push_back(wall_ms as i64 - mine as i64);
-            let ahead = peer.clock_samples.iter().copied().max();
-            // No beat is so late that it could make up for this.
-            let gross = ahead.is_some_and(|ahead| ahead.unsigned_abs() > CLOCK_GROSS_MS);
-            if peer.clock_samples.len() == CLOCK_SAMPLES || gross {
-                peer.clock_ahead_ms = ahead;
-            }
+            peer.estimate_clock();
         }
         for lead in leads {
             if lead.group.0 >= Self::GROUPS_MAX {
@@ -376,6 +383,7 @@ impl Node {
                 for ahead in peer.clock_samples.iter_mut().chain(&mut peer.clock_ahead_ms) {
                     *ahead -= jump;
                 }
+                peer.estimate_clock();
             }
             self.judge_clock();
         }
@@ -419,12 +427,19 @@ impl Node {
         #[cfg(feature = "bugs")]
         let off = off && !self.hub.config.bugs.trusts_any_clock;
         self.weigh_clocks(&ahead, if off { median } else { 0 }, bound);
+        // But while a third isn't heard, the one that is far ahead must not lead: a shard's time never goes back, and what has expired is gone.
+        let is_hasty = ahead.len() == 2 && self.hub.peers.len() > 1 && ahead[0] < -(CLOCK_GROSS_MS as i64);
+        let (off, median, whose) = if is_hasty {
+            (true, ahead[0], "the only other one that it has heard")
+        } else {
+            (off, median, "the majority's")
+        };
         if off != self.hub.clock_off {
             self.hub.clock_off = off;
             (self.next_tick, self.next_beat) = (self.hub.now, self.hub.now);
             let text = if off {
                 format!(
-                    "this node's clock is {} ms {} the majority's: it hands its leaderships over and lets no key expire \
+                    "this node's clock is {} ms {} {whose}: it hands its leaderships over and lets no key expire \
                      until the clock is right",
                     median.abs(),
                     if median > 0 { "behind" } else { "ahead of" }

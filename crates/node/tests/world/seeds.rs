@@ -95,3 +95,32 @@ fn a_node_that_is_removed_before_it_has_anything_ends_and_says_why() {
     world.pass(Duration::from_secs(1));
     assert!(world.member(new).ended.as_ref().is_some_and(|why| why.contains("join anew")));
 }
+
+/// Seed 201739. The clock of a node jumped by hours when it had heard only a few beats since its start, and was cut off. It took those for too
+/// few to judge by, was elected when the cut healed, and moved its shard's time on by all those hours.
+#[test]
+fn a_few_beats_are_enough_to_see_that_a_clock_has_jumped_by_hours() {
+    let mut world = World::cluster(3);
+    world.crash(2);
+    world.restart(2);
+    world.pass(Duration::from_millis(150));
+    world.isolate(2);
+    world.member(2).clock_ahead_ms = 6 * 3_600_000;
+    world.pass(Duration::from_secs(2));
+    let notes = format!("{:?}", world.member(2).notes);
+    assert!(notes.contains("ahead of the majority"), "{notes}");
+}
+
+/// The same where a node starts with such a clock, and only one other is there to compare it with.
+#[test]
+fn of_two_clocks_that_are_hours_apart_the_later_ends_no_key() {
+    let mut world = World::cluster(3);
+    let (client, key) = (world.connect(1), world.key_led_by(2));
+    assert_eq!(world.call(client, &format!("SET {key} v EX 3600")), "+OK\r\n");
+    world.crash(3);
+    world.crash(2);
+    world.member(2).clock_ahead_ms = 6 * 3_600_000;
+    world.restart(2);
+    world.pass(Duration::from_secs(10));
+    assert_eq!(world.call(client, &format!("GET {key}")), "$1\r\nv\r\n");
+}

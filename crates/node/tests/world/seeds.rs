@@ -65,21 +65,22 @@ fn a_node_that_stood_still_hears_what_has_come_before_it_judges() {
     assert!(!notes.contains("ahead of the majority"), "{notes}");
 }
 
-/// Seeds 101232 and 102050. A node emptied a database, and was lost with a change that it had never told. Whoever emptied the database after
-/// it had deleted that change, too; the others waited for it, and asked for the same news again and again.
+/// Seeds 101232 and 102050. A node emptied a database, and was lost with a change that it had never told. So that flush never counted as seen,
+/// nor did any later one that deleted what had come with it; and all asked for the same news again and again.
 #[test]
 fn a_flush_counts_as_heard_though_something_that_it_deleted_is_lost() {
     let (mut world, clients) = world(3);
     world.pass(Duration::from_secs(1));
     world.isolate(3);
     assert_eq!(world.call(clients[2], "SET untold 1"), "+OK\r\n");
-    assert_eq!(world.call(clients[0], "SET told 1"), "+OK\r\n");
     world.pass(Duration::from_millis(100));
     world.heal();
     world.settle();
-    assert_eq!(world.call(clients[2], "FLUSHDB"), "+OK\r\n");
+    let said = world.talk(clients[2], b"MULTI\r\nFLUSHDB\r\nSET told 1\r\nEXEC\r\n");
+    assert!(said.ends_with("*2\r\n+OK\r\n+OK\r\n"), "{said}");
     world.pass(Duration::from_millis(15));
     world.crash(3);
+    agree(&mut world, &clients[..2], "EXISTS told", ":1\r\n");
     assert_eq!(world.call(clients[0], "FLUSHDB"), "+OK\r\n");
     agree(&mut world, &clients[..2], "DBSIZE", ":0\r\n");
     assert_eq!(world.call(clients[0], "WAIT 1 3000"), ":1\r\n");

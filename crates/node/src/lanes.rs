@@ -6,9 +6,10 @@
 //! every failure, and nothing is done twice.
 //!
 //! A read can't be told to have happened before a write that was sent behind it and may be done by now, nor before another
-//! read behind it that has been answered: such a read isn't sent again but refused with TRYAGAIN. Reads of one connection that are
-//! sent again together are believed together: an answer to the time before may be older than what the first of them has seen since.
+//! read behind it that has been answered: such a read isn't sent again but refused with TRYAGAIN. And once a client has the answer
+//! to a read that was sent again, it gets none to what was sent before that: it may be older.
 
+use crate::api::ClientId;
 use crate::hub::{Hub, Verdict, Waiter, Work};
 use crate::journey::{Errand, Kind, Name};
 use crate::machine::gates::GONE_REPLY;
@@ -17,7 +18,7 @@ use crate::replica::locks::LOCKED;
 use crate::wire::{Ask, Request};
 use base::{Duration, GroupId, NodeId, Time};
 use bytes::Bytes;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// After a refusal the lane waits this long for news of a leader before it asks again.
 const PAUSE: Duration = Duration::from_millis(15);
@@ -54,6 +55,10 @@ pub struct Lane {
     /// When such a pause was ended last.
     lifted_at: Option<Time>,
     not_before: Time,
+    /// How often it has begun anew with what is unanswered.
+    rewinds: u64,
+    /// For clients whose reads were sent several times: after how many rewinds that was sent whose answer they got last.
+    believed: BTreeMap<ClientId, u64>,
 }
 
 #[derive(Debug)]
@@ -79,7 +84,7 @@ struct Waiting {
     overtaken: bool,
     /// That was a read: what is answered only now may have been seen later than what that one saw.
     outread: bool,
-    /// How often answers that may still be on their way were declared void.
+    /// Of a client's read: how often the lane has begun anew since it was sent first.
     attempt: u8,
 }
 
@@ -117,6 +122,8 @@ impl Lane {
             after_gap: false,
             lifted_at: None,
             not_before: Time::ZERO,
+            rewinds: 0,
+            believed: BTreeMap::new(),
         }
     }
 
@@ -235,7 +242,11 @@ impl Lane {
                 Ask::Write { .. } => {
                     writers.insert(ticket.client());
                 }
-                Ask::Read { .. } if waiting.overtaken || writers.contains(&ticket.client()) => {
+                Ask::Read { .. }
+                    if waiting.overtaken
+                        || waiting.attempt == u8::MAX
+                        || writers.contains(&ticket.client()) =>
+                {
                     overtaken.push(waiting.id);
                 }
                 Ask::Read { .. } => {}
@@ -247,15 +258,26 @@ impl Lane {
                 hub.tell(self.group, waiting.waiter, Verdict::Refused(try_again()));
             }
         }
-        let mut clients = BTreeSet::new();
-        for waiting in self.waiting.iter_mut().filter(|waiting| waiting.sent_at.is_some()) {
-            if let Waiter::Client(ticket) = waiting.waiter
-                && !clients.insert(ticket.client())
-                && waiting.is_read()
-            {
-                waiting.attempt = waiting.attempt.wrapping_add(1);
+        self.rewinds += 1;
+        let mut readers = BTreeSet::new();
+        for read in self.waiting.iter_mut().filter(|waiting| waiting.is_read() && waiting.sent_at.is_some()) {
+            if let Waiter::Client(ticket) = read.waiter {
+                read.attempt += 1;
+                readers.insert(ticket.client());
             }
         }
+        self.believed.retain(|client, _| readers.contains(client));
+    }
+
+    /// Whether the answer to this attempt of a read counts: not if its client has one already to something that was sent later.
+    fn believe(&mut self, at: usize, attempt: u8) -> bool {
+        let Waiting { waiter: Waiter::Client(ticket), attempt: last @ 1.., .. } = self.waiting[at] else {
+            return true;
+        };
+        let sent_after = self.rewinds - u64::from(last.saturating_sub(attempt));
+        let newest = self.believed.entry(ticket.client()).or_default();
+        *newest = sent_after.max(*newest);
+        *newest == sent_after
     }
 
     fn take(&mut self, id: u64) -> Option<Waiting> {
@@ -288,7 +310,7 @@ impl Lane {
     fn settle(&mut self, hub: &mut Hub, from: NodeId, name: u64, verdict: Verdict) {
         let id = name & ((1 << ID_BITS) - 1);
         let Ok(at) = self.waiting.binary_search_by_key(&id, |waiting| waiting.id) else { return };
-        if self.waiting[at].name() != name {
+        if matches!(verdict, Verdict::Done(_)) && !self.believe(at, (name >> ID_BITS) as u8) {
             base::mark!("an_answer_to_an_earlier_attempt_is_void");
             return;
         }

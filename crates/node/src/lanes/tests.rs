@@ -1,4 +1,4 @@
-use super::{Lane, PAUSE, WINDOW_BYTES};
+use super::{ID_BITS, Lane, PAUSE, REPEAT, WINDOW_BYTES};
 use crate::api::ClientId;
 use crate::api::Config;
 use crate::hub::{Hub, Verdict, Waiter, Work};
@@ -41,7 +41,7 @@ fn a_read_is_not_sent_again_when_a_read_behind_it_has_been_answered() {
     lane.answered(&mut hub, LEADER, 3, Verdict::Done(Bytes::from_static(b"$1\r\nv\r\n")));
     lane.link_lost(LEADER);
     let again: Vec<u64> = lane.due(&mut hub, Some(LEADER)).iter().map(|request| request.id).collect();
-    assert_eq!(again, [2], "only the other client's read may look again");
+    assert_eq!(again, [2 | 1 << ID_BITS], "only the other client's read makes another attempt");
 }
 
 /// Found by ioredis's tests: a pipeline of 600 values of 1 MiB filled the links, heartbeats waited behind it, and a healthy cluster
@@ -135,4 +135,13 @@ fn a_pipeline_is_not_answered_first_by_the_new_leader_and_then_by_the_old() {
     (1..=2).for_each(|id| lane.answered(&mut hub, LEADER, id, done("+old\r\n")));
     lane.answered(&mut hub, next, again[1].id, done("+new\r\n"));
     assert_eq!(heard(&mut hub), "+new\r\n+new\r\n");
+}
+
+#[test]
+fn a_slow_leaders_answers_count_though_the_pipeline_was_sent_again_meanwhile() {
+    let (mut hub, mut lane) = pipeline();
+    hub.set_now(hub.now + REPEAT * 2);
+    assert_eq!(lane.due(&mut hub, Some(LEADER)).len(), 2);
+    (1..=2).for_each(|id| lane.answered(&mut hub, LEADER, id, done("+late\r\n")));
+    assert_eq!(heard(&mut hub), "+late\r\n+late\r\n");
 }

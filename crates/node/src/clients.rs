@@ -636,13 +636,18 @@ pub(crate) fn error_name(reply: &[u8]) -> Option<&str> {
     Some(std::str::from_utf8(word).ok().filter(|_| is_name).unwrap_or("ERR"))
 }
 
-/// Counts an error reply by its name; one name too many counts as ERR.
+/// Counts an error reply by its name.
 #[inline]
 pub(crate) fn count_error(errors: &mut BTreeMap<String, u64>, reply: &[u8]) {
     if let Some(name) = error_name(reply) {
-        let has_room = errors.len() < ERROR_NAMES_MAX || errors.contains_key(name);
-        *errors.entry(if has_room { name } else { "ERR" }.to_string()).or_default() += 1;
+        add_errors(errors, name, 1);
     }
+}
+
+/// Counts so many errors of one name; one name too many counts as ERR.
+pub(crate) fn add_errors(errors: &mut BTreeMap<String, u64>, name: &str, count: u64) {
+    let has_room = errors.len() < ERROR_NAMES_MAX || errors.contains_key(name);
+    *errors.entry(if has_room { name } else { "ERR" }.to_string()).or_default() += count;
 }
 
 fn mark_dirty(dirty: &mut Vec<u32>, client: &mut Client, slot: u32) {

@@ -2,7 +2,7 @@
 //! it is told once what they did has taken effect.
 
 use crate::api::ClientId;
-use crate::clients::{count_error, error_name};
+use crate::clients::{add_errors, count_error, error_name};
 use crate::node::Node;
 use base::DatabaseId;
 use bytes::Bytes;
@@ -122,7 +122,7 @@ impl Node {
             self.hub.clients.timings.note_called(spec, count.calls, count.failed, count.rejected);
         }
         for (name, count) in called.errors {
-            *self.hub.clients.errors.entry(name).or_default() += count;
+            add_errors(&mut self.hub.clients.errors, &name, count);
         }
         for (database, spec, words) in called.shown {
             let words: Vec<&[u8]> = words.iter().map(|word| &word[..]).collect();

@@ -62,7 +62,7 @@ fn a_node_that_stood_still_hears_what_has_come_before_it_judges() {
     world.pass(Duration::from_secs(1));
     assert_eq!(world.take(clients[1]), ":1\r\n");
     let notes = format!("{:?}", world.member(2).notes);
-    assert!(!notes.contains("ahead of the majority"), "{notes}");
+    assert!(!notes.contains("clock"), "{notes}");
 }
 
 /// Seeds 101232 and 102050. A node emptied a database, and was lost with a change that it had never told. So that flush never counted as seen,

@@ -561,7 +561,8 @@ impl World {
         if self.now >= self.next_wall {
             self.next_wall = self.now + Duration::from_secs(1);
             let wall = self.wall();
-            for member in self.members.values_mut().filter(|member| member.node.is_some()) {
+            // Who stands still reads no clock.
+            for member in self.members.values_mut().filter(|member| member.node.is_some() && !member.paused) {
                 member.inbox.push(Input::WallClock(wall.plus(member.clock_ahead_ms)));
             }
         }

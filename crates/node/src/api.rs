@@ -215,6 +215,8 @@ pub struct JoinRequest {
     pub nonce: u128,
     /// Where its clients shall reach it.
     pub addresses: Addresses,
+    /// The first engine of its process, if it is a further one.
+    pub host: Option<NodeId>,
 }
 
 /// Where a node can be reached, each as `host:port`.
@@ -264,6 +266,10 @@ pub struct Machine {
 pub struct Config {
     /// Where it can be reached, as it tells others.
     pub addresses: Addresses,
+    /// Whether the machine's part of them is a guess: it listens on all its addresses, and nobody has named one.
+    pub guesses_address: bool,
+    /// The first engine of its process and where that listens now, if it is a further one.
+    pub host: Option<PeerAddress>,
     /// How many shards a new cluster gets; ignored in one that exists.
     pub shards: u32,
     /// Seed of everything that is chosen by chance.
@@ -414,6 +420,8 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             addresses: Addresses::default(),
+            guesses_address: false,
+            host: None,
             shards: 16,
             seed: 0,
             // Five seconds are promised, the way there and back among them.

@@ -5,23 +5,29 @@
 //!
 //! What it must never do: end a file as if it were whole when it isn't.
 
+/// Snapshots of other nodes.
+mod loans;
 /// All shards at one moment.
 mod moment;
+
+pub(crate) use loans::{Grant, Loan, Wish};
 
 use crate::answers::Answered;
 use crate::api::{ClientId, Effect, Level};
 use crate::clients::{Clients, Ticket};
 use crate::feed::Kept;
-use crate::hub::DiskRead;
-use crate::meta::{Meta, Programs};
+use crate::hub::{DiskRead, Hub};
+use crate::meta::{ENGINES_VERSION, Meta, Programs};
 use crate::node::{Copy, Node};
 use crate::replica::Replica;
-use base::{DatabaseId, Duration, GroupId, Index, Time};
+use crate::wire::{ChunkName, PeerMessage};
+use base::{DatabaseId, Duration, GroupId, Index, NodeId, Time};
 use bytes::Bytes;
 use command::Spec;
 use keyspace::Gatherer;
 use keyspace::rdb::file::{Key, Writer};
 use keyspace::rdb::{VERSION, VERSION_FIELD_EXPIRY, VERSION_REDIS_7_0};
+use loans::Lender;
 use moment::Moment;
 use std::collections::BTreeMap;
 use storage::{DiskRequest, SnapshotId};
@@ -58,6 +64,8 @@ pub(crate) struct Export {
     at: usize,
     next: u32,
     reading: bool,
+    /// Who was asked for which piece and when, if it is read elsewhere.
+    fetching: Option<(NodeId, ChunkName, Time)>,
     /// Read and not handed over yet: a single value may be longer than what may wait for a client.
     unsent: Bytes,
     gatherer: Gatherer,
@@ -79,11 +87,11 @@ impl Export {
 
     /// How far the snapshot is that a part is read from.
     fn look_at(&mut self, at: usize, replica: &Replica) -> Result<(), String> {
-        let Part { group, stage } = self.parts[at];
+        let Part { group, stage, .. } = self.parts[at];
         match stage {
             Stage::Awaited => {}
             Stage::Begun(id) => {
-                self.check_fields(replica)?;
+                self.check_fields(replica.fields_expire())?;
                 if replica.snapshot.id() == id {
                     self.parts[at].stage = Stage::Frozen { id, pieces: replica.snapshot.chunks.len() as u32 };
                 } else if !replica.is_taking_at(id) {
@@ -103,10 +111,28 @@ impl Export {
         Ok(())
     }
 
+    /// Whether a part that no copy here gives can be had.
+    fn look_elsewhere(&mut self, at: usize, hub: &Hub) -> Result<(), String> {
+        let Part { group, stage, is_borrowed, lender, fields_expire } = self.parts[at];
+        if !is_borrowed || hub.cluster_version < ENGINES_VERSION {
+            return Err(format!("this node has no copy of {group} at the moment; ask one that has"));
+        }
+        if self.kept.is_some() {
+            return Err(format!(
+                "only a node that keeps every shard can be followed, and this one has no copy of {group}"
+            ));
+        }
+        match lender.filter(|lender| hub.now.since(lender.heard) > hub.config.request_timeout) {
+            Some(Lender { node, .. }) if !matches!(stage, Stage::Awaited) => {
+                Err(format!("node {node} gives its snapshot of {group} no longer; ask again"))
+            }
+            _ => self.check_fields(fields_expire),
+        }
+    }
+
     /// Whether the file can say that fields of hashes expire, where some do.
-    fn check_fields(&mut self, replica: &Replica) -> Result<(), String> {
+    fn check_fields(&mut self, expires: bool) -> Result<(), String> {
         let version = self.writer.as_ref().map_or(VERSION, Writer::version);
-        let expires = replica.machine.keyspace().is_some_and(keyspace::Keyspace::has_expiring_fields);
         if !expires || version >= VERSION_FIELD_EXPIRY {
             return Ok(());
         }
@@ -146,6 +172,22 @@ impl Export {
 struct Part {
     group: GroupId,
     stage: Stage,
+    /// Whether another node's copy gives it; then which, and whether that has told of fields that expire.
+    is_borrowed: bool,
+    lender: Option<Lender>,
+    fields_expire: bool,
+}
+
+impl Part {
+    fn awaited(group: GroupId) -> Self {
+        Self { group, stage: Stage::Awaited, is_borrowed: false, lender: None, fields_expire: false }
+    }
+}
+
+impl Replica {
+    fn fields_expire(&self) -> bool {
+        self.machine.keyspace().is_some_and(keyspace::Keyspace::has_expiring_fields)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -194,11 +236,12 @@ impl Node {
             greeting,
             databases: databases.collect(),
             moment: Moment::default(),
-            parts: groups.into_iter().map(|group| Part { group, stage: Stage::Awaited }).collect(),
+            parts: groups.into_iter().map(Part::awaited).collect(),
             begun: false,
             at: 0,
             next: 1,
             reading: false,
+            fetching: None,
             unsent: Bytes::new(),
             gatherer: Gatherer::default(),
             moved_at: self.hub.now,
@@ -232,6 +275,9 @@ impl Node {
             return;
         }
         self.go_on_exporting();
+        for job in self.exports.keys().copied().collect::<Vec<u64>>() {
+            self.ask_lenders(job);
+        }
         let now = self.hub.now;
         let mut slow = Vec::new();
         for (job, export) in &mut self.exports {
@@ -259,8 +305,13 @@ impl Node {
         for at in export.at..export.parts.len() {
             let group = export.parts[at].group;
             let replica = self.replicas.get_mut(group.0 as usize).and_then(Copy::live);
-            let Some(replica) = replica.filter(|replica| !replica.is_loading()) else {
-                return Err(format!("this node has no copy of {group} at the moment; ask one that has"));
+            let replica = replica.filter(|replica| !replica.is_loading());
+            if matches!(export.moment, Moment::Awaited { .. }) {
+                export.parts[at].is_borrowed = replica.is_none() && group != self.view.own;
+            }
+            let Some(replica) = replica.filter(|_| !export.parts[at].is_borrowed) else {
+                export.look_elsewhere(at, &self.hub)?;
+                continue;
             };
             // What is being read isn't replaced, unless the log grows out of all bounds.
             replica.piece_served_at = self.hub.now;
@@ -286,13 +337,25 @@ impl Node {
                 return Ok(());
             }
         }
-        while let Some(Part { group, stage: Stage::Frozen { id, pieces }, .. }) =
+        self.read_next_piece(job)
+    }
+
+    /// Asks for the piece that comes next, or ends the file.
+    fn read_next_piece(&mut self, job: u64) -> Result<(), String> {
+        let Some(export) = self.exports.get_mut(&job) else { return Ok(()) };
+        while let Some(Part { group, stage: Stage::Frozen { id, pieces }, is_borrowed, lender, .. }) =
             export.parts.get(export.at).copied()
         {
             if export.next < pieces {
                 let number = export.next;
                 export.next += 1;
                 export.reading = true;
+                if let Some(Lender { node, .. }) = lender.filter(|_| is_borrowed) {
+                    let name = ChunkName { group, index: id.index, term: id.term, number };
+                    export.fetching = Some((node, name, self.hub.now));
+                    self.hub.send(node, &PeerMessage::ChunkRequest(name));
+                    return Ok(());
+                }
                 let token = self.hub.disk_token();
                 self.hub.disk_reads.insert(token, DiskRead::Export(job));
                 let read = DiskRequest::ReadChunk { token, group, snapshot: id, number };

@@ -218,6 +218,8 @@ pub struct LeaderHint {
     pub heard: Time,
     /// Since when nobody is known to lead, as judged by the gateway.
     pub missing_since: Option<Time>,
+    /// On how many disks at least what it acknowledges is, as a leader last said.
+    pub majority: Option<u32>,
 }
 
 /// Who waits for a write to the disk.

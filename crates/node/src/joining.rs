@@ -3,7 +3,7 @@
 use crate::api::{Effect, JoinReply, JoinRequest, Level, PeerAddress};
 use crate::clients::Ticket;
 use crate::hub::Waiter;
-use crate::meta::{MetaCommand, MetaOutcome};
+use crate::meta::{ENGINES_VERSION, MetaCommand, MetaOutcome};
 use crate::node::Node;
 use crate::op::Op;
 use base::codec::{Decode, DecodeError, Decoder, Encode};
@@ -29,6 +29,15 @@ fn outcome_of(reply: Bytes) -> Result<(MetaOutcome, Index), DecodeError> {
 
 impl Node {
     pub(crate) fn asked_to_join(&mut self, ticket: u64, request: JoinRequest) {
+        if request.host.is_some() && self.hub.cluster_version < ENGINES_VERSION {
+            // Otherwise this node hasn't heard enough yet, and is asked again.
+            if self.hub.peers.values().any(|peer| (1..ENGINES_VERSION).contains(&peer.version)) {
+                let why =
+                    "some nodes are of a release that knows one engine only: bring all to this release first";
+                self.hub.out.push(Effect::JoinReply { ticket, reply: JoinReply::Refused(why.into()) });
+            }
+            return;
+        }
         let command = MetaCommand::AddNode { request: request.clone() }.to_bytes();
         self.joins.insert(ticket, request);
         self.ensure_group(GroupId::META);

@@ -9,8 +9,8 @@ use base::{Duration, NodeId};
 /// A removed node that has heard nobody for so long is needed no more.
 const ALONE: Duration = Duration::from_secs(10);
 
-/// Its last words.
-const REMOVED: &str = "this node was removed from its cluster, or another one took its place: start it with an empty \
+/// The last words of a node that was removed.
+pub const REMOVED: &str = "this node was removed from its cluster, or another one took its place: start it with an empty \
     directory to join anew";
 
 impl Node {

@@ -87,6 +87,8 @@ pub mod migration;
 mod modes;
 /// Clients that are shown what others send.
 pub mod monitor;
+/// A node at other addresses than before.
+mod moving;
 /// Composition and dispatch.
 pub mod node;
 /// Followers that want to hear at once what is committed.
@@ -153,5 +155,6 @@ pub mod views;
 
 pub use api::{Config, Effect, Input};
 pub use keyspace::rdb;
+pub use leaving::REMOVED;
 pub use node::Node;
 pub use resp;

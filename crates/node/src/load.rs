@@ -144,6 +144,7 @@ impl Node {
 
     /// A piece has come from another copy, or that one hasn't it.
     pub(crate) fn piece_arrived(&mut self, from: NodeId, name: ChunkName, bytes: Option<Bytes>) {
+        self.borrowed_piece_arrived(from, name, bytes.as_ref());
         let live = self.replicas.get_mut(name.group.0 as usize).and_then(Copy::live);
         match live.filter(|replica| !replica.is_loading()) {
             Some(replica) => replica.piece_arrived(&mut self.hub, from, name, bytes),

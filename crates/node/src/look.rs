@@ -203,6 +203,7 @@ impl Node {
                 let me = id == self.hub.me;
                 NodeOverview {
                     id,
+                    host: member.host,
                     addresses: member.addresses.clone(),
                     linked: me || self.hub.reaches(id),
                     silent_ms: peer.map_or(0, |peer| now.since(peer.heard).as_millis() as u64),

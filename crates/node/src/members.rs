@@ -21,6 +21,11 @@ const HEARD_OUT: Duration = Duration::from_secs(2);
 const HANDED_REST: Duration = Duration::from_secs(3);
 
 impl Replica {
+    /// How many voters must have what is acknowledged.
+    pub(crate) fn majority(&self) -> u32 {
+        self.raft.membership().voters.len() as u32 / 2 + 1
+    }
+
     /// One step towards the wanted membership, if this copy leads and nothing else is under way.
     pub(crate) fn tend_members(&mut self, hub: &mut Hub, wanted: &Placement) {
         if !self.serves() || self.raft.membership().is_joint() || self.raft.transferring_to().is_some() {
@@ -84,8 +89,11 @@ impl Replica {
                 return None;
             }
             let mut steps: Vec<ConfigStep> = new_voters.into_iter().map(ConfigStep::AddVoter).collect();
+            // A new voter that hasn't heard, or forgets, that the joint step is over needs the old majority's votes: those copies go later.
+            let are_needed = old_voters.len() * 2 >= membership.voters.len();
             steps.extend(old_voters.into_iter().map(|replica| {
-                let stays = wanted.learners.contains(&replica) || self.must_hear(hub, wanted, replica);
+                let stays =
+                    are_needed || wanted.learners.contains(&replica) || self.must_hear(hub, wanted, replica);
                 if stays { ConfigStep::AddLearner(replica) } else { ConfigStep::Remove(replica) }
             }));
             return Some(change(steps));

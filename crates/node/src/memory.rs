@@ -100,6 +100,13 @@ pub struct Limits {
     pub clients: Share,
 }
 
+impl Limits {
+    /// What holds for each of the engines of one process, whose memory is one.
+    pub fn shared_by(self, engines: usize) -> Self {
+        Self { bytes: self.bytes.div_ceil(engines as u64), ..self }
+    }
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Self {

@@ -385,7 +385,7 @@ impl Node {
         let closing = meta.databases().values().any(|record| record.closing().is_some());
         let listening = meta.events();
         let encodings = crate::views::config::encodings::of(meta);
-        let memory = crate::views::config::memory::of(meta);
+        let memory = crate::views::config::memory::of(meta).shared_by(meta.engines_with(self.hub.me));
         let durability = crate::views::config::durability::of(meta);
         let removed = self.dismissed || meta.is_removed(self.hub.me);
         let leaving = self.dismissed || meta.nodes().keys().any(|node| meta.is_removed(*node));

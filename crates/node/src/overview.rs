@@ -56,6 +56,8 @@ pub struct Overview {
 pub struct NodeOverview {
     /// Who.
     pub id: NodeId,
+    /// The first engine of its process, if it is a further one.
+    pub host: Option<NodeId>,
     /// Where.
     pub addresses: Addresses,
     /// Whether this node has a link to it (true for itself).

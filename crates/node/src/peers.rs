@@ -3,12 +3,13 @@
 use crate::api::{Effect, Level, PeerAddress};
 use crate::hub::{Clocks, Peer, Verdict, Waiter};
 use crate::machine::{Machine, State, WallClock};
+use crate::meta::ENGINES_VERSION;
 use crate::node::{Copy, Node};
 use crate::release;
 use crate::replica::Replica;
 use crate::transfer::serve_piece;
 use crate::waitlist::WaitToken;
-use crate::wire::{Answer, Beat, Lead, PeerMessage};
+use crate::wire::{Answer, Beat, Lead, PeerMessage, Request};
 use base::codec::{Decode, Decoder};
 use base::{GroupId, NodeId, ReplicaId, UnixMillis};
 use bytes::Bytes;
@@ -40,8 +41,10 @@ impl Peer {
 impl Node {
     pub(crate) fn tell_peers(&mut self) {
         let me = self.hub.me;
+        let host = self.hub.config.host.as_ref();
+        let others = self.view.addresses.iter().filter(|peer| peer.node != me);
         let others: Vec<PeerAddress> =
-            self.view.addresses.iter().filter(|peer| peer.node != me).cloned().collect();
+            others.map(|peer| host.filter(|host| host.node == peer.node).unwrap_or(peer).clone()).collect();
         let now = self.hub.now;
         for peer in &others {
             self.hub.peers.entry(peer.node).or_insert_with(|| Peer::new(now));
@@ -114,29 +117,15 @@ impl Node {
     fn peer_message(&mut self, from: NodeId, message: PeerMessage) {
         match message {
             PeerMessage::Raft { group, message } => self.raft_message(from, group, message),
-            PeerMessage::Beat(beat) => {
-                if let Some(peer) = self.hub.peers.get_mut(&from) {
-                    (peer.version, peer.willing, peer.removed) = (beat.version, beat.willing, beat.removed);
-                    peer.reaches = beat.reaches;
-                }
-                self.beat_heard(from, beat.wall_ms, beat.leads);
+            PeerMessage::Beat(beat) => self.beat_heard(from, beat),
+            PeerMessage::Majority(majority) => {
+                let led = self.hub.leaders.iter_mut().filter(|hint| hint.node == Some(from));
+                led.for_each(|hint| hint.majority = Some(majority));
             }
-            PeerMessage::Request(request) => {
-                let waiter = Waiter::Remote { session: request.session, id: request.id };
-                let group = request.group;
-                if request.session.node != from || group == self.view.own {
-                    return;
-                }
-                self.free_memory();
-                if group.is_meta() && !release::knows(&request.ask) {
-                    let refusal = Verdict::Refused(Bytes::from_static(release::UNKNOWN_CHANGE));
-                    return self.hub.tell(group, waiter, refusal);
-                }
-                match self.replicas.get_mut(group.0 as usize).and_then(Copy::live) {
-                    Some(replica) => replica.serve(&mut self.hub, request),
-                    None => self.hub.tell(group, waiter, Verdict::Elsewhere(None)),
-                }
-            }
+            PeerMessage::Moved(addresses) => self.moved(from, addresses),
+            PeerMessage::Lend(wish) => self.asked_to_lend(from, wish),
+            PeerMessage::Lent(wish, grant) => self.lent(from, wish, grant),
+            PeerMessage::Request(request) => self.requested(from, request),
             PeerMessage::Reply(reply) if reply.session == self.hub.session => {
                 let Some(lane) = self.lanes.get_mut(reply.group.0 as usize) else { return };
                 let verdict = match reply.answer {
@@ -198,6 +187,23 @@ impl Node {
             PeerMessage::Transactional(said) => self.heard_of_transactions(from, said),
             PeerMessage::Question { serial, id, question } => self.asked_by(from, serial, id, &question),
             PeerMessage::Findings { id, findings } => self.found_by(from, id, findings),
+        }
+    }
+
+    fn requested(&mut self, from: NodeId, request: Request) {
+        let waiter = Waiter::Remote { session: request.session, id: request.id };
+        let group = request.group;
+        if request.session.node != from || group == self.view.own {
+            return;
+        }
+        self.free_memory();
+        if group.is_meta() && !release::knows(&request.ask) {
+            let refusal = Verdict::Refused(Bytes::from_static(release::UNKNOWN_CHANGE));
+            return self.hub.tell(group, waiter, refusal);
+        }
+        match self.replicas.get_mut(group.0 as usize).and_then(Copy::live) {
+            Some(replica) => replica.serve(&mut self.hub, request),
+            None => self.hub.tell(group, waiter, Verdict::Elsewhere(None)),
         }
     }
 
@@ -300,7 +306,11 @@ impl Node {
         }
     }
 
-    fn beat_heard(&mut self, from: NodeId, wall_ms: u64, leads: Vec<Lead>) {
+    fn beat_heard(&mut self, from: NodeId, beat: Beat) {
+        let Beat { wall_ms, version, willing, leads, removed, reaches } = beat;
+        if let Some(peer) = self.hub.peers.get_mut(&from) {
+            (peer.version, peer.willing, peer.removed, peer.reaches) = (version, willing, removed, reaches);
+        }
         let mine = self.hub.wall().0;
         // Beats that have waited here would make every other clock seem behind.
         if !self.hub.has_just_woken()
@@ -328,6 +338,7 @@ impl Node {
     pub(crate) fn beat(&mut self) {
         let leads = self.replicas.iter().filter_map(Copy::as_live);
         let leads = leads.filter(|replica| replica.serves() && !replica.id().is_own());
+        let majority = leads.clone().map(Replica::majority).min();
         let leads = leads.map(|replica| Lead { group: replica.group, term: replica.raft.term() }).collect();
         let disk_is_well = self.hub.disk.is_prompt(self.hub.now, self.hub.config.election_timeout);
         let willing = self.stopping.is_none() && !self.hub.clock_off && disk_is_well;
@@ -336,6 +347,10 @@ impl Node {
         let removed = self.view.removed;
         let message = PeerMessage::Beat(Beat { wall_ms, version, willing, leads, removed, reaches });
         self.hub.send_to_all(&message);
+        if let Some(majority) = majority.filter(|_| self.hub.cluster_version >= ENGINES_VERSION) {
+            self.hub.send_to_all(&PeerMessage::Majority(majority));
+        }
+        self.tend_addresses();
         self.hub.look_for_cuts();
         self.judge_clock();
         self.tend_version();
@@ -389,9 +404,22 @@ impl Node {
         }
     }
 
+    /// The first engine of the process in which `node` runs, as far as this node knows.
+    pub(crate) fn host_of(&self, node: NodeId) -> NodeId {
+        self.meta().map_or(node, |meta| meta.host_of(node))
+    }
+
+    /// One member of each other host: engines that read one clock are one witness.
+    pub(crate) fn other_hosts(&self) -> impl Iterator<Item = &Peer> {
+        let own = self.host_of(self.hub.me);
+        let firsts =
+            self.hub.peers.iter().filter(move |(node, _)| **node != own && self.host_of(**node) == **node);
+        firsts.map(|(_, peer)| peer)
+    }
+
     /// What the known clocks are worth to this node's own group; `ahead` has them all, its own among them.
     fn weigh_clocks(&mut self, ahead: &[i64], correction_ms: i64, bound: i64) {
-        let members = self.hub.peers.len() + 1;
+        let members = self.other_hosts().count() + 1;
         let other = ahead.iter().sum::<i64>();
         // Of two nobody knows which is wrong, and who went by the wrong one would end or outlive what has a time to live. Where there are more
         // members, more will be heard.
@@ -417,7 +445,7 @@ impl Node {
 
     /// Whether this node's clock is off from the majority's: the median of all clocks, its own among them.
     pub(crate) fn judge_clock(&mut self) {
-        let mut ahead: Vec<i64> = self.hub.peers.values().filter_map(|peer| peer.clock_ahead_ms).collect();
+        let mut ahead: Vec<i64> = self.other_hosts().filter_map(|peer| peer.clock_ahead_ms).collect();
         ahead.push(0);
         ahead.sort_unstable();
         let median = ahead[ahead.len() / 2];
@@ -428,7 +456,8 @@ impl Node {
         let off = off && !self.hub.config.bugs.trusts_any_clock;
         self.weigh_clocks(&ahead, if off { median } else { 0 }, bound);
         // But while a third isn't heard, the one that is far ahead must not lead: a shard's time never goes back, and what has expired is gone.
-        let is_hasty = ahead.len() == 2 && self.hub.peers.len() > 1 && ahead[0] < -(CLOCK_GROSS_MS as i64);
+        let is_hasty =
+            ahead.len() == 2 && self.other_hosts().count() > 1 && ahead[0] < -(CLOCK_GROSS_MS as i64);
         let (off, median, whose) = if is_hasty {
             (true, ahead[0], "the only other one that it has heard")
         } else {

@@ -116,6 +116,8 @@ pub struct Replica {
     rests_until: Time,
     /// When a follower last asked for a piece of the present snapshot.
     pub(crate) piece_served_at: Time,
+    /// The snapshot that was last taken for another node's file.
+    pub(crate) loan: Option<crate::export::Loan>,
     /// The term of the last entry applied.
     pub(crate) applied_term: Term,
 }
@@ -175,6 +177,7 @@ impl Replica {
             handed_at: Time::ZERO,
             rests_until: Time::ZERO,
             piece_served_at: Time::ZERO,
+            loan: None,
             applied_term: Term(0),
         }
     }

@@ -18,6 +18,7 @@ use base::{Context, Digest, Dot, Dots, Duration, NodeId, Origin, Outbox, Range, 
 use bytes::Bytes;
 use crdt::{MergeError, Store};
 use gossip::{Config, Delta, Effect, Gossip, Input, Known, Source};
+use std::collections::BTreeSet;
 use std::collections::VecDeque;
 
 /// Of how many moments it is remembered what had been changed then.
@@ -232,9 +233,10 @@ impl Node {
     /// is written first.
     fn rouse_own_group(&mut self) {
         let now = self.hub.now;
-        let heard = self.hub.peers.values().filter(|peer| !peer.clock_samples.is_empty()).count();
+        let heard = self.other_hosts().filter(|peer| !peer.clock_samples.is_empty()).count();
+        let wanted = self.other_hosts().count().div_ceil(2);
         let Some(replica) = self.replicas[self.view.own.0 as usize].live() else { return };
-        if replica.raft.is_quiet(now) && heard >= self.hub.peers.len().div_ceil(2) {
+        if replica.raft.is_quiet(now) && heard >= wanted {
             replica.raft.keep_quiet(now);
             self.hub.dirty.push(self.view.own);
             self.judge_clock();
@@ -369,8 +371,14 @@ impl Node {
         }
         let now = self.hub.now;
         let Some(origin) = self.own_store().map(Store::origin) else { return };
-        let have =
-            |through: u64| self.staying().filter(|known| known.seen.through(origin) >= through).count();
+        let have = |through: u64| {
+            let nodes = self
+                .staying()
+                .filter(|(_, known)| known.seen.through(origin) >= through)
+                .map(|(node, _)| node);
+            // Engines of one process are lost together.
+            nodes.chain([self.hub.me]).map(|node| self.host_of(node)).collect::<BTreeSet<_>>().len() - 1
+        };
         let mut answers = Vec::new();
         let mut waits = Vec::new();
         for wait in &self.spreading.waits {
@@ -393,10 +401,10 @@ impl Node {
     }
 
     /// What other nodes have, as far as they have said it, without those that were removed.
-    fn staying(&self) -> impl Iterator<Item = &Known> {
+    fn staying(&self) -> impl Iterator<Item = (NodeId, &Known)> {
         let is_other = |node: &NodeId| *node != self.hub.me;
         let members = self.meta().into_iter().flat_map(Meta::active).map(|(node, _)| node).filter(is_other);
-        members.filter_map(|node| self.spreading.known(node))
+        members.filter_map(|node| Some((node, self.spreading.known(node)?)))
     }
 
     /// Whether another node has all that this one had when it was to end, and what it has written since.
@@ -411,7 +419,7 @@ impl Node {
         if let last @ 1.. = seen.newest(own) {
             owed.insert_all(Dots { origin: own, first: 1, last });
         }
-        let is_done = self.staying().any(|known| known.seen.covers(&owed));
+        let is_done = self.staying().any(|(_, known)| known.seen.covers(&owed));
         self.spreading.owed = Some(owed);
         is_done
     }

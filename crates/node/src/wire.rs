@@ -3,8 +3,10 @@
 //!
 //! A message that can't be read is dropped with the rest of its frame and noted: whoever needs an answer asks again.
 
+use crate::api::Addresses;
 use crate::broadcast::{Findings, Question, Serial};
 use crate::everywhere::{Outcome, PageName, Question as PageQuestion};
+use crate::export::{Grant, Wish};
 use crate::hub::Said;
 use crate::journey::{Errand, Hop};
 use crate::waitlist::Waiting;
@@ -137,6 +139,14 @@ pub enum PeerMessage {
     Gossip(gossip::Message),
     /// For a second, the sender's copies want to be told at once what the receiver commits as their leader.
     WantNotices,
+    /// Behind a beat: the smallest majority of a group that the sender leads.
+    Majority(u32),
+    /// The sender was started at these addresses, and meta has others.
+    Moved(Addresses),
+    /// The sender makes a file, and has no copy of this shard.
+    Lend(Wish),
+    /// The answer to that.
+    Lent(Wish, Grant),
 }
 
 /// A leadership.
@@ -381,6 +391,23 @@ impl PeerMessage {
                 outcome.encode(to);
             }
             PeerMessage::WantNotices => to.u8(22),
+            PeerMessage::Majority(majority) => {
+                to.u8(24);
+                to.u32(*majority);
+            }
+            PeerMessage::Moved(addresses) => {
+                to.u8(25);
+                addresses.encode(to);
+            }
+            PeerMessage::Lend(wish) => {
+                to.u8(26);
+                wish.encode(to);
+            }
+            PeerMessage::Lent(wish, grant) => {
+                to.u8(27);
+                wish.encode(to);
+                grant.encode(to);
+            }
             PeerMessage::Gossip(message) => {
                 to.u8(21);
                 message.encode(to);
@@ -440,6 +467,10 @@ impl Decode for PeerMessage {
             19 => PeerMessage::Gather(PageQuestion::decode(from)?),
             20 => PeerMessage::Gathered { name: PageName::decode(from)?, outcome: Outcome::decode(from)? },
             22 => PeerMessage::WantNotices,
+            24 => PeerMessage::Majority(from.u32()?),
+            25 => PeerMessage::Moved(Addresses::decode(from)?),
+            26 => PeerMessage::Lend(Wish::decode(from)?),
+            27 => PeerMessage::Lent(Wish::decode(from)?, Grant::decode(from)?),
             21 => PeerMessage::Gossip(gossip::Message::decode(from)?),
             _ => return Err(DecodeError::Invalid("a message between nodes")),
         })
@@ -724,6 +755,26 @@ mod tests {
                 "10 02000000 03000000 0500000000000000 0800000000000000",
             ),
             (PeerMessage::WantNotices, "16"),
+            (PeerMessage::Majority(2), "18 02000000"),
+            (
+                PeerMessage::Moved(Addresses { peer: "p".into(), ..Addresses::default() }),
+                "19 00000000 01000000 70 00000000",
+            ),
+            (
+                PeerMessage::Lend(Wish { group: GroupId(2), job: 8, moment: None }),
+                "1a 02000000 0800000000000000 00",
+            ),
+            (
+                PeerMessage::Lent(
+                    Wish { group: GroupId(2), job: 8, moment: None },
+                    Grant {
+                        snapshot: storage::SnapshotId { index: Index(9), term: Term(4) },
+                        pieces: 3,
+                        fields_expire: true,
+                    },
+                ),
+                "1b 02000000 0800000000000000 00 0900000000000000 0400000000000000 03000000 01",
+            ),
             (
                 PeerMessage::Question {
                     serial: Some(Serial { start: 6, number: 7 }),

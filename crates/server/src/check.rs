@@ -1,11 +1,21 @@
 //! `sihai check`: what is in the directories of a node that isn't running, for people.
 
 use crate::disk::{self, RealDisk};
+use crate::host;
 use std::path::PathBuf;
 use storage::check::{CheckReport, GroupReport};
 
 /// Verifies the directories and prints what is found; whether all is well. The error is a sentence.
 pub fn run(dirs: &[PathBuf]) -> Result<bool, String> {
+    let mut is_sound = check(dirs)?;
+    for number in 2..=host::engines_in(dirs) {
+        print!("\nEngine {number}. ");
+        is_sound &= check(&host::dirs_of(dirs, number))?;
+    }
+    Ok(is_sound)
+}
+
+fn check(dirs: &[PathBuf]) -> Result<bool, String> {
     if let Some(missing) = dirs.iter().find(|dir| !dir.is_dir()) {
         return Err(format!("{} is no directory", missing.display()));
     }

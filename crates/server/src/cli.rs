@@ -44,7 +44,7 @@ pub enum Command {
     Import(Box<Import>),
     /// Writes all keys of a cluster into a file that Redis reads, while the cluster serves.
     ///
-    /// The node that is asked must have a copy of every shard. All of it is as of one moment after the export began: a transaction that is carried out meanwhile is in it whole or not at all. Databases
+    /// All of it is as of one moment after the export began: a transaction that is carried out meanwhile is in it whole or not at all. Databases
     /// that aren't consistent are in it as the node that is asked knows them. The file appears under its name only when it is whole and on the disk.
     #[command(after_help = EXPORT_EXAMPLES)]
     Export(Export),

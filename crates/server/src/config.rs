@@ -2,6 +2,7 @@
 //! `Options`, and has one name in all three places.
 
 use crate::handshake::Secret;
+use crate::host::ENGINES_MAX;
 use clap::{Args, ValueEnum};
 use node::api::Addresses;
 use serde::Deserialize;
@@ -48,6 +49,9 @@ pub struct Options {
     /// How many shards a new cluster gets [default: 16].
     #[arg(long, value_name = "N", env = "SIHAI_SHARDS")]
     pub shards: Option<u32>,
+    /// How many threads share the shards, each with a log and the next ports [default: 1, or as many as before].
+    #[arg(long, value_name = "N", env = "SIHAI_ENGINES")]
+    pub engines: Option<u16>,
     /// The host by which others reach this node [default: --bind, or the address that the join used].
     #[arg(long, value_name = "HOST", env = "SIHAI_ADVERTISE")]
     pub advertise: Option<String>,
@@ -169,6 +173,8 @@ pub struct Settings {
     pub peer: SocketAddr,
     /// For probes and metrics.
     pub http: SocketAddr,
+    /// How many engines the process has, if that was said.
+    pub engines: Option<u16>,
     /// Whom to ask to join.
     pub join: Vec<String>,
     /// How others call this machine, if that was said.
@@ -268,12 +274,18 @@ impl Options {
         {
             return error("--advertise must be a host that other nodes can reach");
         }
+        if self.engines.is_some_and(|engines| !(1..=ENGINES_MAX).contains(&engines)) {
+            return error(format!(
+                "--engines must be between 1 and {ENGINES_MAX}; one for two cores is plenty"
+            ));
+        }
         let dirs = if self.dir.is_empty() { vec![PathBuf::from("sihai-data")] } else { self.dir };
         Ok(Settings {
             dirs,
             client: SocketAddr::new(bind, port),
             peer: SocketAddr::new(bind, peer_port),
             http: SocketAddr::new(bind, http_port),
+            engines: self.engines,
             join: self.join,
             advertise: self.advertise,
             secret,
@@ -301,6 +313,7 @@ impl Options {
             peer_port: first!(peer_port),
             http_port: first!(http_port),
             shards: first!(shards),
+            engines: first!(engines),
             advertise: first!(advertise),
             protected_mode: first!(protected_mode),
             cluster_secret_file: first!(cluster_secret_file),

@@ -80,20 +80,19 @@ impl std::fmt::Display for JoinError {
 }
 
 /// Asks the targets, one after the other and again and again, until one has answered. Who can't be reached is asked
-/// again; a wrong secret stays wrong, so that is the end once no other target has helped either. `addresses` makes the
-/// addresses to ask with from the local end of the connection, which is where the others can reach this machine.
+/// again; a wrong secret stays wrong, so that is the end once no other target has helped either. `request` makes what
+/// is asked from the local end of the connection, which is where the others can reach this machine.
 pub async fn ask(
     targets: &[String],
     secret: &Secret,
-    nonce: u128,
-    addresses: impl Fn(IpAddr) -> Addresses,
+    request: impl Fn(IpAddr) -> JoinRequest,
 ) -> Result<(Welcome, Addresses), JoinError> {
     let mut said = BTreeMap::new();
     let mut rounds = 0;
     loop {
         let mut not_believed = None;
         for target in targets {
-            let asking = ask_one(target, secret, nonce, &addresses);
+            let asking = ask_one(target, secret, &request);
             let error = match timeout(handshake::HANDSHAKE_TIMEOUT, asking).await {
                 Ok(Ok((JoinReply::Welcome { cluster, node, peers }, addresses))) => {
                     return Ok((Welcome { cluster, node, peers }, addresses));
@@ -154,8 +153,7 @@ impl From<String> for Unanswered {
 async fn ask_one(
     target: &str,
     secret: &Secret,
-    nonce: u128,
-    addresses: impl Fn(IpAddr) -> Addresses,
+    request: impl Fn(IpAddr) -> JoinRequest,
 ) -> Result<(JoinReply, Addresses), Unanswered> {
     let mut stream = peers::connect(target, secret).await.map_err(|error| error.to_string())?;
     let local = stream.local_addr().map_err(|error| error.to_string())?.ip().to_canonical();
@@ -167,8 +165,8 @@ async fn ask_one(
         }
         other => Unanswered::Perhaps(other.to_string()),
     })?;
-    let addresses = addresses(local);
-    let body = Request { nonce, addresses: addresses.clone() }.to_bytes();
+    let request = Request(request(local));
+    let body = request.to_bytes();
     let conversation = async {
         stream
             .write_all(&[&frame::header(&body)[..], &body].concat())
@@ -181,7 +179,7 @@ async fn ask_one(
         .map_err(|_| "it has no answer yet (has the cluster a majority?)".to_string())??;
     let Reply(reply) =
         Reply::from_bytes(reply).map_err(|error| format!("its answer can't be read: {error}"))?;
-    Ok((reply, addresses))
+    Ok((reply, request.0.addresses))
 }
 
 /// The number of this directory's request: the one it has drawn before, or a new one, durable.
@@ -220,43 +218,37 @@ fn write_durably(dir: &Path, path: &Path, text: &str) -> io::Result<()> {
 ///
 /// ```text
 /// 1:u8 | nonce:u128 | client, peer, http: address
+/// 2:u8 | the same | host:u32                       of a further engine
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Request {
-    /// See [`JoinRequest::nonce`].
-    pub nonce: u128,
-    /// See [`JoinRequest::addresses`].
-    pub addresses: Addresses,
-}
+pub struct Request(pub JoinRequest);
 
 const REQUEST: u8 = 1;
+const REQUEST_OF_ENGINE: u8 = 2;
 const WELCOME: u8 = 1;
 const REFUSED: u8 = 2;
 
 impl From<Request> for JoinRequest {
-    fn from(Request { nonce, addresses }: Request) -> Self {
-        JoinRequest { nonce, addresses }
+    fn from(request: Request) -> Self {
+        request.0
     }
 }
 
 impl Encode for Request {
     fn encode(&self, to: &mut Encoder<'_>) {
-        to.u8(REQUEST);
-        put_u128(to, self.nonce);
-        for address in [&self.addresses.client, &self.addresses.peer, &self.addresses.http] {
-            to.str(address);
-        }
+        to.u8(if self.0.host.is_some() { REQUEST_OF_ENGINE } else { REQUEST });
+        self.0.encode(to);
     }
 }
 
 impl Decode for Request {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        if from.u8()? != REQUEST {
-            return Err(DecodeError::Invalid("this kind of request to join"));
+        match from.u8()? {
+            kind @ (REQUEST | REQUEST_OF_ENGINE) => {
+                JoinRequest::read(from, kind == REQUEST_OF_ENGINE).map(Self)
+            }
+            _ => Err(DecodeError::Invalid("this kind of request to join")),
         }
-        let nonce = u128_of(from)?;
-        let addresses = Addresses { client: from.string()?, peer: from.string()?, http: from.string()? };
-        Ok(Self { nonce, addresses })
     }
 }
 
@@ -362,7 +354,8 @@ mod tests {
 
     #[test]
     fn requests_and_replies_come_out_as_they_went_in() {
-        let request = Request { nonce: 3 << 100 | 5, addresses: addresses() };
+        let request =
+            Request(JoinRequest { nonce: 3 << 100 | 5, addresses: addresses(), host: Some(NodeId(4)) });
         assert_eq!(Request::from_bytes(request.to_bytes()), Ok(request));
         let peers = vec![
             PeerAddress { node: NodeId(1), address: "10.0.0.1:16379".into() },
@@ -376,10 +369,11 @@ mod tests {
 
     #[test]
     fn the_bytes_of_a_request_and_a_reply_are_those_of_version_1() {
-        let request = Request {
+        let request = Request(JoinRequest {
+            host: None,
             nonce: 0x0102,
             addresses: Addresses { client: "a".into(), peer: "b".into(), http: "c".into() },
-        };
+        });
         let wanted = b"\x01\x02\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0a\x01\0\0\0b\x01\0\0\0c";
         assert_eq!(request.to_bytes(), &wanted[..]);
         let reply = Reply(JoinReply::Welcome {

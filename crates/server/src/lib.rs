@@ -1,6 +1,6 @@
 //! The tokio driver and the one binary `sihai`.
 //!
-//! In the order of the journey: what a person asks for ([`cli`], [`config`]) becomes a running node ([`serve`]); its
+//! In the order of the journey: what a person asks for ([`cli`], [`config`]) becomes running nodes ([`host`], [`serve`]); an
 //! engine ([`engine`]) reads clients ([`client`], [`outgoing`]) and other nodes ([`peers`], [`visitors`], [`frame`],
 //! [`handshake`], [`join`]) and keeps what it is told on disk ([`disk`]); people and probes look at it ([`http`],
 //! [`status`]), bring in what they had elsewhere ([`import`]) and take it out again
@@ -35,6 +35,8 @@ pub mod export;
 pub mod frame;
 /// How nodes make sure of each other.
 pub mod handshake;
+/// The engines of one process.
+pub mod host;
 /// What probes and Prometheus ask.
 pub mod http;
 /// From a Redis file, or a running Redis, into a cluster.

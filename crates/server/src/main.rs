@@ -3,7 +3,7 @@
 
 use clap::Parser;
 use server::cli::{Cli, Command};
-use server::{check, database, export, import, logging, serve, status};
+use server::{check, database, export, host, import, logging, status};
 use std::process::ExitCode;
 
 /// The engine allocates for every key and every batch of replies: a tenth of its time with the system's allocator.
@@ -16,7 +16,7 @@ fn main() -> ExitCode {
             Ok(settings) => match logging::init(&settings.log_level, settings.log_format) {
                 Ok(()) => {
                     logging::stop_on_panic();
-                    finish(serve::run(settings).map(|()| true))
+                    finish(host::run(&settings).map(|()| true))
                 }
                 Err(error) => misunderstood(&error.to_string()),
             },

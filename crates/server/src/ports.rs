@@ -1,5 +1,6 @@
 //! Opening ports, and saying it well when one can't be opened.
 
+use crate::config::Settings;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
@@ -10,6 +11,28 @@ const WAITING_MAX: i32 = 1024;
 const FILES_RESERVED: u64 = 256;
 /// No more clients than this, however many files may be open.
 const CLIENTS_MAX: usize = u32::MAX as usize;
+
+/// The three ports of an engine.
+#[derive(Debug)]
+pub struct Listeners {
+    /// For Redis clients.
+    pub client: TcpListener,
+    /// For other nodes.
+    pub peer: TcpListener,
+    /// For probes and metrics.
+    pub http: TcpListener,
+}
+
+impl Listeners {
+    /// Opens them. The error is a sentence.
+    pub fn open(settings: &Settings) -> Result<Self, String> {
+        Ok(Self {
+            client: listen(settings.client, "clients", "--port")?,
+            peer: listen(settings.peer, "peers", "--peer-port")?,
+            http: listen(settings.http, "HTTP", "--http-port")?,
+        })
+    }
+}
 
 /// Listens on `address`; `flag` is where a person can choose another one.
 pub fn listen(address: SocketAddr, what: &str, flag: &str) -> Result<TcpListener, String> {

@@ -6,17 +6,18 @@ use crate::config::Settings;
 use crate::disk::{self, RealDisk};
 use crate::engine::{Ending, Engine, NodeCore};
 use crate::handshake::Identity;
+use crate::host::Host;
 use crate::http::{self, Desk, Question};
 use crate::join::{self, Welcome};
 use crate::loading::{self, Early};
 use crate::logging;
 use crate::machine;
 use crate::peers::Links;
-use crate::ports;
+use crate::ports::{self, Listeners};
 use crate::workers::Workers;
 use base::{Duration, Time};
 use node::Node;
-use node::api::{Addresses, Input, PeerAddress};
+use node::api::{Addresses, Input, JoinRequest, PeerAddress};
 use node::overview::Overview;
 use node::scripts::Work;
 use std::net::{IpAddr, SocketAddr};
@@ -24,7 +25,6 @@ use std::path::Path;
 use std::rc::Rc;
 use storage::{Op, Recovery, Store};
 use tokio::net::TcpListener;
-use tokio::runtime::{Builder, LocalOptions};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_local;
@@ -54,31 +54,22 @@ struct Ports {
     numbers: [u16; 3],
 }
 
-/// Runs a node until it is told to stop. The error is a sentence for whoever started it.
-pub fn run(settings: Settings) -> Result<(), String> {
-    let started = clock::now();
-    let clients_fit = ports::clients_that_fit(settings.node.clients_max);
-    let runtime = Builder::new_current_thread()
-        .enable_all()
-        .build_local(LocalOptions::default())
-        .map_err(|error| format!("the runtime can't be started: {error}"))?;
-    runtime.block_on(live(settings, clients_fit, started))
-}
-
-async fn live(mut settings: Settings, clients_fit: usize, started: Time) -> Result<(), String> {
+/// Runs the engine of this number, from 1, to its end. The error is a sentence for whoever started it.
+pub(crate) async fn live(
+    host: &Host,
+    number: u16,
+    listeners: Listeners,
+    mut settings: Settings,
+) -> Result<(), String> {
     let mut signals = Signals::listen()?;
-    let desk = Desk::default();
-    let ports = open_ports(&settings, &desk)?;
-    // A new directory is opened again once it is known whose it is: nothing large is allocated, and then read, before.
-    let is_new = settings.dirs.iter().all(|dir| disk::is_new(dir));
-    let segment_bytes = if is_new { FIRST_SEGMENT_BYTES } else { settings.segment_bytes };
-    let (store, recovery) = open_store(&settings, segment_bytes)?;
+    let (desk, clients_fit) = (Desk::default(), host.clients_fit);
+    let ports = serve_ports(listeners, &desk)?;
     let begun = tokio::select! {
-        begun = begin(&settings, &ports, clients_fit, store, recovery) => begun?,
-        () = signals.next() => return Ok(()),
+        begun = begin_on(host, number, &mut settings, &ports) => begun?,
+        () = told_to_stop(host, &mut signals) => return Ok(()),
     };
     let Begun { store, recovery, identity, addresses, peers, early } = begun;
-    logging::banner(&settings, &addresses, identity.cluster, identity.node.0);
+    settings.node.guesses_address = settings.advertise.is_none() && settings.client.ip().is_unspecified();
     settings.node.addresses = addresses;
     settings.node.clients_max = settings.node.clients_max.min(clients_fit);
     settings.node.clients_fit = clients_fit;
@@ -117,19 +108,29 @@ async fn live(mut settings: Settings, clients_fit: usize, started: Time) -> Resu
         client::connect(&engine, stream, address, bytes);
     }
     spawn_local(client::accept(engine.clone(), ports.client));
-    spawn_local(announce(engine.clone(), started));
-    run_to_end(&engine, ended, &mut signals).await
+    spawn_local(announce(engine.clone(), host.started));
+    run_to_end(host, &engine, ended, &mut signals).await
+}
+
+async fn told_to_stop(host: &Host, signals: &mut Signals) {
+    let mut stops = host.stops.subscribe();
+    tokio::select! {
+        biased;
+        () = signals.next() => {}
+        _ = stops.wait_for(|stops| *stops) => {}
+    }
 }
 
 /// Waits for the node's end, or for a signal and then for its end.
 async fn run_to_end(
+    host: &Host,
     engine: &Rc<Engine<Node>>,
     mut ended: oneshot::Receiver<Ending>,
     signals: &mut Signals,
 ) -> Result<(), String> {
     tokio::select! {
         ending = &mut ended => return conclude(ending.ok()),
-        () = signals.next() => {}
+        () = told_to_stop(host, signals) => {}
     }
     tracing::info!("stopping: what this node leads is handed over");
     engine.step(clock::now(), Input::Shutdown);
@@ -162,10 +163,7 @@ fn conclude(ending: Option<Ending>) -> Result<(), String> {
     }
 }
 
-fn open_ports(settings: &Settings, desk: &Desk) -> Result<Ports, String> {
-    let client = ports::listen(settings.client, "clients", "--port")?;
-    let peer = ports::listen(settings.peer, "peers", "--peer-port")?;
-    let http = ports::listen(settings.http, "HTTP", "--http-port")?;
+fn serve_ports(Listeners { client, peer, http }: Listeners, desk: &Desk) -> Result<Ports, String> {
     let number = |listener: &std::net::TcpListener| listener.local_addr().map(|address| address.port());
     let opened = || -> std::io::Result<Ports> {
         let numbers = [number(&client)?, number(&peer)?, number(&http)?];
@@ -196,14 +194,36 @@ struct Begun {
     early: Vec<Early>,
 }
 
+/// The first engine begins as it was told to, the others through it.
+async fn begin_on(host: &Host, number: u16, settings: &mut Settings, ports: &Ports) -> Result<Begun, String> {
+    if number == 1 {
+        let begun = begin(settings, ports, host.clients_fit).await?;
+        let Identity { cluster, node } = begun.identity;
+        logging::banner(settings, &begun.addresses, cluster, node.0);
+        host.first.send_replace(Some((cluster, PeerAddress { node, address: begun.addresses.peer.clone() })));
+        return Ok(begun);
+    }
+    let first = host.first.subscribe().wait_for(Option::is_some).await.ok().and_then(|first| first.clone());
+    let (cluster, first) = first.ok_or("the first engine has ended")?;
+    settings.join = vec![first.address.clone()];
+    settings.node.host = Some(first);
+    let begun = begin(settings, ports, host.clients_fit).await?;
+    if begun.identity.cluster != cluster {
+        let dir = settings.dirs[0].display();
+        return Err(format!(
+            "{dir} belongs to another cluster than the directory that it lies in: move it away"
+        ));
+    }
+    tracing::info!("node {}, for clients at {}", begun.identity.node, begun.addresses.client);
+    Ok(begun)
+}
+
 /// Finds out, or decides, which cluster this node belongs to.
-async fn begin(
-    settings: &Settings,
-    ports: &Ports,
-    clients_max: usize,
-    store: Store<RealDisk>,
-    recovery: Recovery,
-) -> Result<Begun, String> {
+async fn begin(settings: &Settings, ports: &Ports, clients_max: usize) -> Result<Begun, String> {
+    // A new directory is opened again once it is known whose it is: nothing large is allocated, and then read, before.
+    let is_new = settings.dirs.iter().all(|dir| disk::is_new(dir));
+    let (store, recovery) =
+        open_store(settings, if is_new { FIRST_SEGMENT_BYTES } else { settings.segment_bytes })?;
     let [client, peer, http] = ports.numbers;
     if recovery.identity.is_some() || settings.join.is_empty() {
         let reachable = own_address(settings).await;
@@ -252,8 +272,10 @@ async fn ask(
     let (joined, begun) = watch::channel(false);
     let why = "sihai is starting: it waits for its cluster to let it join";
     let asking = async {
-        let addresses = |local| settings.addresses(client, peer, http, local);
-        let answer = join::ask(&settings.join, &settings.secret, nonce, addresses).await;
+        let host = settings.node.host.as_ref().map(|host| host.node);
+        let request =
+            |local| JoinRequest { nonce, addresses: settings.addresses(client, peer, http, local), host };
+        let answer = join::ask(&settings.join, &settings.secret, request).await;
         joined.send_replace(true);
         answer
     };

@@ -111,6 +111,7 @@ struct Lag {
 #[derive(Debug, Deserialize)]
 struct Node {
     id: u32,
+    host: Option<u32>,
     me: bool,
     client: String,
     linked: bool,
@@ -290,7 +291,16 @@ fn nodes(report: &Report) -> String {
         };
         let clock = node.clock_ahead_ms.map_or("-".to_string(), |ahead| format!("{ahead:+} ms"));
         let (leads, copies) = (node.leads.to_string(), node.copies.to_string());
-        [node.id.to_string(), state, node.client.clone(), leads, copies, lag, clock]
+        let host = node.host.filter(|host| *host != node.id).map(|host| format!(" (engine of {host})"));
+        [
+            format!("{}{}", node.id, host.unwrap_or_default()),
+            state,
+            node.client.clone(),
+            leads,
+            copies,
+            lag,
+            clock,
+        ]
     });
     table(["NODE", "STATE", "CLIENTS", "LEADS", "COPIES", "LAG", "CLOCK"], rows)
 }

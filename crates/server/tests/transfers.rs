@@ -316,11 +316,17 @@ fn transfers_between_shards_stay_whole_while_nodes_die_and_stop() {
 }
 
 /// Each file that is written while money moves holds every transfer whole: what is read back adds up, through whichever node it was asked for.
+/// Of four nodes none keeps every shard.
 #[test]
 fn a_file_of_all_shards_is_as_of_one_moment() {
     let _alone = alone();
     let dir = Dir::new("one-moment");
-    let nodes = cluster(&dir, 3);
+    let nodes = cluster(&dir, 4);
+    for node in &nodes[..3] {
+        common::wait_for("it has given up a quarter of its copies", || {
+            (node.said().matches("is wanted no longer and was removed").count() == 4).then_some(())
+        });
+    }
     let (names, capital) = (accounts(), CAPITAL.to_string());
     let mut mset = vec!["MSET"];
     mset.extend(names.iter().flat_map(|name| [name.as_str(), capital.as_str()]));

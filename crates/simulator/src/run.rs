@@ -124,6 +124,7 @@ pub fn settings(seed: u64) -> Settings {
     Settings {
         seed,
         hosts: 5,
+        engines: if seed % 7 == 5 { [(3, 0), (4, seed as usize % 2)].into() } else { [].into() },
         clients: rng.between(6, 10) as usize,
         parts: parts(seed),
         mirrors: if rng.chance(1, 4) { 2 } else { 1 },

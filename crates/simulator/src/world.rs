@@ -60,6 +60,9 @@ pub struct Settings {
     pub seed: u64,
     /// How many hosts.
     pub hosts: usize,
+    /// Which of them join as further engines, and of which other. They share its wall clock and lose their disks with it; all else befalls
+    /// them one by one, which is more than a process could suffer.
+    pub engines: BTreeMap<usize, usize>,
     /// How many clients.
     pub clients: usize,
     /// Who else takes part.

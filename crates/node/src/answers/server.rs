@@ -129,12 +129,13 @@ impl Node {
         Ok(())
     }
 
-    /// On how many nodes' disks what is acknowledged is at least: a majority of each shard's voters; of a shard whose copies this node
-    /// doesn't know, on one.
+    /// On how many nodes' disks what is acknowledged is at least: a majority of each shard's voters; of a shard without a copy here,
+    /// what its leader has said.
     fn disks_for_certain(&self) -> usize {
         let majority = |group: &base::GroupId| {
             let replica = self.replicas.get(group.0 as usize).and_then(Copy::as_live);
-            replica.map_or(1, |replica| replica.raft.membership().voters.len() / 2 + 1)
+            let said = self.hub.leaders[group.0 as usize].majority;
+            replica.map(|replica| replica.majority()).or(said).unwrap_or(1) as usize
         };
         self.view.shards.iter().map(majority).min().unwrap_or(0)
     }

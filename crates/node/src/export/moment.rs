@@ -1,6 +1,6 @@
 //! How a file of all shards comes to be as of one moment, while clients write: by a transaction over all shards that changes nothing and locks
 //! everything. While a copy has it prepared, its state is what it was when all shards had; and then it begins its snapshot, which takes no time,
-//! whatever the data. Only when all copies of this node have begun do the shards hear that they may go on: after some hundredths of a
+//! whatever the data. Only when a copy of each has begun do the shards hear that they may go on: after some hundredths of a
 //! second. If a copy is too late for that, it is tried again.
 
 use super::{Export, Stage};
@@ -9,7 +9,7 @@ use crate::lanes;
 use crate::locking;
 use crate::node::{Copy, Node};
 use crate::op::Transaction;
-use base::{DatabaseId, Duration, GroupId, Time};
+use base::{DatabaseId, Duration, Time};
 use twophase::gateway::Input;
 use twophase::{Lock, Locks, Mode, Part, TxId};
 
@@ -29,8 +29,18 @@ pub(super) enum Moment {
     Asked { ticket: u64, tries: u32 },
     /// They do, for this transaction, and will go on then at the latest.
     Still { ticket: u64, tries: u32, until: Time, id: TxId },
-    /// All snapshots were begun.
-    Passed,
+    /// All snapshots were begun, at this transaction.
+    Passed(TxId),
+}
+
+impl Moment {
+    /// The transaction that marks it, once there is one.
+    pub(super) fn transaction(&self) -> Option<TxId> {
+        match self {
+            Self::Awaited { .. } | Self::Asked { .. } => None,
+            Self::Still { id, .. } | Self::Passed(id) => Some(*id),
+        }
+    }
 }
 
 impl Default for Moment {
@@ -40,7 +50,12 @@ impl Default for Moment {
 }
 
 impl Node {
-    /// Asks all shards to stand still, if every copy here is ready.
+    /// Whether this node's snapshots are needed for a file of its own.
+    pub(super) fn is_exporting(&self) -> bool {
+        self.exports.values().any(|export| matches!(export.moment, Moment::Passed(_)))
+    }
+
+    /// Asks all shards to stand still, if a copy of each is ready.
     pub(super) fn ask_for_moment(&mut self, job: u64) {
         let now = self.hub.now;
         let Some(Export { ticket: asked, moment: Moment::Awaited { not_before, tries }, parts, .. }) =
@@ -52,18 +67,22 @@ impl Node {
             return;
         }
         // What another client is being sent isn't replaced by something newer.
-        let others_read = self.exports.values().any(|export| matches!(export.moment, Moment::Passed));
-        let is_ready = |group: GroupId| {
-            let replica = self.replicas.get(group.0 as usize).and_then(Copy::as_live);
-            replica
-                .is_some_and(|replica| replica.is_frozen() || (!others_read && replica.can_begin_snapshot()))
+        let others_read = self.is_exporting();
+        let is_ready = |part: &super::Part| {
+            if part.is_borrowed {
+                return part.lender.is_some_and(|lender| now.since(lender.heard) < PAUSE);
+            }
+            let replica = self.replicas.get(part.group.0 as usize).and_then(Copy::as_live);
+            replica.is_some_and(|replica| {
+                replica.is_frozen() || (!others_read && !replica.lends(now) && replica.can_begin_snapshot())
+            })
         };
-        if !parts.iter().all(|part| is_ready(part.group)) {
-            return;
-        }
         let (client, tries) = (asked.client(), *tries);
         if let Some(group) = self.view.shards.iter().copied().find(|group| self.lacks_majority(*group)) {
             return self.fail_export(job, &lanes::no_quorum(group));
+        }
+        if !parts.iter().all(is_ready) {
+            return;
         }
         let whole = |database: DatabaseId| Lock { database, key: None, mode: Mode::Shared };
         let databases = self.view.databases.iter().flatten().copied();
@@ -89,6 +108,7 @@ impl Node {
             (Some(Export { moment: moment @ Moment::Asked { .. }, .. }), Some(id)) => {
                 let Moment::Asked { tries, .. } = *moment else { return };
                 *moment = Moment::Still { ticket, tries, until, id };
+                self.ask_lenders(job);
                 self.freeze_copies();
             }
             _ => self.step_gateway(Input::GoOn { ticket }),
@@ -109,17 +129,22 @@ impl Node {
         for job in still.map(|(job, _)| *job).collect::<Vec<u64>>() {
             let Some(export) = self.exports.get_mut(&job) else { continue };
             let Moment::Still { tries, until, id, .. } = export.moment else { continue };
-            for part in export.parts.iter_mut().filter(|part| matches!(part.stage, Stage::Awaited)) {
+            for part in export
+                .parts
+                .iter_mut()
+                .filter(|part| !part.is_borrowed && matches!(part.stage, Stage::Awaited))
+            {
                 let replica = self.replicas.get_mut(part.group.0 as usize).and_then(Copy::live);
                 // What only this node has changes with nobody else.
                 let own = part.group == self.view.own;
-                let still = replica.filter(|replica| own || replica.machine.has_prepared(id));
+                let still = replica
+                    .filter(|replica| own || (replica.machine.has_prepared(id) && !replica.lends(now)));
                 if let Some(begun) = still.and_then(|replica| replica.freeze(&mut self.hub)) {
                     part.stage = Stage::Begun(begun);
                 }
             }
             if !export.parts.iter().any(|part| matches!(part.stage, Stage::Awaited)) {
-                let moment = std::mem::replace(&mut export.moment, Moment::Passed);
+                let moment = std::mem::replace(&mut export.moment, Moment::Passed(id));
                 self.let_go_on(&moment);
             } else if now >= until {
                 base::mark!("a_copy_is_too_late_for_the_moment_of_a_file");
@@ -143,7 +168,7 @@ impl Node {
             {
                 replica.abandon_taking(&mut self.hub);
             }
-            part.stage = Stage::Awaited;
+            (part.stage, part.lender) = (Stage::Awaited, None);
         }
         self.let_go_on(&moment);
     }

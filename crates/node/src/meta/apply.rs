@@ -9,7 +9,6 @@ use crate::users::{self, PasswordDigest, Rule, User};
 use base::codec::Encode;
 use base::{GroupId, NodeId, ReplicaId};
 use bytes::Bytes;
-use std::collections::BTreeSet;
 
 /// What keeps meta small whatever it is asked: an address, a setting's name, a setting's value, in bytes.
 const ADDRESS_BYTES_MAX: usize = 512;
@@ -75,6 +74,14 @@ impl Meta {
             self.set_addresses(node, request.addresses)?;
             return Ok(MetaOutcome::Joined { node });
         }
+        if let Some(host) = request.host {
+            let first = self.active_member(host).filter(|first| first.host.is_none());
+            if first.is_none_or(|first| first.addresses.peer == request.addresses.peer) {
+                return Err(format!(
+                    "no engine can run beside node {host}: that is no member, or has this address"
+                ));
+            }
+        }
         // At one address lives one node: whoever was there has lost its disk, or this one couldn't be there.
         let before = self.active().find(|(_, member)| member.addresses.peer == request.addresses.peer);
         if let Some((before, _)) = before {
@@ -89,8 +96,12 @@ impl Meta {
         }
         let node = NodeId(self.next_node);
         self.next_node += 1;
-        let member =
-            Member { addresses: request.addresses, nonce: request.nonce, state: MemberState::Active };
+        let member = Member {
+            addresses: request.addresses,
+            nonce: request.nonce,
+            state: MemberState::Active,
+            host: request.host,
+        };
         self.nodes.insert(node, member);
         self.place();
         Ok(MetaOutcome::Joined { node })
@@ -103,7 +114,9 @@ impl Meta {
         if member.state == MemberState::Removed {
             return Ok(MetaOutcome::Done);
         }
-        let remaining = self.active().count() - 1;
+        // What a further engine keeps goes to the others of its host.
+        let is_host = member.host.is_none();
+        let remaining = self.hosts().engines.len() - usize::from(is_host);
         if remaining == 0 {
             return Err(format!("node {node} is the last one: without it there is no cluster"));
         }
@@ -112,7 +125,7 @@ impl Meta {
                 "only node {node} has a vote in {group}: without it what was written would be lost. Remove the other node, or add two first"
             ));
         }
-        if remaining < VOTERS && !force {
+        if is_host && remaining < VOTERS && !force {
             return Err(format!(
                 "without node {node} an acknowledged write would be on one disk only: add a node first, or force it"
             ));
@@ -239,24 +252,25 @@ impl Meta {
         Ok(MetaOutcome::Deleted(count as u32))
     }
 
-    /// Takes `node` out of the members; its copies are placed anew by what follows.
+    /// Takes `node` out of the members, with all engines whose first it is; their copies are placed anew by what follows.
     fn retire(&mut self, node: NodeId) {
-        if let Some(member) = self.nodes.get_mut(&node) {
+        for (_, member) in
+            self.nodes.iter_mut().filter(|(id, member)| **id == node || member.host == Some(node))
+        {
             member.state = MemberState::Removed;
         }
     }
 
     /// A group of which only `node` has a vote, if there is one: without it, what was acknowledged would be lost.
     fn depends_on(&self, node: NodeId) -> Option<GroupId> {
-        let alone = |replicas: &[ReplicaId]| matches!(replicas, [only] if only.node == node);
+        let alone = |replicas: &[ReplicaId]| matches!(replicas, [only] if [only.node, self.host_of(only.node)].contains(&node));
         self.placement.iter().find(|(_, placement)| alone(&placement.replicas)).map(|(&group, _)| group)
     }
 
     /// Places every group on the members of now, under the next epoch.
     pub(super) fn place(&mut self) {
-        let members: BTreeSet<NodeId> = self.active().map(|(id, _)| id).collect();
         let shards = self.slots.groups();
-        self.placement = placement::place(&members, &shards, &self.placement, &mut self.next_generation);
+        self.placement = placement::place(&self.hosts(), &shards, &self.placement, &mut self.next_generation);
         self.epoch += 1;
     }
 }

@@ -102,24 +102,27 @@ impl Encode for Member {
     fn encode(&self, to: &mut Encoder<'_>) {
         self.addresses.encode(to);
         u128_to(to, self.nonce);
-        to.u8(match self.state {
-            MemberState::Active => 1,
-            MemberState::Removed => 2,
+        to.u8(match (self.state, self.host) {
+            (MemberState::Active, None) => 1,
+            (MemberState::Removed, None) => 2,
+            (MemberState::Active, Some(_)) => 3,
+            (MemberState::Removed, Some(_)) => 4,
         });
+        self.host.iter().for_each(|host| host.encode(to));
     }
 }
 
 impl Decode for Member {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(Self {
-            addresses: Addresses::decode(from)?,
-            nonce: u128_from(from)?,
-            state: match from.u8()? {
-                1 => MemberState::Active,
-                2 => MemberState::Removed,
-                _ => return Err(DecodeError::Invalid("the state of a member")),
-            },
-        })
+        let (addresses, nonce) = (Addresses::decode(from)?, u128_from(from)?);
+        let (state, host) = match from.u8()? {
+            1 => (MemberState::Active, None),
+            2 => (MemberState::Removed, None),
+            3 => (MemberState::Active, Some(NodeId::decode(from)?)),
+            4 => (MemberState::Removed, Some(NodeId::decode(from)?)),
+            _ => return Err(DecodeError::Invalid("the state of a member")),
+        };
+        Ok(Self { addresses, nonce, state, host })
     }
 }
 

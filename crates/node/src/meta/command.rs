@@ -199,6 +199,7 @@ impl MetaCommand {
     /// What it is called in the log.
     fn number(&self) -> u8 {
         match self {
+            MetaCommand::AddNode { request } if request.host.is_some() => 21,
             MetaCommand::AddNode { .. } => 1,
             MetaCommand::RemoveNode { .. } => 2,
             MetaCommand::SetAddresses { .. } => 3,
@@ -292,7 +293,7 @@ impl Decode for MetaCommand {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         known_version(from)?;
         Ok(match from.u8()? {
-            1 => MetaCommand::AddNode { request: JoinRequest::decode(from)? },
+            kind @ (1 | 21) => MetaCommand::AddNode { request: JoinRequest::read(from, kind == 21)? },
             2 => MetaCommand::RemoveNode { node: NodeId(from.u32()?), force: from.bool()? },
             3 => MetaCommand::SetAddresses { node: NodeId(from.u32()?), addresses: Addresses::decode(from)? },
             4 => {
@@ -386,12 +387,15 @@ impl Encode for JoinRequest {
     fn encode(&self, to: &mut Encoder<'_>) {
         u128_to(to, self.nonce);
         self.addresses.encode(to);
+        self.host.iter().for_each(|host| host.encode(to));
     }
 }
 
-impl Decode for JoinRequest {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(Self { nonce: u128_from(from)?, addresses: Addresses::decode(from)? })
+impl JoinRequest {
+    /// Reads one. Whether it names a host is said by what stands before it.
+    pub fn read(from: &mut Decoder, has_host: bool) -> Result<Self, DecodeError> {
+        let (nonce, addresses) = (u128_from(from)?, Addresses::decode(from)?);
+        Ok(Self { nonce, addresses, host: has_host.then(|| NodeId::decode(from)).transpose()? })
     }
 }
 

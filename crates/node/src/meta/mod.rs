@@ -34,7 +34,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The version of the cluster's behaviour that this release founds; see [`Meta::version`].
-pub const CLUSTER_VERSION: u32 = BATCHES_VERSION;
+pub const CLUSTER_VERSION: u32 = ENGINES_VERSION;
+/// From this version on a host may have several engines, and nodes move, lend snapshots and tell of their majorities.
+pub(crate) const ENGINES_VERSION: u32 = 3;
 /// From this version on there are batches of transactions, notices of commits and numbered questions.
 pub(crate) const BATCHES_VERSION: u32 = 2;
 
@@ -86,6 +88,8 @@ pub struct Member {
     pub nonce: u128,
     /// Whether it still takes part.
     pub state: MemberState,
+    /// The first engine of its process, if it is a further one.
+    pub host: Option<NodeId>,
 }
 
 /// Whether a member takes part.
@@ -112,8 +116,12 @@ impl Meta {
     /// The state in which a cluster begins: one node, one copy of everything, the databases undeclared and consistent.
     pub fn founding(config: &Config, cluster: u128, hash_key: [u64; 2]) -> Self {
         // The founder never asked to join; the cluster's id is as random as a nonce.
-        let founder =
-            Member { addresses: config.addresses.clone(), nonce: cluster, state: MemberState::Active };
+        let founder = Member {
+            addresses: config.addresses.clone(),
+            nonce: cluster,
+            state: MemberState::Active,
+            host: None,
+        };
         let databases = (0..DATABASES).map(|index| {
             let id = DatabaseId(u64::from(index) + 1);
             (DatabaseIndex(index), DatabaseRecord::undeclared(id))
@@ -177,6 +185,26 @@ impl Meta {
             .map(|(&id, member)| (id, member))
     }
 
+    /// Who runs in one process with whom.
+    pub fn hosts(&self) -> placement::Hosts {
+        let of = self.nodes.iter().filter_map(|(node, member)| Some((*node, member.host?))).collect();
+        let mut engines: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();
+        for (node, _) in self.active() {
+            engines.entry(self.host_of(node)).or_default().push(node);
+        }
+        placement::Hosts { engines, of }
+    }
+
+    /// The first engine of the process in which `node` runs: mostly itself.
+    pub fn host_of(&self, node: NodeId) -> NodeId {
+        self.nodes.get(&node).and_then(|member| member.host).unwrap_or(node)
+    }
+
+    /// How many members run in one process with `node`, itself among them.
+    pub fn engines_with(&self, node: NodeId) -> usize {
+        self.active().filter(|(other, _)| self.host_of(*other) == self.host_of(node)).count().max(1)
+    }
+
     /// The member `node`, if it takes part.
     pub fn active_member(&self, node: NodeId) -> Option<&Member> {
         self.nodes.get(&node).filter(|member| member.state == MemberState::Active)
@@ -211,7 +239,7 @@ impl Meta {
 
     /// How many copies every shard shall have, at the cluster's present size.
     pub fn copies_wanted(&self) -> usize {
-        self.active().count().min(placement::VOTERS)
+        self.hosts().engines.len().min(placement::VOTERS)
     }
 
     /// Which keyspace events are told.
@@ -294,6 +322,8 @@ impl Meta {
         let active: BTreeSet<NodeId> = self.active().map(|(id, _)| id).collect();
         hold(!active.is_empty(), "a cluster has a member")?;
         hold(self.nodes.keys().all(|id| (1..self.next_node).contains(&id.0)), "node ids are given out once")?;
+        let is_sound = self.hosts().engines.iter().all(|(host, engines)| engines[0] == *host);
+        hold(is_sound, "a host is named by its first engine")?;
         let groups: BTreeSet<GroupId> = self.slots.groups().into_iter().chain([GroupId::META]).collect();
         hold(self.placement.keys().eq(groups.iter()), "every group is placed, and nothing else")?;
         for placement in self.placement.values() {
@@ -304,6 +334,9 @@ impl Meta {
                 let granted = (1..self.next_generation).contains(&replica.generation);
                 hold(granted, "generations are given out once")?;
             }
+            let hosts: BTreeSet<_> =
+                placement.replicas.iter().map(|voter| self.host_of(voter.node)).collect();
+            hold(hosts.len() == placement.replicas.len(), "a host has at most one vote in a group")?;
             hold(placement.replicas.len() % 2 == 1, "voters are odd in number")?;
         }
         let everywhere = self.placement[&GroupId::META].all().count() == active.len();

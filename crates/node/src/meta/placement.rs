@@ -7,9 +7,15 @@
 //! - Three and more: three voters a shard. Nodes keep equally many copies, or one more, and are preferred as leaders
 //!   equally often, or once more. What can stay where it is stays.
 //! - Meta is on every node: three voters, five from five nodes on, and learners.
+//! - Engines of one process count as one node in all this, their host, and share its copies among them.
 //!
 //! A copy that stays on its node stays the same replica, also if it gets or loses its vote; a copy that comes to a node
 //! is a new replica, also if that node kept the group before.
+
+/// Which engine of a host keeps what.
+mod engines;
+
+pub use engines::Hosts;
 
 use base::{GroupId, NodeId, ReplicaId};
 use std::cmp::Reverse;
@@ -47,22 +53,27 @@ impl Placement {
     }
 }
 
-/// Places meta and `shards` on `members`, of whom there must be one at least, with as little movement from `previous`
+/// Places meta and `shards` on `hosts`, of which there must be one at least, with as little movement from `previous`
 /// as it takes. New replicas take their generations from `next_generation` on.
 pub fn place(
-    members: &BTreeSet<NodeId>,
+    hosts: &Hosts,
     shards: &BTreeSet<GroupId>,
     previous: &BTreeMap<GroupId, Placement>,
     next_generation: &mut u32,
 ) -> BTreeMap<GroupId, Placement> {
     let nothing = Placement::default();
-    let before = |group: GroupId| previous.get(&group).unwrap_or(&nothing);
+    let members: &BTreeSet<NodeId> = &hosts.engines.keys().copied().collect();
+    let coarse: BTreeMap<_, _> =
+        previous.iter().map(|(group, placed)| (*group, hosts.coarse(placed))).collect();
+    let before = |group: GroupId| coarse.get(&group).unwrap_or(&nothing);
     let mut plans = BTreeMap::from([(GroupId::META, plan_meta(members, before(GroupId::META)))]);
     if members.len() < VOTERS {
         plans.extend(shards.iter().map(|&shard| (shard, plan_alone(members, before(shard)))));
     } else {
-        plans.extend(Spread::over(members, shards, previous).plans());
+        plans.extend(Spread::over(members, shards, &coarse).plans());
     }
+    hosts.refine(&mut plans, previous);
+    let before = |group: GroupId| previous.get(&group).unwrap_or(&nothing);
     let placed = plans.into_iter().map(|(group, plan)| (group, plan.grant(before(group), next_generation)));
     placed.collect()
 }

@@ -35,7 +35,10 @@ fn apply(meta: &mut Meta, command: MetaCommand) -> MetaOutcome {
 }
 
 fn join(meta: &mut Meta, host: u32, nonce: u128) -> MetaOutcome {
-    apply(meta, MetaCommand::AddNode { request: JoinRequest { nonce, addresses: addresses(host) } })
+    apply(
+        meta,
+        MetaCommand::AddNode { request: JoinRequest { host: None, nonce, addresses: addresses(host) } },
+    )
 }
 
 fn of(nodes: u32) -> Meta {
@@ -96,7 +99,7 @@ fn a_node_that_lost_its_disk_comes_back_as_another_in_its_place() {
     assert_eq!(meta.copies_on(NodeId(4)).count(), 17);
     assert_eq!(meta.copies_on(NodeId(2)).count(), 0);
     // What it asked under its old name arrives late, or it comes back from a copy of its old disk.
-    let request = JoinRequest { nonce: 2, addresses: addresses(2) };
+    let request = JoinRequest { host: None, nonce: 2, addresses: addresses(2) };
     let why = refused(&mut meta, MetaCommand::AddNode { request });
     assert!(why.contains("has been removed"), "{why}");
 }
@@ -105,7 +108,7 @@ fn a_node_that_lost_its_disk_comes_back_as_another_in_its_place() {
 fn the_only_full_copy_is_never_given_up_for_a_newcomer_at_its_address() {
     for nodes in 1..=2 {
         let mut meta = of(nodes);
-        let request = JoinRequest { nonce: 99, addresses: addresses(1) };
+        let request = JoinRequest { host: None, nonce: 99, addresses: addresses(1) };
         let why = refused(&mut meta, MetaCommand::AddNode { request });
         assert!(why.contains("the only full copy"), "{why}");
     }
@@ -330,7 +333,7 @@ fn nodes_of_one_log_come_to_one_state_and_snapshots_carry_all_of_it() {
                 other = Meta::from_bytes(other.to_bytes()).expect("what was written is read");
             }
             let copies = one.placement()[&GroupId(1)].replicas.len();
-            assert_eq!(copies, if one.active().count() >= VOTERS { VOTERS } else { 1 });
+            assert_eq!(copies, if one.hosts().engines.len() >= VOTERS { VOTERS } else { 1 });
         }
         assert_eq!(one, other);
     }
@@ -347,7 +350,11 @@ fn any_command(rng: &mut Rng, meta: &Meta) -> MetaCommand {
         }
         9 => delete_users(&[&rng.below(3).to_string()]),
         0..=2 => {
-            let request = JoinRequest { nonce: u128::from(rng.below(30)), addresses: addresses(host) };
+            let request = JoinRequest {
+                host: rng.chance(1, 3).then_some(node),
+                nonce: u128::from(rng.below(30)),
+                addresses: addresses(host),
+            };
             MetaCommand::AddNode { request }
         }
         3 => MetaCommand::RemoveNode { node, force: rng.chance(1, 2) },
@@ -389,6 +396,7 @@ fn bytes_that_no_series_of_commands_can_have_written_are_refused() {
 fn the_bytes_of_commands_and_outcomes_are_pinned() {
     let hex = |bytes: Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let request = JoinRequest {
+        host: None,
         nonce: 0x0102,
         addresses: Addresses { client: "a".to_string(), peer: "b".to_string(), http: String::new() },
     };
@@ -397,6 +405,10 @@ fn the_bytes_of_commands_and_outcomes_are_pinned() {
         (
             MetaCommand::AddNode { request: request.clone() },
             format!("0101{}{there}", "02010000000000000000000000000000"),
+        ),
+        (
+            MetaCommand::AddNode { request: JoinRequest { host: Some(NodeId(5)), ..request.clone() } },
+            format!("0115{}{there}05000000", "02010000000000000000000000000000"),
         ),
         (MetaCommand::RemoveNode { node: NodeId(5), force: true }, "01020500000001".to_string()),
         (

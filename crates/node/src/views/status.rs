@@ -62,6 +62,7 @@ fn summary(report: &mut Object<'_>, overview: &Overview) {
 
 fn of_node(object: &mut Object<'_>, overview: &Overview, node: &NodeOverview) {
     object.number("id", node.id.0);
+    object.number("host", node.host.unwrap_or(node.id).0);
     object.bool("me", node.id == overview.me);
     object.text("client", &node.addresses.client);
     object.text("peer", &node.addresses.peer);

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 fn node(id: u32, linked: bool, leads: usize) -> NodeOverview {
     NodeOverview {
         id: NodeId(id),
+        host: None,
         addresses: Addresses {
             client: format!("10.0.0.{id}:6379"),
             peer: format!("10.0.0.{id}:16379"),

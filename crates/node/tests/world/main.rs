@@ -20,6 +20,8 @@ mod common;
 mod counterexamples;
 /// Databases with modes.
 mod databases;
+/// Nodes that don't keep every shard.
+mod engines;
 /// Keyspace events.
 mod events;
 /// Functions that run at every shard.

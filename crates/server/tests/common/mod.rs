@@ -91,12 +91,19 @@ pub struct Ports {
 impl Ports {
     /// Below those that the system gives to outgoing connections: a node that is started again finds them free.
     pub fn free() -> Self {
+        Self::for_engines(1)
+    }
+
+    /// Each the first of so many in a row.
+    pub fn for_engines(count: u16) -> Self {
         static NEXT: AtomicU16 = AtomicU16::new(0);
         let begin = (std::process::id() % 200) as u16 * 100;
         let next = || {
             wait_for("a free port", || {
-                let port = 10_000 + (begin + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
-                TcpListener::bind(("127.0.0.1", port)).is_ok().then_some(port)
+                let port = 10_000 + (begin + NEXT.fetch_add(count, Ordering::Relaxed)) % 20_000;
+                (port..port + count)
+                    .all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok())
+                    .then_some(port)
             })
         };
         Self { client: next(), peer: next(), http: next() }

@@ -49,6 +49,7 @@ impl<P: Program> World<P> {
 
     pub(super) fn ask_join(&mut self, host: usize, token: u64) {
         let hosts = self.hosts.len();
+        let first = self.settings.engines.get(&host).map(|first| self.hosts[*first].node);
         let this = &mut self.hosts[host];
         let Some(nonce) = this.nonce.filter(|_| token == this.token) else { return };
         self.queue.plan(self.now + SECOND, Event::AskJoin { host, token });
@@ -59,8 +60,8 @@ impl<P: Program> World<P> {
                 break target;
             }
         };
-        let request = JoinRequest { nonce, addresses: this.addresses.clone() };
-        if !this.is_paused() && self.is_open(host, target) {
+        let request = JoinRequest { nonce, addresses: this.addresses.clone(), host: first };
+        if first != Some(NodeId::NONE) && !this.is_paused() && self.is_open(host, target) {
             let at = self.now + self.chances.network.between(1, 5) * MILLI;
             self.queue.plan(at, Event::JoinAsked { host: target, asker: host, token, request });
         }

@@ -103,7 +103,10 @@ impl<P: Program> World<P> {
 
     /// The wall clock jumps, or is set right.
     pub(crate) fn set_wall_clock(&mut self, host: usize, error_ms: i64) {
-        self.hosts[host].clock.wall_error_ms = error_ms;
+        let first_of = |host: usize| self.settings.engines.get(&host).copied().unwrap_or(host);
+        for engine in (0..self.hosts.len()).filter(|engine| first_of(*engine) == first_of(host)) {
+            self.hosts[engine].clock.wall_error_ms = error_ms;
+        }
     }
 
     /// The monotonic clock runs differently from now on.
@@ -188,6 +191,9 @@ impl<P: Program> World<P> {
 
     /// The host loses everything and comes back with empty disks, to join as a new node.
     pub(crate) fn replace(&mut self, host: usize) {
+        for (engine, _) in self.settings.engines.clone().into_iter().filter(|(_, first)| *first == host) {
+            self.replace(engine);
+        }
         self.end_process(host, false);
         self.workload.history.rumours.losses.push(Loss { host, from: 0, until: self.now });
         let this = &mut self.hosts[host];

@@ -10,7 +10,10 @@ fn of(nodes: u32) -> Meta {
     let mut meta = Meta::founding(&Config { shards: 2, ..Config::default() }, 77, [3, 4]);
     for host in 2..=nodes {
         let addresses = Addresses { peer: format!("10.0.0.{host}:16379"), ..Addresses::default() };
-        apply(&mut meta, MetaCommand::AddNode { request: JoinRequest { nonce: host.into(), addresses } });
+        apply(
+            &mut meta,
+            MetaCommand::AddNode { request: JoinRequest { host: None, nonce: host.into(), addresses } },
+        );
     }
     meta
 }

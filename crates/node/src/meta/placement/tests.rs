@@ -1,6 +1,6 @@
 //! What placement promises, over long series of joins, removals and replacements.
 
-use super::{META_VOTERS, Placement, VOTERS, place};
+use super::{Hosts, META_VOTERS, Placement, VOTERS, place};
 use base::{GroupId, NodeId, ReplicaId, Rng};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,8 +53,10 @@ impl World {
 
     fn place(&mut self) {
         let before = std::mem::take(&mut self.placed);
-        self.placed = place(&self.members, &self.shards, &before, &mut self.next_generation);
-        let again = place(&self.members, &self.shards, &self.placed, &mut self.next_generation.clone());
+        let engines = self.members.iter().map(|node| (*node, vec![*node])).collect();
+        let hosts = Hosts { engines, ..Hosts::default() };
+        self.placed = place(&hosts, &self.shards, &before, &mut self.next_generation);
+        let again = place(&hosts, &self.shards, &self.placed, &mut self.next_generation.clone());
         assert_eq!(again, self.placed, "what is well placed stays as it is");
         for (&group, placement) in &before {
             let now: BTreeSet<_> = self.placed[&group].all().collect();
@@ -268,4 +270,43 @@ fn leaders_stay_where_they_are_if_that_is_even() {
 fn every_slot_a_shard_of_its_own_is_placed_too() {
     let world = World::of(16_384, 4);
     assert_eq!(world.placed.len(), 16_385);
+}
+
+#[test]
+fn engines_share_what_their_host_would_keep_alone() {
+    for seed in 0..100 {
+        let mut rng = Rng::new(seed);
+        let mut alone = World::of_one(rng.between(1, 40) as u32);
+        let mut hosts = Hosts { engines: [(NodeId(1), vec![NodeId(1)])].into(), ..Hosts::default() };
+        let (mut placed, mut generation) = (alone.placed.clone(), alone.next_generation);
+        for engine in (100..130).map(NodeId) {
+            let host = NodeId(1 + rng.below(hosts.engines.len() as u64) as u32);
+            let engines = hosts.engines.entry(host).or_default();
+            match rng.below(6) {
+                0 => {
+                    hosts.engines.insert(NodeId(alone.next_node), vec![NodeId(alone.next_node)]);
+                    alone.join();
+                }
+                1 if engines.len() > 1 => _ = engines.remove(1),
+                _ => {
+                    engines.push(engine);
+                    hosts.of.insert(engine, host);
+                }
+            }
+            placed = place(&hosts, &alone.shards, &placed, &mut generation);
+            assert_eq!(place(&hosts, &alone.shards, &placed, &mut generation), placed, "it stays as it is");
+            for (group, placement) in &placed {
+                assert_eq!(nodes(&hosts.coarse(placement).replicas), nodes(&alone.placed[group].replicas));
+                assert_eq!(placement.replicas.len(), alone.placed[group].replicas.len());
+            }
+            for engines in hosts.engines.values() {
+                let count = |has: fn(&Placement, NodeId) -> bool| {
+                    let of = |engine| placed.values().skip(1).filter(|shard| has(shard, engine)).count();
+                    engines.iter().map(|engine| (*engine, of(*engine))).collect()
+                };
+                assert_even("copies", count(|shard, engine| shard.on_node(engine).is_some()));
+                assert_even("leaders", count(|shard, engine| shard.preferred_leader() == Some(engine)));
+            }
+        }
+    }
 }

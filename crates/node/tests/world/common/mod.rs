@@ -327,10 +327,16 @@ impl World {
 
     /// A further node asks node 1 to be taken in, and starts; answers its number.
     pub fn join(&mut self) -> u32 {
+        self.join_on(None)
+    }
+
+    /// The same, perhaps as a further engine in the process of another node.
+    pub fn join_on(&mut self, host: Option<u32>) -> u32 {
         let number = self.members.len() as u64 + 1;
         let ticket = self.next_ticket;
         self.next_ticket += 1;
-        let request = JoinRequest { nonce: u128::from(number), addresses: addresses(number) };
+        let request =
+            JoinRequest { nonce: u128::from(number), addresses: addresses(number), host: host.map(NodeId) };
         self.member(1).inbox.push(Input::Join { ticket, request });
         self.until("the newcomer is welcome", |world| world.welcomes.contains_key(&ticket));
         let Some(JoinReply::Welcome { cluster, node, peers }) = self.welcomes.remove(&ticket) else {

@@ -1,7 +1,7 @@
 //! The language in which copies tell each other of elements, and in which a snapshot keeps them: docs/formats/available.md draws it.
 //! It is the same in a delta, which also says what has gone, in a range and in a snapshot.
 
-use crate::element::{Element, Said, What};
+use crate::element::{Element, Elements, Said, What};
 use alloc::vec::Vec;
 use base::codec::{Decode, DecodeError, Encode, Encoder};
 use base::compact::{byte, put_slice, put_varint, slice, take, varint};
@@ -64,13 +64,16 @@ impl<'a> Part<'a> {
     }
 }
 
+/// The dots of elements that are gone: mostly one.
+pub(crate) type Gone = smallvec::SmallVec<[Dot; 1]>;
+
 /// What is told.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Item<'a> {
     /// Elements of one part are gone, others are new.
-    Part { database: DatabaseId, key: &'a [u8], part: Part<'a>, gone: Vec<Dot>, new: Vec<Element> },
+    Part { database: DatabaseId, key: &'a [u8], part: Part<'a>, gone: Gone, new: Elements },
     /// Elements are gone, whichever part of the key they are of.
-    Gone { database: DatabaseId, key: &'a [u8], gone: Vec<Dot> },
+    Gone { database: DatabaseId, key: &'a [u8], gone: Gone },
     /// Everything is gone from a database that somebody had seen who had seen this.
     Clear { database: DatabaseId, seen: Context },
 }
@@ -82,6 +85,9 @@ const CLEAR: u8 = 5;
 /// The database, or the key, is another than before, and follows.
 const NEW_DATABASE: u8 = 1 << 3;
 const NEW_KEY: u8 = 1 << 4;
+
+/// What a small batch takes, so that its bytes are allocated once.
+const ROOM_BYTES: usize = 256;
 
 /// Puts items together.
 #[derive(Clone, Debug, Default)]
@@ -134,7 +140,7 @@ impl Writer {
 
     /// Nobody needs to hear of elements that are gone again when the next is said of the same part: a thousand changes of one long string would
     /// be told with a thousand copies of it. Takes back what the last item says behind the part's name, if that is so; what is gone then.
-    fn take_back(&mut self, at: (DatabaseId, &[u8]), part: Part<'_>, gone: &[Dot]) -> Option<Vec<Dot>> {
+    fn take_back(&mut self, at: (DatabaseId, &[u8]), part: Part<'_>, gone: &[Dot]) -> Option<Gone> {
         let (kind, name_at, dots_at) = self.open?;
         if gone.is_empty()
             || self.database != Some(at.0)
@@ -157,7 +163,7 @@ impl Writer {
         if told.is_empty() {
             return None;
         }
-        all.extend(gone.iter().filter(|dot| !told.contains(dot)));
+        all.extend(gone.iter().filter(|dot| !told.contains(dot)).copied());
         self.body.truncate(dots_at);
         Some(all)
     }
@@ -176,6 +182,7 @@ impl Writer {
 
     fn head(&mut self, kind: u8, database: DatabaseId, key: &[u8]) {
         self.open = None;
+        self.body.reserve(ROOM_BYTES);
         let new_database = self.database != Some(database);
         let new_key = kind != CLEAR && (new_database || self.key.as_deref() != Some(key));
         let bits = if new_database { NEW_DATABASE } else { 0 } | if new_key { NEW_KEY } else { 0 };
@@ -268,9 +275,9 @@ impl<'a> Reader<'a> {
         }))
     }
 
-    fn elements(&mut self, part: Part<'_>) -> Result<Vec<Element>, DecodeError> {
+    fn elements(&mut self, part: Part<'_>) -> Result<Elements, DecodeError> {
         let count = varint(&mut self.rest)?;
-        let mut new = Vec::new();
+        let mut new = Elements::new();
         for _ in 0..count {
             let (dot, payload) = (dot(&mut self.rest, &self.origins)?, slice(&mut self.rest)?);
             if !part.takes(&Said::decode(payload, dot.origin)?) {
@@ -281,14 +288,14 @@ impl<'a> Reader<'a> {
         Ok(new)
     }
 
-    fn dots(&mut self) -> Result<Vec<Dot>, DecodeError> {
+    fn dots(&mut self) -> Result<Gone, DecodeError> {
         dots(&mut self.rest, &self.origins)
     }
 }
 
-fn dots(rest: &mut &[u8], origins: &[Origin]) -> Result<Vec<Dot>, DecodeError> {
+fn dots(rest: &mut &[u8], origins: &[Origin]) -> Result<Gone, DecodeError> {
     let count = varint(rest)?;
-    let mut dots = Vec::new();
+    let mut dots = Gone::new();
     for _ in 0..count {
         dots.push(dot(rest, origins)?);
     }

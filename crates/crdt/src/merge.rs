@@ -4,11 +4,11 @@
 use crate::batch::VERSION;
 use crate::cell;
 use crate::data::Position;
-use crate::element::{Element, What};
+use crate::element::{Element, Elements, What};
 use crate::entries::{Item, Part, Reader, origin};
+use crate::names::Short;
 use crate::show::Copies;
 use crate::store::{Emptied, PartName, Store};
-use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use base::codec::DecodeError;
@@ -56,7 +56,7 @@ impl fmt::Display for MergeError {
 impl core::error::Error for MergeError {}
 
 /// Parts of keys that have changed.
-pub(crate) type Touched = BTreeSet<(DatabaseId, Box<[u8]>, PartName)>;
+pub(crate) type Touched = BTreeSet<(DatabaseId, Short, PartName)>;
 
 impl Store {
     /// How far the clock of another node may be ahead: beyond that its changes wait, because they would win over everybody's for so long.
@@ -160,7 +160,7 @@ impl Store {
         key: &[u8],
         part: Part<'_>,
         gone: &[Dot],
-        mut new: Vec<Element>,
+        mut new: Elements,
         touched: &mut Touched,
     ) {
         let position = Position::new(self.hasher.of(key), self.hash_of(part));
@@ -182,15 +182,16 @@ impl Store {
         }
         #[cfg(feature = "bugs")]
         let bugs = self.bugs;
+        let mut is_conflict = false;
         self.edit(database, key, part, |elements| {
             elements.retain(|element| !gone.contains(&element.dot));
             elements.extend(new);
             #[cfg(feature = "bugs")]
             bugs.spoil(elements);
+            is_conflict = elements.len() > 1 && cell::values(elements) > 1;
         });
-        let after = self.elements(database, key, part);
-        self.conflicts += u64::from(after.len() > 1 && cell::values(after) > 1);
-        touched.insert((database, key.into(), PartName::of(part)));
+        self.conflicts += u64::from(is_conflict);
+        touched.insert((database, Short::from_slice(key), PartName::of(part)));
     }
 
     /// What was deleted counts as seen, even if it never was: it may still come.

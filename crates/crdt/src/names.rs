@@ -6,6 +6,10 @@ use alloc::vec::Vec;
 use core::hint::black_box;
 use core::ops::RangeInclusive;
 use siphasher::sip::SipHasher13;
+use smallvec::SmallVec;
+
+/// Bytes that lie within their owner if they are few: no allocation, and no second wait for memory.
+pub(crate) type Short = SmallVec<[u8; 20]>;
 
 /// Computes hashes under the cluster's secret key, so that nobody can aim at one.
 #[derive(Clone, Debug)]
@@ -48,7 +52,7 @@ struct Array<T> {
 
 #[derive(Clone, Debug)]
 struct Node<T> {
-    name: Box<[u8]>,
+    name: Short,
     value: T,
     /// The next with this hash, in the order of names. There hardly ever is one.
     next: Option<Box<Node<T>>>,
@@ -123,7 +127,7 @@ impl<T> Names<T> {
     where
         T: Default,
     {
-        let new = |next| Box::new(Node { name: name.into(), value: T::default(), next });
+        let new = |next| Box::new(Node { name: Short::from_slice(name), value: T::default(), next });
         if self.arrays.is_empty() {
             self.arrays.push(Array { depth: 0, nodes: Vec::new() });
         }

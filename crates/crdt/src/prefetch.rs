@@ -48,7 +48,10 @@ impl Prefetch<'_> {
     #[inline]
     pub fn elements(&self) {
         if let Some((name, entry)) = self.0.value() {
-            black_box((name.first(), entry.text().first().map(|element| element.payload.first())));
+            black_box((
+                name.first().copied(),
+                entry.text().first().and_then(|element| element.payload.first().copied()),
+            ));
         }
     }
 }

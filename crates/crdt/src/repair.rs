@@ -2,7 +2,7 @@
 //! seen: what was seen and isn't there is deleted. Here it holds for this range only, until such ranges cover everything.
 
 use crate::data::Position;
-use crate::element::Element;
+use crate::element::{Element, Elements};
 use crate::entries::{Item, Reader, Writer};
 use crate::merge::{MergeError, Merged, Touched};
 use crate::show::Copies;
@@ -208,7 +208,7 @@ impl Store {
     }
 }
 
-type Part<'a> = (DatabaseId, &'a [u8], crate::entries::Part<'a>, Vec<Element>);
+type Part<'a> = (DatabaseId, &'a [u8], crate::entries::Part<'a>, Elements);
 
 fn read(mut bytes: &[u8]) -> Result<(Context, Vec<Part<'_>>), DecodeError> {
     let rest = &mut bytes;

@@ -52,7 +52,7 @@ impl Store {
             self.show_all(entry, kind, key, until, shown)
         };
         base::invariant!("what is shown has the type that it was given", is_done.is_ok());
-        if shown.expires_at(key).is_some_and(|at| at != until) {
+        if kind != Kind::String && shown.expires_at(key).is_some_and(|at| at != until) {
             shown.set_expiry(key, until);
         }
     }

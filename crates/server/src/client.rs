@@ -57,6 +57,8 @@ impl ClientCounts {
 /// One client's connection.
 pub(crate) struct Client {
     pub(crate) id: ClientId,
+    /// Whether it is on this machine.
+    pub(crate) loopback: bool,
     socket: RefCell<OwnedWriteHalf>,
     outgoing: RefCell<Outgoing>,
     /// Whether it waits for the engine's writing at the end of this round.
@@ -176,8 +178,10 @@ pub fn connect<C: NodeCore>(engine: &Rc<Engine<C>>, stream: TcpStream, address: 
     let id = ClientId(counts.last.get() + 1);
     counts.last.set(id.0);
     let (read, write) = stream.into_split();
+    let loopback = address.ip().to_canonical().is_loopback();
     let client = Rc::new(Client {
         id,
+        loopback,
         socket: RefCell::new(write),
         outgoing: RefCell::default(),
         dirty: Cell::new(false),
@@ -190,7 +194,6 @@ pub fn connect<C: NodeCore>(engine: &Rc<Engine<C>>, stream: TcpStream, address: 
     });
     engine.insert(client.clone());
     let now = clock::now();
-    let loopback = address.ip().to_canonical().is_loopback();
     engine.step(now, Input::Connected { client: id, address: address.to_string(), loopback });
     if !early.is_empty() {
         engine.step(now, Input::Received { client: id, bytes: early });

@@ -217,6 +217,9 @@ pub type Complete = Box<dyn Fn(DiskCompletion) + Send>;
 pub struct DiskHandle {
     requests: Option<Sender<DiskRequest>>,
     thread: Option<JoinHandle<()>>,
+    /// What the system calls the thread.
+    #[cfg(target_os = "linux")]
+    pub id: rustix::thread::Pid,
 }
 
 impl DiskHandle {
@@ -265,11 +268,20 @@ where
     D::File: Send,
 {
     let (requests, waiting) = channel();
+    #[cfg(target_os = "linux")]
+    let (named, name) = channel();
     let thread = std::thread::Builder::new().name("disk".into()).spawn(move || {
         let _stops = StopsTheProcess;
+        #[cfg(target_os = "linux")]
+        let _ = named.send(rustix::thread::gettid());
         run(store, &waiting, &complete);
     })?;
-    Ok(DiskHandle { requests: Some(requests), thread: Some(thread) })
+    Ok(DiskHandle {
+        requests: Some(requests),
+        thread: Some(thread),
+        #[cfg(target_os = "linux")]
+        id: name.recv().map_err(io::Error::other)?,
+    })
 }
 
 fn run<D: Disk>(mut store: Store<D>, waiting: &Receiver<DiskRequest>, complete: &Complete) {

@@ -58,6 +58,24 @@ pub enum Ending {
     Fatal(String),
 }
 
+/// What an engine has done since it was asked last.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    /// Writes to sockets of clients on this machine.
+    near: u64,
+    /// To those of other clients, and of peers.
+    far: u64,
+    /// Requests to the disk.
+    disk: u64,
+}
+
+impl Traffic {
+    /// Whether the disk is busy, for several clients at a time, and nearly all who are talked to need this machine's cores as well.
+    pub fn crowds(self) -> bool {
+        self.disk >= 20 && self.near >= 4 * self.disk && self.far * 100 < self.near
+    }
+}
+
 /// One node on one thread. Shared by the tasks of that thread.
 pub struct Engine<C> {
     core: RefCell<C>,
@@ -76,6 +94,7 @@ pub struct Engine<C> {
     disk: Box<dyn Fn(DiskRequest)>,
     workers: Box<dyn Fn(Box<Work>)>,
     wall: WallJumps,
+    traffic: RefCell<Traffic>,
     flusher: Cell<Option<Waker>>,
     flush_wanted: Cell<bool>,
     /// Who wants to know of the next flush.
@@ -109,6 +128,7 @@ impl<C: NodeCore> Engine<C> {
             disk,
             workers,
             wall: WallJumps::default(),
+            traffic: RefCell::default(),
             flusher: Cell::new(None),
             flush_wanted: Cell::new(false),
             watcher: Cell::new(None),
@@ -128,6 +148,11 @@ impl<C: NodeCore> Engine<C> {
     /// What the node knows at this moment.
     pub fn overview(&self) -> Overview {
         self.core.borrow().overview(clock::now())
+    }
+
+    /// What it has done since it was asked last.
+    pub fn take_traffic(&self) -> Traffic {
+        self.traffic.take()
     }
 
     /// Returns after the next flush; one at a time may wait.
@@ -244,7 +269,10 @@ impl<C: NodeCore> Engine<C> {
             }
             Effect::Close { client } => self.with_client(client, |client| client.hang_up()),
             Effect::Reading { client, on } => self.with_client(client, |client| client.set_reading(on)),
-            Effect::Peer { to, bytes } => self.links.send(to, bytes),
+            Effect::Peer { to, bytes } => {
+                self.traffic.borrow_mut().far += 1;
+                self.links.send(to, bytes);
+            }
             Effect::Peers(peers) => {
                 let inlet: Rc<dyn Inlet> = self.clone();
                 let down = self.links.set_peers(peers, &inlet);
@@ -254,7 +282,10 @@ impl<C: NodeCore> Engine<C> {
             Effect::Relink { node } => self.links.relink(node),
             Effect::SecondLink { node } => self.links.second(node),
             Effect::JoinReply { ticket, reply } => self.tickets.answer(ticket, reply),
-            Effect::Disk(request) => (self.disk)(request),
+            Effect::Disk(request) => {
+                self.traffic.borrow_mut().disk += 1;
+                (self.disk)(request);
+            }
             Effect::Migrate { job, address, timeout, bytes, replies } => {
                 let engine = self.clone();
                 tokio::task::spawn_local(async move {
@@ -288,6 +319,12 @@ impl<C: NodeCore> Engine<C> {
         let mut dirty = self.dirty.take();
         for client in dirty.drain(..) {
             client.dirty.set(false);
+            let mut traffic = self.traffic.borrow_mut();
+            if client.loopback {
+                traffic.near += 1;
+            } else {
+                traffic.far += 1;
+            }
             self.with_scratch(|scratch| client.write_now(scratch));
             if let Some(bytes) = client.new_backlog() {
                 self.later.borrow_mut().push(Input::Backlog { client: client.id, bytes });

@@ -9,6 +9,9 @@
 //! This is where clocks, sockets, files and threads live, and nothing else: what is right or wrong is decided in the
 //! cores, which the simulator runs as well.
 
+/// Which core threads run on, where there are too few.
+#[cfg(target_os = "linux")]
+mod affinity;
 /// The system's randomness.
 pub mod chance;
 /// Whether a stopped node's files are sound.

@@ -91,6 +91,8 @@ pub(crate) async fn live(
     .map_err(|error| format!("the threads for scripts can't be started: {error}"))?;
     let links = Rc::new(Links::new(identity, settings.secret.clone()));
     let node = Node::new(settings.node.clone(), recovery, peers, clock::now(), clock::wall());
+    #[cfg(target_os = "linux")]
+    let disk_thread = handle.id;
     let (engine, ended) = Engine::new(
         node,
         links,
@@ -99,6 +101,11 @@ pub(crate) async fn live(
         client::ClientCounts::new(clients_fit),
     );
     engine.step(clock::now(), Input::WallClock(clock::wall()));
+    #[cfg(target_os = "linux")]
+    spawn_local(crate::affinity::keep_together(disk_thread, {
+        let engine = engine.clone();
+        move || engine.take_traffic().crowds()
+    }));
     spawn_local(complete(engine.clone(), completions));
     spawn_local(give_back(engine.clone(), works));
     spawn_local(tick(engine.clone(), settings.dirs[0].clone()));

@@ -116,8 +116,10 @@ impl Door {
             older.notify_one();
         }
         let why = tokio::select! {
-            why = self.pass_on(&mut stream, node) => why,
+            // What is still here once there is a newer connection is lost, and doesn't come behind what was sent later.
+            biased;
             () = ended.notified() => "it was given up".to_string(),
+            why = self.pass_on(&mut stream, node) => why,
         };
         let mut incoming = self.links.incoming.borrow_mut();
         if incoming.get(&node).is_some_and(|newest| Rc::ptr_eq(newest, &ended)) {

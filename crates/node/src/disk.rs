@@ -6,7 +6,7 @@
 use crate::api::Effect;
 use base::{Duration, GroupId, Time};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use storage::{DiskRequest, Durability, Op, SnapshotId, Token};
 
 /// A write that found the disk full is tried again after this.
@@ -18,6 +18,9 @@ pub struct DiskQueue {
     /// Given to the disk and not durable yet, or kept back while it is full.
     pending: BTreeMap<Token, Pending>,
     full: bool,
+    /// Whether a write was given since gathering was last ended, and who waits for that.
+    is_busy: bool,
+    gathering: BTreeSet<GroupId>,
     retry_at: Option<Time>,
 }
 
@@ -58,11 +61,26 @@ impl DiskQueue {
         out: &mut Vec<Effect>,
     ) {
         let given = !self.full;
+        self.is_busy = given;
         if given {
             // Kept until it is durable; entries share their bytes.
             out.push(Effect::Disk(DiskRequest::Write { token, ops: ops.clone(), durability }));
         }
         self.pending.insert(token, Pending { ops, given, since: now });
+    }
+
+    /// Whether a group may keep its next entry open, because the disk has a write under way and wouldn't begin with another.
+    pub(crate) fn lets_gather(&mut self, group: GroupId) -> bool {
+        if self.is_busy {
+            self.gathering.insert(group);
+        }
+        self.is_busy
+    }
+
+    /// The groups that must propose now: the disk has answered, or takes so long that their clients' time must be watched.
+    pub(crate) fn end_gathering(&mut self) -> BTreeSet<GroupId> {
+        self.is_busy = false;
+        std::mem::take(&mut self.gathering)
     }
 
     /// A write is durable; how long it took.

@@ -44,6 +44,8 @@ pub(crate) mod room;
 
 /// A batch is proposed before the next flush once it is this large.
 const BATCH_BYTES: usize = 1 << 20;
+/// So many operations wait for no disk: it should have them while those before them are applied.
+const GATHERED_MAX: usize = 48;
 
 /// An entry that is under way for longer than this is looked at: somebody may have waited too long for it.
 const STUCK: Duration = Duration::from_millis(100);
@@ -354,7 +356,11 @@ impl Replica {
     pub fn flush(&mut self, hub: &mut Hub) {
         loop {
             let asked = self.flush_participant(hub);
-            self.propose(hub);
+            // A copy that is alone has nobody to send to meanwhile, and one entry for many commands is cheaper than many.
+            let is_small = (1..GATHERED_MAX).contains(&self.batch_waiters.len());
+            if !(is_small && self.raft.progress().count() == 1 && hub.disk.lets_gather(self.group)) {
+                self.propose(hub);
+            }
             hub.notices.wanted_by().for_each(|node| self.raft.announce_commit(node));
             self.raft.flush(hub.now, &mut self.effects);
             if self.effects.is_empty() {

@@ -411,3 +411,19 @@ fn what_finds_no_room_in_the_log_keeps_its_place() {
     assert_eq!(world.take(client), "+OK\r\n+OK\r\n$3\r\nnew\r\n");
     assert_eq!(world.call(client, "GET {t}k"), "$3\r\nnew\r\n");
 }
+
+#[test]
+fn what_comes_while_the_disk_is_busy_becomes_one_entry() {
+    let mut world = World::single();
+    let clients: Vec<_> = (0..10).map(|_| world.connect(1)).collect();
+    world.call(clients[0], "SET k 0");
+    let before = world.overview(1).counters.proposals;
+    world.member(1).disk_hangs = true;
+    clients.iter().for_each(|client| assert_eq!(world.talk(*client, b"INCR k\r\n"), ""));
+    world.unhang(1);
+    world.settle();
+    for (client, count) in clients.into_iter().zip(1..) {
+        assert_eq!(world.take(client), format!(":{count}\r\n"));
+    }
+    assert_eq!(world.overview(1).counters.proposals - before, 2);
+}

@@ -21,6 +21,8 @@ use twophase::{Gateway, GatewayConfig, Part, Party, Reply, ReplyBody, RequestBod
 
 /// Transactions that go together.
 mod batches;
+/// Answers that wait for this node's own copies.
+mod trailing;
 
 /// What a node does for its clients over several shards.
 #[derive(Debug)]
@@ -30,6 +32,7 @@ pub(crate) struct Commits {
     config: GatewayConfig,
     effects: Outbox<Effect>,
     under_way: BTreeMap<u64, Commit>,
+    trailing: Vec<trailing::Trailing>,
     next: u64,
     /// Shards that haven't said yet how far their floor is.
     ungreeted: BTreeSet<GroupId>,
@@ -41,6 +44,8 @@ struct Commit {
     since: Time,
     /// The only shard, if there is one and the protocol isn't needed.
     only: Option<GroupId>,
+    /// Whether its answer waits for this node's copies.
+    trails: bool,
 }
 
 /// Who wants to hear what came of it.
@@ -87,6 +92,7 @@ impl Commits {
             config,
             effects: Outbox::new(),
             under_way: BTreeMap::new(),
+            trailing: Vec::new(),
             next: 0,
             ungreeted: BTreeSet::new(),
         }
@@ -104,7 +110,7 @@ impl Commits {
 
     fn begin(&mut self, after: After, since: Time, only: Option<GroupId>) -> u64 {
         self.next += 1;
-        self.under_way.insert(self.next, Commit { after, since, only });
+        self.under_way.insert(self.next, Commit { after, since, only, trails: false });
         self.next
     }
 
@@ -177,7 +183,13 @@ impl Node {
         writes: bool,
         parts: BTreeMap<GroupId, Part>,
     ) -> u64 {
+        // Or a client that begins to keep what it reads right behind a FLUSHALL is told to throw that away.
+        let empties = matches!(after, After::Command { spec, .. } if spec.place == command::Place::Cluster);
         let ticket = self.begin_commit(after, since, None);
+        if writes && (self.hub.tracks || empties) {
+            self.hub.want_notices();
+            self.commits.under_way.entry(ticket).and_modify(|commit| commit.trails = true);
+        }
         let deadline = since + self.hub.config.request_timeout;
         match self.refusal_to_begin(parts.keys().copied(), since) {
             Some(error) => self.committed(ticket, Err(error)),
@@ -230,8 +242,6 @@ impl Node {
         invocation: &Invocation<'_>,
         databases: &[base::DatabaseId],
     ) {
-        // Or a client that begins to keep what it reads right afterwards is told to throw that away, a heartbeat later.
-        self.hub.want_notices();
         let mut parts: BTreeMap<GroupId, Transaction<'_>> = BTreeMap::new();
         let mut groups = Vec::new();
         for group in self.view.groups_of(invocation.database) {
@@ -351,7 +361,11 @@ impl Node {
             Outcome::Unknown => Err(lanes::unknown()),
             Outcome::TooLarge(limit) => Err(self.commits.refusal(limit)),
         };
-        self.committed(ticket, committed);
+        if self.commits.under_way.get(&ticket).is_some_and(|commit| commit.trails) {
+            self.trail(ticket, committed);
+        } else {
+            self.committed(ticket, committed);
+        }
     }
 
     /// To whom it was said: here, or by the link to the node that leads. What finds nobody is said again.

@@ -584,6 +584,7 @@ impl Core for Node {
             self.measure_memory();
             self.name_changers();
             self.tell_slow();
+            self.answer_trailing();
             self.settle_all();
             for id in std::mem::take(&mut self.hub.offers) {
                 self.offered(id);

@@ -376,7 +376,9 @@ impl Node {
         if gathered.commands.iter().any(|(spec, _)| spec.place == Place::Script) {
             self.keep_script_answer(slot);
         }
-        for (spec, kept) in gathered.commands.iter().filter(|(spec, _)| spec.place == Place::Keys) {
+        let is_of_data =
+            |spec: &Spec| spec.place == Place::Keys || (spec.place == Place::Cluster && spec.is_write());
+        for (spec, kept) in gathered.commands.iter().filter(|(spec, _)| is_of_data(spec)) {
             let words = words_of(kept);
             let keys = spec.keys(&words);
             let heard = keys.iter().all(|key| self.hears_changes(self.group_at(index, key)));

@@ -22,6 +22,9 @@ pub(super) fn is_showable(text: &[u8]) -> bool {
     text.iter().all(u8::is_ascii_graphic)
 }
 
+/// A Redis that says `cluster_enabled:0` refuses READONLY, too.
+const NO_STALE_READS: &str = "ERR there are no stale copies to read from: every node answers with the newest. Turn reading from replicas off in the client";
+
 impl Node {
     pub(super) fn about_connection(&mut self, slot: u32, spec: &Spec, words: &[&[u8]]) -> Answered {
         match (spec.name, words) {
@@ -37,7 +40,8 @@ impl Node {
             }
             ("reset", _) => self.reset(slot),
             // Whichever node a cluster client asks, it is answered; there is nothing to switch.
-            ("readonly" | "readwrite" | "asking", _) => return self.reply_ok(slot),
+            ("readonly", _) => return Err(NO_STALE_READS.into()),
+            ("readwrite" | "asking", _) => return self.reply_ok(slot),
             ("ping", _) => return Err(Error::Arity("ping").text().into_owned().into()),
             (name, _) => return Err(format!("ERR '{name}' isn't answered by this release").into()),
         }

@@ -216,6 +216,8 @@ impl Place {
     /// Adds what comes behind the reply; how much longer that makes a reply that is there.
     pub(super) fn append(&mut self, bytes: &[u8]) -> usize {
         match self {
+            // One FLUSHDB empties shard after shard.
+            Place::Waiting { behind, .. } if behind == bytes => 0,
             Place::Waiting { behind, .. } => {
                 behind.extend_from_slice(bytes);
                 0

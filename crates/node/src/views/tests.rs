@@ -508,7 +508,7 @@ fn status_is_json_with_everything_in_it() {
         \"wall_ms\":1700000000000,\"uptime_ms\":90061500,\"ready\":false,\
         \"not_ready\":[\"node 3 can't be \\\"reached\\\"\"],\"loading\":false,\"shards\":2,\"copies_wanted\":3,\
         \"copies_held\":1,\"copies_voting\":1,\"acknowledged_on_disks\":1,\
-        \"nodes\":[{\"id\":1,\"me\":true,\"client\":\"10.0.0.1:6379\",\"peer\":\"10.0.0.1:16379\",\
+        \"nodes\":[{\"id\":1,\"host\":1,\"me\":true,\"client\":\"10.0.0.1:6379\",\"peer\":\"10.0.0.1:16379\",\
         \"http\":\"10.0.0.1:8379\",\"linked\":true,\"silent_ms\":0,\"leads\":1,\"copies\":3,\"clock_ahead_ms\":null}],\
         \"groups\":[{\"group\":0,\"name\":\"meta\",\"slots\":[],\"leader\":2,\"term\":2,\"copies\":[\
         {\"node\":1,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null},\

@@ -43,7 +43,10 @@ fn a_connection_says_what_it_means() {
             ("SET k v", "+OK"),
             ("SELECT 0", "+OK"),
             ("GET k", "$-1"),
-            ("READONLY", "+OK"),
+            (
+                "READONLY",
+                "-ERR there are no stale copies to read from: every node answers with the newest. Turn reading from replicas off in the client",
+            ),
             ("READWRITE", "+OK"),
             ("NOPE a", "-ERR unknown command 'NOPE', with args beginning with: 'a' "),
         ],

@@ -457,3 +457,26 @@ fn who_reads_through_a_follower_hears_of_a_change_without_waiting_for_a_heartbea
     assert_eq!(world.talk(writer, b"SET k v\r\n"), "+OK\r\n");
     assert_eq!(world.take(reader), ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n", "no time has passed");
 }
+
+#[test]
+fn a_write_is_answered_when_keepers_of_its_node_have_heard_of_it() {
+    let mut world = World::cluster(3);
+    let (key, other) = (world.key_led_by(2), world.key_led_by(3));
+    let (keeper, writer) = (keeper(&mut world, 1, ""), world.connect(1));
+    for words in [&["SET", &key, "v"][..], &["MSET", &key, "v", &other, "v"], &["FLUSHDB"]] {
+        // The disks stop at every step of it in turn.
+        for writes in 0..6 {
+            world.call(writer, &format!("SET {key} old"));
+            world.call(keeper, &format!("GET {key}"));
+            (1..=3).for_each(|node| world.member(node).disk_answers = Some(writes));
+            let is_answered = !world.talk(writer, &request(words)).is_empty();
+            assert!(!is_answered || world.take(keeper).contains("invalidate"), "{words:?}, {writes} writes");
+            for node in 1..=3 {
+                world.member(node).disk_answers = None;
+                world.unhang(node);
+            }
+            heard(&mut world, keeper);
+            assert_eq!(world.take(writer), if is_answered { "" } else { "+OK\r\n" });
+        }
+    }
+}

@@ -418,9 +418,10 @@ impl Change<'_> {
         if let Some((record, before)) = owed {
             self.keep(position, record, Some(before));
         }
-        if self.store.table.collections.get(reference).is_gone(self.now) {
+        let collection = self.store.table.collections.get(reference);
+        if collection.is_gone(self.now) {
             self.remove(position, key);
-        } else {
+        } else if collection.kind() == Kind::Hash {
             self.store.note_dues(position, key);
         }
         Some(result)

@@ -13,6 +13,9 @@ use keyspace::prefetch::Prefetch;
 /// So many commands are looked at together. Their memory must still be in the nearest caches when they are carried out.
 const TOGETHER_MAX: usize = 16;
 
+/// Where they all have one key, a queue perhaps, so many are taken to have it.
+const ONE_KEY_OPERATIONS: usize = 8 * TOGETHER_MAX;
+
 /// A pipeline shorter than this isn't worth it.
 const TOGETHER_MIN: usize = 4;
 
@@ -74,11 +77,17 @@ pub(crate) fn look_ahead_in_batch(keyspace: &Keyspace, available: Option<&Store>
     }
     let mut coming = [None; TOGETHER_MAX];
     let mut beside = [const { None }; TOGETHER_MAX];
-    let mut count = 0;
+    let (mut count, mut last, mut runs) = (0, None, 0);
     for (place, (database, key)) in coming.iter_mut().zip(keys_of_batch(rest)) {
-        *place = keyspace.prefetch(database, key);
-        beside[count] = available.and_then(|store| store.prefetch(database, key));
+        if last.replace(key) != Some(key) {
+            *place = keyspace.prefetch(database, key);
+            beside[count] = available.and_then(|store| store.prefetch(database, key));
+            runs += 1;
+        }
         count += 1;
+    }
+    if count == TOGETHER_MAX && runs == 1 {
+        return ONE_KEY_OPERATIONS;
     }
     if count >= TOGETHER_MIN {
         in_steps(coming);

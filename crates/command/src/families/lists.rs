@@ -240,6 +240,7 @@ fn grow(c: &mut Context<'_>, end: End, only_if_there: bool) -> Result<(), Error>
     let elements = &c.args[2..];
     let length = match end {
         End::Right => c.db.list_insert(key, before.unwrap_or(0), elements)?,
+        End::Left if elements.len() == 1 => c.db.list_insert(key, 0, elements)?,
         End::Left => {
             let reversed: Vec<&[u8]> = elements.iter().rev().copied().collect();
             c.db.list_insert(key, 0, &reversed)?
@@ -258,18 +259,9 @@ fn pop(c: &mut Context<'_>, end: End, command: &'static str) -> Result<(), Error
         [count] => Some(at_least(count, 0, "ERR value is out of range, must be positive")?),
         _ => return Err(Error::Arity(command)),
     };
-    if c.db.list(key)?.is_none() {
-        match count {
-            None => c.reply.null(),
-            Some(_) => c.reply.null_array(),
-        }
-        return Ok(());
-    }
     take(c, key, end, count)
 }
 
-/// Takes `count` elements from the list at `key`, which is there, and answers them as an array; without a count it is one,
-/// by itself.
 /// Whether there is a list to take from. Who comes hears of a key of another type; who has waited goes on waiting.
 fn has_list(c: &Context<'_>, key: &[u8]) -> Result<bool, Error> {
     match c.db.list(key) {
@@ -279,8 +271,15 @@ fn has_list(c: &Context<'_>, key: &[u8]) -> Result<bool, Error> {
     }
 }
 
+/// Takes `count` elements from the list at `key` and answers them as an array; without a count it is one, by itself.
 fn take(c: &mut Context<'_>, key: &[u8], end: End, count: Option<usize>) -> Result<(), Error> {
-    let Some(list) = c.db.list(key)? else { return Ok(()) };
+    let Some(list) = c.db.list(key)? else {
+        match count {
+            None => c.reply.null(),
+            Some(_) => c.reply.null_array(),
+        }
+        return Ok(());
+    };
     let length = list.len();
     let taken = count.unwrap_or(1).min(length);
     if count.is_some() {
@@ -293,12 +292,16 @@ fn take(c: &mut Context<'_>, key: &[u8], end: End, count: Option<usize>) -> Resu
         End::Left => (0, Direction::Forward, 0),
         End::Right => (length - 1, Direction::Backward, length - taken),
     };
-    let mut left = taken;
-    list.walk(from, direction, &mut |_, element| {
-        c.reply.bulk(element);
-        left -= 1;
-        left > 0
-    });
+    if taken == 1 {
+        c.reply.bulk_or_null(list.get(from));
+    } else {
+        let mut left = taken;
+        list.walk(from, direction, &mut |_, element| {
+            c.reply.bulk(element);
+            left -= 1;
+            left > 0
+        });
+    }
     c.db.list_remove(key, first, taken)?;
     c.tell_shrunk(EventClass::List, end.pop_event(), key);
     Ok(())

@@ -155,7 +155,10 @@ impl<T: Element> Child<T> {
             }
             Node::Inner(children) => {
                 // Behind the last element of one child is before the first of the next; either will do.
-                let (index, before) = find(children, rank);
+                let (index, before) = match children.last() {
+                    Some(last) if rank + 1 == self.len => (children.len() - 1, rank - last.len),
+                    _ => find(children, rank),
+                };
                 let more = children[index].insert(rank - before, element)?;
                 insert(children, index + 1, more);
                 if children.len() <= INNER_MAX {

@@ -110,7 +110,12 @@ impl SortedSetTree {
 
     fn remove(&mut self, member: &[u8]) -> bool {
         let Some(removed) = self.scored.remove(member) else { return false };
-        self.unrank(removed.score, member);
+        // Queues take the lowest, which needs no search.
+        if self.ranked.first().is_some_and(|first| first.member.bytes() == member) {
+            self.ranked.remove(0);
+        } else {
+            self.unrank(removed.score, member);
+        }
         true
     }
 

@@ -247,7 +247,13 @@ async fn begin(settings: &Settings, ports: &Ports, clients_max: usize) -> Result
         };
         return Begun::new(store, recovery, addresses, Vec::new(), Vec::new());
     }
-    let (Welcome { cluster, node, peers }, addresses, early) = ask(settings, ports, clients_max).await?;
+    let (Welcome { cluster, node, peers }, addresses, early) =
+        ask(settings, ports, clients_max).await.inspect_err(|_| {
+            // A further engine that is refused leaves nothing of what it has just made, or every later start would count on it.
+            if is_new && settings.node.host.is_some() {
+                settings.dirs.iter().for_each(|dir| _ = std::fs::remove_dir_all(dir));
+            }
+        })?;
     let (store, recovery) = write_identity(settings, store, Node::join(cluster, node, &peers))?;
     join::forget_nonce(&settings.dirs[0]);
     Begun::new(store, recovery, addresses, peers, early)

@@ -45,6 +45,13 @@ fn engines_take_over_what_one_has_kept_and_begin_and_end_together() {
     assert_eq!(checked.out.matches("Everything is as it was written").count(), 3, "{}", checked.out);
     let fewer = run(&["serve", "--dir", &data, "--port", "0", "--engines", "2"]);
     assert!(fewer.code == Some(1) && fewer.err.contains("engine-3 unserved"), "{}", fewer.err);
+
+    // An empty one doesn't take the place of an engine whose shards are nowhere else.
+    let third = dir.path().join("data/engine-3");
+    std::fs::rename(&third, dir.at("away")).expect("it is there");
+    node = Node::start(node.ports, &["--dir", &data, "--engines", "3"]);
+    node.wait_said("keeps the only full copy");
+    assert!(!third.exists());
 }
 
 #[test]

@@ -16,7 +16,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("bitfield", "`OVERFLOW SAT` saturates at the type's limits also where the sum of 64 bits would wrap."),
     (
         "client",
-        "`TRACKING` tells what this node's copies apply, so a change of leader hides nothing; behind the answer of a node that is no leader a change may come a moment later, or be told of twice. Of a shard without a copy on the node, every answer is followed by its invalidation. `REDIRECT`, `LIST`, `KILL` and `PAUSE` are about the clients of one node. `FLUSHDB` and `FLUSHALL` may tell once for each shard. `NO-TOUCH` is taken and shown, and changes nothing: what such a client reads counts as used.",
+        "`TRACKING` tells what this node's copies apply, so a change of leader hides nothing; a change through the same node is told with its answer, one through another node a moment later, and some are told twice. Of a shard without a copy on the node, every answer is followed by its invalidation. `REDIRECT`, `LIST`, `KILL` and `PAUSE` are about the clients of one node. `FLUSHDB` and `FLUSHALL` may tell once for each shard. `NO-TOUCH` is taken and shown, and changes nothing: what such a client reads counts as used.",
     ),
     (
         "cluster",

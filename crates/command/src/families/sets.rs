@@ -388,6 +388,8 @@ fn sscan(c: &mut Context<'_>) -> Result<(), Error> {
             found.push(member.to_vec());
         }
     });
+    // Integers in their order, as SMEMBERS has them.
+    found.sort_by_cached_key(|member| parse_integer(member));
     reply_page(&mut c.reply, next, &found);
     Ok(())
 }

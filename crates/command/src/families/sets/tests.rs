@@ -258,6 +258,8 @@ fn a_walk_over_a_set_sees_every_member() {
     }
     model.says(&[
         ("SSCAN s 0 MATCH m5 COUNT 100", "*2 $1 0 *1 $2 m5"),
+        ("SADD numbers 10 -1 9 2", ":4"),
+        ("SSCAN numbers 0", "*2 $1 0 *4 $2 -1 $1 2 $1 9 $2 10"),
         ("SSCAN none 0", "*2 $1 0 *0"),
         ("SSCAN none 0 FOO", "*2 $1 0 *0"),
         ("SSCAN none x", "-ERR invalid cursor"),

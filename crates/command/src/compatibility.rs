@@ -90,8 +90,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("pfcount", "Never writes the cardinality that it has computed into the string."),
     ("pfdebug", "`GETREG` leaves the encoding as it is."),
     ("psync", "As SYNC, and says before that everything is sent: nobody goes on where it was interrupted."),
-    ("replconf", "What SYNC shall send: `capa eof`, `rdb-only`, and `rdb-version` of our own."),
     ("readonly", "Refused, as by a Redis without a cluster: every node answers with the newest."),
+    ("replconf", "What SYNC shall send: `capa eof`, `rdb-only`, and `rdb-version` of our own."),
     (
         "replicaof",
         "`NO ONE` is accepted; following another server is refused: `sihai import --from` copies one.",

@@ -33,7 +33,7 @@ struct Stay {
 }
 
 impl Stay {
-    /// Not where there is a core for each, and not where somebody has placed the threads by hand.
+    /// Not where there is a core for each, or only one. A thread that somebody has placed elsewhere by hand stays there.
     fn begin(other: Pid) -> Option<Self> {
         let before = sched_getaffinity(None).ok().filter(|cores| cores.count() == 2)?;
         let mut core = CpuSet::new();

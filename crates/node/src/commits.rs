@@ -15,12 +15,15 @@ use batches::{Batches, Member};
 use bytes::Bytes;
 use command::Spec;
 use resp::Protocol;
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use twophase::gateway::{Effect, Input, Limit};
 use twophase::{Gateway, GatewayConfig, Part, Party, Reply, ReplyBody, RequestBody};
 
 /// Transactions that go together.
 mod batches;
+/// Transactions over shards that share one log.
+mod one_phase;
 /// Answers that wait for this node's own copies.
 mod trailing;
 
@@ -42,8 +45,9 @@ pub(crate) struct Commits {
 struct Commit {
     after: After,
     since: Time,
-    /// The only shard, if there is one and the protocol isn't needed.
-    only: Option<GroupId>,
+    /// How many shards take their parts as plain operations, where the protocol isn't needed; and what they have answered so far.
+    plain: usize,
+    outcomes: Vec<(GroupId, Bytes)>,
     /// Whether its answer waits for this node's copies.
     trails: bool,
 }
@@ -108,9 +112,9 @@ impl Commits {
         !self.effects.is_empty()
     }
 
-    fn begin(&mut self, after: After, since: Time, only: Option<GroupId>) -> u64 {
+    fn begin(&mut self, after: After, since: Time, plain: usize) -> u64 {
         self.next += 1;
-        self.under_way.insert(self.next, Commit { after, since, only, trails: false });
+        self.under_way.insert(self.next, Commit { after, since, plain, outcomes: Vec::new(), trails: false });
         self.next
     }
 
@@ -146,7 +150,7 @@ impl Node {
             return self.commit_by_protocol(after, since, Manner::Each, parts);
         }
         let Some((group, transaction)) = parts.into_iter().next() else { return };
-        let waiter = Waiter::Commit(self.begin_commit(after, since, Some(group)));
+        let waiter = Waiter::Commit(self.begin_commit(after, since, 1));
         let writes = changes(&transaction);
         let op = Op::Transaction(transaction);
         if writes {
@@ -185,7 +189,7 @@ impl Node {
     ) -> u64 {
         // Or a client that begins to keep what it reads right behind a FLUSHALL is told to throw that away.
         let empties = matches!(after, After::Command { spec, .. } if spec.place == command::Place::Cluster);
-        let ticket = self.begin_commit(after, since, None);
+        let ticket = self.begin_commit(after, since, 0);
         if writes && (self.hub.tracks || empties) {
             self.hub.want_notices();
             self.commits.under_way.entry(ticket).and_modify(|commit| commit.trails = true);
@@ -206,12 +210,12 @@ impl Node {
         leaderless.map(lanes::no_quorum).or_else(|| is_late.then(lanes::try_again))
     }
 
-    pub(crate) fn begin_commit(&mut self, after: After, since: Time, only: Option<GroupId>) -> u64 {
+    pub(crate) fn begin_commit(&mut self, after: After, since: Time, plain: usize) -> u64 {
         let known = match &after {
             After::Run(run, _) => Some(Name::Run(*run)),
             after => self.client_after(after).map(Name::Client),
         };
-        let id = self.commits.begin(after, since, only);
+        let id = self.commits.begin(after, since, plain);
         if let Some(known) = known.filter(|_| self.hub.journeys.is_on()) {
             self.hub.journeys.also(known, Name::Commit(id));
         }
@@ -220,14 +224,13 @@ impl Node {
 
     /// Has every shard of a client's command do its part of it.
     pub(crate) fn command_over_shards(&mut self, slot: u32, invocation: &Invocation<'_>, split: &Split<'_>) {
-        let mut parts = BTreeMap::new();
-        split.add_to(invocation, &mut parts);
         let ticket = self.hub.clients.ticket(slot, None);
         let Invocation { spec, protocol, .. } = *invocation;
-        let groups = split.parts.keys().copied().collect();
+        let mut groups = Vec::with_capacity(invocation.words.len().min(self.view.shards.len()));
+        groups.extend(split.groups());
         let after = After::Command { ticket, spec, protocol, groups, merge: split.merge.clone() };
         self.hub.clients.hold_if(slot, true);
-        if let Some(batch) = self.commit_in_batch(after, ticket.since(), Split::manner(spec), parts)
+        if let Some(batch) = self.split_in_batch(after, ticket.since(), invocation, split)
             && let Some(client) = self.hub.clients.get(slot)
         {
             // What comes behind it must not overtake it on any shard: it goes in the same batch, or waits.
@@ -270,10 +273,21 @@ impl Node {
         }
     }
 
-    /// What came of parts that one shard has taken as a plain operation.
-    pub(crate) fn only_part_done(&mut self, id: u64, outcome: Result<Bytes, Bytes>) {
-        let Some(group) = self.commits.under_way.get(&id).and_then(|commit| commit.only) else { return };
-        let committed = outcome.map(|outcome| all_of([(group, outcome)]));
+    /// What came of a part that its shard has taken as a plain operation.
+    pub(crate) fn plain_part_done(&mut self, id: u64, group: GroupId, outcome: Result<Bytes, Bytes>) {
+        let Some(commit) = self.commits.under_way.get_mut(&id) else { return };
+        let committed = match outcome {
+            Ok(outcome) => {
+                commit.outcomes.push((group, outcome));
+                if commit.outcomes.len() < commit.plain {
+                    return;
+                }
+                Ok(all_of(std::mem::take(&mut commit.outcomes)))
+            }
+            // They were sure to be taken: only the disk can be late, and it may still have them all.
+            Err(_) if matches!(commit.after, After::Batch { .. }) => Err(lanes::unknown()),
+            Err(error) => Err(error),
+        };
         self.committed(id, committed);
     }
 
@@ -285,29 +299,32 @@ impl Node {
     fn tell_committed(&mut self, id: u64, after: After, committed: Committed) {
         match after {
             After::Batch { members, behind } => self.batch_committed(id, members, behind, committed),
-            After::Exec(ticket) => self.executed_over_shards(ticket, committed),
             After::Run(run, round) => self.run_committed(run, round, committed.map(|done| done.is_some())),
             After::Still { job, .. } => match committed {
                 Ok(Some(_)) => self.shards_stand_still(job, id),
                 Ok(None) => self.no_moment(job, &try_again()),
                 Err(error) => self.no_moment(job, &error),
             },
-            After::Command { ticket, spec, protocol, groups, merge: how } => {
-                let mut reply = Vec::new();
-                match &committed {
-                    Ok(Some(parts)) => {
-                        let rest = parts.iter().map(|(group, bytes)| (*group, &bytes[..])).collect();
-                        let mut replies = Replies(rest);
-                        let replies: Vec<(GroupId, &[u8])> =
-                            groups.iter().map(|group| (*group, replies.next(*group))).collect();
-                        let seed = self.hub.rng.next_u64();
-                        merge(&how, spec, protocol, &replies, seed, &mut reply);
-                    }
-                    // Nothing of it was checked.
-                    Ok(None) => reply.extend_from_slice(&try_again()),
-                    Err(error) => reply.extend_from_slice(error),
-                }
+            After::Exec(_) | After::Command { .. } => self.answer_committed(after, replies_of(&committed)),
+        }
+    }
+
+    /// Answers the client that has waited for an EXEC, or for a command.
+    fn answer_committed(&mut self, after: After, replies: Result<Option<Replies<'_>>, &Bytes>) {
+        match (after, replies) {
+            (After::Exec(ticket), replies) => self.executed_over_shards(ticket, replies),
+            (After::Command { ticket, spec, protocol, groups, merge: how }, Ok(Some(mut replies))) => {
+                let replies: SmallVec<[_; 16]> =
+                    groups.iter().map(|group| (*group, replies.next(*group))).collect();
+                let (mut reply, seed) = (Vec::new(), self.hub.rng.next_u64());
+                merge(&how, spec, protocol, &replies, seed, &mut reply);
                 self.hub.clients.answer(ticket, &reply);
+            }
+            // Nothing of it was checked.
+            (After::Command { ticket, .. }, Ok(None)) => self.hub.clients.answer(ticket, &try_again()),
+            (After::Command { ticket, .. }, Err(error)) => self.hub.clients.answer(ticket, error),
+            (After::Run(..) | After::Still { .. } | After::Batch { .. }, _) => {
+                unreachable!("only clients' own transactions are answered so")
             }
         }
     }
@@ -484,6 +501,11 @@ impl Node {
 
 fn parts_that_change(manner: Manner, parts: BTreeMap<GroupId, Transaction<'_>>) -> BTreeMap<GroupId, Part> {
     parts.into_iter().map(|(group, part)| (group, locking::part_that_changes(manner, part))).collect()
+}
+
+/// What came of a commit, to be read reply by reply.
+pub(crate) fn replies_of(committed: &Committed) -> Result<Option<Replies<'_>>, &Bytes> {
+    committed.as_ref().map(|parts| parts.as_ref().map(Replies::of))
 }
 
 /// Whether a part changes anything.

@@ -673,7 +673,7 @@ impl Node {
             Waiter::Migrate { job, at } => self.migration_answered(job, at, reply),
             Waiter::Watch(ticket) => self.watch_seen(ticket, group, reply),
             Waiter::Exec(ticket) => self.executed(ticket, group, reply),
-            Waiter::Commit(id) => self.only_part_done(id, reply),
+            Waiter::Commit(id) => self.plain_part_done(id, group, reply),
             Waiter::Page(id) => self.page_read(id, reply),
             Waiter::Learner(client) => self.learner_told(client, reply),
             Waiter::Gate { database, number } => self.gate_turned(group, (database, number), reply),

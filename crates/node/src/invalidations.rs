@@ -118,16 +118,15 @@ impl Node {
 
     /// Notes that the client keeps what it has asked for last.
     pub(crate) fn note_use_over_shards(&mut self, slot: u32, spec: &Spec, words: &[&[u8]], keeps: bool) {
-        let keys = spec.keys(words);
-        let Some(client) = self.hub.clients.get(slot) else { return };
+        let Some(client) = self.hub.clients.get(slot).filter(|_| keeps || self.hub.tracks) else { return };
         let index = client.database;
-        let heard = keys.iter().all(|key| self.hears_changes(self.group_at(index, key)));
+        let heard = spec.keys(words).iter().all(|key| self.hears_changes(self.group_at(index, key)));
         if keeps {
             self.hub.clients.keep_answer(slot);
             if !heard {
                 self.invalidate_read(slot, spec, words);
             }
-        } else if self.hub.tracks && spec.is_write() {
+        } else if spec.is_write() {
             self.note_write(slot, heard, spec, words);
         }
     }

@@ -4,7 +4,7 @@
 //! Reads are looked up when they come in, writes on every copy when their entry is applied.
 
 use crate::node::Node;
-use crate::op::{Invocation, byte, slice, varint};
+use crate::op::{Invocation, Transaction, byte, slice, varint};
 use base::DatabaseId;
 use crdt::Store;
 use keyspace::Keyspace;
@@ -15,6 +15,9 @@ const TOGETHER_MAX: usize = 16;
 
 /// Where they all have one key, a queue perhaps, so many are taken to have it.
 const ONE_KEY_OPERATIONS: usize = 8 * TOGETHER_MAX;
+
+/// What is brought near for more keys would have gone again before they are used.
+const TRANSACTION_KEYS_MAX: usize = 512;
 
 /// A pipeline shorter than this isn't worth it.
 const TOGETHER_MIN: usize = 4;
@@ -107,6 +110,14 @@ pub(crate) fn look_ahead_in_command(keyspace: &Keyspace, invocation: &Invocation
     if words.len() > 2 * TOGETHER_MIN && spec.may_name_several_keys() {
         look_ahead_of(keyspace, &mut spec.keys(words).into_iter().map(|key| (*database, key)));
     }
+}
+
+/// Prepares for the first commands of a transaction.
+pub(crate) fn look_ahead_in_transaction(keyspace: &Keyspace, transaction: &Transaction<'_>) {
+    let keys = transaction.commands.iter().flat_map(|Invocation { spec, database, words, .. }| {
+        spec.keys(words).into_iter().map(|key| (*database, key))
+    });
+    look_ahead_of(keyspace, &mut keys.take(TRANSACTION_KEYS_MAX));
 }
 
 /// Prepares for changes of these keys, as far as they are looked at together.

@@ -6,7 +6,7 @@
 
 use crate::events::{note_lookups, tell_misses};
 use crate::locking::KeyOf;
-use crate::look_ahead::{look_ahead_in_batch, look_ahead_in_command};
+use crate::look_ahead::{look_ahead_in_batch, look_ahead_in_command, look_ahead_in_transaction};
 use crate::meta::databases::is_available;
 use crate::meta::{Meta, MetaCommand};
 use crate::op::{
@@ -479,6 +479,7 @@ impl Machine {
                 }
             }
             (State::Shard(keyspace), Op::Transaction(transaction)) => {
+                look_ahead_in_transaction(keyspace, transaction);
                 keyspace.hide_usage(true);
                 #[cfg(feature = "bugs")]
                 let blind = Transaction { watched: Vec::new(), ..transaction.clone() };

@@ -173,8 +173,8 @@ pub(crate) struct View {
     pub slots: SlotMap,
     /// The shards, in order.
     pub shards: Vec<GroupId>,
-    /// For each group, the first that has its voters on the same nodes: they have a majority, or lack it, together.
-    pub quorums: BTreeMap<GroupId, GroupId>,
+    /// By group, the first that has its voters on the same nodes: they have a majority, or lack it, together.
+    pub quorums: Vec<GroupId>,
     /// This node's own group.
     pub own: GroupId,
     /// Who has copies of available databases, if there are any: also nodes that were removed, until they end.
@@ -217,7 +217,7 @@ impl View {
             known: false,
             slots: SlotMap::even(1, 1),
             shards: Vec::new(),
-            quorums: BTreeMap::new(),
+            quorums: Vec::new(),
             own: GroupId::META,
             gossipers: Vec::new(),
             databases: Vec::new(),
@@ -508,11 +508,11 @@ fn databases_of(meta: &Meta, me: NodeId) -> Vec<Option<DatabaseId>> {
 }
 
 /// See [`View::quorums`].
-fn quorums_of(meta: &Meta) -> BTreeMap<GroupId, GroupId> {
+fn quorums_of(meta: &Meta) -> Vec<GroupId> {
     let mut firsts = BTreeMap::<BTreeSet<NodeId>, GroupId>::new();
-    let quorums = meta.placement().iter().map(|(group, placed)| {
-        let voters = placed.replicas.iter().map(|replica| replica.node).collect();
-        (*group, *firsts.entry(voters).or_insert(*group))
+    let quorums = (0..).map(GroupId).map_while(|group| {
+        let voters = meta.placement_of(group)?.replicas.iter().map(|replica| replica.node).collect();
+        Some(*firsts.entry(voters).or_insert(group))
     });
     quorums.collect()
 }

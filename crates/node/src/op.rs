@@ -425,6 +425,14 @@ fn encode_transaction(to: &mut Vec<u8>, transaction: &Transaction<'_>) {
     }
 }
 
+/// The beginning of a transaction without conditions, with room for the commands that are to follow, as [`encode_invocation`] writes them.
+pub(crate) fn begin_transaction(commands: usize, bytes: usize) -> Vec<u8> {
+    let mut to = Vec::with_capacity(bytes + 12);
+    to.extend_from_slice(&[6, 0]);
+    put_varint(&mut to, commands as u64);
+    to
+}
+
 /// Appends a command; also how a read travels to the leader.
 pub fn encode_invocation(to: &mut Vec<u8>, invocation: &Invocation<'_>) {
     to.push(1);

@@ -271,6 +271,8 @@ pub struct Transactions {
     pub not_executed: u64,
     /// Of those: may have.
     pub unknown: u64,
+    /// Not among those: went in one phase, because this node alone keeps all their shards.
+    pub in_one_phase: u64,
     /// Tries after the first, each under a new name.
     pub retries: u64,
     /// Reads of several shards at one moment that logged nothing.

@@ -6,18 +6,26 @@ use crate::op::{Invocation, Transaction, Words};
 use crate::scatter;
 use base::GroupId;
 use base::database::ScanPosition;
+use bytes::Bytes;
 use command::Spec;
 use resp::{Protocol, Writer};
 use routing::SlotMap;
+use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// A command, split by its keys.
 #[derive(Debug)]
 pub(crate) struct Split<'a> {
-    /// Each shard's words, in order of the shards.
-    pub parts: BTreeMap<GroupId, Vec<Cow<'a, [u8]>>>,
-    /// How their replies become one.
+    /// The command as it came.
+    words: Words<'a>,
+    /// Each key's shard, and the key's place among the words; in order of the shards, then of the places.
+    keys: SmallVec<[(GroupId, u32); 16]>,
+    /// How many words belong to each key, itself included.
+    step: usize,
+    /// Of MSETEX, each shard's number of keys as it is written.
+    counts: Vec<String>,
+    /// How the shards' replies become one.
     pub merge: Merge,
 }
 
@@ -37,47 +45,56 @@ pub(crate) enum Merge {
 impl<'a> Split<'a> {
     /// Splits a command, if it can be, and its words are in order; one that isn't in order a shard refuses as well.
     pub fn of(spec: &Spec, words: &[&'a [u8]], slots: &SlotMap) -> Option<Self> {
-        let mut split = Self { parts: BTreeMap::new(), merge: Merge::Same };
-        let name = Cow::Borrowed(words[0]);
-        match spec.name {
-            "mset" | "msetnx" if words.len() % 2 == 1 => {
-                for pair in words[1..].chunks(2) {
-                    let part = split.part(slots, pair[0], || vec![name.clone()]);
-                    part.extend(pair.iter().map(|word| Cow::Borrowed(*word)));
-                }
-            }
+        let (places, step) = match spec.name {
+            "mset" | "msetnx" if words.len() % 2 == 1 => (1..words.len(), 2),
             "msetex" => {
                 let count = resp::number::parse_integer(words[1]).and_then(|n| usize::try_from(n).ok())?;
-                let end = count.checked_mul(2)?.checked_add(2).filter(|end| *end <= words.len())?;
-                for pair in words[2..end].chunks(2) {
-                    let part = split.part(slots, pair[0], || vec![name.clone(), Cow::Borrowed(b"")]);
-                    part.extend(pair.iter().map(|word| Cow::Borrowed(*word)));
-                }
-                for part in split.parts.values_mut() {
-                    part[1] = Cow::Owned(((part.len() - 2) / 2).to_string().into_bytes());
-                    part.extend(words[end..].iter().map(|word| Cow::Borrowed(*word)));
-                }
+                (2..count.checked_mul(2)?.checked_add(2).filter(|end| *end <= words.len())?, 2)
             }
-            "mget" | "del" | "unlink" | "exists" | "touch" => {
-                let mut places = Vec::new();
-                for key in &words[1..] {
-                    split.part(slots, key, || vec![name.clone()]).push(Cow::Borrowed(key));
-                    places.push(slots.group_of_key(key));
-                }
-                split.merge = if spec.name == "mget" { Merge::Elements(places) } else { Merge::Sum };
-            }
+            "mget" | "del" | "unlink" | "exists" | "touch" => (1..words.len(), 1),
             _ => return None,
+        };
+        // A request has far fewer than 4 Gi words.
+        let keys = places.step_by(step).map(|place| (slots.group_of_key(words[place]), place as u32));
+        let mut keys: SmallVec<_> = keys.collect();
+        let merge = match spec.name {
+            "mget" => Merge::Elements(keys.iter().map(|(group, _)| *group).collect()),
+            _ if step == 1 => Merge::Sum,
+            _ => Merge::Same,
+        };
+        keys.sort_unstable();
+        let mut split = Self { words: Words::from_slice(words), keys, step, counts: Vec::new(), merge };
+        if spec.name == "msetex" {
+            split.counts = split.shares().map(|keys| keys.len().to_string()).collect();
         }
         Some(split)
     }
 
-    fn part(
-        &mut self,
-        slots: &SlotMap,
-        key: &[u8],
-        begin: impl FnOnce() -> Vec<Cow<'a, [u8]>>,
-    ) -> &mut Vec<Cow<'a, [u8]>> {
-        self.parts.entry(slots.group_of_key(key)).or_insert_with(begin)
+    /// The keys of one shard after the other.
+    fn shares(&self) -> impl Iterator<Item = &[(GroupId, u32)]> {
+        self.keys.chunk_by(|one, other| one.0 == other.0)
+    }
+
+    /// Its shards, in order.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> {
+        self.shares().map(|keys| keys[0].0)
+    }
+
+    /// Each shard's part of the command, in order of the shards.
+    pub fn parts(&self, whole: &Invocation<'_>) -> impl Iterator<Item = (GroupId, Invocation<'_>)> {
+        let Invocation { spec, database, target, protocol, .. } = *whole;
+        self.shares().enumerate().map(move |(nth, keys)| {
+            let (count, mut words) = (self.counts.get(nth), Words::new());
+            words.push(self.words[0]);
+            words.extend(count.map(String::as_bytes));
+            for (_, place) in keys {
+                self.words[*place as usize..][..self.step].iter().for_each(|word| words.push(word));
+            }
+            if count.is_some() {
+                words.extend_from_slice(&self.words[2 + 2 * self.keys.len()..]);
+            }
+            (keys[0].0, Invocation { spec, database, target, protocol, words })
+        })
     }
 
     /// What becomes of the whole if a shard can't do its part.
@@ -101,29 +118,48 @@ impl<'a> Split<'a> {
         invocation: &Invocation<'_>,
         transactions: &mut BTreeMap<GroupId, Transaction<'b>>,
     ) {
-        for (group, words) in &self.parts {
-            let words: Words<'b> = words.iter().map(|word| &**word).collect();
-            let Invocation { spec, database, target, protocol, .. } = *invocation;
-            let part = Invocation { spec, database, target, protocol, words };
-            transactions.entry(*group).or_default().commands.push(part);
+        for (group, part) in self.parts(invocation) {
+            transactions.entry(group).or_default().commands.push(part);
         }
     }
 }
 
-/// The replies of shards that are still to be given to commands.
-#[derive(Debug)]
-pub(crate) struct Replies<'a>(pub BTreeMap<GroupId, &'a [u8]>);
+/// The replies of shards that are still to be given to commands, in order of the shards.
+#[derive(Debug, Default)]
+pub(crate) struct Replies<'a>(SmallVec<[(GroupId, &'a [u8]); 16]>);
 
 /// What is answered in the place of what can't be read.
 const UNREADABLE: &[u8] = b"-ERR a node of another release answered something unknown\r\n";
 
 impl<'a> Replies<'a> {
+    /// All that these shards have answered.
+    pub fn of(parts: &'a BTreeMap<GroupId, Bytes>) -> Self {
+        Self(parts.iter().map(|(group, bytes)| (*group, &bytes[..])).collect())
+    }
+
     /// The next reply of a shard.
     pub fn next(&mut self, group: GroupId) -> &'a [u8] {
-        let Some(rest) = self.0.get_mut(&group) else { return UNREADABLE };
+        let Some(rest) = self.rest_of(group) else { return UNREADABLE };
         let (reply, after) = next_reply(rest);
         *rest = after;
         reply
+    }
+
+    /// So many of the next replies of each of these shards, which come in order.
+    pub fn take(&mut self, counts: impl Iterator<Item = (GroupId, usize)>) -> Self {
+        let take = |(group, count)| {
+            let all = self.rest_of(group)?;
+            let behind = (0..count).fold(*all, |rest, _| next_reply(rest).1);
+            let taken = &all[..all.len() - behind.len()];
+            *all = behind;
+            Some((group, taken))
+        };
+        Self(counts.filter_map(take).collect())
+    }
+
+    fn rest_of(&mut self, group: GroupId) -> Option<&mut &'a [u8]> {
+        let place = self.0.binary_search_by_key(&group, |(group, _)| *group).ok()?;
+        Some(&mut self.0[place].1)
     }
 }
 
@@ -152,22 +188,19 @@ pub(crate) fn merge(
         return;
     }
     let merged = match merge {
-        Merge::Same => replies.first().map(|(_, reply)| reply.to_vec()),
+        Merge::Same => replies.first().map(|(_, reply)| Cow::Borrowed(*reply)),
         Merge::Sum => {
             let sum: Option<i64> = replies.iter().map(|(_, reply)| integer(reply)).sum();
-            sum.map(|sum| format!(":{sum}\r\n").into_bytes())
+            sum.map(|sum| format!(":{sum}\r\n").into_bytes().into())
         }
-        Merge::Elements(places) => elements(places, replies),
+        Merge::Elements(places) => elements(places, replies).map(Cow::Owned),
         Merge::Scattered(after) => {
             let mut reply = Vec::new();
             let merged = scatter::merge_parts(spec, protocol, replies, *after, seed, &mut reply);
-            merged.map(|()| reply)
+            merged.map(|()| reply.into())
         }
     };
-    match merged {
-        Some(reply) => to.extend_from_slice(&reply),
-        None => to.extend_from_slice(UNREADABLE),
-    }
+    to.extend_from_slice(merged.as_deref().unwrap_or(UNREADABLE));
 }
 
 fn integer(reply: &[u8]) -> Option<i64> {
@@ -221,10 +254,10 @@ mod tests {
         let spec = command::resolve(&words).expect("there is such a command");
         let slots = slots();
         let split = Split::of(spec, &words, &slots)?;
-        let text = |words: &Vec<Cow<'_, [u8]>>| {
-            words.iter().map(|word| String::from_utf8_lossy(word)).collect::<Vec<_>>().join(" ")
-        };
-        Some(split.parts.values().map(text).collect())
+        let (database, protocol) = (base::DatabaseId(1), Protocol::Resp2);
+        let whole = Invocation { spec, database, target: None, protocol, words: Words::new() };
+        let text = |(_, part): (_, Invocation<'_>)| String::from_utf8_lossy(&part.words.join(&b' ')).into();
+        Some(split.parts(&whole).map(text).collect())
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! of them take effect together by two-phase commit (`commits`).
 
 use crate::clients::Ticket;
-use crate::commits::{After, Committed};
+use crate::commits::replies_of;
 use crate::everywhere::{NOT_IN_MULTI, is_everywhere};
 use crate::gateway::{NO_REPLICAS, WRITE_BYTES_MAX};
 use crate::hub::Waiter;
@@ -357,8 +357,7 @@ impl Node {
         }
         let only = only.and_then(|group| Some((group, shards.remove(&group)?)));
         let Some((group, transaction)) = only else {
-            self.commit_in_batch(After::Exec(ticket), ticket.since(), Manner::Each, shards);
-            return;
+            return self.commit_in_batch(ticket, shards);
         };
         let writes = transaction.commands.iter().any(|invocation| invocation.spec.is_write());
         let op = Op::Transaction(transaction);
@@ -527,7 +526,7 @@ impl Node {
                     merge.clone()
                 }
                 Way::Several(split) => {
-                    groups.extend(split.parts.keys().copied());
+                    groups.extend(split.groups());
                     split.add_to(&invocation, &mut plan.shards);
                     split.merge.clone()
                 }
@@ -548,7 +547,7 @@ impl Node {
             }
             (!replies.is_empty()).then(|| BTreeMap::from([(HERE, all.into())]))
         });
-        self.executed_over_shards(ticket, committed);
+        self.executed_over_shards(ticket, replies_of(&committed));
     }
 
     /// A transaction's only shard has answered.
@@ -556,32 +555,31 @@ impl Node {
         let committed = outcome.map(|outcome| {
             (outcome.first() == Some(&1)).then(|| BTreeMap::from([(group, outcome.slice(1..))]))
         });
-        self.executed_over_shards(ticket, committed);
+        self.executed_over_shards(ticket, replies_of(&committed));
     }
 
     /// A transaction's shards have answered.
-    pub(crate) fn executed_over_shards(&mut self, ticket: Ticket, committed: Committed) {
+    pub(crate) fn executed_over_shards(
+        &mut self,
+        ticket: Ticket,
+        replies: Result<Option<Replies<'_>>, &Bytes>,
+    ) {
         let Some(client) = self.hub.clients.of(ticket) else { return };
         let Some(executing) = client.transaction.executing.take() else { return };
-        match committed {
-            Ok(replies) => {
-                let replies = replies.as_ref().map(|replies| {
-                    Replies(replies.iter().map(|(group, bytes)| (*group, &bytes[..])).collect())
-                });
-                self.answer_parts(ticket, &executing, replies);
-            }
-            Err(error) if error == Memory::full_error() => {
+        match replies {
+            Ok(replies) => self.answer_parts(ticket, &executing, replies),
+            Err(error) if *error == Memory::full_error() => {
                 let error = format!("-EXECABORT Transaction discarded because of: {OUT_OF_MEMORY}\r\n");
                 self.hub.clients.answer(ticket, error.as_bytes());
             }
-            Err(error) => self.hub.clients.answer(ticket, &error),
+            Err(error) => self.hub.clients.answer(ticket, error),
         }
     }
 
     /// A transaction that concerns no shard.
     fn answer_alone(&mut self, slot: u32, executing: Executing) {
         let ticket = self.hub.clients.ticket(slot, None);
-        self.answer_parts(ticket, &executing, Some(Replies(BTreeMap::new())));
+        self.answer_parts(ticket, &executing, Some(Replies::default()));
     }
 
     /// Puts the client's reply together, of the shards' replies and what is answered here, now or when it is known.

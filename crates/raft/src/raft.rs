@@ -105,11 +105,23 @@ impl Raft {
     /// Takes a command into the log, if this is the leader; it goes out with the next flush.
     pub fn propose(&mut self, payload: Bytes) -> Result<Index, ProposeError> {
         self.may_propose()?;
-        let room = self.config.uncommitted_bytes_max.saturating_sub(self.uncommitted_bytes);
-        if self.uncommitted_bytes > 0 && payload.len() > room {
+        if self.uncommitted_bytes > 0 && payload.len() > self.room() {
             return Err(ProposeError::TooMuchUncommitted);
         }
         Ok(self.append(Payload::Command(payload)))
+    }
+
+    /// Whether proposals of so many bytes together are sure to be taken now, and nothing but this replica's disk decides about them: there is
+    /// no other member, and none can come before they are durable.
+    pub fn commits_alone(&self, bytes: usize) -> bool {
+        self.may_propose().is_ok()
+            && self.progress.len() == 1
+            && self.pending_change <= self.applied
+            && bytes <= self.room()
+    }
+
+    fn room(&self) -> usize {
+        self.config.uncommitted_bytes_max.saturating_sub(self.uncommitted_bytes)
     }
 
     /// Takes a change of membership into the log, if this is the leader and no other is under way.
@@ -435,8 +447,8 @@ impl Raft {
     }
 
     /// Hands what is new in the log and in the hard state to the disk. A commit index alone isn't worth a write: it is
-    /// a hint that shortens a restart.
-    fn persist(&mut self, now: Time, out: &mut Outbox<Effect>) {
+    /// a hint that shortens a restart. Every flush does it; who calls it by itself hears of nothing but [`Effect::Persist`].
+    pub fn persist(&mut self, now: Time, out: &mut Outbox<Effect>) {
         let last = self.log.last_index();
         let has_entries = self.disk.log_from <= last;
         if has_entries || self.disk.is_hard_dirty {

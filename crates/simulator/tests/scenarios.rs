@@ -293,6 +293,28 @@ fn a_lock_is_held_by_one_over_cuts_pauses_and_new_leaders() {
     holds([1, 2].map(|seed| shared(seed, Parts { locks: true, leases: true, ..Parts::default() })), &plan);
 }
 
+/// A node that is alone commits over shards in one phase, which no world of five comes to.
+#[test]
+fn transactions_of_a_node_that_is_alone_stay_whole_whatever_befalls_its_disk() {
+    let _mark = base::marks::expect("a_transaction_commits_in_one_phase");
+    let plan = acts(|number| {
+        let first = match number % 4 {
+            0 => Fault::HungDisk(0),
+            1 => Fault::FullDisk(0, 2_000),
+            2 => Fault::FailedDisk(0, 5 + number as u64),
+            _ => Fault::Kill(vec![0]),
+        };
+        // A power cut tears a write only where one is under way.
+        let tears = (0..4).map(|nth| fault(1_000 + 450 * nth, 10, Fault::PowerLoss(vec![0])));
+        [fault(0, 800, first), fault(900, 1_800, Fault::SlowDisk(0, 4))].into_iter().chain(tears).collect()
+    });
+    let alone = |seed| {
+        let parts = Parts { accounts: true, spread: true, appends: true, ..Parts::default() };
+        Settings { hosts: 1, engines: [].into(), ..shared(seed, parts) }
+    };
+    holds([1, 2].map(alone), &plan);
+}
+
 /// Seed 100001: links repeated and reordered frames, and subscribers heard messages twice and out of order.
 #[test]
 fn what_is_published_is_heard_once_and_in_order_whatever_links_repeat() {

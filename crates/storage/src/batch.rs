@@ -112,6 +112,11 @@ impl Batch {
         self.record(header, false, payload);
     }
 
+    /// Adds a bond. It is padding that has a place among the records, so that a release which knows no bonds passes over it.
+    pub fn bond(&mut self) {
+        self.record(blank(Kind::Padding, GroupId::META), false, |_| {});
+    }
+
     /// Adds entries; `entries` isn't empty and fits one record.
     pub fn append(&mut self, group: GroupId, previous_term: Term, entries: &[Entry]) -> Spot {
         let last = entries.last().expect("an append has entries");

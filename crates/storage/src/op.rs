@@ -121,6 +121,8 @@ pub enum Op {
         /// What must not be forgotten.
         state: HardState,
     },
+    /// The entries behind this in the same write count all or none, whichever groups they are of: also after a crash in the middle of it.
+    Bond,
     /// Puts entries, contiguous, at their indexes; whatever the log had from the first one's index on is void.
     Append {
         /// The group.

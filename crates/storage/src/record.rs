@@ -52,7 +52,7 @@ pub enum Kind {
     Settled = 9,
     /// Which mirrors take part from now on.
     Mirrors = 10,
-    /// Nothing: fills the distance between two copies.
+    /// Fills the distance between two copies; or, with a place among the records, is a bond ([`crate::Op::Bond`]).
     Padding = 11,
     /// Nothing was written behind this, when it was.
     End = 12,

@@ -71,6 +71,8 @@ struct Tail {
     blocked: BTreeSet<GroupId>,
     /// Nothing more counts of anybody's.
     all_blocked: bool,
+    /// A bond came: since something of the batch is lost, no entries behind it count.
+    is_bound: bool,
     /// The last entry that may be lost, by group.
     lost: BTreeMap<GroupId, Option<(Term, Index)>>,
     /// What groups knew to be committed before this batch, until entries come that it spoke of.
@@ -107,7 +109,7 @@ fn batches<'s>(scan: &'s Scan) -> Vec<Records<'s>> {
         }
         end = item.offset.saturating_add(header.span()).min(scan.end);
         let batch = batches.last_mut().expect("one was pushed if there was none");
-        // Padding and end marks have no order among the records.
+        // End marks have no order among the records, nor has padding that is no bond.
         if header.order < batch.count {
             let known = batch.by_order.entry(header.order).or_insert(item);
             if known.body.is_none() && item.body.is_some() {
@@ -386,6 +388,7 @@ impl Replay {
                 let group = self.contents.groups.get(&header.group);
                 let counts = group.is_some_and(|group| group.damaged.is_none())
                     && !tail.blocks(header.group)
+                    && !tail.is_bound
                     && self.contents.replay_append(header.group, append, place(segment, item)).is_ok();
                 if counts {
                     tail.commits.remove(&header.group);
@@ -393,6 +396,7 @@ impl Replay {
                     tail.block(header.group, last);
                 }
             }
+            Some(Body::Nothing) => tail.is_bound = true,
             // Which copies were here before is said in the identity: without that, none may go.
             Some(Body::Drop) if tail.identity_lost || tail.all_blocked => {}
             Some(Body::Settled) if tail.blocks(header.group) => {}

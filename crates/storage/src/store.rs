@@ -139,7 +139,7 @@ impl<D: Disk> Store<D> {
         if self.ahead.is_empty() {
             return self.write_all(ops);
         }
-        let joins = ops.clone().all(|op| matches!(op, Op::Append { .. } | Op::HardState { .. }));
+        let joins = ops.clone().all(|op| matches!(op, Op::Bond | Op::Append { .. } | Op::HardState { .. }));
         let bound = self.ahead.bound() + ops.clone().map(op_bound).sum::<u64>() + batch_bound(true);
         if !joins || !self.has_room(bound) {
             // In a batch of its own, so that nothing that may still go wrong comes before it.
@@ -185,7 +185,7 @@ impl<D: Disk> Store<D> {
         for op in ops.clone() {
             let bytes = op_bound(op);
             bound += bytes;
-            let is_append = matches!(op, Op::Append { .. });
+            let is_append = matches!(op, Op::Bond | Op::Append { .. });
             appends |= is_append;
             copies |= bytes > 0 && !is_append;
         }
@@ -251,6 +251,7 @@ impl<D: Disk> Store<D> {
                 self.garbage.extend(self.doomed.iter().filter(|(of, _)| of == group));
             }
             Op::HardState { group, state } => self.encode_hard_state(*group, *state),
+            Op::Bond => self.batch.bond(),
             Op::Append { group, entries } => self.encode_append(*group, entries, at),
             Op::SnapshotDone { group, snapshot, reset_log } => {
                 let here = self.group(*group);
@@ -512,6 +513,7 @@ pub(crate) fn must_not_be_full(error: WriteError) -> WriteError {
 /// At most how many bytes an op takes in a batch.
 pub(crate) fn op_bound(op: &Op) -> u64 {
     match op {
+        Op::Bond => HEADER_BYTES as u64,
         Op::Append { entries, .. } if entries.is_empty() => 0,
         Op::Append { entries, .. } => append_bound(entries),
         Op::Identity(identity) => control_bound(32 + identity.settings.len()),

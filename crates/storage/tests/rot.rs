@@ -326,3 +326,31 @@ fn what_a_disk_fails_to_show_is_neither_rotten_nor_absent() {
     }
     assert!(refusals > 10, "{refusals} of {nth}");
 }
+
+#[test]
+fn whatever_byte_of_the_last_batch_is_lost_entries_behind_a_bond_count_all_or_none() {
+    let disk = MemoryDisk::new("data");
+    let (mut store, _) = open(&disk);
+    let before = GroupId(3);
+    store.write(&[create(G1), create(G2), create(before)]).unwrap();
+    let part = |group| append(group, &[entry(1, 1, "a part")]);
+    store.write(&[part(before), Op::Bond, part(G1), state(G2, 0, 0, 0), part(G2)]).unwrap();
+    drop(store);
+    let name = disk.names().into_iter().find(|name| name.starts_with("log-")).unwrap();
+    let content = disk.content(&name).unwrap();
+    let first = content.windows(6).position(|bytes| bytes == b"a part").unwrap();
+    let mut seen = std::collections::BTreeSet::new();
+    for offset in first..first + 600 {
+        let copy = disk.duplicate("copy");
+        copy.rot(&name, offset as u64, 1);
+        let groups = open(&copy).1.groups;
+        let counts = [before, G1, G2].map(|group| groups[&group].entries.len());
+        assert!(
+            groups.values().all(|group| group.entries.len() == 1 || group.doubt.is_some()),
+            "at {offset}"
+        );
+        assert_eq!(counts, [before, G1, G2].map(|group| open(&copy).1.groups[&group].entries.len()));
+        seen.insert(counts);
+    }
+    assert_eq!(Vec::from_iter(seen), [[0, 0, 0], [1, 0, 0], [1, 1, 1]]);
+}

@@ -5,17 +5,19 @@
 //! What it must never do: let one fail for another's sake. Only those go together that depend on the same nodes and have no condition; and a
 //! batch that is refused, or held up, is taken apart once it is sure not to be executed.
 
+use super::one_phase::Parts;
 use super::{After, Committed};
-use crate::locking::Manner;
+use crate::clients::Ticket;
+use crate::locking::{Manner, part_that_changes};
 use crate::meta::BATCHES_VERSION;
 use crate::node::Node;
-use crate::op::{Op, Transaction, decode_op, encode_invocation};
-use crate::split::{Split, next_reply};
+use crate::op::{Invocation, Op, Transaction, begin_transaction, decode_op, encode_invocation};
+use crate::split::Split;
 use base::{Duration, GroupId, Time};
-use bytes::Bytes;
 use command::{Place, Spec};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use twophase::gateway::Input;
 
 /// A batch takes no more once its commands are this long, and none that is longer by itself: others wait for what it locks.
@@ -55,10 +57,20 @@ struct Open {
 pub(crate) struct Member {
     after: After,
     since: Time,
-    /// Its shards, and how many commands each has.
-    shards: Vec<(GroupId, usize)>,
-    /// These commands, as they are logged.
+    /// In order of the shards.
+    shares: Vec<Share>,
+    /// Their commands, as they are logged.
     commands: Vec<u8>,
+}
+
+/// What one shard has to do for a member.
+#[derive(Debug)]
+struct Share {
+    group: GroupId,
+    /// How many commands.
+    count: usize,
+    /// Where they lie among the member's.
+    bytes: Range<usize>,
 }
 
 impl Batches {
@@ -89,60 +101,76 @@ impl Batches {
 }
 
 impl Member {
-    fn new(after: After, since: Time, parts: &BTreeMap<GroupId, Transaction<'_>>) -> Self {
-        let shards = parts.iter().map(|(group, part)| (*group, part.commands.len())).collect();
-        let mut commands = Vec::new();
-        for invocation in parts.values().flat_map(|part| &part.commands) {
-            encode_invocation(&mut commands, invocation);
-        }
-        Self { after, since, shards, commands }
+    fn new(after: After, since: Time, shards: usize, bytes: usize) -> Self {
+        Self { after, since, shares: Vec::with_capacity(shards), commands: Vec::with_capacity(bytes) }
     }
 
-    /// Adds its commands to what each shard has to do.
-    fn add_to<'a>(&'a self, parts: &mut BTreeMap<GroupId, Transaction<'a>>) {
-        let mut rest = &self.commands[..];
-        for (group, count) in &self.shards {
-            parts.entry(*group).or_default().commands.extend((0..*count).map(|_| {
-                match decode_op(&mut rest) {
-                    Ok(Op::Command(invocation)) => invocation,
-                    _ => unreachable!("the commands were written here"),
-                }
-            }));
-        }
+    /// Adds what the next shard has to do.
+    fn add(&mut self, group: GroupId, commands: &[Invocation<'_>]) {
+        let start = self.commands.len();
+        commands.iter().for_each(|invocation| encode_invocation(&mut self.commands, invocation));
+        self.shares.push(Share { group, count: commands.len(), bytes: start..self.commands.len() });
     }
 
-    /// Takes its replies from the front of each shard's.
-    fn take_replies(&self, replies: &mut BTreeMap<GroupId, Bytes>) -> BTreeMap<GroupId, Bytes> {
-        let take = |(group, count): &(GroupId, usize)| {
-            let all = replies.get_mut(group)?;
-            let behind = (0..*count).fold(&all[..], |rest, _| next_reply(rest).1).len();
-            Some((*group, all.split_to(all.len() - behind)))
-        };
-        self.shards.iter().filter_map(take).collect()
+    fn groups(&self) -> impl Iterator<Item = GroupId> {
+        self.shares.iter().map(|share| share.group)
     }
 }
 
+/// What each shard has to do for all these, one after the other.
+fn parts_of(members: &[Member]) -> Parts {
+    let shares = || members.iter().flat_map(|member| member.shares.iter().map(move |share| (member, share)));
+    // By group.
+    let mut sizes = vec![(0, 0); shares().map(|(_, share)| share.group.0 as usize + 1).max().unwrap_or(0)];
+    for (_, share) in shares() {
+        let (count, bytes) = &mut sizes[share.group.0 as usize];
+        (*count, *bytes) = (*count + share.count, *bytes + share.bytes.len());
+    }
+    let begin = |(count, bytes)| if count == 0 { Vec::new() } else { begin_transaction(count, bytes) };
+    let mut parts: Vec<Vec<u8>> = sizes.into_iter().map(begin).collect();
+    for (member, share) in shares() {
+        parts[share.group.0 as usize].extend_from_slice(&member.commands[share.bytes.clone()]);
+    }
+    (0..).map(GroupId).zip(parts).filter(|(_, part)| !part.is_empty()).collect()
+}
+
 impl Node {
-    /// Has the shards carry out what a client has asked for, in a batch if that can be: then its number is answered.
-    pub(crate) fn commit_in_batch(
+    /// Has the shards carry out a client's transaction, in a batch if that can be.
+    pub(crate) fn commit_in_batch(&mut self, ticket: Ticket, parts: BTreeMap<GroupId, Transaction<'_>>) {
+        let (after, since) = (After::Exec(ticket), ticket.since());
+        let commands = || parts.values().flat_map(|part| &part.commands);
+        let is_plain = parts.values().all(|part| part.watched.is_empty() && part.effects.is_none())
+            && commands().all(|command| command.spec.place == Place::Keys)
+            && commands().any(|command| command.spec.is_write());
+        let bytes = commands().map(|command| bytes_of(&command.words)).sum();
+        let quorums = is_plain.then(|| self.quorums_for_batch(parts.keys().copied(), bytes, since));
+        let Some(quorums) = quorums.flatten() else {
+            return self.commit_by_protocol(after, since, Manner::Each, parts);
+        };
+        let mut member = Member::new(after, since, parts.len(), 2 * bytes);
+        parts.iter().for_each(|(group, part)| member.add(*group, &part.commands));
+        self.commits.batches.add(self.hub.now, quorums, member);
+    }
+
+    /// The same for a command that its keys split. If it goes in a batch, that one's number is answered.
+    pub(super) fn split_in_batch(
         &mut self,
         after: After,
         since: Time,
-        manner: Manner,
-        parts: BTreeMap<GroupId, Transaction<'_>>,
+        whole: &Invocation<'_>,
+        split: &Split<'_>,
     ) -> Option<u64> {
-        let commands = || parts.values().flat_map(|part| &part.commands);
-        let is_plain = manner == Manner::Each
-            && parts.values().all(|part| part.watched.is_empty() && part.effects.is_none())
-            && commands().all(|command| command.spec.place == Place::Keys)
-            && commands().any(|command| command.spec.is_write());
-        let arguments = commands().flat_map(|command| &command.words[1..]);
-        let quorums = self.quorums_for_batch(parts.keys().copied(), arguments, since);
-        let Some(quorums) = quorums.filter(|_| is_plain) else {
-            self.commit_by_protocol(after, since, manner, parts);
+        let (is_plain, bytes) = (Split::only_changes(whole.spec, &whole.words), bytes_of(&whole.words));
+        let Some(quorums) = is_plain.then(|| self.quorums_for_batch(split.groups(), bytes, since)).flatten()
+        else {
+            let mut parts = BTreeMap::new();
+            split.add_to(whole, &mut parts);
+            self.commit_by_protocol(after, since, Split::manner(whole.spec), parts);
             return None;
         };
-        Some(self.commits.batches.add(self.hub.now, quorums, Member::new(after, since, &parts)))
+        let mut member = Member::new(after, since, split.groups().count(), 2 * bytes);
+        split.parts(whole).for_each(|(group, part)| member.add(group, &[part]));
+        Some(self.commits.batches.add(self.hub.now, quorums, member))
     }
 
     /// Whether a command over several shards, which came at `since`, goes into this very batch if it is taken now.
@@ -150,16 +178,16 @@ impl Node {
         let batches = &self.commits.batches;
         let groups = spec.keys(words).into_iter().map(|key| self.view.slots.group_of_key(key));
         Split::only_changes(spec, words)
-            && (self.quorums_for_batch(groups, &words[1..], since))
+            && (self.quorums_for_batch(groups, bytes_of(words), since))
                 .and_then(|quorums| batches.place_for(&quorums))
                 .is_some_and(|place| batches.open[place].number == number)
     }
 
-    /// The majorities of these shards; nothing if a transaction on them with these arguments is to go by itself.
-    fn quorums_for_batch<'a>(
+    /// The majorities of these shards; nothing if a transaction on them with so many bytes of arguments is to go by itself.
+    fn quorums_for_batch(
         &self,
         groups: impl Iterator<Item = GroupId>,
-        arguments: impl IntoIterator<Item = &'a &'a [u8]>,
+        bytes: usize,
         since: Time,
     ) -> Option<Quorums> {
         let now = self.hub.now;
@@ -168,14 +196,14 @@ impl Node {
             || now.since(since) > PATIENCE
             || self.hub.cluster_version < BATCHES_VERSION
             || self.hub.journeys.is_on()
-            || arguments.into_iter().map(|word| word.len()).sum::<usize>() > BYTES_MAX
+            || bytes > BYTES_MAX
         {
             return None;
         }
         let mut quorums = Quorums::new();
         for group in groups {
             let is_led = self.hub.leaders.get(group.0 as usize)?.missing_since.is_none();
-            let quorum = self.view.quorums.get(&group).filter(|_| is_led)?;
+            let quorum = self.view.quorums.get(group.0 as usize).filter(|_| is_led)?;
             if let Err(place) = quorums.binary_search(quorum) {
                 quorums.insert(place, *quorum);
             }
@@ -200,10 +228,18 @@ impl Node {
     /// Begins one transaction of these; `behind` follow one by one when it is over. Answers the commit's number.
     fn send_together(&mut self, members: Vec<Member>, behind: VecDeque<Member>) -> u64 {
         let since = members.iter().map(|member| member.since).min().unwrap_or(self.hub.now);
-        let mut parts = BTreeMap::new();
-        members.iter().for_each(|member| member.add_to(&mut parts));
+        let parts = parts_of(&members);
+        if self.may_commit_in_one_phase(&parts) {
+            let id = self.begin_commit(After::Batch { members, behind }, since, parts.len());
+            self.commit_in_one_phase(id, &parts);
+            return id;
+        }
         let manner = if members.len() > 1 { Manner::Batch } else { Manner::Each };
-        let parts = super::parts_that_change(manner, parts);
+        let parts = parts.iter().map(|(group, part)| match decode_op(&mut &part[..]) {
+            Ok(Op::Transaction(part)) => (*group, part_that_changes(manner, part)),
+            _ => unreachable!("the parts were written here"),
+        });
+        let parts = parts.collect();
         self.begin_protocol(After::Batch { members, behind }, since, true, parts)
     }
 
@@ -227,25 +263,24 @@ impl Node {
         id: u64,
         members: Vec<Member>,
         mut behind: VecDeque<Member>,
-        mut committed: Committed,
+        committed: Committed,
     ) {
         self.commits.batches.left.remove(&id);
         if members.len() > 1 && committed.as_ref().is_err_and(|error| !crate::lanes::is_unknown(error)) {
             return self.take_apart(members);
         }
         let since = if committed.is_ok() { self.hub.now } else { members[0].since };
-        for member in members {
-            let own = match &mut committed {
-                Ok(Some(replies)) => Ok(Some(member.take_replies(replies))),
-                other => other.clone(),
-            };
-            self.tell_committed(id, member.after, own);
+        let mut replies = super::replies_of(&committed);
+        for Member { after, shares, .. } in members {
+            let counts = shares.iter().map(|share| (share.group, share.count));
+            let own = replies.as_mut().map(|all| all.as_mut().map(|all| all.take(counts)));
+            self.answer_committed(after, own.map_err(|error| *error));
         }
         while let Some(mut next) = behind.pop_front() {
             // As for whatever waits on a connection, time counts from the last thing that was done for it.
             next.since = next.since.max(since);
             // Looked at here, or thousands that are refused at once would each call this anew.
-            match self.refusal_to_begin(next.shards.iter().map(|(group, _)| *group), next.since) {
+            match self.refusal_to_begin(next.groups(), next.since) {
                 Some(error) => self.tell_committed(id, next.after, Err(error)),
                 None => {
                     self.send_together(vec![next], behind);
@@ -268,4 +303,9 @@ impl Node {
             self.send_together(first.into_iter().collect(), behind);
         }
     }
+}
+
+/// How long a command's arguments are together.
+fn bytes_of(words: &[&[u8]]) -> usize {
+    words[1..].iter().map(|word| word.len()).sum()
 }

@@ -89,7 +89,7 @@ impl Node {
         let locks = databases.filter(|database| self.view.own_group_of(*database).is_none()).map(whole);
         let part = Part { locks: Locks::new(locks), ..locking::part_that_reads(Transaction::default()) };
         let parts = self.view.shards.iter().map(|group| (*group, part.clone())).collect();
-        let ticket = self.begin_commit(After::Still { job, client }, now, None);
+        let ticket = self.begin_commit(After::Still { job, client }, now, 0);
         if let Some(export) = self.exports.get_mut(&job) {
             export.moment = Moment::Asked { ticket, tries };
         }

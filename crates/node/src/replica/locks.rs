@@ -28,6 +28,9 @@ const PARKED_MAX: usize = 10_000;
 /// While leadership is to be handed over, no window opens for so long.
 const CLOSED: Duration = Duration::from_millis(300);
 
+/// More than an entry takes beside its operations.
+const ENTRY_OVERHEAD_BYTES: usize = 64;
+
 /// The answer to a command that a lock keeps from being carried out. Its gateway knows it, and may ask again.
 pub(crate) const LOCKED: &[u8] =
     b"-TRYAGAIN not executed: a transaction over several shards holds a key of it, and its outcome isn't \
@@ -282,6 +285,26 @@ impl Replica {
     #[inline]
     pub(crate) fn holds_up(&self, op: &Op<'_>) -> bool {
         !self.transactions.quiet && !self.may_be_proposed(op)
+    }
+
+    /// Whether an encoded operation is sure to be carried out if it is proposed now, as soon as this node's disk has it.
+    pub(crate) fn is_sure_of(&self, op: &[u8]) -> bool {
+        let is_free =
+            || decode_op(&mut &op[..]).is_ok_and(|op| !self.holds_up(&op) && !self.machine.is_barred(&op));
+        self.serves()
+            && self.raft.commits_alone(self.batch.len() + op.len() + ENTRY_OVERHEAD_BYTES)
+            && (self.transactions.quiet && self.machine.gates.is_empty() || is_free())
+    }
+
+    /// Has such an operation be in the node's next write to the disk, whatever happens before that.
+    pub(crate) fn write_at_once(&mut self, hub: &mut Hub, waiter: Waiter, op: &[u8]) {
+        let before = self.raft.last_index();
+        self.write_encoded(hub, waiter, None, op);
+        self.propose(hub);
+        base::invariant!("what is sure to be taken is", self.raft.last_index() > before);
+        let mut effects = Outbox::new();
+        self.raft.persist(hub.now, &mut effects);
+        effects.drain().for_each(|effect| self.carry_out(hub, effect));
     }
 
     fn may_be_proposed(&self, op: &Op<'_>) -> bool {

@@ -66,12 +66,13 @@ pub(super) fn transactions_now(counts: &Transactions) -> [(&'static str, &'stati
 }
 
 /// What was counted of them.
-pub(super) fn transactions_counted(counts: &Transactions) -> [(&'static str, &'static str, u64); 13] {
+pub(super) fn transactions_counted(counts: &Transactions) -> [(&'static str, &'static str, u64); 14] {
     [
         ("transactions_begun", "Transactions over shards begun for clients.", counts.begun),
         ("transactions_committed", "Of those, took effect.", counts.committed),
         ("transactions_not_executed", "Of those, surely didn't.", counts.not_executed),
         ("transactions_unknown", "Of those, may have.", counts.unknown),
+        ("transactions_in_one_phase", "Others, over shards that only this node keeps.", counts.in_one_phase),
         ("transactions_retries", "Tries after the first.", counts.retries),
         ("transactions_rounds", "Quorum rounds that clients waited for, one a try.", counts.rounds()),
         ("transactions_reads", "Reads of several shards at one moment, without the log.", counts.reads),

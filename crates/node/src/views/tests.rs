@@ -134,7 +134,7 @@ fn info_is_what_tools_parse() {
         # Keyspace|db0:keys=4,expires=1,avg_ttl=0||\
         # Transactions|transactions_in_flight:0|transactions_prepared:0|transactions_waiting:0|\
         transactions_commands_waiting:0|transactions_begun:0|transactions_committed:0|transactions_not_executed:0|\
-        transactions_unknown:0|transactions_retries:0|transactions_rounds:0|transactions_reads:0|\
+        transactions_unknown:0|transactions_in_one_phase:0|transactions_retries:0|transactions_rounds:0|transactions_reads:0|\
         transactions_read_retries:0|transactions_prepares:0|transactions_waits:0|transactions_refused:0|\
         transactions_recoveries:0|transactions_commands_waited:0||\
         # Sihai|sihai_version:0.1.0|cluster_id:00000000000000000000000000000abc|node_id:1|ready:0|\

@@ -34,6 +34,8 @@ mod journeys;
 mod memory;
 /// Keys that move to another server.
 mod migration;
+/// Transactions over shards that one node keeps alone.
+mod one_phase;
 /// Commands over several shards.
 mod over_shards;
 /// Channels.

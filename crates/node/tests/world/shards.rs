@@ -197,13 +197,14 @@ fn what_happens_over_shards_is_told() {
     let mut world = sixteen();
     let client = world.connect(1);
     says(&mut world, client, &[("MSET a 1 b 2", "+OK"), ("MGET a b", "*2\r\n$1\r\n1\r\n$1\r\n2")]);
-    says(&mut world, client, &[("MSETNX a 1 c 2", ":0")]);
+    says(&mut world, client, &[("MSETNX d 1 c 2", ":1"), ("MSETNX a 1 c 2", ":0")]);
     let told = world.call(client, "INFO transactions");
     for line in [
         "transactions_in_flight:0",
         "transactions_begun:2",
         "transactions_committed:1",
         "transactions_not_executed:1",
+        "transactions_in_one_phase:1",
         "transactions_rounds:2",
         "transactions_reads:1",
         "transactions_prepares:4",

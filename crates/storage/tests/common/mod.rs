@@ -88,7 +88,7 @@ pub fn apply(model: &mut BTreeMap<GroupId, RecoveredGroup>, op: &Op) {
             here.partial = here.partial.filter(|partial| partial.index > snapshot.index);
         }
         Op::DoubtSettled { group } => model.get_mut(group).expect("a replica").doubt = None,
-        Op::Identity(_) | Op::SnapshotChunk { .. } | Op::SnapshotAbandon { .. } => {}
+        Op::Identity(_) | Op::Bond | Op::SnapshotChunk { .. } | Op::SnapshotAbandon { .. } => {}
     }
 }
 

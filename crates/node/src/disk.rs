@@ -6,8 +6,12 @@
 use crate::api::Effect;
 use base::{Duration, GroupId, Time};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use gathering::Gathering;
+use std::collections::BTreeMap;
 use storage::{DiskRequest, Durability, Op, SnapshotId, Token};
+
+/// How many commands share a write.
+mod gathering;
 
 /// A write that found the disk full is tried again after this.
 const RETRY: Duration = Duration::from_millis(500);
@@ -18,9 +22,8 @@ pub struct DiskQueue {
     /// Given to the disk and not durable yet, or kept back while it is full.
     pending: BTreeMap<Token, Pending>,
     full: bool,
-    /// Whether a write was given since gathering was last ended, and who waits for that.
-    is_busy: bool,
-    gathering: BTreeSet<GroupId>,
+    /// What waits for the next one.
+    pub(crate) gathering: Gathering,
     retry_at: Option<Time>,
 }
 
@@ -61,7 +64,6 @@ impl DiskQueue {
         out: &mut Vec<Effect>,
     ) {
         let given = !self.full;
-        self.is_busy = given;
         if given {
             // Kept until it is durable; entries share their bytes.
             out.push(Effect::Disk(DiskRequest::Write { token, ops: ops.clone(), durability }));
@@ -69,23 +71,11 @@ impl DiskQueue {
         self.pending.insert(token, Pending { ops, given, since: now });
     }
 
-    /// Whether a group may keep its next entry open, because the disk has a write under way and wouldn't begin with another.
-    pub(crate) fn lets_gather(&mut self, group: GroupId) -> bool {
-        if self.is_busy {
-            self.gathering.insert(group);
-        }
-        self.is_busy
-    }
-
-    /// The groups that must propose now: the disk has answered, or takes so long that their clients' time must be watched.
-    pub(crate) fn end_gathering(&mut self) -> BTreeSet<GroupId> {
-        self.is_busy = false;
-        std::mem::take(&mut self.gathering)
-    }
-
     /// A write is durable; how long it took.
     pub(crate) fn written(&mut self, token: Token, now: Time) -> Option<Duration> {
-        self.pending.remove(&token).map(|pending| now.since(pending.since))
+        let took = now.since(self.pending.remove(&token)?.since);
+        self.gathering.done(token, now, took, self.pending.is_empty());
+        Some(took)
     }
 
     /// A write found the disk full. Whether that is news.
@@ -93,6 +83,7 @@ impl DiskQueue {
         if let Some(pending) = self.pending.get_mut(&token) {
             pending.given = false;
         }
+        self.gathering.give_up();
         self.retry_at = Some(now + RETRY);
         !std::mem::replace(&mut self.full, true)
     }

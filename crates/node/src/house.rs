@@ -22,7 +22,6 @@ const SETTLE: Duration = Duration::from_millis(500);
 
 impl Node {
     pub(crate) fn disk_done(&mut self, completion: DiskCompletion) {
-        self.hub.dirty.extend(self.hub.disk.end_gathering());
         match completion {
             DiskCompletion::Written { token, report } => {
                 if let Some(took) = self.hub.disk.written(token, self.hub.now) {
@@ -126,7 +125,7 @@ impl Node {
 
     pub(crate) fn tick(&mut self) {
         self.next_tick = self.hub.now + TICK;
-        self.hub.dirty.extend(self.hub.disk.end_gathering());
+        self.hub.disk.gathering.give_up();
         self.refresh_view();
         if self.view.leaving {
             self.tend_leaving();

@@ -590,7 +590,8 @@ impl Hub {
         }
         let waits = DiskWrite::Raft(std::mem::take(&mut self.disk_marks));
         let ops = std::mem::take(&mut self.disk_ops);
-        self.write_disk(waits, ops);
+        let token = self.write_disk(waits, ops);
+        self.disk.gathering.given(token);
     }
 
     /// Writes a part of a snapshot, behind all that was given to the disk before; answers the write's name.

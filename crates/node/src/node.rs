@@ -560,6 +560,7 @@ impl Core for Node {
             self.tick();
         }
         self.ring();
+        self.hub.dirty.extend(self.hub.disk.gathering.due(self.hub.now));
         self.measure_memory();
         self.free_memory();
         self.wake_runs();
@@ -632,14 +633,16 @@ impl Core for Node {
             return Some(self.hub.now);
         }
         let mut first = self.next_tick.min(self.first_alarm());
-        first = self.spreading.deadline().map_or(first, |at| first.min(at));
-        first = self.runs.deadline().map_or(first, |at| first.min(at));
-        first = self.commits.batches.deadline().map_or(first, |at| first.min(at));
+        let parts = [
+            self.spreading.deadline(),
+            self.runs.deadline(),
+            self.commits.batches.deadline(),
+            self.commits.gateway.deadline(),
+            self.hub.disk.gathering.deadline(),
+        ];
+        first = parts.into_iter().flatten().fold(first, Time::min);
         // A lane that pauses goes on by itself; one that waits for a leader is woken by the news of it.
         for at in self.lanes.iter().filter_map(Lane::deadline).filter(|at| *at > self.hub.now) {
-            first = first.min(at);
-        }
-        if let Some(at) = self.commits.gateway.deadline() {
             first = first.min(at);
         }
         Some(first)

@@ -245,6 +245,7 @@ impl Replica {
             hub.dirty.push(self.group);
         }
         self.batch_waiters.push(waiter);
+        hub.disk.gathering.take();
         if self.batch.len() >= BATCH_BYTES {
             self.propose(hub);
         }
@@ -358,7 +359,7 @@ impl Replica {
             let asked = self.flush_participant(hub);
             // A copy that is alone has nobody to send to meanwhile, and one entry for many commands is cheaper than many.
             let is_small = (1..GATHERED_MAX).contains(&self.batch_waiters.len());
-            if !(is_small && self.raft.progress().count() == 1 && hub.disk.lets_gather(self.group)) {
+            if !(is_small && self.raft.progress().count() == 1 && hub.disk.gathering.lets(self.group)) {
                 self.propose(hub);
             }
             hub.notices.wanted_by().for_each(|node| self.raft.announce_commit(node));

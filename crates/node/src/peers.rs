@@ -214,6 +214,13 @@ impl Node {
         if message.from.node != from || message.to.node != self.hub.me || group.0 >= Self::GROUPS_MAX {
             return;
         }
+        // A leader moves its shard's time on, which never goes back: none is elected before it has compared its clock with a voter's.
+        if matches!(message.body, raft::Body::PreVoteReply { .. } | raft::Body::VoteReply { .. })
+            && self.hub.peers.get(&from).is_some_and(|peer| peer.clock_samples.is_empty())
+        {
+            base::mark!("a_vote_comes_before_any_beat");
+            return;
+        }
         self.ensure_group(group);
         let at = group.0 as usize;
         match &mut self.replicas[at] {
@@ -321,6 +328,9 @@ impl Node {
             }
             peer.clock_samples.push_back(wall_ms as i64 - mine as i64);
             peer.estimate_clock();
+            if peer.clock_samples.len() == 1 {
+                self.judge_clock();
+            }
         }
         for lead in leads {
             if lead.group.0 >= Self::GROUPS_MAX {

@@ -32,6 +32,7 @@ fn of_two_reads_of_a_connection_the_second_sees_what_the_first_saw() {
 /// Seed 102601 and six others. A script that had waited for its turn was given all its time anew when it came to the log.
 #[test]
 fn a_script_is_answered_in_time_wherever_it_waits() {
+    let _mark = base::marks::expect("a_run_waits_for_its_turn");
     let mut world = World::single();
     let (first, second) = (world.connect(1), world.connect(1));
     let script = request(&["EVAL", "return redis.call('INCR', KEYS[1])", "1", "a"]);
@@ -124,4 +125,29 @@ fn of_two_clocks_that_are_hours_apart_the_later_ends_no_key() {
     world.restart(2);
     world.pass(Duration::from_secs(10));
     assert_eq!(world.call(client, &format!("GET {key}")), "$1\r\nv\r\n");
+}
+
+/// The same where it stands still right after its start, so that it wakes ready to campaign, and with no beat that it could believe.
+#[test]
+fn who_has_heard_no_other_clock_is_not_elected() {
+    let _mark = base::marks::expect("a_vote_comes_before_any_beat");
+    let mut world = World::cluster(3);
+    let client = world.connect(1);
+    let keys: Vec<String> = (0..100).map(|number| format!("key:{number}")).collect();
+    for key in &keys {
+        assert_eq!(world.call(client, &format!("SET {key} v EX 3600")), "+OK\r\n");
+    }
+    world.crash(3);
+    world.crash(2);
+    world.pass(Duration::from_secs(2));
+    world.member(2).clock_ahead_ms = 6 * 3_600_000;
+    world.isolate(2);
+    world.restart(2);
+    world.pass(Duration::from_secs(1));
+    world.member(2).paused = true;
+    world.heal();
+    world.pass(Duration::from_secs(1));
+    world.member(2).paused = false;
+    world.pass(Duration::from_secs(10));
+    assert_eq!(world.call(client, &format!("EXISTS {}", keys.join(" "))), ":100\r\n");
 }

@@ -204,6 +204,7 @@ fn a_starting_voter_that_forgets_its_promise_votes_at_once() {
 
 #[test]
 fn a_follower_promises_its_leader_to_vote_for_nobody_else_unless_the_leader_asks() {
+    let _mark = base::marks::expect("raft: a promise to the leader keeps a vote back");
     let mut alone = Alone::voter(&[], HardState::default(), |_| {});
     alone.receive(2, 5, append((1, 1), &[(5, 2)]));
     alone.all_durable();
@@ -219,6 +220,7 @@ fn a_follower_promises_its_leader_to_vote_for_nobody_else_unless_the_leader_asks
 
 #[test]
 fn a_newer_term_heard_by_the_way_doesnt_end_a_promise() {
+    let _mark = base::marks::expect("raft: a promise outlives its term");
     let mut alone = Alone::voter(&[], HardState::default(), |_| {});
     alone.receive(2, 5, append((1, 1), &[]));
     alone.receive(3, 8, matched(1));
@@ -234,6 +236,7 @@ fn a_newer_term_heard_by_the_way_doesnt_end_a_promise() {
 
 #[test]
 fn a_finished_write_proves_nothing_about_what_replaced_it_even_if_the_same_entry_came_back() {
+    let _mark = base::marks::expect("raft: a held message's term is over");
     let mut alone = Alone::voter(&[], HardState::default(), |_| {});
     alone.receive(2, 5, append((1, 1), &[(5, 2)]));
     alone.receive(3, 6, append((1, 1), &[(6, 2)]));
@@ -275,6 +278,7 @@ fn an_acknowledgement_of_another_replica_of_the_same_node_never_counts() {
 
 #[test]
 fn a_message_for_another_replica_is_dropped() {
+    let _mark = base::marks::expect("raft: a message that can't be for us");
     let mut alone = Alone::voter(&[], HardState::default(), |_| {});
     let message = Message { from: replica(2), to: ReplicaId::new(1, 0), term: Term(9), body: vote(9, 9) };
     alone.input(Input::Message(message));

@@ -154,6 +154,7 @@ fn the_world_sees_a_lease_kept_over_a_pause() {
 
 #[test]
 fn a_cut_off_leader_stops_reading_before_another_can_write_and_steps_down() {
+    let _mark = base::marks::expect("raft: a leader that hears no majority steps down");
     let mut world = World::new(8, 3);
     let leader = world.elect();
     world.run(ms(100));
@@ -233,6 +234,7 @@ fn a_hint_never_shortens_a_promise_but_saves_the_random_wait_after_it() {
 
 #[test]
 fn a_leader_with_a_hung_disk_makes_way() {
+    let _mark = base::marks::expect("raft: leadership flees a hung disk");
     let mut world = World::new(13, 3);
     let leader = world.elect();
     world.hang(leader);
@@ -429,6 +431,7 @@ fn the_world_sees_a_rotten_tail_cut_as_torn() {
 
 #[test]
 fn when_all_tails_are_torn_all_voters_together_settle_it() {
+    let _mark = base::marks::expect("raft: all voters settle a doubtful tail");
     let mut world = World::new(24, 3);
     world.elect();
     world.run(ms(100));
@@ -448,6 +451,7 @@ fn when_all_tails_are_torn_all_voters_together_settle_it() {
 
 #[test]
 fn a_follower_that_lost_what_this_very_leader_counts_on_gets_it_again() {
+    let _mark = base::marks::expect("raft: a follower lost what it had acknowledged");
     for last_is_known in [false, true] {
         let mut world = World::new(25, 3);
         let leader = world.elect();

@@ -14,6 +14,12 @@ fn seeds() -> u64 {
 
 #[test]
 fn whatever_happens_the_group_agrees_and_recovers() {
+    let _marks = [
+        "raft: a starting voter keeps quiet",
+        "raft: a leader with a hung disk steps down",
+        "raft: an append while the log is being replaced",
+    ]
+    .map(base::marks::expect);
     let first = std::env::var("RAFT_SEED").ok().and_then(|text| text.parse().ok());
     let range = first.map_or(0..seeds(), |seed: u64| seed..seed + 1);
     for seed in range {

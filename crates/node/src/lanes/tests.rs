@@ -32,6 +32,7 @@ fn read(hub: &mut Hub, lane: &mut Lane, slot: u32) {
 /// saw what had been deleted since the second had been answered.
 #[test]
 fn a_read_is_not_sent_again_when_a_read_behind_it_has_been_answered() {
+    let _mark = base::marks::expect("read_overtaken");
     let (mut hub, mut lane) = (hub(), Lane::new(GROUP));
     let (one, other) = (connect(&mut hub, 1), connect(&mut hub, 2));
     read(&mut hub, &mut lane, one);
@@ -48,6 +49,7 @@ fn a_read_is_not_sent_again_when_a_read_behind_it_has_been_answered() {
 /// answered NOQUORUM.
 #[test]
 fn what_is_long_does_not_fill_the_link() {
+    let _mark = base::marks::expect("a_lane_waits_for_room_on_the_link");
     let (mut hub, mut lane) = (hub(), Lane::new(GROUP));
     let half = Bytes::from(vec![0; WINDOW_BYTES / 2]);
     for _ in 0..5 {
@@ -128,6 +130,7 @@ fn a_read_that_is_answered_after_the_next_one_is_not_believed() {
 
 #[test]
 fn a_pipeline_is_not_answered_first_by_the_new_leader_and_then_by_the_old() {
+    let _mark = base::marks::expect("an_answer_to_an_earlier_attempt_is_void");
     let (mut hub, mut lane) = pipeline();
     let next = NodeId(3);
     let again = lane.due(&mut hub, Some(next));
@@ -144,4 +147,19 @@ fn a_slow_leaders_answers_count_though_the_pipeline_was_sent_again_meanwhile() {
     assert_eq!(lane.due(&mut hub, Some(LEADER)).len(), 2);
     (1..=2).for_each(|id| lane.answered(&mut hub, LEADER, id, done("+late\r\n")));
     assert_eq!(heard(&mut hub), "+late\r\n+late\r\n");
+}
+
+#[test]
+fn an_old_leader_settles_nothing_that_the_new_one_may_have_done() {
+    let _marks = ["an_old_leaders_answer_misses_a_write", "an_old_leader_refuses"].map(base::marks::expect);
+    let (mut hub, mut lane) = (hub(), Lane::new(GROUP));
+    let client = connect(&mut hub, 1);
+    let writer = Waiter::Client(hub.clients.ticket(client, Some(GROUP)));
+    lane.push(writer, Work::Write(Bytes::from_static(b"SET")), hub.now);
+    read(&mut hub, &mut lane, client);
+    assert_eq!(lane.due(&mut hub, Some(LEADER)).len(), 2);
+    assert_eq!(lane.due(&mut hub, Some(NodeId(3))).len(), 2);
+    lane.answered(&mut hub, LEADER, 2, Verdict::Done(Bytes::from_static(b"$3\r\nold\r\n")));
+    lane.answered(&mut hub, LEADER, 1, Verdict::Refused(Bytes::from_static(b"-OOM\r\n")));
+    assert_eq!(lane.len(), 2, "the read must see the write, which is not refused for certain");
 }

@@ -42,7 +42,7 @@ mod prepared {
     use crate::machine::Outcome;
     use crate::machine::gates::{GONE_REPLY, Turn};
     use crate::machine::snapshots::SNAPSHOT_WITHOUT_LEDGER;
-    use crate::op::{BatchWriter, Invocation, Op, Transaction, Words};
+    use crate::op::{BatchWriter, Invocation, Op, Provenance, Transaction, Words};
     use base::codec::Encode;
     use base::database::Database;
     use base::{GroupId, NodeId, SessionId};
@@ -147,6 +147,52 @@ mod prepared {
     }
 
     #[test]
+    fn a_plain_write_that_meets_a_lock_in_the_log_does_nothing() {
+        let _mark = base::marks::expect("a_plain_operation_met_a_lock_when_applied");
+        let mut machine = shard();
+        apply(&mut machine, &prepare(&[&[b"append", b"key", b"1"]]));
+        let append = Op::Command(command(&[b"append", b"key", b"22"]));
+        assert!(run(&mut machine, &append).starts_with(b"-TRYAGAIN not executed"));
+        apply(&mut machine, &resolve(Decision::Commit));
+        assert_eq!(run(&mut machine, &append), b":8\r\n");
+    }
+
+    /// Leaders look before they propose; this is what holds should one ever not (`COUNTEREXAMPLES`, 10).
+    #[test]
+    fn whatever_stands_in_the_log_a_session_s_writes_are_done_once_and_in_order() {
+        let _marks = ["request_of_an_earlier_start", "request_came_again", "request_after_a_gap"]
+            .map(base::marks::expect);
+        let mut machine = shard();
+        let increment = |machine: &mut Machine, start, sequence| {
+            let from = Provenance { session: SessionId { node: NodeId(2), start }, sequence, floor: 1 };
+            let (mut batch, mut said) = (BatchWriter::default(), String::new());
+            batch.push(Some(from), &Op::Command(command(&[b"incr", b"n"])));
+            let bytes = batch.finish(UnixMillis(5), 6);
+            let told = machine.apply(machine.applied.next(), &bytes, |_, _, _, outcome| {
+                said = match outcome {
+                    Outcome::Done(reply) => format!("done {}", reply[1] as char),
+                    Outcome::Repeated(Some(reply)) => format!("was {}", reply[1] as char),
+                    other => format!("{other:?}"),
+                }
+            });
+            assert_eq!(told, Ok(()));
+            said
+        };
+        for (start, sequence, expected) in [
+            (5, 1, "done 1"),
+            (5, 1, "was 1"),
+            (5, 3, "Gap"),
+            (5, 2, "done 2"),
+            (6, 1, "done 3"),
+            (5, 3, "Stale"),
+            (6, 2, "done 4"),
+        ] {
+            assert_eq!(increment(&mut machine, start, sequence), expected, "{start}, {sequence}");
+            machine = reloaded(&mut machine);
+        }
+    }
+
+    #[test]
     fn no_snapshot_is_begun_while_a_whole_database_may_come_back() {
         let mut machine = shard();
         apply(&mut machine, &prepare(&[&[b"flushdb"]]));
@@ -193,6 +239,7 @@ mod prepared {
 
     #[test]
     fn who_doesn_t_know_yet_that_a_database_has_closed_does_nothing() {
+        let _mark = base::marks::expect("a_closed_database_was_asked_for");
         let mut machine = shard();
         let set = Op::Command(command(&[b"set", b"a", b"v"]));
         assert_eq!(run(&mut machine, &set), b"+OK\r\n");

@@ -293,6 +293,23 @@ fn one_clock_that_is_behind_ends_no_key_when_another_node_restarts() {
 }
 
 #[test]
+fn what_a_lone_node_wrote_in_the_future_does_not_win_for_ever() {
+    let _mark = base::marks::expect("the_time_of_an_own_group_is_set_back");
+    let (mut world, mut clients) = world(3);
+    world.crash(2);
+    world.member(2).clock_ahead_ms = 6 * 3_600_000;
+    world.isolate(2);
+    world.restart(2);
+    world.pass(Duration::from_secs(3));
+    clients[1] = at(&mut world, 2);
+    assert_eq!(world.call(clients[1], "SET k early"), "+OK\r\n");
+    world.heal();
+    agree(&mut world, &clients, "GET k", "$5\r\nearly\r\n");
+    assert_eq!(world.call(clients[0], "SET k later"), "+OK\r\n");
+    agree(&mut world, &clients, "GET k", "$5\r\nlater\r\n");
+}
+
+#[test]
 fn what_expires_is_gone_everywhere() {
     let (mut world, clients) = world(3);
     assert_eq!(world.call(clients[0], "SET a 1 PX 400"), "+OK\r\n");
@@ -344,6 +361,7 @@ fn a_dropped_database_stays_dropped_whatever_comes_late() {
 /// isn't available is synced as ever.
 #[test]
 fn writes_are_synced_every_second_if_that_is_enough() {
+    let _mark = base::marks::expect("what_was_only_written_is_synced");
     let (mut world, clients) = world(1);
     let client = clients[0];
     assert_eq!(world.call(client, "CONFIG SET appendfsync everysec"), "+OK\r\n");

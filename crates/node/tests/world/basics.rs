@@ -392,6 +392,7 @@ fn who_has_sent_its_last_and_is_owed_nothing_is_hung_up_on_at_once() {
 /// What the log had no room for took the lane, and what the same client had sent behind it fitted in before.
 #[test]
 fn what_finds_no_room_in_the_log_keeps_its_place() {
+    let _marks = ["a_lane_goes_back", "what_comes_behind_is_kept_behind"].map(base::marks::expect);
     let mut world = World::single();
     world.member(1).disk_hangs = true;
     let long = |bytes: usize| "x".repeat(bytes);

@@ -68,6 +68,7 @@ fn what_is_refused_for_want_of_memory_takes_nothing_of_its_batch_along() {
 
 #[test]
 fn who_goes_with_one_that_meets_an_old_lock_does_not_wait_for_it() {
+    let _mark = base::marks::expect("a_batch_is_taken_apart");
     let mut world = World::cluster(3);
     world.pass(Duration::from_secs(10));
     let (near, far) = (world.key_led_by(1), world.key_led_by(2));
@@ -102,6 +103,7 @@ fn a_pipeline_of_scripts_takes_few_rounds_and_keeps_its_order() {
 
 #[test]
 fn a_script_that_is_ended_takes_nothing_of_its_batch_along() {
+    let _mark = base::marks::expect("a_batch_of_scripts_is_taken_apart");
     let mut world = World::cluster(3);
     let (client, other) = (world.connect(1), world.connect(1));
     let greedy = "redis.call('INCRBY', KEYS[1], 100) local s = 'x' while true do s = s .. s end";

@@ -40,6 +40,7 @@ fn agree(world: &mut World, nodes: &[u32]) {
 
 #[test]
 fn three_nodes_spread_copies_and_leaders_and_answer_alike() {
+    let _mark = base::marks::expect("missing_copies_become_learners");
     let mut world = World::cluster(3);
     let overview = world.overview(1);
     assert_eq!(overview.nodes.len(), 3);
@@ -508,6 +509,7 @@ fn two_of_three_are_enough_after_a_power_loss_though_nothing_was_ever_written() 
 /// had a vote, and the shard lost its majority for ever.
 #[test]
 fn a_copy_that_comes_back_to_its_node_waits_until_the_old_one_has_left() {
+    let _mark = base::marks::expect("an_old_copy_leaves_before_another_comes_to_its_node");
     for (lost, back) in [([3, 4], 4), ([2, 4], 4), ([4, 3], 3), ([3, 4], 3)] {
         let mut world = World::cluster_with(4, Config { shards: 16, ..config() });
         let client = world.connect(1);
@@ -547,6 +549,7 @@ fn a_node_that_is_removed_ends_once_it_isn_t_needed() {
 /// Found in a reading: the only vote went to a node that was down, and nobody led any more.
 #[test]
 fn who_leaves_keeps_its_vote_until_those_who_remain_can_lead() {
+    let _mark = base::marks::expect("voters_stay_until_those_who_remain_can_lead");
     let mut world = World::cluster(3);
     let client = world.connect(2);
     write_keys(&mut world, client, 20, "a");
@@ -563,6 +566,7 @@ fn who_leaves_keeps_its_vote_until_those_who_remain_can_lead() {
 /// Found in a reading: the leader kept its majority, and who couldn't reach it waited for it in vain, as long as the link was cut.
 #[test]
 fn one_cut_link_keeps_no_node_from_any_key() {
+    let _mark = base::marks::expect("a_leader_that_is_cut_off_from_some_makes_way_for_who_reaches_all");
     let mut world = World::cluster(3);
     let clients: Vec<_> = (1..=3).map(|node| world.connect(node)).collect();
     world.pass(Duration::from_secs(3));

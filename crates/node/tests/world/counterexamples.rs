@@ -47,6 +47,7 @@ fn terms(world: &World) -> Vec<u64> {
 /// which it has voted and acknowledged, not even when the node is started again in between.
 #[test]
 fn a_copy_that_lost_its_state_never_comes_back_under_its_name() {
+    let _mark = base::marks::expect("a_lost_copy_is_asked_for");
     let mut world = World::cluster(3);
     let client = world.connect(1);
     for number in 0..20 {
@@ -319,6 +320,7 @@ fn a_read_sees_the_write_before_it_also_if_it_takes_another_way() {
 /// came late. Rule: what was sent before is refused in the log.
 #[test]
 fn what_is_refused_is_not_done_by_another_copy() {
+    let _mark = base::marks::expect("what_was_sent_before_is_refused_in_the_log");
     let mut world = World::cluster(3);
     let (client, key) = (world.connect(1), world.key_led_by(2));
     let group = world.home_of(&key).0;

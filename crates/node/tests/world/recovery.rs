@@ -90,6 +90,7 @@ fn send_transfer(world: &mut World, client: Connection, a: &Place, b: &Place) {
 
 #[test]
 fn a_dead_gateways_transaction_that_is_prepared_everywhere_counts_and_its_keys_come_free() {
+    let _mark = base::marks::expect("recovery_concludes");
     let mut world = five();
     let (a, b, gateway) = two_shards(&world).expect("somebody leads two shards");
     let client = begin(&mut world, gateway, &a, &b);
@@ -115,6 +116,7 @@ fn a_dead_gateways_transaction_that_is_prepared_everywhere_counts_and_its_keys_c
 
 #[test]
 fn a_dead_gateways_transaction_that_one_shard_never_heard_of_is_taken_back() {
+    let _mark = base::marks::expect("recovery_prevents");
     let mut world = five();
     let (a, b, gateway) = two_shards(&world).expect("somebody leads two shards");
     let client = begin(&mut world, gateway, &a, &b);
@@ -137,6 +139,9 @@ fn a_dead_gateways_transaction_that_one_shard_never_heard_of_is_taken_back() {
 /// Counterexample 8.
 #[test]
 fn while_a_shard_lacks_a_majority_what_it_holds_elsewhere_is_refused_and_no_outcome_is_made_up() {
+    let _marks =
+        ["a_lane_goes_past_an_old_lock", "a_gateway_asks_again_for_a_lock", "a_lock_outlasts_a_command"]
+            .map(base::marks::expect);
     let mut world = five();
     let all = places(&world);
     let found = all.iter().find_map(|a| {
@@ -179,6 +184,7 @@ fn while_a_shard_lacks_a_majority_what_it_holds_elsewhere_is_refused_and_no_outc
 
 #[test]
 fn who_meets_a_lock_waits_for_the_outcome_and_sees_it() {
+    let _marks = ["a_lane_waits_for_a_lock", "a_command_waits_for_a_lock"].map(base::marks::expect);
     let mut world = five();
     let (a, b, gateway) = two_shards(&world).expect("somebody leads two shards");
     let client = begin(&mut world, gateway, &a, &b);

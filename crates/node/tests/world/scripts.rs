@@ -50,6 +50,7 @@ fn a_script_reads_and_writes_keys_of_several_shards_named_or_not() {
 /// Found by BullMQ's tests: its scripts go through the keys of many jobs, whose names they make themselves.
 #[test]
 fn a_script_that_goes_through_many_keys_has_them_fetched_together() {
+    let _mark = base::marks::expect("a_run_needs_more_keys");
     let mut world = World::cluster(3);
     let client = world.connect(1);
     for number in 0..200 {
@@ -178,6 +179,7 @@ fn a_loaded_script_is_known_to_every_node_and_a_flushed_one_to_none() {
 /// Who had found one unknown script after all took the next one for missing.
 #[test]
 fn every_unknown_script_is_asked_for() {
+    let _mark = base::marks::expect("something_unknown_is_looked_for");
     let mut world = World::cluster(3);
     let meta_leader = world.overview(1).groups[0].leader.expect("somebody leads").0;
     let far = if meta_leader == 3 { 2 } else { 3 };

@@ -296,6 +296,7 @@ fn a_broken_link_and_a_new_term_cost_no_piece_that_has_come() {
 
 #[test]
 fn a_restart_costs_no_piece_that_has_come() {
+    let _mark = base::marks::expect("a_fetch_goes_on_where_it_stopped");
     let (mut world, total) = stopped_after(20);
     world.pass(Duration::from_millis(10));
     world.crash(3);
@@ -309,6 +310,7 @@ fn a_restart_costs_no_piece_that_has_come() {
 
 #[test]
 fn pieces_that_nobody_asks_for_go_in_the_end() {
+    let _mark = base::marks::expect("pieces_that_nobody_asks_for_are_removed");
     let (mut world, _) = stopped_after(20);
     assert_eq!(files(&mut world, 3).len(), 1);
     world.crash(3);
@@ -392,6 +394,7 @@ fn rot(world: &mut World, node: u32, all: bool) {
 
 #[test]
 fn what_rots_under_a_running_node_comes_from_others_and_is_mended() {
+    let _mark = base::marks::expect("a_rotten_piece_is_mended_while_the_node_runs");
     let (mut world, _) = founder();
     world.join_ready();
     rot(&mut world, 1, false);
@@ -415,6 +418,7 @@ fn what_rots_under_a_running_node_comes_from_others_and_is_mended() {
 
 #[test]
 fn what_rots_and_nobody_else_has_is_taken_anew() {
+    let _mark = base::marks::expect("a_snapshot_that_nobody_can_mend_is_taken_anew");
     let (mut world, _) = founder();
     rot(&mut world, 1, true);
     world.join_ready();
@@ -429,6 +433,7 @@ fn what_rots_and_nobody_else_has_is_taken_anew() {
 
 #[test]
 fn what_rotted_while_a_node_was_down_comes_from_others() {
+    let _mark = base::marks::expect("a_rotten_piece_is_fetched_from_another_copy");
     for headers in [false, true] {
         let (mut world, _) = founder();
         world.join_ready();

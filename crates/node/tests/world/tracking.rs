@@ -224,6 +224,7 @@ fn room_is_made_once_behind_the_answers_under_way() {
 
 #[test]
 fn who_hears_nothing_more_of_a_shard_throws_everything_away() {
+    let _mark = base::marks::expect("changes_may_go_unheard");
     let mut world = World::cluster(3);
     let lost = 3;
     let client = keeper(&mut world, lost, "");

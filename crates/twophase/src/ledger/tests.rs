@@ -77,6 +77,7 @@ fn prepared() -> Finding {
 
 #[test]
 fn what_is_prepared_holds_its_locks_until_it_is_resolved() {
+    let _mark = base::marks::expect("locked_when_applied");
     let (mut ledger, mut shard) = (Ledger::default(), Number::default());
     assert_eq!(prepare(&mut ledger, &mut shard, id(1), b"k"), prepared());
     assert!(!ledger.allows(DatabaseId(7), Some(b"k"), Mode::Shared));

@@ -143,6 +143,7 @@ fn a_stale_vote_after_forgotten(world: &mut World) {
 
 #[test]
 fn after_forgotten_only_an_answer_from_the_log_counts() {
+    let _mark = base::marks::expect("prepared_after_forgotten");
     holds_with(a_stale_vote_after_forgotten, forgetful);
     let bugs = Bugs { forgotten_and_stale: true, ..Bugs::default() };
     assert!(told_by(a_stale_vote_after_forgotten, forgetful, bugs).is_some());
@@ -288,6 +289,7 @@ fn who_waits_for_a_lock_does_not_kill_whoever_holds_it() {
 /// 8. Prepared on A; B has no majority.
 #[test]
 fn without_a_quorum_nobody_invents_an_outcome() {
+    let _mark = base::marks::expect("deadline_without_an_outcome");
     holds(|world| {
         world.shards.get_mut(&shard(2)).expect("it is there").has_quorum = false;
         let client = world.begin(1, BTreeMap::from([(shard(1), append("x", 1)), (shard(2), append("y", 1))]));

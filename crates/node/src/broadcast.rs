@@ -1,4 +1,4 @@
-//! What is said to all nodes at once, and answered by all: PUBLISH, and what PUBSUB asks. Every node carries a question out on its own
+//! What is said to all nodes at once, and answered by all: PUBLISH, what PUBSUB asks, and whether a change of meta is known. Every node carries a question out on its own
 //! subscriptions; the gateway puts the answers together. A node that can't be reached, or doesn't answer in time, is left out: its clients
 //! hear nothing of it either.
 //!
@@ -7,12 +7,12 @@
 
 use crate::api::ClientId;
 use crate::clients::Ticket;
-use crate::meta::BATCHES_VERSION;
+use crate::meta::{BATCHES_VERSION, LEARNT_VERSION};
 use crate::node::Node;
 use crate::subscriptions::{Kind, Subscriptions};
 use crate::wire::PeerMessage;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{Duration, NodeId, Time};
+use base::{Duration, Index, NodeId, Time};
 use bytes::Bytes;
 use resp::{Protocol, Writer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,6 +46,8 @@ pub enum Question {
         /// Which.
         names: Vec<Bytes>,
     },
+    /// Answer once you go by meta as of this entry.
+    Learnt(Index),
 }
 
 /// What one node answers.
@@ -65,6 +67,8 @@ pub struct Broadcasts {
     /// The last question of this node, and of each of the others.
     sent: Option<Serial>,
     heard: BTreeMap<NodeId, Serial>,
+    /// Questions of others that are answered once this node has learnt so much: who has asked, under which number, and when.
+    owed: Vec<(Index, NodeId, u64, Time)>,
 }
 
 /// The place of a question among those of its sender.
@@ -92,11 +96,18 @@ impl Decode for Serial {
 #[derive(Debug)]
 struct Asked {
     ticket: Ticket,
-    protocol: Protocol,
-    question: Question,
-    findings: Findings,
+    answer: Answer,
     waits_for: BTreeSet<NodeId>,
-    since: Time,
+    until: Time,
+}
+
+/// What a client hears in the end.
+#[derive(Debug)]
+enum Answer {
+    /// What all have found.
+    Found(Protocol, Question, Findings),
+    /// This, about its change of meta.
+    Decided(Bytes),
 }
 
 impl Encode for Kind {
@@ -139,6 +150,10 @@ impl Encode for Question {
                 kind.encode(to);
                 to.list(names.iter());
             }
+            Question::Learnt(index) => {
+                to.u8(4);
+                to.u64(index.0);
+            }
         }
     }
 }
@@ -149,6 +164,7 @@ impl Decode for Question {
             1 => Question::Publish { sharded: from.bool()?, channel: from.bytes()?, message: from.bytes()? },
             2 => Question::Names { kind: Kind::decode(from)?, pattern: from.option()? },
             3 => Question::Counts { kind: Kind::decode(from)?, names: from.list()? },
+            4 => Question::Learnt(Index(from.u64()?)),
             _ => return Err(DecodeError::Invalid("a question to all nodes")),
         })
     }
@@ -194,6 +210,7 @@ impl Findings {
         self.names.dedup();
         match question {
             Question::Publish { .. } => writer.count(self.counts.first().copied().unwrap_or(0)),
+            Question::Learnt(_) => writer.ok(),
             Question::Names { kind: Kind::Pattern, .. } => writer.count(self.names.len() as u64),
             Question::Names { .. } => {
                 writer.array(self.names.len());
@@ -215,7 +232,7 @@ impl Findings {
 /// What this node's own subscriptions answer, where nobody has to be told anything.
 fn look(subscriptions: &Subscriptions, question: &Question) -> Findings {
     match question {
-        Question::Publish { .. } => Findings::default(),
+        Question::Publish { .. } | Question::Learnt(_) => Findings::default(),
         Question::Names { kind, pattern } => {
             Findings { names: subscriptions.names(*kind, pattern.as_deref()), counts: Vec::new() }
         }
@@ -241,22 +258,47 @@ impl Node {
 
     fn answer_of_everybody(&mut self, slot: u32, protocol: Protocol, question: Question) {
         let findings = self.find(&question);
-        let others: BTreeSet<NodeId> =
-            self.hub.peers.iter().filter(|(_, peer)| peer.up).map(|(node, _)| *node).collect();
-        if others.is_empty() {
+        if !self.hub.peers.values().any(|peer| peer.up) {
             self.hub
                 .clients
                 .answer_now(slot, |out| findings.reply(&question, &mut Writer::new(out, protocol)));
             return;
         }
         let ticket = self.hub.clients.ticket(slot, None);
+        self.await_others(ticket, question.clone(), Answer::Found(protocol, question, findings));
+    }
+
+    /// Tells a client what became of its change of meta once all nodes that answer go by it: whatever anybody asks afterwards, there, must see it.
+    pub(crate) fn answer_when_learnt(&mut self, ticket: Ticket, as_of: Index, reply: Bytes) {
+        if self.hub.cluster_version < LEARNT_VERSION {
+            return self.answer_meta(ticket, &reply);
+        }
+        self.await_others(ticket, Question::Learnt(as_of), Answer::Decided(reply));
+    }
+
+    fn await_others(&mut self, ticket: Ticket, question: Question, answer: Answer) {
+        let waits_for: BTreeSet<NodeId> =
+            self.hub.peers.iter().filter(|(_, peer)| peer.up).map(|(node, _)| *node).collect();
+        let is_alone = waits_for.is_empty();
         self.broadcasts.next += 1;
         let id = self.broadcasts.next;
-        self.ask_others(id, question.clone());
-        let since = self.hub.now;
-        self.broadcasts
-            .asked
-            .insert(id, Asked { ticket, protocol, question, findings, waits_for: others, since });
+        let until = match answer {
+            Answer::Found(..) => self.hub.now + PATIENCE,
+            // Meta has had some of its time.
+            Answer::Decided(_) => {
+                (self.hub.now + PATIENCE).min(ticket.since() + self.hub.config.request_timeout)
+            }
+        };
+        self.broadcasts.asked.insert(id, Asked { ticket, answer, waits_for, until });
+        if is_alone { self.end_broadcast(id) } else { self.ask_others(id, question) }
+    }
+
+    /// Answers those who have asked whether this node has learnt what it has by now.
+    pub(crate) fn tell_learnt(&mut self) {
+        let known = self.view_as_of();
+        for (_, node, id, _) in self.broadcasts.owed.extract_if(.., |(index, ..)| *index <= known) {
+            self.hub.send(node, &PeerMessage::Findings { id, findings: Findings::default() });
+        }
     }
 
     /// Tells all nodes something that nobody waits for the effect of.
@@ -276,6 +318,9 @@ impl Node {
 
     /// Another node asks; `id` 0 wants no answer.
     pub(crate) fn asked_by(&mut self, node: NodeId, serial: Option<Serial>, id: u64, question: &Question) {
+        if let Question::Learnt(index) = question {
+            return self.broadcasts.owed.push((*index, node, id, self.hub.now));
+        }
         let both = serial.zip(self.broadcasts.heard.get(&node));
         let findings =
             if both.is_some_and(|(this, last)| this.start == last.start && this.number <= last.number) {
@@ -292,8 +337,10 @@ impl Node {
     /// Another node has answered.
     pub(crate) fn found_by(&mut self, node: NodeId, id: u64, findings: Findings) {
         let Some(asked) = self.broadcasts.asked.get_mut(&id) else { return };
-        if asked.waits_for.remove(&node) {
-            asked.findings.merge(findings);
+        if asked.waits_for.remove(&node)
+            && let Answer::Found(_, _, all) = &mut asked.answer
+        {
+            all.merge(findings);
         }
         if asked.waits_for.is_empty() {
             self.end_broadcast(id);
@@ -303,15 +350,13 @@ impl Node {
     /// Waits no longer for nodes that are gone or say nothing.
     pub(crate) fn tend_broadcasts(&mut self) {
         let now = self.hub.now;
+        self.broadcasts.owed.retain(|(.., since)| now.since(*since) <= PATIENCE);
         let peers = &self.hub.peers;
         for asked in self.broadcasts.asked.values_mut() {
             asked.waits_for.retain(|node| peers.get(node).is_some_and(|peer| peer.up));
         }
-        let over = self
-            .broadcasts
-            .asked
-            .iter()
-            .filter(|(_, asked)| asked.waits_for.is_empty() || now.since(asked.since) > PATIENCE);
+        let over =
+            self.broadcasts.asked.iter().filter(|(_, asked)| asked.waits_for.is_empty() || now > asked.until);
         let over: Vec<u64> = over.map(|(id, _)| *id).collect();
         for id in over {
             self.end_broadcast(id);
@@ -320,9 +365,14 @@ impl Node {
 
     fn end_broadcast(&mut self, id: u64) {
         let Some(asked) = self.broadcasts.asked.remove(&id) else { return };
-        let mut reply = Vec::new();
-        asked.findings.reply(&asked.question, &mut Writer::new(&mut reply, asked.protocol));
-        self.hub.clients.answer(asked.ticket, &reply);
+        match asked.answer {
+            Answer::Found(protocol, question, findings) => {
+                let mut reply = Vec::new();
+                findings.reply(&question, &mut Writer::new(&mut reply, protocol));
+                self.hub.clients.answer(asked.ticket, &reply);
+            }
+            Answer::Decided(reply) => self.answer_meta(asked.ticket, &reply),
+        }
     }
 
     /// Carries a question out at this node.

@@ -52,6 +52,15 @@ struct Commit {
     trails: bool,
 }
 
+/// How the protocol begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Way {
+    Read,
+    Change,
+    /// In the place of this claim.
+    Succeed(u64),
+}
+
 /// Who wants to hear what came of it.
 #[derive(Debug)]
 pub(crate) enum After {
@@ -59,6 +68,10 @@ pub(crate) enum After {
     Exec(Ticket),
     /// A run of this node, in one of its rounds.
     Run(u64, u32),
+    /// A run of this node, for which its keys shall stand still.
+    Claim(u64),
+    /// A command that reads all shards, under the number of its job.
+    Scatter(u64),
     /// A file of all shards, which shall stand still for it.
     Still {
         /// Which file.
@@ -176,29 +189,37 @@ impl Node {
         } else {
             parts.into_iter().map(|(group, part)| (group, locking::part_that_reads(part))).collect()
         };
-        self.begin_protocol(after, since, writes, parts);
+        self.begin_protocol(after, since, if writes { Way::Change } else { Way::Read }, parts);
     }
 
-    /// Answers the number of the commit, which may be over already.
-    fn begin_protocol(
+    /// The same in the place of a claim, whose locks it takes over: so through the log, even if it only reads.
+    pub(crate) fn commit_claimed(
         &mut self,
         after: After,
         since: Time,
-        writes: bool,
-        parts: BTreeMap<GroupId, Part>,
-    ) -> u64 {
+        claim: u64,
+        parts: BTreeMap<GroupId, Transaction<'_>>,
+    ) {
+        self.begin_protocol(after, since, Way::Succeed(claim), parts_that_change(Manner::Each, parts));
+    }
+
+    /// Answers the number of the commit, which may be over already.
+    fn begin_protocol(&mut self, after: After, since: Time, way: Way, parts: BTreeMap<GroupId, Part>) -> u64 {
         // Or a client that begins to keep what it reads right behind a FLUSHALL is told to throw that away.
         let empties = matches!(after, After::Command { spec, .. } if spec.place == command::Place::Cluster);
         let ticket = self.begin_commit(after, since, 0);
-        if writes && (self.hub.tracks || empties) {
+        if way != Way::Read && (self.hub.tracks || empties) {
             self.hub.want_notices();
             self.commits.under_way.entry(ticket).and_modify(|commit| commit.trails = true);
         }
         let deadline = since + self.hub.config.request_timeout;
-        match self.refusal_to_begin(parts.keys().copied(), since) {
-            Some(error) => self.committed(ticket, Err(error)),
-            None if writes => self.step_gateway(Input::Begin { ticket, parts, deadline }),
-            None => self.step_gateway(Input::Read { ticket, parts, deadline }),
+        match (self.refusal_to_begin(parts.keys().copied(), since), way) {
+            (Some(error), _) => self.committed(ticket, Err(error)),
+            (None, Way::Read) => self.step_gateway(Input::Read { ticket, parts, deadline }),
+            (None, Way::Change) => self.step_gateway(Input::Begin { ticket, parts, deadline }),
+            (None, Way::Succeed(still)) => {
+                self.step_gateway(Input::Succeed { still, ticket, parts, deadline })
+            }
         }
         ticket
     }
@@ -212,7 +233,8 @@ impl Node {
 
     pub(crate) fn begin_commit(&mut self, after: After, since: Time, plain: usize) -> u64 {
         let known = match &after {
-            After::Run(run, _) => Some(Name::Run(*run)),
+            After::Run(run, _) | After::Claim(run) => Some(Name::Run(*run)),
+            After::Scatter(job) => Some(Name::Job(*job)),
             after => self.client_after(after).map(Name::Client),
         };
         let id = self.commits.begin(after, since, plain);
@@ -266,9 +288,9 @@ impl Node {
 
     fn client_after(&self, after: &After) -> Option<ClientId> {
         match after {
-            After::Batch { .. } => None,
+            After::Batch { .. } | After::Scatter(_) => None,
             After::Exec(ticket) | After::Command { ticket, .. } => Some(ticket.client()),
-            After::Run(run, _) => self.client_of_run(*run),
+            After::Run(run, _) | After::Claim(run) => self.client_of_run(*run),
             After::Still { client, .. } => Some(*client),
         }
     }
@@ -300,6 +322,10 @@ impl Node {
         match after {
             After::Batch { members, behind } => self.batch_committed(id, members, behind, committed),
             After::Run(run, round) => self.run_committed(run, round, committed.map(|done| done.is_some())),
+            After::Scatter(job) => {
+                self.parts_done(job, committed.and_then(|parts| parts.ok_or_else(try_again)))
+            }
+            After::Claim(run) => self.run_claimed(run, id),
             After::Still { job, .. } => match committed {
                 Ok(Some(_)) => self.shards_stand_still(job, id),
                 Ok(None) => self.no_moment(job, &try_again()),
@@ -323,7 +349,7 @@ impl Node {
             // Nothing of it was checked.
             (After::Command { ticket, .. }, Ok(None)) => self.hub.clients.answer(ticket, &try_again()),
             (After::Command { ticket, .. }, Err(error)) => self.hub.clients.answer(ticket, error),
-            (After::Run(..) | After::Still { .. } | After::Batch { .. }, _) => {
+            _ => {
                 unreachable!("only clients' own transactions are answered so")
             }
         }

@@ -10,8 +10,8 @@ use base::codec::{Decode, DecodeError, Decoder, Encode};
 use base::{GroupId, Index, Time};
 use bytes::Bytes;
 
-/// A change of meta that is made, and whose client hears so once this node has learnt of it, too: what the client asks
-/// next here must see it.
+/// A change of meta that is made, and whose client hears so once this node has learnt of it, too, and then the others: what the client
+/// asks next must see it.
 #[derive(Debug)]
 pub(crate) struct Decided {
     as_of: Index,
@@ -129,8 +129,14 @@ impl Node {
             .decided
             .extract_if(.., |decided| decided.as_of <= known || now.since(decided.since) >= limit)
             .collect();
-        for decided in answered {
-            self.answer_meta(decided.ticket, &decided.reply);
+        for Decided { as_of, ticket, reply, .. } in answered {
+            // Who meets a script that it doesn't know asks for it (`learning`); of nothing else can a node tell that it is behind.
+            let asked = self.asked_of_meta.iter().find(|(asked, ..)| *asked == ticket);
+            if asked.is_some_and(|(_, spec, _)| spec.name == "script|load") {
+                self.answer_meta(ticket, &reply);
+            } else {
+                self.answer_when_learnt(ticket, as_of, reply);
+            }
         }
     }
 }

@@ -604,6 +604,7 @@ impl Core for Node {
             self.refresh_view();
             self.tell_changes();
             self.tell_followers();
+            self.tell_learnt();
             self.answer_decided();
             self.end_learning();
             if self.hub.journeys.is_on() {

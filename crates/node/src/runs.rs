@@ -6,7 +6,7 @@
 //! something has changed meanwhile, it begins anew with fresh values.
 //!
 //! Runs of this node that change one key take turns, in the order in which they came: they would only stop each other. Runs of several
-//! nodes may do so, and then rest for a moment by chance; one of them always comes through.
+//! nodes may do so, and then rest for a moment by chance; one of them always comes through. Who keeps losing claims its keys first.
 
 use crate::api::ClientId;
 use crate::blocking::is_nothing;
@@ -33,6 +33,8 @@ use turns::{Turn, Turns};
 
 /// Scripts that go together.
 pub(crate) mod batches;
+/// Keys stand still for who keeps losing them.
+mod claims;
 /// Values come from the shards.
 mod fetching;
 /// Large values come from the copies on this node.
@@ -108,6 +110,11 @@ struct Run {
     tries: u32,
     /// In how many of them a copy on this node didn't have what its leader had.
     misses: u32,
+    /// In how many its keys were changed soon after they were asked for, and when that was last.
+    losses: u32,
+    fetched_at: Time,
+    /// The commit by which its keys stand still, or will.
+    claim: Option<u64>,
     /// Not here while the commands run on it.
     scratch: Option<Box<Scratch>>,
     /// What it wants to know of which keys; it only grows.
@@ -134,6 +141,8 @@ enum Stage {
     Waiting,
     /// Another one has taken it along.
     Along,
+    /// It waits for its keys to stand still.
+    Claiming,
     /// Values are on their way.
     Fetching(Asked),
     /// Its scripts are at the driver's.
@@ -278,6 +287,9 @@ impl Node {
             tried_at: since,
             tries: 0,
             misses: 0,
+            losses: 0,
+            fetched_at: since,
+            claim: None,
             scratch,
             wanted,
             latest: UnixMillis(0),
@@ -322,7 +334,14 @@ impl Node {
         }
         run.begin_try(self.hub.now);
         self.runs.take_along(id);
-        let run = &self.runs.live[&id];
+        if !self.claim(id) {
+            self.fetch_all(id);
+        }
+    }
+
+    fn fetch_all(&mut self, id: u64) {
+        let Some(run) = self.runs.live.get_mut(&id) else { return };
+        run.fetched_at = self.hub.now;
         let all: Vec<_> =
             run.wanted.iter().map(|((database, key), what)| (*database, key.clone(), *what)).collect();
         self.ask(id, all);
@@ -471,7 +490,10 @@ impl Node {
         run.stage = Stage::Committing(replies);
         let (since, after) = (run.since, After::Run(id, run.round));
         let parts = shares.iter().map(|(group, share)| (*group, share.transaction()));
-        self.commit_parts(after, since, parts.collect());
+        match run.claim {
+            Some(claim) => self.commit_claimed(after, since, claim, parts.collect()),
+            None => self.commit_parts(after, since, parts.collect()),
+        }
     }
 
     /// What came of the commit: whether all was unchanged, and so is done.
@@ -482,7 +504,7 @@ impl Node {
                 let replies = std::mem::take(replies);
                 self.end_run(id, Ok(replies));
             }
-            (Ok(_), _) => self.run_again(id),
+            (Ok(_), _) => self.run_has_lost(id),
             (Err(error), _) if is_passing(&error) => self.run_again(id),
             (Err(error), _) => self.end_run(id, Err(error)),
         }
@@ -492,6 +514,7 @@ impl Node {
     fn run_again(&mut self, id: u64) {
         let now = self.hub.now;
         self.runs.take_apart(id, false);
+        self.unclaim(id);
         let Some(run) = self.runs.live.get_mut(&id) else { return };
         base::mark!("a_run_begins_anew");
         run.tries += 1;
@@ -531,7 +554,7 @@ impl Node {
         self.note_busy_scripts();
         let (now, limit) = (self.hub.now, self.hub.config.request_timeout);
         let is_late = |run: &Run| match run.stage {
-            Stage::Waiting | Stage::Running => now.since(run.since) >= limit,
+            Stage::Waiting | Stage::Claiming | Stage::Running => now.since(run.since) >= limit,
             Stage::Fetching(_) => !run.along.is_empty() && now.since(run.tried_at) >= batches::PATIENCE,
             Stage::Along | Stage::Committing(_) => false,
         };
@@ -551,6 +574,7 @@ impl Node {
         if is_batch && outcome.as_ref().is_err_and(|error| !lanes::is_unknown(error)) {
             return self.run_one_by_one(id);
         }
+        self.unclaim(id);
         let (mut next, mut clients) = (BTreeSet::new(), BTreeSet::new());
         let Some(mut first) = self.runs.remove(id, &mut next) else { return };
         first.let_go(&mut self.replicas);

@@ -1,16 +1,19 @@
 //! Commands over the whole cluster: planned by shard, run at every shard's leader, merged here. SCAN goes from shard to
 //! shard in the order of the slots, because its cursor is a place in that order; the others ask all shards at once.
 //!
-//! A part is an ordinary read or write of its group, so it finds the leader, waits for one, and is asked again as any
-//! other. The parts of a read are not of one moment; FLUSHDB and FLUSHALL happen on all shards at once (`commits`).
+//! A page of SCAN is an ordinary read of its group, so it finds the leader, waits for one, and is asked again as any other. All others
+//! see or change all shards at one moment (`commits`).
 
 use crate::clients::Ticket;
 use crate::closing::not_empty;
+use crate::commits::After;
 use crate::hub::{Waiter, Work};
 use crate::journey::Name;
+use crate::locking::Manner;
 use crate::meta::MetaCommand;
 use crate::node::Node;
-use crate::op::{Invocation, Op, encode_invocation, encode_op, words_of};
+use crate::op::{Invocation, Op, Transaction, encode_invocation, encode_op, words_of};
+use crate::split::next_reply;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::{Database, ScanPosition};
 use base::{DatabaseId, DatabaseIndex, GroupId, Slot};
@@ -241,6 +244,15 @@ impl Node {
             let invocation = Invocation { spec, database, target: None, protocol, words };
             return self.command_over_all(ticket, &invocation, &databases);
         }
+        if matches!(job.stage, Stage::All) && groups.len() > 1 {
+            // Asked one by one, two shards could both show a key that is renamed, or neither.
+            let (since, database) = (job.since(), job.database);
+            let commands =
+                vec![Invocation { spec, database, target: None, protocol, words: words_of(&words) }];
+            let part = Transaction { commands, ..Transaction::default() };
+            let parts = groups.into_iter().map(|group| (group, part.clone())).collect();
+            return self.commit_by_protocol(After::Scatter(id), since, Manner::Each, parts);
+        }
         for group in groups {
             for database in &databases {
                 let words = words.iter().map(|word| &word[..]).collect();
@@ -296,6 +308,18 @@ impl Node {
         }
     }
 
+    /// All shards have answered at one moment, or that couldn't be had.
+    pub(crate) fn parts_done(&mut self, id: u64, parts: Result<BTreeMap<GroupId, Bytes>, Bytes>) {
+        let Some(job) = self.jobs.get_mut(&id) else { return };
+        let reply =
+            |(group, replies): (GroupId, Bytes)| (group, Bytes::copy_from_slice(next_reply(&replies).0));
+        match parts {
+            Ok(parts) => job.parts = parts.into_iter().map(reply).collect(),
+            Err(error) => job.failed = Some(error),
+        }
+        self.merge(id, GroupId::META);
+    }
+
     fn note_slow_job(&mut self, job: &Job) {
         if self.is_slow(self.hub.now.since(job.since())) {
             let words: Vec<&[u8]> = job.words.iter().map(|word| &word[..]).collect();
@@ -329,8 +353,8 @@ impl Node {
             self.hub.clients.answer(job.ticket, &reply);
             return;
         };
-        match (&mut job.stage, job.spec.name) {
-            (Stage::Walking { keys, wanted }, _) => {
+        match &mut job.stage {
+            Stage::Walking { keys, wanted } => {
                 let Some((_, page)) = parts.pop() else { return };
                 keys.extend(page.keys.iter().map(|key| key.to_vec()));
                 // Where this shard ends, the walk goes on at the next slot that another one has.
@@ -344,7 +368,7 @@ impl Node {
                     next => scatter::reply_page(&mut writer, next, keys),
                 }
             }
-            (Stage::OfSlot { slot, keys, wanted }, _) => {
+            Stage::OfSlot { slot, keys, wanted } => {
                 let Some((_, page)) = parts.pop() else { return };
                 let of_slot = page.keys.iter().filter(|key| base::slot_of(key) == *slot);
                 keys.extend(of_slot.map(|key| key.to_vec()));
@@ -364,23 +388,9 @@ impl Node {
                     }
                 }
             }
-            (Stage::All, "randomkey") => {
-                let sizes: Vec<u64> = parts.iter().map(|(_, part)| part.count).collect();
-                match scatter::random_shard(&sizes, self.hub.rng.next_u64()) {
-                    None => writer.null(),
-                    // The shard's own pick came with its size.
-                    Some(chosen) => match parts[chosen].1.keys.first() {
-                        Some(key) => writer.bulk(key),
-                        None => writer.null(),
-                    },
-                }
+            Stage::All | Stage::Ending(..) => {
+                reply_of_parts(job.spec, &mut writer, parts, None, self.hub.rng.next_u64());
             }
-            (_, "keys") => {
-                let keys: Vec<Vec<u8>> =
-                    parts.iter().flat_map(|(_, part)| part.keys.iter().map(|key| key.to_vec())).collect();
-                scatter::reply_keys(&mut writer, &keys);
-            }
-            _ => writer.count(parts.iter().map(|(_, part)| part.count).sum()),
         }
         self.hub.clients.answer(job.ticket, &reply);
     }
@@ -396,18 +406,26 @@ pub fn merge_parts(
     seed: u64,
     to: &mut Vec<u8>,
 ) -> Option<()> {
-    let mut writer = Writer::new(to, protocol);
-    let parts: Result<Vec<(GroupId, Part)>, DecodeError> = parts
-        .iter()
-        .map(|(group, bytes)| Part::from_bytes(Bytes::copy_from_slice(bytes)).map(|part| (*group, part)))
-        .collect();
-    let mut parts = parts.ok()?;
+    let read = |(group, bytes): &(GroupId, &[u8])| {
+        Some((*group, Part::from_bytes(Bytes::copy_from_slice(bytes)).ok()?))
+    };
+    let parts = parts.iter().map(read).collect::<Option<_>>()?;
+    reply_of_parts(spec, &mut Writer::new(to, protocol), parts, after, seed)
+}
+
+fn reply_of_parts(
+    spec: &Spec,
+    writer: &mut Writer<'_>,
+    mut parts: Vec<(GroupId, Part)>,
+    after: Option<ScanPosition>,
+    seed: u64,
+) -> Option<()> {
     match spec.name {
         "scan" => {
             let (_, page) = parts.pop()?;
             let keys: Vec<Vec<u8>> = page.keys.iter().map(|key| key.to_vec()).collect();
             // Where this shard ends, the walk goes on at the next slot that another one has.
-            scatter::reply_page(&mut writer, page.next.or(after), &keys);
+            scatter::reply_page(writer, page.next.or(after), &keys);
         }
         "randomkey" => {
             let sizes: Vec<u64> = parts.iter().map(|(_, part)| part.count).collect();
@@ -418,7 +436,7 @@ pub fn merge_parts(
         "keys" => {
             let keys: Vec<Vec<u8>> =
                 parts.iter().flat_map(|(_, part)| part.keys.iter().map(|key| key.to_vec())).collect();
-            scatter::reply_keys(&mut writer, &keys);
+            scatter::reply_keys(writer, &keys);
         }
         _ => writer.count(parts.iter().map(|(_, part)| part.count).sum()),
     }

@@ -80,6 +80,14 @@ impl Replica {
             self.served.insert(request.session.node, served);
         }
         let session = request.session;
+        // A run has nothing before it on its connection; and the write that holds the lane up may wait for that very run's claim.
+        if let Ask::Read { query, .. } = &request.ask
+            && self.held_of(session).is_some_and(|held| !held.is_empty())
+            && matches!(decode_op(&mut &query[..]), Ok(op @ Op::Fetch(_)) if !self.machine.is_locked(&op))
+        {
+            base::mark!("a_fetch_goes_past_a_lane_that_waits");
+            return self.read(hub, waiter, query.clone(), false);
+        }
         let waits =
             self.held_of(session).is_some_and(|held| !held.is_empty()) || self.would_overtake(hub, &request);
         if !waits {
@@ -107,6 +115,14 @@ impl Replica {
 
     fn held_of(&self, session: SessionId) -> Option<&VecDeque<Request>> {
         self.served.get(&session.node).map(|served| &served.held)
+    }
+
+    /// The writes that hold lanes up.
+    pub(crate) fn held_writes(&self) -> impl Iterator<Item = &Bytes> {
+        self.served.values().filter_map(|lane| match &lane.held.front()?.ask {
+            Ask::Write { op, .. } => Some(op),
+            Ask::Read { .. } => None,
+        })
     }
 
     /// Goes on with lanes that were held up by a read.
@@ -191,6 +207,9 @@ impl Replica {
                 if hub.journeys.is_on() {
                     let waiter = Waiter::Remote { session: request.session, id: request.id };
                     hub.journeys.note_for(hub.now, &waiter, self.group, Kind::Waits, 0);
+                }
+                if let Ask::Write { op, .. } = &request.ask {
+                    self.stall(hub, op);
                 }
                 let served = self.served.get_mut(&request.session.node).expect("the lane is known");
                 served.held.push_front(request);

@@ -819,6 +819,10 @@ mod tests {
                 "0c 0800000000000000 03 01 01000000 01000000 63",
             ),
             (
+                PeerMessage::Question { serial: None, id: 8, question: Question::Learnt(base::Index(9)) },
+                "0c 0800000000000000 04 0900000000000000",
+            ),
+            (
                 PeerMessage::Findings {
                     id: 8,
                     findings: Findings { names: vec![Bytes::from_static(b"n")], counts: vec![7] },

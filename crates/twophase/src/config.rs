@@ -8,8 +8,10 @@ use base::{Duration, GroupId, SessionId};
 pub struct ParticipantConfig {
     /// The shard.
     pub group: GroupId,
-    /// For how long a transaction or a read waits for locks before it is refused.
+    /// For how long a transaction waits for locks before it is refused, and a read for what was proposed before it.
     pub wait_max: Duration,
+    /// For how long a read waits for locks before it is refused. Whom it waits for here, its window may keep waiting elsewhere.
+    pub read_wait_max: Duration,
     /// How many may wait for locks; more are refused.
     pub waiting_max: usize,
     /// A lock as old as this is asked about, for its gateway may have died.
@@ -42,7 +44,8 @@ pub struct GatewayConfig {
     pub settle_before: Duration,
     /// How often an outcome is sent to a participant that doesn't confirm it; then the participants find it out among themselves.
     pub resolve_tries: u32,
-    /// How often a read over several shards is tried by windows before it takes locks through the log.
+    /// How often a read over several shards is tried by windows before it takes locks through the log. Tries that met transactions don't
+    /// count: of those there are as many as fit into half its time.
     pub read_tries: u32,
     /// By how much the clocks of two nodes may differ in speed; windows are shortened by it.
     pub clock_drift_permille: u32,
@@ -63,6 +66,7 @@ impl ParticipantConfig {
         Self {
             group,
             wait_max: Duration::from_millis(1_000),
+            read_wait_max: Duration::from_millis(25),
             waiting_max: 10_000,
             ask_after: Duration::from_millis(300),
             ask_every: Duration::from_millis(200),

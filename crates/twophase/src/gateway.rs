@@ -59,6 +59,18 @@ pub enum Input {
         /// When the node is answered at the latest.
         deadline: Time,
     },
+    /// As [`Input::GoOn`] for `still` and [`Input::Begin`] in one, but with the age of what stood still: so it gets the locks before all
+    /// who have waited for them.
+    Succeed {
+        /// The node's name for the standing still.
+        still: u64,
+        /// Its name for the transaction, used for nothing else meanwhile.
+        ticket: u64,
+        /// What each shard has to do.
+        parts: BTreeMap<GroupId, Part>,
+        /// When the client is answered at the latest.
+        deadline: Time,
+    },
     /// This transaction shall wait for nothing any more and not be tried again: what has not prepared it is asked to prevent it.
     Settle {
         /// The node's name for it.
@@ -268,10 +280,15 @@ impl Core for Gateway {
                 let wanted = Timestamp::default();
                 self.ask(group, RequestBody::AskFloor { wanted }, out);
             }
-            Input::Begin { ticket, parts, deadline } => self.begin(now, ticket, parts, deadline, out),
+            Input::Begin { ticket, parts, deadline } => self.begin(now, ticket, parts, deadline, None, out),
             Input::StandStill { ticket, parts, deadline } => {
-                self.begin(now, ticket, parts, deadline, out);
+                self.begin(now, ticket, parts, deadline, None, out);
                 self.hold(ticket);
+            }
+            Input::Succeed { still, ticket, parts, deadline } => {
+                let age = self.stands_still(still).map(|id| id.timestamp);
+                self.go_on(now, still, out);
+                self.begin(now, ticket, parts, deadline, age, out);
             }
             Input::Settle { ticket } => self.settle(now, ticket, out),
             Input::GoOn { ticket } => self.go_on(now, ticket, out),

@@ -84,6 +84,16 @@ impl Locks {
         self.0.is_empty()
     }
 
+    /// Whether two owners can't hold these and the others at once. Every pair is looked at: one of the two should be few.
+    pub fn conflict_with(&self, others: &Locks) -> bool {
+        let conflict = |one: &Lock, other: &Lock| {
+            one.database == other.database
+                && one.mode.conflicts(other.mode)
+                && (one.key.is_none() || other.key.is_none() || one.key == other.key)
+        };
+        self.iter().any(|one| others.iter().any(|other| conflict(one, other)))
+    }
+
     /// Only those that are held alone.
     #[cfg(feature = "bugs")]
     pub(crate) fn exclusive_only(&self) -> Self {

@@ -39,6 +39,8 @@ pub struct Participant {
     clock: HybridClock,
     leads: bool,
     next_token: u64,
+    /// How many reads and transactions have come.
+    arrivals: u64,
     /// Proposed, and not applied.
     under_way: BTreeMap<u64, UnderWay>,
     /// Prepares that are proposed and not applied, and what they are going to hold.
@@ -73,6 +75,7 @@ impl Participant {
             config,
             leads: false,
             next_token: 0,
+            arrivals: 0,
             under_way: BTreeMap::new(),
             preparing: BTreeMap::new(),
             promised: LockTable::default(),
@@ -102,12 +105,13 @@ impl Participant {
                 _ => {}
             },
             Input::Applied { token, finding } => self.applied(now, ledger, token, finding, out),
+            Input::Stalled(locks) => self.reads.stall(locks),
             Input::NotProposed { token } => self.not_proposed(token),
             Input::Passed { token, lease_until } => self.passed(now, token, lease_until, out),
         }
     }
 
-    /// Called once after all ready inputs were stepped, and at the deadline.
+    /// Called after all ready inputs were stepped, and at the deadline; and again as long as it asks for something.
     pub fn flush<U>(&mut self, now: Time, ledger: &Ledger<U>, out: &mut Outbox<Effect>) {
         if !self.leads {
             return;
@@ -118,7 +122,11 @@ impl Participant {
         self.tend_floor(now, ledger, out);
         if core::mem::take(&mut self.freed) {
             self.serve_queue(ledger, out);
-            self.open_reads(now, ledger, out);
+            // Stalled writes go first, and the reads behind them with the next flush.
+            self.freed = self.reads.unstall();
+            if !self.freed {
+                self.open_reads(now, ledger, out);
+            }
             out.push(Effect::Freed);
         }
     }
@@ -386,6 +394,11 @@ impl Participant {
         if let Some(locks) = self.preparing.remove(&id) {
             self.promised.remove(id, &locks);
         }
+    }
+
+    fn next_arrival(&mut self) -> u64 {
+        self.arrivals += 1;
+        self.arrivals
     }
 
     fn is_on_its_way(&self, id: TxId) -> bool {

@@ -6,7 +6,7 @@
 //! batch that is refused, or held up, is taken apart once it is sure not to be executed.
 
 use super::one_phase::Parts;
-use super::{After, Committed};
+use super::{After, Committed, Way};
 use crate::clients::Ticket;
 use crate::locking::{Manner, part_that_changes};
 use crate::meta::BATCHES_VERSION;
@@ -240,7 +240,7 @@ impl Node {
             _ => unreachable!("the parts were written here"),
         });
         let parts = parts.collect();
-        self.begin_protocol(After::Batch { members, behind }, since, true, parts)
+        self.begin_protocol(After::Batch { members, behind }, since, Way::Change, parts)
     }
 
     /// Has batches that are held up come to an outcome: most of those in them may have nothing to do with what is in the way.

@@ -34,7 +34,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The version of the cluster's behaviour that this release founds; see [`Meta::version`].
-pub const CLUSTER_VERSION: u32 = ENGINES_VERSION;
+pub const CLUSTER_VERSION: u32 = LEARNT_VERSION;
+/// From this version on nodes ask each other whether they have learnt of a change of meta.
+pub(crate) const LEARNT_VERSION: u32 = 4;
 /// From this version on a host may have several engines, and nodes move, lend snapshots and tell of their majorities.
 pub(crate) const ENGINES_VERSION: u32 = 3;
 /// From this version on there are batches of transactions, notices of commits and numbered questions.

@@ -18,13 +18,16 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use twophase::participant::{Effect, Input};
 use twophase::{
-    Finding, Mode, Operation, Participant, ParticipantConfig, Refusal, Reply, ReplyBody, Request, RequestBody,
+    Finding, Lock, Locks, Mode, Operation, Participant, ParticipantConfig, Refusal, Reply, ReplyBody,
+    Request, RequestBody,
 };
 
 /// A lock that is younger than this is waited for at the head of a lane.
 const YOUNG: Duration = Duration::from_millis(100);
 /// So many of this node's commands wait here for locks at most; more are refused.
 const PARKED_MAX: usize = 10_000;
+/// Of a write that waits, so many keys at most are kept from further reads: every read is compared with them.
+const STALLED_LOCKS_MAX: usize = 64;
 /// While leadership is to be handed over, no window opens for so long.
 const CLOSED: Duration = Duration::from_millis(300);
 
@@ -369,6 +372,9 @@ impl Replica {
         {
             client.held = true;
         }
+        if let (true, Work::Write(op)) = (self.transactions.parked.is_empty(), &work) {
+            self.stall(hub, op);
+        }
         self.transactions.parked.push_back(Parked { waiter, work, since: hub.now });
     }
 
@@ -412,7 +418,31 @@ impl Replica {
         }
         if !self.transactions.quiet {
             self.serve_held(hub);
+            self.tell_stalled(hub);
         }
+    }
+
+    /// Tells the participant of the writes that are first in line: here, and on each lane.
+    fn tell_stalled(&mut self, hub: &Hub) {
+        let parked = self.transactions.parked.iter().find_map(|parked| match &parked.work {
+            Work::Write(op) => Some(op),
+            Work::Read(_) => None,
+        });
+        let first: Vec<Bytes> = parked.into_iter().chain(self.held_writes()).cloned().collect();
+        first.iter().for_each(|op| self.stall(hub, op));
+    }
+
+    /// No further read is let in before this write, which waits.
+    pub(crate) fn stall(&mut self, hub: &Hub, op: &[u8]) {
+        let Ok(op) = decode_op(&mut &op[..]) else { return };
+        let mut locks = Vec::new();
+        locking::all(&op, &mut |database, key, mode| {
+            locks.push(Lock { database, key: key.map(Bytes::copy_from_slice), mode });
+            locks.len() < STALLED_LOCKS_MAX
+        });
+        // Nothing follows from it, so there is nothing to carry out.
+        let Transactions { participant, effects, .. } = &mut self.transactions;
+        participant.step(hub.now, &self.machine.ledger, Input::Stalled(Locks::new(locks)), effects);
     }
 
     /// What becomes of a lane's request: `None` if no lock keeps it, otherwise whether the lane waits for the lock, which is young.

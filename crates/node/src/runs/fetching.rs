@@ -124,12 +124,12 @@ impl Node {
                     else {
                         base::mark!("a_copy_here_has_another_version");
                         run.misses += 1;
-                        return self.run_again(id);
+                        return self.run_has_lost(id);
                     };
                     fetched = here;
                 }
                 if what != What::Version && !scratch.insert(fetched) {
-                    return self.run_again(id);
+                    return self.run_has_lost(id);
                 }
             }
         }

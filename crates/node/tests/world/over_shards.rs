@@ -424,3 +424,99 @@ fn a_long_pipeline_may_take_longer_than_one_command() {
     let took = world.now.since(began);
     assert!(took > Duration::from_millis(600), "the pipeline takes longer than one command may: {took:?}");
 }
+
+/// They asked each shard by itself, and so saw a key that was renamed under both names, or under none.
+#[test]
+fn who_counts_or_lists_all_keys_sees_them_at_one_moment() {
+    for (command, expected) in [("DBSIZE", ":1\r\n"), ("KEYS *", "*1\r\n")] {
+        let mut world = World::cluster(3);
+        world.pass(Duration::from_secs(2));
+        let (old, new) = (world.key_led_by(2), world.key_led_by(3));
+        let (reader, mover) = (world.connect(1), world.connect(2));
+        assert_eq!(world.call(mover, &format!("SET {old} v")), "+OK\r\n");
+        world.cut(1, 3);
+        assert_eq!(world.talk(reader, format!("{command}\r\n").as_bytes()), "");
+        assert_eq!(world.call(mover, &format!("RENAME {old} {new}")), "+OK\r\n");
+        world.heal();
+        world.pass(Duration::from_secs(1));
+        let heard = world.take(reader);
+        assert!(heard.starts_with(expected), "{command}: {heard}");
+    }
+}
+
+/// It waited for a moment in which nobody wanted the key, which never came, and after three seconds went through the log.
+#[test]
+fn a_read_gets_its_turn_at_a_key_that_transactions_always_want() {
+    let mut world = World::single();
+    let reader = world.connect(1);
+    let [first, second, third] = [(); 3].map(|()| world.connect(1));
+    world.member(1).disk_hangs = true;
+    assert_eq!(world.talk(first, b"MSETEX 2 a 1 b 1\r\n"), "");
+    assert_eq!(world.talk(second, b"MSETEX 2 a 2 b 2\r\n"), "");
+    assert_eq!(world.talk(reader, b"MGET a b\r\n"), "");
+    assert_eq!(world.talk(third, b"MSETEX 2 a 3 b 3\r\n"), "");
+    world.unhang(1);
+    assert_eq!(world.take(reader), "*2\r\n$1\r\n2\r\n$1\r\n2\r\n");
+    assert_eq!(world.take(third), ":1\r\n");
+}
+
+/// Each reader's window opened before the last one's had closed, and the write was refused after five seconds.
+#[test]
+fn a_plain_write_gets_its_turn_at_a_key_that_is_always_being_read() {
+    for gateway in [1, 2] {
+        let mut world = World::cluster(3);
+        world.pass(Duration::from_secs(2));
+        let (near, far) = (world.key_led_by(2), world.key_led_by(3));
+        // No read ends before its window does, for the other shard doesn't answer.
+        world.member(3).paused = true;
+        let writer = world.connect(gateway);
+        for round in 0..6 {
+            let reader = world.connect(1);
+            world.talk(reader, &request(&["MGET", &near, &far]));
+            if round == 0 {
+                assert_eq!(world.talk(writer, &request(&["SET", &near, "v"])), "");
+            }
+            world.pass(Duration::from_millis(30));
+        }
+        assert_eq!(world.take(writer), "+OK\r\n", "through node {gateway}");
+    }
+}
+
+/// Each try found its keys changed again, and after five seconds its client heard TRYAGAIN.
+#[test]
+fn what_computes_over_shards_comes_through_though_others_write_its_keys_without_a_pause() {
+    let _marks = ["a_run_claims_its_keys", "a_fetch_goes_past_a_lane_that_waits"].map(base::marks::expect);
+    for (command, expected) in [("BITOP XOR d", ":1\r\n"), ("LCS", "$1\r\nv\r\n")] {
+        let mut world = World::cluster(3);
+        world.pass(Duration::from_secs(2));
+        let (one, other) = (world.key_led_by(2), world.key_led_by(3));
+        let (client, writer) = (world.connect(1), world.connect(1));
+        assert_eq!(world.call(writer, &format!("MSET {one} v {other} v")), "+OK\r\n");
+        world.send(client, format!("{command} {one} {other}\r\n").as_bytes());
+        let mut heard = String::new();
+        for _ in 0..200 {
+            world.now = world.now + Duration::from_micros(200);
+            world.send(writer, &request(&["SET", &one, "v"]));
+            world.round();
+            heard += &world.take(client);
+        }
+        assert_eq!(heard, expected, "{command}");
+        assert_eq!(world.talk(writer, b""), "+OK\r\n".repeat(200));
+    }
+}
+
+#[test]
+fn once_swapdb_is_answered_every_node_goes_by_it() {
+    let mut world = World::cluster(3);
+    let (client, other) = (world.connect(1), world.connect(3));
+    assert_eq!(world.call(client, "SET k v"), "+OK\r\n");
+    world.member(3).paused = true;
+    assert_eq!(world.talk(client, b"SWAPDB 0 1\r\n"), "");
+    world.pass(Duration::from_millis(20));
+    assert_eq!(world.take(client), "", "a client of the third would still find the key");
+    world.member(3).paused = false;
+    assert_eq!(world.talk(client, b""), "+OK\r\n");
+    assert_eq!(world.call(other, "GET k"), "$-1\r\n");
+    world.member(3).paused = true;
+    assert_eq!(world.call(client, "SWAPDB 0 1"), "+OK\r\n", "who doesn't answer isn't waited for for ever");
+}

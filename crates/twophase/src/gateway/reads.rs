@@ -12,6 +12,10 @@ use alloc::collections::BTreeMap;
 use base::{Duration, GroupId, Outbox, Time};
 use bytes::Bytes;
 
+/// The pause behind a try that has met transactions, in which they, and plain writes, get what it had locked; doubled each time, so often.
+const PAUSE: Duration = Duration::from_millis(1);
+const DOUBLINGS_MAX: u32 = 7;
+
 /// A read that a client waits for.
 #[derive(Debug)]
 pub(super) struct Reading {
@@ -20,7 +24,11 @@ pub(super) struct Reading {
     parts: BTreeMap<GroupId, Part>,
     deadline: Time,
     next: Time,
-    tries: u32,
+    /// How many tries have met transactions, and how many have failed otherwise.
+    waits: u32,
+    failures: u32,
+    /// From then on, a try that fails is the last by windows.
+    impatient_at: Time,
     /// When the present try was begun.
     sent: Time,
     /// What was answered, and until when it holds.
@@ -43,8 +51,18 @@ impl Gateway {
             return out.push(Effect::Done { ticket, outcome: Outcome::Done(BTreeMap::new()) });
         }
         let read = ReadId { session: self.config.session, sequence: self.next_sequence() };
-        let answers = BTreeMap::new();
-        let reading = Reading { read, parts, deadline, next: now, tries: 1, sent: now, answers };
+        let (answers, impatient_at) = (BTreeMap::new(), now + deadline.since(now) / 2);
+        let reading = Reading {
+            read,
+            parts,
+            deadline,
+            next: now,
+            waits: 0,
+            failures: 0,
+            impatient_at,
+            sent: now,
+            answers,
+        };
         self.read_tries.insert(read, ticket);
         self.readings.insert(ticket, reading);
         self.tend_reading(now, ticket, out);
@@ -93,7 +111,7 @@ impl Gateway {
         let overlap = overlap || self.config.bugs.windows_not_compared;
         if !overlap {
             base::mark!("windows_do_not_overlap");
-            return self.read_again(now, ticket, out);
+            return self.read_again(now, ticket, false, out);
         }
         let answers = core::mem::take(&mut reading.answers);
         let results = answers.into_iter().map(|(group, (result, _))| (group, result)).collect();
@@ -106,26 +124,33 @@ impl Gateway {
         now: Time,
         from: GroupId,
         read: ReadId,
-        _refusal: Refusal,
+        refusal: Refusal,
         out: &mut Outbox<Effect>,
     ) {
         let Some(ticket) = self.read_tries.get(&read).copied() else { return };
         if self.readings.get(&ticket).is_some_and(|reading| reading.parts.contains_key(&from)) {
-            self.read_again(now, ticket, out);
+            self.read_again(now, ticket, refusal == Refusal::Waited, out);
         }
     }
 
-    fn read_again(&mut self, now: Time, ticket: u64, out: &mut Outbox<Effect>) {
-        let Some(Reading { parts, deadline, tries, .. }) = self.end_reading(ticket, out) else { return };
-        if tries >= self.config.read_tries {
+    fn read_again(&mut self, now: Time, ticket: u64, has_waited: bool, out: &mut Outbox<Effect>) {
+        let Some(mut reading) = self.end_reading(ticket, out) else { return };
+        reading.waits += u32::from(has_waited);
+        reading.failures += u32::from(!has_waited);
+        if reading.failures >= self.config.read_tries || now >= reading.impatient_at {
             base::mark!("a_read_takes_locks_through_the_log");
-            return self.begin(now, ticket, parts, deadline, out);
+            return self.begin(now, ticket, reading.parts, reading.deadline, None, out);
         }
         self.counters.read_again += 1;
-        self.begin_reading(now, ticket, parts, deadline, out);
-        if let Some(reading) = self.readings.get_mut(&ticket) {
-            reading.tries = tries + 1;
-        }
+        let pause = if has_waited { PAUSE * (1 << reading.waits.min(DOUBLINGS_MAX)) } else { Duration::ZERO };
+        reading.read = ReadId { session: self.config.session, sequence: self.next_sequence() };
+        // It is sent no earlier than this, so its windows are taken for no longer than they are.
+        (reading.next, reading.sent) = (now + pause, now + pause);
+        reading.answers.clear();
+        self.alarms.insert((reading.next, Alarm::Reading(ticket)));
+        self.read_tries.insert(reading.read, ticket);
+        self.readings.insert(ticket, reading);
+        self.tend_reading(now, ticket, out);
     }
 
     /// Gives the windows back.

@@ -5,13 +5,16 @@
 //! try that gets nowhere is *prevented* first; and only an answer from the log of a shard ends it.
 
 use super::{Alarm, Effect, Gateway, Outcome, Part};
-use crate::ids::{Participants, TxId};
+use crate::ids::{Participants, Timestamp, TxId};
 use crate::ledger::{Finding, Reason};
 use crate::message::{Refusal, RequestBody};
 use crate::operation::{Decision, Prepare};
 use alloc::collections::{BTreeMap, BTreeSet};
 use base::{Duration, GroupId, Outbox, Time};
 use bytes::Bytes;
+
+/// No older timestamp is inherited: shards might have forgotten that time, and then nobody could say what became of the transaction.
+const AGE_MAX_MS: u64 = 1_000;
 
 /// A transaction that a client waits for.
 #[derive(Debug)]
@@ -44,12 +47,14 @@ pub(super) struct Transaction {
 }
 
 impl Gateway {
+    /// `age`: the timestamp of its first try, if that isn't the present one.
     pub(super) fn begin(
         &mut self,
         now: Time,
         ticket: u64,
         parts: BTreeMap<GroupId, Part>,
         deadline: Time,
+        age: Option<Timestamp>,
         out: &mut Outbox<Effect>,
     ) {
         if let Some(limit) = self.over_a_limit(&parts) {
@@ -60,6 +65,8 @@ impl Gateway {
         };
         self.counters.begun += 1;
         let id = self.next_id(now);
+        let age = age.filter(|age| age.plus_millis(AGE_MAX_MS) > id.timestamp);
+        let id = TxId { timestamp: age.unwrap_or(id.timestamp), ..id };
         // Who gives it little time has most of that for what he wants.
         let time = deadline.since(now);
         let settle_before =

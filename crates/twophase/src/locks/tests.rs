@@ -17,7 +17,9 @@ fn locks(all: &[(&'static str, Mode)]) -> Locks {
 fn meets(first: (&'static str, Mode), second: (&'static str, Mode)) -> bool {
     let mut table = LockTable::default();
     table.insert(1u32, &locks(&[first]));
-    table.are_in_the_way(&locks(&[second]), |owner| owner != 2)
+    let meets = table.are_in_the_way(&locks(&[second]), |owner| owner != 2);
+    assert_eq!(locks(&[first]).conflict_with(&locks(&[second])), meets);
+    meets
 }
 
 #[test]

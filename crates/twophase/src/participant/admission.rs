@@ -8,7 +8,7 @@ use super::{Effect, Participant, UnderWay};
 use crate::clock::HybridClock;
 use crate::ids::TxId;
 use crate::ledger::{Finding, Ledger};
-use crate::locks::LockTable;
+use crate::locks::{LockTable, Locks};
 use crate::message::{Party, Refusal};
 use crate::operation::{Operation, Prepare};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -28,6 +28,8 @@ struct Waiting {
     prepare: Prepare,
     from: Party,
     until: Time,
+    /// Its place among the reads and transactions that came to this leader.
+    arrival: u64,
 }
 
 /// What becomes of a Prepare at this moment.
@@ -50,20 +52,20 @@ impl Queue {
         self.patience.first().map(|(at, _)| *at)
     }
 
-    /// What those who wait want.
-    pub(super) fn wanted(&self) -> &LockTable<TxId> {
-        &self.wanted
+    /// Whether somebody waits for one of these locks who came before this place.
+    pub(super) fn are_in_the_way(&self, locks: &Locks, arrival: u64) -> bool {
+        self.wanted.are_in_the_way(locks, |id| self.waiting[&id].arrival < arrival)
     }
 
     pub(super) fn remove(&mut self, id: TxId) -> bool {
         self.take(id).is_some()
     }
 
-    fn push(&mut self, prepare: Prepare, from: Party, until: Time) {
+    fn push(&mut self, prepare: Prepare, from: Party, until: Time, arrival: u64) {
         let id = prepare.id;
         self.wanted.insert(id, &prepare.locks);
         self.patience.insert((until, id));
-        self.waiting.insert(id, Waiting { prepare, from, until });
+        self.waiting.insert(id, Waiting { prepare, from, until, arrival });
     }
 
     fn take(&mut self, id: TxId) -> Option<Waiting> {
@@ -96,14 +98,15 @@ impl Participant {
             return self.refuse(from, id, Refusal::Ahead, out);
         }
         self.clock.catch_up(now, id.timestamp);
-        match self.verdict(ledger, &prepare) {
+        let arrival = self.next_arrival();
+        match self.verdict(ledger, &prepare, arrival) {
             Verdict::GoOn => self.take_into_log(from, prepare, out),
             Verdict::Wait if self.queue.len() >= self.config.waiting_max => {
                 self.refuse(from, id, Refusal::Busy, out);
             }
             Verdict::Wait => {
                 self.counters.waited += 1;
-                self.queue.push(prepare, from, now + self.config.wait_max);
+                self.queue.push(prepare, from, now + self.config.wait_max, arrival);
             }
             Verdict::Refuse(refusal) => self.refuse(from, id, refusal, out),
         }
@@ -114,7 +117,7 @@ impl Participant {
         let waiting: Vec<TxId> = self.queue.waiting.keys().copied().collect();
         for id in waiting {
             let Some(waiting) = self.queue.waiting.get(&id) else { continue };
-            let verdict = self.verdict(ledger, &waiting.prepare);
+            let verdict = self.verdict(ledger, &waiting.prepare, waiting.arrival);
             if matches!(verdict, Verdict::Wait) {
                 continue;
             }
@@ -147,7 +150,7 @@ impl Participant {
         self.propose(UnderWay::Prepare { id, from }, Operation::Prepare(prepare), out);
     }
 
-    fn verdict<U>(&self, ledger: &Ledger<U>, prepare: &Prepare) -> Verdict {
+    fn verdict<U>(&self, ledger: &Ledger<U>, prepare: &Prepare, arrival: u64) -> Verdict {
         let (id, locks) = (prepare.id, &prepare.locks);
         // Behind an outcome that is proposed, its locks are free.
         let prepared = ledger
@@ -169,7 +172,7 @@ impl Participant {
             Some(_) => Verdict::Wait,
             // An older one that waits goes first, or it could wait for ever. Reads end by themselves.
             None if self.queue.wanted.are_in_the_way(locks, |owner| owner < id) => Verdict::Wait,
-            None if self.reads.are_in_the_way(locks) => Verdict::Wait,
+            None if self.reads.are_in_the_way(locks, arrival) => Verdict::Wait,
             None => Verdict::GoOn,
         }
     }

@@ -4,6 +4,7 @@ use crate::ids::ReadId;
 use crate::ledger::Finding;
 #[cfg(doc)]
 use crate::ledger::Ledger;
+use crate::locks::Locks;
 #[cfg(doc)]
 use crate::message::ReplyBody;
 use crate::message::{Party, Reply, Request};
@@ -18,6 +19,8 @@ pub enum Input {
     Wall(UnixMillis),
     /// This replica leads, and has applied everything that was committed before its term.
     Lead,
+    /// A plain write that needs these locks waits: no further read is let in before it.
+    Stalled(Locks),
     /// It doesn't lead any more.
     Follow,
     /// Somebody asks.

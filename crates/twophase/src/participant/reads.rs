@@ -2,8 +2,9 @@
 //! lease, in memory; if all windows overlap, there was a moment at which everything that was read was so.
 //!
 //! A window opens only when everything that this leader had proposed is applied: what is under way could otherwise be answered within
-//! the window, having changed what was read. A read waits for whoever holds or wants its locks, of whatever age; so that nobody waits in
-//! a circle, windows end by themselves.
+//! the window, having changed what was read. A read waits for whoever holds its locks or came for them before, of whatever age, and
+//! transactions that come later wait for it: else it would never get a key that is always wanted. So that nobody waits in a circle, its waiting
+//! and its window end by themselves.
 
 use super::{Effect, Participant};
 use crate::ids::ReadId;
@@ -19,7 +20,11 @@ use bytes::Bytes;
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     reads: BTreeMap<ReadId, Reading>,
+    /// What those that wait want.
+    wanted: LockTable<ReadId>,
     locked: LockTable<ReadId>,
+    /// What plain writes want that windows keep waiting. No further window opens on it, or those of many readers would never leave a gap.
+    stalled: Vec<Locks>,
     by_token: BTreeMap<u64, ReadId>,
     ends: BTreeSet<(Time, ReadId)>,
     next_token: u64,
@@ -31,6 +36,8 @@ struct Reading {
     locks: Locks,
     query: Bytes,
     stage: Stage,
+    /// Its place among the reads and transactions that came to this leader.
+    arrival: u64,
     /// What it waits to hear of, at the barrier.
     token: Option<u64>,
     /// When this stage ends by itself.
@@ -67,13 +74,29 @@ impl Reads {
         !self.locked.is_in_the_way(database, key, Mode::Exclusive, |_| true)
     }
 
-    pub(super) fn are_in_the_way(&self, locks: &Locks) -> bool {
+    /// Whether a read holds one of these locks, or came for it before this place.
+    pub(super) fn are_in_the_way(&self, locks: &Locks, arrival: u64) -> bool {
         self.locked.are_in_the_way(locks, |_| true)
+            || self.wanted.are_in_the_way(locks, |read| self.reads[&read].arrival < arrival)
     }
 
-    /// Whether it held something.
+    /// A plain write wants these.
+    pub(super) fn stall(&mut self, locks: Locks) {
+        if self.locked.are_in_the_way(&locks, |_| true) && !self.stalled.contains(&locks) {
+            self.stalled.push(locks);
+        }
+    }
+
+    /// Forgets the plain writes that no window keeps any more; whether there were any.
+    pub(super) fn unstall(&mut self) -> bool {
+        let before = self.stalled.len();
+        self.stalled.retain(|locks| self.locked.are_in_the_way(locks, |_| true));
+        self.stalled.len() < before
+    }
+
+    /// Whether it was here.
     pub(super) fn release(&mut self, read: ReadId) -> bool {
-        self.take(read).is_some_and(|reading| reading.stage != Stage::Waiting)
+        self.take(read).is_some()
     }
 
     fn take(&mut self, read: ReadId) -> Option<Reading> {
@@ -82,9 +105,8 @@ impl Reads {
         if let Some(token) = reading.token {
             self.by_token.remove(&token);
         }
-        if reading.stage != Stage::Waiting {
-            self.locked.remove(read, &reading.locks);
-        }
+        let table = if reading.stage == Stage::Waiting { &mut self.wanted } else { &mut self.locked };
+        table.remove(read, &reading.locks);
         Some(reading)
     }
 
@@ -119,12 +141,14 @@ impl Participant {
         if self.reads.reads.len() >= self.config.waiting_max {
             return self.reply(from, ReplyBody::ReadRefused { read, refusal: Refusal::Busy }, out);
         }
-        let end = now + self.config.wait_max;
+        let (end, arrival) = (now + self.config.read_wait_max, self.next_arrival());
         self.reads.ends.insert((end, read));
         self.reads
             .reads
-            .insert(read, Reading { from, locks, query, stage: Stage::Waiting, token: None, end });
-        self.try_open(now, ledger, read, out);
+            .insert(read, Reading { from, locks, query, stage: Stage::Waiting, arrival, token: None, end });
+        if !self.try_open(now, ledger, read, out) {
+            self.reads.wanted.insert(read, &self.reads.reads[&read].locks);
+        }
     }
 
     /// Locks were given back: whoever can, reads.
@@ -136,16 +160,19 @@ impl Participant {
         }
     }
 
-    fn try_open<U>(&mut self, now: Time, ledger: &Ledger<U>, read: ReadId, out: &mut Outbox<Effect>) {
-        let Some(reading) = self.reads.reads.get(&read) else { return };
+    /// Whether it waits no longer.
+    fn try_open<U>(&mut self, now: Time, ledger: &Ledger<U>, read: ReadId, out: &mut Outbox<Effect>) -> bool {
+        let Some(reading) = self.reads.reads.get(&read) else { return true };
         let locks = &reading.locks;
         let held = ledger.locks().are_in_the_way(locks, |_| true)
             || self.promised.are_in_the_way(locks, |_| true)
-            || self.queue.wanted().are_in_the_way(locks, |_| true)
-            || self.reads.locked.are_in_the_way(locks, |other| other != read);
+            || self.queue.are_in_the_way(locks, reading.arrival)
+            || self.reads.locked.are_in_the_way(locks, |other| other != read)
+            || self.reads.stalled.iter().any(|stalled| stalled.conflict_with(locks));
         if held {
-            return;
+            return false;
         }
+        self.reads.wanted.remove(read, locks);
         let end = now + self.config.wait_max;
         self.reads.locked.insert(read, locks);
         self.reads.set(read, Stage::Barrier, end);
@@ -157,9 +184,11 @@ impl Participant {
         }
         #[cfg(feature = "bugs")]
         if self.config.bugs.reads_skip_the_barrier {
-            return self.passed(now, token, Some(Time::MAX), out);
+            self.passed(now, token, Some(Time::MAX), out);
+            return true;
         }
         out.push(Effect::Barrier { token });
+        true
     }
 
     /// Everything that was under way is applied.
@@ -195,9 +224,7 @@ impl Participant {
             && at <= now
         {
             let Some(reading) = self.reads.take(read) else { continue };
-            if reading.stage != Stage::Waiting {
-                self.freed = true;
-            }
+            self.freed = true;
             if reading.stage != Stage::Open {
                 let body = ReplyBody::ReadRefused { read, refusal: Refusal::Waited };
                 self.reply(reading.from, body, out);

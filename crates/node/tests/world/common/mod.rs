@@ -585,7 +585,8 @@ impl World {
         panic!("the world doesn't come to rest at {:?}: some node's deadline stays in the past", self.now);
     }
 
-    fn round(&mut self) -> bool {
+    /// Every node takes one turn; whether any had something to do.
+    pub fn round(&mut self) -> bool {
         let ids: Vec<NodeId> = self.members.keys().copied().collect();
         let mut busy = false;
         for id in ids {

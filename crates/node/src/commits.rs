@@ -50,6 +50,8 @@ struct Commit {
     outcomes: Vec<(GroupId, Bytes)>,
     /// Whether its answer waits for this node's copies.
     trails: bool,
+    /// Whether it changes nothing: then no outcome of it is in doubt.
+    reads: bool,
 }
 
 /// How the protocol begins.
@@ -127,7 +129,10 @@ impl Commits {
 
     fn begin(&mut self, after: After, since: Time, plain: usize) -> u64 {
         self.next += 1;
-        self.under_way.insert(self.next, Commit { after, since, plain, outcomes: Vec::new(), trails: false });
+        self.under_way.insert(
+            self.next,
+            Commit { after, since, plain, outcomes: Vec::new(), trails: false, reads: false },
+        );
         self.next
     }
 
@@ -144,6 +149,9 @@ impl Commits {
 }
 
 /// Not executed, and may be asked again: it had to wait for other transactions for too long, or for a leader.
+const NOT_READ: &[u8] =
+    b"-TRYAGAIN not executed: one of its shards didn't answer in time (its leader was lost, or its disk is slow or full); retry\r\n";
+
 fn try_again() -> Bytes {
     Bytes::from_static(
         b"-TRYAGAIN not executed: other transactions hold its keys, or one of its shards has no leader at the moment; retry\r\n",
@@ -212,6 +220,7 @@ impl Node {
             self.hub.want_notices();
             self.commits.under_way.entry(ticket).and_modify(|commit| commit.trails = true);
         }
+        self.commits.under_way.entry(ticket).and_modify(|commit| commit.reads = way == Way::Read);
         let deadline = since + self.hub.config.request_timeout;
         match (self.refusal_to_begin(parts.keys().copied(), since), way) {
             (Some(error), _) => self.committed(ticket, Err(error)),
@@ -401,6 +410,9 @@ impl Node {
             Outcome::Changed => Ok(None),
             Outcome::Refused(error) => Err(error),
             Outcome::TryAgain => Err(try_again()),
+            Outcome::Unknown if self.commits.under_way.get(&ticket).is_some_and(|commit| commit.reads) => {
+                Err(Bytes::from_static(NOT_READ))
+            }
             Outcome::Unknown => Err(lanes::unknown()),
             Outcome::TooLarge(limit) => Err(self.commits.refusal(limit)),
         };

@@ -53,7 +53,7 @@ impl<D: Disk> Store<D> {
     fn full(&self) -> WriteError {
         let names: Vec<String> = self.mirrors.good.iter().map(|mirror| mirror.disk.name()).collect();
         WriteError::Full(format!(
-            "{} has no room for another segment of the log, so writes are refused and nothing is lost; free some space",
+            "{} has no room for another segment of the log; free some space",
             names.join(", ")
         ))
     }

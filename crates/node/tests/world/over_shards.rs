@@ -520,3 +520,15 @@ fn once_swapdb_is_answered_every_node_goes_by_it() {
     world.member(3).paused = true;
     assert_eq!(world.call(client, "SWAPDB 0 1"), "+OK\r\n", "who doesn't answer isn't waited for for ever");
 }
+
+#[test]
+fn a_read_that_runs_out_of_time_is_not_said_to_be_in_doubt() {
+    let mut world = World::single();
+    let (filler, client) = (world.connect(1), world.connect(1));
+    let disk = world.member(1).disk.handle();
+    disk.set_capacity(Some(disk.used_bytes()));
+    // It waits for room, and no window opens on its shard before it is applied.
+    assert_eq!(world.talk(filler, &request(&["SET", "a", &"x".repeat(1 << 20)])), "");
+    let heard = world.call(client, "MGET a b");
+    assert!(heard.starts_with("-TRYAGAIN not executed: one of its shards didn't answer"), "{heard}");
+}

@@ -108,15 +108,17 @@ impl HashTree {
         self.due.remove(rank);
     }
 
-    fn put(&mut self, row: FieldRow<'_>) {
+    /// If the field was there, the deadline that it had.
+    fn put(&mut self, row: FieldRow<'_>) -> Option<Option<UnixMillis>> {
         let FieldRow { name, value, until } = row;
         let hash = self.fields.hash(name);
         let field = Field { hash, name: Blob::new(name), value: Blob::new(value), until };
-        let before = self.fields.put(field).and_then(|old| old.until);
-        if before != until {
-            self.forget_due(before, hash);
+        let before = self.fields.put(field).map(|old| old.until);
+        if before.flatten() != until {
+            self.forget_due(before.flatten(), hash);
             self.add_due(until, hash);
         }
+        before
     }
 
     /// Takes a field out; whether it was there at `now`.
@@ -172,14 +174,16 @@ impl HashValue {
     }
 
     /// Gives a field its value and deadline, whatever it had.
-    fn put(&mut self, row: FieldRow<'_>, order: MemberOrder) {
+    /// If the field was there, even expired, the deadline that it had.
+    fn put(&mut self, row: FieldRow<'_>, order: MemberOrder) -> Option<Option<UnixMillis>> {
         if let Form::Packed(packed) = self {
-            let place = packed.find_name::<FieldRow<'_>>(row.name).map_or(packed.end(), |(span, _)| span);
+            let found = packed.find_name::<FieldRow<'_>>(row.name);
+            let (place, before) = found.map_or((packed.end(), None), |(span, old)| (span, Some(old.until)));
             if packed.replace(place, &[row]) {
-                return;
+                return before;
             }
         }
-        self.grow(order).put(row);
+        self.grow(order).put(row)
     }
 
     /// Takes a field out; whether it was there at `now`.
@@ -394,18 +398,18 @@ impl Hashes for View<'_> {
         let set = self.edit(key, true, |hash: &mut HashValue, order, _| {
             let mut new = 0;
             for (field, value) in fields {
-                let before = hash.expires_at(field, now);
-                new += usize::from(before.is_none());
                 let until = match expiry {
-                    Expiry::Keep => before.flatten(),
+                    Expiry::Keep => hash.expires_at(field, now).flatten(),
                     Expiry::Clear => None,
                     Expiry::At(until) => Some(until),
                 };
-                if until.is_some_and(|until| until <= now) {
-                    hash.remove(field, now);
+                let was_live = if until.is_some_and(|until| until <= now) {
+                    hash.remove(field, now)
                 } else {
-                    hash.put(FieldRow { name: field, value, until }, order);
-                }
+                    let before = hash.put(FieldRow { name: field, value, until }, order);
+                    before.is_some_and(|until| until.is_none_or(|until| until > now))
+                };
+                new += usize::from(!was_live);
             }
             (new, !fields.is_empty())
         })?;

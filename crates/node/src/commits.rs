@@ -148,10 +148,11 @@ impl Commits {
     }
 }
 
-/// Not executed, and may be asked again: it had to wait for other transactions for too long, or for a leader.
+/// What a read over shards hears when its time is over.
 const NOT_READ: &[u8] =
     b"-TRYAGAIN not executed: one of its shards didn't answer in time (its leader was lost, or its disk is slow or full); retry\r\n";
 
+/// Not executed, and may be asked again: it had to wait for other transactions for too long, or for a leader.
 fn try_again() -> Bytes {
     Bytes::from_static(
         b"-TRYAGAIN not executed: other transactions hold its keys, or one of its shards has no leader at the moment; retry\r\n",

@@ -1,12 +1,17 @@
 //! Bringing what a key's lookup needs into the processor's cache before the lookup. A lookup in a large keyspace waits for memory
 //! three times, each time for an address that the one before brought; those of different keys need not wait for each
-//! other. Who knows the next keys beforehand takes all of them one step at a time.
+//! other. Who knows the next keys beforehand takes all of them one step at a time. So it is with the members of a large collection, twice for each
+//! level of its tree.
 
 use crate::keyspace::Keyspace;
 use crate::position::Position;
 use crate::slot::Slot;
 use base::DatabaseId;
+use base::database::Kind;
 use prefetch_index::prefetch_index;
+
+/// So many lookups are prepared together. Their memory must still be in the nearest caches when they are made.
+pub const TOGETHER_MAX: usize = 16;
 
 /// What the processor's cache takes in at once, on most.
 const LINE_BYTES: usize = 64;
@@ -34,6 +39,21 @@ impl Keyspace {
         let slot = self.stores[self.store(database)?].table.slot(position)?;
         ask_for(std::slice::from_ref(slot));
         Some(Prefetch { slot, position })
+    }
+
+    /// All steps for lookups in one set, hash or sorted set, if it is so large that they pay; whether it is. `names` says which members
+    /// or fields will be asked for if the key is of this kind.
+    pub fn prefetch_members<'a, Names: Iterator<Item = &'a [u8]>>(
+        &self,
+        database: DatabaseId,
+        key: &[u8],
+        names: impl FnOnce(Kind) -> Names,
+    ) -> bool {
+        let collection = self.store(database).and_then(|store| {
+            let table = &self.stores[store].table;
+            table.collection(&table.get(self.placement.of(key), key)?.record)
+        });
+        collection.is_some_and(|collection| collection.bring_near(names(collection.kind())))
     }
 }
 

@@ -91,6 +91,13 @@ impl<T: Element> Tree<T> {
         self.root.as_ref().map_or((0, None), |root| root.search(key, &is_before))
     }
 
+    /// Prepares for searches of these keys: see [`prefetch`](crate::prefetch).
+    pub(crate) fn bring_near(&self, keys: impl Iterator<Item = T::Key>) {
+        if let Some(root) = &self.root {
+            root.bring_near(keys);
+        }
+    }
+
     /// The elements from `rank` on that lie in one node; empty only at the end.
     pub(crate) fn slice_from(&self, rank: usize) -> &[T] {
         match &self.root {

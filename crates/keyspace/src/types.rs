@@ -11,6 +11,7 @@ use crate::rdb::Value;
 use crate::view::View;
 use base::UnixMillis;
 use base::database::{Kind, WrongType};
+use form::Form;
 use hashes::HashValue;
 use lists::ListValue;
 use sets::SetValue;
@@ -143,6 +144,16 @@ impl Collection {
     /// What it costs in memory, beside its key.
     pub(crate) fn cost(&self) -> u64 {
         self.contents().cost()
+    }
+
+    /// Prepares for searches of these members or fields, if it is so large that it pays; whether it is.
+    pub(crate) fn bring_near<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> bool {
+        match self {
+            Collection::Set(Form::Tree(set)) => set.0.bring_near(names),
+            Collection::Hash(Form::Tree(hash)) => hash.fields.bring_near(names),
+            Collection::SortedSet(Form::Tree(set)) => set.scored.bring_near(names),
+            _ => false,
+        }
     }
 
     /// Whether its key goes, as nothing is left in it at `now`. An empty stream stays.

@@ -6,14 +6,12 @@
 use crate::node::Node;
 use crate::op::{Invocation, Transaction, byte, slice, varint};
 use base::DatabaseId;
+use base::database::Kind;
 use crdt::Store;
 use keyspace::Keyspace;
-use keyspace::prefetch::Prefetch;
+use keyspace::prefetch::{Prefetch, TOGETHER_MAX};
 
-/// So many commands are looked at together. Their memory must still be in the nearest caches when they are carried out.
-const TOGETHER_MAX: usize = 16;
-
-/// Where they all have one key, a queue perhaps, so many are taken to have it.
+/// Where all that are looked at together have one key, a queue perhaps, so many are taken to have it.
 const ONE_KEY_OPERATIONS: usize = 8 * TOGETHER_MAX;
 
 /// What is brought near for more keys would have gone again before they are used.
@@ -80,17 +78,23 @@ pub(crate) fn look_ahead_in_batch(keyspace: &Keyspace, available: Option<&Store>
     }
     let mut coming = [None; TOGETHER_MAX];
     let mut beside = [const { None }; TOGETHER_MAX];
+    let mut glances = [Glance::default(); TOGETHER_MAX];
     let (mut count, mut last, mut runs) = (0, None, 0);
-    for (place, (database, key)) in coming.iter_mut().zip(keys_of_batch(rest)) {
+    for (place, glance) in coming.iter_mut().zip(glances_at_batch(rest)) {
+        let Glance { database, key, .. } = glance;
         if last.replace(key) != Some(key) {
             *place = keyspace.prefetch(database, key);
             beside[count] = available.and_then(|store| store.prefetch(database, key));
             runs += 1;
         }
+        glances[count] = glance;
         count += 1;
     }
-    if count == TOGETHER_MAX && runs == 1 {
-        return ONE_KEY_OPERATIONS;
+    if count >= TOGETHER_MIN && runs == 1 {
+        let Glance { database, key, last, .. } = glances[0];
+        let members = |kind| glances[..count].iter().map(move |glance| glance.member(kind));
+        let has_members = !last.is_empty() && keyspace.prefetch_members(database, key, members);
+        return if has_members || count < TOGETHER_MAX { count } else { ONE_KEY_OPERATIONS };
     }
     if count >= TOGETHER_MIN {
         in_steps(coming);
@@ -141,9 +145,26 @@ fn in_steps(coming: [Option<Prefetch<'_>>; TOGETHER_MAX]) {
     coming.into_iter().flatten().for_each(Prefetch::record);
 }
 
-/// The second words of the commands at the front of a batch, most often their keys. A cheap look: nothing is judged, and whatever isn't
-/// a command ends it.
-fn keys_of_batch(mut rest: &[u8]) -> impl Iterator<Item = (DatabaseId, &[u8])> {
+/// What a command seems to be about. Words that it doesn't have are empty.
+#[derive(Clone, Copy, Debug, Default)]
+struct Glance<'a> {
+    database: DatabaseId,
+    /// Its second word.
+    key: &'a [u8],
+    /// The first and the last word behind the key.
+    first: &'a [u8],
+    last: &'a [u8],
+}
+
+impl<'a> Glance<'a> {
+    /// Values stand behind their fields, and scores before their members.
+    fn member(&self, kind: Kind) -> &'a [u8] {
+        if kind == Kind::Hash { self.first } else { self.last }
+    }
+}
+
+/// The commands at the front of a batch. A cheap look: nothing is judged, and whatever isn't a command ends it.
+fn glances_at_batch(mut rest: &[u8]) -> impl Iterator<Item = Glance<'_>> {
     std::iter::from_fn(move || {
         if byte(&mut rest).ok()? == 1 {
             for _ in 0..4 {
@@ -159,14 +180,17 @@ fn keys_of_batch(mut rest: &[u8]) -> impl Iterator<Item = (DatabaseId, &[u8])> {
         if has_target {
             varint(&mut rest).ok()?;
         }
-        let mut key: &[u8] = &[];
+        let mut glance = Glance { database, ..Glance::default() };
         for word in 0..varint(&mut rest).ok()? {
             let text = slice(&mut rest).ok()?;
-            if word == 1 {
-                key = text;
+            match word {
+                0 => {}
+                1 => glance.key = text,
+                2 => (glance.first, glance.last) = (text, text),
+                _ => glance.last = text,
             }
         }
-        Some((database, key))
+        Some(glance)
     })
 }
 
@@ -198,8 +222,10 @@ mod tests {
         batch.push(None, &command(&[b"DEL", b"five"], None));
         let bytes = batch.finish(UnixMillis(1), 2);
         let reader = BatchReader::new(&bytes).expect("it was written here");
-        let keys: Vec<_> = keys_of_batch(reader.rest()).collect();
-        let seen: [&[u8]; 3] = [b"one", b"two", b"four"];
-        assert_eq!(keys, seen.map(|key| (DatabaseId(300), key)));
+        let glances: Vec<_> = glances_at_batch(reader.rest()).collect();
+        assert!(glances.iter().all(|glance| glance.database == DatabaseId(300)));
+        let words = glances.iter().map(|glance| [glance.key, glance.first, glance.last].map(<[u8]>::to_vec));
+        let seen = [["one", "value", "value"], ["two", "three", "1"], ["four", "", ""]];
+        assert!(words.eq(seen.map(|words| words.map(Vec::from))));
     }
 }

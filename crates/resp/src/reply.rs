@@ -200,8 +200,20 @@ impl<'a> Writer<'a> {
         self.to.extend_from_slice(replies);
     }
 
-    #[inline]
+    #[inline(always)]
     fn header(&mut self, kind: u8, value: i64) {
+        // Most lengths are small, and one piece of a known size is one store.
+        match value {
+            0..=9 => self.to.extend_from_slice(&[kind, b'0' + value as u8, b'\r', b'\n']),
+            10..=99 => {
+                let (tens, ones) = (value as u8 / 10, value as u8 % 10);
+                self.to.extend_from_slice(&[kind, b'0' + tens, b'0' + ones, b'\r', b'\n']);
+            }
+            _ => self.long_header(kind, value),
+        }
+    }
+
+    fn long_header(&mut self, kind: u8, value: i64) {
         self.to.push(kind);
         push_integer(self.to, value);
         self.to.extend_from_slice(b"\r\n");

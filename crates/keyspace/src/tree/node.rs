@@ -1,11 +1,15 @@
 //! Nodes, and what is done with one and its neighbours. Every node but the root is at least a quarter full.
 
 use super::{Element, Tree};
-use crate::prefetch::ask_for;
+use crate::prefetch::{TOGETHER_MAX, ask_for};
 use std::sync::Arc;
 
-pub(super) const LEAF_MAX: usize = 64;
-const LEAF_MIN: usize = LEAF_MAX / 4;
+/// A search fetches all of a leaf from memory, and an insertion moves half of it: the larger elements are, the fewer share one.
+const LEAF_BYTES_MAX: usize = 1536;
+/// However small they are, no more do.
+pub(super) const LEAF_ELEMENTS_MAX: usize = 64;
+/// However large they are, so many may.
+const LEAF_ELEMENTS_MIN: usize = 16;
 pub(super) const INNER_MAX: usize = 32;
 const INNER_MIN: usize = INNER_MAX / 4;
 
@@ -43,6 +47,13 @@ pub(super) struct Child<T: Element> {
 }
 
 impl<T: Element> Child<T> {
+    const LEAF_MAX: usize = match LEAF_BYTES_MAX / size_of::<T>() {
+        ..LEAF_ELEMENTS_MIN => LEAF_ELEMENTS_MIN,
+        LEAF_ELEMENTS_MAX.. => LEAF_ELEMENTS_MAX,
+        fitting => fitting,
+    };
+    const LEAF_MIN: usize = Self::LEAF_MAX / 4;
+
     /// A leaf of these elements, of which there is at least one.
     pub(super) fn leaf(elements: Vec<T>) -> Self {
         Self {
@@ -121,19 +132,40 @@ impl<T: Element> Child<T> {
         match &*self.node {
             Node::Leaf(elements) => {
                 ask_for(elements);
-                let count = elements.partition_point(|element| {
-                    if element.key() == key { is_before(element) } else { element.key() < key }
-                });
+                let count = count_before(elements, T::key, key, is_before);
                 (count, elements[..count].last())
             }
             Node::Inner(children) => {
                 ask_for(children);
-                let count = children.partition_point(|child| {
-                    if child.first == key { is_before(child.first_element()) } else { child.first < key }
-                });
+                let count = count_before(
+                    children,
+                    |child| child.first,
+                    key,
+                    |child| is_before(child.first_element()),
+                );
                 let Some((last, others)) = children[..count].split_last() else { return (0, None) };
                 let (within, element) = last.search(key, is_before);
                 (others.iter().map(|child| child.len).sum::<usize>() + within, element)
+            }
+        }
+    }
+
+    /// Asks for the nodes that searches for the first [`TOGETHER_MAX`] of these keys will visit, a level at a time for all of them.
+    pub(super) fn bring_near(&self, keys: impl Iterator<Item = T::Key>) {
+        let mut paths = [(self.first, self); TOGETHER_MAX];
+        let count = paths.iter_mut().zip(keys).map(|(path, key)| path.0 = key).count();
+        let paths = &mut paths[..count];
+        for _ in 0..self.height() {
+            for (key, at) in paths.iter_mut() {
+                let Node::Inner(children) = &*at.node else { continue };
+                *at = &children[children.partition_point(|child| child.first <= *key).saturating_sub(1)];
+                ask_for(std::slice::from_ref(&*at.node));
+            }
+            for (_, at) in paths.iter() {
+                match &*at.node {
+                    Node::Leaf(elements) => ask_for(elements),
+                    Node::Inner(children) => ask_for(children),
+                }
             }
         }
     }
@@ -149,7 +181,7 @@ impl<T: Element> Child<T> {
         match Arc::make_mut(&mut self.node) {
             Node::Leaf(elements) => {
                 insert(elements, rank, element);
-                if elements.len() <= LEAF_MAX {
+                if elements.len() <= Self::LEAF_MAX {
                     return None;
                 }
             }
@@ -312,7 +344,7 @@ impl<T: Element> Child<T> {
         let is_too_much = match (Arc::make_mut(&mut self.node), Arc::unwrap_or_clone(right.node)) {
             (Node::Leaf(elements), Node::Leaf(more)) => {
                 elements.extend(more);
-                elements.len() > LEAF_MAX
+                elements.len() > Self::LEAF_MAX
             }
             (Node::Inner(children), Node::Inner(more)) => {
                 children.extend(more);
@@ -325,7 +357,7 @@ impl<T: Element> Child<T> {
 
     fn is_thin(&self) -> bool {
         match &*self.node {
-            Node::Leaf(elements) => elements.len() < LEAF_MIN,
+            Node::Leaf(elements) => elements.len() < Self::LEAF_MIN,
             Node::Inner(children) => children.len() < INNER_MIN,
         }
     }
@@ -350,10 +382,10 @@ impl<T: Element> Child<T> {
     pub(super) fn check(&self, is_root: bool) {
         let (len, bytes, first) = match &*self.node {
             Node::Leaf(elements) => {
-                base::invariant!("a leaf isn't too full", elements.len() <= LEAF_MAX);
+                base::invariant!("a leaf isn't too full", elements.len() <= Self::LEAF_MAX);
                 base::invariant!(
                     "a leaf is full enough",
-                    elements.len() >= if is_root { 1 } else { LEAF_MIN }
+                    elements.len() >= if is_root { 1 } else { Self::LEAF_MIN }
                 );
                 (elements.len(), elements.iter().map(T::bytes).sum::<u64>(), elements[0].key())
             }
@@ -375,6 +407,23 @@ impl<T: Element> Child<T> {
         base::invariant!("a node knows how many elements it has", len == self.len);
         base::invariant!("a node knows how many bytes its elements take", bytes == self.bytes);
         base::invariant!("a node knows its first key", first == self.first);
+    }
+}
+
+/// How many of `all` have a smaller key, or this one and are before.
+#[inline]
+fn count_before<E, K: Ord>(
+    all: &[E],
+    key_of: impl Fn(&E) -> K,
+    key: K,
+    is_before: impl Fn(&E) -> bool,
+) -> usize {
+    // By keys alone, halving needs no branch that the processor could guess wrong; and most often one has the key, or none.
+    let smaller = all.partition_point(|one| key_of(one) < key);
+    let is_twin_before = |one: &E| key_of(one) == key && is_before(one);
+    match &all[smaller..] {
+        [first, rest @ ..] if is_twin_before(first) => smaller + 1 + rest.partition_point(is_twin_before),
+        _ => smaller,
     }
 }
 

@@ -192,5 +192,5 @@ fn what_is_buried_is_freed_little_by_little() {
     while last.bury(100) {
         rounds += 1;
     }
-    assert!((100_000 / (100 + node::LEAF_MAX)..=1_000).contains(&rounds), "{rounds} rounds");
+    assert!((100_000 / (100 + node::LEAF_ELEMENTS_MAX)..=1_000).contains(&rounds), "{rounds} rounds");
 }

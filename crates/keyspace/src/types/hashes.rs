@@ -66,7 +66,7 @@ impl Element for Due {
 /// A hash with many fields.
 #[derive(Clone, Debug)]
 pub(crate) struct HashTree {
-    fields: Members<Field>,
+    pub(super) fields: Members<Field>,
     /// Earliest first. Fields with one deadline and one hash have each their own.
     due: Tree<Due>,
 }

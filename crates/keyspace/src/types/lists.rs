@@ -169,8 +169,8 @@ impl List for ListValue {
     fn walk(&self, from: usize, direction: Direction, visit: &mut dyn FnMut(usize, &[u8]) -> bool) {
         let _ = match (direction, self) {
             (Direction::Forward, _) => {
-                let mut elements = (from..).zip(self.rows_from(from));
-                elements.all(|(index, element)| visit(index, element))
+                // Not `zip`: without it the elements of a leaf are one plain loop.
+                self.rows_from(from).enumerate().all(|(nth, element)| visit(from + nth, element))
             }
             (Direction::Backward, Form::Tree(list)) => {
                 let mut elements = (0..=from).rev().zip(list.iter_back_from(from));

@@ -13,6 +13,9 @@ const SCANNED_AT_ONCE_NAME_BYTES_MAX: usize = 64;
 /// What one cursor stands for are the elements whose hashes agree in all but these low bits. So a cursor has 53 bits, which every client can hold.
 const DROPPED_BITS: u32 = 10;
 
+/// Fewer bytes of elements stay in the processor's cache by themselves while they are used.
+const FAR_BYTES_MIN: u64 = 512 << 10;
+
 /// An element with a name and the hash of it.
 pub(crate) trait Named: Element<Key = u64> {
     fn name(&self) -> &[u8];
@@ -46,6 +49,15 @@ impl<T: Named> Members<T> {
             (count, Some(last)) if last.key() == hash && last.name() == name => Ok((count - 1, last)),
             (count, _) => Err(count),
         }
+    }
+
+    /// Prepares for searches of these names, if there are so many elements that it pays; whether there are.
+    pub(crate) fn bring_near<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> bool {
+        let is_far = self.tree.bytes() >= FAR_BYTES_MIN;
+        if is_far {
+            self.tree.bring_near(names.map(|name| self.hash(name)));
+        }
+        is_far
     }
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<&T> {

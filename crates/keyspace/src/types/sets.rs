@@ -39,7 +39,7 @@ impl Named for Member {
 
 /// A set with many members.
 #[derive(Clone, Debug)]
-pub(crate) struct SetTree(Members<Member>);
+pub(crate) struct SetTree(pub(super) Members<Member>);
 
 /// A set.
 pub(crate) type SetValue = Form<SetTree>;

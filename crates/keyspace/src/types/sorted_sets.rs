@@ -8,6 +8,7 @@ use crate::chunk::BadChunk;
 use crate::encodings::Encodings;
 use crate::packed::ScoredRow;
 use crate::position::MemberOrder;
+use crate::prefetch::TOGETHER_MAX;
 use crate::rdb::Value;
 use crate::tree::{Element, Tree, place_bytes};
 use crate::view::View;
@@ -71,7 +72,7 @@ impl Named for Scored {
 #[derive(Clone, Debug)]
 pub(crate) struct SortedSetTree {
     ranked: Tree<Ranked>,
-    scored: Members<Scored>,
+    pub(super) scored: Members<Scored>,
 }
 
 /// A sorted set.
@@ -110,9 +111,12 @@ impl SortedSetTree {
 
     fn remove(&mut self, member: &[u8]) -> bool {
         let Some(removed) = self.scored.remove(member) else { return false };
-        // Queues take the lowest, which needs no search.
+        // Queues take the lowest, which needs no search, and will go on with the next ones.
         if self.ranked.first().is_some_and(|first| first.member.bytes() == member) {
             self.ranked.remove(0);
+            if self.ranked.len().is_multiple_of(TOGETHER_MAX) {
+                self.scored.bring_near(self.ranked.iter().map(|next| next.member.bytes()));
+            }
         } else {
             self.unrank(removed.score, member);
         }

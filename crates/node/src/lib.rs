@@ -111,6 +111,8 @@ mod release;
 mod remembered;
 /// One copy of a group: agreement, then application, then answers.
 pub mod replica;
+/// Waiting for clients who were just answered to come back.
+mod returning;
 /// Where a command goes.
 mod routes;
 /// Commands over several shards that can't be split by key.

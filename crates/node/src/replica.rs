@@ -245,7 +245,10 @@ impl Replica {
             hub.dirty.push(self.group);
         }
         self.batch_waiters.push(waiter);
-        hub.disk.gathering.take();
+        // What others have changed doesn't come again for being answered, as clients do.
+        if waiter != Waiter::Nobody {
+            hub.disk.gathering.take();
+        }
         if self.batch.len() >= BATCH_BYTES {
             self.propose(hub);
         }

@@ -12,6 +12,7 @@ use crate::locking::{Manner, part_that_changes};
 use crate::meta::BATCHES_VERSION;
 use crate::node::Node;
 use crate::op::{Invocation, Op, Transaction, begin_transaction, decode_op, encode_invocation};
+use crate::returning::Returning;
 use crate::split::Split;
 use base::{Duration, GroupId, Time};
 use command::{Place, Spec};
@@ -23,7 +24,7 @@ use twophase::gateway::Input;
 /// A batch takes no more once its commands are this long, and none that is longer by itself: others wait for what it locks.
 const BYTES_MAX: usize = 128 << 10;
 /// A batch waits for those before it for so long at most.
-const LINGER_MAX: Duration = Duration::from_millis(5);
+const LINGER_MAX: Duration = Duration::from_millis(10);
 /// A batch that is under way for so long is taken apart, unless it turns out to be committed.
 const PATIENCE: Duration = Duration::from_millis(100);
 
@@ -37,6 +38,8 @@ pub(crate) struct Batches {
     open: Vec<Open>,
     /// When those have left that are under way, by their commits.
     left: BTreeMap<u64, Time>,
+    /// Those of the last one, whom the next ones wait for.
+    returning: Returning,
     /// The number of the last that was opened.
     last: u64,
     /// Before this every transaction goes by itself: something is in the way, and would hold up the next batch as well.
@@ -77,8 +80,26 @@ impl Batches {
     /// When those that are open leave at the latest.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let first = self.open.first()?;
-        let waits = !self.left.is_empty() && first.bytes < BYTES_MAX;
-        Some(if waits { first.since + LINGER_MAX } else { first.since })
+        let latest = first.since + LINGER_MAX;
+        Some(match self.returning.until() {
+            _ if first.bytes >= BYTES_MAX => first.since,
+            _ if !self.left.is_empty() => latest,
+            Some(until) => until.min(latest),
+            None => first.since,
+        })
+    }
+
+    /// How many are in those that are open.
+    fn waiting(&self) -> usize {
+        self.open.iter().map(|open| open.members.len()).sum()
+    }
+
+    /// The commit of so many is over, if it was a batch that has left.
+    fn ended(&mut self, now: Time, id: u64, members: usize) {
+        if let Some(left) = self.left.remove(&id) {
+            let answered = if self.left.is_empty() { members } else { 0 };
+            self.returning.answered(now, now.since(left), answered, self.waiting());
+        }
     }
 
     /// Which of the open ones takes a transaction that needs these majorities.
@@ -214,10 +235,13 @@ impl Node {
     /// Lets the open batches leave, if it is time.
     pub(crate) fn send_batches(&mut self) {
         let now = self.hub.now;
-        if self.commits.batches.deadline().is_none_or(|at| at > now) {
+        let batches = &mut self.commits.batches;
+        batches.returning.count(now, batches.waiting());
+        if batches.deadline().is_none_or(|at| at > now) {
             return;
         }
-        for open in std::mem::take(&mut self.commits.batches.open) {
+        batches.returning.forget();
+        for open in std::mem::take(&mut batches.open) {
             let id = self.send_together(open.members, VecDeque::new());
             if self.commits.under_way.contains_key(&id) {
                 self.commits.batches.left.insert(id, now);
@@ -265,7 +289,7 @@ impl Node {
         mut behind: VecDeque<Member>,
         committed: Committed,
     ) {
-        self.commits.batches.left.remove(&id);
+        self.commits.batches.ended(self.hub.now, id, members.len());
         if members.len() > 1 && committed.as_ref().is_err_and(|error| !crate::lanes::is_unknown(error)) {
             return self.take_apart(members);
         }

@@ -44,6 +44,41 @@ fn transactions_of_many_clients_on_one_key_share_a_round_and_each_hears_its_own_
 }
 
 #[test]
+fn clients_that_take_turns_in_two_batches_come_together_in_one() {
+    let mut world = World::cluster(3);
+    let clients: Vec<Connection> = (0..8).map(|_| world.connect(2)).collect();
+    let (first, second) = clients.split_at(4);
+    let ask = |world: &mut World, clients: &[Connection]| {
+        clients.iter().for_each(|client| world.send(*client, b"MSET a 1 b 2\r\n"));
+        world.pass(Duration::from_millis(1));
+    };
+    (1..=3).for_each(|node| world.member(node).disk_hangs = true);
+    ask(&mut world, first);
+    ask(&mut world, second);
+    (1..=3).for_each(|node| world.unhang(node));
+    assert!(first.iter().all(|client| world.take(*client) == "+OK\r\n"));
+    assert_eq!(begun(&world, 2), 1, "the second half waits for the first to come back");
+    ask(&mut world, first);
+    assert!(clients.iter().all(|client| world.take(*client) == "+OK\r\n"));
+    assert_eq!(begun(&world, 2), 2);
+}
+
+#[test]
+fn a_batch_waits_for_those_who_do_not_come_back_no_longer_than_the_last_one_took() {
+    let mut world = World::cluster(3);
+    let clients: Vec<Connection> = (0..5).map(|_| world.connect(2)).collect();
+    (1..=3).for_each(|node| world.member(node).disk_hangs = true);
+    clients[1..].iter().for_each(|client| world.send(*client, b"MSET a 1 b 2\r\n"));
+    world.pass(Duration::from_millis(3));
+    (1..=3).for_each(|node| world.unhang(node));
+    world.send(clients[0], b"MSET a 3 b 4\r\n");
+    world.pass(Duration::from_millis(2));
+    assert_eq!(world.take(clients[0]), "");
+    world.pass(Duration::from_millis(1));
+    assert_eq!(world.take(clients[0]), "+OK\r\n");
+}
+
+#[test]
 fn a_long_pipeline_over_shards_takes_few_rounds_and_nothing_overtakes_it() {
     let mut world = World::cluster(3);
     let client = world.connect(2);

@@ -5,6 +5,7 @@
 
 use crate::keyspace::Keyspace;
 use crate::position::Position;
+use crate::record::Record;
 use crate::slot::Slot;
 use base::DatabaseId;
 use base::database::Kind;
@@ -22,6 +23,12 @@ pub(crate) fn ask_for<T>(all: &[T]) {
     let step = (LINE_BYTES / size_of::<T>()).max(1);
     (0..all.len()).step_by(step).for_each(|index| prefetch_index(all, index));
     prefetch_index(all, all.len().saturating_sub(1));
+}
+
+/// Asks for what a record says of itself, and for its key unless that is long.
+#[inline]
+pub(crate) fn ask_for_record(record: &Record) {
+    ask_for(record.front(LINE_BYTES));
 }
 
 /// A lookup to come. It finds nothing and changes nothing, and the lookup itself doesn't rely on it.
@@ -68,7 +75,7 @@ impl Prefetch<'_> {
     #[inline]
     pub fn record(self) {
         if let Some(entry) = self.slot.first_from(self.position) {
-            ask_for(entry.record.front(LINE_BYTES));
+            ask_for_record(&entry.record);
         }
     }
 }

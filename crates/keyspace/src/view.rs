@@ -5,6 +5,7 @@ use crate::keyspace::Keyspace;
 use crate::mutators::{Change, Store};
 use crate::pick::pick;
 use crate::position::Position;
+use crate::prefetch::ask_for_record;
 use crate::rdb::{self, Value};
 use crate::record::Record;
 use crate::shared::{Held, Shared};
@@ -205,6 +206,7 @@ impl Database for View<'_> {
         let mut left = limit.max(1);
         loop {
             let slice = self.store().table.slice_from(from);
+            slice.iter().take(left).for_each(|entry| ask_for_record(&entry.record));
             let mut last = None;
             for entry in slice {
                 if left == 0 && last != Some(entry.position) {

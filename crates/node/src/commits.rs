@@ -217,11 +217,13 @@ impl Node {
         // Or a client that begins to keep what it reads right behind a FLUSHALL is told to throw that away.
         let empties = matches!(after, After::Command { spec, .. } if spec.place == command::Place::Cluster);
         let ticket = self.begin_commit(after, since, 0);
-        if way != Way::Read && (self.hub.tracks || empties) {
+        let trails = way != Way::Read && (self.hub.tracks || empties);
+        if trails {
             self.hub.want_notices();
-            self.commits.under_way.entry(ticket).and_modify(|commit| commit.trails = true);
         }
-        self.commits.under_way.entry(ticket).and_modify(|commit| commit.reads = way == Way::Read);
+        if let Some(commit) = self.commits.under_way.get_mut(&ticket) {
+            (commit.trails, commit.reads) = (trails, way == Way::Read);
+        }
         let deadline = since + self.hub.config.request_timeout;
         match (self.refusal_to_begin(parts.keys().copied(), since), way) {
             (Some(error), _) => self.committed(ticket, Err(error)),

@@ -137,7 +137,8 @@ impl Gateway {
         let Some(mut reading) = self.end_reading(ticket, out) else { return };
         reading.waits += u32::from(has_waited);
         reading.failures += u32::from(!has_waited);
-        if reading.failures >= self.config.read_tries || now >= reading.impatient_at {
+        let is_slow = !has_waited && now.since(reading.sent) >= self.config.read_try_max;
+        if is_slow || reading.failures >= self.config.read_tries || now >= reading.impatient_at {
             base::mark!("a_read_takes_locks_through_the_log");
             return self.begin(now, ticket, reading.parts, reading.deadline, None, out);
         }

@@ -54,6 +54,22 @@ fn a_read_over_shards_writes_nothing() {
     world.settle_and_judge();
 }
 
+/// KEYS over millions of keys looked at all of them four times, and so ran out of time.
+#[test]
+fn a_read_that_takes_longer_than_its_windows_is_not_tried_by_windows_again() {
+    let mut world = World::new(4, 2, 1);
+    world.run(ms(10));
+    world.hold(|_| true);
+    let read = world.read(1, (1..=2).map(|n| (shard(n), vec![Action::Count])).collect());
+    world.run(ms(160));
+    world.release();
+    world.run_until("it is answered", ms(100), |world| world.outcome(read).is_some());
+    assert!(matches!(world.outcome(read), Some(Outcome::Done(_))));
+    let counters = world.gateways[&NodeId(1)].counters();
+    assert_eq!((counters.read_again, counters.begun), (0, 1));
+    world.settle_and_judge();
+}
+
 #[test]
 fn shards_that_stand_still_go_on_when_they_may_or_ask_each_other() {
     let mut world = World::new(7, 2, 2);

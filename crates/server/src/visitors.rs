@@ -5,7 +5,7 @@ use crate::chance;
 use crate::clock;
 use crate::engine::Inlet;
 use crate::frame::{self, FrameError, FrameReader};
-use crate::handshake::{self, HANDSHAKE_TIMEOUT, Visitor};
+use crate::handshake::{self, HANDSHAKE_TIMEOUT, HandshakeError, Visitor};
 use crate::join::{self, Tickets};
 use crate::peers::Links;
 use base::codec::{Decode, Encode};
@@ -98,6 +98,10 @@ impl Door {
                 if let Err(error) = self.serve_guest(&mut stream).await {
                     self.log(format_args!("the request of {address} to join was not answered: {error}"));
                 }
+            }
+            // Whoever looks if the port is open does so, and a node that has just learnt a better address.
+            Err(HandshakeError::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                tracing::debug!("{address} hung up before it had said who it is");
             }
             Err(error) => {
                 self.log(format_args!("peer {address} was refused: {error}"));

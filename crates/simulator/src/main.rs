@@ -17,6 +17,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Among so many seeds is one of every style.
 const STYLES_WITHIN: u64 = 300;
 
+/// So often a long run says how far it has come: whoever ends it early still knows what was tried.
+const PROGRESS_EVERY: Duration = Duration::from_secs(60);
+
 /// Runs Sihai's nodes in worlds made from seeds, in which everything breaks, and checks that they keep their word.
 #[derive(Parser)]
 #[command(version)]
@@ -121,7 +124,7 @@ fn many(span: &Span, twice: bool) -> ExitCode {
     let started = Instant::now();
     let first = span.from.unwrap_or_else(Seed::of_this_moment).0;
     let (mut seeds, mut size) = (0u64, run::Size::default());
-    let mut longest = Duration::ZERO;
+    let (mut longest, mut told) = (Duration::ZERO, started);
     for seed in in_turn(first) {
         let before = Instant::now();
         let outcome = run::run::<Node>(seed, false);
@@ -141,6 +144,14 @@ fn many(span: &Span, twice: bool) -> ExitCode {
         // The next one must fit as well.
         if started.elapsed() + longest > Duration::from_secs(span.seconds) {
             break;
+        }
+        if told.elapsed() >= PROGRESS_EVERY {
+            told = Instant::now();
+            eprintln!(
+                "{seeds} seeds from {first} in {} of {} s, nothing found so far",
+                started.elapsed().as_secs(),
+                span.seconds
+            );
         }
     }
     let times = if twice { ", each twice with the same trace" } else { "" };

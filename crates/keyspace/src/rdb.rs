@@ -2,9 +2,9 @@
 //!
 //! A value is a type byte and what the type says (`read_typed`, `write_typed`); a dump adds the version (two bytes,
 //! little-endian) and a CRC-64 of everything before it (eight bytes, little-endian); a `file` is a sequence of keys with
-//! their values between a header and a checksum. What Redis 2.8 to 8 writes is read. What is written is version 11, which
-//! Redis reads since 7.2; only hashes whose fields expire need version 12, which it reads since 7.4. Modules' values aren't
-//! read.
+//! their values between a header and a checksum. What Redis 2.8 to 8.4 writes is read, and files up to 8.8. What is written is version 11, which
+//! Redis reads since 7.2; only hashes whose fields expire need version 12, which it reads since 7.4. Modules' values and
+//! the arrays of 8.8 aren't read.
 //!
 //! Bytes come from clients and disks, so nothing in them is trusted: a reader never panics, refuses what no writer would
 //! write (an element twice, a score that is no number, ids out of order), and allocates in proportion to the bytes that
@@ -46,8 +46,10 @@ use crc::{CRC_64_REDIS, Crc, Digest, Table};
 pub const VERSION: u16 = 11;
 /// The version that is written on demand, for Redis 7.0.
 pub const VERSION_REDIS_7_0: u16 = 10;
-/// The version that is written for hashes whose fields expire, and the newest that is read.
+/// The version that is written for hashes whose fields expire, and the newest of a dump that is read: RESTORE is logged, and all copies must judge it alike.
 pub const VERSION_FIELD_EXPIRY: u16 = 12;
+/// The newest version of a file that is read, that of Redis 8.8.
+pub const VERSION_FILE_MAX: u16 = 14;
 
 /// The types of value, by their numbers.
 mod types {
@@ -87,6 +89,12 @@ mod types {
     pub const HASH_EXPIRY: u8 = 24;
     /// Fields expire.
     pub const HASH_EXPIRY_LISTPACK: u8 = 25;
+    /// Streams that know what their producers have added lately; in files only.
+    pub const STREAM_4: u8 = 26;
+    /// Streams whose entries may be pending by no consumer; in files only.
+    pub const STREAM_5: u8 = 27;
+    /// Arrays, of Redis 8.8.
+    pub const ARRAY: u8 = 28;
 }
 
 /// The checksum that Redis puts under its dumps and files.

@@ -35,7 +35,7 @@ pub enum Command {
     Check(Check),
     /// Brings in the keys of a Redis file (dump.rdb), or of a running Redis, while the cluster serves.
     ///
-    /// Files of Redis 2.8 to 8 are read, with all types of value, times to live and databases. Each key is written like any other
+    /// Files of Redis 2.8 to 8.8 are read, with all types of value but those of modules and arrays, times to live and databases. Each key is written like any other
     /// write: acknowledged keys are on disk on a majority. An interrupted import of a file goes on when the same command is given again.
     ///
     /// It ends with 0 if all is in, with 3 if all is in but something that Sihai can't hold (values of modules, for example), which

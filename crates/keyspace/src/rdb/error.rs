@@ -27,11 +27,15 @@ impl fmt::Display for BadValue {
             BadValue::Short => write!(f, "the bytes end before what they announce"),
             BadValue::Version(version) => write!(
                 f,
-                "the bytes are of RDB version {version}, and this release reads up to {}",
+                "the bytes are of RDB version {version}, and this release reads files up to {} and dumps up to {}",
+                super::VERSION_FILE_MAX,
                 super::VERSION_FIELD_EXPIRY
             ),
             BadValue::Checksum => write!(f, "the checksum doesn't match: the bytes aren't what was written"),
             BadValue::Module => write!(f, "the value belongs to a Redis module, which can't be read here"),
+            BadValue::Type(super::types::ARRAY) => {
+                write!(f, "the value is an array of Redis 8.8, a type that isn't here")
+            }
             BadValue::Type(kind) => write!(f, "the value is of type {kind}, which this release doesn't know"),
             BadValue::Empty => write!(f, "the value is a collection without elements"),
             BadValue::Malformed(what) => write!(f, "the bytes aren't a value: they have {what}"),

@@ -1,4 +1,4 @@
-//! Values by their type, in every form that Redis 2.8 to 8 writes.
+//! Values by their type, in every form that Redis 2.8 to 8.4 writes.
 
 use super::listpack::Element;
 use super::string::{read_number, read_owned, read_string, take_array, take_byte};

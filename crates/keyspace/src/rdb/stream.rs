@@ -67,7 +67,26 @@ pub fn read(kind: u8, from: &mut &[u8]) -> Result<StreamValue, BadValue> {
     if !distinct(stream.groups.iter().map(|group| group.name.as_slice())) {
         return Err(BadValue::Malformed("a stream with a group twice"));
     }
+    if kind >= types::STREAM_4 {
+        skip_producers(from)?;
+    }
     Ok(stream)
+}
+
+/// What Redis remembers for a while so that `XADD … IDMP` adds nothing twice. There is no such option here.
+fn skip_producers(from: &mut &[u8]) -> Result<(), BadValue> {
+    let skip_two_numbers = |from: &mut &[u8]| read_id(from).map(drop);
+    // For how long, and how many.
+    skip_two_numbers(from)?;
+    for _ in 0..read_number(from)? {
+        read_string(from)?;
+        for _ in 0..read_number(from)? {
+            read_string(from)?;
+            read_id(from)?;
+        }
+    }
+    // How many were added, and how many came again.
+    skip_two_numbers(from)
 }
 
 /// Takes elements one by one.
@@ -194,7 +213,14 @@ fn read_group(kind: u8, stream: &StreamValue, from: &mut &[u8]) -> Result<GroupV
             return Err(BadValue::Malformed("a stream with an entry that is pending twice"));
         }
     }
-    let consumers = repeated(from, |from| read_consumer(kind, &mut open, from))?;
+    let mut consumers = repeated(from, |from| read_consumer(kind, &mut open, from))?;
+    // What was handed back by XNACK is nobody's there. Here it is owed by a consumer without a name, from whom it is claimed alike.
+    if kind >= types::STREAM_5
+        && read_owed(b"", &mut open, from)? > 0
+        && !consumers.iter().any(|consumer| consumer.name.is_empty())
+    {
+        consumers.insert(0, ConsumerValue { name: Vec::new(), seen_at: UnixMillis(0), active_at: None });
+    }
     if !distinct(consumers.iter().map(|consumer| consumer.name.as_slice())) {
         return Err(BadValue::Malformed("a stream with a consumer twice"));
     }
@@ -212,18 +238,29 @@ fn read_consumer(
 ) -> Result<ConsumerValue, BadValue> {
     let name = read_owned(from)?;
     let seen_at = read_time(from)?.unwrap_or(UnixMillis(0));
-    let active_at = if kind == types::STREAM_3 { read_time(from)? } else { Some(seen_at) };
-    for _ in 0..read_number(from)? {
+    let active_at = if kind >= types::STREAM_3 { read_time(from)? } else { Some(seen_at) };
+    read_owed(&name, open, from)?;
+    Ok(ConsumerValue { name, seen_at, active_at })
+}
+
+/// Takes the ids that a consumer owes; how many they were.
+fn read_owed(
+    consumer: &[u8],
+    open: &mut BTreeMap<StreamId, (bool, PendingEntry)>,
+    from: &mut &[u8],
+) -> Result<u64, BadValue> {
+    let count = read_number(from)?;
+    for _ in 0..count {
         match open.entry(id_of(&take_array(from)?)) {
             Entry::Occupied(mut entry) if !entry.get().0 => {
                 let (owed, pending) = entry.get_mut();
                 *owed = true;
-                pending.consumer = name.clone();
+                pending.consumer = consumer.to_vec();
             }
             _ => return Err(BadValue::Malformed("a stream with a consumer that owes what isn't pending")),
         }
     }
-    Ok(ConsumerValue { name, seen_at, active_at })
+    Ok(count)
 }
 
 /// How many entries a group has read that was delivered up to `id`, where that can be told without having counted.

@@ -1,7 +1,7 @@
 //! Reading a file, a chunk of bytes at a time.
 
 use super::super::string::{read_number, read_owned, read_string, take, take_array, take_byte};
-use super::super::{BadValue, CRC, VERSION_FIELD_EXPIRY, Value, read_value, types};
+use super::super::{BadValue, CRC, VERSION_FILE_MAX, Value, read_value, stream, types};
 use super::{Item, Key, MAGIC, Skipped, opcodes};
 use base::UnixMillis;
 use crc::{Digest, Table};
@@ -271,15 +271,11 @@ fn read_header(from: &mut &[u8]) -> Result<Step, BadValue> {
         return Err(NO_FILE);
     }
     let version = digits.iter().fold(0, |version, digit| version * 10 + u16::from(digit - b'0'));
-    if version > VERSION_FIELD_EXPIRY {
-        Err(BadValue::Version(version))
-    } else {
-        Ok(Step::Header { version })
-    }
+    if version > VERSION_FILE_MAX { Err(BadValue::Version(version)) } else { Ok(Step::Header { version }) }
 }
 
 fn read_key(kind: u8, from: &mut &[u8]) -> Result<Step, BadValue> {
-    let known = kind <= types::HASH_EXPIRY_LISTPACK && kind != types::HASH_ZIPMAP - 1;
+    let known = kind <= types::STREAM_5 && kind != types::HASH_ZIPMAP - 1;
     if !known {
         return Err(BadValue::Type(kind));
     }
@@ -290,6 +286,7 @@ fn read_key(kind: u8, from: &mut &[u8]) -> Result<Step, BadValue> {
             skip_module(from)?;
             Found::Module(module)
         }
+        types::STREAM_4 | types::STREAM_5 => Found::Value(Value::Stream(stream::read(kind, from)?)),
         kind => match read_value(kind, from) {
             Err(BadValue::Empty) => Found::Nothing,
             value => Found::Value(value?),

@@ -19,6 +19,26 @@ const REDIS_2_8: &str = "
     524544495330303036fe00fc00c0728e4d1e0000000161c001fe030a016212120000000f000000020000036f6e6505f3ffff
     05b99b615ac8c086";
 
+/// Saved by Redis 8.6: a stream with an entry of a producer that is remembered, a group that has read both its entries, and a key behind it.
+const REDIS_8_6: &str = "
+    524544495330303133fa0972656469732d76657205382e362e32fa0a72656469732d62697473c040fa056374696d65c219f1
+    2e6bfa08757365642d6d656dc258d30d00fa08616f662d62617365c000fe01fb01001a017301100000000000000001000000
+    000000000131310000000f00020100010101816602000102010001000181760204010201f4cfcc5dafa201000009dfff0281
+    77020401ff0281000001a2af5dccd000010100000201016781000001a2af5dccd00002020000000000000001000000000000
+    0001dbcc5dafa201000001000001a2af5dccd00000000000000000dbcc5dafa201000001010163dbcc5dafa2010000dbcc5d
+    afa20100000200000000000000010000000000000001000001a2af5dccd00000000000000000406440640101700101698100
+    0001a2af5dccd0000100fe02fb0100000161c001ff0fc6d9528950c117";
+
+/// Saved by Redis 8.8: the same, and the first entry was handed back by XNACK.
+const REDIS_8_8: &str = "
+    524544495330303134fa0972656469732d76657205382e382e30fa0a72656469732d62697473c040fa056374696d65c21af1
+    2e6bfa08757365642d6d656dc2e8290e00fa08616f662d62617365c000fe01fb01001b017301100000000000000001000000
+    000000000131310000000f00020100010101816602000102010001000181760204010201f4f6ce5dafa201000009dfff0281
+    77020401ff0281000001a2af5dcef700010100000201016781000001a2af5dcef70002020000000000000001000000000000
+    0001000000000000000001000001a2af5dcef7000000000000000005cf5dafa20100000101016305cf5dafa201000005cf5d
+    afa201000001000001a2af5dcef7000000000000000001000000000000000100000000000000014064406401017001016981
+    000001a2af5dcef7000100fe02fb0100000161c001ff8587c998b006c783";
+
 fn read(bytes: &[u8], chunk_bytes: usize) -> Result<Vec<Item>, BadValue> {
     let mut reader = Reader::new();
     let mut items = Vec::new();
@@ -66,6 +86,28 @@ fn a_file_of_redis_7_2_is_read_however_it_arrives() {
                 Item::Key(Key { frequency: Some(5), ..key(3, "b", list("one 2")) }),
             ]
         );
+    }
+}
+
+#[test]
+fn streams_in_files_of_redis_8_6_and_8_8_are_read_with_all_that_is_pending() {
+    for (file, consumers, owing) in [(REDIS_8_6, &["c"][..], ["c", "c"]), (REDIS_8_8, &["", "c"], ["", "c"])]
+    {
+        let items = read(&unhex(file), 7).expect("Redis wrote it");
+        let [.., Item::Key(Key { value: Value::Stream(stream), .. }), behind] = &items[..] else {
+            panic!("{items:?}")
+        };
+        assert_eq!(*behind, Item::Key(key(2, "a", Value::String(b"1".to_vec()))));
+        let group = &stream.groups[0];
+        assert_eq!(stream.entries.len(), 2);
+        assert!(
+            group
+                .consumers
+                .iter()
+                .map(|consumer| &consumer.name)
+                .eq(consumers.iter().map(|name| name.as_bytes()))
+        );
+        assert!(group.pending.iter().map(|(_, entry)| &entry.consumer).eq(owing.map(str::as_bytes)));
     }
 }
 
@@ -135,7 +177,7 @@ fn there_is_no_mark_between_a_time_and_its_key() {
 fn a_checksum_of_zero_is_none() {
     assert_eq!(read(&with_header("0011", END), 100), Ok(vec![]));
     assert_eq!(read(&with_header("0004", &[0xff]), 100), Ok(vec![]), "before there were checksums");
-    assert_eq!(read(&with_header("0013", END), 100), Err(BadValue::Version(13)));
+    assert_eq!(read(&with_header("0015", END), 100), Err(BadValue::Version(15)));
     let no_file = BadValue::Malformed("another beginning than a file of Redis");
     assert_eq!(read(b"ROBIS0011", 1), Err(no_file));
     assert_eq!(read(b"REDIS00x1", 100), Err(no_file));
@@ -183,7 +225,7 @@ fn what_cannot_be_read_is_told() {
         assert_eq!(read(&with_header("0011", &bytes), chunk_bytes), Ok(expected.clone()));
     }
     assert_eq!(read(&with_header("0011", b"\x06\x01m\x01"), 100), Err(BadValue::Module));
-    assert_eq!(read(&with_header("0011", b"\x1a\x01m\x01"), 100), Err(BadValue::Type(26)));
+    assert_eq!(read(&with_header("0011", b"\x1c\x01m\x01"), 100), Err(BadValue::Type(28)));
     assert_eq!(read(&with_header("0011", b"\xf6"), 100), Err(BadValue::Type(0xf6)));
 }
 

@@ -9,6 +9,7 @@ use crate::lanes;
 use crate::locking::{self, Manner};
 use crate::node::{Copy, Node};
 use crate::op::{Invocation, Op, Transaction, encode_op};
+use crate::scatter::Job;
 use crate::split::{Merge, Replies, Split, merge};
 use base::{Core, GroupId, NodeId, Outbox, SessionId, Time};
 use batches::{Batches, Member};
@@ -216,6 +217,8 @@ impl Node {
     fn begin_protocol(&mut self, after: After, since: Time, way: Way, parts: BTreeMap<GroupId, Part>) -> u64 {
         // Or a client that begins to keep what it reads right behind a FLUSHALL is told to throw that away.
         let empties = matches!(after, After::Command { spec, .. } if spec.place == command::Place::Cluster);
+        let is_costly =
+            matches!(after, After::Scatter(job) if self.jobs.get(&job).is_some_and(Job::walks_all));
         let ticket = self.begin_commit(after, since, 0);
         let trails = way != Way::Read && (self.hub.tracks || empties);
         if trails {
@@ -227,7 +230,7 @@ impl Node {
         let deadline = since + self.hub.config.request_timeout;
         match (self.refusal_to_begin(parts.keys().copied(), since), way) {
             (Some(error), _) => self.committed(ticket, Err(error)),
-            (None, Way::Read) => self.step_gateway(Input::Read { ticket, parts, deadline }),
+            (None, Way::Read) => self.step_gateway(Input::Read { ticket, parts, is_costly, deadline }),
             (None, Way::Change) => self.step_gateway(Input::Begin { ticket, parts, deadline }),
             (None, Way::Succeed(still)) => {
                 self.step_gateway(Input::Succeed { still, ticket, parts, deadline })

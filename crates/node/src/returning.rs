@@ -1,4 +1,4 @@
-//! Waiting for clients who were just answered to come back (`docs/decisions/0023-gathering.md`).
+//! Waiting for clients who were just answered to come back (decisions 23 and 24 in `docs/decisions`).
 //!
 //! Where many share a round, of the disk or of a commit, clients that wait for their answers fall into two halves, of which one has its round while the
 //! other waits for that: twice the rounds, and twice the wait. So the next round waits for those who were just answered, for no longer than

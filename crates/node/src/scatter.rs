@@ -43,6 +43,11 @@ impl Job {
     pub fn since(&self) -> base::Time {
         self.ticket.since()
     }
+
+    /// Whether every shard looks at all its keys for it.
+    pub(crate) fn walks_all(&self) -> bool {
+        self.spec.name == "keys"
+    }
 }
 
 #[derive(Debug)]

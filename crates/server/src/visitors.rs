@@ -101,7 +101,7 @@ impl Door {
             }
             // Whoever looks if the port is open does so, and a node that has just learnt a better address.
             Err(HandshakeError::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                tracing::debug!("{address} hung up before it had said who it is");
+                tracing::debug!("{address} hung up in the middle of the handshake");
             }
             Err(error) => {
                 self.log(format_args!("peer {address} was refused: {error}"));

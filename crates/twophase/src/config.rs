@@ -47,8 +47,6 @@ pub struct GatewayConfig {
     /// How often a read over several shards is tried by windows before it takes locks through the log. Tries that met transactions don't
     /// count: of those there are as many as fit into half its time.
     pub read_tries: u32,
-    /// A try that has failed after so long isn't followed by another by windows: what takes long to read would fail again, at the same cost.
-    pub read_try_max: Duration,
     /// By how much the clocks of two nodes may differ in speed; windows are shortened by it.
     pub clock_drift_permille: u32,
     /// How many shards a transaction may touch.
@@ -91,7 +89,6 @@ impl GatewayConfig {
             settle_before: Duration::from_millis(1_500),
             resolve_tries: 10,
             read_tries: 3,
-            read_try_max: Duration::from_millis(150),
             clock_drift_permille: 20,
             participants_max: 4_096,
             locks_max: 1_000_000,

@@ -87,6 +87,8 @@ pub enum Input {
         ticket: u64,
         /// What each shard has to answer.
         parts: BTreeMap<GroupId, Part>,
+        /// Whether that may take longer than a window lasts. Then one try that fails is enough: the next would, too, at the same cost.
+        is_costly: bool,
         /// When the client is answered at the latest.
         deadline: Time,
     },
@@ -292,9 +294,10 @@ impl Core for Gateway {
             }
             Input::Settle { ticket } => self.settle(now, ticket, out),
             Input::GoOn { ticket } => self.go_on(now, ticket, out),
-            Input::Read { ticket, parts, deadline } => {
+            Input::Read { ticket, parts, is_costly, deadline } => {
                 self.counters.reads += 1;
-                self.begin_reading(now, ticket, parts, deadline, out);
+                let tries = if is_costly { 1 } else { self.config.read_tries };
+                self.begin_reading(now, ticket, parts, tries, deadline, out);
             }
             Input::Reply(Reply { from, body }) => match body {
                 ReplyBody::Status { id, round, finding } => self.status(now, from, id, round, finding, out),

@@ -2,6 +2,7 @@
 //! that a scan's cursor (the hash it has come to) is good on every replica, and a random pick the same on each.
 
 use crate::position::MemberOrder;
+use crate::prefetch::TOGETHER_MAX;
 use crate::tree::{Element, Tree};
 
 /// A scan over no more elements has them all in one step, whatever it asks for, as Redis does it with what is a listpack there: programs rely
@@ -13,8 +14,10 @@ const SCANNED_AT_ONCE_NAME_BYTES_MAX: usize = 64;
 /// What one cursor stands for are the elements whose hashes agree in all but these low bits. So a cursor has 53 bits, which every client can hold.
 const DROPPED_BITS: u32 = 10;
 
-/// Fewer bytes of elements stay in the processor's cache by themselves while they are used.
-const FAR_BYTES_MIN: u64 = 512 << 10;
+/// Fewer elements stay in the processor's cache by themselves while they are used.
+const FAR_MIN: usize = 8192;
+/// To hash a longer name once more takes longer than to wait for memory.
+const BROUGHT_NAME_BYTES_MAX: usize = 256;
 
 /// An element with a name and the hash of it.
 pub(crate) trait Named: Element<Key = u64> {
@@ -53,9 +56,10 @@ impl<T: Named> Members<T> {
 
     /// Prepares for searches of these names, if there are so many elements that it pays; whether there are.
     pub(crate) fn bring_near<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> bool {
-        let is_far = self.tree.bytes() >= FAR_BYTES_MIN;
+        let is_far = self.tree.len() >= FAR_MIN;
         if is_far {
-            self.tree.bring_near(names.map(|name| self.hash(name)));
+            let short = names.take(TOGETHER_MAX).filter(|name| name.len() <= BROUGHT_NAME_BYTES_MAX);
+            self.tree.bring_near(short.map(|name| self.hash(name)));
         }
         is_far
     }

@@ -73,6 +73,8 @@ impl Named for Scored {
 pub(crate) struct SortedSetTree {
     ranked: Tree<Ranked>,
     pub(super) scored: Members<Scored>,
+    /// How often the lowest was taken. No part of the state: nothing but speed rests on it.
+    pops: usize,
 }
 
 /// A sorted set.
@@ -114,7 +116,8 @@ impl SortedSetTree {
         // Queues take the lowest, which needs no search, and will go on with the next ones.
         if self.ranked.first().is_some_and(|first| first.member.bytes() == member) {
             self.ranked.remove(0);
-            if self.ranked.len().is_multiple_of(TOGETHER_MAX) {
+            self.pops = (self.pops + 1) % TOGETHER_MAX;
+            if self.pops == 0 {
                 self.scored.bring_near(self.ranked.iter().map(|next| next.member.bytes()));
             }
         } else {
@@ -192,7 +195,7 @@ impl Large for SortedSetTree {
     type Row<'a> = ScoredRow<'a>;
 
     fn empty(order: MemberOrder) -> Self {
-        Self { ranked: Tree::default(), scored: Members::new(order) }
+        Self { ranked: Tree::default(), scored: Members::new(order), pops: 0 }
     }
 
     fn len(&self) -> usize {

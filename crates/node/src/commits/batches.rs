@@ -94,10 +94,10 @@ impl Batches {
         self.open.iter().map(|open| open.members.len()).sum()
     }
 
-    /// The commit of so many is over, if it was a batch that has left.
-    fn ended(&mut self, now: Time, id: u64, members: usize) {
+    /// A commit is over and has answered so many, if it was a batch that has left.
+    fn ended(&mut self, now: Time, id: u64, answered: usize) {
         if let Some(left) = self.left.remove(&id) {
-            let answered = if self.left.is_empty() { members } else { 0 };
+            let answered = if self.left.is_empty() { answered } else { 0 };
             self.returning.answered(now, now.since(left), answered, self.waiting());
         }
     }
@@ -289,8 +289,10 @@ impl Node {
         mut behind: VecDeque<Member>,
         committed: Committed,
     ) {
-        self.commits.batches.ended(self.hub.now, id, members.len());
-        if members.len() > 1 && committed.as_ref().is_err_and(|error| !crate::lanes::is_unknown(error)) {
+        let is_taken_apart =
+            members.len() > 1 && committed.as_ref().is_err_and(|error| !crate::lanes::is_unknown(error));
+        self.commits.batches.ended(self.hub.now, id, if is_taken_apart { 0 } else { members.len() });
+        if is_taken_apart {
             return self.take_apart(members);
         }
         let since = if committed.is_ok() { self.hub.now } else { members[0].since };

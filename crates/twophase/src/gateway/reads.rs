@@ -24,9 +24,9 @@ pub(super) struct Reading {
     parts: BTreeMap<GroupId, Part>,
     deadline: Time,
     next: Time,
-    /// How many tries have met transactions, and how many have failed otherwise.
+    /// How many tries have met transactions, and how many may still fail otherwise.
     waits: u32,
-    failures: u32,
+    tries_left: u32,
     /// From then on, a try that fails is the last by windows.
     impatient_at: Time,
     /// When the present try was begun.
@@ -41,6 +41,7 @@ impl Gateway {
         now: Time,
         ticket: u64,
         parts: BTreeMap<GroupId, Part>,
+        tries: u32,
         deadline: Time,
         out: &mut Outbox<Effect>,
     ) {
@@ -58,7 +59,7 @@ impl Gateway {
             deadline,
             next: now,
             waits: 0,
-            failures: 0,
+            tries_left: tries,
             impatient_at,
             sent: now,
             answers,
@@ -136,9 +137,8 @@ impl Gateway {
     fn read_again(&mut self, now: Time, ticket: u64, has_waited: bool, out: &mut Outbox<Effect>) {
         let Some(mut reading) = self.end_reading(ticket, out) else { return };
         reading.waits += u32::from(has_waited);
-        reading.failures += u32::from(!has_waited);
-        let is_slow = !has_waited && now.since(reading.sent) >= self.config.read_try_max;
-        if is_slow || reading.failures >= self.config.read_tries || now >= reading.impatient_at {
+        reading.tries_left = reading.tries_left.saturating_sub(u32::from(!has_waited));
+        if reading.tries_left == 0 || now >= reading.impatient_at {
             base::mark!("a_read_takes_locks_through_the_log");
             return self.begin(now, ticket, reading.parts, reading.deadline, None, out);
         }

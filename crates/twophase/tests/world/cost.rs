@@ -56,18 +56,20 @@ fn a_read_over_shards_writes_nothing() {
 
 /// KEYS over millions of keys looked at all of them four times, and so ran out of time.
 #[test]
-fn a_read_that_takes_longer_than_its_windows_is_not_tried_by_windows_again() {
-    let mut world = World::new(4, 2, 1);
-    world.run(ms(10));
-    world.hold(|_| true);
-    let read = world.read(1, (1..=2).map(|n| (shard(n), vec![Action::Count])).collect());
-    world.run(ms(160));
-    world.release();
-    world.run_until("it is answered", ms(100), |world| world.outcome(read).is_some());
-    assert!(matches!(world.outcome(read), Some(Outcome::Done(_))));
-    let counters = world.gateways[&NodeId(1)].counters();
-    assert_eq!((counters.read_again, counters.begun), (0, 1));
-    world.settle_and_judge();
+fn behind_windows_that_were_over_only_a_cheap_read_is_tried_by_windows_again() {
+    for (is_costly, tries_again, through_the_log) in [(true, 0, 1), (false, 1, 0)] {
+        let mut world = World::new(4, 2, 1);
+        world.run(ms(10));
+        world.hold(|_| true);
+        let read = world.read_as(1, (1..=2).map(|n| (shard(n), vec![Action::Count])).collect(), is_costly);
+        world.run(ms(120));
+        world.release();
+        world.run_until("it is answered", ms(100), |world| world.outcome(read).is_some());
+        assert!(matches!(world.outcome(read), Some(Outcome::Done(_))));
+        let counters = world.gateways[&NodeId(1)].counters();
+        assert_eq!((counters.read_again, counters.begun), (tries_again, through_the_log));
+        world.settle_and_judge();
+    }
 }
 
 #[test]

@@ -60,10 +60,15 @@ impl World {
 
     /// Reads at one moment.
     pub fn read(&mut self, gateway: u32, wish: Wish) -> u64 {
+        self.read_as(gateway, wish, false)
+    }
+
+    /// The same, saying whether it is costly.
+    pub fn read_as(&mut self, gateway: u32, wish: Wish, is_costly: bool) -> u64 {
         let parts = wish.iter().map(|(group, actions)| (*group, part(actions))).collect();
         let ticket = self.note(wish);
         let deadline = self.now + ms(5_000);
-        self.step_gateway(NodeId(gateway), Input::Read { ticket, parts, deadline });
+        self.step_gateway(NodeId(gateway), Input::Read { ticket, parts, is_costly, deadline });
         ticket
     }
 

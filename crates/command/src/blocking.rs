@@ -66,7 +66,7 @@ pub fn sought(spec: &Spec, words: &[&[u8]]) -> Vec<Sought> {
 }
 
 /// The command that gives back what a blocking command has taken, by its reply; nothing where nothing is lost (BLMOVE has put it
-/// somewhere, XREADGROUP keeps it as pending, XREAD takes nothing).
+/// somewhere, XREADGROUP keeps it as pending, XREAD takes nothing). A member that was added anew meanwhile keeps its new score.
 pub fn give_back(spec: &Spec, words: &[&[u8]], reply: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (reply, _) = Frame::parse(reply).ok()??;
     let push = |left: bool| if left { b"lpush".to_vec() } else { b"rpush".to_vec() };
@@ -85,10 +85,10 @@ pub fn give_back(spec: &Spec, words: &[&[u8]], reply: &[u8]) -> Option<Vec<Vec<u
             Some(back)
         }
         ("bzpopmin" | "bzpopmax", [key, member, score]) => {
-            Some(vec![b"zadd".to_vec(), word(key)?, word(score)?, word(member)?])
+            Some(vec![b"zadd".to_vec(), word(key)?, b"nx".to_vec(), word(score)?, word(member)?])
         }
         ("bzmpop", [key, taken]) => {
-            let mut back = vec![b"zadd".to_vec(), word(key)?];
+            let mut back = vec![b"zadd".to_vec(), word(key)?, b"nx".to_vec()];
             for pair in taken.elements()? {
                 let [member, score] = pair.elements()? else { return None };
                 back.extend([word(score)?, word(member)?]);

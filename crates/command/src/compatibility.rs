@@ -8,12 +8,20 @@ use std::fmt::Write as _;
 /// What a user of Redis would notice, by command or by container. What holds of many commands (keys on several shards,
 /// commands about the whole cluster) is told once, in the document.
 const DIFFERENCES: &[(&str, &str)] = &[
+    (
+        "acl",
+        "Users are the whole cluster's and always saved: `SAVE` has nothing to do, `LOAD` is refused. `LOG` is of the node that is asked.",
+    ),
     ("bgrewriteaof", "Nothing to do: the log is shortened by itself. Answers so."),
     (
         "bgsave",
         "Nothing to do: what was acknowledged is on disk. Answers so; `sihai export` writes an RDB file.",
     ),
     ("bitfield", "`OVERFLOW SAT` saturates at the type's limits also where the sum of 64 bits would wrap."),
+    (
+        "blpop",
+        "What it, or one of its kin, takes for a client that has just gone is put back a moment later; a key that had become empty has lost its time to live then. Where that fails, the node's log says so.",
+    ),
     (
         "client",
         "`TRACKING` tells what this node's copies apply, so a change of leader hides nothing; a change through the same node is told with its answer, one through another node a moment later, and some are told twice. Of a shard without a copy on the node, every answer is followed by its invalidation. `REDIRECT`, `LIST`, `KILL` and `PAUSE` are about the clients of one node. `FLUSHDB` and `FLUSHALL` may tell once for each shard. `NO-TOUCH` is taken and shown, and changes nothing: what such a client reads counts as used.",
@@ -84,6 +92,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "Shows what the clients of this node send, and what their scripts call once that has taken effect.",
     ),
     (
+        "multi",
+        "Takes 100,000 commands (`transaction-commands-max`). A command about all keys (`DBSIZE`, `KEYS`, `FLUSHDB`) can't stand in one transaction with one that has to see keys of several shards at once (`RENAME`, `LMOVE`).",
+    ),
+    (
         "object",
         "`ENCODING` follows from what a value holds now, not from what it once held; `REFCOUNT` is 1. `REVISION` is ours: a number that grows with every change of the key, for fencing.",
     ),
@@ -96,6 +108,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "replicaof",
         "`NO ONE` is accepted; following another server is refused: `sihai import --from` copies one.",
     ),
+    ("restore", "Takes dumps of Redis up to 8.4 (RDB 12); `sihai import` reads files up to 8.8."),
     ("role", "Always `master`: every node takes writes, and copies belong to shards."),
     (
         "save",
@@ -116,7 +129,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "sync",
-        "Sends all shards, and then what changes, as commands, as to a replica; after `REPLCONF rdb-only 1` only the file. Who doesn't say `REPLCONF capa eof` gets at most 64 MiB. What can't be told in commands (`SWAPDB`, `FLUSHALL` of several shards) ends the connection: who follows begins anew.",
+        "Sends all shards, and then, if the node has a copy of each, what changes, as commands, as to a replica; after `REPLCONF rdb-only 1` only the file. Who doesn't say `REPLCONF capa eof` gets at most 64 MiB. What can't be told in commands (`SWAPDB`, `FLUSHALL` of several shards) ends the connection: who follows begins anew.",
     ),
     (
         "wait",

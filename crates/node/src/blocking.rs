@@ -6,9 +6,9 @@
 //!
 //! What was taken for a client that has gone meanwhile is put back.
 
-use crate::api::{ClientId, Level};
-use crate::clients::Ticket;
-use crate::hub::{Waiter, Work};
+use crate::api::ClientId;
+use crate::clients::{Clients, Ticket};
+use crate::hub::Waiter;
 use crate::journey::{Kind, Name};
 use crate::node::{Copy, Node};
 use crate::offers::sought_in;
@@ -21,8 +21,12 @@ use base::{DatabaseId, DatabaseIndex, Duration, GroupId, NodeId, Time, UnixMilli
 use bytes::Bytes;
 use command::Spec;
 use command::spec::Keys;
+use putting_back::PutBack;
 use resp::Protocol;
 use std::collections::BTreeMap;
+
+/// What was taken for who has gone.
+mod putting_back;
 
 /// How often the leader is told again who waits.
 const REMIND: Duration = Duration::from_millis(500);
@@ -32,6 +36,8 @@ const REMIND: Duration = Duration::from_millis(500);
 pub struct Blocked {
     commands: BTreeMap<u64, Command>,
     by_client: BTreeMap<ClientId, u64>,
+    /// By the numbers of the commands that have taken it.
+    putting_back: BTreeMap<u64, PutBack>,
     next: u64,
 }
 
@@ -64,19 +70,9 @@ struct Command {
 }
 
 impl Command {
-    /// The operation that gives back what this reply says was taken, and to which key, if anything would be lost otherwise.
-    fn giving_back(&self, token: WaitToken, reply: &[u8]) -> Option<(Bytes, Vec<u8>)> {
-        let words = words_of(&self.words);
-        let back = command::blocking::give_back(self.spec, &words, reply)?;
-        let key = back.get(1)?.clone();
-        let back = words_of(&back);
-        let spec = command::resolve(&back).ok()?;
-        let invocation =
-            Invocation { spec, database: self.database, target: None, protocol: self.protocol, words: back };
-        let mut op = Vec::new();
-        // What was taken needs no more memory than before, and must not be lost where that is short.
-        encode_op(&mut op, &Op::Offered { token, invocation });
-        Some((op.into(), key))
+    /// Whether its client has gone. Who says that it sends no more, and has waited, has: nobody reads what comes so late.
+    fn has_no_reader(&self, clients: &mut Clients) -> bool {
+        clients.of(self.ticket).is_none_or(|client| client.closing || (self.waited && client.has_finished()))
     }
 
     /// What the leader of the group of some of its keys is told.
@@ -298,10 +294,7 @@ impl Node {
                 }
             }
             Ok(reply) => {
-                // Who says that it sends no more, and has waited, has gone: nobody reads what comes so late.
-                let waited = command.waited;
-                let client = self.hub.clients.of(command.ticket);
-                if client.is_none_or(|client| client.closing || (waited && client.has_finished())) {
+                if command.has_no_reader(&mut self.hub.clients) {
                     self.put_back(id, &reply);
                     return self.end_waiting(id, b"");
                 }
@@ -315,7 +308,10 @@ impl Node {
                 command.again = false;
                 self.wait_no_more(id);
             }
-            Err(error) => self.end_waiting(id, &error),
+            Err(error) => {
+                self.tell_of_doubt(id, &error);
+                self.end_waiting(id, &error);
+            }
         }
     }
 
@@ -471,6 +467,7 @@ impl Node {
 
     /// Ends what has waited long enough, and reminds leaders of the rest.
     pub(crate) fn tend_blocked(&mut self) {
+        self.send_back();
         let now = self.hub.now;
         let idle = self.blocked.commands.iter().filter(|(_, command)| command.trying.is_none());
         let ids: Vec<u64> = idle.map(|(id, _)| *id).collect();
@@ -490,21 +487,6 @@ impl Node {
                 }
             }
         }
-    }
-
-    /// Gives back what was taken for a client that has gone.
-    fn put_back(&mut self, id: u64, reply: &[u8]) {
-        #[cfg(feature = "bugs")]
-        if self.hub.config.bugs.taken_for_who_has_gone_is_lost {
-            return;
-        }
-        let Some(command) = self.blocked.commands.get(&id) else { return };
-        let name = command.spec.name;
-        let token = WaitToken { session: self.hub.session, id };
-        let Some((op, key)) = command.giving_back(token, reply) else { return };
-        let group = self.view.group_of(command.database, &key);
-        self.hub.note(Level::Info, format!("what '{name}' had taken for a client that has gone is put back"));
-        self.forward(group, Waiter::Nobody, Work::Write(op));
     }
 }
 

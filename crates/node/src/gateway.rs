@@ -9,7 +9,7 @@ use crate::disk::DiskQueue;
 use crate::everywhere::is_everywhere;
 use crate::hub::{Verdict, Waiter, Work};
 use crate::journey::{Kind, Name};
-use crate::lanes::{self, Lane};
+use crate::lanes::Lane;
 use crate::memory::Memory;
 use crate::meta::databases::{are_alike, is_available};
 use crate::modes;
@@ -27,7 +27,7 @@ use bytes::Bytes;
 use command::spec::Group;
 use command::{Place, Spec};
 use resp::Writer;
-use resp::request::{Limits, Progress, Reader};
+use resp::request::{Limits, Progress, ProtocolError, Reader};
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -122,7 +122,7 @@ impl Node {
             if at >= seen && !reader.is_within() {
                 seen = at + self.look_ahead(slot, &data[at..]);
             }
-            match reader.next(&data[at..]) {
+            match within(self.hub.memory.limits.query_bytes, data.len() - at, reader.next(&data[at..])) {
                 Ok(Progress::Command { consumed }) => {
                     let words: Words<'_> = reader.args(&data[at..]).collect();
                     let taken = self.command(slot, &words);
@@ -629,57 +629,18 @@ impl Node {
         lane.push(waiter, work, since);
         self.lanes_dirty.insert(group);
     }
+}
 
-    /// Looks at what came of operations that need more than a reply to a client.
-    pub(crate) fn settle(&mut self, group: GroupId, waiter: Waiter, verdict: Verdict) {
-        match waiter {
-            Waiter::Remote { id, .. } => {
-                let me = self.hub.me;
-                self.lanes[group.0 as usize].answered(&mut self.hub, me, id, verdict);
-                self.lanes_dirty.insert(group);
-            }
-            // Who leads now has learnt from meta what to do; what came from here might come too late.
-            Waiter::Gate { .. } if matches!(verdict, Verdict::Elsewhere(_)) => {}
-            waiter => match verdict {
-                // It may be done by another leader, and nothing behind it has been sent: it takes the lane.
-                Verdict::Elsewhere(Some(work)) => self.forward(group, waiter, work),
-                verdict => self.conclude(group, waiter, verdict),
-            },
-        }
-    }
-
-    fn conclude(&mut self, group: GroupId, waiter: Waiter, verdict: Verdict) {
-        let reply = match verdict {
-            Verdict::Done(reply) => Ok(reply),
-            Verdict::Fetched(answer) => {
-                if let Waiter::Run { run, round, part } = waiter {
-                    self.run_fetched(run, round, part, *answer);
-                }
-                return;
-            }
-            Verdict::Refused(error) => Err(error),
-            Verdict::Elsewhere(_) | Verdict::Gap => Err(lanes::try_again()),
-            Verdict::Unknown => Err(lanes::unknown()),
-        };
-        match waiter {
-            Waiter::Client(ticket) => {
-                let reply = reply.unwrap_or_else(|error| error);
-                self.hub.clients.answer(ticket, &reply);
-            }
-            Waiter::Scatter { job, group: part } => self.part_done(job, part, reply),
-            Waiter::Join(ticket) => self.join_decided(ticket, reply.ok()),
-            Waiter::Meta(ticket) => self.meta_decided(ticket, reply),
-            Waiter::Blocked(id) => self.blocked_tried(id, reply),
-            Waiter::Migrate { job, at } => self.migration_answered(job, at, reply),
-            Waiter::Watch(ticket) => self.watch_seen(ticket, group, reply),
-            Waiter::Exec(ticket) => self.executed(ticket, group, reply),
-            Waiter::Commit(id) => self.plain_part_done(id, group, reply),
-            Waiter::Page(id) => self.page_read(id, reply),
-            Waiter::Learner(client) => self.learner_told(client, reply),
-            Waiter::Gate { database, number } => self.gate_turned(group, (database, number), reply),
-            Waiter::Run { run, round, part } => self.run_answered(run, round, part, reply),
-            Waiter::Remote { .. } | Waiter::Participant(_) | Waiter::Nobody => {}
-        }
+/// What a reader has found in so many bytes, unless they are more than a client may have waiting for the rest of its command.
+#[inline]
+fn within(
+    bytes_max: usize,
+    bytes: usize,
+    found: Result<Progress, ProtocolError>,
+) -> Result<Progress, ProtocolError> {
+    match found {
+        Ok(Progress::Incomplete { .. }) if bytes > bytes_max => Err(ProtocolError::TooBigCommand),
+        found => found,
     }
 }
 

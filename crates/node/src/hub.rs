@@ -50,6 +50,8 @@ pub enum Waiter {
     Watch(Ticket),
     /// A blocking command that is tried.
     Blocked(u64),
+    /// What such a command had taken for a client that has gone, on its way back.
+    PutBack(u64),
     /// A move of keys to another server.
     Migrate {
         /// Which.

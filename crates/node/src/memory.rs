@@ -98,6 +98,8 @@ pub struct Limits {
     pub counting: Counting,
     /// `maxmemory-clients`: what all clients of one node may hold.
     pub clients: Share,
+    /// `client-query-buffer-limit`: how many bytes of a command may wait for the rest of it.
+    pub query_bytes: usize,
 }
 
 impl Limits {
@@ -116,6 +118,7 @@ impl Default for Limits {
             tenacity: 10,
             counting: Counting::default(),
             clients: Share::Bytes(0),
+            query_bytes: resp::request::COMMAND_BYTES_MAX,
         }
     }
 }

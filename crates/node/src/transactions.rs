@@ -214,8 +214,8 @@ impl Node {
             Some("ERR Command not allowed inside a transaction".to_string())
         } else if gathered.commands.len() >= COMMANDS_MAX || gathered.bytes + bytes > WRITE_BYTES_MAX {
             Some(format!(
-                "ERR the transaction has become too large: it takes {COMMANDS_MAX} commands and {WRITE_BYTES_MAX} bytes \
-                 (write-bytes-max). Split it"
+                "ERR the transaction has become too large: it takes {COMMANDS_MAX} commands (transaction-commands-max) and \
+                 {WRITE_BYTES_MAX} bytes (write-bytes-max). Split it"
             ))
         } else {
             None

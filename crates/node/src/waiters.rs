@@ -1,15 +1,16 @@
-//! For whom something is done, and since when that is waited for.
+//! For whom something is done, since when that is waited for, and how they hear what came of it.
 
 use crate::api::ClientId;
 use crate::blocking::Blocked;
 use crate::commits::Commits;
 use crate::everywhere::Everywhere;
-use crate::hub::Waiter;
+use crate::hub::{Verdict, Waiter};
+use crate::lanes;
 use crate::migration::Migration;
 use crate::node::{Copy, Node};
 use crate::runs::Runs;
 use crate::scatter::Job;
-use base::Time;
+use base::{GroupId, Time};
 use std::collections::BTreeMap;
 
 impl Node {
@@ -42,6 +43,59 @@ impl Node {
             replica.tend_locks(hub, is_late);
         }
     }
+
+    /// Looks at what came of operations that need more than a reply to a client.
+    pub(crate) fn settle(&mut self, group: GroupId, waiter: Waiter, verdict: Verdict) {
+        match waiter {
+            Waiter::Remote { id, .. } => {
+                let me = self.hub.me;
+                self.lanes[group.0 as usize].answered(&mut self.hub, me, id, verdict);
+                self.lanes_dirty.insert(group);
+            }
+            // Who leads now has learnt from meta what to do; what came from here might come too late.
+            Waiter::Gate { .. } if matches!(verdict, Verdict::Elsewhere(_)) => {}
+            waiter => match verdict {
+                // It may be done by another leader, and nothing behind it has been sent: it takes the lane.
+                Verdict::Elsewhere(Some(work)) => self.forward(group, waiter, work),
+                verdict => self.conclude(group, waiter, verdict),
+            },
+        }
+    }
+
+    fn conclude(&mut self, group: GroupId, waiter: Waiter, verdict: Verdict) {
+        let reply = match verdict {
+            Verdict::Done(reply) => Ok(reply),
+            Verdict::Fetched(answer) => {
+                if let Waiter::Run { run, round, part } = waiter {
+                    self.run_fetched(run, round, part, *answer);
+                }
+                return;
+            }
+            Verdict::Refused(error) => Err(error),
+            Verdict::Elsewhere(_) | Verdict::Gap => Err(lanes::try_again()),
+            Verdict::Unknown => Err(lanes::unknown()),
+        };
+        match waiter {
+            Waiter::Client(ticket) => {
+                let reply = reply.unwrap_or_else(|error| error);
+                self.hub.clients.answer(ticket, &reply);
+            }
+            Waiter::Scatter { job, group: part } => self.part_done(job, part, reply),
+            Waiter::Join(ticket) => self.join_decided(ticket, reply.ok()),
+            Waiter::Meta(ticket) => self.meta_decided(ticket, reply),
+            Waiter::Blocked(id) => self.blocked_tried(id, reply),
+            Waiter::PutBack(id) => self.put_back_answered(id, &reply.unwrap_or_else(|error| error)),
+            Waiter::Migrate { job, at } => self.migration_answered(job, at, reply),
+            Waiter::Watch(ticket) => self.watch_seen(ticket, group, reply),
+            Waiter::Exec(ticket) => self.executed(ticket, group, reply),
+            Waiter::Commit(id) => self.plain_part_done(id, group, reply),
+            Waiter::Page(id) => self.page_read(id, reply),
+            Waiter::Learner(client) => self.learner_told(client, reply),
+            Waiter::Gate { database, number } => self.gate_turned(group, (database, number), reply),
+            Waiter::Run { run, round, part } => self.run_answered(run, round, part, reply),
+            Waiter::Remote { .. } | Waiter::Participant(_) | Waiter::Nobody => {}
+        }
+    }
 }
 
 /// All that a node does in several steps, and that knows when it began.
@@ -68,6 +122,7 @@ impl Errands<'_> {
             Waiter::Page(id) => self.everywhere.page_since(id),
             Waiter::Join(_)
             | Waiter::Learner(_)
+            | Waiter::PutBack(_)
             | Waiter::Remote { .. }
             | Waiter::Participant(_)
             | Waiter::Gate { .. }

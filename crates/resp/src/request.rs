@@ -11,11 +11,11 @@ use core::fmt;
 
 /// The longest line that is read as an inline command.
 pub const INLINE_BYTES_MAX: usize = 64 * 1024;
-/// The most words of one command.
-pub const ARGS_MAX: usize = 1024 * 1024;
+/// The most words of one command, `command-words-max`: more than fit into an entry of a log, unless they are of under four bytes.
+pub const ARGS_MAX: usize = 8 * 1024 * 1024;
 /// The longest bulk string, `proto-max-bulk-len`.
 pub const BULK_BYTES_MAX: usize = 512 * 1024 * 1024;
-/// The longest command altogether, `client-query-buffer-limit`.
+/// The longest command altogether: `client-query-buffer-limit`, unless that is set lower.
 pub const COMMAND_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// The most words of a command before its client has authenticated.
 pub const UNAUTHENTICATED_ARGS_MAX: usize = 10;
@@ -76,8 +76,10 @@ pub enum Progress {
 /// The client doesn't speak the protocol. It is told so and disconnected: where the next command begins is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProtocolError {
-    /// The count of words isn't a number, or too big.
+    /// The count of words isn't a number.
     MultibulkLength,
+    /// It is above this limit.
+    TooManyWords(usize),
     /// The count of words is too big for a client that has not authenticated.
     UnauthenticatedMultibulkLength,
     /// The length of a word isn't a number, or negative, or too big.
@@ -102,6 +104,12 @@ impl fmt::Display for ProtocolError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self {
             ProtocolError::MultibulkLength => "invalid multibulk length",
+            ProtocolError::TooManyWords(most) => {
+                return write!(
+                    f,
+                    "Protocol error: invalid multibulk length: at most {most} words (command-words-max)"
+                );
+            }
             ProtocolError::UnauthenticatedMultibulkLength => "unauthenticated multibulk length",
             ProtocolError::BulkLength => "invalid bulk length",
             ProtocolError::UnauthenticatedBulkLength => "unauthenticated bulk length",
@@ -116,7 +124,7 @@ impl fmt::Display for ProtocolError {
             }
             ProtocolError::ExpectedLineEnd => "expected CRLF after bulk string",
             ProtocolError::TooBigInline => "too big inline request",
-            ProtocolError::TooBigCommand => "too big request",
+            ProtocolError::TooBigCommand => "too big request (client-query-buffer-limit)",
             ProtocolError::UnbalancedQuotes => "unbalanced quotes in request",
             ProtocolError::Http => "this is not an HTTP port",
         };
@@ -272,7 +280,7 @@ impl Reader {
         }
         let count = usize::try_from(count).map_err(|_| ProtocolError::MultibulkLength)?;
         if count > self.limits.args_max {
-            return Err(ProtocolError::MultibulkLength);
+            return Err(ProtocolError::TooManyWords(self.limits.args_max));
         }
         if self.limits.unauthenticated && count > UNAUTHENTICATED_ARGS_MAX {
             return Err(ProtocolError::UnauthenticatedMultibulkLength);

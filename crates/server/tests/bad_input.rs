@@ -91,6 +91,15 @@ fn misbehave(client: &mut Client) {
     assert!(said.starts_with("EXECABORT "), "{said}");
     assert_eq!(client.call(&["EXISTS", "large:0"]), Frame::Integer(0));
 
+    let too_long = "x".repeat(33 << 20);
+    for words in [["SET", "long", &too_long], ["SET", &too_long, "v"]] {
+        let said = error(&client.call(&words));
+        assert!(said.contains("write-bytes-max"), "{said}");
+    }
+    assert_eq!(client.call(&["SET", &large, "under a long key"]), ok());
+    assert_eq!(client.call(&["GET", &large]), common::bulk("under a long key"));
+    assert_eq!(client.call(&["EXISTS", "long"]), Frame::Integer(0));
+
     let names: Vec<String> = (0..1_000_000).map(|nth| format!("watched:{nth}")).collect();
     let mut watch = vec!["WATCH"];
     watch.extend(names.iter().map(String::as_str));

@@ -46,9 +46,9 @@ fn what_was_taken_goes_back_to_where_it_was() {
         assert_eq!(back("BLMOVE l m LEFT LEFT 0", "$1 x "), None);
     }
     if lookup(b"bzpopmin").is_some() {
-        assert_eq!(back("BZPOPMIN z 0", "*3 $1 z $1 m $3 1.5 "), Some("zadd z 1.5 m".into()));
-        assert_eq!(back("BZPOPMIN z 0", "*3 $1 z $1 m ,1.5 "), Some("zadd z 1.5 m".into()));
+        assert_eq!(back("BZPOPMIN z 0", "*3 $1 z $1 m $3 1.5 "), Some("zadd z nx 1.5 m".into()));
+        assert_eq!(back("BZPOPMIN z 0", "*3 $1 z $1 m ,1.5 "), Some("zadd z nx 1.5 m".into()));
         let taken = "*2 $1 z *2 *2 $1 m $1 1 *2 $1 n $1 2 ";
-        assert_eq!(back("BZMPOP 0 1 z MIN COUNT 2", taken), Some("zadd z 1 m 2 n".into()));
+        assert_eq!(back("BZMPOP 0 1 z MIN COUNT 2", taken), Some("zadd z nx 1 m 2 n".into()));
     }
 }

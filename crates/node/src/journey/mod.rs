@@ -62,6 +62,7 @@ impl Name {
             | Waiter::Migrate { .. }
             | Waiter::Page(_)
             | Waiter::Learner(_)
+            | Waiter::PutBack(_)
             | Waiter::Gate { .. }
             | Waiter::Nobody => return None,
         })

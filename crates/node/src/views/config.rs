@@ -154,7 +154,7 @@ fn read_busy_after(value: &str) -> Result<ConfigChange, String> {
 }
 
 /// Durations are in milliseconds, sizes in bytes.
-const PARAMETERS: [Parameter; 43] = [
+const PARAMETERS: [Parameter; 45] = [
     fixed("acl-pubsub-default", |_, _| "resetchannels".to_string()),
     settable(
         "acllog-max-len",
@@ -173,6 +173,7 @@ const PARAMETERS: [Parameter; 43] = [
     fixed("bind", |config, _| split_address(&config.addresses.client).0.to_string()),
     fixed("clock-skew-max", |config, _| config.clock_skew_max.as_millis().to_string()),
     fixed("cluster-enabled", |_, _| "no".to_string()),
+    fixed("command-words-max", |_, _| resp::request::ARGS_MAX.to_string()),
     fixed("daemonize", |_, _| "no".to_string()),
     fixed("databases", |_, _| DATABASES.to_string()),
     fixed(setting::ELECTION_TIMEOUT, |_, meta| meta.timing().election_timeout.as_millis().to_string()),
@@ -267,6 +268,7 @@ const PARAMETERS: [Parameter; 43] = [
                 .map(|count| ConfigChange::TrackingKeysMax(usize::try_from(count).unwrap_or(usize::MAX)))
         },
     ),
+    fixed("transaction-commands-max", |_, _| crate::transactions::COMMANDS_MAX.to_string()),
     fixed("watched-keys-max", |_, _| WATCHED_MAX.to_string()),
     fixed("write-bytes-max", |_, _| WRITE_BYTES_MAX.to_string()),
 ];

@@ -3,6 +3,7 @@
 use crate::common::{Connection, World, config, request};
 use base::Duration;
 use node::Config;
+use node::api::Level;
 
 /// What a client has been answered by now.
 fn heard(world: &mut World, client: Connection) -> String {
@@ -359,4 +360,139 @@ fn what_comes_while_somebody_looks_at_several_shards_is_not_missed() {
     world.settle();
     world.pass(Duration::from_millis(200));
     assert_eq!(world.take(waiter), format!("*2\r\n${}\r\n{here}\r\n$1\r\ny\r\n", here.len()));
+}
+
+/// A client of node 2 waits with this command, and goes while an element is taken for it at node 1. `then` is done behind the taking, and before
+/// node 2 hears of it.
+fn goes_while_it_is_served(command: &str, push: &str, then: &[&str]) -> (World, Connection, String) {
+    let mut world = World::cluster(3);
+    world.pass(Duration::from_secs(10));
+    let key = world.key_led_by(1);
+    let with_key = |command: &str| command.replace("KEY", &key);
+    let client = waits(&mut world, 2, &with_key(command).split(' ').collect::<Vec<_>>());
+    let other = world.connect(1);
+    world.send(other, format!("{}\r\n", with_key(push)).as_bytes());
+    let entries = |world: &World| world.overview(1).counters.proposals;
+    let before = entries(&world);
+    // The push, and the try.
+    while entries(&world) < before + 2 {
+        assert!(world.round(), "it is never tried");
+    }
+    world.member(2).paused = true;
+    world.give(2, node::Input::Closed { client: client.id() });
+    assert!(heard(&mut world, other).starts_with(':'));
+    assert_eq!(world.call(other, &with_key("EXISTS KEY")), ":0\r\n");
+    for command in then {
+        assert!(!world.call(other, &with_key(command)).starts_with('-'), "{command}");
+    }
+    world.member(2).paused = false;
+    (world, other, key)
+}
+
+/// What node 2 has said last of what it took for who had gone.
+fn last_word(world: &mut World) -> (Level, String) {
+    let notes = &world.member(2).notes;
+    notes
+        .iter()
+        .rfind(|(_, text)| text.contains("a client that has gone"))
+        .cloned()
+        .expect("it has said something")
+}
+
+#[test]
+fn what_any_command_took_for_who_has_gone_is_put_back_as_it_was() {
+    let list = ("RPUSH KEY a b", "LRANGE KEY 0 -1", "*2 $1 a $1 b ");
+    let sorted = ("ZADD KEY 1 a 2 b", "ZRANGE KEY 0 -1 WITHSCORES", "*4 $1 a $1 1 $1 b $1 2 ");
+    for (command, (push, look, there)) in [
+        ("BRPOP KEY 0", ("RPUSH KEY a", list.1, "*1 $1 a ")),
+        ("BLMPOP 0 1 KEY LEFT COUNT 2", list),
+        ("BLMPOP 0 1 KEY RIGHT COUNT 2", list),
+        ("BZMPOP 0 1 KEY MAX COUNT 2", sorted),
+    ] {
+        let (mut world, other, key) = goes_while_it_is_served(command, push, &[]);
+        world.pass(Duration::from_millis(500));
+        assert_eq!(world.call(other, &look.replace("KEY", &key)).replace("\r\n", " "), there, "{command}");
+        assert!(last_word(&mut world).1.ends_with("is back"));
+    }
+}
+
+#[test]
+fn what_is_put_back_leaves_a_newer_score_alone() {
+    let (mut world, other, key) =
+        goes_while_it_is_served("BZPOPMIN KEY 0", "ZADD KEY 1 a", &["ZADD KEY 7 a"]);
+    world.pass(Duration::from_millis(500));
+    assert!(last_word(&mut world).1.ends_with("is back"));
+    assert_eq!(world.call(other, &format!("ZSCORE {key} a")), "$1\r\n7\r\n");
+}
+
+/// The log said that it was put back, whatever became of that.
+#[test]
+fn what_cannot_be_put_back_is_said_to_be_lost() {
+    let (mut world, _, key) = goes_while_it_is_served("BLPOP KEY 0", "RPUSH KEY a", &["SET KEY text"]);
+    world.pass(Duration::from_millis(500));
+    let (level, text) = last_word(&mut world);
+    assert!(
+        level == Level::Warn && text.contains(&format!("'{key}'")) && text.contains("is lost: WRONGTYPE"),
+        "{text}"
+    );
+}
+
+#[test]
+fn what_is_in_doubt_is_said_to_be() {
+    let answer_is_lost: fn(&mut World) = |world| world.isolate(2);
+    let others_stand_still: fn(&mut World) =
+        |world| [1, 3].into_iter().for_each(|node| world.member(node).paused = true);
+    for (mishap, said) in
+        [(answer_is_lost, "may have taken something"), (others_stand_still, "may be lost: UNKNOWN")]
+    {
+        let (mut world, ..) = goes_while_it_is_served("BLPOP KEY 0", "RPUSH KEY a", &[]);
+        mishap(&mut world);
+        world.pass(Duration::from_secs(6));
+        let (level, text) = last_word(&mut world);
+        assert!(level == Level::Warn && text.contains(said), "{text}");
+    }
+}
+
+/// It was given up at the first refusal, in silence.
+#[test]
+fn what_finds_a_full_disk_is_put_back_when_there_is_room() {
+    let _mark = base::marks::expect("putting_back_is_tried_again");
+    let (mut world, other, key) = goes_while_it_is_served("BLPOP KEY 0", "RPUSH KEY a", &[]);
+    world.member(2).paused = true;
+    let used = world.member(1).disk.used_bytes();
+    world.member(1).disk.set_capacity(Some(used));
+    let filler = world.connect(1);
+    world.talk(filler, &request(&["SET", &format!("{{{key}}}big"), &"v".repeat(600_000)]));
+    world.member(2).paused = false;
+    world.pass(Duration::from_millis(100));
+    assert!(last_word(&mut world).1.ends_with("is being put back"));
+    world.member(1).disk.set_capacity(None);
+    world.pass(Duration::from_secs(3));
+    assert_eq!(world.call(other, &format!("LRANGE {key} 0 -1")), "*1\r\n$1\r\na\r\n");
+    assert!(last_word(&mut world).1.ends_with("is back"));
+}
+
+#[test]
+fn every_kind_of_waiting_outlasts_the_leader_and_is_served_once() {
+    for (command, push) in [
+        ("BLMPOP 0 1 KEY LEFT", "RPUSH KEY element"),
+        ("BZPOPMAX KEY 0", "ZADD KEY 1 element"),
+        ("BZMPOP 0 1 KEY MIN", "ZADD KEY 1 element"),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS KEY >", "XADD KEY * field element"),
+    ] {
+        let mut world = World::cluster(3);
+        world.pass(Duration::from_secs(10));
+        let key = world.key_led_by(1);
+        let (command, pusher) = (command.replace("KEY", &key), world.connect(3));
+        if command.starts_with('X') {
+            assert_eq!(world.call(pusher, &format!("XGROUP CREATE {key} g $ MKSTREAM")), "+OK\r\n");
+        }
+        let [first, second] =
+            [2, 3].map(|node| waits(&mut world, node, &command.split(' ').collect::<Vec<_>>()));
+        world.crash(1);
+        world.pass(Duration::from_secs(3));
+        assert!(!world.call(pusher, &push.replace("KEY", &key)).starts_with('-'));
+        assert!(heard(&mut world, first).contains("element"), "{command}");
+        assert_eq!(heard(&mut world, second), "", "{command}");
+    }
 }

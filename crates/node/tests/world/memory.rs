@@ -376,3 +376,32 @@ fn what_has_expired_goes_on_a_busy_shard_too() {
     let keys = world.overview(1).groups[1].own.expect("it has a copy").keys;
     assert!(keys < 50, "{keys} keys are kept that nobody can see");
 }
+
+#[test]
+fn who_sends_more_of_a_command_than_may_wait_is_told_and_let_go() {
+    let mut world = World::single();
+    let (admin, client) = (world.connect(1), world.connect(1));
+    assert!(world.call(admin, "CONFIG SET client-query-buffer-limit 1000").contains("between 1048576 and"));
+    assert_eq!(world.call(admin, "CONFIG SET client-query-buffer-limit 1mb"), "+OK\r\n");
+    assert_eq!(world.talk(client, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$3000000\r\n"), "");
+    assert_eq!(world.talk(client, &[b'x'; 1_000_000]), "");
+    let said = world.talk(client, &[b'x'; 100_000]);
+    assert_eq!(said, "-ERR Protocol error: too big request (client-query-buffer-limit)\r\n");
+    world.until_closed(client);
+    assert_eq!(world.call(admin, "DBSIZE"), ":0\r\n");
+}
+
+#[test]
+fn memory_stats_count_what_is_there() {
+    let mut world = World::single();
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "SETRANGE a 99999 x"), ":100000\r\n");
+    assert_eq!(world.call(client, "SET b 1"), "+OK\r\n");
+    let stats = world.call(client, "MEMORY STATS");
+    let field = |name: &str| -> u64 {
+        let value = stats.lines().skip_while(|line| *line != name).nth(1).expect(name);
+        value[1..].parse().expect("a number")
+    };
+    assert_eq!(field("keys.count"), 2);
+    assert!((100_000..101_000).contains(&field("dataset.bytes")), "{stats}");
+}

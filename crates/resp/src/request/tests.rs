@@ -112,7 +112,7 @@ fn errors_are_redis_s() {
         ("*a\r\n", "invalid multibulk length"),
         ("*01\r\n", "invalid multibulk length"),
         ("*\r\n", "invalid multibulk length"),
-        ("*1048577\r\n", "invalid multibulk length"),
+        ("*8388609\r\n", "invalid multibulk length: at most 8388608 words (command-words-max)"),
         ("*99999999999999999999", "invalid multibulk length"),
         ("*1\rx", "invalid multibulk length"),
         ("*1\r\n$-1\r\n", "invalid bulk length"),

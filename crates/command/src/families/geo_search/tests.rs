@@ -92,3 +92,45 @@ fn a_key_that_the_table_does_not_find_is_never_written_to() {
     ]);
     assert!(model.ask("EXISTS b") == ":1" && model.ask("EXISTS a") == ":0");
 }
+
+/// How far apart two places are in kilometres, by the chord between them: another way than the commands'.
+#[allow(clippy::disallowed_methods, reason = "the system's sine is the second opinion")]
+fn apart_km(one: (f64, f64), other: (f64, f64)) -> f64 {
+    let point = |(longitude, latitude): (f64, f64)| {
+        let (around, up) = (longitude.to_radians(), latitude.to_radians());
+        [up.cos() * around.cos(), up.cos() * around.sin(), up.sin()]
+    };
+    let chord = point(one).into_iter().zip(point(other)).map(|(a, b)| (a - b) * (a - b)).sum::<f64>().sqrt();
+    2.0 * 6_372.797_560_856 * (chord / 2.0).min(1.0).asin()
+}
+
+proptest::proptest! {
+    /// Beside looking at every place; also near the poles, and across the date line.
+    #[test]
+    fn a_circle_holds_the_places_that_are_near_enough_the_nearest_first(
+        centre in (-180.0..180.0, -85.0..85.0),
+        size in 0..5u32,
+        radius in 0.1..2.0,
+        offsets in proptest::collection::vec((-1.0..1.0, -1.0..1.0), 1..40),
+    ) {
+        /// A place is kept to about a metre.
+        const BLUR_KM: f64 = 0.002;
+        let (centre, offsets): ((f64, f64), Vec<(f64, f64)>) = (centre, offsets);
+        let degrees = f64::from(10u32.pow(size)) / 100.0;
+        let radius_km: f64 = radius * degrees * 55.0;
+        let mut model = Model::new();
+        let mut distances = Vec::new();
+        for (nth, (east, north)) in offsets.into_iter().enumerate() {
+            let longitude = (centre.0 + east * degrees + 180.0).rem_euclid(360.0) - 180.0;
+            let latitude = (centre.1 + north * degrees).clamp(-85.0, 85.0);
+            model.says(&[(&format!("GEOADD g {longitude} {latitude} p{nth}"), ":1")]);
+            distances.push(apart_km(centre, (longitude, latitude)));
+        }
+        let reply = model.ask(&format!("GEOSEARCH g FROMLONLAT {} {} BYRADIUS {radius_km} km ASC", centre.0, centre.1));
+        let found: Vec<usize> = reply.split(' ').filter_map(|word| word.strip_prefix('p')?.parse().ok()).collect();
+        for (nth, km) in distances.iter().enumerate().filter(|(_, km)| (*km - radius_km).abs() > BLUR_KM) {
+            proptest::prop_assert_eq!(found.contains(&nth), *km < radius_km, "p{} is {} km away: {}", nth, km, reply);
+        }
+        proptest::prop_assert!(found.is_sorted_by(|a, b| distances[*a] <= distances[*b] + BLUR_KM), "{reply}");
+    }
+}

@@ -2,6 +2,7 @@
 
 use crate::model::Model;
 use resp::Protocol;
+use std::collections::BTreeSet;
 
 const NOT_ONE: &str = "-WRONGTYPE Key is not a valid HyperLogLog string value.";
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
@@ -146,6 +147,39 @@ fn a_string_whose_runs_are_not_whole_is_refused_and_stays() {
 }
 
 proptest::proptest! {
+    /// Three counters beside three sets: what was merged is as if it had been added, and the count is about the set's.
+    #[test]
+    fn a_counter_is_about_the_set_of_what_it_was_given(
+        steps in proptest::collection::vec((0..3usize, 0..6usize, 0..3_000u32, 1..600u32), 1..8),
+    ) {
+        let mut model = Model::new();
+        let mut sets: [BTreeSet<u32>; 3] = Default::default();
+        let add = |model: &mut Model, key: &str, set: &BTreeSet<u32>| {
+            model.ask(&set.iter().fold(format!("PFADD {key}"), |request, element| request + &format!(" {element}")))
+        };
+        for (to, from, first, count) in steps {
+            let more = if from < sets.len() {
+                model.says(&[(&format!("PFMERGE h{to} h{from}"), "+OK")]);
+                sets[from].clone()
+            } else {
+                let more = (first..first + count).collect();
+                add(&mut model, &format!("h{to}"), &more);
+                more
+            };
+            sets[to].extend(more);
+        }
+        let all: BTreeSet<u32> = sets.iter().flatten().copied().collect();
+        for (keys, set) in ["h0", "h1", "h2", "h0 h1 h2"].into_iter().zip(sets.iter().chain([&all])) {
+            model.ask("DEL anew");
+            add(&mut model, "anew", set);
+            let count = model.ask(&format!("PFCOUNT {keys}"));
+            proptest::prop_assert_eq!(&count, &model.ask("PFCOUNT anew"));
+            // Six times the standard error of 0.81 %.
+            let count: usize = count[1..].parse().expect("a number");
+            proptest::prop_assert!(count.abs_diff(set.len()) <= 2 + set.len() / 20, "{count} for {}", set.len());
+        }
+    }
+
     /// What a client has put there may be anything.
     #[test]
     fn no_runs_make_it_panic(runs in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..40), element: Vec<u8>) {

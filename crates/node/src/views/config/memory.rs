@@ -5,7 +5,19 @@ use super::{integer, size};
 use crate::memory::{Choice, Limits, Policy, Share};
 use crate::meta::Meta;
 
-pub(super) static PARAMETERS: [Shared<Limits>; 7] = [
+pub(super) static PARAMETERS: [Shared<Limits>; 8] = [
+    Shared {
+        key: "client-query-buffer-limit",
+        old: "",
+        read: |value| match size(value).ok_or("argument must be a memory value")? {
+            ..QUERY_BYTES_MIN => {
+                Err(format!("argument must be between {QUERY_BYTES_MIN} and {} inclusive", i64::MAX))
+            }
+            bytes => Ok(bytes.to_string()),
+        },
+        show: |limits| limits.query_bytes.to_string(),
+        set: |limits, value| limits.query_bytes = value.parse().unwrap_or(usize::MAX).max(QUERY_BYTES_MIN),
+    },
     Shared {
         key: "lfu-decay-time",
         old: "",
@@ -64,6 +76,8 @@ pub(super) static PARAMETERS: [Shared<Limits>; 7] = [
 
 /// The greatest number that Redis takes where it names no other.
 const INT_MAX: u64 = i32::MAX as u64;
+/// With less, a client could not even take the limit back.
+const QUERY_BYTES_MIN: usize = 1 << 20;
 /// The most keys that are drawn for one that goes.
 const SAMPLES_MAX: u64 = 64;
 

@@ -135,7 +135,12 @@ impl World {
             Step::Read { key } => {
                 self.ticket += 1;
                 let parts = BTreeMap::from([(OWN, Self::part(key, Mode::Shared))]);
-                self.client(gateway::Input::Read { ticket: self.ticket, parts, deadline });
+                self.client(gateway::Input::Read {
+                    ticket: self.ticket,
+                    parts,
+                    is_costly: self.ticket % 2 == 0,
+                    deadline,
+                });
             }
             Step::Operation(bytes) => {
                 if let Ok(operation) = Operation::from_bytes(Bytes::copy_from_slice(bytes)) {

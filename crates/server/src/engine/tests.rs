@@ -415,9 +415,11 @@ fn a_connection_that_was_forgotten_is_replaced_and_one_to_a_busy_node_isn_t() {
         };
 
         // Two was only busy: it speaks while the second connection is being made, as often as it takes.
+        let mut said = 0;
         let speaks = async {
             loop {
                 two.carry_out(vec![frame(1)]);
+                said += 1;
                 tokio::task::yield_now().await;
             }
         };
@@ -433,6 +435,8 @@ fn a_connection_that_was_forgotten_is_replaced_and_one_to_a_busy_node_isn_t() {
         }
         assert_eq!((to_two.made.get(), to_one.made.get()), (2, 1));
         assert_eq!(count("down 2")(&one.diary.borrow()), 0, "the first is still there");
+        // A frame that came late would be a sign of life below.
+        one.wait("all that two has said", |diary| count("frame 2 5")(diary) == said).await;
 
         // What two says is forgotten on its way. One finds out, and both links are new.
         to_one.forgotten.set(to_one.made.get());

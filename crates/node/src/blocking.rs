@@ -10,6 +10,7 @@ use crate::api::ClientId;
 use crate::clients::{Clients, Ticket};
 use crate::hub::Waiter;
 use crate::journey::{Kind, Name};
+use crate::lanes;
 use crate::node::{Copy, Node};
 use crate::offers::sought_in;
 use crate::op::{Invocation, Op, encode_op, words_of};
@@ -302,7 +303,7 @@ impl Node {
                 self.end_waiting_read(id, &reply);
             }
             // It was not done, and the client waits on for who leads next; but not at its first try.
-            Err(error) if error.starts_with(b"-TRYAGAIN ") && command.waited && command.ending.is_none() => {
+            Err(error) if lanes::is_passing(&error) && command.waited && command.ending.is_none() => {
                 // Whoever has offered it something takes it for served, and will hear of it anew; not at once, for what was in the way may
                 // still be.
                 command.again = false;

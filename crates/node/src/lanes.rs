@@ -489,5 +489,10 @@ pub(crate) fn is_unknown(error: &[u8]) -> bool {
     error.starts_with(b"-UNKNOWN ")
 }
 
+/// Whether an error says that nothing was done, and that it may be tried again: a leader has changed, or a transaction holds a key.
+pub(crate) fn is_passing(error: &[u8]) -> bool {
+    error.starts_with(b"-TRYAGAIN ")
+}
+
 #[cfg(test)]
 mod tests;

@@ -79,10 +79,10 @@ pub(crate) fn look_ahead_in_batch(keyspace: &Keyspace, available: Option<&Store>
     let mut coming = [None; TOGETHER_MAX];
     let mut beside = [const { None }; TOGETHER_MAX];
     let mut glances = [Glance::default(); TOGETHER_MAX];
-    let (mut count, mut last, mut runs) = (0, None, 0);
+    let (mut count, mut previous, mut runs) = (0, None, 0);
     for (place, glance) in coming.iter_mut().zip(glances_at_batch(rest)) {
         let Glance { database, key, .. } = glance;
-        if last.replace(key) != Some(key) {
+        if previous.replace(key) != Some(key) {
             *place = keyspace.prefetch(database, key);
             beside[count] = available.and_then(|store| store.prefetch(database, key));
             runs += 1;

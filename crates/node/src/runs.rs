@@ -505,7 +505,7 @@ impl Node {
                 self.end_run(id, Ok(replies));
             }
             (Ok(_), _) => self.run_has_lost(id),
-            (Err(error), _) if is_passing(&error) => self.run_again(id),
+            (Err(error), _) if lanes::is_passing(&error) => self.run_again(id),
             (Err(error), _) => self.end_run(id, Err(error)),
         }
     }
@@ -641,11 +641,6 @@ fn release(values: impl Iterator<Item = (GroupId, Shared)>, copies: &mut [Copy])
             keyspace.take_back(value);
         }
     }
-}
-
-/// Whether an error says that nothing was done, and that it may be tried again: a leader has changed, or a transaction holds a key.
-fn is_passing(error: &[u8]) -> bool {
-    error.starts_with(b"-TRYAGAIN ")
 }
 
 pub(crate) fn unknown_answer() -> Bytes {

@@ -99,7 +99,7 @@ impl Door {
                     self.log(format_args!("the request of {address} to join was not answered: {error}"));
                 }
             }
-            // Whoever looks if the port is open does so, and a node that has just learnt a better address.
+            // Whoever looks if the port is open does so, and a node that gives up a call.
             Err(HandshakeError::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 tracing::debug!("{address} hung up in the middle of the handshake");
             }

@@ -86,7 +86,7 @@ impl Node {
     /// What came of such a write.
     pub(crate) fn put_back_answered(&mut self, id: u64, reply: &[u8]) {
         let Some(mut back) = self.blocked.putting_back.remove(&id) else { return };
-        if reply.starts_with(b"-TRYAGAIN ") || reply.starts_with(b"-NOQUORUM ") {
+        if lanes::is_passing(reply) || reply.starts_with(b"-NOQUORUM ") {
             base::mark!("putting_back_is_tried_again");
             back.is_under_way = false;
             self.blocked.putting_back.insert(id, back);

@@ -181,7 +181,7 @@ impl Node {
                 None => Outcome::NotHere,
             },
             Ok(Err(_)) => Outcome::Failed(crate::runs::unknown_answer()),
-            Err(error) if error.starts_with(b"-TRYAGAIN ") => Outcome::NotHere,
+            Err(error) if crate::lanes::is_passing(&error) => Outcome::NotHere,
             Err(error) => Outcome::Failed(error),
         };
         self.everywhere.pages.remove(&id);

@@ -1,9 +1,10 @@
 //! The first half of a try: the leaders of the shards are asked what keys hold, and their answers are put on the scratch.
 
-use super::{Asked, Stage, is_passing, nearby, unknown_answer, wanted};
+use super::{Asked, Stage, nearby, unknown_answer, wanted};
 use crate::hub::Waiter;
 use crate::journey::{Kind, Name};
 use crate::lanes;
+use crate::lanes::is_passing;
 use crate::meta::BATCHES_VERSION;
 use crate::node::Node;
 use crate::op::{Op, Wanted, What, encode_op};

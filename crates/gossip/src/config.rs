@@ -37,6 +37,13 @@ pub struct Config {
     /// How often changes are told at most. One that comes alone leaves at once; those of a busy node share a message, and a write to the disk
     /// of whoever hears them.
     pub tell_every: Duration,
+    /// So long a node waits with its own changes for each that it has told last: the pause grows while it makes more than one in this time.
+    /// Many that are taken in together cost those who hear them less than a few at a time.
+    pub pause_per_change: Duration,
+    /// How long that pause gets. With the hops behind it, it must be shorter than `patience`.
+    pub pause_max: Duration,
+    /// It ends when so many bytes wait: who takes them in has clients of its own.
+    pub pause_bytes_max: usize,
     /// For how long announcements are gathered.
     pub gather: Duration,
     /// For how long a change that was announced may take to arrive before it is asked for.
@@ -97,6 +104,9 @@ impl Config {
             branches: 6,
             neighbours: 3,
             tell_every: ms(10),
+            pause_per_change: ms(4),
+            pause_max: ms(50),
+            pause_bytes_max: 32 << 10,
             gather: ms(50),
             patience: ms(100),
             request_max: ms(250),

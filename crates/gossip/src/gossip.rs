@@ -117,7 +117,10 @@ impl Gossip {
             Input::Compared { number, differing } => {
                 self.copies.compared_here(&self.config, number, &differing, source);
             }
-            Input::Ask => self.copies.compare(self.members.alive(), source, out),
+            Input::Ask => {
+                self.rumours.hurry();
+                self.copies.compare(self.members.alive(), source, out);
+            }
         }
         self.follow_members();
     }

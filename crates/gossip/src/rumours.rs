@@ -42,6 +42,10 @@ pub(crate) struct Rumours {
     /// What is told next, and to whom.
     telling: BTreeMap<NodeId, Vec<Delta>>,
     tell_at: Time,
+    /// Sooner than this nothing is told, however urgent.
+    tell_earliest: Time,
+    /// Of this node's own changes among them.
+    telling_bytes: usize,
     /// Whose news are wanted from whom no longer.
     pruning: BTreeMap<NodeId, BTreeSet<NodeId>>,
 }
@@ -79,6 +83,8 @@ impl Rumours {
             announce_at: Time::ZERO,
             telling: BTreeMap::new(),
             tell_at: Time::ZERO,
+            tell_earliest: Time::ZERO,
+            telling_bytes: 0,
             pruning: BTreeMap::new(),
         }
     }
@@ -93,7 +99,16 @@ impl Rumours {
     pub fn made(&mut self, config: &Config, now: Time, delta: &Delta) {
         self.ring.insert(delta, config.recent_bytes_max);
         self.pass_on(config, delta, self.me);
+        self.telling_bytes = self.telling_bytes.saturating_add(delta.size());
+        if self.telling_bytes >= config.pause_bytes_max {
+            self.hurry();
+        }
         self.announce(config, now, delta, self.me, false);
+    }
+
+    /// Somebody waits for what is to be told.
+    pub fn hurry(&mut self) {
+        self.tell_at = self.tell_earliest;
     }
 
     /// Somebody has changes that this node lacks, as a comparison has shown.
@@ -204,6 +219,10 @@ impl Rumours {
         for node in self.children(config, root) {
             if node != heard_from {
                 self.telling.entry(node).or_default().push(delta.clone());
+                // Pauses must not add up along a tree.
+                if root != self.me {
+                    self.hurry();
+                }
             }
         }
     }
@@ -304,9 +323,14 @@ impl Rumours {
         for (node, of) in core::mem::take(&mut self.pruning) {
             send(out, node, Rumour::Prune { of: of.into_iter().collect() });
         }
-        if self.tell_at <= now {
+        if self.tell_at <= now
+            && let Some(most) = self.telling.values().map(Vec::len).max()
+        {
+            let pause = config.pause_per_change.saturating_mul(most as u32).min(config.pause_max);
+            self.telling_bytes = 0;
+            self.tell_earliest = now + config.tell_every;
+            self.tell_at = self.tell_earliest.max(now + pause);
             for (node, deltas) in core::mem::take(&mut self.telling) {
-                self.tell_at = now + config.tell_every;
                 tell(config, node, deltas, out);
             }
         }

@@ -165,6 +165,46 @@ fn a_busy_cluster_tells_each_change_once_and_compares_no_ranges() {
     }
 }
 
+/// Every node makes a change each millisecond, for a second. How long they took at worst, and how many messages told them.
+fn under_load(nodes: u32, filling: usize, is_waited_for: bool) -> (Duration, u64) {
+    let mut world = World::new(12, nodes);
+    world.run(ms(1_500));
+    world.sent.clear();
+    let mut made = Vec::new();
+    for _ in 0..1_000 {
+        for node in (1..=nodes).map(NodeId) {
+            made.push((world.change(node, Vec::new(), filling), world.now));
+            if is_waited_for {
+                world.step(node, gossip::Input::Ask);
+            }
+        }
+        world.run(ms(1));
+    }
+    world.run_until("all have everything", ms(1_000), World::all_equal);
+    let took = |(dot, at): (Dot, base::Time)| {
+        let world = &world;
+        (1..=nodes).map(move |node| world.arrivals[&(dot, NodeId(node))].since(at))
+    };
+    assert!(!world.sent.contains_key("Rumour Want"), "nothing was so late that it was asked for");
+    (made.into_iter().flat_map(took).max().expect("there were some"), world.sent["Rumour Tell"].1)
+}
+
+#[test]
+fn a_busy_node_tells_seldom_unless_much_waits_or_somebody_does() {
+    let (longest, messages) = under_load(3, 10, false);
+    assert!(longest < ms(60) && messages < 6 * 25, "{longest:?}, {messages} messages");
+    for (filling, is_waited_for) in [(10_000, false), (10, true)] {
+        let (longest, _) = under_load(3, filling, is_waited_for);
+        assert!(longest < ms(20), "{longest:?}");
+    }
+}
+
+#[test]
+fn pauses_of_busy_nodes_don_t_add_up_along_a_tree() {
+    let (longest, _) = under_load(12, 10, false);
+    assert!(longest < ms(80), "{longest:?}");
+}
+
 #[test]
 fn one_slow_node_holds_up_nobody_else() {
     let mut world = World::new(11, 32);

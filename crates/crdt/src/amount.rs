@@ -85,8 +85,8 @@ fn read_text(text: &[u8]) -> Option<Wide> {
         if counted - place > DIGITS_MAX {
             return None;
         }
-        for _ in place..counted {
-            number = number.times_plus(10, 0)?;
+        for from in (place..counted).step_by(DECIMALS) {
+            number = number.times_plus(10u64.pow((counted - from).min(DECIMALS as i64) as u32), 0)?;
         }
     }
     Some(signed(is_negative, number))

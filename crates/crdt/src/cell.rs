@@ -31,7 +31,7 @@ struct Chain {
     has_floor: bool,
 }
 
-type Chains = SmallVec<[Chain; 2]>;
+type Chains = SmallVec<[Chain; 3]>;
 
 impl Chain {
     /// Whether it adds to what is read, where that is the value `on`, or where there is none.
@@ -47,7 +47,7 @@ impl Chain {
 
 fn chains(elements: &[Element]) -> Chains {
     let mut chains = Chains::new();
-    for element in elements {
+    for element in elements.iter().filter(|element| element.is_counted()) {
         let Said { life, what: What::Counted(counted) } = element.said() else { continue };
         let has_floor = !counted.is_live();
         let Some(chain) = chains.iter_mut().find(|chain| chain.counted.chain == counted.chain) else {
@@ -74,6 +74,9 @@ pub(crate) fn is_remains(elements: &[Element]) -> bool {
 
 /// Whether nothing is left to be read.
 pub(crate) fn is_empty(elements: &[Element]) -> bool {
+    if !elements.iter().any(Element::has_floor) {
+        return elements.is_empty();
+    }
     elements.iter().all(Element::is_counted) && !chains(elements).iter().any(|chain| chain.counted.is_live())
 }
 
@@ -81,7 +84,8 @@ pub(crate) fn is_empty(elements: &[Element]) -> bool {
 fn newest(elements: &[Element]) -> Option<(Written<'_>, Life)> {
     let mut newest: Option<(Written<'_>, Life)> = None;
     for element in elements {
-        let Said { life, what: What::Written(written) } = element.said() else { continue };
+        let Some(written) = element.written() else { continue };
+        let life = element.life();
         newest = match newest {
             Some((known, _)) if known.stamp > written.stamp => continue,
             // The same value with two dots: its life was set on two sides at once.
@@ -95,10 +99,8 @@ fn newest(elements: &[Element]) -> Option<(Written<'_>, Life)> {
 /// How many values stand beside each other.
 pub(crate) fn values(elements: &[Element]) -> usize {
     let mut stamps: SmallVec<[Stamp; 2]> = SmallVec::new();
-    for element in elements {
-        if let What::Written(written) = element.said().what
-            && !stamps.contains(&written.stamp)
-        {
+    for written in elements.iter().filter_map(Element::written) {
+        if !stamps.contains(&written.stamp) {
             stamps.push(written.stamp);
         }
     }
@@ -107,6 +109,9 @@ pub(crate) fn values(elements: &[Element]) -> usize {
 
 /// How long what is read is to live: the longest that was said of it. What stands beside it unread, older or deleted, has no say.
 pub(crate) fn life(elements: &[Element]) -> Life {
+    if !elements.iter().any(Element::has_life) {
+        return Life::default();
+    }
     if let [one] = elements {
         return one.life();
     }
@@ -119,8 +124,8 @@ pub(crate) fn life(elements: &[Element]) -> Life {
 
 /// Until when a part keeps its key alive: the longest that was said of what isn't deleted.
 pub(crate) fn until(elements: &[Element]) -> Until {
-    if let [one] = elements {
-        return one.life().key;
+    if elements.len() == 1 || !elements.iter().any(Element::has_floor) {
+        return elements.iter().map(|element| element.life().key).max().unwrap_or_default();
     }
     let chains = chains(elements);
     let is_dead = |element: &&Element| match element.said().what {
@@ -136,9 +141,9 @@ pub(crate) fn until(elements: &[Element]) -> Until {
 /// What is read, if there is anything.
 pub(crate) fn value<'a>(elements: &'a [Element], unit: Unit, sketches: Sketches) -> Option<Value<'a>> {
     if let [one] = elements
-        && let Said { life, what: What::Written(written) } = one.said()
+        && let Some(written) = one.written()
     {
-        return Some(Value { bytes: Cow::Borrowed(written.value), life });
+        return Some(Value { bytes: Cow::Borrowed(written.value), life: one.life() });
     }
     let chains = chains(elements);
     let newest = newest(elements);
@@ -158,11 +163,8 @@ pub(crate) fn value<'a>(elements: &'a [Element], unit: Unit, sketches: Sketches)
 /// The newest value, or, if it is a sketch, the union of all that are.
 fn merged<'a>(elements: &'a [Element], newest: Written<'a>, sketches: Sketches) -> Cow<'a, [u8]> {
     let mut others: SmallVec<[Written<'a>; 2]> = SmallVec::new();
-    for element in elements {
-        if let What::Written(written) = element.said().what
-            && written.stamp != newest.stamp
-            && !others.iter().any(|other| other.stamp == written.stamp)
-        {
+    for written in elements.iter().filter_map(Element::written) {
+        if written.stamp != newest.stamp && !others.iter().any(|other| other.stamp == written.stamp) {
             others.push(written);
         }
     }
@@ -257,11 +259,11 @@ pub(crate) fn addition<'a>(
 
 /// What has to be done about floors that others have left of the chains of `own`: they are taken in.
 pub(crate) fn folding<'a>(elements: &[Element], own: &[Origin]) -> Option<Edit<'a>> {
-    let has_floor = |element: &Element| match element.said().what {
+    let is_own_floor = |element: &Element| match element.said().what {
         What::Counted(counted) => !counted.is_live() && own.contains(&counted.chain.origin),
         _ => false,
     };
-    if !elements.iter().any(has_floor) {
+    if !elements.iter().filter(|element| element.has_floor()).any(is_own_floor) {
         return None;
     }
     let mut edit = Edit::default();

@@ -4,7 +4,7 @@
 use crate::cell;
 use crate::element::{Element, Elements, Until};
 use crate::entries::Part;
-use crate::names::{Coming, Hasher, Names};
+use crate::names::{Coming, Hasher, Names, ask_for};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -33,8 +33,22 @@ impl Position {
     }
 }
 
+/// A part of a key, with where it stands: so that its names are hashed once for all that is done to it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Spot<'a> {
+    pub(crate) database: DatabaseId,
+    pub(crate) key: &'a [u8],
+    pub(crate) part: Part<'a>,
+    pub(crate) at: Position,
+}
+
 /// How many stretches of keys have a digest of their own.
 const STRETCH_BITS: u32 = 12;
+
+/// The stretch of the key with this hash.
+fn stretch_of(hash: u64) -> usize {
+    (hash >> (64 - STRETCH_BITS)) as usize
+}
 
 /// One database.
 #[derive(Clone, Debug)]
@@ -232,7 +246,7 @@ impl Accounts {
             bytes += element.heap_bytes();
             digest += Digest { entries: 1, sum: mark(database, at, part, element) };
         }
-        let stretch = &mut self.digests[(at.key() >> (64 - STRETCH_BITS)) as usize];
+        let stretch = &mut self.digests[stretch_of(at.key())];
         if come {
             *stretch += digest;
             self.all += digest;
@@ -290,6 +304,7 @@ impl Data {
 
     /// The first step towards what a key of this hash holds.
     pub(crate) fn coming(&self, hash: u64) -> Option<Coming<'_, Entry>> {
+        self.accounts.digests.get(stretch_of(hash)).into_iter().for_each(ask_for);
         self.keys.coming(hash)
     }
 
@@ -299,16 +314,11 @@ impl Data {
     }
 
     /// Changes the elements of one part.
-    pub(crate) fn edit(
-        &mut self,
-        (hash, key): (u64, &[u8]),
-        (part_hash, part): (u64, Part<'_>),
-        edit: impl FnOnce(&mut Elements),
-    ) {
+    pub(crate) fn edit(&mut self, Spot { key, part, at, .. }: Spot<'_>, edit: impl FnOnce(&mut Elements)) {
         let Self { id, keys, accounts, deadlines } = self;
-        let at = Position::new(hash, part_hash);
+        let hash = at.key();
         let entry = keys.get_or_default(hash, key);
-        let key_bytes = Names::<Entry>::NODE_BYTES + key.len() as u64;
+        let key_bytes = Names::<Entry>::bytes_of(key);
         if entry.is_empty() {
             accounts.memory_bytes += key_bytes;
         }
@@ -327,8 +337,8 @@ impl Data {
                 let collections = entry.collections.get_or_insert_default();
                 let collection = &mut collections[usize::from(part.kind()) - 1];
                 let parts = collection.parts.len();
-                collection.edit(part_hash, part.name(), counted);
-                let part_bytes = Names::<Elements>::NODE_BYTES + part.name().len() as u64;
+                collection.edit(at.part(), part.name(), counted);
+                let part_bytes = Names::<Elements>::bytes_of(part.name());
                 match collection.parts.len().cmp(&parts) {
                     Ordering::Greater => accounts.memory_bytes += part_bytes,
                     Ordering::Less => accounts.memory_bytes -= part_bytes,
@@ -414,15 +424,14 @@ impl Data {
         first: Position,
         last: Position,
     ) -> impl Iterator<Item = (Position, Position, Option<Digest>)> {
-        let stretch_of = |key: u64| key >> (64 - STRETCH_BITS);
         let digests = &self.accounts.digests;
         let stretches =
             (stretch_of(first.key())..=stretch_of(last.key())).take_while(|_| !digests.is_empty());
         stretches.map(move |stretch| {
-            let start = u128::from(stretch) << (128 - STRETCH_BITS);
+            let start = (stretch as u128) << (128 - STRETCH_BITS);
             let end = start | u128::MAX >> STRETCH_BITS;
             let whole = first.0 <= start && end <= last.0;
-            let digest = whole.then(|| digests[stretch as usize]);
+            let digest = whole.then(|| digests[stretch]);
             (Position(start).max(first), Position(end).min(last), digest)
         })
     }
@@ -448,7 +457,7 @@ impl Data {
         for (at, key, part, elements) in self.parts(Position::default(), Position::LAST) {
             base::invariant!("a key stands where its hash says", at.key() == hasher.of(key));
             base::invariant!("elements are in order", elements.is_sorted_by(|a, b| a.dot < b.dot));
-            again.edit((at.key(), key), (at.part(), part), |new| new.extend(elements.iter().cloned()));
+            again.edit(Spot { database: self.id, key, part, at }, |new| new.extend(elements.iter().cloned()));
         }
         base::invariant!("digests add up", again.accounts.all == self.accounts.all);
         let digests = &self.accounts.digests;

@@ -1,8 +1,8 @@
 //! Elements: everything that is kept is a set of them. Each has a dot, which no other ever has, and never changes: to change
 //! something is to remove elements and to add others. So copies agree as soon as they agree on which dots live.
 
+use crate::short::Short;
 use crate::wide::Wide;
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 use base::codec::DecodeError;
 use base::compact::{byte, put_varint, take, varint};
@@ -15,7 +15,7 @@ pub(crate) struct Element {
     /// Its name.
     pub(crate) dot: Dot,
     /// What it says, as [`Said::encode`] writes it.
-    pub(crate) payload: Box<[u8]>,
+    pub(crate) payload: Short,
 }
 
 /// The elements of one part of a key, in the order of their dots.
@@ -139,6 +139,9 @@ const IS_FOREIGN: u8 = 1 << 4;
 const IS_ON_VALUE: u8 = 1 << 5;
 const HAS_FLOOR: u8 = 1 << 6;
 
+/// What most sums take at most.
+const COUNTED_BYTES: usize = 48;
+
 fn put_origin(to: &mut Vec<u8>, origin: Origin) {
     put_varint(to, u64::from(origin.node.0));
     to.extend_from_slice(&origin.start.to_le_bytes());
@@ -156,7 +159,7 @@ fn origin(rest: &mut &[u8]) -> Result<Origin, DecodeError> {
 
 impl<'a> Said<'a> {
     /// Its bytes as those of an element of `of`.
-    pub(crate) fn encode(&self, of: Origin) -> Box<[u8]> {
+    pub(crate) fn encode(&self, of: Origin) -> Short {
         let life = self.life.bits();
         let mut to = Vec::new();
         match &self.what {
@@ -178,6 +181,7 @@ impl<'a> Said<'a> {
             }
             What::Counted(counted) => {
                 let Counted { chain, on, at, total, floor_at, floor } = counted;
+                to.reserve(COUNTED_BYTES);
                 let foreign = if chain.origin == of { 0 } else { IS_FOREIGN };
                 let on_value = if on.is_some() { IS_ON_VALUE } else { 0 };
                 let has_floor = if *floor_at == 0 { 0 } else { HAS_FLOOR };
@@ -199,7 +203,7 @@ impl<'a> Said<'a> {
                 }
             }
         }
-        to.into_boxed_slice()
+        to.into()
     }
 
     /// Reads what [`Said::encode`] wrote for an element of `of`.
@@ -236,6 +240,9 @@ impl Counted {
         let (at, total) = (varint(rest)?, wide(rest)?);
         let (floor_at, floor) =
             if head & HAS_FLOOR == 0 { (0, Wide::ZERO) } else { (varint(rest)?, wide(rest)?) };
+        if at == 0 && floor_at == 0 {
+            return Err(DecodeError::Invalid("a sum of nothing"));
+        }
         Ok(Self { chain, on, at, total, floor_at, floor })
     }
 }
@@ -251,27 +258,47 @@ impl Element {
         Said::decode(&self.payload, self.dot.origin).expect("elements are checked when they come in")
     }
 
+    /// Its first byte, which answers most questions: sums are slow to read.
+    fn head(&self) -> u8 {
+        self.payload.first().copied().unwrap_or(0)
+    }
+
+    /// Whether anything was said of how long it is to live.
+    pub(crate) fn has_life(&self) -> bool {
+        self.head() & (HAS_UNTIL | HAS_DUE) != 0
+    }
+
     /// How long it is to live.
     pub(crate) fn life(&self) -> Life {
-        match self.payload.first() {
-            Some(head) if head & (HAS_UNTIL | HAS_DUE) != 0 => self.said().life,
-            _ => Life::default(),
+        if self.has_life() { self.said().life } else { Life::default() }
+    }
+
+    /// The value that it says was written, if it does.
+    pub(crate) fn written(&self) -> Option<Written<'_>> {
+        match (self.head() & KIND == WRITTEN).then(|| self.said().what)? {
+            What::Written(written) => Some(written),
+            _ => None,
         }
     }
 
     /// Whether it says that something was added.
     pub(crate) fn is_counted(&self) -> bool {
-        self.payload.first().is_some_and(|head| head & KIND == COUNTED)
+        self.head() & KIND == COUNTED
+    }
+
+    /// Whether it says that some of a sum was deleted, or all.
+    pub(crate) fn has_floor(&self) -> bool {
+        self.is_counted() && self.head() & HAS_FLOOR != 0
     }
 
     /// Whether it says nothing but what was deleted of a sum.
     pub(crate) fn is_floor(&self) -> bool {
-        self.is_counted() && matches!(self.said().what, What::Counted(counted) if !counted.is_live())
+        self.has_floor() && matches!(self.said().what, What::Counted(counted) if !counted.is_live())
     }
 
     /// What it takes in memory beside its place.
     pub(crate) fn heap_bytes(&self) -> u64 {
-        self.payload.len() as u64
+        Short::heap_bytes(&self.payload)
     }
 }
 
@@ -284,6 +311,13 @@ mod tests {
 
     fn hex(bytes: &[u8]) -> alloc::string::String {
         bytes.iter().map(|byte| alloc::format!("{byte:02x}")).collect()
+    }
+
+    /// Who looks at the first byte alone would take it for a sum that counts.
+    #[test]
+    fn a_sum_without_an_addition_or_a_floor_is_refused() {
+        assert_eq!(Said::decode(&[COUNTED, 5, 0, 0], A), Err(DecodeError::Invalid("a sum of nothing")));
+        assert!(Said::decode(&[COUNTED, 5, 1, 0], A).is_ok());
     }
 
     #[test]

@@ -3,10 +3,12 @@
 //! the present start can look after them as after its own.
 
 use crate::cell;
+use crate::data::Spot;
 use crate::merge::Touched;
 use crate::repair::bounds;
 use crate::show::Copies;
-use crate::store::{PartName, Store};
+use crate::store::Store;
+use alloc::vec::Vec;
 use base::{Origin, Range};
 
 impl Store {
@@ -29,17 +31,18 @@ impl Store {
     /// Takes in what others have left in a range for this node to take in. They are told: [`Store::take_delta`].
     pub fn fold(&mut self, range: &Range, shown: &mut dyn Copies) {
         base::invariant!("a batch is taken before floors are folded", self.batch.is_none());
-        self.finish(&self.floors(range), shown);
+        self.finish(self.floors(range), shown);
     }
 
-    fn floors(&self, range: &Range) -> Touched {
-        let Some((first, last)) = bounds(range) else { return Touched::new() };
+    fn floors(&self, range: &Range) -> Vec<Touched> {
+        let Some((first, last)) = bounds(range) else { return Vec::new() };
         let parts = self.databases.iter().flat_map(|(id, data)| {
-            data.parts(first, last).map(|(_, key, part, elements)| (*id, key, part, elements))
+            data.parts(first, last)
+                .map(|(at, key, part, elements)| (Spot { database: *id, key, part, at }, elements))
         });
         parts
-            .filter(|(.., elements)| cell::folding(elements, &self.sums_of).is_some())
-            .map(|(database, key, part, _)| (database, key.into(), PartName::of(part)))
+            .filter(|(_, elements)| cell::folding(elements, &self.sums_of).is_some())
+            .map(|(spot, _)| Touched::at(spot))
             .collect()
     }
 }

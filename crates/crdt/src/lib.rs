@@ -44,6 +44,8 @@ mod prefetch;
 mod repair;
 /// The time had run ahead, and is set right.
 mod rewind;
+/// Few bytes without an allocation.
+mod short;
 /// What is visible is written to where commands read it.
 mod show;
 /// The state in pieces, while it changes.

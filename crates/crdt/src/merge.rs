@@ -3,10 +3,10 @@
 
 use crate::batch::VERSION;
 use crate::cell;
-use crate::data::Position;
-use crate::element::{Element, Elements, What};
+use crate::data::{Position, Spot};
+use crate::element::{Element, Elements};
 use crate::entries::{Item, Part, Reader, origin};
-use crate::names::Short;
+use crate::short::Short;
 use crate::show::Copies;
 use crate::store::{Emptied, PartName, Store};
 use alloc::collections::BTreeSet;
@@ -55,8 +55,24 @@ impl fmt::Display for MergeError {
 
 impl core::error::Error for MergeError {}
 
-/// Parts of keys that have changed.
-pub(crate) type Touched = BTreeSet<(DatabaseId, Short, PartName)>;
+/// A part of a key that has changed.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Touched {
+    database: DatabaseId,
+    key: Short,
+    part: PartName,
+    at: Position,
+}
+
+impl Touched {
+    pub(crate) fn at(Spot { database, key, part, at }: Spot<'_>) -> Self {
+        Self { database, key: key.into(), part: PartName::of(part), at }
+    }
+
+    fn spot(&self) -> Spot<'_> {
+        Spot { database: self.database, key: &self.key, part: self.part.part(), at: self.at }
+    }
+}
 
 impl Store {
     /// How far the clock of another node may be ahead: beyond that its changes wait, because they would win over everybody's for so long.
@@ -79,14 +95,13 @@ impl Store {
         if self.knows(dots, &items) {
             return Ok(Merged::Known);
         }
-        self.bring_near(items.iter().filter_map(place_of));
-        let mut touched = Touched::new();
+        let spots: Vec<Spot<'_>> = items.iter().map(|item| self.spot_of(item)).collect();
+        self.bring_near(spots.iter());
+        let mut touched = Vec::with_capacity(items.len());
         let mut emptied = Vec::new();
-        for item in items {
+        for (item, spot) in items.into_iter().zip(spots) {
             match item {
-                Item::Part { database, key, part, gone, new } => {
-                    self.take_in(database, key, part, &gone, new, &mut touched);
-                }
+                Item::Part { gone, new, .. } => self.take_in(spot, &gone, new, &mut touched),
                 Item::Gone { database, key, gone } => self.take_out(database, key, &gone, &mut touched),
                 Item::Clear { database, seen } => {
                     self.empty(database, &seen, &mut touched);
@@ -99,7 +114,7 @@ impl Store {
         }
         self.emptied.extend(emptied);
         self.claim();
-        self.finish(&touched, shown);
+        self.finish(touched, shown);
         Ok(Merged::New)
     }
 
@@ -109,6 +124,15 @@ impl Store {
     /// Those of [`Store::merge`].
     pub fn check_delta(&self, delta: &[u8], now: UnixMillis) -> Result<(), MergeError> {
         self.check_time(read(delta)?.1.iter().flat_map(new_of), now)
+    }
+
+    /// Where an item begins to change something.
+    fn spot_of<'a>(&self, item: &Item<'a>) -> Spot<'a> {
+        match *item {
+            Item::Part { database, key, part, .. } => self.spot(database, key, part),
+            Item::Gone { database, key, .. } => self.spot(database, key, Part::Text),
+            Item::Clear { database, .. } => self.spot(database, &[], Part::Text),
+        }
     }
 
     /// Whether a batch was taken in before. Only its first dot can tell: the others may be known because they were deleted.
@@ -138,11 +162,8 @@ impl Store {
         new: impl Iterator<Item = &'a Element>,
         now: UnixMillis,
     ) -> Result<(), MergeError> {
-        let time = |element: &Element| match element.said().what {
-            What::Written(written) => written.stamp.time >> 16,
-            _ => 0,
-        };
-        let ahead = new.map(time).max().unwrap_or(0).saturating_sub(now.0);
+        let times = new.filter_map(Element::written).map(|written| written.stamp.time >> 16);
+        let ahead = times.max().unwrap_or(0).saturating_sub(now.0);
         if ahead > Self::AHEAD_MS_MAX { Err(MergeError::Ahead(ahead)) } else { Ok(()) }
     }
 
@@ -156,25 +177,20 @@ impl Store {
     /// Elements of a part are gone, others are new, if they are.
     pub(crate) fn take_in(
         &mut self,
-        database: DatabaseId,
-        key: &[u8],
-        part: Part<'_>,
+        spot: Spot<'_>,
         gone: &[Dot],
         mut new: Elements,
-        touched: &mut Touched,
+        touched: &mut Vec<Touched>,
     ) {
-        let position = Position::new(self.hasher.of(key), self.hash_of(part));
-        new.retain(|element| !self.has_seen(database, position, element.dot));
+        new.retain(|element| !self.has_seen(spot.database, spot.at, element.dot));
         self.note_gone(gone);
-        for element in &new {
-            if let What::Written(written) = element.said().what {
-                self.clock = self.clock.max(written.stamp.time);
-            }
+        for written in new.iter().filter_map(Element::written) {
+            self.clock = self.clock.max(written.stamp.time);
         }
-        if self.dropped.contains(&database) {
+        if self.dropped.contains(&spot.database) {
             return;
         }
-        let before = self.elements(database, key, part);
+        let before = self.elements(spot);
         // In a range that was taken an element may be here although its dot wasn't seen.
         new.retain(|element| !before.iter().any(|known| known.dot == element.dot));
         if new.is_empty() && !before.iter().any(|element| gone.contains(&element.dot)) {
@@ -183,7 +199,7 @@ impl Store {
         #[cfg(feature = "bugs")]
         let bugs = self.bugs;
         let mut is_conflict = false;
-        self.edit(database, key, part, |elements| {
+        self.edit(spot, |elements| {
             elements.retain(|element| !gone.contains(&element.dot));
             elements.extend(new);
             #[cfg(feature = "bugs")]
@@ -191,7 +207,7 @@ impl Store {
             is_conflict = elements.len() > 1 && cell::values(elements) > 1;
         });
         self.conflicts += u64::from(is_conflict);
-        touched.insert((database, Short::from_slice(key), PartName::of(part)));
+        touched.push(Touched::at(spot));
     }
 
     /// What was deleted counts as seen, even if it never was: it may still come.
@@ -208,7 +224,7 @@ impl Store {
     }
 
     /// Elements are gone, whichever part they are of.
-    fn take_out(&mut self, database: DatabaseId, key: &[u8], gone: &[Dot], touched: &mut Touched) {
+    fn take_out(&mut self, database: DatabaseId, key: &[u8], gone: &[Dot], touched: &mut Vec<Touched>) {
         self.note_gone(gone);
         let gone: BTreeSet<Dot> = gone.iter().copied().collect();
         self.drop_elements(database, key, |_, element| gone.contains(&element.dot), touched);
@@ -220,7 +236,7 @@ impl Store {
         database: DatabaseId,
         key: &[u8],
         is_gone: impl Fn(Position, &Element) -> bool,
-        touched: &mut Touched,
+        touched: &mut Vec<Touched>,
     ) {
         let hash = self.hasher.of(key);
         let Some(entry) = self.databases.get(&database).and_then(|data| data.get(hash, key)) else { return };
@@ -228,12 +244,12 @@ impl Store {
         let hit = parts.filter(|(at, _, elements)| {
             elements.iter().any(|element| is_gone(Position::new(hash, *at), element))
         });
-        let hit: Vec<_> = hit.map(|(at, part, _)| (Position::new(hash, at), PartName::of(part))).collect();
-        for (at, part) in hit {
-            self.edit(database, key, part.part(), |elements| {
-                elements.retain(|element| !is_gone(at, element));
-            });
-            touched.insert((database, key.into(), part));
+        let known = touched.len();
+        touched.extend(
+            hit.map(|(at, part, _)| Touched::at(Spot { database, key, part, at: Position::new(hash, at) })),
+        );
+        for spot in touched[known..].iter().map(Touched::spot) {
+            self.edit(spot, |elements| elements.retain(|element| !is_gone(spot.at, element)));
         }
     }
 
@@ -243,7 +259,7 @@ impl Store {
         database: DatabaseId,
         (first, last): (Position, Position),
         is_gone: impl Fn(&Element) -> bool,
-        touched: &mut Touched,
+        touched: &mut Vec<Touched>,
     ) {
         let Some(data) = self.databases.get(&database) else { return };
         let mut keys = Vec::new();
@@ -258,7 +274,7 @@ impl Store {
         }
     }
 
-    fn empty(&mut self, database: DatabaseId, seen: &Context, touched: &mut Touched) {
+    fn empty(&mut self, database: DatabaseId, seen: &Context, touched: &mut Vec<Touched>) {
         self.sweep(
             database,
             (Position::default(), Position::LAST),
@@ -288,23 +304,19 @@ impl Store {
     }
 
     /// Everything is in: shows what has changed, and takes in what others have left for this node to take in.
-    pub(crate) fn finish(&mut self, touched: &Touched, shown: &mut dyn Copies) {
-        shown.bring_near(&mut touched.iter().map(|(database, key, _)| (*database, &**key)));
-        for (database, key, part) in touched {
-            if let Some(edit) = cell::folding(self.elements(*database, key, part.part()), &self.sums_of) {
-                self.write(*database, key, part.part(), &edit);
+    pub(crate) fn finish(&mut self, mut touched: Vec<Touched>, shown: &mut dyn Copies) {
+        // The order decides which dots are given to what, so every release that replays a log must keep it.
+        touched.sort_unstable();
+        touched.dedup();
+        shown.bring_near(&mut touched.iter().map(|touched| (touched.database, &*touched.key)));
+        for spot in touched.iter().map(Touched::spot) {
+            if let Some(edit) = cell::folding(self.elements(spot), &self.sums_of) {
+                self.write(spot, &edit);
             }
         }
-        for (database, key, part) in touched {
-            shown.with(*database, &mut |shown| self.show(*database, key, part.part(), shown));
+        for some in touched.chunk_by(|one, other| one.database == other.database) {
+            shown.with(some[0].database, &mut |shown| some.iter().for_each(|it| self.show(it.spot(), shown)));
         }
-    }
-}
-
-fn place_of<'a>(item: &Item<'a>) -> Option<(DatabaseId, &'a [u8])> {
-    match item {
-        Item::Part { database, key, .. } | Item::Gone { database, key, .. } => Some((*database, key)),
-        Item::Clear { .. } => None,
     }
 }
 

@@ -1,15 +1,12 @@
 //! Things that are found by their names and stand in the order of a keyed hash, which is equal on all copies: so any stretch of hashes is a
 //! fair share, and names that are alike don't stand together.
 
+use crate::short::Short;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::hint::black_box;
 use core::ops::RangeInclusive;
+use prefetch_index::prefetch_index;
 use siphasher::sip::SipHasher13;
-use smallvec::SmallVec;
-
-/// Bytes that lie within their owner if they are few: no allocation, and no second wait for memory.
-pub(crate) type Short = SmallVec<[u8; 20]>;
 
 /// Computes hashes under the cluster's secret key, so that nobody can aim at one.
 #[derive(Clone, Debug)]
@@ -30,6 +27,10 @@ impl Hasher {
 const ARRAY_MAX: usize = 128;
 /// How many cells there may be for each array. Hashes that are spread as they should be need a few; those that aren't get longer arrays.
 const CELLS_MAX: usize = 16;
+/// Who walks through an array asks for the node that is so far ahead.
+const NODES_AHEAD: usize = 8;
+/// So many places of an array share a line of the cache.
+const PLACES_OF_A_LINE: usize = 4;
 
 /// An ordered map by extendible hashing (Fagin, Nievergelt, Pippenger and Strong 1979): the upper bits of a hash say in which array it is,
 /// and the bits behind them about where, because hashes are spread evenly. So the memory that a lookup needs can be asked for before, of many
@@ -64,6 +65,18 @@ impl<T> Default for Names<T> {
     }
 }
 
+impl<T> Node<T> {
+    /// Asks for its memory, which lies in up to three lines.
+    #[inline]
+    fn ask_for(&self) {
+        ask_for(&self.name);
+        ask_for(&self.value);
+        ask_for(&self.next);
+        // Its end, where the next one would begin.
+        prefetch_index(core::slice::from_ref(self), 1);
+    }
+}
+
 impl<T> Array<T> {
     /// About where a hash stands.
     fn guess(&self, hash: u64) -> usize {
@@ -89,8 +102,10 @@ impl<T> Array<T> {
 }
 
 impl<T> Names<T> {
-    /// What a name takes in memory beside its bytes, about: its node, the node's place in the order, and two allocations.
-    pub(crate) const NODE_BYTES: u64 = size_of::<Node<T>>() as u64 + 24 + 16;
+    /// What a name takes in memory, about: its node, and the node's place in an array that is two thirds full.
+    pub(crate) fn bytes_of(name: &[u8]) -> u64 {
+        size_of::<Node<T>>() as u64 + 24 + Short::heap_bytes(name)
+    }
 
     pub(crate) fn len(&self) -> usize {
         self.len
@@ -127,7 +142,7 @@ impl<T> Names<T> {
     where
         T: Default,
     {
-        let new = |next| Box::new(Node { name: Short::from_slice(name), value: T::default(), next });
+        let new = |next| Box::new(Node { name: name.into(), value: T::default(), next });
         if self.arrays.is_empty() {
             self.arrays.push(Array { depth: 0, nodes: Vec::new() });
         }
@@ -222,7 +237,11 @@ impl<T> Names<T> {
         });
         let nodes = arrays.flat_map(move |array| {
             let from = array.nodes.partition_point(|(hash, _)| *hash < first);
-            &array.nodes[from..]
+            let rest = &array.nodes[from..];
+            rest.iter().enumerate().map(move |(at, place)| {
+                rest.get(at + NODES_AHEAD).into_iter().for_each(|(_, node)| node.ask_for());
+                place
+            })
         });
         nodes.take_while(move |(hash, _)| *hash <= last).flat_map(|(hash, first)| {
             let nodes = core::iter::successors(Some(first), |node| node.next.as_ref());
@@ -237,8 +256,16 @@ impl<T> Names<T> {
 
     /// The first step of a lookup to come: where the array is.
     pub(crate) fn coming(&self, hash: u64) -> Option<Coming<'_, T>> {
-        Some(Coming { array: self.arrays.get(self.array_of(hash))?, hash })
+        let array = self.arrays.get(self.array_of(hash))?;
+        ask_for(array);
+        Some(Coming { array, hash })
     }
+}
+
+/// Asks for the memory at which this begins, and doesn't wait for it.
+#[inline]
+pub(crate) fn ask_for<T>(it: &T) {
+    prefetch_index(core::slice::from_ref(it), 0);
 }
 
 /// A lookup to come. It finds nothing and changes nothing, and the lookup itself doesn't rely on it: it only brings the memory near, a step
@@ -253,17 +280,23 @@ impl<'a, T> Coming<'a, T> {
     /// The second step: the places where the hash should stand.
     pub(crate) fn places(&self) {
         let guess = self.array.guess(self.hash);
-        // Four of them share a line of the cache.
-        for at in [guess.saturating_sub(4), guess, guess + 4] {
-            black_box(self.array.nodes.get(at).map(|(hash, _)| *hash));
+        for at in [guess.saturating_sub(PLACES_OF_A_LINE), guess, guess + PLACES_OF_A_LINE] {
+            prefetch_index(&self.array.nodes, at);
         }
     }
 
-    /// The third step: what the name stands for, and the length of the name.
+    /// The third step: its node, or the places that will make room for one.
+    pub(crate) fn node(&self) {
+        let (nodes, place) = (&self.array.nodes, self.array.place(self.hash));
+        match nodes.get(place).filter(|(known, _)| *known == self.hash) {
+            Some((_, node)) => node.ask_for(),
+            None => (place..=nodes.len()).step_by(PLACES_OF_A_LINE).for_each(|at| prefetch_index(nodes, at)),
+        }
+    }
+
+    /// The name that has come near, and what it stands for.
     pub(crate) fn value(&self) -> Option<(&'a [u8], &'a T)> {
-        let node = self.array.get(self.hash)?;
-        black_box(node.next.is_some());
-        Some((&node.name, &node.value))
+        self.array.get(self.hash).map(|node| (&*node.name, &node.value))
     }
 }
 
@@ -315,6 +348,7 @@ mod tests {
                 }
                 if let Some(coming) = names.coming(hash) {
                     coming.places();
+                    coming.node();
                     assert_eq!(coming.value().map(|(_, value)| value), model.get(&hash));
                 }
                 if step % 1_000 == 0 {

@@ -1,11 +1,10 @@
 //! Bringing what changes of known keys will look at into the processor's cache, a step at a time for all of them: see `keyspace::prefetch`.
 
-use crate::data::Entry;
-use crate::names::Coming;
+use crate::data::{Entry, Spot};
+use crate::names::{Coming, ask_for};
 use crate::store::Store;
 use alloc::vec::Vec;
 use base::DatabaseId;
-use core::hint::black_box;
 
 /// So many keys fit into the nearer caches together.
 const TOGETHER_MAX: usize = 256;
@@ -21,9 +20,10 @@ impl Store {
         self.databases.get(&database)?.coming(self.hasher.of(key)).map(Prefetch)
     }
 
-    /// Takes all steps for these keys.
-    pub(crate) fn bring_near<'k>(&self, keys: impl Iterator<Item = (DatabaseId, &'k [u8])>) {
-        let coming = keys.take(TOGETHER_MAX).filter_map(|(database, key)| self.prefetch(database, key));
+    /// Takes all steps for these parts' keys.
+    pub(crate) fn bring_near<'k>(&self, spots: impl Iterator<Item = &'k Spot<'k>>) {
+        let first = |spot: &Spot<'_>| self.databases.get(&spot.database)?.coming(spot.at.key()).map(Prefetch);
+        let coming = spots.take(TOGETHER_MAX).filter_map(first);
         let coming: Vec<Prefetch<'_>> = coming.collect();
         coming.iter().for_each(Prefetch::places);
         coming.iter().for_each(Prefetch::entry);
@@ -41,17 +41,15 @@ impl Prefetch<'_> {
     /// The third step: what is there.
     #[inline]
     pub fn entry(&self) {
-        black_box(self.0.value().map(|(name, entry)| (name.len(), entry.text().len())));
+        self.0.node();
     }
 
     /// The fourth step: the key's own name, and what its string says.
     #[inline]
     pub fn elements(&self) {
         if let Some((name, entry)) = self.0.value() {
-            black_box((
-                name.first().copied(),
-                entry.text().first().and_then(|element| element.payload.first().copied()),
-            ));
+            let said = entry.text().first().and_then(|element| element.payload.first());
+            name.first().into_iter().chain(said).for_each(ask_for);
         }
     }
 }

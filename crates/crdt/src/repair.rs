@@ -4,7 +4,7 @@
 use crate::data::Position;
 use crate::element::{Element, Elements};
 use crate::entries::{Item, Reader, Writer};
-use crate::merge::{MergeError, Merged, Touched};
+use crate::merge::{MergeError, Merged};
 use crate::show::Copies;
 use crate::store::Store;
 use alloc::collections::BTreeSet;
@@ -155,20 +155,21 @@ impl Store {
         self.check_time(new(), now)?;
         let theirs: BTreeSet<Dot> = new().map(|element| element.dot).collect();
         let is_gone = |element: &Element| seen.contains(element.dot) && !theirs.contains(&element.dot);
-        let mut touched = Touched::new();
+        let mut touched = Vec::new();
         let databases: Vec<DatabaseId> = self.databases.keys().copied().collect();
         for database in databases {
             self.sweep(database, (first, last), is_gone, &mut touched);
         }
         for (database, key, part, new) in items {
-            let position = Position::new(self.hasher.of(key), self.hash_of(part));
-            if first <= position && position <= last {
-                self.take_in(database, key, part, &[], new, &mut touched);
+            let spot = self.spot(database, key, part);
+            if first <= spot.at && spot.at <= last {
+                self.take_in(spot, &[], new, &mut touched);
             }
         }
         self.take(first, last, &seen);
-        self.finish(&touched, shown);
-        Ok(if touched.is_empty() { Merged::Known } else { Merged::New })
+        let merged = if touched.is_empty() { Merged::Known } else { Merged::New };
+        self.finish(touched, shown);
+        Ok(merged)
     }
 
     /// Whether [`Store::merge_range`] would take in these bytes now. Nothing changes.

@@ -1,7 +1,7 @@
 //! A node's time had run ahead, because its clock was wrong while it heard of no other, and is set right.
 
 use crate::cell::Edit;
-use crate::data::Position;
+use crate::data::{Position, Spot};
 use crate::element::{Counted, Element, Elements, Life, Said, Stamp, Until, What, Written};
 use crate::entries::Part;
 use crate::show::Copies;
@@ -49,7 +49,7 @@ impl Store {
             }
         }
         for (database, key, part) in &late {
-            self.write_as_of(now, latest, *database, key, part.part());
+            self.write_as_of(now, latest, self.spot(*database, key, part.part()));
         }
         let mut again: Vec<(DatabaseId, Box<[u8]>)> =
             late.into_iter().map(|(database, key, _)| (database, key)).collect();
@@ -61,21 +61,14 @@ impl Store {
         for (database, key) in again {
             shown.with(database, &mut |shown| {
                 shown.remove(&key);
-                self.show(database, &key, Part::Text, shown);
+                self.show(self.spot(database, &key, Part::Text), shown);
             });
         }
     }
 
     /// Writes once more what a part holds from beyond `latest`.
-    fn write_as_of(
-        &mut self,
-        now: UnixMillis,
-        latest: u64,
-        database: DatabaseId,
-        key: &[u8],
-        part: Part<'_>,
-    ) {
-        let elements = Elements::from(self.elements(database, key, part));
+    fn write_as_of(&mut self, now: UnixMillis, latest: u64, spot: Spot<'_>) {
+        let elements = Elements::from(self.elements(spot));
         let late = |element: &Element| stamp_of(element).filter(|stamp| stamp.time > latest);
         let mut stamps: BTreeMap<Stamp, Stamp> =
             elements.iter().filter_map(late).map(|stamp| (stamp, stamp)).collect();
@@ -94,6 +87,6 @@ impl Store {
             edit.gone.push(element.dot);
             edit.new.push(Said { life, what });
         }
-        self.write(database, key, part, &edit);
+        self.write(spot, &edit);
     }
 }

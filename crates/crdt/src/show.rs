@@ -3,7 +3,7 @@
 
 use crate::amount::Unit;
 use crate::cell::{self, Value};
-use crate::data::Entry;
+use crate::data::{Entry, Spot};
 use crate::element::{Element, Until};
 use crate::entries::Part;
 use crate::store::{Store, unit_of};
@@ -36,15 +36,16 @@ fn score(value: &Value<'_>) -> f64 {
 
 impl Store {
     /// Shows what has become of one part of a key.
-    pub(crate) fn show(&self, database: DatabaseId, key: &[u8], part: Part<'_>, shown: &mut dyn Database) {
-        let visible = self.entry(database, key).and_then(|entry| Some((entry, entry.kind()?)));
+    pub(crate) fn show(&self, spot: Spot<'_>, shown: &mut dyn Database) {
+        let Spot { key, part, at, .. } = spot;
+        let visible = self.entry_of(spot).and_then(|entry| Some((entry, entry.kind()?)));
         let until = visible.map_or(Until::UNSAID, |(entry, _)| entry.until()).time();
         let Some((entry, kind)) = visible.filter(|_| until.is_none_or(|until| until > shown.now())) else {
             shown.remove(key);
             return;
         };
         let is_done = if kind != Kind::String && shown.kind(key) == Some(kind) {
-            self.show_part(entry.part(self.hash_of(part), part), key, part, kind, shown)
+            self.show_part(entry.part(at.part(), part), key, part, kind, shown)
         } else {
             if kind != Kind::String {
                 shown.remove(key);

@@ -186,7 +186,7 @@ impl Store {
                     let Item::Part { database, key, part, new, .. } = item else {
                         return Err(DecodeError::Invalid("a piece's item"));
                     };
-                    self.edit(database, key, part, |elements| elements.extend(new));
+                    self.edit(self.spot(database, key, part), |elements| elements.extend(new));
                 }
                 Ok(())
             }

@@ -3,10 +3,11 @@
 use crate::amount::Unit;
 use crate::batch::{Batch, Delta};
 use crate::cell::{self, Edit};
-use crate::data::{Data, Entry, Position};
+use crate::data::{Data, Entry, Position, Spot};
 use crate::element::{Element, Elements, Life, Said, Stamp, Until, What, Written};
 use crate::entries::Part;
 use crate::names::Hasher;
+use crate::short::Short;
 use crate::snapshot::Snapshot;
 use crate::taken::Taken;
 use crate::{Sketches, View};
@@ -190,9 +191,15 @@ impl Store {
         self.databases.get(&database)?.get(self.hasher.of(key), key)
     }
 
-    /// Where a part of a key stands among its parts.
-    pub(crate) fn hash_of(&self, part: Part<'_>) -> u64 {
-        if part == Part::Text { 0 } else { self.hasher.of(part.name()) }
+    /// Where a part of a key stands.
+    pub(crate) fn spot<'a>(&self, database: DatabaseId, key: &'a [u8], part: Part<'a>) -> Spot<'a> {
+        let among_parts = if part == Part::Text { 0 } else { self.hasher.of(part.name()) };
+        Spot { database, key, part, at: Position::new(self.hasher.of(key), among_parts) }
+    }
+
+    /// All that the key of a part holds.
+    pub(crate) fn entry_of(&self, spot: Spot<'_>) -> Option<&Entry> {
+        self.databases.get(&spot.database)?.get(spot.at.key(), spot.key)
     }
 
     /// A stamp that is later than all that were seen.
@@ -207,16 +214,16 @@ impl Store {
     }
 
     /// Elements come and go in one part.
-    pub(crate) fn write(&mut self, database: DatabaseId, key: &[u8], part: Part<'_>, edit: &Edit<'_>) {
+    pub(crate) fn write(&mut self, spot: Spot<'_>, edit: &Edit<'_>) {
         if edit.gone.is_empty() && edit.new.is_empty() {
             return;
         }
         let own = self.own;
         let batch = self.batch();
         let new: Elements = edit.new.iter().map(|said| Element::new(batch.dot(own), said)).collect();
-        batch.entries.part((database, key), part, &edit.gone, &new);
+        batch.entries.part((spot.database, spot.key), spot.part, &edit.gone, &new);
         self.forgo(&edit.gone);
-        self.edit(database, key, part, |elements| {
+        self.edit(spot, |elements| {
             elements.retain(|element| !edit.gone.contains(&element.dot));
             elements.extend(new);
         });
@@ -236,19 +243,12 @@ impl Store {
     }
 
     /// Changes the elements of a part. Everything that changes passes here, or through [`Store::forget`].
-    pub(crate) fn edit(
-        &mut self,
-        database: DatabaseId,
-        key: &[u8],
-        part: Part<'_>,
-        edit: impl FnOnce(&mut Elements),
-    ) {
-        let (hash, part_hash) = (self.hasher.of(key), self.hash_of(part));
-        let data = self.databases.entry(database).or_insert_with(|| Data::new(database));
+    pub(crate) fn edit(&mut self, spot: Spot<'_>, edit: impl FnOnce(&mut Elements)) {
+        let data = self.databases.entry(spot.database).or_insert_with(|| Data::new(spot.database));
         if let Some(snapshot) = &mut self.snapshot {
-            snapshot.keep(database, data, Position::new(hash, part_hash));
+            snapshot.keep(spot.database, data, spot.at);
         }
-        data.edit((hash, key), (part_hash, part), edit);
+        data.edit(spot, edit);
     }
 
     /// Everything in a database is gone.
@@ -260,54 +260,41 @@ impl Store {
     }
 
     /// A value takes the place of all that the part held.
-    pub(crate) fn put(
-        &mut self,
-        database: DatabaseId,
-        key: &[u8],
-        part: Part<'_>,
-        (value, life): (&[u8], Life),
-        now: UnixMillis,
-    ) {
+    pub(crate) fn put(&mut self, spot: Spot<'_>, (value, life): (&[u8], Life), now: UnixMillis) {
         let stamp = self.stamp(now);
-        let mut edit = self.removal(self.elements(database, key, part));
+        let mut edit = self.removal(self.elements(spot));
         edit.new.push(Said { life, what: What::Written(Written { stamp, value }) });
-        self.write(database, key, part, &edit);
+        self.write(spot, &edit);
     }
 
     /// Something is added to a string, a field or a score, after which it reads `sum`. Answers how the sum is written.
-    pub(crate) fn add(
-        &mut self,
-        database: DatabaseId,
-        key: &[u8],
-        part: Part<'_>,
-        (sum, life): (&[u8], Life),
-        now: UnixMillis,
-    ) -> Vec<u8> {
-        let unit = unit_of(part);
+    pub(crate) fn add(&mut self, spot: Spot<'_>, (sum, life): (&[u8], Life), now: UnixMillis) -> Vec<u8> {
+        let unit = unit_of(spot.part);
         let dot = Dot { origin: self.own, sequence: self.batch().next() };
-        let elements = self.elements(database, key, part);
+        let elements = self.elements(spot);
         if let Some((edit, shown)) = cell::addition(elements, unit, dot, sum, life) {
-            self.write(database, key, part, &edit);
+            self.write(spot, &edit);
             return shown;
         }
-        self.put(database, key, part, (sum, life), now);
+        self.put(spot, (sum, life), now);
         sum.to_vec()
     }
 
     /// A member comes into a set, or is said to be in it once more: so that it stays, even if somebody takes out at the same time what he
     /// has seen of it.
     pub(crate) fn insert(&mut self, database: DatabaseId, key: &[u8], member: &[u8], until: Until) {
-        let part = Part::Member(member);
-        let mut edit = self.removal(self.elements(database, key, part));
+        let spot = self.spot(database, key, Part::Member(member));
+        let mut edit = self.removal(self.elements(spot));
         edit.new.push(Said { life: Life::of_key(until), what: What::Member });
-        self.write(database, key, part, &edit);
+        self.write(spot, &edit);
     }
 
     /// A part is deleted.
     pub(crate) fn remove(&mut self, database: DatabaseId, key: &[u8], part: Part<'_>) {
-        if !cell::is_remains(self.elements(database, key, part)) {
-            let edit = self.removal(self.elements(database, key, part));
-            self.write(database, key, part, &edit);
+        let spot = self.spot(database, key, part);
+        if !cell::is_remains(self.elements(spot)) {
+            let edit = self.removal(self.elements(spot));
+            self.write(spot, &edit);
         }
     }
 
@@ -333,11 +320,11 @@ impl Store {
         }
         for (part, edit) in edits {
             if edit.new.is_empty() {
-                self.edit(database, key, part.part(), |elements| {
+                self.edit(self.spot(database, key, part.part()), |elements| {
                     elements.retain(|element| !edit.gone.contains(&element.dot));
                 });
             } else {
-                self.write(database, key, part.part(), &edit);
+                self.write(self.spot(database, key, part.part()), &edit);
             }
         }
     }
@@ -358,7 +345,7 @@ impl Store {
         self.batch().entries.clear(database, &seen);
         self.forget(database);
         for (key, part, new) in remains {
-            self.write(database, &key, part.part(), &Edit { new, ..Edit::default() });
+            self.write(self.spot(database, &key, part.part()), &Edit { new, ..Edit::default() });
         }
     }
 
@@ -372,11 +359,13 @@ impl Store {
         for (part, elements) in parts {
             #[cfg(feature = "bugs")]
             if self.bugs.lives_keep_their_dots {
-                self.edit(database, key, part.part(), |elements| crate::bugs::renew(elements, until));
+                self.edit(self.spot(database, key, part.part()), |elements| {
+                    crate::bugs::renew(elements, until)
+                });
                 continue;
             }
             let renewal = cell::renewal(&elements, |life| Life { key: until, ..life });
-            self.write(database, key, part.part(), &renewal);
+            self.write(self.spot(database, key, part.part()), &renewal);
         }
     }
 
@@ -391,18 +380,18 @@ impl Store {
             return;
         };
         let renewal = cell::renewal(&elements, |life| Life { key: until, ..life });
-        self.write(database, key, part.part(), &renewal);
+        self.write(self.spot(database, key, part.part()), &renewal);
     }
 
     /// The field of a hash gets a life of its own.
     pub(crate) fn set_due(&mut self, database: DatabaseId, key: &[u8], field: &[u8], own: Until) {
-        let part = Part::Field(field);
-        let elements = Elements::from(self.elements(database, key, part));
-        self.write(database, key, part, &cell::renewal(&elements, |life| Life { own, ..life }));
+        let spot = self.spot(database, key, Part::Field(field));
+        let elements = Elements::from(self.elements(spot));
+        self.write(spot, &cell::renewal(&elements, |life| Life { own, ..life }));
     }
 
-    pub(crate) fn elements(&self, database: DatabaseId, key: &[u8], part: Part<'_>) -> &[Element] {
-        self.entry(database, key).map_or(&[], |entry| entry.part(self.hash_of(part), part))
+    pub(crate) fn elements(&self, spot: Spot<'_>) -> &[Element] {
+        self.entry_of(spot).map_or(&[], |entry| entry.part(spot.at.part(), spot.part))
     }
 
     fn removal<'a>(&self, elements: &[Element]) -> Edit<'a> {
@@ -424,7 +413,7 @@ pub(crate) fn unit_of(part: Part<'_>) -> Unit {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PartName {
     kind: u8,
-    name: Box<[u8]>,
+    name: Short,
 }
 
 impl PartName {

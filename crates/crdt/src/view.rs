@@ -5,7 +5,7 @@
 //! and what comes all the same changes nothing.
 
 use crate::cell;
-use crate::data::Entry;
+use crate::data::{Entry, Spot};
 use crate::element::{Element, Life, Until};
 use crate::entries::Part;
 use crate::store::Store;
@@ -46,6 +46,10 @@ impl<'a> View<'a> {
         Self { store, database, shown }
     }
 
+    fn spot<'k>(&self, key: &'k [u8], part: Part<'k>) -> Spot<'k> {
+        self.store.spot(self.database, key, part)
+    }
+
     /// How long `key` is to live if it goes on as it is: that it doesn't expire may have been said against others, who gave it a time.
     fn kept_life(&self, key: &[u8]) -> Until {
         let entry = self.shown.expires_at(key).and_then(|_| self.store.entry(self.database, key));
@@ -56,7 +60,7 @@ impl<'a> View<'a> {
     fn kept_due(&self, key: &[u8], field: &[u8]) -> Until {
         let hash = self.shown.hash(key).ok().flatten();
         match hash.and_then(|hash| hash.expires_at(field, self.shown.now())) {
-            Some(_) => cell::life(self.store.elements(self.database, key, Part::Field(field))).own,
+            Some(_) => cell::life(self.store.elements(self.spot(key, Part::Field(field)))).own,
             None => Until::UNSAID,
         }
     }
@@ -74,7 +78,7 @@ impl<'a> View<'a> {
     fn uncover(&mut self, key: &[u8]) {
         let Some(until) = self.store.entry(self.database, key).map(Entry::until) else { return };
         match self.shown.expires_at(key) {
-            None => self.store.show(self.database, key, Part::Text, self.shown),
+            None => self.store.show(self.spot(key, Part::Text), self.shown),
             Some(at) if until.time() != at => {
                 self.store.lengthen(self.database, key, at.map_or(Until::FOREVER, |at| Until(at.0)));
             }
@@ -89,11 +93,15 @@ impl<'a> View<'a> {
         let until = said(self.shown.expires_at(key).flatten());
         let (store, shown) = (&mut *self.store, &*self.shown);
         if let Ok(Some(value)) = shown.string(key) {
-            store.put(database, key, Part::Text, (value, Life::of_key(until)), now);
+            store.put(store.spot(database, key, Part::Text), (value, Life::of_key(until)), now);
         } else if let Ok(Some(hash)) = shown.hash(key) {
             hash.walk(now, &mut |field, value| {
                 let own = said(hash.expires_at(field, now).flatten());
-                store.put(database, key, Part::Field(field), (value, Life { key: until, own }), now);
+                store.put(
+                    store.spot(database, key, Part::Field(field)),
+                    (value, Life { key: until, own }),
+                    now,
+                );
                 true
             });
         } else if let Ok(Some(set)) = shown.set(key) {
@@ -104,7 +112,11 @@ impl<'a> View<'a> {
         } else if let Ok(Some(set)) = shown.sorted_set(key) {
             set.walk(0, base::database::Direction::Forward, &mut |member, score| {
                 let score = score.to_bits().to_le_bytes();
-                store.put(database, key, Part::Scored(member), (&score, Life::of_key(until)), now);
+                store.put(
+                    store.spot(database, key, Part::Scored(member)),
+                    (&score, Life::of_key(until)),
+                    now,
+                );
                 true
             });
         }
@@ -126,7 +138,7 @@ impl<'a> View<'a> {
         let due: Vec<Box<[u8]>> = due.map(|(field, _)| field.into()).collect();
         for field in &due {
             self.store.remove(self.database, key, Part::Field(field));
-            self.store.show(self.database, key, Part::Field(field), self.shown);
+            self.store.show(self.spot(key, Part::Field(field)), self.shown);
         }
         if !due.is_empty() && self.shown.kind(key).is_some() {
             self.shown.notify(EventClass::Hash, "hexpired", key);
@@ -192,17 +204,18 @@ impl Database for View<'_> {
             Expiry::Clear => Until::UNSAID,
             Expiry::Keep => self.kept_life(key),
         };
-        if self.store.entry(self.database, key).is_some_and(Entry::has_collections) {
+        let spot = self.spot(key, Part::Text);
+        if self.store.entry_of(spot).is_some_and(Entry::has_collections) {
             self.store.remove_parts(self.database, key, |part| part != Part::Text);
         }
-        self.store.put(self.database, key, Part::Text, (value, Life::of_key(until)), now);
+        self.store.put(spot, (value, Life::of_key(until)), now);
         self.shown.put_string(key, value, expiry);
     }
 
     fn add_to_string(&mut self, key: &[u8], sum: &[u8]) {
         let until = self.life_of(key);
         let now = self.now();
-        let sum = self.store.add(self.database, key, Part::Text, (sum, Life::of_key(until)), now);
+        let sum = self.store.add(self.spot(key, Part::Text), (sum, Life::of_key(until)), now);
         self.shown.add_to_string(key, &sum);
     }
 
@@ -211,7 +224,7 @@ impl Database for View<'_> {
         let length = self.shown.splice_string(key, offset, part)?;
         if !part.is_empty() {
             let value = self.shown.string(key)?.unwrap_or_default();
-            self.store.put(self.database, key, Part::Text, (value, Life::of_key(until)), now);
+            self.store.put(self.spot(key, Part::Text), (value, Life::of_key(until)), now);
         }
         Ok(length)
     }
@@ -318,7 +331,7 @@ impl Hashes for View<'_> {
                 _ => kept.get(index).copied().unwrap_or_default(),
             };
             let life = Life { key: key_life, own };
-            self.store.put(self.database, key, Part::Field(field), (value, life), now);
+            self.store.put(self.spot(key, Part::Field(field)), (value, life), now);
         }
         let new = self.shown.hash_set(key, fields, expiry)?;
         if matches!(expiry, Expiry::At(_)) {
@@ -336,7 +349,7 @@ impl Hashes for View<'_> {
         }
         let own = self.kept_due(key, field);
         let life = Life { key: self.life_of(key), own };
-        let sum = self.store.add(self.database, key, Part::Field(field), (sum, life), now);
+        let sum = self.store.add(self.spot(key, Part::Field(field)), (sum, life), now);
         self.shown.hash_add(key, field, &sum)
     }
 
@@ -405,7 +418,7 @@ impl SortedSets for View<'_> {
         let now = self.now();
         for (member, score) in members {
             let score = score.to_bits().to_le_bytes();
-            self.store.put(self.database, key, Part::Scored(member), (&score, Life::of_key(until)), now);
+            self.store.put(self.spot(key, Part::Scored(member)), (&score, Life::of_key(until)), now);
         }
         self.shown.sorted_set_put(key, members)
     }
@@ -415,7 +428,7 @@ impl SortedSets for View<'_> {
         let until = self.life_of(key);
         let now = self.now();
         let sum = sum.to_bits().to_le_bytes();
-        let sum = self.store.add(self.database, key, Part::Scored(member), (&sum, Life::of_key(until)), now);
+        let sum = self.store.add(self.spot(key, Part::Scored(member)), (&sum, Life::of_key(until)), now);
         let bits = <[u8; 8]>::try_from(&sum[..]).map(u64::from_le_bytes).expect("a score has eight bytes");
         self.shown.sorted_set_add(key, member, f64::from_bits(bits))
     }

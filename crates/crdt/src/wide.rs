@@ -74,7 +74,7 @@ impl Wide {
     pub(crate) fn divided(self, by: u64) -> (Self, u64) {
         let mut limbs = self.0;
         let mut rest = 0u128;
-        for limb in limbs.iter_mut().rev() {
+        for limb in limbs.iter_mut().rev().skip_while(|limb| **limb == 0) {
             let part = rest << 64 | u128::from(*limb);
             *limb = (part / u128::from(by)) as u64;
             rest = part % u128::from(by);

@@ -44,7 +44,7 @@ fn observer(of: &Store) -> Copy {
     let keys = keys_of(&copy.store);
     for key in keys {
         let mut shown = copy.shown.keyspace.database(DATABASE, copy.shown.now);
-        copy.store.show(DATABASE, &key, crate::entries::Part::Text, &mut shown);
+        copy.store.show(copy.store.spot(DATABASE, &key, crate::entries::Part::Text), &mut shown);
     }
     copy
 }

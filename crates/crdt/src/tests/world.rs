@@ -107,7 +107,7 @@ impl Copy {
             'h' => crate::entries::Part::Field(name.as_bytes()),
             _ => crate::entries::Part::Scored(name.as_bytes()),
         };
-        let elements = self.store.elements(DATABASE, key.as_bytes(), part).iter();
+        let elements = self.store.elements(self.store.spot(DATABASE, key.as_bytes(), part)).iter();
         let newest =
             elements.max_by_key(|element| (element.dot.origin == self.store.own, element.dot.sequence));
         match newest.expect("something was added").said().what {
@@ -311,9 +311,7 @@ impl World {
         for key in super::laws::keys_of(&it.copy.store) {
             let Copy { store, shown } = &mut it.copy;
             store.show(
-                DATABASE,
-                &key,
-                crate::entries::Part::Text,
+                store.spot(DATABASE, &key, crate::entries::Part::Text),
                 &mut shown.keyspace.database(DATABASE, shown.now),
             );
         }

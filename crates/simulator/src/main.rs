@@ -1,7 +1,7 @@
 //! Runs seeds: one (`--seed`), new ones for a while (`soak`), or as many as fit, each twice (`ci`). Whatever is found is
 //! told with the one command that shows it again. It is the only part of the simulator that reads a clock.
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use node::Node;
 use simulator::faults::Style;
 use simulator::run::{self, Outcome};
@@ -57,6 +57,28 @@ struct Span {
     /// The first seed: a number, or a commit's hash. Without it, the time of day is taken.
     #[arg(long)]
     from: Option<Seed>,
+    /// Only the seeds in whose worlds these clients take part.
+    #[arg(long, value_enum)]
+    with: Option<Crew>,
+}
+
+/// Clients that only some worlds have.
+#[derive(Clone, Copy, ValueEnum)]
+enum Crew {
+    /// Those who meet in an available database.
+    Rumours,
+    /// Those who run transactions over several shards.
+    Transactions,
+}
+
+impl Crew {
+    fn is_in(self, seed: u64) -> bool {
+        let parts = run::settings(seed).parts;
+        match self {
+            Crew::Rumours => parts.rumours,
+            Crew::Transactions => parts.appends || parts.spread,
+        }
+    }
 }
 
 fn main() -> ExitCode {
@@ -125,7 +147,7 @@ fn many(span: &Span, twice: bool) -> ExitCode {
     let first = span.from.unwrap_or_else(Seed::of_this_moment).0;
     let (mut seeds, mut size) = (0u64, run::Size::default());
     let (mut longest, mut told) = (Duration::ZERO, started);
-    for seed in in_turn(first) {
+    for seed in in_turn(first).filter(|seed| span.with.is_none_or(|crew| crew.is_in(*seed))) {
         let before = Instant::now();
         let outcome = run::run::<Node>(seed, false);
         if report(seed, None, &outcome) != ExitCode::SUCCESS {

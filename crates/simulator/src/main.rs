@@ -6,6 +6,7 @@ use node::Node;
 use simulator::faults::Style;
 use simulator::run::{self, Outcome};
 use simulator::seed::Seed;
+use simulator::workload::Parts;
 use simulator::world::Settings;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -39,6 +40,9 @@ struct Cli {
     /// paused-leaders, power-losses, replacements, rotten-tails, wrong-clocks.
     #[arg(long, value_parser = style)]
     style: Option<Style>,
+    /// Only these clients take part, beside two plain ones, instead of whom the seed says. Such worlds run faster.
+    #[arg(long, value_enum, global = true)]
+    only: Option<Crew>,
 }
 
 #[derive(Subcommand)]
@@ -57,9 +61,6 @@ struct Span {
     /// The first seed: a number, or a commit's hash. Without it, the time of day is taken.
     #[arg(long)]
     from: Option<Seed>,
-    /// Only the seeds in whose worlds these clients take part.
-    #[arg(long, value_enum)]
-    with: Option<Crew>,
 }
 
 /// Clients that only some worlds have.
@@ -71,22 +72,35 @@ enum Crew {
     Transactions,
 }
 
-impl Crew {
-    fn is_in(self, seed: u64) -> bool {
-        let parts = run::settings(seed).parts;
-        match self {
-            Crew::Rumours => parts.rumours,
-            Crew::Transactions => parts.appends || parts.spread,
-        }
+impl Cli {
+    /// The world of a seed, as far as nothing else is asked for.
+    fn settings(&self, seed: u64) -> Settings {
+        let mut settings = Settings { verbose: self.verbose, overheard: self.client, ..run::settings(seed) };
+        settings.style = self.style.unwrap_or(settings.style);
+        let parts = match self.only {
+            None => return settings,
+            Some(Crew::Rumours) => Parts { rumours: true, ..Parts::default() },
+            Some(Crew::Transactions) => Parts { appends: true, spread: true, ..Parts::default() },
+        };
+        Settings { parts, clients: 2, ..settings }
+    }
+
+    /// The arguments that run this seed's world again.
+    fn again(&self, seed: u64) -> String {
+        let style = Style::ALL.iter().find(|(_, known)| Some(*known) == self.style);
+        let style = style.map(|(name, _)| format!(" --style {name}")).unwrap_or_default();
+        let only = self.only.and_then(|crew| crew.to_possible_value());
+        let only = only.map(|crew| format!(" --only {}", crew.get_name())).unwrap_or_default();
+        format!("cargo run --release -p simulator -- --seed {seed}{style}{only}")
     }
 }
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    match (cli.command, cli.seed) {
-        (Some(Command::Soak(span)), _) => many(&span, false),
-        (Some(Command::Ci(span)), _) => many(&span, true),
-        (None, Some(Seed(seed))) => one(seed, cli.verbose, cli.client, cli.style),
+    match (&cli.command, cli.seed) {
+        (Some(Command::Soak(span)), _) => many(&cli, span, false),
+        (Some(Command::Ci(span)), _) => many(&cli, span, true),
+        (None, Some(Seed(seed))) => one(&cli, seed),
         (None, None) => {
             eprintln!("say which seed to run (--seed N), or soak or ci to run many; --help tells more");
             ExitCode::from(2)
@@ -99,20 +113,17 @@ fn style(name: &str) -> Result<Style, String> {
     found.map(|(_, style)| *style).ok_or_else(|| format!("{name} is no style of worlds"))
 }
 
-fn one(seed: u64, verbose: bool, overheard: Option<usize>, style: Option<Style>) -> ExitCode {
-    let mut settings = Settings { verbose, overheard, ..run::settings(seed) };
-    settings.style = style.unwrap_or(settings.style);
-    let outcome = run::run_world::<Node>(settings);
+fn one(cli: &Cli, seed: u64) -> ExitCode {
+    let outcome = run::run_world::<Node>(cli.settings(seed));
     println!("trace {:016x}", outcome.trace);
-    if verbose {
+    if cli.verbose {
         eprintln!("{}", outcome.size);
     }
-    let style = style.and_then(|style| Style::ALL.iter().find(|(_, known)| *known == style));
-    report(seed, style.map(|(name, _)| *name), &outcome)
+    report(cli, seed, &outcome)
 }
 
-/// Says what was found, if anything was; `style` is what the caller asked for.
-fn report(seed: u64, style: Option<&str>, outcome: &Outcome) -> ExitCode {
+/// Says what was found, if anything was.
+fn report(cli: &Cli, seed: u64, outcome: &Outcome) -> ExitCode {
     if outcome.findings.is_empty() {
         return ExitCode::SUCCESS;
     }
@@ -120,8 +131,7 @@ fn report(seed: u64, style: Option<&str>, outcome: &Outcome) -> ExitCode {
     eprintln!("what went wrong in it, at last:");
     outcome.story.iter().for_each(|line| eprintln!("  {line}"));
     outcome.findings.iter().for_each(|finding| eprintln!("found by {finding}"));
-    let style = style.map(|style| format!(" --style {style}")).unwrap_or_default();
-    eprintln!("to see it again: cargo run --release -p simulator -- --seed {seed}{style} --verbose");
+    eprintln!("to see it again: {} --verbose", cli.again(seed));
     ExitCode::FAILURE
 }
 
@@ -142,22 +152,22 @@ fn in_turn(first: u64) -> impl Iterator<Item = u64> {
 }
 
 #[expect(clippy::disallowed_methods, reason = "how long to go on is the caller's time, not the world's")]
-fn many(span: &Span, twice: bool) -> ExitCode {
+fn many(cli: &Cli, span: &Span, twice: bool) -> ExitCode {
     let started = Instant::now();
     let first = span.from.unwrap_or_else(Seed::of_this_moment).0;
     let (mut seeds, mut size) = (0u64, run::Size::default());
     let (mut longest, mut told) = (Duration::ZERO, started);
-    for seed in in_turn(first).filter(|seed| span.with.is_none_or(|crew| crew.is_in(*seed))) {
+    for seed in in_turn(first) {
         let before = Instant::now();
-        let outcome = run::run::<Node>(seed, false);
-        if report(seed, None, &outcome) != ExitCode::SUCCESS {
+        let outcome = run::run_world::<Node>(cli.settings(seed));
+        if report(cli, seed, &outcome) != ExitCode::SUCCESS {
             return ExitCode::FAILURE;
         }
-        if twice && run::run::<Node>(seed, false).trace != outcome.trace {
+        if twice && run::run_world::<Node>(cli.settings(seed)).trace != outcome.trace {
             eprintln!(
                 "seed {seed} ran differently the second time: something in it isn't drawn from the seed"
             );
-            eprintln!("to see it again: cargo run --release -p simulator -- --seed {seed}, twice");
+            eprintln!("to see it again: {}, twice", cli.again(seed));
             return ExitCode::FAILURE;
         }
         seeds += 1;

@@ -8,16 +8,14 @@ use base::{Duration, Time};
 
 /// Fewer in a round aren't waited for to come again.
 const AWAITED_MIN: usize = 4;
-/// Up to so many, a round costs each of them much: more of them are waited for, and for longer.
-const FEW: usize = 20;
 /// However slow a round is, they aren't waited for longer.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 /// After waiting in vain again and again, so many rounds go without.
 const PAUSE_ROUNDS_MAX: u32 = 256;
 
-/// Who is expected for the next round.
+/// Who is expected for the next round. Up to `FEW`, a round costs each of them so much that more of them are waited for, and twice as long.
 #[derive(Debug, Default)]
-pub(crate) struct Returning {
+pub(crate) struct Returning<const FEW: usize = 0> {
     expected: Option<Expected>,
     /// Whether the round that is under way has waited, and its end will show if that was of use.
     has_waited: bool,
@@ -36,7 +34,7 @@ struct Expected {
     until: Time,
 }
 
-impl Returning {
+impl<const FEW: usize> Returning<FEW> {
     /// A round that took so long has answered so many, and `there` wait for the next.
     pub(crate) fn answered(&mut self, now: Time, took: Duration, answered: usize, there: usize) {
         if std::mem::take(&mut self.has_waited) && answered > 0 {
@@ -94,7 +92,7 @@ mod tests {
     /// Each client asks again some time after its answer, `thinks_us` at most. How many share a round, and how many of a thousand rounds wait.
     fn serve(clients: usize, thinks_us: u64) -> (usize, usize) {
         let time = |us| Time::ZERO + Duration::from_micros(us);
-        let (mut rng, mut returning) = (Rng::new(1), Returning::default());
+        let (mut rng, mut returning) = (Rng::new(1), Returning::<20>::default());
         let mut coming: BinaryHeap<_> = (0..clients).map(|_| Reverse(rng.below(thinks_us))).collect();
         let (mut now, mut there, mut served, mut waits) = (0, 0, 0, 0);
         let come = |coming: &mut BinaryHeap<Reverse<u64>>, now| {

@@ -6,12 +6,15 @@ use base::{Duration, GroupId, Time};
 use std::collections::BTreeSet;
 use storage::Token;
 
+/// Where more share a sync, waiting longer for the rest only keeps clients, engine and disk from working at the same time.
+const FEW: usize = 20;
+
 /// Who keeps an entry open, and for what.
 #[derive(Debug, Default)]
 pub(crate) struct Gathering {
     /// The disk wouldn't begin with another write before it has done this one.
     busy: Option<Token>,
-    returning: Returning,
+    returning: Returning<FEW>,
     groups: BTreeSet<GroupId>,
     /// Operations that were taken since the last write was given, and those before it.
     taken: usize,
@@ -115,7 +118,7 @@ mod tests {
         let waited = (0..10_000).filter(|_| {
             write(&mut gathering, 8);
             let waits = come(&mut gathering, 1);
-            assert_eq!(gathering.due(Time::ZERO + TOOK).contains(&GROUP), waits);
+            assert_eq!(gathering.due(Time::ZERO + TOOK * 2).contains(&GROUP), waits);
             waits
         });
         assert!((30..60).contains(&waited.count()));

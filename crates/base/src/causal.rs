@@ -4,6 +4,9 @@
 //! A dot is used once, ever. So a node counts under a new [`Origin`] after every start: what it had given out without having
 //! it on disk is lost, not given out again. A context keeps gaps apart from what was seen beyond them, because a maximum would claim them,
 //! and what is claimed and isn't there counts as deleted.
+//!
+//! Starts that have a [number](Origin::number) can be *retired*: all their dots count as seen, and the context no longer names them. That a number is
+//! retired is itself a dot, of an origin that each node keeps for this; so it is merged, compared and found missing like any other.
 
 use crate::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use crate::ids::NodeId;
@@ -18,8 +21,50 @@ mod tests;
 pub struct Origin {
     /// The node.
     pub node: NodeId,
-    /// Chosen by chance at each start, so that even a node restored from an old backup takes a new one.
+    /// Chosen by chance at each start, so that even a node restored from an old backup takes a new one. Where its highest byte is zero, the three
+    /// behind that are its number.
     pub start: u64,
+}
+
+/// The greatest number of a start.
+const NUMBER_MAX: u64 = (1 << 24) - 1;
+
+impl Origin {
+    /// A start that is never retired.
+    pub fn unnumbered(node: NodeId, chance: u64) -> Self {
+        Self { node, start: chance | 1 << 63 }
+    }
+
+    /// A start with a number, from 1; nothing once there are no more.
+    pub fn numbered(node: NodeId, number: u64, chance: u32) -> Option<Self> {
+        (1..=NUMBER_MAX).contains(&number).then(|| Self { node, start: number << 32 | u64::from(chance) })
+    }
+
+    /// Its place among the starts of its node, if it has one. Two may have the same, where nothing is known of the first.
+    pub fn number(self) -> Option<u64> {
+        Some(self.start >> 32).filter(|number| (1..=NUMBER_MAX).contains(number))
+    }
+
+    /// Whose dots say which numbers of a node are retired.
+    fn of_retirements(node: NodeId) -> Self {
+        Self { node, start: 0 }
+    }
+}
+
+/// All starts of a node up to a number are over, and whatever they have told anybody was seen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Retirement {
+    /// Whose starts.
+    pub node: NodeId,
+    /// The number of the last, 1 at least.
+    pub through: u64,
+}
+
+impl Retirement {
+    /// Whether this start is among them.
+    pub fn covers(self, origin: Origin) -> bool {
+        origin.node == self.node && origin.number().is_some_and(|number| number <= self.through)
+    }
 }
 
 /// The name of one change.
@@ -45,7 +90,7 @@ pub struct Dots {
 /// Which dots were seen: for each origin all up to some place, and single stretches beyond it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Context {
-    /// For each origin of which something was seen: stretches (first, last) in order, that neither overlap nor touch.
+    /// For each origin of which something was seen: stretches (first, last) in order, that neither overlap nor touch. None that is retired.
     seen: BTreeMap<Origin, Vec<(u64, u64)>>,
 }
 
@@ -62,12 +107,12 @@ impl Context {
 
     /// Whether all of `dots` were seen.
     pub fn contains_all(&self, dots: Dots) -> bool {
-        let Some(stretches) = self.seen.get(&dots.origin) else { return false };
+        let Some(stretches) = self.seen.get(&dots.origin) else { return self.is_retired(dots.origin) };
         let at = stretches.partition_point(|(_, last)| *last < dots.first);
         stretches.get(at).is_some_and(|(first, last)| *first <= dots.first && dots.last <= *last)
     }
 
-    /// Up to where everything of `origin` was seen; 0 if its first change wasn't.
+    /// Up to where everything of `origin` was seen; 0 if its first change wasn't, or if it is retired.
     pub fn through(&self, origin: Origin) -> u64 {
         match self.seen.get(&origin).and_then(|stretches| stretches.first()) {
             Some((1, last)) => *last,
@@ -75,7 +120,7 @@ impl Context {
         }
     }
 
-    /// The newest change of `origin` that was seen, whatever is missing before it; 0 if there is none.
+    /// The newest change of `origin` that was seen, whatever is missing before it; 0 if there is none, or if it is retired.
     pub fn newest(&self, origin: Origin) -> u64 {
         self.seen.get(&origin).and_then(|stretches| stretches.last()).map_or(0, |(_, last)| *last)
     }
@@ -98,7 +143,15 @@ impl Context {
             0 < dots.first && dots.first <= dots.last,
             "dots are counted from 1, and there is one at least"
         );
-        let stretches = self.seen.entry(dots.origin).or_default();
+        let Dots { origin, first, last } = dots;
+        if self.is_retired(origin) {
+            return;
+        }
+        if origin == Origin::of_retirements(origin.node) {
+            let goes = |start: &Origin| start.number().is_some_and(|number| (first..=last).contains(&number));
+            self.seen.retain(|start, _| start.node != origin.node || !goes(start));
+        }
+        let stretches = self.seen.entry(origin).or_default();
         // Those that overlap or touch become one.
         let from = stretches.partition_point(|(_, last)| last.saturating_add(1) < dots.first);
         let to = stretches.partition_point(|(first, _)| *first <= dots.last.saturating_add(1));
@@ -127,7 +180,7 @@ impl Context {
     /// What `other` has seen and this one hasn't, in order.
     pub fn missing(&self, other: &Context) -> Vec<Dots> {
         let mut missing = Vec::new();
-        for Dots { origin, mut first, last } in other.iter() {
+        for Dots { origin, mut first, last } in other.iter().filter(|dots| !self.is_retired(dots.origin)) {
             let own = self.seen.get(&origin).map_or(&[][..], Vec::as_slice);
             let at = own.partition_point(|(_, end)| *end < first);
             for (start, end) in &own[at..] {
@@ -170,6 +223,10 @@ impl Context {
                 both.seen.insert(*origin, common);
             }
         }
+        // Who has retired a start has seen all that the other has of it.
+        for (one, retiring) in [(self, other), (other, self)] {
+            one.iter().filter(|dots| retiring.is_retired(dots.origin)).for_each(|dots| both.insert_all(dots));
+        }
         both
     }
 
@@ -190,9 +247,34 @@ impl Context {
         self.seen.values().map(|stretches| gaps_of(stretches)).sum()
     }
 
-    /// Forgets what was seen of `origin`. Only for one that is retired: nobody will speak of its changes again.
-    pub fn forget(&mut self, origin: Origin) {
-        self.seen.remove(&origin);
+    /// Whether all dots of `origin` count as seen, whichever there are.
+    pub fn is_retired(&self, origin: Origin) -> bool {
+        let of_retirements = Origin::of_retirements(origin.node);
+        origin.number().is_some_and(|sequence| self.contains(Dot { origin: of_retirements, sequence }))
+    }
+
+    /// Whether `origin` is retired, and `starts` were the [origins](Context::origins) of a context that had retired some of its node.
+    pub fn is_retired_among(&self, origin: Origin, starts: &[Origin]) -> bool {
+        self.is_retired(origin) && starts.contains(&Origin::of_retirements(origin.node))
+    }
+
+    /// The greatest number that a start of `node` is known to have had; 0 if none is.
+    pub fn last_number(&self, node: NodeId) -> u64 {
+        let numbers = self.origins().filter(|origin| origin.node == node).filter_map(Origin::number);
+        numbers.fold(self.newest(Origin::of_retirements(node)).min(NUMBER_MAX), u64::max)
+    }
+
+    /// What was seen of the starts that are to be retired, and which of their node are already.
+    pub fn concerned_by(&self, retirement: Retirement) -> Context {
+        let is_concerned =
+            |origin: Origin| retirement.covers(origin) || origin == Origin::of_retirements(retirement.node);
+        let seen = self.seen.iter().filter(|(origin, _)| is_concerned(**origin));
+        Context { seen: seen.map(|(origin, stretches)| (*origin, stretches.clone())).collect() }
+    }
+
+    /// From now on all dots of these starts count as seen.
+    pub fn retire(&mut self, Retirement { node, through }: Retirement) {
+        self.insert_all(Dots { origin: Origin::of_retirements(node), first: 1, last: through });
     }
 }
 
@@ -229,6 +311,21 @@ impl Encode for Origin {
 impl Decode for Origin {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         Ok(Self { node: NodeId(from.u32()?), start: from.u64()? })
+    }
+}
+
+impl Encode for Retirement {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u32(self.node.0);
+        to.u64(self.through);
+    }
+}
+
+impl Decode for Retirement {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let retirement = Self { node: NodeId(from.u32()?), through: from.u64()? };
+        let is_number = (1..=NUMBER_MAX).contains(&retirement.through);
+        if is_number { Ok(retirement) } else { Err(DecodeError::Invalid("the number of a start")) }
     }
 }
 
@@ -298,6 +395,10 @@ impl Decode for Context {
             }
             seen.insert(origin, stretches);
         }
-        Ok(Self { seen })
+        let context = Self { seen };
+        if context.origins().any(|origin| context.is_retired(origin)) {
+            return Err(DecodeError::Invalid("dots of a start that is retired"));
+        }
+        Ok(context)
     }
 }

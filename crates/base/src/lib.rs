@@ -40,7 +40,7 @@ pub mod slot;
 /// Monotonic time and wall-clock time, never read, always given.
 pub mod time;
 
-pub use crate::causal::{Context, Dot, Dots, Origin};
+pub use crate::causal::{Context, Dot, Dots, Origin, Retirement};
 pub use crate::core::{Core, Outbox};
 pub use crate::ids::{DatabaseId, DatabaseIndex, GroupId, NodeId, ReplicaId, SessionId, Slot};
 pub use crate::log::{ConfigChange, Entry, HardState, Index, Membership, Payload, Term};

@@ -28,6 +28,10 @@ pub struct Bugs {
     pub lives_keep_their_dots: bool,
     /// What lies in a range that was taken isn't remembered as known.
     pub ranges_are_forgotten: bool,
+    /// Who hears that starts are retired counts them as seen, whatever it has seen of them.
+    pub retirements_are_believed: bool,
+    /// A start goes on although its number is retired.
+    pub retired_starts_go_on: bool,
 }
 
 impl crate::Store {

@@ -182,8 +182,8 @@ pub(crate) struct Edit<'a> {
     pub(crate) new: SmallVec<[Said<'a>; 1]>,
 }
 
-/// Everything that is there goes. Of what others have counted, and not the starts `own`, a floor stays, until they have heard of it.
-pub(crate) fn removal<'a>(elements: &[Element], own: &[Origin]) -> Edit<'a> {
+/// Everything that is there goes. Of what others have counted, and not the starts that are its own, a floor stays, until they have heard of it.
+pub(crate) fn removal<'a>(elements: &[Element], is_own: impl Fn(Origin) -> bool) -> Edit<'a> {
     let mut edit = Edit::default();
     if !elements.iter().any(Element::is_counted) {
         edit.gone.extend(elements.iter().map(|element| element.dot));
@@ -192,7 +192,7 @@ pub(crate) fn removal<'a>(elements: &[Element], own: &[Origin]) -> Edit<'a> {
     // What is deleted of a chain already is told by who deleted it, and its floor stays until it is folded in. Whatever else still speaks of
     // the chain goes: somebody has given it another life meanwhile, and without the floor it would be read again.
     let chains = chains(elements);
-    let goes = |chain: &Chain| chain.counted.is_live() || own.contains(&chain.counted.chain.origin);
+    let goes = |chain: &Chain| chain.counted.is_live() || is_own(chain.counted.chain.origin);
     let is_gone = |element: &&Element| match element.said().what {
         What::Counted(counted) => {
             counted.is_live()
@@ -201,17 +201,21 @@ pub(crate) fn removal<'a>(elements: &[Element], own: &[Origin]) -> Edit<'a> {
         _ => true,
     };
     edit.gone.extend(elements.iter().filter(is_gone).map(|element| element.dot));
-    edit.new.extend(floors(&chains, own, goes));
+    edit.new.extend(floors(&chains, &is_own, goes));
     edit
 }
 
 /// What must stay of what others have counted, if everything goes.
-pub(crate) fn remains<'a>(elements: &[Element], own: &[Origin]) -> SmallVec<[Said<'a>; 1]> {
-    floors(&chains(elements), own, |_| true)
+pub(crate) fn remains<'a>(elements: &[Element], is_own: impl Fn(Origin) -> bool) -> SmallVec<[Said<'a>; 1]> {
+    floors(&chains(elements), is_own, |_| true)
 }
 
-fn floors<'a>(chains: &[Chain], own: &[Origin], wanted: impl Fn(&Chain) -> bool) -> SmallVec<[Said<'a>; 1]> {
-    let others = chains.iter().filter(|chain| !own.contains(&chain.counted.chain.origin) && wanted(chain));
+fn floors<'a>(
+    chains: &[Chain],
+    is_own: impl Fn(Origin) -> bool,
+    wanted: impl Fn(&Chain) -> bool,
+) -> SmallVec<[Said<'a>; 1]> {
+    let others = chains.iter().filter(|chain| !is_own(chain.counted.chain.origin) && wanted(chain));
     let floor = |Chain { counted, .. }: &Chain| {
         let (floor_at, floor) =
             if counted.is_live() { (counted.at, counted.total) } else { (counted.floor_at, counted.floor) };
@@ -257,10 +261,10 @@ pub(crate) fn addition<'a>(
     Some((edit, unit.write(sum)))
 }
 
-/// What has to be done about floors that others have left of the chains of `own`: they are taken in.
-pub(crate) fn folding<'a>(elements: &[Element], own: &[Origin]) -> Option<Edit<'a>> {
+/// What has to be done about floors that others have left of its own chains: they are taken in.
+pub(crate) fn folding<'a>(elements: &[Element], is_own: impl Fn(Origin) -> bool) -> Option<Edit<'a>> {
     let is_own_floor = |element: &Element| match element.said().what {
-        What::Counted(counted) => !counted.is_live() && own.contains(&counted.chain.origin),
+        What::Counted(counted) => !counted.is_live() && is_own(counted.chain.origin),
         _ => false,
     };
     if !elements.iter().filter(|element| element.has_floor()).any(is_own_floor) {
@@ -268,7 +272,7 @@ pub(crate) fn folding<'a>(elements: &[Element], own: &[Origin]) -> Option<Edit<'
     }
     let mut edit = Edit::default();
     let chains = chains(elements);
-    let mine = chains.iter().filter(|chain| chain.has_floor && own.contains(&chain.counted.chain.origin));
+    let mine = chains.iter().filter(|chain| chain.has_floor && is_own(chain.counted.chain.origin));
     for Chain { counted, life, .. } in mine {
         let of_chain = |element: &&Element| match element.said().what {
             What::Counted(other) => other.chain == counted.chain,

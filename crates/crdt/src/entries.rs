@@ -5,7 +5,7 @@ use crate::element::{Element, Elements, Said, What};
 use alloc::vec::Vec;
 use base::codec::{Decode, DecodeError, Encode, Encoder};
 use base::compact::{byte, put_slice, put_varint, slice, take, varint};
-use base::{Context, DatabaseId, Dot, NodeId, Origin};
+use base::{Context, DatabaseId, Dot, NodeId, Origin, Retirement};
 use bytes::Bytes;
 
 /// A part of what a key holds.
@@ -76,12 +76,15 @@ pub(crate) enum Item<'a> {
     Gone { database: DatabaseId, key: &'a [u8], gone: Gone },
     /// Everything is gone from a database that somebody had seen who had seen this.
     Clear { database: DatabaseId, seen: Context },
+    /// Somebody has retired starts of which he had seen this.
+    Retire { retirement: Retirement, seen: Context },
 }
 
 /// The lowest three bits of an item's first byte: a part's kind, or one of these.
 const KIND: u8 = 7;
 const GONE: u8 = 4;
 const CLEAR: u8 = 5;
+const RETIRE: u8 = 6;
 /// The database, or the key, is another than before, and follows.
 const NEW_DATABASE: u8 = 1 << 3;
 const NEW_KEY: u8 = 1 << 4;
@@ -180,6 +183,14 @@ impl Writer {
         put_slice(&mut self.body, &seen.to_bytes());
     }
 
+    /// Starts are retired of which this was seen.
+    pub(crate) fn retire(&mut self, retirement: Retirement, seen: &Context) {
+        self.open = None;
+        self.body.push(RETIRE);
+        put_slice(&mut self.body, &retirement.to_bytes());
+        put_slice(&mut self.body, &seen.to_bytes());
+    }
+
     fn head(&mut self, kind: u8, database: DatabaseId, key: &[u8]) {
         self.open = None;
         self.body.reserve(ROOM_BYTES);
@@ -251,6 +262,9 @@ impl<'a> Reader<'a> {
             return Ok(None);
         }
         let head = byte(&mut self.rest)?;
+        if head == RETIRE {
+            return Ok(Some(Item::Retire { retirement: self.decoded()?, seen: self.decoded()? }));
+        }
         if head & NEW_DATABASE != 0 {
             self.database = Some(DatabaseId(varint(&mut self.rest)?));
             self.key = None;
@@ -267,12 +281,14 @@ impl<'a> Reader<'a> {
                 Item::Part { database, key: key?, part, gone: self.dots()?, new: self.elements(part)? }
             }
             GONE => Item::Gone { database, key: key?, gone: self.dots()? },
-            CLEAR => {
-                let seen = Context::from_bytes(Bytes::copy_from_slice(slice(&mut self.rest)?))?;
-                Item::Clear { database, seen }
-            }
+            CLEAR => Item::Clear { database, seen: self.decoded()? },
             _ => return Err(DecodeError::Invalid("an item's kind")),
         }))
+    }
+
+    /// What the next slice holds.
+    fn decoded<T: Decode>(&mut self) -> Result<T, DecodeError> {
+        T::from_bytes(Bytes::copy_from_slice(slice(&mut self.rest)?))
     }
 
     fn elements(&mut self, part: Part<'_>) -> Result<Elements, DecodeError> {

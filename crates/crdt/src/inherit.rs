@@ -23,6 +23,11 @@ impl Store {
         self.sums_of.split_last().is_some_and(|(_, others)| others == starts)
     }
 
+    /// Tells the starts whose sums it looks after.
+    pub(crate) fn looks_after(&self) -> impl Fn(Origin) -> bool + Copy {
+        |start| self.sums_of.contains(&start) || self.context.is_retired_among(start, &self.sums_of)
+    }
+
     /// Whether [`Store::fold`] would find something.
     pub fn has_floors(&self, range: &Range) -> bool {
         !self.floors(range).is_empty()
@@ -41,7 +46,7 @@ impl Store {
                 .map(|(at, key, part, elements)| (Spot { database: *id, key, part, at }, elements))
         });
         parts
-            .filter(|(_, elements)| cell::folding(elements, &self.sums_of).is_some())
+            .filter(|(_, elements)| cell::folding(elements, self.looks_after()).is_some())
             .map(|(spot, _)| Touched::at(spot))
             .collect()
     }

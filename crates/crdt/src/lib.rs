@@ -42,6 +42,8 @@ mod names;
 mod prefetch;
 /// Comparing and exchanging ranges.
 mod repair;
+/// Starts that are over leave the context.
+mod retire;
 /// The time had run ahead, and is set right.
 mod rewind;
 /// Few bytes without an allocation.

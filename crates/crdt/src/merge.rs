@@ -104,9 +104,11 @@ impl Store {
                 Item::Part { gone, new, .. } => self.take_in(spot, &gone, new, &mut touched),
                 Item::Gone { database, key, gone } => self.take_out(database, key, &gone, &mut touched),
                 Item::Clear { database, seen } => {
+                    self.beware_of(&seen);
                     self.empty(database, &seen, &mut touched);
                     emptied.push(Emptied { dots, database, seen });
                 }
+                Item::Retire { retirement, seen } => self.hear_retirement(retirement, &seen),
             }
         }
         if emptied.is_empty() {
@@ -126,12 +128,12 @@ impl Store {
         self.check_time(read(delta)?.1.iter().flat_map(new_of), now)
     }
 
-    /// Where an item begins to change something.
+    /// Where an item begins to change something; anywhere, if it is about no key.
     fn spot_of<'a>(&self, item: &Item<'a>) -> Spot<'a> {
         match *item {
             Item::Part { database, key, part, .. } => self.spot(database, key, part),
             Item::Gone { database, key, .. } => self.spot(database, key, Part::Text),
-            Item::Clear { database, .. } => self.spot(database, &[], Part::Text),
+            Item::Clear { .. } | Item::Retire { .. } => self.spot(DatabaseId(0), &[], Part::Text),
         }
     }
 
@@ -310,7 +312,7 @@ impl Store {
         touched.dedup();
         shown.bring_near(&mut touched.iter().map(|touched| (touched.database, &*touched.key)));
         for spot in touched.iter().map(Touched::spot) {
-            if let Some(edit) = cell::folding(self.elements(spot), &self.sums_of) {
+            if let Some(edit) = cell::folding(self.elements(spot), self.looks_after()) {
                 self.write(spot, &edit);
             }
         }

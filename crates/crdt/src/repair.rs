@@ -153,6 +153,7 @@ impl Store {
         let (seen, items) = read(bytes)?;
         let new = || items.iter().flat_map(|(_, _, _, new)| new);
         self.check_time(new(), now)?;
+        self.beware_of(&seen);
         let theirs: BTreeSet<Dot> = new().map(|element| element.dot).collect();
         let is_gone = |element: &Element| seen.contains(element.dot) && !theirs.contains(&element.dot);
         let mut touched = Vec::new();
@@ -181,8 +182,9 @@ impl Store {
     }
 
     /// Another copy, which had seen `seen`, had entries with this digest in a range: if this one has the same now, all that was seen there is
-    /// known here too, as if they had been sent. Whether they are the same.
+    /// known here too, as if they had been sent. Whether they are the same. Afterwards the store may have changes of its own to tell.
     pub fn agree(&mut self, range: &Range, digest: Digest, seen: &Context) -> bool {
+        self.beware_of(seen);
         let is_same = self.digest(range) == digest;
         if is_same && let Some((first, last)) = bounds(range) {
             self.take(first, last, seen);

@@ -208,7 +208,7 @@ impl Store {
         Stamp { time: self.clock, origin: self.own }
     }
 
-    fn batch(&mut self) -> &mut Batch {
+    pub(crate) fn batch(&mut self) -> &mut Batch {
         let (own, context) = (self.own, &self.context);
         self.batch.get_or_insert_with(|| Batch::new(context.newest(own) + 1))
     }
@@ -336,7 +336,7 @@ impl Store {
         for (_, key, part, elements) in data.parts(Position::default(), Position::LAST) {
             gone.extend(elements.iter().map(|element| element.dot));
             if elements.iter().any(Element::is_counted) {
-                let new = cell::remains(elements, &self.sums_of);
+                let new = cell::remains(elements, self.looks_after());
                 remains.push((Box::<[u8]>::from(key), PartName::of(part), new));
             }
         }
@@ -400,7 +400,7 @@ impl Store {
             let gone = elements.iter().map(|element| element.dot).collect();
             return Edit { gone, ..Edit::default() };
         }
-        cell::removal(elements, &self.sums_of)
+        cell::removal(elements, self.looks_after())
     }
 }
 

@@ -22,6 +22,8 @@ mod laws;
 mod plain;
 /// Ranges.
 mod ranges;
+/// Starts that are over.
+mod retirement;
 /// Many copies, compared with what they were asked to do.
 mod world;
 

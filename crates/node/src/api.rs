@@ -290,6 +290,8 @@ pub struct Config {
     pub lease_reads: bool,
     /// How far a node's wall clock may be from the majority's before it neither leads nor expires.
     pub clock_skew_max: Duration,
+    /// After so long nothing is taken to be on its way any more that was told of available databases by a start which is over, or a node that is gone.
+    pub rumour_life_max: Duration,
     /// A group's log is compacted once it is longer than this and than its last snapshot.
     pub log_bytes_max: u64,
     /// With more segments of the log than this, groups that still need the oldest one take snapshots, so that it is freed.
@@ -433,6 +435,7 @@ impl Default for Config {
             clock_drift_permille: 50,
             lease_reads: true,
             clock_skew_max: Duration::from_millis(500),
+            rumour_life_max: Duration::from_secs(60),
             log_bytes_max: 64 << 20,
             log_segments_max: 4,
             log_cache_bytes: 4 << 20,

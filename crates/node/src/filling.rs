@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 /// What is said instead of an answer.
-const FILLING: &str = "LOADING this node is new, and fetches the available databases from the others. Retry in a moment, or ask another node";
+const FILLING: &str = "LOADING this node has just started, and hears from the others what available databases hold. Retry in a moment, or ask another node";
 /// How often it is looked how much is missing, and those are asked who haven't said what they have.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// If nothing comes for so long though others have more, or may, it isn't waited for any more.
@@ -39,7 +39,7 @@ pub(crate) enum Filling {
 
 impl Filling {
     /// Whether this node may answer.
-    pub(crate) fn answers(&self) -> bool {
+    fn answers(&self) -> bool {
         match self {
             Filling::Unknown => false,
             Filling::Lacks(lacks) => lacks.answers,
@@ -66,6 +66,12 @@ pub(crate) struct Lacks {
 impl Node {
     fn own_available(&self) -> Option<&Available> {
         self.replicas.get(self.view.own.0 as usize).and_then(Copy::as_live)?.machine.available.as_deref()
+    }
+
+    /// Whether it has what it must have to answer, and its name.
+    pub(crate) fn answers_for_available(&self) -> bool {
+        let is_held_back = self.spreading.numbering.is_some_and(|it| it.holds_back(self.hub.now));
+        self.spreading.filling.answers() && !is_held_back
     }
 
     /// Looks whether this node may answer for available databases.
@@ -157,7 +163,7 @@ impl Node {
     /// Why a command on an available database can't be answered here, if it can't.
     #[inline]
     pub(crate) fn refusal_for_available(&mut self, slot: u32, spec: &Spec) -> Option<Cow<'static, str>> {
-        let answers = self.spreading.filling.answers() && (spec.is_readonly() || !self.view.removed);
+        let answers = self.answers_for_available() && (spec.is_readonly() || !self.view.removed);
         if answers || !matches!(spec.place, Place::Keys | Place::Script | Place::Cluster) {
             return None;
         }
@@ -179,6 +185,6 @@ impl Node {
 
     /// Why this database can't be used yet, if it can't.
     pub(crate) fn filling_refusal(&self, database: DatabaseId) -> Option<&'static str> {
-        (!self.spreading.filling.answers() && is_available(database)).then_some(FILLING)
+        (!self.answers_for_available() && is_available(database)).then_some(FILLING)
     }
 }

@@ -3,14 +3,14 @@
 //! would leave something of every counter, for ever and on all nodes.
 //!
 //! An heir must know all that the start has ever told anybody (`crdt`). So it waits until nothing of that is on its way any more, and has then
-//! every node say that it has nothing of it which isn't here.
+//! every node say that it has nothing of it which isn't here. Once all have the same of it, the heir retires it (`numbering`).
 
+use crate::api::Config;
 use crate::machine::available::Word;
+use crate::meta::RETIREMENT_VERSION;
 use crate::node::Node;
 use base::{Duration, NodeId, Origin, Range, Time};
 
-/// After so long nothing is on its way any more that was told by a start which is over, or by a node that is gone.
-const QUIET: Duration = Duration::from_secs(60);
 /// How often it is looked whether all nodes have spoken since.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// About so many elements are looked through at a time, or one of so many parts.
@@ -20,16 +20,21 @@ const PARTS_MAX: u64 = 512;
 /// How far a start of this node is with that.
 #[derive(Debug)]
 pub(crate) enum Inheritance {
+    /// This start has no name yet.
+    Unbegun,
     /// Others may have more of starts that are over.
     Open { quiet_at: Time, look_at: Time },
     /// Nobody has, and the log says so. What was deleted before is taken in range by range; these are left.
     Folding(Vec<Range>),
+    /// They are retired once all nodes have said that they lack nothing of them.
+    Retiring { look_at: Time },
 }
 
 impl Inheritance {
     /// A start is over, or others are members now.
-    pub(crate) fn open(now: Time) -> Self {
-        Self::Open { quiet_at: now + QUIET, look_at: now + QUIET }
+    pub(crate) fn open(now: Time, config: &Config) -> Self {
+        let quiet_at = now + config.rumour_life_max;
+        Self::Open { quiet_at, look_at: quiet_at }
     }
 }
 
@@ -42,13 +47,20 @@ impl Node {
                 let quiet_at = *quiet_at;
                 self.finished_starts(quiet_at).and_then(|starts| self.inherit(starts))
             }
-            Inheritance::Open { .. } => None,
             Inheritance::Folding(ranges) => {
                 let range = ranges.pop();
+                if ranges.is_empty() {
+                    self.spreading.inheritance = Inheritance::Retiring { look_at: now };
+                }
                 range
                     .filter(|range| self.own_store().is_some_and(|store| store.has_floors(range)))
                     .map(Word::Fold)
             }
+            Inheritance::Retiring { look_at } if *look_at <= now => {
+                *look_at = now + LOOK_AGAIN;
+                self.retire()
+            }
+            Inheritance::Unbegun | Inheritance::Open { .. } | Inheritance::Retiring { .. } => None,
         };
         if let Some(word) = word {
             self.log_word(&word);
@@ -72,6 +84,20 @@ impl Node {
         // Without available databases nobody speaks of them.
         let is_known = !members.is_empty() && members.iter().filter(|node| **node != me).all(has_no_more);
         is_known.then(|| store.context().origins().filter(is_finished).collect())
+    }
+
+    /// Retires the starts of one node, if all have what this one has of them: so each knows their numbers, too, and can tell the next start.
+    fn retire(&self) -> Option<Word> {
+        let store = self.own_store().filter(|_| self.hub.cluster_version >= RETIREMENT_VERSION)?;
+        let retirement = store.retirable()?;
+        let seen = store.context().concerned_by(retirement);
+        let has_it =
+            |node: &NodeId| self.spreading.known(*node).is_some_and(|known| known.seen.covers(&seen));
+        let is_had = self.view.gossipers.iter().filter(|node| **node != self.hub.me).all(has_it);
+        is_had.then(|| {
+            base::mark!("starts_are_retired");
+            Word::Retire(retirement)
+        })
     }
 
     /// Goes on to what was deleted of these starts, if the log says already whose they are; else that is to be logged.

@@ -93,6 +93,8 @@ mod moving;
 pub mod node;
 /// Followers that want to hear at once what is committed.
 mod notices;
+/// A start of a node takes a number, by which it is retired later.
+mod numbering;
 /// What has changed is offered to who waits for it.
 mod offers;
 /// What a group's log says.

@@ -262,7 +262,7 @@ impl Node {
                 "what this node keeps for itself, its local and available databases, isn't there yet".into(),
             );
         }
-        if !self.spreading.filling.answers() && !self.view.gossipers.is_empty() {
+        if !self.answers_for_available() && !self.view.gossipers.is_empty() {
             reasons.push("what the available databases hold isn't all here yet".into());
         }
         for group in &overview.groups {

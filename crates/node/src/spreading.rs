@@ -10,11 +10,12 @@ use crate::inheritance::Inheritance;
 use crate::machine::available::{Available, Said, Word};
 use crate::meta::Meta;
 use crate::node::{Copy, Node};
+use crate::numbering::Numbering;
 use crate::op::Op;
 use crate::overview::{AvailableOverview, PeerLag};
 use crate::wire::PeerMessage;
 use base::codec::Encode;
-use base::{Context, Digest, Dot, Dots, Duration, NodeId, Origin, Outbox, Range, Term, Time};
+use base::{Context, Digest, Dot, Dots, Duration, NodeId, Outbox, Range, Term, Time};
 use bytes::Bytes;
 use crdt::{MergeError, Store};
 use gossip::{Config, Delta, Effect, Gossip, Input, Known, Source};
@@ -41,6 +42,8 @@ pub(crate) struct Spreading {
     pub(crate) filling: Filling,
     /// Whether it looks after what starts have counted that are over.
     pub(crate) inheritance: Inheritance,
+    /// While this start may still take a number.
+    pub(crate) numbering: Option<Numbering>,
     gossip: Gossip,
     effects: Outbox<Effect>,
     members: Vec<NodeId>,
@@ -104,7 +107,8 @@ impl Spreading {
     pub(crate) fn new(me: NodeId, seed: u64) -> Self {
         Self {
             filling: Filling::default(),
-            inheritance: Inheritance::open(Time::ZERO),
+            inheritance: Inheritance::Unbegun,
+            numbering: None,
             gossip: Gossip::new(Config::new(me, seed)),
             effects: Outbox::new(),
             members: Vec::new(),
@@ -166,11 +170,9 @@ impl Node {
         let has_begun = replica.machine.available.as_deref().is_none_or(Available::has_begun);
         if self.spreading.begun != replica.raft.term() || (!has_begun && replica.is_settled()) {
             self.spreading.begun = replica.raft.term();
-            self.spreading.inheritance = Inheritance::open(now);
-            let origin = Origin { node: self.hub.me, start: self.hub.rng.next_u64() };
-            replica.write(&mut self.hub, Waiter::Nobody, &Op::Word(&Word::Begin(origin).to_bytes()));
-            return;
+            return self.begin_start();
         }
+        self.tend_numbering();
         if !matches!(self.spreading.filling, Filling::Done) {
             self.tend_filling();
         }
@@ -202,7 +204,7 @@ impl Node {
         let data = Data { store: &available.store, backlog_bytes };
         if moved {
             spreading.members.clone_from(&self.view.gossipers);
-            spreading.inheritance = Inheritance::open(now);
+            spreading.inheritance = Inheritance::open(now, &self.hub.config);
             let members = Input::Members(spreading.members.clone());
             spreading.gossip.step(now, members, &data, &mut spreading.effects);
         }
@@ -291,9 +293,14 @@ impl Node {
     /// Gives the own group something to take in, if the disk has room. Never by the lane: a word has no place in a session, and all that came
     /// behind it there would find a gap (seed 101517).
     pub(crate) fn log_word(&mut self, word: &Word) {
-        if let Some(replica) = self.replicas[self.view.own.0 as usize].live()
-            && !self.hub.disk.is_full()
-        {
+        if !self.hub.disk.is_full() {
+            self.write_word(word);
+        }
+    }
+
+    /// The same of one that must not be left out.
+    pub(crate) fn write_word(&mut self, word: &Word) {
+        if let Some(replica) = self.replicas[self.view.own.0 as usize].live() {
             replica.write(&mut self.hub, Waiter::Nobody, &Op::Word(&word.to_bytes()));
         }
     }

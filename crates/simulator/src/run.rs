@@ -118,6 +118,8 @@ pub fn settings(seed: u64) -> Settings {
         nearby_bytes_min: if seed.is_multiple_of(3) { u64::MAX } else { 0 },
         lease_reads: rng.chance(5, 6),
         pipeline_order_strict: rng.chance(1, 5),
+        // Or no start would be retired before the world ends.
+        rumour_life_max: base::Duration::from_secs(1 + seed % 5),
         version: "simulated",
         ..Config::default()
     };

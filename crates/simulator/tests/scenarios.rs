@@ -4,10 +4,11 @@
 
 use base::GroupId;
 use node::Node;
-use simulator::faults::{Fault, OnLeader, Planned};
+use simulator::checkers::rumoured;
+use simulator::faults::{Director, Fault, OnLeader, Planned};
 use simulator::run::{Outcome, run_plan, settings};
 use simulator::workload::Parts;
-use simulator::world::{MILLI, Settings};
+use simulator::world::{MILLI, SECOND, Settings, World};
 
 const SHARD: GroupId = GroupId(1);
 /// The hosts have found together by this time.
@@ -329,4 +330,37 @@ fn a_world_that_waits_for_new_leaders_gets_some() {
     let outcome = simulator::run::run::<Node>(100_074, false);
     assert_eq!(outcome.findings, []);
     assert!(outcome.size.faults > 12, "{}", outcome.size);
+}
+
+/// Two minutes in which nodes fall one after the other, beside cuts. How many starts there were, and of how many a copy spoke at most.
+fn starts_remembered(behaviour: u32) -> (u64, u64) {
+    let parts = Parts { rumours: true, ..Parts::default() };
+    let mut settings = Settings { parts, clients: 1, engines: [].into(), ..world(5) };
+    settings.config.behaviour = behaviour;
+    let plan = (0..40).flat_map(|nth: u64| {
+        let (at, host) = (5_000 + 3_000 * nth, nth as usize % 5);
+        let falls = if nth % 3 == 0 { Fault::PowerLoss(vec![host]) } else { Fault::Kill(vec![host]) };
+        [fault(at, 200, falls), fault(at + 1_500, 300, Fault::CutBetween(host, (host + 2) % 5))]
+    });
+    let mut world: World<Node> = World::new(settings, Director::new(plan.collect()));
+    let mut most = 0;
+    for second in 1..=130 {
+        world.run_until(second * SECOND);
+        for (_, copy) in world.rumoured() {
+            assert!(rumoured::beside(&copy) <= rumoured::BESIDE_MAX, "{:?}", copy.census);
+            most = most.max(copy.census.origins);
+        }
+    }
+    assert_eq!(world.findings(), []);
+    assert_eq!(simulator::checkers::judge(&world.workload.history), []);
+    (world.starts, most)
+}
+
+/// Four lines for each node at most: its retired starts, the present one, the one before, and the first, which had no number.
+#[test]
+fn what_copies_keep_beside_the_data_stays_bounded_over_a_long_run() {
+    let (starts, most) = starts_remembered(node::meta::CLUSTER_VERSION);
+    assert!(starts >= 45 && most <= 4 * 5, "{most} of {starts} starts");
+    let (starts, most) = starts_remembered(4);
+    assert!(most > 4 * 5 + 10, "before version 5 none was retired, which this must see: {most} of {starts}");
 }

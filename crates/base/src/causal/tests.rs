@@ -66,6 +66,68 @@ fn a_context_is_a_set_of_dots() {
     }
 }
 
+fn numbered(number: u64) -> Origin {
+    Origin::numbered(A.node, number, 9).expect("it is a number")
+}
+
+/// All starts that there are in the next test, each with up to four dots.
+fn starts() -> [Origin; 5] {
+    [
+        numbered(1),
+        numbered(2),
+        numbered(3),
+        Origin::unnumbered(A.node, 1 << 32),
+        Origin { node: B.node, ..numbered(1) },
+    ]
+}
+
+#[test]
+fn a_retired_start_is_one_of_which_all_dots_were_seen() {
+    let all = || starts().into_iter().flat_map(|origin| (1..=4).map(move |sequence| dot(origin, sequence)));
+    let set_of = |context: &Context| all().filter(|dot| context.contains(*dot)).collect::<BTreeSet<_>>();
+    let mut rng = Rng::new(2);
+    let mut random = || {
+        let mut context = Context::default();
+        let mut set: BTreeSet<Dot> = all().filter(|_| rng.chance(1, 2)).collect();
+        let retirement = Retirement { node: A.node, through: rng.below(4) };
+        let (before, behind): (Vec<Dot>, Vec<Dot>) = set.iter().partition(|_| rng.chance(1, 2));
+        before.into_iter().for_each(|dot| _ = context.insert(dot));
+        if retirement.through > 0 {
+            context.retire(retirement);
+        }
+        behind.into_iter().for_each(|dot| {
+            context.insert_all(Dots { origin: dot.origin, first: dot.sequence, last: dot.sequence })
+        });
+        set.extend(all().filter(|dot| starts()[..retirement.through as usize].contains(&dot.origin)));
+        assert_eq!(set_of(&context), set);
+        assert!(context.origins().all(|origin| !retirement.covers(origin)), "it isn't named any more");
+        assert!(context.last_number(A.node) >= retirement.through);
+        context
+    };
+    for _ in 0..3_000 {
+        let (a, b) = (random(), random());
+        let least = a.minimum(&b);
+        assert_eq!(set_of(&least), &set_of(&a) & &set_of(&b));
+        assert!(least == b.minimum(&a) && a.covers(&least) && b.covers(&least));
+        let (mut both, mut other_way, mut filled) = (a.clone(), b.clone(), a.clone());
+        both.merge(&b);
+        other_way.merge(&a);
+        a.missing(&b).into_iter().for_each(|dots| filled.insert_all(dots));
+        assert_eq!(set_of(&both), &set_of(&a) | &set_of(&b));
+        assert!(both == other_way && both == filled);
+        assert_eq!(a.covers(&b), a.missing(&b).is_empty());
+        assert_eq!(a.covers(&b), a == both);
+        assert_eq!(Context::from_bytes(both.to_bytes()), Ok(both));
+    }
+}
+
+#[test]
+fn numbers_of_starts_end_before_they_are_taken_for_none() {
+    assert_eq!(numbered(NUMBER_MAX).number(), Some(NUMBER_MAX));
+    assert_eq!(Origin::numbered(A.node, NUMBER_MAX + 1, 9), None);
+    assert_eq!(Origin::unnumbered(A.node, 0).number(), None);
+}
+
 #[test]
 fn the_end_of_all_numbers_is_no_trap() {
     let end = Dots { origin: A, first: u64::MAX - 1, last: u64::MAX };
@@ -120,6 +182,7 @@ fn only_one_spelling_of_a_context_is_read() {
         bytes(&[(A, &[(1, 2), (3, 3)])]),
         bytes(&[(A, &[(5, 6), (1, 2)])]),
         bytes(&[(A, &[(5, u64::MAX), (u64::MAX, u64::MAX)])]),
+        bytes(&[(Origin::of_retirements(A.node), &[(1, 2)]), (numbered(2), &[(1, 1)])]),
         Bytes::from(vec![255, 255, 255, 255]),
     ];
     for bytes in wrong {

@@ -5,7 +5,7 @@ use crate::bugs::Bugs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Runs a case with all rules, and without one of them, when it must fail.
-fn proves(case: fn(Bugs), without: fn(&mut Bugs)) {
+pub(super) fn proves(case: fn(Bugs), without: fn(&mut Bugs)) {
     case(Bugs::default());
     let mut bugs = Bugs::default();
     without(&mut bugs);
@@ -13,7 +13,7 @@ fn proves(case: fn(Bugs), without: fn(&mut Bugs)) {
     assert!(outcome.is_err(), "without the rule nothing goes wrong: the case proves nothing");
 }
 
-fn copies<const N: usize>(bugs: Bugs) -> [Copy; N] {
+pub(super) fn copies<const N: usize>(bugs: Bugs) -> [Copy; N] {
     core::array::from_fn(|index| {
         let mut copy = Copy::new(index as u32 + 1);
         copy.store.bugs = bugs;

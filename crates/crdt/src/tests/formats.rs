@@ -44,6 +44,24 @@ fn the_bytes_of_a_delta_never_change() {
 }
 
 #[test]
+fn the_bytes_of_a_retirement_never_change() {
+    let mut copy = Copy::new(1);
+    copy.store.start(Origin::numbered(NodeId(1), 3, 7).expect("it is a number"));
+    copy.does(&["SET k v"]);
+    copy.store.start(Origin::unnumbered(NodeId(1), 8));
+    copy.store.retire(base::Retirement { node: NodeId(1), through: 3 });
+    let golden = "01 010000000800000000000080 01 01 00
+         06 0c 01000000 0300000000000000
+         24 01000000 010000000700000003000000 01000000 0100000000000000 0200000000000000";
+    let delta = copy.store.take_delta().expect("it is told");
+    assert_eq!(hex(&delta.bytes), golden.split_whitespace().collect::<String>());
+    let golden = "02000000 010000000000000000000000 01000000 0100000000000000 0300000000000000
+         010000000800000000000080 01000000 0100000000000000 0100000000000000";
+    let seen = base::codec::Encode::to_bytes(copy.store.context());
+    assert_eq!(hex(&seen), golden.split_whitespace().collect::<String>());
+}
+
+#[test]
 fn the_bytes_of_a_range_and_of_a_snapshot_never_change() {
     let mut copy = Copy::new(1);
     copy.does(&["SET k v", "HSET h f v"]);

@@ -63,6 +63,8 @@ struct World {
     checked: u64,
     /// How often a node took over the sums of its earlier starts on the way.
     inherited: u64,
+    /// How often it retired some.
+    retired: u64,
     /// The first change of each chain, by the start and the sequence that name it.
     chains: BTreeMap<(u64, u64), usize>,
 }
@@ -248,7 +250,8 @@ impl World {
 impl World {
     fn new(seed: u64) -> Self {
         let node = |node| {
-            let copy = Copy::new(node);
+            let mut copy = Copy::new(node);
+            copy.store.start(Origin::numbered(NodeId(node), node.into(), 0).expect("it is a number"));
             Node { backup: (copy.store.clone(), Known::new()), copy, known: Known::new() }
         };
         let nodes = (1..=4).map(node).collect();
@@ -262,6 +265,7 @@ impl World {
             starts: 100,
             checked: 0,
             inherited: 0,
+            retired: 0,
             chains,
         }
     }
@@ -306,7 +310,9 @@ impl World {
         self.starts += 1;
         let it = &mut self.nodes[node];
         (it.copy.store, it.known) = it.backup.clone();
-        it.copy.store.start(Origin { node: it.copy.store.own.node, start: self.starts });
+        let id = it.copy.store.own.node;
+        let numbered = Origin::numbered(id, self.starts, 0).filter(|_| self.rng.chance(3, 4));
+        it.copy.store.start(numbered.unwrap_or(Origin::unnumbered(id, self.starts)));
         it.copy.shown.keyspace = Keyspace::new(HASH_KEY);
         for key in super::laws::keys_of(&it.copy.store) {
             let Copy { store, shown } = &mut it.copy;
@@ -343,6 +349,16 @@ impl World {
         self.folded(node, own);
     }
 
+    /// A node retires what it has inherited. Whether the others have it isn't asked: they may have been restored since they said so.
+    fn retire(&mut self, node: usize) {
+        let store = &mut self.nodes[node].copy.store;
+        if let Some(retirement) = store.retirable() {
+            store.retire(retirement);
+            self.retired += 1;
+            self.tell(node, Vec::new());
+        }
+    }
+
     fn step(&mut self) {
         // All clocks are equal, and no two changes are made at one time.
         self.nodes.iter_mut().for_each(|node| node.copy.step());
@@ -372,7 +388,10 @@ impl World {
                 }
             }
             18 if self.rng.chance(1, 3) => self.restore(node),
-            20 => self.inherit(node),
+            20 => {
+                self.inherit(node);
+                self.retire(node);
+            }
             _ => {
                 let it = &mut self.nodes[node];
                 it.backup = (it.copy.store.clone(), it.known.clone());
@@ -421,7 +440,7 @@ impl World {
 
 #[test]
 fn copies_show_what_they_have_heard_of_and_in_the_end_all_is_counted() {
-    let (mut checked, mut inherited) = (0, 0);
+    let (mut checked, mut inherited, mut retired) = (0, 0, 0);
     for seed in 0..300 {
         let mut world = World::new(seed);
         (0..150).for_each(|_| world.step());
@@ -429,6 +448,7 @@ fn copies_show_what_they_have_heard_of_and_in_the_end_all_is_counted() {
         (0..4).for_each(|node| world.check(node));
         assert!(world.nodes.windows(2).all(|pair| pair[0].known == pair[1].known));
         (checked, inherited) = (checked + world.checked, inherited + world.inherited);
+        retired += world.retired;
         // Nothing is left for anybody once each start knows that those before it are over.
         (0..4).for_each(|node| world.inherit(node));
         world.heal();
@@ -443,4 +463,5 @@ fn copies_show_what_they_have_heard_of_and_in_the_end_all_is_counted() {
     }
     assert!(checked > 5_000, "{checked}");
     assert!(inherited > 400, "{inherited}");
+    assert!(retired > 200, "{retired}");
 }

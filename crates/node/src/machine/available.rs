@@ -10,7 +10,7 @@ use crate::modes;
 use crate::op::{BadBatch, Evicted, Invocation};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::{Database, EventClasses};
-use base::{Context, DatabaseId, Digest, NodeId, Origin, Range, UnixMillis};
+use base::{Context, DatabaseId, Digest, NodeId, Origin, Range, Retirement, UnixMillis};
 use bytes::Bytes;
 use command::Error;
 use crdt::{Copies, Delta, MergeError, Store};
@@ -38,6 +38,8 @@ pub(crate) enum Word {
     Inherit(Vec<Origin>),
     /// What others have deleted of that in a range is taken in.
     Fold(Range),
+    /// All copies have seen the same of these starts, and needn't name them any more.
+    Retire(Retirement),
     /// Another copy has changed.
     Delta(Bytes),
     /// What lies in a range elsewhere.
@@ -231,6 +233,10 @@ impl Available {
                 self.store.fold(&range, &mut shown);
                 return self.end_batch();
             }
+            Word::Retire(retirement) => {
+                self.store.retire(retirement);
+                return self.end_batch();
+            }
             Word::Delta(delta) => (self.store.merge(&delta, now, &mut shown), delta.len()),
             Word::Range(range, bytes) => {
                 (self.store.merge_range(&range, &bytes, now, &mut shown), bytes.len())
@@ -239,7 +245,7 @@ impl Available {
                 let differs = |(range, digest): &(Range, Digest)| !self.store.agree(range, *digest, &seen);
                 let differing = parts.into_iter().filter(differs).map(|(range, _)| range).collect();
                 self.said.push(Said::Compared(number, differing));
-                return;
+                return self.end_batch();
             }
         };
         self.heard_bytes += bytes as u64;
@@ -367,6 +373,10 @@ impl Encode for Word {
                 to.u8(8);
                 range.encode(to);
             }
+            Word::Retire(retirement) => {
+                to.u8(9);
+                retirement.encode(to);
+            }
         }
     }
 }
@@ -389,6 +399,7 @@ impl Decode for Word {
             6 => Word::Filled,
             7 => Word::Inherit((0..from.u32()?).map(|_| Origin::decode(from)).collect::<Result<_, _>>()?),
             8 => Word::Fold(Range::decode(from)?),
+            9 => Word::Retire(Retirement::decode(from)?),
             _ => return Err(DecodeError::Invalid("what a copy says")),
         })
     }
@@ -492,6 +503,7 @@ mod tests {
                 "07 01000000 03000000 0400000000000000",
             ),
             (Word::Fold(range()), "08 01000000 62 01000000 64"),
+            (Word::Retire(Retirement { node: NodeId(3), through: 4 }), "09 03000000 0400000000000000"),
             (Word::Delta("x".into()), "02 01000000 78"),
             (Word::Range(range(), "x".into()), "03 01000000 62 01000000 64 01000000 78"),
             (

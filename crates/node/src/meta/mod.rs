@@ -34,7 +34,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The version of the cluster's behaviour that this release founds; see [`Meta::version`].
-pub const CLUSTER_VERSION: u32 = LEARNT_VERSION;
+pub const CLUSTER_VERSION: u32 = RETIREMENT_VERSION;
+/// From this version on starts of nodes have numbers, and are retired when they are over.
+pub(crate) const RETIREMENT_VERSION: u32 = 5;
 /// From this version on nodes ask each other whether they have learnt of a change of meta.
 pub(crate) const LEARNT_VERSION: u32 = 4;
 /// From this version on a host may have several engines, and nodes move, lend snapshots and tell of their majorities.

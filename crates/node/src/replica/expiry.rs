@@ -37,6 +37,11 @@ impl Replica {
         self.write_encoded(hub, Waiter::Nobody, None, &bytes);
     }
 
+    /// Nothing is let go before this.
+    pub(crate) fn rest(&mut self, until: Time) {
+        self.rests_until = until;
+    }
+
     /// Whether this node's clock is good enough to remove what has expired. Until then it is only hidden. What a node removes in an available
     /// database is removed everywhere, so there most clocks must be known, too.
     fn may_expire(&self, hub: &Hub) -> bool {

@@ -248,6 +248,68 @@ fn nothing_is_left_of_deleted_counters_whoever_has_counted() {
     assert_eq!(elements(&world), [Some(0); 3]);
 }
 
+/// Node 2 is killed and started, and a client writes as soon as it may.
+fn restart_and_count(world: &mut World) {
+    world.crash(2);
+    world.restart(2);
+    let client = at(world, 2);
+    while world.call(client, "INCR n").starts_with("-LOADING") {
+        world.pass(Duration::from_millis(1));
+    }
+}
+
+/// Every copy kept a line for each start of each node, for ever.
+#[test]
+fn what_copies_remember_of_starts_doesn_t_grow_with_their_number() {
+    let (mut world, clients) = world(3);
+    let origins = |world: &World| [1, 2, 3].map(|node| world.overview(node).available.map(|all| all.origins));
+    world.pass(Duration::from_secs(3));
+    for round in 1..=2 {
+        for _ in 0..10 {
+            // It expires while the node is down, and is the first thing that the node would change.
+            world.call(clients[0], "SET brief v PX 30");
+            world.pass(Duration::from_millis(20));
+            restart_and_count(&mut world);
+        }
+        world.pass(Duration::from_secs(5));
+        assert!(origins(&world).iter().all(|origins| *origins >= Some(11)), "{:?}", origins(&world));
+        world.pass(Duration::from_secs(70));
+        agree(&mut world, &[clients[0], clients[2]], "GET n", &format!("$2\r\n{round}0\r\n"));
+        let all = origins(&world);
+        assert!(
+            all.iter().all(|origins| *origins <= Some(4)),
+            "three present starts, and those of node 2 that are retired: {all:?}"
+        );
+    }
+    let repairs = [1, 2, 3].map(|node| world.overview(node).available.map(|all| all.repairs));
+    assert_eq!(repairs, [Some(0); 3], "it was told like any change");
+    assert_eq!(world.call(clients[0], "DEL n"), ":1\r\n");
+    world.pass(Duration::from_secs(2));
+    assert_eq!(world.overview(3).available.map(|all| all.elements), Some(0));
+}
+
+/// Who is down may be the only one to know which numbers the node has had.
+#[test]
+fn a_start_that_writes_before_all_have_answered_is_never_retired() {
+    let (mut world, clients) = world(3);
+    world.pass(Duration::from_secs(3));
+    world.crash(3);
+    restart_and_count(&mut world);
+    world.restart(3);
+    world.until_ready();
+    restart_and_count(&mut world);
+    world.pass(Duration::from_secs(90));
+    assert_eq!(world.overview(1).available.map(|all| all.origins), Some(2));
+    restart_and_count(&mut world);
+    world.pass(Duration::from_secs(90));
+    assert_eq!(
+        world.overview(1).available.map(|all| all.origins),
+        Some(3),
+        "that one, the retired, the present"
+    );
+    agree(&mut world, &clients[..1], "GET n", "$1\r\n3\r\n");
+}
+
 #[test]
 fn a_write_can_wait_until_others_have_it() {
     let (mut world, clients) = world(3);

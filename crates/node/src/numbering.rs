@@ -79,7 +79,7 @@ impl Node {
     /// From the next entry on changes are those of `origin`. Nothing expires or is evicted before `rests_until`: that would be a change, too.
     fn begin_as(&mut self, origin: Origin, rests_until: Time) {
         if let Some(replica) = self.replicas[self.view.own.0 as usize].live() {
-            replica.rest(rests_until);
+            replica.rest(&mut self.hub, rests_until);
         }
         self.spreading.inheritance = Inheritance::open(self.hub.now, &self.hub.config);
         self.write_word(&Word::Begin(origin));

@@ -339,7 +339,8 @@ fn starts_remembered(behaviour: u32) -> (u64, u64) {
     settings.config.behaviour = behaviour;
     let plan = (0..40).flat_map(|nth: u64| {
         let (at, host) = (5_000 + 3_000 * nth, nth as usize % 5);
-        let falls = if nth % 3 == 0 { Fault::PowerLoss(vec![host]) } else { Fault::Kill(vec![host]) };
+        let falls =
+            if nth.is_multiple_of(3) { Fault::PowerLoss(vec![host]) } else { Fault::Kill(vec![host]) };
         [fault(at, 200, falls), fault(at + 1_500, 300, Fault::CutBetween(host, (host + 2) % 5))]
     });
     let mut world: World<Node> = World::new(settings, Director::new(plan.collect()));
@@ -363,4 +364,12 @@ fn what_copies_keep_beside_the_data_stays_bounded_over_a_long_run() {
     assert!(starts >= 45 && most <= 4 * 5, "{most} of {starts} starts");
     let (starts, most) = starts_remembered(4);
     assert!(most > 4 * 5 + 10, "before version 5 none was retired, which this must see: {most} of {starts}");
+}
+
+/// Seed 2000302: a start took its number while an entry was open, and nobody told its alarm that keys may expire from then on.
+#[test]
+fn a_start_that_has_its_number_is_woken_for_what_expires() {
+    let parts = Parts { rumours: true, ..Parts::default() };
+    let settings = Settings { parts, clients: 2, ..settings(2_000_302) };
+    assert_eq!(simulator::run::run_world::<Node>(settings).findings, []);
 }

@@ -38,8 +38,10 @@ impl Replica {
     }
 
     /// Nothing is let go before this.
-    pub(crate) fn rest(&mut self, until: Time) {
+    pub(crate) fn rest(&mut self, hub: &mut Hub, until: Time) {
         self.rests_until = until;
+        // Its alarm may have to ring sooner.
+        hub.dirty.push(self.group);
     }
 
     /// Whether this node's clock is good enough to remove what has expired. Until then it is only hidden. What a node removes in an available

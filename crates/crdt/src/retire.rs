@@ -51,7 +51,7 @@ impl Store {
     }
 
     /// The present start has a number that is retired elsewhere: this node and all whom it has asked were restored from backups, and somebody
-    /// wasn't. All that it has written would count as deleted, so it is written once more, by a start without a number.
+    /// wasn't. All that it writes would count as deleted, so it goes on without a number, and writes once more what it still has.
     fn begin_anew(&mut self) {
         #[cfg(feature = "bugs")]
         if self.bugs.retired_starts_go_on {

@@ -86,13 +86,16 @@ impl Node {
         is_known.then(|| store.context().origins().filter(is_finished).collect())
     }
 
-    /// Retires the starts of one node, if all have what this one has of them: so each knows their numbers, too, and can tell the next start.
+    /// Retires the starts of one node, if all have what this one has of them, and no more: so each knows their numbers, too, and can tell the next start.
     fn retire(&self) -> Option<Word> {
         let store = self.own_store().filter(|_| self.hub.cluster_version >= RETIREMENT_VERSION)?;
         let retirement = store.retirable()?;
         let seen = store.context().concerned_by(retirement);
-        let has_it =
-            |node: &NodeId| self.spreading.known(*node).is_some_and(|known| known.seen.covers(&seen));
+        let has_it = |node: &NodeId| {
+            self.spreading.known(*node).is_some_and(|known| {
+                known.seen.covers(&seen) && store.context().covers(&known.seen.concerned_by(retirement))
+            })
+        };
         let is_had = self.view.gossipers.iter().filter(|node| **node != self.hub.me).all(has_it);
         is_had.then(|| {
             base::mark!("starts_are_retired");

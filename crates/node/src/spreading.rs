@@ -68,7 +68,13 @@ struct Wait {
     ticket: Ticket,
     copies: usize,
     until: Option<Time>,
-    through: u64,
+    /// The last change that it waits for; sequence 0 if there was none.
+    through: Dot,
+}
+
+/// The last change of the present start.
+fn newest_of(store: &Store) -> Dot {
+    Dot { origin: store.origin(), sequence: store.context().newest(store.origin()) }
 }
 
 /// The data, as gossip sees them.
@@ -343,7 +349,7 @@ impl Node {
                 until = Some(self.hub.now);
             }
         }
-        let through = self.own_store().map_or(0, |store| store.context().newest(store.origin()));
+        let through = self.own_store().map_or_else(Dot::default, newest_of);
         self.spreading.waits.push(Wait { ticket, copies, until, through });
         self.spreading.next_ask = self.hub.now;
         self.answer_waits();
@@ -377,7 +383,12 @@ impl Node {
             return;
         }
         let now = self.hub.now;
-        let Some(origin) = self.own_store().map(Store::origin) else { return };
+        let Some(newest) = self.own_store().map(newest_of) else { return };
+        let origin = newest.origin;
+        // A start that has had to change its name has written everything once more.
+        for wait in self.spreading.waits.iter_mut().filter(|wait| wait.through.origin != origin) {
+            wait.through = newest;
+        }
         let have = |through: u64| {
             let nodes = self
                 .staying()
@@ -389,7 +400,7 @@ impl Node {
         let mut answers = Vec::new();
         let mut waits = Vec::new();
         for wait in &self.spreading.waits {
-            let count = have(wait.through);
+            let count = have(wait.through.sequence);
             if count >= wait.copies || wait.until.is_some_and(|until| until <= now) {
                 answers.push((wait.ticket, count));
             }

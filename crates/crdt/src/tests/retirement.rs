@@ -71,7 +71,7 @@ fn a_newcomer_who_hears_of_a_retirement_doesn_t_take_for_deleted_what_he_lacks()
 
 /// The node was restored from a backup, and so were all whom it asked for a number.
 #[test]
-fn nothing_is_lost_of_a_start_whose_number_turns_out_to_be_retired() {
+fn a_start_whose_number_turns_out_to_be_retired_writes_again_what_it_has() {
     fn case(bugs: Bugs) {
         for hears_by_delta in [false, true] {
             let [mut a, mut b] = copies(bugs);

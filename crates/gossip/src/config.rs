@@ -63,6 +63,8 @@ pub struct Config {
     pub compare_every: Duration,
     /// How often it is with one that has come back, while there are such.
     pub reunite_every: Duration,
+    /// How often ranges are compared at most because something was refused: they may be refused as well.
+    pub refused_every: Duration,
     /// Into how many parts a range is divided.
     pub parts: usize,
     /// How many ranges are compared in one message.
@@ -116,6 +118,7 @@ impl Config {
             message_bytes_max: 1 << 20,
             compare_every: ms(1_000),
             reunite_every: ms(100),
+            refused_every: ms(4_000),
             parts: 8,
             ranges_max: 64,
             small_range_entries: 16,

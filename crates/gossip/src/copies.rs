@@ -44,6 +44,9 @@ pub(crate) struct Copies {
     fetching: Option<Fetching>,
     /// Whether everybody is to be compared with at once.
     ask_all: bool,
+    /// Whether ranges are compared with the next who has more, because something was refused; and when that may be so again.
+    has_refused: bool,
+    refused_again_at: Time,
     /// Of the last request about ranges.
     number: u64,
     repairs: u64,
@@ -79,6 +82,13 @@ impl Copies {
     /// These are to be compared with soon.
     pub fn returned(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         self.returned.extend(nodes);
+    }
+
+    /// Something can't be taken in as it came.
+    pub fn refused(&mut self, config: &Config, now: Time) {
+        if self.refused_again_at <= now {
+            (self.has_refused, self.refused_again_at) = (true, now + config.refused_every);
+        }
     }
 
     /// Says in two numbers what this node has.
@@ -154,7 +164,8 @@ impl Copies {
         let lacks = lacking(source.context(), &theirs.seen);
         let is_unequal = theirs.seen == *source.context() && theirs.all != source.digest(&Range::WHOLE);
         self.known.insert(from, theirs);
-        if is_unequal || source.awaits(&lacks) {
+        let was_refused = !lacks.is_empty() && core::mem::take(&mut self.has_refused);
+        if is_unequal || was_refused || source.awaits(&lacks) {
             self.fetch(from, source);
         }
         lacks

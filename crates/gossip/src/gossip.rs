@@ -33,6 +33,9 @@ pub enum Input {
     },
     /// Somebody waits until others have seen something: ask all of them what they have. [`Gossip::known`] tells.
     Ask,
+    /// Something that was delivered can't be taken in. A change that is refused stays as it is, but what it wrote may have been written anew
+    /// since: then ranges bring it.
+    Refused,
 }
 
 /// What the node is asked to do.
@@ -117,6 +120,7 @@ impl Gossip {
             Input::Compared { number, differing } => {
                 self.copies.compared_here(&self.config, number, &differing, source);
             }
+            Input::Refused => self.copies.refused(&self.config, now),
             Input::Ask => {
                 self.rumours.hurry();
                 self.copies.compare(self.members.alive(), source, out);

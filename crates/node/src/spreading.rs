@@ -253,13 +253,17 @@ impl Node {
 
     /// Another node gossips.
     pub(crate) fn gossip_heard(&mut self, from: NodeId, message: gossip::Message) {
+        self.step_gossip(Input::Message { from, message });
+    }
+
+    /// What follows from an input is carried out later.
+    fn step_gossip(&mut self, input: Input) {
         let (now, at) = (self.hub.now, self.view.own.0 as usize);
         let Some(replica) = self.replicas.get(at).and_then(Copy::as_live) else { return };
         let Some(available) = replica.machine.available.as_deref() else { return };
         let spreading = &mut self.spreading;
         let backlog_bytes = spreading.delivered_bytes.saturating_sub(available.heard_bytes);
         let data = Data { store: &available.store, backlog_bytes };
-        let input = Input::Message { from, message };
         spreading.gossip.step(now, input, &data, &mut spreading.effects);
     }
 
@@ -327,6 +331,7 @@ impl Node {
     fn be_wary(&mut self, why: String) {
         self.spreading.wary_until = Some(self.hub.now + WARY);
         self.complain(why);
+        self.step_gossip(Input::Refused);
     }
 
     fn complain(&mut self, why: String) {
@@ -443,11 +448,7 @@ impl Node {
     }
 
     pub(crate) fn ask_what_others_have(&mut self) {
-        let (now, at) = (self.hub.now, self.view.own.0 as usize);
-        let Some(replica) = self.replicas.get(at).and_then(Copy::as_live) else { return };
-        let Some(available) = replica.machine.available.as_deref() else { return };
-        let data = Data { store: &available.store, backlog_bytes: 0 };
-        self.spreading.gossip.step(now, Input::Ask, &data, &mut self.spreading.effects);
+        self.step_gossip(Input::Ask);
         self.carry_out_gossip();
     }
 

@@ -373,3 +373,12 @@ fn a_start_that_has_its_number_is_woken_for_what_expires() {
     let settings = Settings { parts, clients: 2, ..settings(2_000_302) };
     assert_eq!(simulator::run::run_world::<Node>(settings).findings, []);
 }
+
+/// Seed 3000177: two clocks were years ahead together. What had been written then was written anew, but the changes as such were asked for
+/// and refused for ever.
+#[test]
+fn a_change_from_the_future_is_not_missed_for_ever_once_the_clocks_are_right() {
+    let parts = Parts { rumours: true, ..Parts::default() };
+    let settings = Settings { parts, clients: 2, ..settings(3_000_177) };
+    assert_eq!(simulator::run::run_world::<Node>(settings).findings, []);
+}

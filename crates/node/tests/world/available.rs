@@ -369,6 +369,8 @@ fn what_a_lone_node_wrote_in_the_future_does_not_win_for_ever() {
     agree(&mut world, &clients, "GET k", "$5\r\nearly\r\n");
     assert_eq!(world.call(clients[0], "SET k later"), "+OK\r\n");
     agree(&mut world, &clients, "GET k", "$5\r\nlater\r\n");
+    world.pass(Duration::from_secs(15));
+    assert_eq!(world.call(clients[1], "WAIT 2 1000"), ":2\r\n", "nothing of it is missed for ever");
 }
 
 #[test]

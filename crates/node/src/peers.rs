@@ -419,12 +419,12 @@ impl Node {
         self.meta().map_or(node, |meta| meta.host_of(node))
     }
 
-    /// One member of each other host: engines that read one clock are one witness.
+    /// One member of each other host: engines that read one clock are one witness. Who was removed is none, for its successor may read its clock.
     pub(crate) fn other_hosts(&self) -> impl Iterator<Item = &Peer> {
         let own = self.host_of(self.hub.me);
-        let firsts =
-            self.hub.peers.iter().filter(move |(node, _)| **node != own && self.host_of(**node) == **node);
-        firsts.map(|(_, peer)| peer)
+        let is_removed = |node| self.meta().is_some_and(|meta| meta.is_removed(node));
+        let is_witness = move |node: NodeId| node != own && self.host_of(node) == node && !is_removed(node);
+        self.hub.peers.iter().filter(move |(node, _)| is_witness(**node)).map(|(_, peer)| peer)
     }
 
     /// What the known clocks are worth to this node's own group; `ahead` has them all, its own among them.
@@ -458,20 +458,23 @@ impl Node {
         let mut ahead: Vec<i64> = self.other_hosts().filter_map(|peer| peer.clock_ahead_ms).collect();
         ahead.push(0);
         ahead.sort_unstable();
-        let median = ahead[ahead.len() / 2];
+        // Of two in the middle the earlier: a shard's time can wait, but never go back.
+        let (median, later) = (ahead[(ahead.len() - 1) / 2], ahead[ahead.len() / 2]);
         let bound = self.hub.config.clock_skew_max.as_millis() as i64;
         // Of two clocks nobody can say which is off.
         let off = ahead.len() > 2 && median.abs() > bound;
         #[cfg(feature = "bugs")]
         let off = off && !self.hub.config.bugs.trusts_any_clock;
-        self.weigh_clocks(&ahead, if off { median } else { 0 }, bound);
+        // Half against half is as one against one: nobody is corrected.
+        let is_tie = later - median > bound;
+        self.weigh_clocks(&ahead, if off && !is_tie { median } else { 0 }, bound);
         // But while a third isn't heard, the one that is far ahead must not lead: a shard's time never goes back, and what has expired is gone.
         let is_hasty =
             ahead.len() == 2 && self.other_hosts().count() > 1 && ahead[0] < -(CLOCK_GROSS_MS as i64);
         let (off, median, whose) = if is_hasty {
             (true, ahead[0], "the only other one that it has heard")
         } else {
-            (off, median, "the majority's")
+            (off, median, if is_tie { "those of half of the nodes" } else { "the majority's" })
         };
         if off != self.hub.clock_off {
             self.hub.clock_off = off;

@@ -151,3 +151,51 @@ fn who_has_heard_no_other_clock_is_not_elected() {
     world.pass(Duration::from_secs(10));
     assert_eq!(world.call(client, &format!("EXISTS {}", keys.join(" "))), ":100\r\n");
 }
+
+const DAY_MS: u64 = 86_400_000;
+
+/// Whether a node has ever taken its clock for wrong.
+fn was_off(world: &mut World, node: u32) -> bool {
+    world.member(node).notes.iter().any(|(_, text)| text.contains("hands its leaderships over"))
+}
+
+/// Seed 3000177: a machine with a clock years ahead was replaced, and the removed node, whose copies were still needed, counted as a witness beside
+/// the new one. The two right clocks were taken for wrong, no shard's time went on, and keys that were written meanwhile ended too early.
+#[test]
+fn the_clock_of_a_removed_node_outvotes_nobody() {
+    for wrong_ms in [2 * DAY_MS, 0] {
+        let mut world = World::cluster_with(4, node::Config { shards: 4, ..crate::common::config() });
+        (1..=4).for_each(|node| world.member(node).clock_ahead_ms = DAY_MS);
+        world.pass(Duration::from_secs(3));
+        world.member(3).clock_ahead_ms = wrong_ms;
+        world.pass(Duration::from_secs(3));
+        world.crash(3);
+        world.pass(Duration::from_secs(2));
+        // So it can't take the other's copies over.
+        world.member(4).disk_hangs = true;
+        world.pass(Duration::from_secs(2));
+        let client = world.connect(1);
+        assert_eq!(world.call(client, "SIHAI REMOVE NODE 3"), "+OK\r\n");
+        (1..=2).for_each(|node| world.member(node).notes.clear());
+        world.member(4).clock_ahead_ms = wrong_ms;
+        world.pass(Duration::from_secs(3));
+        assert_eq!([1, 2].map(|node| was_off(&mut world, node)), [false; 2], "{wrong_ms}");
+    }
+}
+
+/// The same seed showed who gave way in a tie: those that were behind. But a shard's time never goes back, and what has expired is gone.
+#[test]
+fn where_half_of_the_clocks_are_ahead_those_give_way() {
+    let mut world = World::cluster_with(4, node::Config { shards: 4, ..crate::common::config() });
+    let client = world.connect(1);
+    for key in 0..20 {
+        assert_eq!(world.call(client, &format!("SET k{key} v EX 3600")), "+OK\r\n");
+    }
+    world.pass(Duration::from_secs(3));
+    for node in [3, 4] {
+        world.member(node).clock_ahead_ms = DAY_MS;
+        world.pass(Duration::from_secs(3));
+    }
+    assert_eq!([1, 2, 3, 4].map(|node| was_off(&mut world, node)), [false, false, true, true]);
+    assert_eq!(world.call(client, "DBSIZE"), ":20\r\n");
+}

@@ -4,6 +4,7 @@
 //! answered when their entry is applied; reads are answered from the applied state under the leader's lease, or after
 //! a round of asking where there is none. A read behind a write of its own lane waits for that write.
 
+use crate::api::Level;
 use crate::blocking::is_nothing;
 use crate::feed::{Fed, Reteller};
 use crate::fetch::Fetch;
@@ -52,6 +53,9 @@ const STUCK: Duration = Duration::from_millis(100);
 
 /// After a refused proposal (leadership is being handed over, or too much waits), for so long nothing expires.
 const REST: Duration = Duration::from_millis(25);
+
+const TAIL_LOST: &str = "this node's log lacks entries that it had acknowledged: its directory is an old copy, or its disk loses \
+    what was synced. They are fetched again. A node that forgets can cost acknowledged writes: replace such a disk, and never put a directory back";
 
 /// One copy of one group.
 #[derive(Debug)]
@@ -413,6 +417,7 @@ impl Replica {
                 }
             }
             Effect::RoleChanged { leader, term, .. } => self.role_changed(hub, leader, term),
+            Effect::TailLost => hub.note(Level::Error, format!("{}: {TAIL_LOST}", self.group)),
             Effect::TailSettled => hub.disk_ops.push(DiskOp::DoubtSettled { group: self.group }),
         }
     }

@@ -119,6 +119,9 @@ pub enum Effect {
     /// The unreadable end of the log is settled: what it may have held is back, or was never committed. Whoever keeps a
     /// note of it on disk may forget it.
     TailSettled,
+    /// The log lacks entries that this replica has acknowledged, though its end was readable. They are fetched again; whoever runs it should
+    /// hear that its disk can't be trusted.
+    TailLost,
 }
 
 /// What a replica is at the moment.

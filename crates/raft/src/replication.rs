@@ -146,8 +146,12 @@ impl Raft {
 
     pub(crate) fn on_heartbeat(&mut self, from: ReplicaId, commit: Index, sent: Time, round: u64) {
         // A leader names no more than it knows this log to have; more than it has, only if its end was lost.
-        if !self.snapshots.is_restoring() && commit <= self.log.last_index() {
-            self.commit_to(commit);
+        if !self.snapshots.is_restoring() {
+            if commit <= self.log.last_index() {
+                self.commit_to(commit);
+            } else {
+                self.tail.found_short();
+            }
         }
         // This promises nothing that a crash could break: a starting voter keeps quiet for as long as the promise to
         // the leader would bind, and whoever elected it has the term on disk.

@@ -24,6 +24,9 @@
 //!
 //! A leader of the same term may still believe that D has what it lost; the query tells it. A late acknowledgement from
 //! before the loss then still counts for the commit of `e`, which is right: until it is settled D votes as if it had it.
+//!
+//! A log can also be short without showing it: its disk was put back to an earlier state. Nothing makes that safe, for votes are forgotten as well. But
+//! a heartbeat that counts on what isn't there gives it away, and from then on the replica is doubtful like any other, and is brought up again.
 
 use crate::config::{Config, DoubtfulTail};
 use crate::message::{Body, VoteAnswer};
@@ -40,6 +43,8 @@ pub(crate) struct Tail {
     /// How far the log is equal to this term's leader's.
     matched: Index,
     is_to_announce: bool,
+    /// A leader has counted on more than the log has, and that is still to be said.
+    is_found_short: bool,
 }
 
 impl Tail {
@@ -47,7 +52,14 @@ impl Tail {
         #[cfg(feature = "bugs")]
         let doubt = doubt.filter(|_| !config.bugs.doubtful_tail_ignored);
         let nonce = Rng::new(config.seed ^ now.as_nanos().rotate_left(32)).next_u64();
-        Self { doubt, nonce, leader_last: None, matched: Index::ZERO, is_to_announce: false }
+        Self {
+            doubt,
+            nonce,
+            leader_last: None,
+            matched: Index::ZERO,
+            is_to_announce: false,
+            is_found_short: false,
+        }
     }
 
     pub(crate) fn is_doubtful(&self) -> bool {
@@ -74,11 +86,25 @@ impl Tail {
         self.matched = self.matched.max(index);
     }
 
+    /// The leader says that more was acknowledged than the log has.
+    pub(crate) fn found_short(&mut self) {
+        if self.doubt.is_none() {
+            base::mark!("raft: a log is shorter than it was");
+            self.doubt = Some(DoubtfulTail { last: None });
+            // No answer from before says how far it must get.
+            (self.nonce, self.leader_last) = (self.nonce.wrapping_add(1), None);
+            (self.is_to_announce, self.is_found_short) = (false, true);
+        }
+    }
+
     pub(crate) fn settle(&mut self) {
         self.is_to_announce |= self.doubt.take().is_some();
     }
 
     pub(crate) fn announce(&mut self, out: &mut Outbox<Effect>) {
+        if core::mem::take(&mut self.is_found_short) {
+            out.push(Effect::TailLost);
+        }
         if core::mem::take(&mut self.is_to_announce) {
             out.push(Effect::TailSettled);
         }

@@ -635,3 +635,28 @@ fn what_was_set_holds_on_all_nodes_at_once() {
         }
     }
 }
+
+/// Its leaders believed that it had what it had acknowledged, and never sent that again: it stayed behind for ever, and nobody said so.
+#[test]
+fn a_node_whose_directory_was_put_back_says_so_and_catches_up() {
+    let _mark = base::marks::expect("raft: a log is shorter than it was");
+    let mut world = World::cluster_with(3, node::Config { shards: 3, ..crate::common::config() });
+    let (client, key) = (world.connect(1), world.key_led_by(1));
+    let old = world.member(3).disk.duplicate("old");
+    for _ in 0..20 {
+        world.call(client, &format!("INCR {key}"));
+    }
+    world.pass(Duration::from_secs(1));
+    world.kill(3);
+    world.member(3).disk = old;
+    world.restart(3);
+    world.until_ready();
+    world.pass(Duration::from_secs(2));
+    let says_so = |(level, text): &(node::api::Level, String)| {
+        *level == node::api::Level::Error && text.contains("an old copy")
+    };
+    assert!(world.member(3).notes.iter().any(says_so), "{:?}", world.member(3).notes);
+    // The one who was put back is half of the majority now.
+    world.crash(2);
+    assert_eq!(world.call(client, &format!("INCR {key}")), ":21\r\n");
+}

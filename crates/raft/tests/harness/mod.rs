@@ -467,6 +467,7 @@ impl World {
             Effect::ReadReady { ticket, index } => self.node(id).reads.push((ticket, Some(index))),
             Effect::ReadRefused { ticket } => self.node(id).reads.push((ticket, None)),
             Effect::RoleChanged { role, term, leader } => self.role_changed(id, role, term, leader),
+            Effect::TailLost => panic!("{id} finds its log short, and no disk here loses anything unseen"),
             Effect::TailSettled => self.node(id).is_tail_settled = true,
         }
     }

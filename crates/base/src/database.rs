@@ -13,6 +13,8 @@ pub mod events;
 pub mod hashes;
 /// Elements in an order.
 pub mod lists;
+/// What is kept with a string, and commands never see.
+pub mod notes;
 /// Distinct members.
 pub mod sets;
 /// Members ordered by score.

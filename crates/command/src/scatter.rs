@@ -195,30 +195,6 @@ pub fn keys_matching(db: &dyn Database, pattern: &[u8]) -> Vec<Vec<u8>> {
     keys
 }
 
-/// One slot's keys, at most `limit` of them, for CLUSTER GETKEYSINSLOT.
-pub fn keys_in_slot(
-    db: &dyn Database,
-    slot: Slot,
-    limit: usize,
-    slot_of: impl Fn(&[u8]) -> Slot,
-) -> Vec<Vec<u8>> {
-    let mut keys = Vec::new();
-    let mut from = ScanPosition { slot, hash: 0 };
-    while keys.len() < limit && from.slot == slot {
-        let page = (limit - keys.len()).min(SCAN_COUNT_MAX);
-        let next = db.scan(from, page, &mut |key, _| {
-            if keys.len() < limit && slot_of(key) == slot {
-                keys.push(key.to_vec());
-            }
-        });
-        match next {
-            Some(next) => from = next,
-            None => break,
-        }
-    }
-    keys
-}
-
 /// Answers keys, from however many shards.
 pub fn reply_keys(reply: &mut Writer<'_>, keys: &[Vec<u8>]) {
     reply.array(keys.len());

@@ -183,10 +183,11 @@ pub(crate) struct Edit<'a> {
 }
 
 /// Everything that is there goes. Of what others have counted, and not the starts that are its own, a floor stays, until they have heard of it.
+#[inline]
 pub(crate) fn removal<'a>(elements: &[Element], is_own: impl Fn(Origin) -> bool) -> Edit<'a> {
     let mut edit = Edit::default();
     if !elements.iter().any(Element::is_counted) {
-        edit.gone.extend(elements.iter().map(|element| element.dot));
+        elements.iter().for_each(|element| edit.gone.push(element.dot));
         return edit;
     }
     // What is deleted of a chain already is told by who deleted it, and its floor stays until it is folded in. Whatever else still speaks of

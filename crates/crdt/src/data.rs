@@ -1,15 +1,17 @@
 //! The elements of one database, by key and part, and what follows from them: digests, deadlines and the memory account. All changes go
-//! through [`Data::edit`], which alone keeps these.
+//! through [`Data::edit`], which alone keeps these. Of strings with [notes](crate::notes) only the digests are here.
 
 use crate::cell;
-use crate::element::{Element, Elements, Until};
+use crate::element::{Element, Elements, Until, dots};
 use crate::entries::Part;
 use crate::names::{Coming, Hasher, Names, ask_for};
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use base::database::Kind;
-use base::{DatabaseId, Digest, UnixMillis};
+use base::database::notes::Notes;
+use base::{DatabaseId, Digest, Dot, UnixMillis};
 use core::cmp::Ordering;
 use smallvec::SmallVec;
 
@@ -33,6 +35,9 @@ impl Position {
     }
 }
 
+/// The first position and the last.
+pub(crate) const EVERYWHERE: (Position, Position) = (Position(0), Position::LAST);
+
 /// A part of a key, with where it stands: so that its names are hashed once for all that is done to it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spot<'a> {
@@ -40,6 +45,14 @@ pub(crate) struct Spot<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) part: Part<'a>,
     pub(crate) at: Position,
+}
+
+impl Spot<'_> {
+    /// The string of the same key.
+    #[inline]
+    pub(crate) fn text(self) -> Self {
+        Self { part: Part::Text, at: Position::new(self.at.key(), 0), ..self }
+    }
 }
 
 /// How many stretches of keys have a digest of their own.
@@ -55,6 +68,8 @@ fn stretch_of(hash: u64) -> usize {
 pub(crate) struct Data {
     id: DatabaseId,
     keys: Names<Entry>,
+    /// How many other keys there are: strings with notes.
+    noted: usize,
     accounts: Accounts,
     /// When keys have something that expires, by time and the hash of the key; how many such keys.
     deadlines: BTreeMap<(u64, u64), u32>,
@@ -147,6 +162,11 @@ impl Entry {
         &self.text
     }
 
+    /// Only of a key that is [open](crate::Store::open): no account knows of it.
+    pub(crate) fn text_mut(&mut self) -> &mut Elements {
+        &mut self.text
+    }
+
     fn collection(&self, kind: Kind) -> Option<&Collection> {
         let index = match kind {
             Kind::Hash => 0,
@@ -205,8 +225,8 @@ impl Entry {
 }
 
 /// A number that tells an element's place and name from all others, about.
-fn mark(database: DatabaseId, position: Position, part: Part<'_>, element: &Element) -> u64 {
-    let dot = element.dot;
+#[inline]
+fn mark(database: DatabaseId, position: Position, part: Part<'_>, dot: Dot) -> u64 {
     let words = [
         database.0 ^ u64::from(part.kind()) << 56,
         position.key(),
@@ -234,28 +254,48 @@ struct Accounts {
 }
 
 impl Accounts {
-    /// Elements of one part come or go.
+    /// Elements of one part of an entry come or go.
     fn count(&mut self, database: DatabaseId, at: Position, part: Part<'_>, elements: &Elements, come: bool) {
+        let spilled = if elements.spilled() { elements.capacity() * size_of::<Element>() } else { 0 };
+        let bytes = spilled as u64 + elements.iter().map(Element::heap_bytes).sum::<u64>();
+        self.memory_bytes = if come { self.memory_bytes + bytes } else { self.memory_bytes - bytes };
+        self.digest(at, digest_of(database, at, part, dots(elements)), come);
+    }
+
+    #[inline]
+    fn digest(&mut self, at: Position, digest: Digest, comes: bool) {
         if self.digests.is_empty() {
             self.digests.resize(1 << STRETCH_BITS, Digest::default());
         }
-        let spilled = if elements.spilled() { elements.capacity() * size_of::<Element>() } else { 0 };
-        let mut bytes = spilled as u64;
-        let mut digest = Digest::default();
-        for element in elements {
-            bytes += element.heap_bytes();
-            digest += Digest { entries: 1, sum: mark(database, at, part, element) };
-        }
         let stretch = &mut self.digests[stretch_of(at.key())];
-        if come {
+        if comes {
             *stretch += digest;
             self.all += digest;
-            self.memory_bytes += bytes;
         } else {
             *stretch -= digest;
             self.all -= digest;
-            self.memory_bytes -= bytes;
         }
+    }
+}
+
+#[inline]
+fn digest_of(
+    database: DatabaseId,
+    at: Position,
+    part: Part<'_>,
+    dots: impl IntoIterator<Item = Dot>,
+) -> Digest {
+    let mut digest = Digest::default();
+    dots.into_iter().for_each(|dot| digest += Digest { entries: 1, sum: mark(database, at, part, dot) });
+    digest
+}
+
+/// Puts elements in the order of their dots, each once.
+#[inline]
+pub(crate) fn put_in_order(elements: &mut Elements) {
+    if elements.len() > 1 {
+        elements.sort_unstable_by_key(|element| element.dot);
+        elements.dedup_by_key(|element| element.dot);
     }
 }
 
@@ -281,16 +321,39 @@ impl Collection {
 
 impl Data {
     pub(crate) fn new(id: DatabaseId) -> Self {
-        Self { id, keys: Names::default(), accounts: Accounts::default(), deadlines: BTreeMap::new() }
+        Self {
+            id,
+            keys: Names::default(),
+            noted: 0,
+            accounts: Accounts::default(),
+            deadlines: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn id(&self) -> DatabaseId {
+        self.id
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.keys.is_empty()
+        self.len() == 0
     }
 
     /// How many keys there are, those of which only floors are left included.
     pub(crate) fn len(&self) -> usize {
-        self.keys.len()
+        self.keys.len() + self.noted
+    }
+
+    /// Of all its elements.
+    pub(crate) fn whole(&self) -> Digest {
+        self.accounts.all
+    }
+
+    /// A string with the elements of these dots in its note comes or goes.
+    #[inline]
+    pub(crate) fn count_noted(&mut self, hash: u64, dots: impl IntoIterator<Item = Dot>, comes: bool) {
+        let at = Position::new(hash, 0);
+        self.noted = if comes { self.noted + 1 } else { self.noted - 1 };
+        self.accounts.digest(at, digest_of(self.id, at, Part::Text, dots), comes);
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
@@ -315,7 +378,7 @@ impl Data {
 
     /// Changes the elements of one part.
     pub(crate) fn edit(&mut self, Spot { key, part, at, .. }: Spot<'_>, edit: impl FnOnce(&mut Elements)) {
-        let Self { id, keys, accounts, deadlines } = self;
+        let Self { id, keys, accounts, deadlines, .. } = self;
         let hash = at.key();
         let entry = keys.get_or_default(hash, key);
         let key_bytes = Names::<Entry>::bytes_of(key);
@@ -326,8 +389,7 @@ impl Data {
         let counted = |elements: &mut Elements| {
             accounts.count(*id, at, part, elements, false);
             edit(elements);
-            elements.sort_unstable_by_key(|element| element.dot);
-            elements.dedup_by_key(|element| element.dot);
+            put_in_order(elements);
             accounts.count(*id, at, part, elements, true);
         };
         match part {
@@ -378,7 +440,7 @@ impl Data {
     }
 
     /// What lies from `first` to `last`.
-    pub(crate) fn digest(&self, first: Position, last: Position) -> Digest {
+    pub(crate) fn digest(&self, first: Position, last: Position, notes: &dyn Notes) -> Digest {
         if (first, last) == (Position::default(), Position::LAST) {
             return self.accounts.all;
         }
@@ -388,10 +450,8 @@ impl Data {
                 sum += digest;
                 continue;
             }
-            for (at, _, part, elements) in self.parts(start, end) {
-                for element in elements {
-                    sum += Digest { entries: 1, sum: mark(self.id, at, part, element) };
-                }
+            for (at, _, part, elements) in self.parts((start, end), notes) {
+                sum += digest_of(self.id, at, part, dots(&elements));
             }
         }
         sum
@@ -399,14 +459,20 @@ impl Data {
 
     /// How many elements there are from `first` to `last`, in order of where they stand: of up to `together` those of neighbours may be
     /// counted together, under the first position.
-    pub(crate) fn counts(&self, first: Position, last: Position, together: u64) -> Vec<(Position, u64)> {
+    pub(crate) fn counts(
+        &self,
+        first: Position,
+        last: Position,
+        together: u64,
+        notes: &dyn Notes,
+    ) -> Vec<(Position, u64)> {
         let mut counts: Vec<(Position, u64)> = Vec::new();
         for (start, end, digest) in self.stretches(first, last) {
             match digest {
                 Some(Digest { entries: 0, .. }) => {}
                 Some(digest) if digest.entries <= together => counts.push((start, digest.entries)),
                 _ => {
-                    for (at, _, _, elements) in self.parts(start, end) {
+                    for (at, _, _, elements) in self.parts((start, end), notes) {
                         match counts.last_mut().filter(|(last, _)| *last == at) {
                             Some((_, count)) => *count += elements.len() as u64,
                             None => counts.push((at, elements.len() as u64)),
@@ -436,8 +502,8 @@ impl Data {
         })
     }
 
-    /// All parts from `first` to `last`, in order: where they stand, the key, the part, its elements.
-    pub(crate) fn parts(
+    /// The parts of all entries from `first` to `last`, in order: where they stand, the key, the part, its elements.
+    pub(crate) fn parts_of_entries(
         &self,
         first: Position,
         last: Position,
@@ -452,13 +518,24 @@ impl Data {
     }
 
     /// Panics if something doesn't follow from the elements.
-    pub(crate) fn check(&self, hasher: &Hasher) {
+    pub(crate) fn check(&self, hasher: &Hasher, notes: &dyn Notes) {
         let mut again = Data::new(self.id);
-        for (at, key, part, elements) in self.parts(Position::default(), Position::LAST) {
+        for (at, key, part, elements) in self.parts(EVERYWHERE, notes) {
             base::invariant!("a key stands where its hash says", at.key() == hasher.of(key));
             base::invariant!("elements are in order", elements.is_sorted_by(|a, b| a.dot < b.dot));
-            again.edit(Spot { database: self.id, key, part, at }, |new| new.extend(elements.iter().cloned()));
+            match elements {
+                Cow::Borrowed(elements) => {
+                    again.edit(Spot { database: self.id, key, part, at }, |new| {
+                        new.extend(elements.iter().cloned())
+                    });
+                }
+                Cow::Owned(noted) => {
+                    base::invariant!("a key has an entry or a note", self.get(at.key(), key).is_none());
+                    again.count_noted(at.key(), dots(&noted), true);
+                }
+            }
         }
+        base::invariant!("notes are counted", again.noted == self.noted);
         base::invariant!("digests add up", again.accounts.all == self.accounts.all);
         let digests = &self.accounts.digests;
         base::invariant!(

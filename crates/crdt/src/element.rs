@@ -142,19 +142,48 @@ const HAS_FLOOR: u8 = 1 << 6;
 /// What most sums take at most.
 const COUNTED_BYTES: usize = 48;
 
-fn put_origin(to: &mut Vec<u8>, origin: Origin) {
+#[inline]
+pub(crate) fn put_origin(to: &mut Vec<u8>, origin: Origin) {
     put_varint(to, u64::from(origin.node.0));
     to.extend_from_slice(&origin.start.to_le_bytes());
 }
 
-fn number(rest: &mut &[u8]) -> Result<u64, DecodeError> {
+#[inline]
+pub(crate) fn number(rest: &mut &[u8]) -> Result<u64, DecodeError> {
     let bytes = take(rest, 8)?;
     Ok(u64::from_le_bytes(bytes.try_into().map_err(|_| DecodeError::Short)?))
 }
 
-fn origin(rest: &mut &[u8]) -> Result<Origin, DecodeError> {
+#[inline]
+pub(crate) fn origin(rest: &mut &[u8]) -> Result<Origin, DecodeError> {
     let node = u32::try_from(varint(rest)?).map_err(|_| DecodeError::Invalid("a node"))?;
     Ok(Origin { node: NodeId(node), start: number(rest)? })
+}
+
+/// Whether a payload that begins so says that something was added.
+#[inline]
+pub(crate) fn is_counted(payload: &[u8]) -> bool {
+    payload.first().is_some_and(|head| head & KIND == COUNTED)
+}
+
+/// The names of these.
+#[inline]
+pub(crate) fn dots(elements: &[Element]) -> impl Iterator<Item = Dot> {
+    elements.iter().map(|element| element.dot)
+}
+
+impl Written<'_> {
+    /// Appends what an element of `of` says before the value.
+    #[inline]
+    pub(crate) fn put_front(stamp: Stamp, life: Life, of: Origin, to: &mut Vec<u8>) {
+        let foreign = if stamp.origin == of { 0 } else { IS_FOREIGN };
+        to.push(WRITTEN | life.bits() | foreign);
+        life.encode(to);
+        to.extend_from_slice(&stamp.time.to_le_bytes());
+        if foreign != 0 {
+            put_origin(to, stamp.origin);
+        }
+    }
 }
 
 impl<'a> Said<'a> {
@@ -169,14 +198,8 @@ impl<'a> Said<'a> {
                 self.life.encode(&mut to);
             }
             What::Written(Written { stamp, value }) => {
-                let foreign = if stamp.origin == of { 0 } else { IS_FOREIGN };
-                to.reserve_exact(value.len() + 9 + if life | foreign == 0 { 0 } else { 34 });
-                to.push(WRITTEN | life | foreign);
-                self.life.encode(&mut to);
-                to.extend_from_slice(&stamp.time.to_le_bytes());
-                if foreign != 0 {
-                    put_origin(&mut to, stamp.origin);
-                }
+                to.reserve_exact(value.len() + 9 + if life == 0 && stamp.origin == of { 0 } else { 34 });
+                Written::put_front(*stamp, self.life, of, &mut to);
                 to.extend_from_slice(value);
             }
             What::Counted(counted) => {
@@ -249,6 +272,7 @@ impl Counted {
 
 impl Element {
     /// An element that says this.
+    #[inline]
     pub(crate) fn new(dot: Dot, said: &Said<'_>) -> Self {
         Self { dot, payload: said.encode(dot.origin) }
     }
@@ -259,22 +283,34 @@ impl Element {
     }
 
     /// Its first byte, which answers most questions: sums are slow to read.
+    #[inline]
     fn head(&self) -> u8 {
         self.payload.first().copied().unwrap_or(0)
     }
 
     /// Whether anything was said of how long it is to live.
+    #[inline]
     pub(crate) fn has_life(&self) -> bool {
         self.head() & (HAS_UNTIL | HAS_DUE) != 0
     }
 
     /// How long it is to live.
+    #[inline]
     pub(crate) fn life(&self) -> Life {
         if self.has_life() { self.said().life } else { Life::default() }
     }
 
     /// The value that it says was written, if it does.
+    #[inline]
     pub(crate) fn written(&self) -> Option<Written<'_>> {
+        if let [WRITTEN, rest @ ..] = &self.payload[..]
+            && let Some((time, value)) = rest.split_first_chunk()
+        {
+            return Some(Written {
+                stamp: Stamp { time: u64::from_le_bytes(*time), origin: self.dot.origin },
+                value,
+            });
+        }
         match (self.head() & KIND == WRITTEN).then(|| self.said().what)? {
             What::Written(written) => Some(written),
             _ => None,
@@ -282,11 +318,13 @@ impl Element {
     }
 
     /// Whether it says that something was added.
+    #[inline]
     pub(crate) fn is_counted(&self) -> bool {
-        self.head() & KIND == COUNTED
+        is_counted(&self.payload)
     }
 
     /// Whether it says that some of a sum was deleted, or all.
+    #[inline]
     pub(crate) fn has_floor(&self) -> bool {
         self.is_counted() && self.head() & HAS_FLOOR != 0
     }

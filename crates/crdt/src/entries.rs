@@ -7,6 +7,7 @@ use base::codec::{Decode, DecodeError, Encode, Encoder};
 use base::compact::{byte, put_slice, put_varint, slice, take, varint};
 use base::{Context, DatabaseId, Dot, NodeId, Origin, Retirement};
 use bytes::Bytes;
+use core::ops::Range;
 
 /// A part of what a key holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,7 +52,7 @@ impl<'a> Part<'a> {
     }
 
     /// Whether an element of such a part may say this.
-    fn takes(self, said: &Said<'_>) -> bool {
+    pub(crate) fn takes(self, said: &Said<'_>) -> bool {
         match (&said.what, self) {
             (What::Member, _) => matches!(self, Part::Member(_)),
             (_, Part::Member(_)) => false,
@@ -100,7 +101,8 @@ pub(crate) struct Writer {
     last: usize,
     body: Vec<u8>,
     database: Option<DatabaseId>,
-    key: Option<Vec<u8>>,
+    /// Where the last key stands in the body.
+    key: Option<Range<usize>>,
     /// Where the body's last item says which elements are gone, if it tells of a part; and where the part's name begins.
     open: Option<(u8, usize, usize)>,
 }
@@ -124,6 +126,19 @@ impl Writer {
         gone: &[Dot],
         new: &[Element],
     ) {
+        self.begin_part((database, key), part, gone, new.len());
+        new.iter().for_each(|element| self.element(element.dot, &element.payload, &[]));
+    }
+
+    /// The same where so many new [elements](Writer::element) follow.
+    #[inline]
+    pub(crate) fn begin_part(
+        &mut self,
+        (database, key): (DatabaseId, &[u8]),
+        part: Part<'_>,
+        gone: &[Dot],
+        new: usize,
+    ) {
         let before = self.take_back((database, key), part, gone);
         if before.is_none() {
             self.head(part.kind(), database, key);
@@ -134,22 +149,23 @@ impl Writer {
             self.open = Some((part.kind(), name_at, self.body.len()));
         }
         self.dots(before.as_deref().unwrap_or(gone));
-        put_varint(&mut self.body, new.len() as u64);
-        for Element { dot, payload } in new {
-            self.dot(*dot);
-            put_slice(&mut self.body, payload);
-        }
+        put_varint(&mut self.body, new as u64);
+    }
+
+    /// A new element, with its payload in two pieces.
+    #[inline]
+    pub(crate) fn element(&mut self, dot: Dot, front: &[u8], back: &[u8]) {
+        self.dot(dot);
+        put_varint(&mut self.body, (front.len() + back.len()) as u64);
+        self.body.extend_from_slice(front);
+        self.body.extend_from_slice(back);
     }
 
     /// Nobody needs to hear of elements that are gone again when the next is said of the same part: a thousand changes of one long string would
     /// be told with a thousand copies of it. Takes back what the last item says behind the part's name, if that is so; what is gone then.
     fn take_back(&mut self, at: (DatabaseId, &[u8]), part: Part<'_>, gone: &[Dot]) -> Option<Gone> {
         let (kind, name_at, dots_at) = self.open?;
-        if gone.is_empty()
-            || self.database != Some(at.0)
-            || self.key.as_deref() != Some(at.1)
-            || kind != part.kind()
-        {
+        if gone.is_empty() || self.database != Some(at.0) || !self.is_last_key(at.1) || kind != part.kind() {
             return None;
         }
         let mut name = &self.body[name_at..dots_at];
@@ -195,7 +211,7 @@ impl Writer {
         self.open = None;
         self.body.reserve(ROOM_BYTES);
         let new_database = self.database != Some(database);
-        let new_key = kind != CLEAR && (new_database || self.key.as_deref() != Some(key));
+        let new_key = kind != CLEAR && (new_database || !self.is_last_key(key));
         let bits = if new_database { NEW_DATABASE } else { 0 } | if new_key { NEW_KEY } else { 0 };
         self.body.push(kind | bits);
         if new_database {
@@ -204,11 +220,15 @@ impl Writer {
             put_varint(&mut self.body, database.0);
         }
         if new_key {
-            let known = self.key.get_or_insert_default();
-            known.clear();
-            known.extend_from_slice(key);
             put_slice(&mut self.body, key);
+            self.key = Some(self.body.len() - key.len()..self.body.len());
         }
+    }
+
+    #[inline]
+    fn is_last_key(&self, key: &[u8]) -> bool {
+        // Keys that are alike differ at their ends.
+        self.key.clone().map(|at| &self.body[at]).is_some_and(|last| last.last() == key.last() && last == key)
     }
 
     fn dots(&mut self, dots: &[Dot]) {
@@ -263,7 +283,10 @@ impl<'a> Reader<'a> {
         }
         let head = byte(&mut self.rest)?;
         if head == RETIRE {
-            return Ok(Some(Item::Retire { retirement: self.decoded()?, seen: self.decoded()? }));
+            return Ok(Some(Item::Retire {
+                retirement: decoded(&mut self.rest)?,
+                seen: decoded(&mut self.rest)?,
+            }));
         }
         if head & NEW_DATABASE != 0 {
             self.database = Some(DatabaseId(varint(&mut self.rest)?));
@@ -281,14 +304,9 @@ impl<'a> Reader<'a> {
                 Item::Part { database, key: key?, part, gone: self.dots()?, new: self.elements(part)? }
             }
             GONE => Item::Gone { database, key: key?, gone: self.dots()? },
-            CLEAR => Item::Clear { database, seen: self.decoded()? },
+            CLEAR => Item::Clear { database, seen: decoded(&mut self.rest)? },
             _ => return Err(DecodeError::Invalid("an item's kind")),
         }))
-    }
-
-    /// What the next slice holds.
-    fn decoded<T: Decode>(&mut self) -> Result<T, DecodeError> {
-        T::from_bytes(Bytes::copy_from_slice(slice(&mut self.rest)?))
     }
 
     fn elements(&mut self, part: Part<'_>) -> Result<Elements, DecodeError> {
@@ -307,6 +325,11 @@ impl<'a> Reader<'a> {
     fn dots(&mut self) -> Result<Gone, DecodeError> {
         dots(&mut self.rest, &self.origins)
     }
+}
+
+/// Takes a slice, and what it holds.
+pub(crate) fn decoded<T: Decode>(rest: &mut &[u8]) -> Result<T, DecodeError> {
+    T::from_bytes(Bytes::copy_from_slice(slice(rest)?))
 }
 
 fn dots(rest: &mut &[u8], origins: &[Origin]) -> Result<Gone, DecodeError> {

@@ -42,7 +42,7 @@ impl Store {
     fn floors(&self, range: &Range) -> Vec<Touched> {
         let Some((first, last)) = bounds(range) else { return Vec::new() };
         let parts = self.databases.iter().flat_map(|(id, data)| {
-            data.parts(first, last)
+            data.parts_of_entries(first, last)
                 .map(|(at, key, part, elements)| (Spot { database: *id, key, part, at }, elements))
         });
         parts

@@ -6,7 +6,7 @@
 //! but never change. A copy is the set of its elements and the context of what it has seen; whoever has seen a dot and hasn't
 //! the element knows that it is deleted. All types are readings of such sets (`cell`, `data`), so that one merge serves all of them.
 //!
-//! What commands read is a plain database, to which the store writes whatever is visible; [`View`] puts both together as a
+//! What commands read is a plain database, to which the store writes whatever is visible, and where most strings are kept with their elements (`notes`); [`View`] puts both together as a
 //! [`Database`](base::database::Database). Nothing here reads a clock, draws lots or knows of nodes and wires.
 //!
 //! The design is explained in docs/decisions/0013-available-data.md; docs/formats/available.md draws all bytes.
@@ -38,6 +38,8 @@ mod inherit;
 mod merge;
 /// What is found by its name, in an order that all copies share.
 mod names;
+/// Strings that are kept once.
+mod notes;
 /// What will be changed is brought near.
 mod prefetch;
 /// Comparing and exchanging ranges.

@@ -3,18 +3,22 @@
 
 use crate::batch::VERSION;
 use crate::cell;
-use crate::data::{Position, Spot};
+use crate::data::{EVERYWHERE, Position, Spot};
 use crate::element::{Element, Elements};
 use crate::entries::{Item, Part, Reader, origin};
+use crate::prefetch::TOGETHER_MAX;
 use crate::short::Short;
 use crate::show::Copies;
-use crate::store::{Emptied, PartName, Store};
+use crate::store::{Emptied, PartName, Store, replace};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use base::codec::DecodeError;
 use base::compact::{byte, varint};
 use base::{Context, DatabaseId, Dot, Dots, UnixMillis};
 use core::fmt;
+
+/// For more items of a delta room is made when they are seen.
+const ITEMS_EXPECTED_MAX: u64 = 1024;
 
 /// What became of something that came from another copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,20 +99,31 @@ impl Store {
         if self.knows(dots, &items) {
             return Ok(Merged::Known);
         }
-        let spots: Vec<Spot<'_>> = items.iter().map(|item| self.spot_of(item)).collect();
-        self.bring_near(spots.iter());
-        let mut touched = Vec::with_capacity(items.len());
-        let mut emptied = Vec::new();
-        for (item, spot) in items.into_iter().zip(spots) {
-            match item {
-                Item::Part { gone, new, .. } => self.take_in(spot, &gone, new, &mut touched),
-                Item::Gone { database, key, gone } => self.take_out(database, key, &gone, &mut touched),
-                Item::Clear { database, seen } => {
-                    self.beware_of(&seen);
-                    self.empty(database, &seen, &mut touched);
+        let spots: Vec<Option<Spot<'_>>> = items.iter().map(|item| self.spot_of(item)).collect();
+        let (mut touched, mut emptied) = (Vec::new(), Vec::new());
+        for (index, item) in items.into_iter().enumerate() {
+            if index % TOGETHER_MAX == 0 {
+                let next = spots[index..].iter().take(TOGETHER_MAX).flatten();
+                self.bring_near(next.map(|spot| (spot.database, spot.at.key())), shown);
+            }
+            match (item, spots[index]) {
+                (Item::Part { gone, new, .. }, Some(spot)) => {
+                    self.take_in(spot, &gone, new, &mut touched, shown)
+                }
+                (Item::Gone { gone, .. }, Some(spot)) => self.take_out(spot, &gone, &mut touched, shown),
+                (Item::Clear { database, seen }, _) => {
+                    self.beware_of(&seen, shown);
+                    self.sweep(
+                        database,
+                        EVERYWHERE,
+                        |element| seen.contains(element.dot),
+                        &mut touched,
+                        shown,
+                    );
                     emptied.push(Emptied { dots, database, seen });
                 }
-                Item::Retire { retirement, seen } => self.hear_retirement(retirement, &seen),
+                (Item::Retire { retirement, seen }, _) => self.hear_retirement(retirement, &seen, shown),
+                (_, None) => unreachable!("what is about a key has a spot"),
             }
         }
         if emptied.is_empty() {
@@ -128,12 +143,12 @@ impl Store {
         self.check_time(read(delta)?.1.iter().flat_map(new_of), now)
     }
 
-    /// Where an item begins to change something; anywhere, if it is about no key.
-    fn spot_of<'a>(&self, item: &Item<'a>) -> Spot<'a> {
+    /// Where an item begins to change something, if it is about a key.
+    fn spot_of<'a>(&self, item: &Item<'a>) -> Option<Spot<'a>> {
         match *item {
-            Item::Part { database, key, part, .. } => self.spot(database, key, part),
-            Item::Gone { database, key, .. } => self.spot(database, key, Part::Text),
-            Item::Clear { .. } | Item::Retire { .. } => self.spot(DatabaseId(0), &[], Part::Text),
+            Item::Part { database, key, part, .. } => Some(self.spot(database, key, part)),
+            Item::Gone { database, key, .. } => Some(self.spot(database, key, Part::Text)),
+            Item::Clear { .. } | Item::Retire { .. } => None,
         }
     }
 
@@ -183,33 +198,53 @@ impl Store {
         gone: &[Dot],
         mut new: Elements,
         touched: &mut Vec<Touched>,
+        shown: &mut dyn Copies,
     ) {
         new.retain(|element| !self.has_seen(spot.database, spot.at, element.dot));
         self.note_gone(gone);
         for written in new.iter().filter_map(Element::written) {
             self.clock = self.clock.max(written.stamp.time);
         }
-        if self.dropped.contains(&spot.database) {
+        if self.dropped.contains(&spot.database) || (new.is_empty() && gone.is_empty()) {
             return;
         }
+        shown.with(spot.database, &mut |shown| {
+            match (spot.part, &new[..]) {
+                (Part::Text, [new]) if self.hear_overwriting(spot, gone, new, shown) => return,
+                (Part::Text, _) => self.open(spot, shown),
+                _ => self.unpack(spot, shown),
+            }
+            let has_changed = self.exchange(spot, gone, &mut new);
+            if let Some(entry) = &self.open {
+                // A string with nothing to fold in needn't wait for the rest.
+                if has_changed && !entry.text().iter().any(Element::has_floor) {
+                    return self.show(spot, shown);
+                }
+                self.close(spot, shown);
+            }
+            touched.extend(has_changed.then(|| Touched::at(spot)));
+        });
+    }
+
+    /// Elements of a part go, and others come; whether any did.
+    fn exchange(&mut self, spot: Spot<'_>, gone: &[Dot], new: &mut Elements) -> bool {
         let before = self.elements(spot);
         // In a range that was taken an element may be here although its dot wasn't seen.
         new.retain(|element| !before.iter().any(|known| known.dot == element.dot));
         if new.is_empty() && !before.iter().any(|element| gone.contains(&element.dot)) {
-            return;
+            return false;
         }
         #[cfg(feature = "bugs")]
         let bugs = self.bugs;
         let mut is_conflict = false;
         self.edit(spot, |elements| {
-            elements.retain(|element| !gone.contains(&element.dot));
-            elements.extend(new);
+            replace(elements, gone, new);
             #[cfg(feature = "bugs")]
             bugs.spoil(elements);
             is_conflict = elements.len() > 1 && cell::values(elements) > 1;
         });
         self.conflicts += u64::from(is_conflict);
-        touched.push(Touched::at(spot));
+        true
     }
 
     /// What was deleted counts as seen, even if it never was: it may still come.
@@ -226,22 +261,25 @@ impl Store {
     }
 
     /// Elements are gone, whichever part they are of.
-    fn take_out(&mut self, database: DatabaseId, key: &[u8], gone: &[Dot], touched: &mut Vec<Touched>) {
+    fn take_out(&mut self, key: Spot<'_>, gone: &[Dot], touched: &mut Vec<Touched>, shown: &mut dyn Copies) {
         self.note_gone(gone);
         let gone: BTreeSet<Dot> = gone.iter().copied().collect();
-        self.drop_elements(database, key, |_, element| gone.contains(&element.dot), touched);
+        self.drop_elements(key, |_, element| gone.contains(&element.dot), touched, shown);
     }
 
-    /// Takes elements of a key out.
+    /// Takes elements out of any part of a key.
     fn drop_elements(
         &mut self,
-        database: DatabaseId,
-        key: &[u8],
+        spot: Spot<'_>,
         is_gone: impl Fn(Position, &Element) -> bool,
         touched: &mut Vec<Touched>,
+        shown: &mut dyn Copies,
     ) {
-        let hash = self.hasher.of(key);
-        let Some(entry) = self.databases.get(&database).and_then(|data| data.get(hash, key)) else { return };
+        let (Spot { database, key, .. }, hash) = (spot, spot.at.key());
+        if self.databases.contains_key(&database) {
+            shown.with(database, &mut |shown| self.unpack(spot, shown));
+        }
+        let Some(entry) = self.entry_of(spot) else { return };
         let parts = entry.parts(0, u64::MAX);
         let hit = parts.filter(|(at, _, elements)| {
             elements.iter().any(|element| is_gone(Position::new(hash, *at), element))
@@ -262,27 +300,19 @@ impl Store {
         (first, last): (Position, Position),
         is_gone: impl Fn(&Element) -> bool,
         touched: &mut Vec<Touched>,
+        shown: &mut dyn Copies,
     ) {
         let Some(data) = self.databases.get(&database) else { return };
         let mut keys = Vec::new();
-        for (_, key, _, elements) in data.parts(first, last) {
+        for (_, key, _, elements) in data.parts((first, last), shown) {
             if elements.iter().any(&is_gone) && keys.last().is_none_or(|last: &Vec<u8>| *last != key) {
                 keys.push(key.to_vec());
             }
         }
         for key in keys {
             let in_range = |at: Position, element: &Element| first <= at && at <= last && is_gone(element);
-            self.drop_elements(database, &key, in_range, touched);
+            self.drop_elements(self.spot(database, &key, Part::Text), in_range, touched, shown);
         }
-    }
-
-    fn empty(&mut self, database: DatabaseId, seen: &Context, touched: &mut Vec<Touched>) {
-        self.sweep(
-            database,
-            (Position::default(), Position::LAST),
-            |element| seen.contains(element.dot),
-            touched,
-        );
     }
 
     /// Claims what may be claimed: batches that have emptied a database, once everything was seen that they have deleted; and what all
@@ -310,14 +340,21 @@ impl Store {
         // The order decides which dots are given to what, so every release that replays a log must keep it.
         touched.sort_unstable();
         touched.dedup();
-        shown.bring_near(&mut touched.iter().map(|touched| (touched.database, &*touched.key)));
         for spot in touched.iter().map(Touched::spot) {
             if let Some(edit) = cell::folding(self.elements(spot), self.looks_after()) {
                 self.write(spot, &edit);
             }
         }
-        for some in touched.chunk_by(|one, other| one.database == other.database) {
-            shown.with(some[0].database, &mut |shown| some.iter().for_each(|it| self.show(it.spot(), shown)));
+        let of_databases = touched.chunk_by(|one, other| one.database == other.database);
+        for some in of_databases.flat_map(|some| some.chunks(TOGETHER_MAX)) {
+            self.bring_near(some.iter().map(|it| (it.database, it.at.key())), shown);
+            shown.with(some[0].database, &mut |shown| {
+                for spot in some.iter().map(Touched::spot) {
+                    // It may have got a note since.
+                    self.open(spot, shown);
+                    self.show(spot, shown);
+                }
+            });
         }
     }
 }
@@ -340,7 +377,8 @@ pub(crate) fn read(mut bytes: &[u8]) -> Result<(Dots, Vec<Item<'_>>), DecodeErro
         return Err(DecodeError::Invalid("a delta's dots"));
     }
     let mut reader = Reader::new(rest)?;
-    let mut items = Vec::new();
+    // Most items have one new element.
+    let mut items = Vec::with_capacity(dots.count().min(ITEMS_EXPECTED_MAX) as usize);
     while let Some(item) = reader.next()? {
         let is_own = |element: &Element| {
             element.dot.origin == dots.origin

@@ -1,31 +1,36 @@
 //! Bringing what changes of known keys will look at into the processor's cache, a step at a time for all of them: see `keyspace::prefetch`.
 
-use crate::data::{Entry, Spot};
+use crate::data::Entry;
 use crate::names::{Coming, ask_for};
+use crate::show::Copies;
 use crate::store::Store;
-use alloc::vec::Vec;
 use base::DatabaseId;
+use smallvec::SmallVec;
 
-/// So many keys fit into the nearer caches together.
-const TOGETHER_MAX: usize = 256;
+/// So many keys are brought near together: they must still be in the nearest caches when they are changed.
+pub(crate) const TOGETHER_MAX: usize = 32;
 
 /// A change to come. It finds nothing and changes nothing, and the change itself doesn't rely on it.
 #[derive(Debug)]
 pub struct Prefetch<'a>(Coming<'a, Entry>);
 
 impl Store {
-    /// The first step: where the key should be.
+    /// The first step: where the key of this hash should be, if it has an entry.
     #[inline]
-    pub fn prefetch(&self, database: DatabaseId, key: &[u8]) -> Option<Prefetch<'_>> {
-        self.databases.get(&database)?.coming(self.hasher.of(key)).map(Prefetch)
+    pub fn prefetch(&self, database: DatabaseId, hash: u64) -> Option<Prefetch<'_>> {
+        self.databases.get(&database)?.coming(hash).map(Prefetch)
     }
 
-    /// Takes all steps for these parts' keys.
-    pub(crate) fn bring_near<'k>(&self, spots: impl Iterator<Item = &'k Spot<'k>>) {
-        let first = |spot: &Spot<'_>| self.databases.get(&spot.database)?.coming(spot.at.key()).map(Prefetch);
-        let coming = spots.take(TOGETHER_MAX).filter_map(first);
-        let coming: Vec<Prefetch<'_>> = coming.collect();
+    /// Takes all steps for the keys of up to [`TOGETHER_MAX`] hashes, here and where they are shown.
+    pub(crate) fn bring_near(
+        &self,
+        hashes: impl Iterator<Item = (DatabaseId, u64)> + Clone,
+        shown: &dyn Copies,
+    ) {
+        let coming = hashes.clone().filter_map(|(database, hash)| self.prefetch(database, hash));
+        let coming: SmallVec<[Prefetch<'_>; TOGETHER_MAX]> = coming.collect();
         coming.iter().for_each(Prefetch::places);
+        shown.bring_near(&mut { hashes });
         coming.iter().for_each(Prefetch::entry);
         coming.iter().for_each(Prefetch::elements);
     }

@@ -3,14 +3,15 @@
 
 use crate::data::Position;
 use crate::element::{Element, Elements};
-use crate::entries::{Item, Reader, Writer};
+use crate::entries::{Item, Reader, Writer, decoded};
 use crate::merge::{MergeError, Merged};
 use crate::show::Copies;
 use crate::store::Store;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use base::codec::{Decode, DecodeError, Encode};
-use base::compact::{byte, put_slice, slice};
+use base::codec::{DecodeError, Encode};
+use base::compact::{byte, put_slice};
+use base::database::notes::Notes;
 use base::{Context, DatabaseId, Digest, Dot, Range, UnixMillis};
 use bytes::Bytes;
 
@@ -48,20 +49,20 @@ pub(crate) fn bounds(range: &Range) -> Option<(Position, Position)> {
 
 impl Store {
     /// What lies in a range, in brief.
-    pub fn digest(&self, range: &Range) -> Digest {
+    pub fn digest(&self, range: &Range, notes: &dyn Notes) -> Digest {
         let Some((first, last)) = bounds(range) else { return Digest::default() };
         let mut sum = Digest::default();
-        self.databases.values().for_each(|data| sum += data.digest(first, last));
+        self.databases.values().for_each(|data| sum += data.digest(first, last, notes));
         sum
     }
 
     /// Divides a range into at most `parts`, about equally full; into one if it can't be divided.
-    pub fn split(&self, range: &Range, parts: usize) -> Vec<Range> {
+    pub fn split(&self, range: &Range, parts: usize, notes: &dyn Notes) -> Vec<Range> {
         let Some((first, last)) = bounds(range) else { return alloc::vec![range.clone()] };
         let mut counts: Vec<(Position, u64)> = Vec::new();
-        let all = self.digest(range).entries;
+        let all = self.digest(range, notes).entries;
         let together = TOGETHER.max(all / parts.max(1) as u64 / 4);
-        self.databases.values().for_each(|data| counts.extend(data.counts(first, last, together)));
+        self.databases.values().for_each(|data| counts.extend(data.counts(first, last, together, notes)));
         counts.sort_unstable();
         let (mut ranges, mut from) = (Vec::new(), range.from.clone());
         let mut before = 0;
@@ -81,17 +82,17 @@ impl Store {
     }
 
     /// What lies in a range, or in as much of its front as takes about `bytes_max`, with what this copy has seen; and which range that is.
-    pub fn extract(&self, range: &Range, bytes_max: usize) -> (Range, Bytes) {
+    pub fn extract(&self, range: &Range, bytes_max: usize, notes: &dyn Notes) -> (Range, Bytes) {
         let Some((first, last)) = bounds(range) else { return (range.clone(), Bytes::new()) };
-        let last = self.end_of(first, last, bytes_max);
+        let last = self.end_of(first, last, bytes_max, notes);
         let to = match last.0.checked_add(1) {
             Some(next) if Some(last) != bounds(range).map(|(_, last)| last) => name(Position(next)),
             _ => range.to.clone(),
         };
         let mut entries = Writer::default();
         for (database, data) in &self.databases {
-            for (_, key, part, elements) in data.parts(first, last) {
-                entries.part((*database, key), part, &[], elements);
+            for (_, key, part, elements) in data.parts((first, last), notes) {
+                entries.part((*database, key), part, &[], &elements);
             }
         }
         let mut seen = self.context.clone();
@@ -106,11 +107,11 @@ impl Store {
     }
 
     /// The last position whose elements fit into so many bytes, together with all before it; the first one that has any always fits.
-    fn end_of(&self, first: Position, last: Position, bytes_max: usize) -> Position {
+    fn end_of(&self, first: Position, last: Position, bytes_max: usize, notes: &dyn Notes) -> Position {
         let (mut sizes, mut limit) = (Vec::new(), last);
         for data in self.databases.values() {
             let mut sum = 0;
-            for (at, key, part, elements) in data.parts(first, limit) {
+            for (at, key, part, elements) in data.parts((first, limit), notes) {
                 // Nothing behind this one can fit.
                 if sum > bytes_max {
                     limit = limit.min(at);
@@ -153,18 +154,18 @@ impl Store {
         let (seen, items) = read(bytes)?;
         let new = || items.iter().flat_map(|(_, _, _, new)| new);
         self.check_time(new(), now)?;
-        self.beware_of(&seen);
+        self.beware_of(&seen, shown);
         let theirs: BTreeSet<Dot> = new().map(|element| element.dot).collect();
         let is_gone = |element: &Element| seen.contains(element.dot) && !theirs.contains(&element.dot);
         let mut touched = Vec::new();
         let databases: Vec<DatabaseId> = self.databases.keys().copied().collect();
         for database in databases {
-            self.sweep(database, (first, last), is_gone, &mut touched);
+            self.sweep(database, (first, last), is_gone, &mut touched, shown);
         }
         for (database, key, part, new) in items {
             let spot = self.spot(database, key, part);
             if first <= spot.at && spot.at <= last {
-                self.take_in(spot, &[], new, &mut touched);
+                self.take_in(spot, &[], new, &mut touched, shown);
             }
         }
         self.take(first, last, &seen);
@@ -183,9 +184,9 @@ impl Store {
 
     /// Another copy, which had seen `seen`, had entries with this digest in a range: if this one has the same now, all that was seen there is
     /// known here too, as if they had been sent. Whether they are the same. Afterwards the store may have changes of its own to tell.
-    pub fn agree(&mut self, range: &Range, digest: Digest, seen: &Context) -> bool {
-        self.beware_of(seen);
-        let is_same = self.digest(range) == digest;
+    pub fn agree(&mut self, range: &Range, digest: Digest, seen: &Context, shown: &mut dyn Copies) -> bool {
+        self.beware_of(seen, shown);
+        let is_same = self.digest(range, shown) == digest;
         if is_same && let Some((first, last)) = bounds(range) {
             self.take(first, last, seen);
         }
@@ -218,7 +219,7 @@ fn read(mut bytes: &[u8]) -> Result<(Context, Vec<Part<'_>>), DecodeError> {
     if byte(rest)? != VERSION {
         return Err(DecodeError::Invalid("a range's version"));
     }
-    let seen = Context::from_bytes(Bytes::copy_from_slice(slice(rest)?))?;
+    let seen = decoded(rest)?;
     let mut reader = Reader::new(rest)?;
     let mut parts = Vec::new();
     while let Some(item) = reader.next()? {

@@ -2,8 +2,9 @@
 //! copy that has seen them may say so: who hasn't would take for deleted what it has never heard of.
 
 use crate::cell::Edit;
-use crate::data::Position;
+use crate::data::EVERYWHERE;
 use crate::element::Elements;
+use crate::show::Copies;
 use crate::store::{PartName, Store};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -30,29 +31,29 @@ impl Store {
     }
 
     /// Somebody who had `seen` so much of them has retired starts. A copy that lacks some of it learns of that with the ranges which it must fetch.
-    pub(crate) fn hear_retirement(&mut self, retirement: Retirement, seen: &Context) {
+    pub(crate) fn hear_retirement(&mut self, retirement: Retirement, seen: &Context, shown: &mut dyn Copies) {
         #[cfg(feature = "bugs")]
         if self.bugs.retirements_are_believed {
             return self.context.retire(retirement);
         }
         if self.context.covers(seen) {
             if retirement.covers(self.own) {
-                self.begin_anew();
+                self.begin_anew(shown);
             }
             self.context.retire(retirement);
         }
     }
 
     /// Another copy, which is about to be believed, has seen this.
-    pub(crate) fn beware_of(&mut self, seen: &Context) {
+    pub(crate) fn beware_of(&mut self, seen: &Context, shown: &mut dyn Copies) {
         if seen.is_retired(self.own) {
-            self.begin_anew();
+            self.begin_anew(shown);
         }
     }
 
     /// The present start has a number that is retired elsewhere: this node and all whom it has asked were restored from backups, and somebody
     /// wasn't. All that it writes would count as deleted, so it goes on without a number, and writes once more what it still has.
-    fn begin_anew(&mut self) {
+    fn begin_anew(&mut self, shown: &mut dyn Copies) {
         #[cfg(feature = "bugs")]
         if self.bugs.retired_starts_go_on {
             return;
@@ -62,7 +63,7 @@ impl Store {
         self.sums_of.push(self.own);
         let mut written: Vec<(DatabaseId, Box<[u8]>, PartName, Elements)> = Vec::new();
         for (database, data) in &self.databases {
-            for (_, key, part, elements) in data.parts(Position::default(), Position::LAST) {
+            for (_, key, part, elements) in data.parts(EVERYWHERE, shown) {
                 let own: Elements = elements.iter().filter(|it| it.dot.origin == doomed).cloned().collect();
                 if !own.is_empty() {
                     written.push((*database, key.into(), PartName::of(part), own));
@@ -72,7 +73,9 @@ impl Store {
         for (database, key, part, elements) in &written {
             let gone = elements.iter().map(|element| element.dot).collect();
             let new = elements.iter().map(|element| element.said()).collect();
-            self.write(self.spot(*database, key, part.part()), &Edit { gone, new });
+            let spot = self.spot(*database, key, part.part());
+            shown.with(*database, &mut |shown| self.unpack(spot, shown));
+            self.write(spot, &Edit { gone, new });
         }
     }
 }

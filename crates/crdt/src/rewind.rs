@@ -1,7 +1,7 @@
 //! A node's time had run ahead, because its clock was wrong while it heard of no other, and is set right.
 
 use crate::cell::Edit;
-use crate::data::{Position, Spot};
+use crate::data::{EVERYWHERE, Spot};
 use crate::element::{Counted, Element, Elements, Life, Said, Stamp, Until, What, Written};
 use crate::entries::Part;
 use crate::show::Copies;
@@ -39,7 +39,7 @@ impl Store {
         let mut late: Vec<(DatabaseId, Box<[u8]>, PartName)> = Vec::new();
         self.clock = now.0 << 16;
         for (database, data) in &self.databases {
-            for (_, key, part, elements) in data.parts(Position::default(), Position::LAST) {
+            for (_, key, part, elements) in data.parts(EVERYWHERE, shown) {
                 let newest = elements.iter().filter_map(stamp_of).map(|stamp| stamp.time).max().unwrap_or(0);
                 if newest > latest {
                     late.push((*database, key.into(), PartName::of(part)));
@@ -49,7 +49,9 @@ impl Store {
             }
         }
         for (database, key, part) in &late {
-            self.write_as_of(now, latest, self.spot(*database, key, part.part()));
+            let spot = self.spot(*database, key, part.part());
+            shown.with(*database, &mut |shown| self.unpack(spot, shown));
+            self.write_as_of(now, latest, spot);
         }
         let mut again: Vec<(DatabaseId, Box<[u8]>)> =
             late.into_iter().map(|(database, key, _)| (database, key)).collect();

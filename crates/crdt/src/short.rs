@@ -17,6 +17,18 @@ pub(crate) enum Short {
 }
 
 impl Short {
+    /// These bytes, one behind the other.
+    #[inline]
+    pub(crate) fn of_two(front: &[u8], back: &[u8]) -> Self {
+        let mut within = [0; WITHIN_MAX];
+        let Some(both) = within.get_mut(..front.len() + back.len()) else {
+            return Short::Apart([front, back].concat().into());
+        };
+        both[..front.len()].copy_from_slice(front);
+        both[front.len()..].copy_from_slice(back);
+        Short::Within((front.len() + back.len()) as u8, within)
+    }
+
     /// What they take outside of their owner.
     pub(crate) fn heap_bytes(bytes: &[u8]) -> u64 {
         if bytes.len() > WITHIN_MAX { bytes.len() as u64 } else { 0 }

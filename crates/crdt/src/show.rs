@@ -1,26 +1,27 @@
 //! What is visible is written to the database that commands read. It is a function of the elements and of the time; so copies with the same
 //! elements show the same.
 
-use crate::amount::Unit;
 use crate::cell::{self, Value};
 use crate::data::{Entry, Spot};
 use crate::element::{Element, Until};
 use crate::entries::Part;
 use crate::store::{Store, unit_of};
 use alloc::vec::Vec;
+use base::database::notes::{Annotated, Notes};
 use base::database::{Database, Expiry, Kind, WrongType};
 use base::{DatabaseId, UnixMillis};
 
 /// What commands read of all available databases of this node.
-pub trait Copies {
+pub trait Copies: Notes {
     /// Hands one database to `act`, at the present time; an empty one if it isn't known yet.
-    fn with(&mut self, database: DatabaseId, act: &mut dyn FnMut(&mut dyn Database));
+    fn with(&mut self, database: DatabaseId, act: &mut dyn FnMut(&mut dyn Annotated));
 
-    /// These keys will be changed next. Nothing has to be done about it.
-    fn bring_near(&self, _keys: &mut dyn Iterator<Item = (DatabaseId, &[u8])>) {}
+    /// The keys of these hashes will be changed next. Nothing has to be done about it.
+    fn bring_near(&self, _hashes: &mut dyn Iterator<Item = (DatabaseId, u64)>) {}
 }
 
-fn life(until: Option<UnixMillis>) -> Expiry {
+/// How long a string is to live, for where it is shown.
+pub(crate) fn life(until: Option<UnixMillis>) -> Expiry {
     until.map_or(Expiry::Clear, Expiry::At)
 }
 
@@ -35,8 +36,17 @@ fn score(value: &Value<'_>) -> f64 {
 }
 
 impl Store {
-    /// Shows what has become of one part of a key.
-    pub(crate) fn show(&self, spot: Spot<'_>, shown: &mut dyn Database) {
+    /// Shows what has become of one part of a key that has no note or is open, and closes that.
+    pub(crate) fn show(&mut self, spot: Spot<'_>, shown: &mut dyn Annotated) {
+        let mut note = core::mem::take(&mut self.note);
+        note.clear();
+        self.show_with(spot, &mut note, shown);
+        self.settle(spot, !note.is_empty());
+        self.note = note;
+    }
+
+    /// `note` becomes the one that the key is given.
+    fn show_with(&self, spot: Spot<'_>, note: &mut Vec<u8>, shown: &mut dyn Annotated) {
         let Spot { key, part, at, .. } = spot;
         let visible = self.entry_of(spot).and_then(|entry| Some((entry, entry.kind()?)));
         let until = visible.map_or(Until::UNSAID, |(entry, _)| entry.until()).time();
@@ -44,16 +54,19 @@ impl Store {
             shown.remove(key);
             return;
         };
-        let is_done = if kind != Kind::String && shown.kind(key) == Some(kind) {
+        if kind == Kind::String {
+            let value = self.value(entry.text(), Part::Text).expect("a string that is visible has a value");
+            self.note_of(spot, &value.bytes, note);
+            return shown.put_noted(at.key(), key, &value.bytes, life(until), note);
+        }
+        let is_done = if shown.kind(key) == Some(kind) {
             self.show_part(entry.part(at.part(), part), key, part, kind, shown)
         } else {
-            if kind != Kind::String {
-                shown.remove(key);
-            }
-            self.show_all(entry, kind, key, until, shown)
+            shown.remove(key);
+            self.show_all(entry, kind, key, shown)
         };
         base::invariant!("what is shown has the type that it was given", is_done.is_ok());
-        if kind != Kind::String && shown.expires_at(key).is_some_and(|at| at != until) {
+        if shown.expires_at(key).is_some_and(|at| at != until) {
             shown.set_expiry(key, until);
         }
     }
@@ -91,21 +104,15 @@ impl Store {
         }
     }
 
-    /// Shows a whole key, of which nothing is shown.
+    /// Shows a whole collection, of which nothing is shown.
     fn show_all(
         &self,
         entry: &Entry,
         kind: Kind,
         key: &[u8],
-        until: Option<UnixMillis>,
         shown: &mut dyn Database,
     ) -> Result<(), WrongType> {
         match kind {
-            Kind::String => {
-                if let Some(value) = cell::value(entry.text(), Unit::Text, self.sketches) {
-                    shown.put_string(key, &value.bytes, life(until));
-                }
-            }
             Kind::Hash => {
                 for (field, elements) in entry.parts_of(kind) {
                     self.show_part(elements, key, Part::Field(field), kind, shown)?;

@@ -2,13 +2,13 @@
 //! can be read alone, and pieces in any order.
 
 use crate::data::{Data, Position};
-use crate::entries::{Item, Reader, Writer, origin};
+use crate::entries::{Item, Reader, Writer, decoded, origin};
 use crate::store::{Emptied, Store};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use base::codec::{Decode, DecodeError, Encode};
-use base::compact::{byte, put_slice, put_varint, slice, take, varint};
-use base::{Context, DatabaseId, Dots};
+use base::compact::{byte, put_slice, put_varint, take, varint};
+use base::{DatabaseId, Dots};
 use bytes::Bytes;
 use core::fmt;
 
@@ -48,7 +48,7 @@ impl Snapshot {
         let is_ahead = self.next.is_some_and(|next| (database, position) >= next);
         // What an emptied database holds now is newer than the snapshot.
         if is_ahead && !self.taken_over.contains_key(&database) && self.changed.insert((database, position)) {
-            for (_, key, part, elements) in data.parts(position, position) {
+            for (_, key, part, elements) in data.parts_of_entries(position, position) {
                 self.kept.part((database, key), part, &[], elements);
             }
         }
@@ -98,7 +98,7 @@ impl Snapshot {
         let database = *database;
         let from = if database == from_database { from } else { Position::default() };
         let mut last = None;
-        for (at, key, part, elements) in data.parts(from, Position::LAST) {
+        for (at, key, part, elements) in data.parts_of_entries(from, Position::LAST) {
             if entries.len() >= bytes_max && last != Some(at) {
                 return Some((database, at));
             }
@@ -195,13 +195,12 @@ impl Store {
     }
 
     fn read_head(&mut self, rest: &mut &[u8]) -> Result<(), DecodeError> {
-        let context = |rest: &mut &[u8]| Context::from_bytes(Bytes::copy_from_slice(slice(rest)?));
         self.own = origin(rest)?;
         for _ in 0..varint(rest)? {
             self.sums_of.push(origin(rest)?);
         }
         self.clock = varint(rest)?;
-        self.context = context(rest)?;
+        self.context = decoded(rest)?;
         self.conflicts = varint(rest)?;
         for _ in 0..varint(rest)? {
             self.dropped.insert(DatabaseId(varint(rest)?));
@@ -209,7 +208,7 @@ impl Store {
         for _ in 0..varint(rest)? {
             let dots = Dots::from_bytes(Bytes::copy_from_slice(take(rest, 28)?))?;
             let database = DatabaseId(varint(rest)?);
-            self.emptied.push(Emptied { dots, database, seen: context(rest)? });
+            self.emptied.push(Emptied { dots, database, seen: decoded(rest)? });
         }
         for _ in 0..varint(rest)? {
             let mut position = || -> Result<Position, DecodeError> {
@@ -220,7 +219,7 @@ impl Store {
             if last < first {
                 return Err(DecodeError::Invalid("a range"));
             }
-            self.taken.insert(first, last, &context(rest)?);
+            self.taken.insert(first, last, &decoded(rest)?);
         }
         if rest.is_empty() { Ok(()) } else { Err(DecodeError::Invalid("trailing bytes")) }
     }

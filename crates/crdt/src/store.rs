@@ -3,7 +3,7 @@
 use crate::amount::Unit;
 use crate::batch::{Batch, Delta};
 use crate::cell::{self, Edit};
-use crate::data::{Data, Entry, Position, Spot};
+use crate::data::{Data, EVERYWHERE, Entry, Position, Spot, put_in_order};
 use crate::element::{Element, Elements, Life, Said, Stamp, Until, What, Written};
 use crate::entries::Part;
 use crate::names::Hasher;
@@ -14,7 +14,7 @@ use crate::{Sketches, View};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use base::database::Database;
+use base::database::notes::{Annotated, Notes};
 use base::{Context, DatabaseId, Dot, Dots, Origin, UnixMillis};
 
 /// This node's copy of all available databases, but for what commands read of it.
@@ -41,6 +41,13 @@ pub struct Store {
     pub(crate) databases: BTreeMap<DatabaseId, Data>,
     /// Databases that are gone for good, and what is still told of them with them.
     pub(crate) dropped: BTreeSet<DatabaseId>,
+    /// Whether strings get notes.
+    pub(crate) is_noting: bool,
+    /// The key that is being changed, if it has no entry in its database.
+    pub(crate) open: Option<Entry>,
+    /// Room for a note, and for what an element says before its value, so that they aren't allocated each time.
+    pub(crate) note: Vec<u8>,
+    pub(crate) front: Vec<u8>,
     pub(crate) batch: Option<Batch>,
     pub(crate) snapshot: Option<Snapshot>,
     /// How often something was found that was written on two sides at once.
@@ -69,7 +76,7 @@ pub struct Census {
     pub gaps: u64,
     /// Starts of nodes that the context speaks of.
     pub origins: u64,
-    /// Memory, about, without what commands read.
+    /// Memory, about, without what commands read and the notes on that.
     pub memory_bytes: u64,
     /// How often something was merged that was written on two sides at once.
     pub conflicts: u64,
@@ -89,6 +96,10 @@ impl Store {
             emptied: Vec::new(),
             databases: BTreeMap::new(),
             dropped: BTreeSet::new(),
+            is_noting: false,
+            open: None,
+            note: Vec::new(),
+            front: Vec::new(),
             batch: None,
             snapshot: None,
             conflicts: 0,
@@ -120,7 +131,7 @@ impl Store {
     }
 
     /// A database as commands see and change it. `shown` is what they read: what this store has shown there, and nothing else.
-    pub fn view<'a>(&'a mut self, database: DatabaseId, shown: &'a mut dyn Database) -> View<'a> {
+    pub fn view<'a>(&'a mut self, database: DatabaseId, shown: &'a mut dyn Annotated) -> View<'a> {
         View::new(self, database, shown)
     }
 
@@ -137,15 +148,17 @@ impl Store {
     }
 
     /// Whether what `key` holds was added to, so that it can't be moved or copied without counting twice what others add.
-    pub fn is_counted(&self, database: DatabaseId, key: &[u8]) -> bool {
-        self.entry(database, key).is_some_and(|entry| {
-            let is_sum = |element: &Element| element.is_counted() && !element.is_floor();
-            entry.parts(0, u64::MAX).any(|(_, _, elements)| elements.iter().any(is_sum))
-        })
+    pub fn is_counted(&self, database: DatabaseId, key: &[u8], notes: &dyn Notes) -> bool {
+        let hash = self.hasher.of(key);
+        let of_hash = (Position::new(hash, 0), Position::new(hash, u64::MAX));
+        let is_sum = |element: &Element| element.is_counted() && !element.is_floor();
+        let mut parts = self.databases.get(&database).into_iter().flat_map(|data| data.parts(of_hash, notes));
+        parts.any(|(_, of, _, elements)| of == key && elements.iter().any(is_sum))
     }
 
     /// Up to `limit` keys of which something has expired at `now`, those of the earliest deadlines first. They are hidden already; to
-    /// remove them is [`View::remove_expired`], which a node does only while its clock agrees with those of most others.
+    /// remove them is [`View::remove_expired`], which a node does only while its clock agrees with those of most others. Strings with notes aren't
+    /// among them: where those are shown it is known when they expire.
     pub fn expired(&self, now: UnixMillis, limit: usize) -> Vec<(DatabaseId, Box<[u8]>)> {
         let mut due: Vec<_> = Vec::new();
         for (database, data) in &self.databases {
@@ -155,7 +168,7 @@ impl Store {
         due.into_iter().take(limit).map(|(_, database, key)| (database, Box::from(key))).collect()
     }
 
-    /// When something expires first.
+    /// When something expires first, strings with notes aside.
     pub fn next_expiry(&self) -> Option<UnixMillis> {
         self.databases.values().filter_map(Data::first_deadline).min()
     }
@@ -171,7 +184,7 @@ impl Store {
         let all = self.databases.values();
         Census {
             keys: all.clone().map(|data| data.len() as u64).sum(),
-            elements: all.clone().map(|data| data.digest(Position::default(), Position::LAST).entries).sum(),
+            elements: all.clone().map(|data| data.whole().entries).sum(),
             gaps: self.context.gaps(),
             origins: self.context.origins().count() as u64,
             memory_bytes: all.map(Data::memory_bytes).sum(),
@@ -180,15 +193,23 @@ impl Store {
     }
 
     /// Panics if something doesn't follow from the elements.
-    pub fn check(&self) {
-        self.databases.values().for_each(|data| data.check(&self.hasher));
+    pub fn check(&self, notes: &dyn Notes) {
+        base::invariant!("no key is left open", self.open.is_none());
+        self.databases.values().for_each(|data| data.check(&self.hasher, notes));
     }
 }
 
 /// Changes of this node. All of them end in [`Store::write`].
 impl Store {
+    #[inline]
+    pub(crate) fn data(&mut self, database: DatabaseId) -> &mut Data {
+        self.databases.entry(database).or_insert_with(|| Data::new(database))
+    }
+
+    /// All that a key holds, unless it has a note and isn't open.
+    #[inline]
     pub(crate) fn entry(&self, database: DatabaseId, key: &[u8]) -> Option<&Entry> {
-        self.databases.get(&database)?.get(self.hasher.of(key), key)
+        self.open.as_ref().or_else(|| self.entry_of(self.spot(database, key, Part::Text)))
     }
 
     /// Where a part of a key stands.
@@ -197,9 +218,10 @@ impl Store {
         Spot { database, key, part, at: Position::new(self.hasher.of(key), among_parts) }
     }
 
-    /// All that the key of a part holds.
+    /// The same of the key of a part.
+    #[inline]
     pub(crate) fn entry_of(&self, spot: Spot<'_>) -> Option<&Entry> {
-        self.databases.get(&spot.database)?.get(spot.at.key(), spot.key)
+        self.open.as_ref().or_else(|| self.databases.get(&spot.database)?.get(spot.at.key(), spot.key))
     }
 
     /// A stamp that is later than all that were seen.
@@ -220,17 +242,15 @@ impl Store {
         }
         let own = self.own;
         let batch = self.batch();
-        let new: Elements = edit.new.iter().map(|said| Element::new(batch.dot(own), said)).collect();
+        let mut new = Elements::new();
+        edit.new.iter().for_each(|said| new.push(Element::new(batch.dot(own), said)));
         batch.entries.part((spot.database, spot.key), spot.part, &edit.gone, &new);
         self.forgo(&edit.gone);
-        self.edit(spot, |elements| {
-            elements.retain(|element| !edit.gone.contains(&element.dot));
-            elements.extend(new);
-        });
+        self.edit(spot, |elements| replace(elements, &edit.gone, &mut new));
     }
 
     /// What is deleted was seen, by definition.
-    fn forgo(&mut self, gone: &[Dot]) {
+    pub(crate) fn forgo(&mut self, gone: &[Dot]) {
         #[cfg(feature = "bugs")]
         if self.bugs.deletions_are_unseen {
             return crate::bugs::unsee(&mut self.context, gone);
@@ -244,6 +264,11 @@ impl Store {
 
     /// Changes the elements of a part. Everything that changes passes here, or through [`Store::forget`].
     pub(crate) fn edit(&mut self, spot: Spot<'_>, edit: impl FnOnce(&mut Elements)) {
+        if let Some(entry) = &mut self.open {
+            base::invariant!("an open key holds a string alone", matches!(spot.part, Part::Text));
+            edit(entry.text_mut());
+            return put_in_order(entry.text_mut());
+        }
         let data = self.databases.entry(spot.database).or_insert_with(|| Data::new(spot.database));
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.keep(spot.database, data, spot.at);
@@ -330,13 +355,13 @@ impl Store {
     }
 
     /// Everything that the database holds is deleted.
-    pub(crate) fn clear(&mut self, database: DatabaseId) {
+    pub(crate) fn clear(&mut self, database: DatabaseId, notes: &dyn Notes) {
         let Some(data) = self.databases.get(&database).filter(|data| !data.is_empty()) else { return };
         let (mut gone, mut remains) = (Vec::new(), Vec::new());
-        for (_, key, part, elements) in data.parts(Position::default(), Position::LAST) {
+        for (_, key, part, elements) in data.parts(EVERYWHERE, notes) {
             gone.extend(elements.iter().map(|element| element.dot));
             if elements.iter().any(Element::is_counted) {
-                let new = cell::remains(elements, self.looks_after());
+                let new = cell::remains(&elements, self.looks_after());
                 remains.push((Box::<[u8]>::from(key), PartName::of(part), new));
             }
         }
@@ -402,6 +427,16 @@ impl Store {
         }
         cell::removal(elements, self.looks_after())
     }
+}
+
+/// Elements go, and `new` ones are moved in.
+#[inline]
+pub(crate) fn replace(elements: &mut Elements, gone: &[Dot], new: &mut Elements) {
+    if elements.iter().all(|element| gone.contains(&element.dot)) {
+        return core::mem::swap(elements, new);
+    }
+    elements.retain(|element| !gone.contains(&element.dot));
+    elements.extend(new.drain(..));
 }
 
 /// In which unit a part counts.

@@ -2,12 +2,14 @@
 
 use crate::{Copies, Delta, MergeError, Merged, Store};
 use alloc::collections::BTreeMap;
+use base::database::notes::{Annotated, Noted, Notes};
 use base::database::{Database, ScanPosition};
-use base::{DatabaseId, NodeId, Origin, Range, UnixMillis};
+use base::{DatabaseId, Digest, NodeId, Origin, Range, UnixMillis};
 use bytes::Bytes;
 use command::families::hyperloglog::unite;
 use keyspace::Keyspace;
 use resp::{Protocol, Writer};
+use std::boxed::Box;
 use std::format;
 use std::string::{String, ToString};
 use std::vec::Vec;
@@ -18,6 +20,8 @@ mod cases;
 mod formats;
 /// Merging is a lattice, for every type.
 mod laws;
+/// Strings that are kept once.
+mod notes;
 /// A copy alone is a database like any other.
 mod plain;
 /// Ranges.
@@ -52,8 +56,47 @@ struct Shown {
 }
 
 impl Copies for Shown {
-    fn with(&mut self, database: DatabaseId, act: &mut dyn FnMut(&mut dyn Database)) {
+    fn with(&mut self, database: DatabaseId, act: &mut dyn FnMut(&mut dyn Annotated)) {
         act(&mut self.keyspace.database(database, self.now));
+    }
+}
+
+impl Notes for Shown {
+    fn between(
+        &self,
+        database: DatabaseId,
+        first: u64,
+        last: u64,
+    ) -> Box<dyn Iterator<Item = Noted<'_>> + '_> {
+        self.keyspace.between(database, first, last)
+    }
+}
+
+/// A snapshot of a copy.
+#[derive(Clone, Debug, Default)]
+struct Backup {
+    chunks: Vec<Vec<u8>>,
+    pieces: Vec<Bytes>,
+}
+
+impl Backup {
+    fn restored(&self, now: UnixMillis) -> Copy {
+        let mut copy = Copy::empty(Store::new(HASH_KEY, unite), now);
+        for chunk in &self.chunks {
+            let loaded = copy.shown.keyspace.load_noted_chunk(chunk, |database, noted| {
+                copy.store.load_noted(database, noted).expect("it has just been written");
+                Ok(())
+            });
+            loaded.expect("it has just been written");
+        }
+        self.pieces.iter().for_each(|piece| copy.store.load(piece).expect("it has just been written"));
+        copy
+    }
+
+    /// Takes the next piece of a snapshot that has begun; whether there was one.
+    fn go_on(&mut self, of: &mut Copy, bytes_max: usize) -> bool {
+        let chunk = of.shown.keyspace.next_chunk(bytes_max).map(|chunk| self.chunks.push(chunk));
+        chunk.or_else(|| of.store.next_piece(bytes_max).map(|piece| self.pieces.push(piece))).is_some()
     }
 }
 
@@ -109,9 +152,31 @@ fn run(db: &mut dyn Database, words: &str, seed: u64) -> String {
 }
 
 impl Copy {
+    /// Every third keeps its strings twice, as earlier releases do.
     fn new(node: u32) -> Self {
-        let shown = Shown { keyspace: Keyspace::new(HASH_KEY), now: START };
-        Self { store: store(Origin { node: NodeId(node), start: u64::from(node) }), shown }
+        let mut copy = Self::empty(store(Origin { node: NodeId(node), start: u64::from(node) }), START);
+        copy.store.set_noting(!node.is_multiple_of(3));
+        copy
+    }
+
+    fn empty(mut store: Store, now: UnixMillis) -> Self {
+        let mut keyspace = Keyspace::new(HASH_KEY);
+        keyspace.order_by_hash();
+        store.set_noting(true);
+        Self { store, shown: Shown { keyspace, now } }
+    }
+
+    fn begin_snapshot(&mut self) {
+        self.store.begin_snapshot();
+        self.shown.keyspace.begin_snapshot();
+        self.shown.keyspace.set_revision(self.shown.keyspace.revision() + 1);
+    }
+
+    fn backup(&mut self) -> Backup {
+        let mut backup = Backup::default();
+        self.begin_snapshot();
+        while backup.go_on(self, 200) {}
+        backup
     }
 
     /// Carries out a command, as a part of the batch that is under way.
@@ -153,18 +218,49 @@ impl Copy {
         own
     }
 
-    /// Removes what has expired.
-    fn expires(&mut self) -> Delta {
-        for (database, key) in self.store.expired(self.shown.now, usize::MAX) {
+    /// FLUSHDB.
+    fn clear(&mut self) {
+        self.store.view(DATABASE, &mut self.shown.keyspace.database(DATABASE, self.shown.now)).clear();
+    }
+
+    /// Keys of which something has expired, in order.
+    fn expired(&self) -> Vec<(DatabaseId, Box<[u8]>)> {
+        let Shown { keyspace, now } = &self.shown;
+        let mut keys = keyspace.expired(*now, usize::MAX);
+        keys.retain(|(database, key)| keyspace.is_noted(*database, key));
+        keys.extend(self.store.expired(*now, usize::MAX));
+        keys.sort();
+        keys
+    }
+
+    fn remove_expired(&mut self) {
+        for (database, key) in self.expired() {
             let mut shown = self.shown.keyspace.database(database, self.shown.now);
             assert!(self.store.view(database, &mut shown).remove_expired(&key));
         }
+    }
+
+    /// Removes what has expired, and tells it.
+    fn expires(&mut self) -> Delta {
+        self.remove_expired();
         self.store.take_delta().expect("something has expired")
+    }
+
+    fn digest(&self, range: &Range) -> Digest {
+        self.store.digest(range, &self.shown)
+    }
+
+    fn split(&self, range: &Range, parts: usize) -> Vec<Range> {
+        self.store.split(range, parts, &self.shown)
+    }
+
+    fn extract(&self, range: &Range, bytes_max: usize) -> (Range, Bytes) {
+        self.store.extract(range, bytes_max, &self.shown)
     }
 
     /// Takes in a range of another copy.
     fn fetches(&mut self, range: &Range, from: &Copy) -> Vec<Delta> {
-        let (_, bytes) = from.store.extract(range, usize::MAX);
+        let (_, bytes) = from.extract(range, usize::MAX);
         let merged = self.store.merge_range(range, &bytes, self.shown.now, &mut self.shown);
         merged.expect("it is a range of this time");
         self.store.take_delta().into_iter().collect()
@@ -172,7 +268,7 @@ impl Copy {
 
     /// All elements and all that was seen.
     fn state(&self) -> Bytes {
-        self.store.extract(&Range::WHOLE, usize::MAX).1
+        self.extract(&Range::WHOLE, usize::MAX).1
     }
 
     fn visible(&mut self) -> Visible {
@@ -180,7 +276,7 @@ impl Copy {
     }
 
     fn check(&mut self) {
-        self.store.check();
+        self.store.check(&self.shown);
         self.shown.keyspace.check();
     }
 }

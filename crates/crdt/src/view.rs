@@ -11,6 +11,7 @@ use crate::entries::Part;
 use crate::store::Store;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use base::database::notes::Annotated;
 use base::database::streams::{ConsumerInfo, Fields, GroupInfo, PendingEntry, Stream, StreamInfo};
 use base::database::{
     BadDump, Database, EventClass, Expiry, Facts, Hash, Hashes, Kind, List, Lists, ScanPosition, Set, Sets,
@@ -27,7 +28,7 @@ mod refused;
 pub struct View<'a> {
     store: &'a mut Store,
     database: DatabaseId,
-    shown: &'a mut dyn Database,
+    shown: &'a mut dyn Annotated,
 }
 
 impl fmt::Debug for View<'_> {
@@ -42,12 +43,21 @@ fn said(at: Option<UnixMillis>) -> Until {
 }
 
 impl<'a> View<'a> {
-    pub(crate) fn new(store: &'a mut Store, database: DatabaseId, shown: &'a mut dyn Database) -> Self {
+    pub(crate) fn new(store: &'a mut Store, database: DatabaseId, shown: &'a mut dyn Annotated) -> Self {
         Self { store, database, shown }
     }
 
     fn spot<'k>(&self, key: &'k [u8], part: Part<'k>) -> Spot<'k> {
         self.store.spot(self.database, key, part)
+    }
+
+    /// Does something to a key that may have a note.
+    fn opened<R>(&mut self, key: &[u8], change: impl FnOnce(&mut Self) -> R) -> R {
+        let spot = self.spot(key, Part::Text);
+        self.store.open(spot, self.shown);
+        let result = change(self);
+        self.store.close(spot, self.shown);
+        result
     }
 
     /// How long `key` is to live if it goes on as it is: that it doesn't expire may have been said against others, who gave it a time.
@@ -67,10 +77,14 @@ impl<'a> View<'a> {
 
     /// How long a new part of `key` is to live: as long as the rest. Where nothing is shown, whatever is left there has expired, and goes.
     fn life_of(&mut self, key: &[u8]) -> Until {
-        if self.shown.expires_at(key).is_none() {
-            self.store.remove_parts(self.database, key, |_| true);
+        if self.shown.expires_at(key).is_some() {
+            return self.store.entry(self.database, key).map_or(Until::UNSAID, Entry::until);
         }
-        self.kept_life(key)
+        if self.store.open.is_none() {
+            self.release(key);
+        }
+        self.store.remove_parts(self.database, key, |_| true);
+        Until::UNSAID
     }
 
     /// Something was taken out of `key`: if nothing of its type is left, another type may be hidden there. What is left goes on living as long
@@ -86,7 +100,12 @@ impl<'a> View<'a> {
         }
     }
 
-    /// What is shown under `key` was changed as a whole: it is written anew, whatever was there.
+    /// What is shown under `key` is about to be changed as a whole, and not through this view.
+    pub fn release(&mut self, key: &[u8]) {
+        self.store.unpack(self.spot(key, Part::Text), self.shown);
+    }
+
+    /// What is shown under `key`, which was [released](View::release), has changed: it is written anew, whatever was there.
     pub fn adopt(&mut self, key: &[u8]) {
         let (database, now) = (self.database, self.shown.now());
         self.store.remove_parts(database, key, |_| true);
@@ -120,10 +139,15 @@ impl<'a> View<'a> {
                 true
             });
         }
+        self.store.close(self.spot(key, Part::Text), self.shown);
     }
 
     /// Removes `key` if it has expired, or those of its fields that have. Whether anything was removed.
     pub fn remove_expired(&mut self, key: &[u8]) -> bool {
+        self.opened(key, |view| view.remove_due(key))
+    }
+
+    fn remove_due(&mut self, key: &[u8]) -> bool {
         let now = self.shown.now();
         let Some(entry) = self.store.entry(self.database, key) else { return false };
         if entry.until().time().is_some_and(|at| at <= now) {
@@ -195,43 +219,53 @@ impl Database for View<'_> {
 
     fn put_string(&mut self, key: &[u8], value: &[u8], expiry: Expiry) {
         let now = self.now();
+        let spot = self.spot(key, Part::Text);
         let until = match expiry {
             Expiry::At(at) if at <= now => {
                 self.remove(key);
                 return;
             }
-            Expiry::At(at) => Until(at.0),
-            Expiry::Clear => Until::UNSAID,
-            Expiry::Keep => self.kept_life(key),
+            Expiry::At(at) => Some(Until(at.0)),
+            Expiry::Clear => Some(Until::UNSAID),
+            Expiry::Keep => None,
         };
-        let spot = self.spot(key, Part::Text);
+        if until.is_some_and(|until| self.store.overwrite(spot, (value, until), now, self.shown)) {
+            return;
+        }
+        self.store.open(spot, self.shown);
+        let until = until.unwrap_or_else(|| self.kept_life(key));
         if self.store.entry_of(spot).is_some_and(Entry::has_collections) {
             self.store.remove_parts(self.database, key, |part| part != Part::Text);
         }
         self.store.put(spot, (value, Life::of_key(until)), now);
-        self.shown.put_string(key, value, expiry);
+        self.store.put_away(spot, value, expiry, self.shown);
     }
 
     fn add_to_string(&mut self, key: &[u8], sum: &[u8]) {
-        let until = self.life_of(key);
-        let now = self.now();
-        let sum = self.store.add(self.spot(key, Part::Text), (sum, Life::of_key(until)), now);
-        self.shown.add_to_string(key, &sum);
+        let spot = self.spot(key, Part::Text);
+        self.store.open(spot, self.shown);
+        let (now, until) = (self.now(), self.life_of(key));
+        let sum = self.store.add(spot, (sum, Life::of_key(until)), now);
+        self.store.put_away(spot, &sum, Expiry::Keep, self.shown);
     }
 
     fn splice_string(&mut self, key: &[u8], offset: usize, part: &[u8]) -> Result<usize, WrongType> {
-        let (now, until) = (self.now(), self.life_of(key));
-        let length = self.shown.splice_string(key, offset, part)?;
-        if !part.is_empty() {
-            let value = self.shown.string(key)?.unwrap_or_default();
-            self.store.put(self.spot(key, Part::Text), (value, Life::of_key(until)), now);
-        }
-        Ok(length)
+        self.opened(key, |view| {
+            let (now, until) = (view.now(), view.life_of(key));
+            let length = view.shown.splice_string(key, offset, part)?;
+            if !part.is_empty() {
+                let value = view.shown.string(key)?.unwrap_or_default();
+                view.store.put(view.spot(key, Part::Text), (value, Life::of_key(until)), now);
+            }
+            Ok(length)
+        })
     }
 
     fn remove(&mut self, key: &[u8]) -> bool {
-        self.store.remove_parts(self.database, key, |_| true);
-        self.shown.remove(key)
+        self.opened(key, |view| {
+            view.store.remove_parts(view.database, key, |_| true);
+            view.shown.remove(key)
+        })
     }
 
     fn set_expiry(&mut self, key: &[u8], at: Option<UnixMillis>) -> bool {
@@ -239,10 +273,12 @@ impl Database for View<'_> {
         if at.is_some_and(|at| at <= self.now()) {
             return self.remove(key);
         }
-        if before.is_some() || at.is_some() {
-            self.store.set_until(self.database, key, at.map_or(Until::FOREVER, |at| Until(at.0)));
-        }
-        self.shown.set_expiry(key, at)
+        self.opened(key, |view| {
+            if before.is_some() || at.is_some() {
+                view.store.set_until(view.database, key, at.map_or(Until::FOREVER, |at| Until(at.0)));
+            }
+            view.shown.set_expiry(key, at)
+        })
     }
 
     fn touch(&mut self, key: &[u8]) -> bool {
@@ -255,10 +291,14 @@ impl Database for View<'_> {
 
     /// What was added to a counter becomes a value like any other: see [`Store::is_counted`].
     fn rename(&mut self, from: &[u8], to: &[u8]) -> bool {
-        if from != to && self.shown.rename(from, to) {
-            self.store.remove_parts(self.database, from, |_| true);
-            self.adopt(to);
-            return true;
+        if from != to {
+            self.release(from);
+            self.release(to);
+            if self.shown.rename(from, to) {
+                self.store.remove_parts(self.database, from, |_| true);
+                self.adopt(to);
+                return true;
+            }
         }
         self.shown.kind(from).is_some()
     }
@@ -268,11 +308,13 @@ impl Database for View<'_> {
         if into != self.database {
             return false;
         }
-        if from != to && self.shown.copy(from, into, to) {
+        let is_there = self.shown.kind(from).is_some();
+        if from != to && is_there {
+            self.release(to);
+            self.shown.copy(from, into, to);
             self.adopt(to);
-            return true;
         }
-        self.shown.kind(from).is_some()
+        is_there
     }
 
     fn exists_in(&self, database: DatabaseId, key: &[u8]) -> bool {
@@ -280,6 +322,7 @@ impl Database for View<'_> {
     }
 
     fn restore(&mut self, key: &[u8], dump: &[u8], expiry: Expiry) -> Result<(), BadDump> {
+        self.release(key);
         self.shown.restore(key, dump, expiry)?;
         let is_kept = !matches!(self.shown.kind(key), Some(Kind::List | Kind::Stream));
         if !is_kept {
@@ -290,7 +333,7 @@ impl Database for View<'_> {
     }
 
     fn clear(&mut self) {
-        self.store.clear(self.database);
+        self.store.clear(self.database, self.shown);
         self.shown.clear();
     }
 

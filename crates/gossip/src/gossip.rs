@@ -116,6 +116,8 @@ impl Gossip {
                 self.copies.retain(|node| self.members.is_member(node));
             }
             Input::Message { from, message } => self.hear(now, from, message, source, out),
+            // Nobody can miss it: who joins later fetches ranges.
+            Input::Made(_) if self.members.is_alone() => {}
             Input::Made(delta) => self.rumours.made(&self.config, now, &delta),
             Input::Compared { number, differing } => {
                 self.copies.compared_here(&self.config, number, &differing, source);

@@ -113,6 +113,11 @@ impl Members {
         self.peers.contains_key(&node)
     }
 
+    /// Whether there is no other, alive or not.
+    pub fn is_alone(&self) -> bool {
+        self.peers.is_empty()
+    }
+
     pub fn is_alive(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| !peer.is_down)
     }

@@ -7,6 +7,7 @@ use crate::record::{About, Record};
 use crate::types::Collection;
 use crate::usage::FREQUENCY_INITIAL;
 use base::database::Kind;
+use base::database::notes::NOTED_BYTES_MAX;
 use base::{DatabaseId, UnixMillis};
 
 const MAGIC: [u8; 4] = *b"SHKC";
@@ -19,6 +20,8 @@ const TAG_PIECE: u8 = 3;
 const TAG_PART: u8 = 4;
 /// Added to the tag of a key that expires.
 const VOLATILE: u8 = 0x80;
+/// Added to the tag of a whole string that has a note.
+const NOTED: u8 = 0x40;
 
 /// The bytes aren't a chunk that this release reads, or don't belong into this shard; what is wrong with them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +66,12 @@ impl Writer {
 
     /// A key and its whole value.
     pub(crate) fn whole(&mut self, database: DatabaseId, record: &Record) {
-        self.head(TAG_WHOLE, database, record);
+        let note = record.note();
+        self.head(if note.is_empty() { TAG_WHOLE } else { TAG_WHOLE | NOTED }, database, record);
+        if !note.is_empty() {
+            self.bytes.push(note.len() as u8);
+            self.bytes.extend_from_slice(note);
+        }
         rdb::write_string_value(&mut self.bytes, record.value());
     }
 
@@ -147,6 +155,8 @@ pub(crate) struct Head<'a> {
 pub(crate) enum Body<'a> {
     /// All of it.
     Whole(Value),
+    /// All of a string, and its note.
+    Noted(Vec<u8>, &'a [u8]),
     /// What a string has from `offset` on; `offset` and the bytes lie within `length`.
     Piece { length: usize, offset: usize, bytes: &'a [u8] },
     /// Some elements of a collection.
@@ -228,6 +238,7 @@ impl<'a> Reader<'a> {
             let key = self.bytes()?;
             let body = match tag & !VOLATILE {
                 TAG_WHOLE => Body::Whole(self.value()?),
+                tag if tag == TAG_WHOLE | NOTED => self.noted()?,
                 TAG_PIECE => {
                     let (length, offset) = (self.length()?, self.length()?);
                     let bytes = self.bytes()?;
@@ -248,6 +259,17 @@ impl<'a> Reader<'a> {
         Ok(None)
     }
 
+    fn noted(&mut self) -> Result<Body<'a>, BadChunk> {
+        let [length] = self.array()?;
+        let note = self.take(length.into())?;
+        match self.value()? {
+            Value::String(value) if !note.is_empty() && value.len() <= NOTED_BYTES_MAX => {
+                Ok(Body::Noted(value, note))
+            }
+            _ => Err(BadChunk("a note on what can have none")),
+        }
+    }
+
     fn value(&mut self) -> Result<Value, BadChunk> {
         rdb::read_typed(&mut self.rest).map_err(|_| BadChunk("a value without meaning"))
     }
@@ -261,6 +283,10 @@ impl<'a> Reader<'a> {
 
     fn bytes(&mut self) -> Result<&'a [u8], BadChunk> {
         let length = u32::from_le_bytes(self.array()?) as usize;
+        self.take(length)
+    }
+
+    fn take(&mut self, length: usize) -> Result<&'a [u8], BadChunk> {
         let (taken, rest) = self.rest.split_at_checked(length).ok_or(SHORT)?;
         self.rest = rest;
         Ok(taken)

@@ -34,6 +34,7 @@ impl Gatherer {
         while let Some((head, body)) = reader.next_item()? {
             let whole = match body {
                 Body::Whole(value) => Some(value),
+                Body::Noted(value, _) => Some(Value::String(value)),
                 Body::Piece { length, offset, bytes } => self.piece(&head, length, offset, bytes)?,
                 Body::Part(part, value) => {
                     let is_list = matches!(value, Value::List(_));

@@ -16,6 +16,7 @@ use crate::types::hashes::HashValue;
 use crate::types::{Collection, Dues, digest_bytes};
 use crate::usage::Usage;
 use crate::view::View;
+use base::database::notes::Noted;
 use base::database::{EventClass, EventClasses, Kind};
 use base::{DatabaseId, UnixMillis};
 use siphasher::sip::SipHasher13;
@@ -343,6 +344,15 @@ impl Keyspace {
     /// Takes in one chunk of a snapshot; all its chunks, in any order, make a new shard equal to the one that was
     /// written down. After an error the shard is of no use.
     pub fn load_chunk(&mut self, chunk: &[u8]) -> Result<(), BadChunk> {
+        self.load_noted_chunk(chunk, |_, _| Err(BadChunk("a note where there are none")))
+    }
+
+    /// The same where strings may have notes: each of those is shown to `noted`, which may refuse it.
+    pub fn load_noted_chunk(
+        &mut self,
+        chunk: &[u8],
+        mut noted: impl FnMut(DatabaseId, Noted<'_>) -> Result<(), BadChunk>,
+    ) -> Result<(), BadChunk> {
         let mut reader = Reader::new(chunk)?;
         self.revision = self.revision.max(reader.revision());
         while let Some((head, body)) = reader.next_item()? {
@@ -354,6 +364,11 @@ impl Keyspace {
                 Body::Whole(Value::String(value)) => {
                     let about = About { kind: Kind::String, ..head.about() };
                     self.load(head.database, Record::new(about, head.key, &value, &[]))?;
+                }
+                Body::Noted(value, note) => {
+                    let (hash, key) = (self.placement.of(head.key).whole(), head.key);
+                    noted(head.database, Noted { hash, key, value: &value, note })?;
+                    self.load(head.database, Record::of_string(head.about(), key, (&value, note)))?;
                 }
                 Body::Whole(value) => self.load_collection(&head, None, value)?,
                 Body::Piece { length, offset, bytes } => self.load_piece(&head, length, offset, bytes)?,
@@ -465,6 +480,7 @@ impl Keyspace {
                     }
                     None => digest_bytes(&mut hasher, record.value()),
                 }
+                hasher.write(record.note());
             }
         }
         hasher.finish()

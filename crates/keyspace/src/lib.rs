@@ -44,6 +44,8 @@ mod gather;
 mod graveyard;
 /// One database, and the few ways in which it changes.
 mod mutators;
+/// Strings with notes.
+mod notes;
 /// Small collections, as rows in one allocation.
 mod packed;
 /// How far the writing of a value in parts has come.

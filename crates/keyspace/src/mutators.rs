@@ -12,6 +12,7 @@ use crate::snapshot::Snapshot;
 use crate::table::Table;
 use crate::types::{Collection, Typed};
 use crate::usage::{FREQUENCY_INITIAL, Usage, access_second};
+use base::database::notes::NOTED_BYTES_MAX;
 use base::database::{EventClass, EventClasses, Expiry, Kind};
 use base::{DatabaseId, UnixMillis};
 
@@ -154,6 +155,8 @@ impl Store {
         let (mut memory_bytes, mut collections) = (0, 0);
         for Entry { position, record } in self.table.iter() {
             base::invariant!("an entry stands where its key says", *position == placement.of(record.key()));
+            let is_short = record.value().len() <= NOTED_BYTES_MAX;
+            base::invariant!("a long string has no note", is_short || record.note().is_empty());
             memory_bytes += self.table.cost(record);
             if let Some(collection) = self.table.collection(record) {
                 collections += 1;
@@ -295,8 +298,14 @@ impl Change<'_> {
         about
     }
 
-    /// Makes `key` hold this string, whatever it held.
-    pub(crate) fn put_string(&mut self, position: Position, key: &[u8], value: &[u8], expiry: Expiry) {
+    /// Makes `key` hold this string, whatever it held, with a note unless that is empty.
+    pub(crate) fn put_string(
+        &mut self,
+        position: Position,
+        key: &[u8],
+        (value, note): (&[u8], &[u8]),
+        expiry: Expiry,
+    ) {
         if matches!(expiry, Expiry::At(at) if at <= self.now) {
             self.remove(position, key);
             return;
@@ -317,6 +326,7 @@ impl Change<'_> {
                 about.expires_at = expires_at(before.filter(|_| held == Before::Live));
                 let fits = entry.record.kind() == Kind::String
                     && entry.record.value().len() == value.len()
+                    && entry.record.note().len() == note.len()
                     && before.is_some() == about.expires_at.is_some();
                 let is_owed =
                     self.snapshot.as_ref().is_some_and(|s| s.is_owed(store.id, position, &entry.record));
@@ -325,6 +335,9 @@ impl Change<'_> {
                         entry.record.replace_expiry(at);
                     }
                     entry.record.value_mut().copy_from_slice(value);
+                    if !note.is_empty() {
+                        entry.record.note_mut().copy_from_slice(note);
+                    }
                     entry.record.set_revision(about.revision);
                     entry.record.set_access(about.access);
                     entry.record.set_frequency(about.frequency);
@@ -334,7 +347,7 @@ impl Change<'_> {
                     }
                 } else {
                     let indexes = [&mut store.deadlines, &mut store.field_deadlines];
-                    let record = Record::new(about, key, value, &[]);
+                    let record = Record::of_string(about, key, (value, note));
                     let old = swap(entry, record, &mut store.memory_bytes, indexes);
                     self.retire(position, old);
                 }
@@ -342,7 +355,7 @@ impl Change<'_> {
             }
             Err(locus) => {
                 about.expires_at = expires_at(None);
-                let record = Record::new(about, key, value, &[]);
+                let record = Record::of_string(about, key, (value, note));
                 store.memory_bytes += record.cost();
                 store.deadlines.add(about.expires_at, position);
                 store.table.insert(locus, Entry { position, record });
@@ -350,6 +363,17 @@ impl Change<'_> {
             }
         };
         self.note_put(key, held);
+    }
+
+    /// Gives the string of `key`, which is there, another note.
+    pub(crate) fn set_note(&mut self, position: Position, key: &[u8], note: &[u8]) {
+        let record = &self.store.table.get(position, key).expect("the caller has seen the key").record;
+        base::invariant!("only strings have notes", record.kind() == Kind::String);
+        // A running snapshot tells by the revision which of the two records is its own.
+        let about = About { revision: self.revision, ..record.about() };
+        let record = Record::of_string(about, key, (record.value(), note));
+        let old = self.store.replace(position, record);
+        self.retire(position, old);
     }
 
     /// Puts a whole record in the place of what its key held.

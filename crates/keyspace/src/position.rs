@@ -1,5 +1,6 @@
 //! Where an entry stands in the order of all entries: by slot, then by a keyed hash of its key. Both fit into 64
-//! bits (14 and 50), so a position is what SCAN's cursor carries, and keys that share one stay together.
+//! bits (14 and 50), so a position is what SCAN's cursor carries, and keys that share one stay together. Where slots are left out, all
+//! 64 are of the hash.
 
 use base::Slot;
 use base::database::ScanPosition;
@@ -23,6 +24,18 @@ impl Position {
     /// Where `slot` starts.
     pub(crate) fn of_slot(slot: u16) -> Self {
         Self(u64::from(slot) << HASH_BITS)
+    }
+
+    /// Where the keys of this hash stand, if slots are left out.
+    #[inline]
+    pub(crate) fn of_whole(hash: u64) -> Self {
+        Self(hash)
+    }
+
+    /// The hash of the keys that stand here, if slots are left out.
+    #[inline]
+    pub(crate) fn whole(self) -> u64 {
+        self.0
     }
 
     /// Where a scan goes on.
@@ -64,6 +77,7 @@ pub(crate) struct Placement {
     hasher: SipHasher13,
     /// Which bits of the hash count; all of them, except where a test wants collisions.
     mask: u64,
+    has_slots: bool,
     /// The key that was asked for last, and where it stands: a command asks for its key several times.
     last: RefCell<(Vec<u8>, Option<Position>)>,
 }
@@ -74,7 +88,17 @@ const REMEMBERED_BYTES_MAX: usize = 256;
 impl Placement {
     /// Under this key.
     pub(crate) fn new(key: [u64; 2]) -> Self {
-        Self { hasher: SipHasher13::new_with_keys(key[0], key[1]), mask: u64::MAX, last: RefCell::default() }
+        Self {
+            hasher: SipHasher13::new_with_keys(key[0], key[1]),
+            mask: u64::MAX,
+            has_slots: true,
+            last: RefCell::default(),
+        }
+    }
+
+    /// From now on a key's position is its hash.
+    pub(crate) fn leave_slots_out(&mut self) {
+        (self.has_slots, self.last) = (false, RefCell::default());
     }
 
     /// Only `bits` upper bits of the hash count, so that keys collide.
@@ -112,6 +136,9 @@ impl Placement {
     #[inline]
     pub(crate) fn compute(&self, key: &[u8]) -> Position {
         let hash = self.hasher.hash(key) & self.mask;
+        if !self.has_slots {
+            return Position::of_whole(hash);
+        }
         Position(u64::from(slot_of(key).number()) << HASH_BITS | hash >> (64 - HASH_BITS))
     }
 }

@@ -42,7 +42,17 @@ impl Keyspace {
     /// The first step: where the key's slot is.
     #[inline]
     pub fn prefetch(&self, database: DatabaseId, key: &[u8]) -> Option<Prefetch<'_>> {
-        let position = self.placement.compute(key);
+        self.prefetch_at(database, self.placement.compute(key))
+    }
+
+    /// The same for who knows the key's hash, where keys are [ordered by it](Keyspace::order_by_hash).
+    #[inline]
+    pub fn prefetch_hash(&self, database: DatabaseId, hash: u64) -> Option<Prefetch<'_>> {
+        self.prefetch_at(database, Position::of_whole(hash))
+    }
+
+    #[inline]
+    fn prefetch_at(&self, database: DatabaseId, position: Position) -> Option<Prefetch<'_>> {
         let slot = self.stores[self.store(database)?].table.slot(position)?;
         ask_for(std::slice::from_ref(slot));
         Some(Prefetch { slot, position })
@@ -65,17 +75,39 @@ impl Keyspace {
 }
 
 impl Prefetch<'_> {
-    /// The second step, once the slots of all keys were asked for: the part of the slot's array in which the key should be.
+    /// The key's hash, where keys are [ordered by it](Keyspace::order_by_hash).
     #[inline]
-    pub fn entries(self) {
-        ask_for(self.slot.around(self.position));
+    pub fn hash(self) -> u64 {
+        self.position.whole()
     }
+}
 
-    /// The third step: the record.
-    #[inline]
-    pub fn record(self) {
-        if let Some(entry) = self.slot.first_from(self.position) {
-            ask_for_record(&entry.record);
+/// The other steps, once the first was taken for all: the part of each slot's array in which the key should be, and then its record. Where there is
+/// none and `is_change`, the entries that will make room for one.
+///
+/// To ask for a page that the processor hasn't in its tables holds it up until that is found, and only instructions close behind get their turn
+/// meanwhile. So what is to be asked for is found out first, and then one line of each is asked for with nothing in between.
+pub fn in_steps(coming: &[Option<Prefetch<'_>>; TOGETHER_MAX], is_change: bool) {
+    let entries = coming.map(|lookup| lookup.map_or(&[][..], |it| it.slot.around(it.position)));
+    entries
+        .iter()
+        .filter(|entries| !entries.is_empty())
+        .for_each(|entries| prefetch_index(entries, entries.len() / 2));
+    entries.iter().filter(|entries| !entries.is_empty()).for_each(|entries| ask_for(entries));
+    let mut records: [&[u8]; TOGETHER_MAX] = [&[]; TOGETHER_MAX];
+    let mut count = 0;
+    for Prefetch { slot, position } in coming.iter().flatten() {
+        match slot.at_or_after(*position) {
+            [entry, ..] if entry.position == *position => {
+                records[count] = entry.record.front(LINE_BYTES);
+                count += 1;
+            }
+            behind if is_change => ask_for(behind),
+            _ => {}
         }
+    }
+    for record in &records[..count] {
+        prefetch_index(record, 0);
+        prefetch_index(record, record.len() - 1);
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! | bytes | what |
 //! |---|---|
-//! | 1 | kind (bits 0–2), whether it expires (bit 3), whether the key's length takes four bytes (bit 4) |
+//! | 1 | kind (bits 0–2), whether it expires (bit 3), whether the key's length takes four bytes (bit 4), whether it has a note (bit 5) |
 //! | 7 | shard revision of the last change |
 //! | 1 | how often it is accessed, as a logarithm; see [`usage`](crate::usage) |
 //! | 4 | second of the last access, Unix time; 0 if unknown |
 //! | 1 or 4 | length of the key |
 //! | 0 or 8 | when it expires, in milliseconds |
+//! | 0 or 1 + … | the length of a string's [note](base::database::notes), and that |
 //! | … | key |
 //! | … | value: a string's bytes, or where the collection is kept (4 bytes). A hash with fields that expire has 16 more: when all of them have, and when the first does, in milliseconds |
 
@@ -18,6 +19,7 @@ use base::database::Kind;
 const KIND: u8 = 0b0000_0111;
 const VOLATILE: u8 = 0b0000_1000;
 const LONG_KEY: u8 = 0b0001_0000;
+const NOTED: u8 = 0b0010_0000;
 
 const REVISION: usize = 1;
 const REVISION_BYTES: usize = 7;
@@ -61,16 +63,27 @@ impl Record {
     pub(crate) fn new(about: About, key: &[u8], value: &[u8], more: &[u8]) -> Self {
         let mut bytes =
             Vec::with_capacity(head_len(about.expires_at, key) + key.len() + value.len() + more.len());
-        push_head(&mut bytes, about, key);
+        push_head(&mut bytes, about, key, &[]);
         bytes.extend_from_slice(value);
         bytes.extend_from_slice(more);
+        Self(bytes.into_boxed_slice())
+    }
+
+    /// The record of a string, with a note unless that is empty.
+    #[inline]
+    pub(crate) fn of_string(about: About, key: &[u8], (value, note): (&[u8], &[u8])) -> Self {
+        let note_len = note.len() + usize::from(!note.is_empty());
+        let mut bytes =
+            Vec::with_capacity(head_len(about.expires_at, key) + note_len + key.len() + value.len());
+        push_head(&mut bytes, about, key, note);
+        bytes.extend_from_slice(value);
         Self(bytes.into_boxed_slice())
     }
 
     /// A record of `key` with a value of `length` zero bytes.
     pub(crate) fn zeroed(about: About, key: &[u8], length: usize) -> Self {
         let mut bytes = Vec::with_capacity(head_len(about.expires_at, key) + key.len() + length);
-        push_head(&mut bytes, about, key);
+        push_head(&mut bytes, about, key, &[]);
         bytes.resize(bytes.len() + length, 0);
         Self(bytes.into_boxed_slice())
     }
@@ -197,6 +210,19 @@ impl Record {
         &mut self.0[start..]
     }
 
+    /// The note; empty if it has none.
+    #[inline]
+    pub(crate) fn note(&self) -> &[u8] {
+        &self.0[self.note_range()]
+    }
+
+    /// The note, to change without changing its length.
+    #[inline]
+    pub(crate) fn note_mut(&mut self) -> &mut [u8] {
+        let range = self.note_range();
+        &mut self.0[range]
+    }
+
     /// The value becomes `length` bytes long, cut or filled with zeros, where it lies if the allocator can do so.
     pub(crate) fn resize_value(&mut self, length: usize) {
         let start = self.key_range().1;
@@ -261,8 +287,20 @@ impl Record {
         } else {
             (u32::from_le_bytes(self.array(KEY_LENGTH)) as usize, KEY_LENGTH + 4)
         };
-        let start = if flags & VOLATILE == 0 { after } else { after + 8 };
+        let mut start = if flags & VOLATILE == 0 { after } else { after + 8 };
+        if flags & NOTED != 0 {
+            start += 1 + usize::from(self.0[start]);
+        }
         (start, start + length)
+    }
+
+    #[inline]
+    fn note_range(&self) -> std::ops::Range<usize> {
+        if self.0[0] & NOTED == 0 {
+            return 0..0;
+        }
+        let at = KEY_LENGTH + self.key_length_width() + if self.0[0] & VOLATILE == 0 { 0 } else { 8 };
+        at + 1..at + 1 + usize::from(self.0[at])
     }
 
     #[inline]
@@ -275,11 +313,12 @@ fn head_len(expires_at: Option<UnixMillis>, key: &[u8]) -> usize {
     KEY_LENGTH + if key.len() <= 0xff { 1 } else { 4 } + if expires_at.is_some() { 8 } else { 0 }
 }
 
-fn push_head(bytes: &mut Vec<u8>, about: About, key: &[u8]) {
+fn push_head(bytes: &mut Vec<u8>, about: About, key: &[u8], note: &[u8]) {
     let long = key.len() > 0xff;
     let flags = code_of(about.kind)
         | if about.expires_at.is_some() { VOLATILE } else { 0 }
-        | if long { LONG_KEY } else { 0 };
+        | if long { LONG_KEY } else { 0 }
+        | if note.is_empty() { 0 } else { NOTED };
     bytes.push(flags);
     bytes.extend_from_slice(&about.revision.to_le_bytes()[..REVISION_BYTES]);
     bytes.push(about.frequency);
@@ -292,6 +331,10 @@ fn push_head(bytes: &mut Vec<u8>, about: About, key: &[u8]) {
     }
     if let Some(at) = about.expires_at {
         bytes.extend_from_slice(&at.0.to_le_bytes());
+    }
+    if !note.is_empty() {
+        bytes.push(u8::try_from(note.len()).expect("notes are short"));
+        bytes.extend_from_slice(note);
     }
     bytes.extend_from_slice(key);
 }

@@ -16,6 +16,8 @@ const ENTRIES_PER_CELL_MIN: usize = 16;
 
 /// How many entries are looked at around the place where one should be.
 const WINDOW: usize = 16;
+/// Longer keys are compared by the system.
+const SHORT_KEY_BYTES_MAX: usize = 48;
 
 /// One key's place and record.
 #[derive(Debug)]
@@ -85,9 +87,9 @@ impl Slot {
         }
     }
 
-    /// The first entry at `position` or after it, in the array where that position belongs. No key is looked at.
+    /// The entries at `position` and after it, in the array where that position belongs. No key is looked at.
     #[inline]
-    pub(crate) fn first_from(&self, position: Position) -> Option<&Entry> {
+    pub(crate) fn at_or_after(&self, position: Position) -> &[Entry] {
         let (entries, depth) = match self {
             Slot::Small(entries) => (entries, 0),
             Slot::Large(directory) => {
@@ -95,10 +97,10 @@ impl Slot {
                 (&leaf.entries, leaf.depth)
             }
         };
-        entries.get(first_from(entries, depth, position))
+        &entries[first_from(entries, depth, position)..]
     }
 
-    /// The entries that [`Slot::first_from`] will most likely look at.
+    /// The entries that [`Slot::at_or_after`] will most likely look at.
     #[inline]
     pub(crate) fn around(&self, position: Position) -> &[Entry] {
         let (entries, depth): (&[Entry], u32) = match self {
@@ -402,7 +404,7 @@ fn locate(entries: &[Entry], leaf: u32, depth: u32, position: Position, key: &[u
             break;
         }
         // Nearly always the key itself: equality is cheaper to find out than order.
-        if entry.record.key() == key {
+        if is_same(entry.record.key(), key) {
             return Ok(Locus { leaf, index: index as u32 });
         }
         if entry.record.key() > key {
@@ -441,6 +443,17 @@ fn guess(len: usize, depth: u32, position: Position) -> usize {
     guess.saturating_sub(WINDOW / 2).min(len.saturating_sub(WINDOW))
 }
 
+/// Equality that reads no byte beyond short keys. The system's may, and then waits for the line of memory behind a record.
+#[inline]
+fn is_same(one: &[u8], other: &[u8]) -> bool {
+    if one.len() != other.len() || one.len() > SHORT_KEY_BYTES_MAX {
+        return one == other;
+    }
+    let ((words, rest), (others, others_rest)) = (one.as_chunks::<8>(), other.as_chunks::<8>());
+    words.iter().zip(others).all(|(a, b)| u64::from_ne_bytes(*a) == u64::from_ne_bytes(*b))
+        && rest.iter().zip(others_rest).all(|(a, b)| a == b)
+}
+
 fn tail(entries: &[Entry], from: Position) -> &[Entry] {
     &entries[entries.partition_point(|entry| entry.position < from)..]
 }
@@ -465,6 +478,19 @@ mod tests {
         slot
     }
 
+    #[test]
+    fn keys_that_differ_in_one_byte_or_in_length_aren_t_the_same() {
+        for length in 0..2 * super::SHORT_KEY_BYTES_MAX {
+            let key = vec![7; length];
+            assert!(super::is_same(&key, &key.clone()) && !super::is_same(&key, &vec![7; length + 1]));
+            for at in 0..length {
+                let mut other = key.clone();
+                other[at] = 8;
+                assert!(!super::is_same(&key, &other), "{at} of {length}");
+            }
+        }
+    }
+
     /// What is fetched before a lookup is what the lookup then needs: else it would only cost.
     #[test]
     fn the_lines_that_are_fetched_are_those_of_the_entry() {
@@ -474,14 +500,14 @@ mod tests {
             let mut near = 0;
             for number in 0..keys {
                 let position = placement.of(format!("{{t}}{number}").as_bytes());
-                let first = slot.first_from(position).expect("it is there");
+                let first = &slot.at_or_after(position)[0];
                 assert_eq!(first.position, position);
                 near += u32::from(slot.around(position).iter().any(|entry| entry.position == position));
                 assert!(slot.around(position).len() <= WINDOW);
             }
             assert!(near * 10 >= keys * 9, "{near} of {keys} were near");
         }
-        assert!(Slot::EMPTY.first_from(placement.of(b"k")).is_none());
+        assert!(Slot::EMPTY.at_or_after(placement.of(b"k")).is_empty());
         assert!(Slot::EMPTY.around(placement.of(b"k")).is_empty());
     }
 }

@@ -11,6 +11,7 @@ use crate::graveyard::Graveyard;
 use crate::mutators::Store;
 use crate::part::Cursor;
 use crate::position::Position;
+use crate::prefetch::ask_for_record;
 use crate::record::Record;
 use crate::table::Table;
 use crate::types::Collection;
@@ -19,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Values up to this length are written whole.
 pub(crate) const WHOLE_BYTES_MAX: usize = 64 << 10;
+const _: () = assert!(base::database::notes::NOTED_BYTES_MAX <= WHOLE_BYTES_MAX, "pieces have no notes");
 
 /// What a snapshot has seen, and what it was handed.
 #[derive(Debug)]
@@ -189,6 +191,7 @@ impl Snapshot {
         let from = if database == from_database { from } else { Position::FIRST };
         let table = table_of(stores, &self.taken_over, database).expect("it has just been found");
         let slice = table.slice_from(from);
+        slice.iter().for_each(|entry| ask_for_record(&entry.record));
         let mut last = None;
         for entry in slice {
             // A long value is written before the walk goes on. Keys that share a position stay together, or the walk couldn't say where it is.

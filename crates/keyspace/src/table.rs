@@ -182,13 +182,17 @@ impl Table {
 
     /// The entries from `from` on, in order.
     pub(crate) fn iter_from(&self, from: Position) -> impl Iterator<Item = &Entry> {
+        self.slices_from(from).flatten()
+    }
+
+    /// The same, an array at a time.
+    pub(crate) fn slices_from(&self, from: Position) -> impl Iterator<Item = &[Entry]> {
         let mut from = Some(from);
         std::iter::from_fn(move || {
             let slice = self.slice_from(from?);
             from = slice.last()?.position.next();
             Some(slice)
         })
-        .flatten()
     }
 
     /// The slot that holds the `index`-th entry, which must exist, with its number, and the rank of the entry in it.

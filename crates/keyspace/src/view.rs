@@ -32,8 +32,12 @@ impl<'a> View<'a> {
         Self { keyspace, store, now }
     }
 
+    pub(crate) fn keyspace(&self) -> &Keyspace {
+        self.keyspace
+    }
+
     #[inline]
-    fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &Store {
         &self.keyspace.stores[self.store]
     }
 
@@ -127,7 +131,13 @@ impl View<'_> {
 
     /// Where `key` stands, and everything that a mutator needs.
     pub(crate) fn change(&mut self, key: &[u8]) -> (Position, Change<'_>) {
-        (self.keyspace.placement.of(key), self.keyspace.change(self.store, self.now))
+        (self.keyspace.placement.of(key), self.any_change())
+    }
+
+    /// Everything that a mutator needs.
+    #[inline]
+    pub(crate) fn any_change(&mut self) -> Change<'_> {
+        self.keyspace.change(self.store, self.now)
     }
 
     /// The collection under `key`, if it is there.
@@ -232,7 +242,7 @@ impl Database for View<'_> {
 
     fn put_string(&mut self, key: &[u8], value: &[u8], expiry: Expiry) {
         let position = self.keyspace.placement.of(key);
-        self.keyspace.change(self.store, self.now).put_string(position, key, value, expiry);
+        self.any_change().put_string(position, key, (value, &[]), expiry);
     }
 
     /// An empty part changes nothing, and makes no key.
@@ -246,12 +256,12 @@ impl Database for View<'_> {
         if part.is_empty() {
             return Ok(length.unwrap_or(0));
         }
-        let mut change = self.keyspace.change(self.store, self.now);
+        let mut change = self.any_change();
         if length.is_some() {
             return Ok(change.splice(position, key, offset, part));
         }
         if offset == 0 {
-            change.put_string(position, key, part, Expiry::Clear);
+            change.put_string(position, key, (part, &[]), Expiry::Clear);
         } else {
             change.put_padded(position, key, offset, part);
         }
@@ -260,12 +270,12 @@ impl Database for View<'_> {
 
     fn remove(&mut self, key: &[u8]) -> bool {
         let position = self.keyspace.placement.of(key);
-        self.keyspace.change(self.store, self.now).remove(position, key)
+        self.any_change().remove(position, key)
     }
 
     fn set_expiry(&mut self, key: &[u8], at: Option<UnixMillis>) -> bool {
         let position = self.keyspace.placement.of(key);
-        self.keyspace.change(self.store, self.now).set_expiry(position, key, at)
+        self.any_change().set_expiry(position, key, at)
     }
 
     fn touch(&mut self, key: &[u8]) -> bool {
@@ -296,7 +306,7 @@ impl Database for View<'_> {
         if from == to {
             return is_there;
         }
-        let mut change = self.keyspace.change(self.store, self.now);
+        let mut change = self.any_change();
         if is_there {
             change.rename(old, from, new, to);
         } else {

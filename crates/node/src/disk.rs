@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use storage::{DiskRequest, Durability, Op, SnapshotId, Token};
 
 /// How many commands share a write.
-mod gathering;
+pub(crate) mod gathering;
 
 /// A write that found the disk full is tried again after this.
 const RETRY: Duration = Duration::from_millis(500);

@@ -105,12 +105,12 @@ impl Node {
 
     /// Goes on to what was deleted of these starts, if the log says already whose they are; else that is to be logged.
     fn inherit(&mut self, starts: Vec<Origin>) -> Option<Word> {
-        let store = self.own_store()?;
+        let (store, notes) = self.own_machine()?.copy()?;
         if !store.inherits(&starts) {
             return Some(Word::Inherit(starts));
         }
-        let parts = (store.digest(&Range::WHOLE).entries / ELEMENTS).clamp(1, PARTS_MAX);
-        let ranges = store.split(&Range::WHOLE, parts as usize);
+        let parts = (store.census().elements / ELEMENTS).clamp(1, PARTS_MAX);
+        let ranges = store.split(&Range::WHOLE, parts as usize, notes);
         self.spreading.inheritance = Inheritance::Folding(ranges);
         None
     }

@@ -201,7 +201,7 @@ impl Replica {
             // The old state ends here, before anything of the new one is in memory. The old log is gone from the disk as
             // well; Raft, which still has it, takes nothing into it before it hears that the snapshot is installed.
             self.machine = Machine::new(State::Blank);
-            let load = Load::begin(hub, self.group, install.record.clone());
+            let load = Load::begin(hub, self.group, self.raft.id(), install.record.clone());
             install.stage = Stage::Loading(Box::new(load));
             return true;
         }

@@ -11,7 +11,7 @@ use crate::machine::Machine;
 use crate::meta::Placement;
 use crate::node::{Copy, Node};
 use crate::wire::ChunkName;
-use base::{GroupId, NodeId};
+use base::{GroupId, NodeId, ReplicaId};
 use bytes::Bytes;
 use storage::{DiskRequest, Op as DiskOp, SnapshotRecord, Token};
 
@@ -19,6 +19,8 @@ use storage::{DiskRequest, Op as DiskOp, SnapshotRecord, Token};
 #[derive(Debug)]
 pub struct Load {
     group: GroupId,
+    /// Whether that is the node's own.
+    is_own: bool,
     record: SnapshotRecord,
     next: u32,
     machine: Option<Box<Machine>>,
@@ -40,9 +42,10 @@ pub enum Progress {
 }
 
 impl Load {
-    /// Begins to read.
-    pub fn begin(hub: &mut Hub, group: GroupId, record: SnapshotRecord) -> Self {
-        let mut load = Self { group, record, next: 0, machine: None, reading: None, fetch: None };
+    /// Begins to read for the copy `id`.
+    pub fn begin(hub: &mut Hub, group: GroupId, id: ReplicaId, record: SnapshotRecord) -> Self {
+        let mut load =
+            Self { group, is_own: id.is_own(), record, next: 0, machine: None, reading: None, fetch: None };
         load.read_next(hub);
         load
     }
@@ -107,7 +110,12 @@ impl Load {
 
     fn take(&mut self, hub: &mut Hub, bytes: Bytes) -> Progress {
         let taken = match &mut self.machine {
-            None => Machine::from_header(bytes).map(|machine| self.machine = Some(Box::new(machine))),
+            None => Machine::from_header(bytes).map(|mut machine| {
+                if self.is_own {
+                    machine.become_own_group();
+                }
+                self.machine = Some(Box::new(machine));
+            }),
             Some(machine) => machine.load_chunk(&bytes),
         };
         if let Err(error) = taken {

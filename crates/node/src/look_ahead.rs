@@ -9,7 +9,7 @@ use base::DatabaseId;
 use base::database::Kind;
 use crdt::Store;
 use keyspace::Keyspace;
-use keyspace::prefetch::{Prefetch, TOGETHER_MAX};
+use keyspace::prefetch::{Prefetch, TOGETHER_MAX, in_steps};
 
 /// Where all that are looked at together have one key, a queue perhaps, so many are taken to have it.
 const ONE_KEY_OPERATIONS: usize = 8 * TOGETHER_MAX;
@@ -64,7 +64,7 @@ impl Node {
             let replica = copy.as_live().filter(|replica| replica.serves())?;
             replica.machine.keyspace()?.prefetch(database, key)
         });
-        in_steps(coming);
+        in_steps(&coming, false);
         seen
     }
 }
@@ -84,7 +84,8 @@ pub(crate) fn look_ahead_in_batch(keyspace: &Keyspace, available: Option<&Store>
         let Glance { database, key, .. } = glance;
         if previous.replace(key) != Some(key) {
             *place = keyspace.prefetch(database, key);
-            beside[count] = available.and_then(|store| store.prefetch(database, key));
+            beside[count] =
+                available.zip(*place).and_then(|(store, key)| store.prefetch(database, key.hash()));
             runs += 1;
         }
         glances[count] = glance;
@@ -97,7 +98,7 @@ pub(crate) fn look_ahead_in_batch(keyspace: &Keyspace, available: Option<&Store>
         return if has_members || count < TOGETHER_MAX { count } else { ONE_KEY_OPERATIONS };
     }
     if count >= TOGETHER_MIN {
-        in_steps(coming);
+        in_steps(&coming, true);
         if available.is_some() {
             beside.iter().flatten().for_each(crdt::Prefetch::places);
             beside.iter().flatten().for_each(crdt::Prefetch::entry);
@@ -112,7 +113,7 @@ pub(crate) fn look_ahead_in_batch(keyspace: &Keyspace, available: Option<&Store>
 pub(crate) fn look_ahead_in_command(keyspace: &Keyspace, invocation: &Invocation<'_>) {
     let Invocation { spec, database, words, .. } = invocation;
     if words.len() > 2 * TOGETHER_MIN && spec.may_name_several_keys() {
-        look_ahead_of(keyspace, &mut spec.keys(words).into_iter().map(|key| (*database, key)));
+        look_ahead_of(spec.keys(words).into_iter().map(|key| keyspace.prefetch(*database, key)));
     }
 }
 
@@ -121,28 +122,23 @@ pub(crate) fn look_ahead_in_transaction(keyspace: &Keyspace, transaction: &Trans
     let keys = transaction.commands.iter().flat_map(|Invocation { spec, database, words, .. }| {
         spec.keys(words).into_iter().map(|key| (*database, key))
     });
-    look_ahead_of(keyspace, &mut keys.take(TRANSACTION_KEYS_MAX));
+    look_ahead_of(keys.take(TRANSACTION_KEYS_MAX).map(|(database, key)| keyspace.prefetch(database, key)));
 }
 
-/// Prepares for changes of these keys, as far as they are looked at together.
-pub(crate) fn look_ahead_of(keyspace: &Keyspace, keys: &mut dyn Iterator<Item = (DatabaseId, &[u8])>) {
+/// Takes all steps of these lookups, as many together as fit.
+pub(crate) fn look_ahead_of<'a>(mut lookups: impl Iterator<Item = Option<Prefetch<'a>>>) {
     loop {
         let mut coming = [None; TOGETHER_MAX];
         let mut count = 0;
-        for (place, (database, key)) in coming.iter_mut().zip(&mut *keys) {
-            *place = keyspace.prefetch(database, key);
+        for (place, lookup) in coming.iter_mut().zip(&mut lookups) {
+            *place = lookup;
             count += 1;
         }
-        in_steps(coming);
+        in_steps(&coming, true);
         if count < TOGETHER_MAX {
             return;
         }
     }
-}
-
-fn in_steps(coming: [Option<Prefetch<'_>>; TOGETHER_MAX]) {
-    coming.into_iter().flatten().for_each(Prefetch::entries);
-    coming.into_iter().flatten().for_each(Prefetch::record);
 }
 
 /// What a command seems to be about. Words that it doesn't have are empty.

@@ -82,6 +82,7 @@ impl<const FEW: usize> Returning<FEW> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::gathering::FEW;
     use base::Rng;
     use std::cmp::Reverse;
     use std::collections::binary_heap::{BinaryHeap, PeekMut};
@@ -92,7 +93,7 @@ mod tests {
     /// Each client asks again some time after its answer, `thinks_us` at most. How many share a round, and how many of a thousand rounds wait.
     fn serve(clients: usize, thinks_us: u64) -> (usize, usize) {
         let time = |us| Time::ZERO + Duration::from_micros(us);
-        let (mut rng, mut returning) = (Rng::new(1), Returning::<20>::default());
+        let (mut rng, mut returning) = (Rng::new(1), Returning::<FEW>::default());
         let mut coming: BinaryHeap<_> = (0..clients).map(|_| Reverse(rng.below(thinks_us))).collect();
         let (mut now, mut there, mut served, mut waits) = (0, 0, 0, 0);
         let come = |coming: &mut BinaryHeap<Reverse<u64>>, now| {

@@ -11,6 +11,7 @@ use crate::hub::{Waiter, Work};
 use crate::journey::Name;
 use crate::locking::Manner;
 use crate::meta::MetaCommand;
+use crate::meta::databases::is_consistent;
 use crate::node::Node;
 use crate::op::{Invocation, Op, Transaction, encode_invocation, encode_op, words_of};
 use crate::split::next_reply;
@@ -47,6 +48,11 @@ impl Job {
     /// Whether every shard looks at all its keys for it.
     pub(crate) fn walks_all(&self) -> bool {
         self.spec.name == "keys"
+    }
+
+    /// Whether the keys of a slot stand together in its database. In a node's own group they don't, and all are looked at.
+    fn has_slots(&self) -> bool {
+        is_consistent(self.database)
     }
 }
 
@@ -160,7 +166,8 @@ impl Node {
         let words: [&[u8]; 4] = [b"scan", b"0", b"count", page.as_bytes()];
         let stage = Stage::OfSlot { slot: of, keys: BTreeSet::new(), wanted };
         if let Some(job) = self.begin_job(slot, spec, &words, stage) {
-            self.ask_page(job, ScanPosition { slot: of, hash: 0 });
+            let slot = if self.jobs.get(&job).is_some_and(Job::has_slots) { of } else { Slot::of_hash(0) };
+            self.ask_page(job, ScanPosition { slot, hash: 0 });
         }
     }
 
@@ -358,6 +365,7 @@ impl Node {
             self.hub.clients.answer(job.ticket, &reply);
             return;
         };
+        let has_slots = job.has_slots();
         match &mut job.stage {
             Stage::Walking { keys, wanted } => {
                 let Some((_, page)) = parts.pop() else { return };
@@ -377,9 +385,8 @@ impl Node {
                 let Some((_, page)) = parts.pop() else { return };
                 let of_slot = page.keys.iter().filter(|key| base::slot_of(key) == *slot);
                 keys.extend(of_slot.map(|key| key.to_vec()));
-                let more = page
-                    .next
-                    .filter(|next| next.slot == *slot && wanted.is_none_or(|most| keys.len() < most));
+                let is_wanted = wanted.is_none_or(|most| keys.len() < most);
+                let more = page.next.filter(|next| is_wanted && (next.slot == *slot || !has_slots));
                 if let Some(next) = more {
                     self.jobs.insert(id, job);
                     self.ask_page(id, next);

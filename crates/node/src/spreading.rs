@@ -7,6 +7,7 @@ use crate::clients::Ticket;
 use crate::filling::Filling;
 use crate::hub::Waiter;
 use crate::inheritance::Inheritance;
+use crate::machine::Machine;
 use crate::machine::available::{Available, Said, Word};
 use crate::meta::Meta;
 use crate::node::{Copy, Node};
@@ -19,6 +20,7 @@ use base::{Context, Digest, Dot, Dots, Duration, NodeId, Outbox, Range, Term, Ti
 use bytes::Bytes;
 use crdt::{MergeError, Store};
 use gossip::{Config, Delta, Effect, Gossip, Input, Known, Source};
+use keyspace::Keyspace;
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
 
@@ -80,7 +82,17 @@ fn newest_of(store: &Store) -> Dot {
 /// The data, as gossip sees them.
 struct Data<'a> {
     store: &'a Store,
+    notes: &'a Keyspace,
     backlog_bytes: u64,
+}
+
+impl<'a> Data<'a> {
+    /// Those of a node's own group, which was given so many bytes of other copies.
+    fn of(machine: &'a Machine, delivered_bytes: u64) -> Option<Self> {
+        let (store, notes) = machine.copy()?;
+        let backlog_bytes = delivered_bytes.saturating_sub(machine.available.as_deref()?.heard_bytes);
+        Some(Self { store, notes, backlog_bytes })
+    }
 }
 
 impl Source for Data<'_> {
@@ -93,15 +105,15 @@ impl Source for Data<'_> {
     }
 
     fn digest(&self, range: &Range) -> Digest {
-        self.store.digest(range)
+        self.store.digest(range, self.notes)
     }
 
     fn split(&self, range: &Range, parts: usize) -> Vec<Range> {
-        self.store.split(range, parts)
+        self.store.split(range, parts, self.notes)
     }
 
     fn extract(&self, range: &Range, bytes_max: usize) -> (Range, Bytes) {
-        self.store.extract(range, bytes_max)
+        self.store.extract(range, bytes_max, self.notes)
     }
 
     fn backlog_bytes(&self) -> usize {
@@ -206,8 +218,7 @@ impl Node {
         if said.is_empty() && spreading.effects.is_empty() && !due && !moved {
             return self.answer_waits();
         }
-        let backlog_bytes = spreading.delivered_bytes.saturating_sub(available.heard_bytes);
-        let data = Data { store: &available.store, backlog_bytes };
+        let Some(data) = Data::of(&replica.machine, spreading.delivered_bytes) else { return };
         if moved {
             spreading.members.clone_from(&self.view.gossipers);
             spreading.inheritance = Inheritance::open(now, &self.hub.config);
@@ -260,10 +271,8 @@ impl Node {
     fn step_gossip(&mut self, input: Input) {
         let (now, at) = (self.hub.now, self.view.own.0 as usize);
         let Some(replica) = self.replicas.get(at).and_then(Copy::as_live) else { return };
-        let Some(available) = replica.machine.available.as_deref() else { return };
         let spreading = &mut self.spreading;
-        let backlog_bytes = spreading.delivered_bytes.saturating_sub(available.heard_bytes);
-        let data = Data { store: &available.store, backlog_bytes };
+        let Some(data) = Data::of(&replica.machine, spreading.delivered_bytes) else { return };
         spreading.gossip.step(now, input, &data, &mut spreading.effects);
     }
 
@@ -378,9 +387,12 @@ impl Node {
         true
     }
 
+    pub(crate) fn own_machine(&self) -> Option<&Machine> {
+        Some(&self.replicas.get(self.view.own.0 as usize)?.as_live()?.machine)
+    }
+
     pub(crate) fn own_store(&self) -> Option<&Store> {
-        let replica = self.replicas.get(self.view.own.0 as usize)?.as_live()?;
-        Some(&replica.machine.available.as_deref()?.store)
+        Some(self.own_machine()?.copy()?.0)
     }
 
     fn answer_waits(&mut self) {

@@ -81,7 +81,7 @@ impl Node {
             }
             match recovered.snapshot.take() {
                 Some(record) => {
-                    let load = Load::begin(&mut self.hub, group, record);
+                    let load = Load::begin(&mut self.hub, group, id, record);
                     let loading = Loading { id, recovered, load };
                     self.replicas[group.0 as usize] = Copy::Loading(Box::new(loading));
                 }

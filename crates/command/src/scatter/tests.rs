@@ -131,21 +131,6 @@ fn keys_answers_what_matches() {
 }
 
 #[test]
-fn the_keys_of_a_slot_are_found() {
-    let model = filled(Model::new(), 300);
-    let slot_of = |key: &[u8]| model_slot(key);
-    let slot = slot_of(b"key:7");
-    let found = keys_in_slot(&model, slot, 100, slot_of);
-    assert!(found.contains(&b"key:7".to_vec()) && found.iter().all(|key| slot_of(key) == slot));
-    assert!(keys_in_slot(&model, slot, 0, slot_of).is_empty());
-}
-
-/// Where the model puts a key, found by asking it.
-fn model_slot(key: &[u8]) -> Slot {
-    crate::model::spread(key).slot
-}
-
-#[test]
 fn a_shard_is_chosen_as_often_as_its_keys_deserve() {
     let mut chosen = [0; 4];
     for seed in 0..10_000 {

@@ -49,7 +49,7 @@ fn who_has_one_range_of_another_copy_doesn_t_take_the_rest_for_deleted() {
             let delta = a.does(&[&format!("SET k{key} 1")]);
             c.hears(&[&delta]);
         }
-        let ranges = a.store.split(&Range::WHOLE, 10);
+        let ranges = a.split(&Range::WHOLE, 10);
         assert_eq!(ranges.len(), 10);
         b.fetches(&ranges[3], &a);
         // c hears from b what b has seen; b has seen little.
@@ -136,12 +136,10 @@ fn a_node_that_has_forgotten_changes_doesn_t_use_their_dots_again() {
     fn case(has_new_origin: bool) {
         let [mut a, mut b] = copies(Bugs::default());
         let durable = a.does(&["SET k 1"]);
-        let (backup, shown) = (a.store.clone(), a.shown.keyspace.database(DATABASE, START).value(b"k"));
-        assert!(shown.is_some());
+        let backup = a.backup();
         let lost = a.does(&["SET lost 2"]);
         b.hears(&[&durable, &lost]);
-        a = Copy::new(1);
-        a.store = backup;
+        a = backup.restored(START);
         a.store.start(Origin { node: NodeId(1), start: if has_new_origin { 99 } else { 1 } });
         a.ask("SET k 1");
         let new = a.does(&["SET k 3"]);
@@ -323,7 +321,7 @@ fn what_a_field_held_before_doesn_t_take_along_what_was_written_meanwhile() {
         settle(&mut all, std::vec![shorter, meanwhile]);
         for copy in &mut all {
             copy.shown.now = copy.shown.now.plus(60);
-            assert_eq!(copy.store.expired(copy.shown.now, 10), []);
+            assert_eq!(copy.expired(), []);
             assert_eq!(
                 (copy.ask("HLEN h"), copy.ask("HTTL h FIELDS 1 f")),
                 (":2".into(), "*1 :-1".into()),
@@ -352,7 +350,7 @@ fn a_deleted_counter_that_was_given_another_life_can_be_deleted() {
         assert_eq!(d.ask(read), ":0", "{count}");
         // What is deleted has no time to come, or it would be looked for again and again.
         d.shown.now = d.shown.now.plus(60);
-        assert_eq!(d.store.expired(d.shown.now, 10), [], "{count}");
+        assert_eq!(d.expired(), [], "{count}");
         let again = d.does(&["DEL k"]);
         let mut all = [a, b, c, d];
         let told: Vec<Delta> = folded.into_iter().chain([counted, lives, deleted, again]).collect();
@@ -461,7 +459,7 @@ fn an_addition_to_an_expired_field_begins_anew() {
     a.shown.now = a.shown.now.plus(60);
     b.shown.now = a.shown.now;
     let added = a.does(&["HINCRBY h f 1"]);
-    assert_eq!(a.store.expired(a.shown.now, 10), []);
+    assert_eq!(a.expired(), []);
     b.hears(&[&added]);
     assert_eq!((a.ask("HGET h f"), b.ask("HGET h f")), ("$1 1".into(), "$1 1".into()));
 }
@@ -472,9 +470,9 @@ fn a_key_that_was_a_counter_once_can_be_renamed() {
     let [mut a, mut b] = copies(Bugs::default());
     let counted = b.does(&["INCR k"]);
     a.hears(&[&counted]);
-    assert!(a.store.is_counted(DATABASE, b"k"));
+    assert!(a.store.is_counted(DATABASE, b"k", &a.shown));
     a.does(&["DEL k", "SET k v"]);
-    assert!(!a.store.is_counted(DATABASE, b"k"));
+    assert!(!a.store.is_counted(DATABASE, b"k", &a.shown));
 }
 
 #[test]
@@ -543,8 +541,10 @@ fn a_counter_that_would_be_counted_twice_is_known_as_such() {
     let [mut a, mut b] = copies(Bugs::default());
     let counted = a.does(&["INCR k", "SET plain 1", "HSET h f 1", "HINCRBY h g 1"]);
     b.hears(&[&counted]);
-    assert!(b.store.is_counted(DATABASE, b"k") && b.store.is_counted(DATABASE, b"h"));
-    assert!(!b.store.is_counted(DATABASE, b"plain") && !b.store.is_counted(DATABASE, b"none"));
+    assert!(b.store.is_counted(DATABASE, b"k", &b.shown) && b.store.is_counted(DATABASE, b"h", &b.shown));
+    assert!(
+        !b.store.is_counted(DATABASE, b"plain", &b.shown) && !b.store.is_counted(DATABASE, b"none", &b.shown)
+    );
     // Where it is renamed all the same, on both sides, nothing is counted twice.
     let deltas = std::vec![a.does(&["RENAME k to"]), b.does(&["RENAME k to"])];
     let mut all = [a, b];
@@ -561,8 +561,7 @@ fn who_empties_a_database_deletes_what_he_has_seen() {
     assert_eq!(elsewhere, "+OK");
     let elsewhere = b.store.take_delta().expect("something has changed");
     let unseen = a.does(&["INCR n", "SADD s y"]);
-    let mut shown = b.shown.keyspace.database(DATABASE, b.shown.now);
-    b.store.view(DATABASE, &mut shown).clear();
+    b.clear();
     let cleared = b.store.take_delta().expect("something has changed");
     // c hears of it before it hears of what was deleted; it doesn't claim to know everything.
     c.hears(&[&cleared]);
@@ -595,7 +594,7 @@ fn changes_from_the_future_wait_and_change_nothing() {
     a.shown.now = a.shown.now.plus(10 * 365 * 86_400_000);
     let ahead = a.does(&["SET k 1"]);
     assert!(matches!(b.try_merge(&ahead), Err(MergeError::Ahead(ms)) if ms > 300_000_000_000));
-    let (_, bytes) = a.store.extract(&Range::WHOLE, usize::MAX);
+    let (_, bytes) = a.extract(&Range::WHOLE, usize::MAX);
     let merged = b.store.merge_range(&Range::WHOLE, &bytes, b.shown.now, &mut b.shown);
     assert!(matches!(merged, Err(MergeError::Ahead(_))));
     assert_eq!((b.store.census().elements, b.store.context().is_empty()), (0, true));

@@ -1,7 +1,7 @@
 use super::*;
 use base::Rng;
 
-fn hex(bytes: &[u8]) -> String {
+pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -12,7 +12,7 @@ fn copy() -> (Copy, Vec<Delta>) {
         copy.does(&["SET k v", "INCR n", "SADD s a b", "HSET h f v", "ZADD z 1 m", "PEXPIRE s 9"]),
         copy.does(&["DEL s h", "INCR n"]),
     ];
-    copy.store.view(DATABASE, &mut copy.shown.keyspace.database(DATABASE, copy.shown.now)).clear();
+    copy.clear();
     deltas.extend(copy.store.take_delta());
     (copy, deltas)
 }
@@ -64,6 +64,7 @@ fn the_bytes_of_a_retirement_never_change() {
 #[test]
 fn the_bytes_of_a_range_and_of_a_snapshot_never_change() {
     let mut copy = Copy::new(1);
+    copy.store.set_noting(false);
     copy.does(&["SET k v", "HSET h f v"]);
     let golden = "01 24010000000100000001000000000000000100000001000000000000000300000000000000
          01 010000000100000000000000

@@ -33,28 +33,13 @@ fn apart(rng: &mut Rng, table: &str) -> (Vec<Copy>, Vec<Delta>) {
 }
 
 /// The same state at a node that has never written: it has nothing to say about what it hears.
-fn observer(of: &Store) -> Copy {
-    let mut of = of.clone();
-    of.begin_snapshot();
-    let mut copy = Copy::new(9);
-    while let Some(piece) = of.next_piece(200) {
-        copy.store.load(&piece).expect("it has just been written");
-    }
+fn observer(of: &Backup) -> Copy {
+    let mut copy = of.restored(START);
     copy.store.start(Origin { node: NodeId(9), start: 9 });
-    let keys = keys_of(&copy.store);
-    for key in keys {
-        let mut shown = copy.shown.keyspace.database(DATABASE, copy.shown.now);
-        copy.store.show(copy.store.spot(DATABASE, &key, crate::entries::Part::Text), &mut shown);
-    }
     copy
 }
 
-pub(super) fn keys_of(store: &Store) -> Vec<Vec<u8>> {
-    let data = store.databases.get(&DATABASE).into_iter();
-    data.flat_map(|data| data.keys(0, u64::MAX).map(|(_, key, _)| key.to_vec())).collect()
-}
-
-fn joined(copies: &[&Store]) -> Copy {
+fn joined(copies: &[&Backup]) -> Copy {
     let (first, others) = copies.split_first().expect("there are copies");
     let mut all = observer(first);
     for other in others {
@@ -66,17 +51,16 @@ fn joined(copies: &[&Store]) -> Copy {
 
 #[test]
 fn merging_is_commutative_associative_and_idempotent_for_every_type() {
-    for (kind, table) in TYPES.iter().enumerate() {
+    for table in TYPES {
         for seed in 0..60 {
             let mut rng = Rng::new(seed);
-            let (copies, _) = apart(&mut rng, table);
-            let [a, b, c] = [0, 1, 2].map(|index: usize| &copies[index].store);
+            let (mut copies, _) = apart(&mut rng, table);
+            let [a, b, c] = &[0, 1, 2].map(|index: usize| copies[index].backup());
             assert_equal(&mut [joined(&[a]), joined(&[a, a])]);
             assert_equal(&mut [joined(&[a, b]), joined(&[b, a])]);
-            let right = joined(&[b, c]);
+            let right = joined(&[b, c]).backup();
             let all = joined(&[a, b, c]);
-            assert_equal(&mut [all, joined(&[a, &right.store])]);
-            let _ = kind;
+            assert_equal(&mut [all, joined(&[a, &right])]);
         }
     }
 }

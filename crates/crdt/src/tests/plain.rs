@@ -37,8 +37,7 @@ fn a_copy_alone_answers_and_keeps_what_any_database_does() {
             let now = copy.shown.now;
             let expected = if words == "FLUSHDB" {
                 plain.database(DATABASE, now).clear();
-                let mut shown = copy.shown.keyspace.database(DATABASE, now);
-                copy.store.view(DATABASE, &mut shown).clear();
+                copy.clear();
                 None
             } else {
                 Some(run(&mut plain.database(DATABASE, now), &words, 7))
@@ -56,10 +55,8 @@ fn a_copy_alone_answers_and_keeps_what_any_database_does() {
                 assert_eq!(copy.visible(), visible(&mut plain, now), "{seed} {step}: later");
                 // Hidden is as good as removed, until it is.
                 if rng.chance(1, 2) {
-                    for (database, key) in copy.store.expired(now, usize::MAX) {
-                        let mut shown = copy.shown.keyspace.database(database, now);
-                        assert!(copy.store.view(database, &mut shown).remove_expired(&key));
-                    }
+                    copy.remove_expired();
+                    assert!(copy.shown.keyspace.next_expiry().is_none_or(|next| next > now));
                     assert!(copy.store.next_expiry().is_none_or(|next| next > now));
                 }
             }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::bugs::Bugs;
-use base::{Digest, Rng};
+use base::Rng;
 
 fn filled(keys: u64) -> Copy {
     let mut copy = Copy::new(1);
@@ -18,30 +18,25 @@ fn ranges_are_about_equally_full_and_add_up() {
     copy.ask(&format!("SADD large {}", members.join(" ")));
     copy.store.take_delta();
     for parts in [2, 16, 64] {
-        let ranges = copy.store.split(&Range::WHOLE, parts);
+        let ranges = copy.split(&Range::WHOLE, parts);
         assert_eq!(ranges.len(), parts);
         assert_eq!((ranges[0].from.len(), ranges[parts - 1].to.len()), (0, 0));
         assert!(ranges.windows(2).all(|pair| pair[0].to == pair[1].from));
         let mut sum = Digest::default();
         for range in &ranges {
-            let digest = copy.store.digest(range);
+            let digest = copy.digest(range);
             let even = 10_000 / parts as u64;
             assert!((even / 2..=even * 2).contains(&digest.entries), "{digest:?} of {even}");
             sum += digest;
         }
-        assert_eq!(sum, copy.store.digest(&Range::WHOLE));
+        assert_eq!(sum, copy.digest(&Range::WHOLE));
     }
     // Down to what can't be divided.
     let mut range = Range::WHOLE;
-    while copy.store.digest(&range).entries > 1 {
-        range = copy
-            .store
-            .split(&range, 16)
-            .into_iter()
-            .find(|part| copy.store.digest(part).entries > 0)
-            .expect("some");
+    while copy.digest(&range).entries > 1 {
+        range = copy.split(&range, 16).into_iter().find(|part| copy.digest(part).entries > 0).expect("some");
     }
-    assert_eq!(copy.store.split(&range, 16).len(), 1);
+    assert_eq!(copy.split(&range, 16).len(), 1);
 }
 
 #[test]
@@ -49,7 +44,7 @@ fn a_range_comes_in_pieces_that_fit() {
     let (from, mut to) = (filled(2_000), Copy::new(2));
     let (mut rest, mut pieces) = (Some(Range::WHOLE), 0);
     while let Some(range) = rest {
-        let (taken, bytes) = from.store.extract(&range, 4_000);
+        let (taken, bytes) = from.extract(&range, 4_000);
         assert!(bytes.len() < 10_000, "{}", bytes.len());
         to.store.merge_range(&taken, &bytes, START, &mut to.shown).expect("it is a range");
         rest = range.behind(&taken);
@@ -65,14 +60,14 @@ fn repair(to: &mut Copy, from: &Copy) -> usize {
     let mut moved = 0;
     let mut open = std::vec![Range::WHOLE];
     while let Some(range) = open.pop() {
-        let digest = from.store.digest(&range);
+        let digest = from.digest(&range);
         moved += size_of::<Digest>() + range.from.len();
-        if to.store.agree(&range, digest, from.store.context()) {
+        if to.store.agree(&range, digest, from.store.context(), &mut to.shown) {
             continue;
         }
-        let parts = from.store.split(&range, 16);
+        let parts = from.split(&range, 16);
         if digest.entries <= 8 || parts.len() == 1 {
-            let (taken, bytes) = from.store.extract(&range, usize::MAX);
+            let (taken, bytes) = from.extract(&range, usize::MAX);
             assert_eq!(taken, range);
             moved += bytes.len();
             to.store.merge_range(&range, &bytes, START, &mut to.shown).expect("it is a range");
@@ -113,7 +108,7 @@ fn what_a_range_has_shown_to_be_deleted_doesn_t_come_back_for_a_moment() {
         let [from, to] = [key, key + 1].map(|at| Bytes::copy_from_slice(&at.to_be_bytes()));
         let range = Range::new(from, to).expect("the key lies there");
         // The copies agree here without anything being sent.
-        assert!(b.store.agree(&range, a.store.digest(&range), a.store.context()));
+        assert!(b.store.agree(&range, a.digest(&range), a.store.context(), &mut b.shown));
         b.hears(&[&old]);
         assert_eq!(b.ask("EXISTS s"), if is_remembered { ":0" } else { ":1" });
         b.fetches(&Range::WHOLE, &a);
@@ -131,21 +126,22 @@ fn a_snapshot_is_the_state_at_its_beginning_whatever_changes_meanwhile() {
         (0..30).for_each(|_| _ = copy.ask(&super::plain::chosen(&mut rng, table)));
         copy.store.take_delta();
         let before = (copy.state(), copy.store.clock);
-        copy.store.begin_snapshot();
-        let mut other = store(Origin::default());
-        while let Some(piece) = copy.store.next_piece(rng.between(1, 600) as usize) {
-            other.load(&piece).expect("it has just been written");
+        copy.begin_snapshot();
+        let mut backup = Backup::default();
+        while backup.go_on(&mut copy, rng.between(1, 600) as usize) {
+            // Keys come to be kept once, and twice again.
+            copy.store.set_noting(rng.chance(2, 3));
             for _ in 0..rng.below(6) {
                 copy.ask(&super::plain::chosen(&mut rng, table));
             }
             if rng.chance(1, 30) {
-                let mut shown = copy.shown.keyspace.database(DATABASE, copy.shown.now);
-                copy.store.view(DATABASE, &mut shown).clear();
+                copy.clear();
             }
             copy.store.take_delta();
         }
+        let mut other = backup.restored(START);
         other.check();
-        assert_eq!((other.extract(&Range::WHOLE, usize::MAX).1, other.clock), before, "{seed}");
+        assert_eq!((other.state(), other.store.clock), before, "{seed}");
         copy.check();
     }
 }

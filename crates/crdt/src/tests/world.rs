@@ -2,7 +2,7 @@
 //! shows what follows from the changes that it has heard of, and in the end all show what follows from all.
 
 use super::*;
-use crate::data::Position;
+use crate::data::EVERYWHERE;
 use crate::element::Element;
 use alloc::collections::BTreeSet;
 use base::Rng;
@@ -49,7 +49,7 @@ type Known = BTreeMap<Cell, BTreeSet<usize>>;
 struct Node {
     copy: Copy,
     known: Known,
-    backup: (Store, Known),
+    backup: (Backup, Known),
 }
 
 struct World {
@@ -109,7 +109,10 @@ impl Copy {
             'h' => crate::entries::Part::Field(name.as_bytes()),
             _ => crate::entries::Part::Scored(name.as_bytes()),
         };
-        let elements = self.store.elements(self.store.spot(DATABASE, key.as_bytes(), part)).iter();
+        let mut parts = self.store.databases[&DATABASE].parts(EVERYWHERE, &self.shown);
+        let (.., elements) =
+            parts.find(|found| (found.1, found.2) == (key.as_bytes(), part)).expect("it is there");
+        let elements = elements.iter();
         let newest =
             elements.max_by_key(|element| (element.dot.origin == self.store.own, element.dot.sequence));
         match newest.expect("something was added").said().what {
@@ -252,7 +255,7 @@ impl World {
         let node = |node| {
             let mut copy = Copy::new(node);
             copy.store.start(Origin::numbered(NodeId(node), node.into(), 0).expect("it is a number"));
-            Node { backup: (copy.store.clone(), Known::new()), copy, known: Known::new() }
+            Node { backup: (copy.backup(), Known::new()), copy, known: Known::new() }
         };
         let nodes = (1..=4).map(node).collect();
         let (changes, deltas, chains) = (Vec::new(), Vec::new(), BTreeMap::new());
@@ -292,7 +295,7 @@ impl World {
     /// One node takes a range, or everything, from another.
     fn fetch(&mut self, to: usize, from: usize, all: bool) {
         let [to_node, from_node] = self.nodes.get_disjoint_mut([to, from]).expect("they are two");
-        let ranges = from_node.copy.store.split(&Range::WHOLE, if all { 1 } else { 4 });
+        let ranges = from_node.copy.split(&Range::WHOLE, if all { 1 } else { 4 });
         let range = self.rng.pick(&ranges).expect("there is one");
         let own = to_node.copy.fetches(range, &from_node.copy);
         let learned: Vec<usize> = from_node
@@ -309,18 +312,10 @@ impl World {
     fn restore(&mut self, node: usize) {
         self.starts += 1;
         let it = &mut self.nodes[node];
-        (it.copy.store, it.known) = it.backup.clone();
+        (it.copy, it.known) = (it.backup.0.restored(it.copy.shown.now), it.backup.1.clone());
         let id = it.copy.store.own.node;
         let numbered = Origin::numbered(id, self.starts, 0).filter(|_| self.rng.chance(3, 4));
         it.copy.store.start(numbered.unwrap_or(Origin::unnumbered(id, self.starts)));
-        it.copy.shown.keyspace = Keyspace::new(HASH_KEY);
-        for key in super::laws::keys_of(&it.copy.store) {
-            let Copy { store, shown } = &mut it.copy;
-            store.show(
-                store.spot(DATABASE, &key, crate::entries::Part::Text),
-                &mut shown.keyspace.database(DATABASE, shown.now),
-            );
-        }
     }
 
     /// Somebody hears a delta.
@@ -394,7 +389,7 @@ impl World {
             }
             _ => {
                 let it = &mut self.nodes[node];
-                it.backup = (it.copy.store.clone(), it.known.clone());
+                it.backup = (it.copy.backup(), it.known.clone());
             }
         }
         // Who misses a change can't know what others have changed of it.
@@ -456,7 +451,7 @@ fn copies_show_what_they_have_heard_of_and_in_the_end_all_is_counted() {
         let mut copies: Vec<Copy> = world.nodes.into_iter().map(|node| node.copy).collect();
         assert_equal(&mut copies);
         let data = copies[0].store.databases.values();
-        let parts = data.flat_map(|data| data.parts(Position::default(), Position::LAST));
+        let parts = data.flat_map(|data| data.parts(EVERYWHERE, &copies[0].shown));
         for (_, key, part, elements) in parts {
             assert!(!elements.iter().any(Element::is_floor), "{key:?} {part:?}, seed {seed}");
         }

@@ -42,6 +42,38 @@ fn a_chunk_is_what_the_format_says() {
 }
 
 #[test]
+fn a_string_with_a_note_is_what_the_format_says() {
+    use base::database::notes::{Annotated, Notes};
+    let by_hash = || {
+        let mut keyspace = Keyspace::new([1, 2]);
+        keyspace.order_by_hash();
+        keyspace
+    };
+    let mut keyspace = by_hash();
+    let hash = keyspace.placement.of(b"k").whole();
+    keyspace.database(ONE, NOW).put_noted(hash, b"k", b"v", Expiry::At(NOW.plus(1)), b"old");
+    let digest = keyspace.digest();
+    keyspace.begin_snapshot();
+    keyspace.set_revision(1);
+    keyspace.database(ONE, NOW).set_note(hash, b"k", b"newer");
+    keyspace.check();
+    let [chunk] = &chunks(&mut keyspace, 1 << 20)[..] else { panic!("it fits into one") };
+    let items: String = chunk[14..chunk.len() - 8].iter().map(|byte| format!("{byte:02x}")).collect();
+    let expected = "01 0100000000000000 c2 0000000000000000 0168e5cf8b010000 01000000 6b 03 6f6c64 00 0176";
+    assert_eq!(items, expected.replace(' ', ""));
+    assert!(Keyspace::new([1, 2]).load_chunk(chunk).is_err(), "a shard has no notes");
+    let (mut again, mut seen) = (by_hash(), Vec::new());
+    let loaded = again.load_noted_chunk(chunk, |database, noted| {
+        seen.push((database, noted.hash, noted.note.to_vec()));
+        Ok(())
+    });
+    assert_eq!((loaded, seen, again.digest()), (Ok(()), vec![(ONE, hash, b"old".to_vec())], digest));
+    let found = [(hash, hash), (0, hash - 1), (hash + 1, u64::MAX)]
+        .map(|(first, last)| again.between(ONE, first, last).count());
+    assert_eq!(found, [1, 0, 0]);
+}
+
+#[test]
 fn a_long_value_is_written_in_pieces_that_keep_to_the_budget() {
     let mut keyspace = shard();
     let value: Vec<u8> = (0..10 * WHOLE_BYTES_MAX + 1).map(|index| index as u8).collect();

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use storage::Token;
 
 /// Where more share a sync, waiting longer for the rest only keeps clients, engine and disk from working at the same time.
-const FEW: usize = 20;
+pub(crate) const FEW: usize = 20;
 
 /// Who keeps an entry open, and for what.
 #[derive(Debug, Default)]

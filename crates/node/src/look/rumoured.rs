@@ -37,9 +37,9 @@ impl Node {
     pub fn rumoured(&mut self) -> Option<Rumoured> {
         let own = self.view.own.0 as usize;
         let replica = self.replicas.get_mut(own).and_then(Copy::live).filter(|replica| replica.serves())?;
-        let store = &replica.machine.available.as_deref()?.store;
-        store.check();
-        let (_, told) = store.extract(&Range::WHOLE, usize::MAX);
+        let (store, notes) = replica.machine.copy()?;
+        store.check(notes);
+        let (_, told) = store.extract(&Range::WHOLE, usize::MAX, notes);
         let census = store.census();
         Some(Rumoured { told, shown: shown(&mut replica.machine), census })
     }

@@ -2,6 +2,7 @@
 //! what it takes to agree with the other copies (`crdt`). Both change with the group's entries only, so what was applied is on the disk,
 //! and that alone is told to others.
 
+use super::snapshots::BAD_CHUNK;
 use super::{CEILING_AHEAD_MS, Machine, State};
 use crate::events::note_lookups;
 use crate::look_ahead::look_ahead_of;
@@ -9,12 +10,13 @@ use crate::meta::databases::is_available;
 use crate::modes;
 use crate::op::{BadBatch, Evicted, Invocation};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::database::notes::{Annotated, Noted, Notes};
 use base::database::{Database, EventClasses};
 use base::{Context, DatabaseId, Digest, NodeId, Origin, Range, Retirement, UnixMillis};
 use bytes::Bytes;
 use command::Error;
 use crdt::{Copies, Delta, MergeError, Store};
-use keyspace::Keyspace;
+use keyspace::{BadChunk, Keyspace};
 use resp::Writer;
 
 /// Operations of one entry that have more to tell are told in several pieces.
@@ -90,15 +92,26 @@ struct Shown<'a> {
 
 impl Copies for Shown<'_> {
     /// Events tell of what clients of this node do; of the rest other nodes have told theirs.
-    fn with(&mut self, database: DatabaseId, act: &mut dyn FnMut(&mut dyn Database)) {
+    fn with(&mut self, database: DatabaseId, act: &mut dyn FnMut(&mut dyn Annotated)) {
         let listening = self.keyspace.listening();
         self.keyspace.listen(EventClasses::default());
         act(&mut self.keyspace.database(database, self.now));
         self.keyspace.listen(listening);
     }
 
-    fn bring_near(&self, keys: &mut dyn Iterator<Item = (DatabaseId, &[u8])>) {
-        look_ahead_of(self.keyspace, keys);
+    fn bring_near(&self, hashes: &mut dyn Iterator<Item = (DatabaseId, u64)>) {
+        look_ahead_of(hashes.map(|(database, hash)| self.keyspace.prefetch_hash(database, hash)));
+    }
+}
+
+impl Notes for Shown<'_> {
+    fn between(
+        &self,
+        database: DatabaseId,
+        first: u64,
+        last: u64,
+    ) -> Box<dyn Iterator<Item = Noted<'_>> + '_> {
+        self.keyspace.between(database, first, last)
     }
 }
 
@@ -152,7 +165,7 @@ impl Available {
     ) -> Result<(), Error> {
         let Invocation { spec, database, target, protocol, ref words } = *invocation;
         let mut reply = Writer::new(to, protocol);
-        if matches!(spec.name, "rename" | "copy") && self.store.is_counted(database, words[1]) {
+        if matches!(spec.name, "rename" | "copy") && self.store.is_counted(database, words[1], keyspace) {
             reply.error(modes::COUNTED);
             return Ok(());
         }
@@ -197,8 +210,14 @@ impl Available {
         Some(marked)
     }
 
-    /// Takes in a piece of a snapshot.
-    pub(super) fn load(&mut self, piece: &[u8]) -> Result<(), DecodeError> {
+    /// Takes in a piece of a snapshot, its own or the keyspace's.
+    pub(super) fn load(&mut self, keyspace: &mut Keyspace, piece: &[u8]) -> Result<(), DecodeError> {
+        let [PIECE, piece @ ..] = piece else {
+            let count = |database, noted: Noted<'_>| {
+                self.store.load_noted(database, noted).map_err(|_| BadChunk("a note without meaning"))
+            };
+            return keyspace.load_noted_chunk(piece, count).map_err(|_| BAD_CHUNK);
+        };
         // Nothing is written before this is so, and what follows in the log changes data again.
         self.begun = true;
         if piece == [FILLED] {
@@ -242,7 +261,8 @@ impl Available {
                 (self.store.merge_range(&range, &bytes, now, &mut shown), bytes.len())
             }
             Word::Compare { number, parts, seen } => {
-                let differs = |(range, digest): &(Range, Digest)| !self.store.agree(range, *digest, &seen);
+                let differs =
+                    |(range, digest): &(Range, Digest)| !self.store.agree(range, *digest, &seen, &mut shown);
                 let differing = parts.into_iter().filter(differs).map(|(range, _)| range).collect();
                 self.said.push(Said::Compared(number, differing));
                 return self.end_batch();
@@ -258,11 +278,17 @@ impl Available {
 }
 
 impl Machine {
-    /// This is the state of a node's own group.
+    /// This is the state of a node's own group. That is said before it has a key.
     pub(crate) fn become_own_group(&mut self) {
-        let State::Shard(keyspace) = &self.state else { return };
-        let hash_key = keyspace.hash_key();
-        self.available.get_or_insert_with(|| Box::new(Available::new(hash_key)));
+        if let (State::Shard(keyspace), None) = (&mut self.state, &self.available) {
+            keyspace.order_by_hash();
+            self.available = Some(Box::new(Available::new(keyspace.hash_key())));
+        }
+    }
+
+    /// The available databases of a node's own group, and what commands read of them.
+    pub(crate) fn copy(&self) -> Option<(&Store, &Keyspace)> {
+        Some((&self.available.as_deref()?.store, self.keyspace()?))
     }
 
     /// Takes in what the log says about other copies.
@@ -292,10 +318,11 @@ impl Machine {
 
     /// Keys of which something has expired.
     pub(crate) fn expired(&self, now: UnixMillis, keys_max: usize) -> Vec<(DatabaseId, Box<[u8]>)> {
-        let mut keys = self.keyspace().map(|keyspace| keyspace.expired(now, keys_max)).unwrap_or_default();
+        let Some(keyspace) = self.keyspace() else { return Vec::new() };
+        let mut keys = keyspace.expired(now, keys_max);
         if let Some(available) = &self.available {
-            // Those have deadlines that the keyspace doesn't know: of what is hidden.
-            keys.retain(|(database, _)| !is_available(*database));
+            // Keys without a note have deadlines that the keyspace doesn't know: of what is hidden.
+            keys.retain(|(database, key)| !is_available(*database) || keyspace.is_noted(*database, key));
             keys.extend(available.store.expired(now, keys_max));
         }
         keys
@@ -454,8 +481,8 @@ mod tests {
         let mut pieces = std::iter::from_fn(|| machine.next_chunk(100)).collect::<Vec<_>>().into_iter();
         let header = pieces.next().expect("there is a header");
         let mut again = Machine::from_header(header.into()).expect("it is a header");
-        pieces.for_each(|piece| again.load_chunk(&piece).expect("it is a piece"));
         again.become_own_group();
+        pieces.for_each(|piece| again.load_chunk(&piece).expect("it is a piece"));
         for machine in [&mut machine, &mut again] {
             add(machine, b"behind");
         }

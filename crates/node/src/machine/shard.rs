@@ -141,7 +141,7 @@ impl Shard for Data<'_> {
         }
         let changed = locks.iter().filter(|lock| lock.mode == Mode::Exclusive);
         let keys = changed.filter_map(|lock| Some((lock.database, lock.key.as_deref()?)));
-        look_ahead_of(self.keyspace, &mut keys.clone());
+        look_ahead_of(keys.clone().map(|(database, key)| self.keyspace.prefetch(database, key)));
         self.keyspace.begin_tentative(keys);
         self.keyspace.hide_usage(true);
         let mut outcome = Vec::new();

@@ -1,6 +1,5 @@
 //! A group's state written down in pieces, while entries go on being applied, and read again. Drawn in `docs/formats/snapshot.md`.
 
-use super::available::{Available, PIECE};
 use super::gates::Gates;
 use super::{Machine, Session, State};
 use crate::meta::Meta;
@@ -18,6 +17,8 @@ const SNAPSHOT_WITHOUT_GATES: u8 = 2;
 
 /// The version of snapshots before there were transactions over several shards: they have no ledger.
 pub(super) const SNAPSHOT_WITHOUT_LEDGER: u8 = 1;
+
+pub(super) const BAD_CHUNK: DecodeError = DecodeError::Invalid("a piece of a keyspace");
 
 impl Machine {
     /// Fixes the state as a snapshot. Its pieces are taken by [`Machine::next_chunk`] while entries go on being applied.
@@ -123,13 +124,11 @@ impl Machine {
     pub fn load_chunk(&mut self, chunk: &[u8]) -> Result<(), DecodeError> {
         match &mut self.state {
             State::Meta(_) | State::Blank => Err(DecodeError::Invalid("a second piece of meta")),
-            State::Shard(keyspace) if chunk.first() == Some(&PIECE) => {
-                let available =
-                    self.available.get_or_insert_with(|| Box::new(Available::new(keyspace.hash_key())));
-                available.load(&chunk[1..])
-            }
             State::Shard(keyspace) => {
-                keyspace.load_chunk(chunk).map_err(|_| DecodeError::Invalid("a piece of a keyspace"))?;
+                match &mut self.available {
+                    Some(available) => available.load(keyspace, chunk)?,
+                    None => keyspace.load_chunk(chunk).map_err(|_| BAD_CHUNK)?,
+                }
                 // The entries that follow would find keys changed by entries behind them.
                 if keyspace.revision() > self.applied.0 {
                     return Err(DecodeError::Invalid("a piece of a later state"));

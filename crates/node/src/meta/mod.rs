@@ -34,7 +34,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The version of the cluster's behaviour that this release founds; see [`Meta::version`].
-pub const CLUSTER_VERSION: u32 = RETIREMENT_VERSION;
+pub const CLUSTER_VERSION: u32 = NOTES_VERSION;
+/// From this version on strings of available databases have notes, which snapshots hold.
+pub(crate) const NOTES_VERSION: u32 = 6;
 /// From this version on starts of nodes have numbers, and are retired when they are over.
 pub(crate) const RETIREMENT_VERSION: u32 = 5;
 /// From this version on nodes ask each other whether they have learnt of a change of meta.

@@ -26,6 +26,7 @@ pub(crate) fn carry_out<'a>(
                 let _ = match (&act, available) {
                     (Act::Put { value, expires_at }, None) => put(&mut view, key, value, *expires_at),
                     (Act::Put { value, expires_at }, Some(available)) => {
+                        available.store.view(database, &mut view).release(key);
                         let put = put(&mut view, key, value, *expires_at);
                         available.store.view(database, &mut view).adopt(key);
                         put

@@ -97,6 +97,56 @@ fn a_power_cut_of_all_nodes_loses_nothing() {
     agree(&mut world, &clients, "GET n", "$2\r\n63\r\n");
 }
 
+/// Until then a node may go back to a release that can't read such a snapshot.
+#[test]
+fn strings_are_kept_once_when_all_nodes_know_how_and_are_read_again_from_snapshots() {
+    let mut world =
+        World::cluster_with(2, Config { shards: 2, behaviour: 5, log_bytes_max: 4 << 10, ..config() });
+    let first = world.connect(1);
+    assert_eq!(world.call(first, "DATABASE CREATE words MODE available"), ":16\r\n");
+    let restart = |world: &mut World| {
+        for node in [1, 2] {
+            world.crash(node);
+            world.member(node).config.behaviour = config().behaviour;
+            world.restart(node);
+        }
+        world.until_ready();
+        world.pass(Duration::from_secs(3));
+    };
+    let write = |world: &mut World, round: u32| {
+        let clients = [1, 2].map(|node| at(world, node));
+        for key in 0..300 {
+            assert_eq!(world.call(clients[key % 2], &format!("SET k{key} {round} EX 30")), "+OK\r\n");
+            assert_eq!(world.call(clients[key % 2], &format!("INCR n{key}")), format!(":{round}\r\n"));
+        }
+        agree(world, &clients, "MGET k298 n299", &format!("*2\r\n$1\r\n{round}\r\n$1\r\n{round}\r\n"));
+        [1, 2].map(|node| world.overview(node).available.expect("it has some").memory_bytes)
+    };
+    let twice = write(&mut world, 1);
+    restart(&mut world);
+    let once = write(&mut world, 2);
+    assert!((0..2).all(|node| once[node] + 600 * 100 < twice[node]), "{once:?} beside {twice:?}");
+    restart(&mut world);
+    assert_eq!(write(&mut world, 3), once);
+    world.pass(Duration::from_secs(31));
+    let keys = [1, 2].map(|node| world.overview(node).available.map(|all| all.keys));
+    assert_eq!(keys, [Some(300); 2], "what expires is removed");
+}
+
+/// They stand in the order of their hashes there, wherever their slots are.
+#[test]
+fn the_keys_of_a_slot_are_found() {
+    let (mut world, clients) = world(1);
+    for key in 0..1_500 {
+        world.call(clients[0], &format!("SET {{{}}}{key} v", ["a", "b", "c"][key % 3]));
+    }
+    let slot = base::slot_of(b"b").number();
+    assert_eq!(world.call(clients[0], &format!("CLUSTER COUNTKEYSINSLOT {slot}")), ":500\r\n");
+    let some = world.call(clients[0], &format!("CLUSTER GETKEYSINSLOT {slot} 20"));
+    assert!(some.starts_with("*20\r\n") && some.matches("{b}").count() == 20, "{some}");
+    assert_eq!(world.call(clients[0], "CLUSTER COUNTKEYSINSLOT 1"), ":0\r\n");
+}
+
 #[test]
 fn a_newcomer_gets_what_there_is() {
     let (mut world, mut clients) = world(2);

@@ -71,9 +71,15 @@ fn read(noted: Noted<'_>, elements: &mut Elements) {
 }
 
 impl Store {
-    /// Whether strings get notes from now on. Earlier releases can't read a snapshot that has any.
+    /// Whether strings get notes from now on. Earlier releases can't read a snapshot that has any. A key's revision moves with its note, so
+    /// this is one of the calls that a log must replay; no piece of the store's snapshot says it.
     pub fn set_noting(&mut self, is_noting: bool) {
         self.is_noting = is_noting;
+    }
+
+    /// Whether they do.
+    pub fn is_noting(&self) -> bool {
+        self.is_noting
     }
 
     /// Counts a string with a note that was loaded from the snapshot of what commands read.

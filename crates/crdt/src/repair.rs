@@ -157,7 +157,7 @@ impl Store {
         self.beware_of(&seen, shown);
         let theirs: BTreeSet<Dot> = new().map(|element| element.dot).collect();
         let is_gone = |element: &Element| seen.contains(element.dot) && !theirs.contains(&element.dot);
-        let mut touched = Vec::new();
+        let (before, mut touched) = (self.digest(&Range::WHOLE, shown), Vec::new());
         let databases: Vec<DatabaseId> = self.databases.keys().copied().collect();
         for database in databases {
             self.sweep(database, (first, last), is_gone, &mut touched, shown);
@@ -169,7 +169,7 @@ impl Store {
             }
         }
         self.take(first, last, &seen);
-        let merged = if touched.is_empty() { Merged::Known } else { Merged::New };
+        let merged = if self.digest(&Range::WHOLE, shown) == before { Merged::Known } else { Merged::New };
         self.finish(touched, shown);
         Ok(merged)
     }

@@ -199,7 +199,7 @@ impl Store {
     }
 }
 
-/// Changes of this node. All of them end in [`Store::write`].
+/// Changes of this node. All of them end in [`Store::write`], but for [`Store::overwrite`].
 impl Store {
     #[inline]
     pub(crate) fn data(&mut self, database: DatabaseId) -> &mut Data {
@@ -262,7 +262,7 @@ impl Store {
         }
     }
 
-    /// Changes the elements of a part. Everything that changes passes here, or through [`Store::forget`].
+    /// Changes the elements of a part. Every entry changes here, or through [`Store::forget`].
     pub(crate) fn edit(&mut self, spot: Spot<'_>, edit: impl FnOnce(&mut Elements)) {
         if let Some(entry) = &mut self.open {
             base::invariant!("an open key holds a string alone", matches!(spot.part, Part::Text));

@@ -465,16 +465,20 @@ impl Node {
         let off = ahead.len() > 2 && median.abs() > bound;
         #[cfg(feature = "bugs")]
         let off = off && !self.hub.config.bugs.trusts_any_clock;
-        // Half against half is as one against one: nobody is corrected.
-        let is_tie = later - median > bound;
-        self.weigh_clocks(&ahead, if off && !is_tie { median } else { 0 }, bound);
+        // Between two halves nobody is corrected, as between two clocks. Who is beyond both goes by the nearer.
+        let correction_ms = [median.max(0), later.min(0)].into_iter().find(|ms| off && ms.abs() > bound);
+        self.weigh_clocks(&ahead, correction_ms.unwrap_or(0), bound);
         // But while a third isn't heard, the one that is far ahead must not lead: a shard's time never goes back, and what has expired is gone.
         let is_hasty =
             ahead.len() == 2 && self.other_hosts().count() > 1 && ahead[0] < -(CLOCK_GROSS_MS as i64);
         let (off, median, whose) = if is_hasty {
             (true, ahead[0], "the only other one that it has heard")
         } else {
-            (off, median, if is_tie { "those of half of the nodes" } else { "the majority's" })
+            (
+                off,
+                median,
+                if correction_ms.is_some() { "the majority's" } else { "those of half of the nodes" },
+            )
         };
         if off != self.hub.clock_off {
             self.hub.clock_off = off;

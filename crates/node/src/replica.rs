@@ -15,7 +15,6 @@ use crate::invalidations::note_changes;
 use crate::journey::Kind;
 use crate::machine::available::Word;
 use crate::machine::{Machine, Outcome};
-use crate::meta::NOTES_VERSION;
 use crate::op::{BatchReader, BatchWriter, Op, Provenance, encode_op};
 use crate::serve::Served;
 use crate::slowlog::note_slow;
@@ -458,9 +457,6 @@ impl Replica {
             keyspace.set_encodings(hub.encodings);
             keyspace.watch_changes(hub.tracks || hub.feeds);
             keyspace.set_counting(hub.memory.limits.counting);
-        }
-        if let Some(available) = &mut self.machine.available {
-            available.store.set_noting(hub.cluster_version >= NOTES_VERSION);
         }
         // Who starts without having heard of the new members may need votes of the old ones, who are gone.
         let are_members_new = entries.iter().any(|entry| matches!(entry.payload, Payload::Config(_)));

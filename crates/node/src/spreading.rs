@@ -9,7 +9,7 @@ use crate::hub::Waiter;
 use crate::inheritance::Inheritance;
 use crate::machine::Machine;
 use crate::machine::available::{Available, Said, Word};
-use crate::meta::Meta;
+use crate::meta::{Meta, NOTES_VERSION};
 use crate::node::{Copy, Node};
 use crate::numbering::Numbering;
 use crate::op::Op;
@@ -51,6 +51,8 @@ pub(crate) struct Spreading {
     members: Vec<NodeId>,
     /// In which term of the own group this start got its name.
     begun: Term,
+    /// In which one it was last told to keep strings once.
+    noting: Term,
     /// How many bytes were given to the own group.
     delivered_bytes: u64,
     /// When which of this node's changes had been made.
@@ -131,6 +133,7 @@ impl Spreading {
             effects: Outbox::new(),
             members: Vec::new(),
             begun: Term(0),
+            noting: Term(0),
             delivered_bytes: 0,
             moments: VecDeque::new(),
             waits: Vec::new(),
@@ -191,6 +194,7 @@ impl Node {
             return self.begin_start();
         }
         self.tend_numbering();
+        self.tend_noting();
         if !matches!(self.spreading.filling, Filling::Done) {
             self.tend_filling();
         }
@@ -246,6 +250,21 @@ impl Node {
         }
         self.carry_out_gossip();
         self.answer_waits();
+    }
+
+    /// Has strings kept once as soon as no node can go back to a release that doesn't know how.
+    fn tend_noting(&mut self) {
+        let Some(replica) = self.replicas.get(self.view.own.0 as usize).and_then(Copy::as_live) else {
+            return;
+        };
+        let is_due = self.hub.cluster_version >= NOTES_VERSION
+            && !self.view.gossipers.is_empty()
+            && replica.machine.copy().is_some_and(|(store, _)| !store.is_noting());
+        // Where nothing is under way any more, it was lost.
+        if is_due && (self.spreading.noting != replica.raft.term() || replica.is_settled()) {
+            self.spreading.noting = replica.raft.term();
+            self.log_word(&Word::Noting);
+        }
     }
 
     /// A node's own group waits for a moment until it has heard what others' clocks say: its own may be wrong, and so would be the time of all that

@@ -46,7 +46,9 @@ fn a_range_comes_in_pieces_that_fit() {
     while let Some(range) = rest {
         let (taken, bytes) = from.extract(&range, 4_000);
         assert!(bytes.len() < 10_000, "{}", bytes.len());
-        to.store.merge_range(&taken, &bytes, START, &mut to.shown).expect("it is a range");
+        for merged in [Merged::New, Merged::Known] {
+            assert_eq!(to.store.merge_range(&taken, &bytes, START, &mut to.shown), Ok(merged));
+        }
         rest = range.behind(&taken);
         assert_eq!(rest.is_none(), to.store.context() == from.store.context());
         pieces += 1;

@@ -26,6 +26,8 @@ const BATCH_BYTES: usize = 1 << 20;
 pub(crate) const PIECE: u8 = 0xff;
 /// All of the piece that says that this copy ever had all that others had. Others begin with the version of `crdt`.
 const FILLED: u8 = 0xff;
+/// And of the one that says that strings get notes.
+const NOTING: u8 = 0xfe;
 
 /// What the own group's log says about other copies: an operation of kind *word*, drawn in `docs/formats/operations.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +44,8 @@ pub(crate) enum Word {
     Fold(Range),
     /// All copies have seen the same of these starts, and needn't name them any more.
     Retire(Retirement),
+    /// From now on strings are kept once. It is logged because it moves revisions of keys, which later operations compare.
+    Noting,
     /// Another copy has changed.
     Delta(Bytes),
     /// What lies in a range elsewhere.
@@ -76,8 +80,8 @@ pub(crate) struct Available {
     begun: bool,
     /// Whether it ever had all that others had.
     filled: bool,
-    /// Whether the snapshot has still to say so.
-    tells_filled: bool,
+    /// Pieces of one byte that the snapshot has still to have.
+    marks: Vec<u8>,
     /// To be told, in order.
     pub(crate) said: Vec<Said>,
     /// How many bytes of other copies were taken in, or refused, since this start.
@@ -119,7 +123,7 @@ impl Available {
     /// An empty copy.
     pub(crate) fn new(hash_key: [u64; 2]) -> Self {
         let store = Store::new(hash_key, command::families::hyperloglog::unite);
-        Self { store, begun: false, filled: false, tells_filled: false, said: Vec::new(), heard_bytes: 0 }
+        Self { store, begun: false, filled: false, marks: Vec::new(), said: Vec::new(), heard_bytes: 0 }
     }
 
     /// Ends a batch that others would have to take in as one very long piece: between two operations it may.
@@ -150,7 +154,8 @@ impl Available {
     }
 
     pub(super) fn begin_snapshot(&mut self) {
-        self.tells_filled = self.filled;
+        let marks = [self.filled.then_some(FILLED), self.store.is_noting().then_some(NOTING)];
+        self.marks = marks.into_iter().flatten().collect();
         self.store.begin_snapshot();
     }
 
@@ -200,8 +205,8 @@ impl Available {
 
     /// The next piece of a snapshot, marked as one of this.
     pub(super) fn next_piece(&mut self, bytes_max: usize) -> Option<Vec<u8>> {
-        if std::mem::take(&mut self.tells_filled) {
-            return Some(vec![PIECE, FILLED]);
+        if let Some(mark) = self.marks.pop() {
+            return Some(vec![PIECE, mark]);
         }
         let piece = self.store.next_piece(bytes_max)?;
         let mut marked = Vec::with_capacity(piece.len() + 1);
@@ -220,11 +225,12 @@ impl Available {
         };
         // Nothing is written before this is so, and what follows in the log changes data again.
         self.begun = true;
-        if piece == [FILLED] {
-            self.filled = true;
-            return Ok(());
+        match piece {
+            [FILLED] => self.filled = true,
+            [NOTING] => self.store.set_noting(true),
+            _ => self.store.load(piece).map_err(|bad| bad.0)?,
         }
-        self.store.load(piece).map_err(|bad| bad.0)
+        Ok(())
     }
 
     fn hear(&mut self, word: Word, keyspace: &mut Keyspace, now: UnixMillis) {
@@ -244,6 +250,7 @@ impl Available {
                 self.filled = true;
                 return;
             }
+            Word::Noting => return self.store.set_noting(true),
             Word::Inherit(starts) => {
                 self.store.inherit(&starts);
                 return;
@@ -391,6 +398,7 @@ impl Encode for Word {
                 to.u64(now.0);
             }
             Word::Filled => to.u8(6),
+            Word::Noting => to.u8(10),
             Word::Inherit(starts) => {
                 to.u8(7);
                 to.u32(starts.len() as u32);
@@ -427,6 +435,7 @@ impl Decode for Word {
             7 => Word::Inherit((0..from.u32()?).map(|_| Origin::decode(from)).collect::<Result<_, _>>()?),
             8 => Word::Fold(Range::decode(from)?),
             9 => Word::Retire(Retirement::decode(from)?),
+            10 => Word::Noting,
             _ => return Err(DecodeError::Invalid("what a copy says")),
         })
     }
@@ -466,6 +475,42 @@ mod tests {
         write(machine, &Op::Command(Invocation { spec, database: DATABASE, target: None, protocol, words }));
     }
 
+    /// What is loaded from a snapshot of it.
+    fn loaded(machine: &mut Machine) -> Machine {
+        machine.begin_snapshot();
+        let mut pieces = std::iter::from_fn(|| machine.next_chunk(100));
+        let header = pieces.next().expect("there is a header");
+        let mut again = Machine::from_header(header.into()).expect("it is a header");
+        again.become_own_group();
+        pieces.for_each(|piece| again.load_chunk(&piece).expect("it is a piece"));
+        again
+    }
+
+    /// A key's revision moves when it gets or loses its note, and the effects of a script are applied only if revisions are as it saw them. So who reads
+    /// the log again must give notes exactly as they were given, whatever it knows of the cluster by then.
+    #[test]
+    fn whether_strings_get_notes_is_said_by_the_log_and_kept_by_snapshots() {
+        let set = |machine: &mut Machine, key: &'static [u8]| {
+            let words: [&[u8]; 3] = [b"set", key, b"v"];
+            let spec = command::resolve(&words).expect("there is such a command");
+            let (protocol, words) = (resp::Protocol::Resp2, Words::from_slice(&words));
+            write(
+                machine,
+                &Op::Command(Invocation { spec, database: DATABASE, target: None, protocol, words }),
+            );
+            machine.keyspace().is_some_and(|keyspace| keyspace.is_noted(DATABASE, key))
+        };
+        let mut machine = own_group();
+        write(&mut machine, &Op::Word(&Word::Begin(Origin { node: NodeId(1), start: 7 }).to_bytes()));
+        let mut before = loaded(&mut machine);
+        assert!(!set(&mut machine, b"a") && !set(&mut before, b"a"));
+        write(&mut machine, &Op::Word(&Word::Noting.to_bytes()));
+        let mut after = loaded(&mut machine);
+        assert!(set(&mut machine, b"b") && set(&mut after, b"b"));
+        assert_eq!(after.digest(), machine.digest());
+        assert_eq!(loaded(&mut machine).digest(), machine.digest());
+    }
+
     /// Seeds 3 and 5: nodes were killed, and what had been acknowledged since their last snapshot was gone from available databases. When
     /// they read their logs again, they refused it, as if their start had no name yet.
     #[test]
@@ -477,12 +522,7 @@ mod tests {
         write(&mut machine, &Op::Word(&Word::Filled.to_bytes()));
         add(&mut machine, b"before");
         assert!(machine.can_be_written());
-        machine.begin_snapshot();
-        let mut pieces = std::iter::from_fn(|| machine.next_chunk(100)).collect::<Vec<_>>().into_iter();
-        let header = pieces.next().expect("there is a header");
-        let mut again = Machine::from_header(header.into()).expect("it is a header");
-        again.become_own_group();
-        pieces.for_each(|piece| again.load_chunk(&piece).expect("it is a piece"));
+        let mut again = loaded(&mut machine);
         for machine in [&mut machine, &mut again] {
             add(machine, b"behind");
         }
@@ -525,6 +565,7 @@ mod tests {
             (Word::Begin(Origin { node: NodeId(3), start: 4 }), "01 03000000 0400000000000000"),
             (Word::Clock(UnixMillis(5)), "05 0500000000000000"),
             (Word::Filled, "06"),
+            (Word::Noting, "0a"),
             (
                 Word::Inherit(vec![Origin { node: NodeId(3), start: 4 }]),
                 "07 01000000 03000000 0400000000000000",

@@ -267,7 +267,7 @@ impl Store {
         self.drop_elements(key, |_, element| gone.contains(&element.dot), touched, shown);
     }
 
-    /// Takes elements out of any part of a key.
+    /// Takes elements out of any part of the key whose string is at `spot`.
     fn drop_elements(
         &mut self,
         spot: Spot<'_>,
@@ -276,10 +276,21 @@ impl Store {
         shown: &mut dyn Copies,
     ) {
         let (Spot { database, key, .. }, hash) = (spot, spot.at.key());
-        if self.databases.contains_key(&database) {
-            shown.with(database, &mut |shown| self.unpack(spot, shown));
+        if !self.databases.contains_key(&database) {
+            return;
         }
-        let Some(entry) = self.entry_of(spot) else { return };
+        let Some(entry) = self.entry_of(spot) else {
+            // If it has a note, nothing of it is to be folded in, and it needn't wait for the rest.
+            let goes = |element: &Element| is_gone(spot.at, element);
+            return shown.with(database, &mut |shown| {
+                self.open(spot, shown);
+                if !self.elements(spot).iter().any(goes) {
+                    return self.close(spot, shown);
+                }
+                self.edit(spot, |elements| elements.retain(|element| !goes(element)));
+                self.show(spot, shown);
+            });
+        };
         let parts = entry.parts(0, u64::MAX);
         let hit = parts.filter(|(at, _, elements)| {
             elements.iter().any(|element| is_gone(Position::new(hash, *at), element))

@@ -3,6 +3,7 @@
 
 use crate::data::Position;
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use base::{Context, Dot};
 
 /// Contexts by ranges that don't overlap: first position, last position, what is known there.
@@ -60,7 +61,7 @@ impl Taken {
             }
             next = end.0.checked_add(1).map(Position);
         }
-        self.join();
+        self.join(first, last);
     }
 
     /// Divides the range that goes over the place before `position`.
@@ -73,18 +74,18 @@ impl Taken {
         }
     }
 
-    /// Neighbours that know the same become one.
-    fn join(&mut self) {
-        let mut joined: BTreeMap<Position, (Position, Context)> = BTreeMap::new();
-        for (first, (last, seen)) in core::mem::take(&mut self.0) {
-            match joined.last_entry() {
-                Some(mut before) if before.get().0.0 + 1 == first.0 && before.get().1 == seen => {
-                    before.get_mut().0 = last;
-                }
-                _ => _ = joined.insert(first, (last, seen)),
+    /// Neighbours that know the same become one, from `first` to `last` and at their ends: there may be tens of thousands elsewhere.
+    fn join(&mut self, first: Position, last: Position) {
+        let from = self.0.range(..first).next_back().map_or(first, |(before, _)| *before);
+        let starts: Vec<Position> = self.0.range(from..=last).map(|(start, _)| *start).collect();
+        for start in starts.into_iter().rev() {
+            let (end, seen) = &self.0[&start];
+            let next = end.0.checked_add(1).map(Position);
+            let same = next.filter(|next| self.0.get(next).is_some_and(|(_, theirs)| theirs == seen));
+            if let Some(joined) = same.and_then(|next| self.0.remove(&next)) {
+                self.0.insert(start, joined);
             }
         }
-        self.0 = joined;
     }
 
     /// Forgets what is known everywhere.
@@ -101,7 +102,6 @@ impl Taken {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec::Vec;
     use base::{NodeId, Origin, Rng};
 
     fn seen(sequences: &[u64]) -> Context {
@@ -133,6 +133,11 @@ mod tests {
                 let position = Position(place as u128);
                 assert_eq!(taken.at(position).map(|(_, seen)| seen), known.as_ref());
             }
+            let all: Vec<_> = taken.iter().collect();
+            assert!(
+                all.windows(2).all(|pair| pair[0].1.0 + 1 < pair[1].0.0 || pair[0].2 != pair[1].2),
+                "{all:?}"
+            );
             let (first, last) = (rng.below(16), 15);
             let all = model[first as usize..=last].iter().cloned().reduce(|a, b| Some(a?.minimum(&b?)));
             assert_eq!(taken.common(Position(u128::from(first)), Position::LAST), all.flatten());

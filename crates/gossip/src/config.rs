@@ -71,7 +71,7 @@ pub struct Config {
     pub ranges_max: usize,
     /// A range with so few entries is fetched instead of divided.
     pub small_range_entries: u64,
-    /// A range of which this node has nothing is fetched if it has no more entries than this.
+    /// A range of which this node has nothing, or in which much differs, is fetched if it has no more entries than this.
     pub fresh_range_entries: u64,
     /// How many requests for ranges are under way at a time, and how many of them to one node.
     pub requests_max: usize,

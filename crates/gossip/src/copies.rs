@@ -175,7 +175,7 @@ impl Copies {
     pub fn fetch(&mut self, node: NodeId, source: &dyn Source) {
         let Some(theirs) = self.known.get(&node).filter(|_| self.fetching.is_none()) else { return };
         let lacks_much = source.digest(&Range::WHOLE).entries < theirs.all.entries / 2;
-        self.fetching = Some(Fetching::new(node, theirs, lacks_much));
+        self.fetching = Some(Fetching::new(node, theirs, lacks_much, source.context()));
         self.repairs += 1;
         // Others may have as much, and share the work.
         self.ask_all = lacks_much;

@@ -155,6 +155,8 @@ pub struct AvailableOverview {
     pub gaps: u64,
     /// Starts of nodes that are remembered.
     pub origins: u64,
+    /// Memory of what commands read, local databases included.
+    pub shown_bytes: u64,
     /// Memory beside what commands read.
     pub memory_bytes: u64,
     /// How often something was found that was written on two sides at once.

@@ -485,7 +485,7 @@ impl Node {
 
     /// How the copies of available databases are, as far as this node knows.
     pub(crate) fn available_overview(&self, now: Time) -> Option<AvailableOverview> {
-        let store = self.own_store()?;
+        let (store, notes) = self.own_machine()?.copy()?;
         let spreading = &self.spreading;
         let others = spreading.members.iter().filter(|node| **node != self.hub.me);
         let lag_of = |node: &NodeId| {
@@ -511,6 +511,7 @@ impl Node {
             elements: census.elements,
             gaps: census.gaps,
             origins: census.origins,
+            shown_bytes: notes.memory_bytes(),
             memory_bytes: census.memory_bytes,
             conflicts: census.conflicts,
             clock: self.hub.clocks.word(),

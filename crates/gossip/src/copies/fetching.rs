@@ -19,6 +19,9 @@ use bytes::Bytes;
 /// While too much waits to be applied, it is looked again after so long.
 const BACKLOG_EVERY: Duration = Duration::from_millis(20);
 
+/// Who lacks a change for so many entries, and differs wherever it looks, is better off with all of them than with looking further.
+const ENTRIES_OF_A_CHANGE: u64 = 100;
+
 /// How far fetching is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
@@ -39,6 +42,8 @@ pub(crate) struct Fetching {
     sources: Vec<NodeId>,
     /// Whether other nodes may help.
     lacks_much: bool,
+    /// Whether so many changes were missed that nearly all small ranges may differ.
+    missed_many: bool,
     /// What the first source had seen in the beginning.
     target: Context,
     to_divide: VecDeque<Range>,
@@ -96,11 +101,17 @@ fn parts_of(range: &Range, division: Division) -> Option<Vec<Part>> {
         .then(|| ranges.into_iter().map(|(range, digest)| Part { range, digest, is_single }).collect())
 }
 
+/// How many of `theirs` aren't among `ours`.
+fn lag(ours: &Context, theirs: &Context) -> u64 {
+    lacking(ours, theirs).iter().map(|dots| dots.count()).fold(0, u64::saturating_add)
+}
+
 impl Fetching {
-    pub fn new(node: NodeId, theirs: &Known, lacks_much: bool) -> Self {
+    pub fn new(node: NodeId, theirs: &Known, lacks_much: bool, ours: &Context) -> Self {
         Self {
             sources: Vec::from([node]),
             lacks_much,
+            missed_many: lag(ours, &theirs.seen) > theirs.all.entries / ENTRIES_OF_A_CHANGE,
             target: theirs.seen.clone(),
             to_divide: VecDeque::from([Range::WHOLE]),
             to_fetch: VecDeque::new(),
@@ -121,9 +132,8 @@ impl Fetching {
 
     /// Another node has seen this: it helps if it has about as much.
     pub fn offer(&mut self, config: &Config, node: NodeId, seen: &Context) {
-        let lag = lacking(seen, &self.target).iter().map(|dots| dots.count()).fold(0, u64::saturating_add);
         let is_wanted = self.lacks_much && self.sources.len() < config.sources_max;
-        if is_wanted && lag <= config.source_lag_max && !self.sources.contains(&node) {
+        if is_wanted && lag(seen, &self.target) <= config.source_lag_max && !self.sources.contains(&node) {
             self.sources.push(node);
         }
     }
@@ -152,7 +162,7 @@ impl Fetching {
         let mut unclear = Vec::new();
         for part in parts.into_iter().flatten() {
             if part.digest.entries > 0 && source.digest(&part.range).entries == 0 {
-                self.differs(config, part, source);
+                self.differs(config, part, false, source);
             } else {
                 unclear.push(part);
             }
@@ -169,19 +179,22 @@ impl Fetching {
     pub fn compared(&mut self, config: &Config, number: u64, differing: &[Range], source: &dyn Source) {
         let Some(comparing) = self.comparing.remove(&number) else { return };
         self.next = Some(Time::ZERO);
+        // Many changes may all be of a few keys: then some ranges are equal.
+        let is_dense = self.missed_many && differing.len() == comparing.parts.len();
         for part in comparing.parts {
             if differing.contains(&part.range) {
-                self.differs(config, part, source);
+                self.differs(config, part, is_dense, source);
             } else {
                 self.progress.done = self.progress.done.saturating_add(part.digest.entries);
             }
         }
     }
 
-    fn differs(&mut self, config: &Config, part: Part, source: &dyn Source) {
+    fn differs(&mut self, config: &Config, part: Part, is_dense: bool, source: &dyn Source) {
         let entries = part.digest.entries;
         let is_small = entries <= config.small_range_entries
-            || (entries <= config.fresh_range_entries && source.digest(&part.range).entries == 0);
+            || (entries <= config.fresh_range_entries
+                && (is_dense || source.digest(&part.range).entries == 0));
         if is_small || part.is_single {
             self.to_fetch.push_back((part.range, entries));
         } else {

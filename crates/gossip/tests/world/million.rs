@@ -1,4 +1,4 @@
-//! Two large copies that differ in little.
+//! Two large copies that differ in little, or in much.
 
 use crate::harness::copy::{Change, Copy};
 use crate::harness::{World, ms};
@@ -35,4 +35,21 @@ fn a_hundred_of_a_million_keys_are_found_by_moving_far_less_than_a_hundredth() {
     assert!(bytes < all / 200);
     let entries = world.nodes[&NodeId(1)].copy.entries(&base::Range::WHOLE).count() as u64;
     assert_eq!(entries, KEYS + 100);
+}
+
+/// A node missed a seventh of a burst of writes, and fetched ranges of 16 entries, four at a time, for minutes: a newcomer got everything in seconds.
+#[test]
+fn who_differs_everywhere_fetches_large_ranges() {
+    let origin = |start| Origin { node: NodeId(1), start };
+    let mut first = Copy::new(16_384);
+    put(&mut first, origin(1), KEYS / 10);
+    let second = first.clone();
+    put(&mut first, origin(2), KEYS / 70);
+    let mut world = World::new(1, 0);
+    world.start(NodeId(1), first);
+    world.start(NodeId(2), second);
+    world.meet();
+    world.run_until("they are equal", ms(10_000), World::all_equal);
+    let messages: u64 = world.sent.values().map(|(_, messages)| *messages).sum();
+    assert!(messages < 500, "{messages}");
 }

@@ -68,9 +68,10 @@ fn leaderless(overview: &Overview) -> usize {
     shards(overview).filter(|shard| shard.leader.is_none()).count()
 }
 
-/// Keyspace memory of the copies on this node.
+/// Memory of the data on this node: of its copies of shards, and of its available and local databases.
 fn keyspace_bytes(overview: &Overview) -> u64 {
-    overview.groups.iter().filter_map(|group| group.own.as_ref()).map(|own| own.memory_bytes).sum()
+    let copies = overview.groups.iter().filter_map(|group| group.own.as_ref()).map(|own| own.memory_bytes);
+    copies.chain(overview.available.iter().map(|own| own.shown_bytes + own.memory_bytes)).sum()
 }
 
 #[cfg(test)]

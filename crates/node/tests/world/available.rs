@@ -133,6 +133,15 @@ fn strings_are_kept_once_when_all_nodes_know_how_and_are_read_again_from_snapsho
     assert_eq!(keys, [Some(300); 2], "what expires is removed");
 }
 
+#[test]
+fn what_it_holds_is_counted_as_used_memory() {
+    let (mut world, clients) = world(1);
+    world.call(clients[0], "SETRANGE long 1000000 x");
+    let info = world.call(clients[0], "INFO memory");
+    let used = info.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse::<u64>().ok());
+    assert!(used.is_some_and(|used| (2_000_000..2_200_000).contains(&used)), "it is kept twice: {info}");
+}
+
 /// They stand in the order of their hashes there, wherever their slots are.
 #[test]
 fn the_keys_of_a_slot_are_found() {

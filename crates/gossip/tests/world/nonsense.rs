@@ -1,10 +1,10 @@
 //! A member that says anything: it is refused, or noted, or believed where nobody can know better; but nobody panics, and nothing grows.
 
 use crate::harness::{World, ms};
-use base::codec::Decode;
-use base::{Dot, NodeId, Outbox, Range, Rng, Time};
+use base::codec::{Decode, Encode};
+use base::{Context, Digest, Dot, NodeId, Outbox, Range, Rng, Time};
 use bytes::Bytes;
-use gossip::message::Repair;
+use gossip::message::{Division, Repair};
 use gossip::{Config, Effect, Gossip, Input, Message};
 use std::collections::BTreeMap;
 
@@ -51,16 +51,19 @@ fn whatever_a_member_says_nobody_panics_and_nothing_grows() {
     let mut gossip = Gossip::new(config);
     let (mut now, mut out) = (Time::from_millis(1), Outbox::new());
     gossip.step(now, Input::Members((1..=5).map(NodeId).collect()), &copy, &mut out);
-    let (mut believed, mut asked) = (0, Vec::new());
+    let (mut believed, mut asked, mut answer) = (0, Vec::new(), None);
     for _ in 0..60_000 {
-        let mut bytes = rng.pick(&overheard).expect("there are some").to_vec();
+        // What is overheard hardly ever answers what was asked, and would never get further than that.
+        let (from, bytes) = answer.take().unwrap_or_else(|| {
+            (NodeId(rng.between(1, 7) as u32), rng.pick(&overheard).expect("there are some").clone())
+        });
+        let mut bytes = bytes.to_vec();
         for _ in 0..rng.below(4) {
             let at = 1 + rng.below(bytes.len() as u64 - 1) as usize;
             bytes[at] = [rng.next_u64() as u8, 0, 0xff][rng.below(3) as usize];
         }
         if let Ok(message) = Message::from_bytes(bytes.into()) {
             believed += 1;
-            let from = NodeId(rng.between(1, 7) as u32);
             gossip.step(now, Input::Message { from, message }, &copy, &mut out);
         }
         if rng.chance(1, 10) {
@@ -73,13 +76,22 @@ fn whatever_a_member_says_nobody_panics_and_nothing_grows() {
         gossip.check();
         assert!(gossip.recent_bytes() <= 100_000 && out.len() < 1_000);
         for effect in out.drain() {
-            if let Effect::Compare { parts, .. } = effect {
-                asked.push(parts.into_iter().map(|(range, _)| range).collect());
+            match effect {
+                Effect::Compare { parts, .. } => {
+                    asked.push(parts.into_iter().map(|(range, _)| range).collect())
+                }
+                Effect::Send { to, message: Message::Repair(Repair::Divide { number, ranges }) } => {
+                    let whole = |Range { from, to }| Division { from, parts: vec![(to, Digest::default())] };
+                    let divisions = ranges.into_iter().map(whole).collect();
+                    let parts = Repair::Parts { number, seen: Context::default(), divisions };
+                    answer = Some((to, Message::from(parts).to_bytes()));
+                }
+                _ => {}
             }
         }
     }
-    println!("{believed} of 60000 messages could be read");
-    assert!(believed > 20_000 && !asked.is_empty());
+    println!("{believed} of 60000 messages could be read, and {} led to comparisons", asked.len());
+    assert!(believed > 20_000 && asked.len() >= 10);
 
     // What can be known to be wrong is told, unless it comes from a stranger.
     let message = Message::from(Repair::Divide { number: 1, ranges: vec![Range::WHOLE; 65] });

@@ -25,13 +25,29 @@ pub(crate) const VERSION: u8 = 1;
 pub(crate) struct Batch {
     first: u64,
     last: u64,
-    pub(crate) entries: Writer,
+    has_changes: bool,
+    /// None where there is nobody to tell.
+    entries: Option<Writer>,
 }
 
 impl Batch {
     /// A batch that begins with this dot.
-    pub(crate) fn new(first: u64) -> Self {
-        Self { first, last: first, entries: Writer::default() }
+    pub(crate) fn new(first: u64, is_told: bool) -> Self {
+        Self { first, last: first, has_changes: false, entries: is_told.then(Writer::default) }
+    }
+
+    /// Something has changed, and `tell` says what.
+    #[inline]
+    pub(crate) fn tell(&mut self, tell: impl FnOnce(&mut Writer)) {
+        self.has_changes = true;
+        if let Some(entries) = &mut self.entries {
+            tell(entries);
+        }
+    }
+
+    /// How many bytes it is to tell.
+    pub(crate) fn bytes(&self) -> usize {
+        self.entries.as_ref().map_or(0, Writer::len)
     }
 
     /// The sequence that the next element will have.
@@ -50,18 +66,20 @@ impl Batch {
         dot.origin == own && dot.sequence >= self.first
     }
 
-    /// The delta, unless nothing was changed.
-    pub(crate) fn finish(self, origin: Origin) -> Option<Delta> {
-        if self.entries.is_empty() {
-            return None;
-        }
-        let mut bytes = Vec::with_capacity(self.entries.len() + 40);
+    /// All its dots, unless nothing was changed.
+    pub(crate) fn dots(&self, origin: Origin) -> Option<Dots> {
+        self.has_changes.then_some(Dots { origin, first: self.first, last: self.last })
+    }
+
+    /// The delta of these dots, if there is somebody to tell.
+    pub(crate) fn finish(self, dots: Dots) -> Option<Delta> {
+        let entries = self.entries?;
+        let mut bytes = Vec::with_capacity(entries.len() + 40);
         bytes.push(VERSION);
-        bytes.extend_from_slice(&origin.to_bytes());
-        put_varint(&mut bytes, self.first);
-        put_varint(&mut bytes, self.last);
-        self.entries.finish(&mut bytes);
-        let dots = Dots { origin, first: self.first, last: self.last };
+        bytes.extend_from_slice(&dots.origin.to_bytes());
+        put_varint(&mut bytes, dots.first);
+        put_varint(&mut bytes, dots.last);
+        entries.finish(&mut bytes);
         Some(Delta { dots, bytes: Bytes::from(bytes) })
     }
 }

@@ -28,6 +28,10 @@ pub struct Bugs {
     pub lives_keep_their_dots: bool,
     /// What lies in a range that was taken isn't remembered as known.
     pub ranges_are_forgotten: bool,
+    /// Ranges are taken in although some have seen batches that others haven't.
+    pub uneven_ranges_are_taken: bool,
+    /// A delta is taken in although a range that was found equal hides a part of it.
+    pub overtaken_deltas_are_taken: bool,
     /// Who hears that starts are retired counts them as seen, whatever it has seen of them.
     pub retirements_are_believed: bool,
     /// A start goes on although its number is retired.

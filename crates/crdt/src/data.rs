@@ -5,7 +5,6 @@ use crate::cell;
 use crate::element::{Element, Elements, Until, dots};
 use crate::entries::Part;
 use crate::names::{Coming, Hasher, Names, ask_for};
-use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -520,20 +519,16 @@ impl Data {
     /// Panics if something doesn't follow from the elements.
     pub(crate) fn check(&self, hasher: &Hasher, notes: &dyn Notes) {
         let mut again = Data::new(self.id);
-        for (at, key, part, elements) in self.parts(EVERYWHERE, notes) {
+        for (at, key, _, elements) in self.parts(EVERYWHERE, notes) {
             base::invariant!("a key stands where its hash says", at.key() == hasher.of(key));
             base::invariant!("elements are in order", elements.is_sorted_by(|a, b| a.dot < b.dot));
-            match elements {
-                Cow::Borrowed(elements) => {
-                    again.edit(Spot { database: self.id, key, part, at }, |new| {
-                        new.extend(elements.iter().cloned())
-                    });
-                }
-                Cow::Owned(noted) => {
-                    base::invariant!("a key has an entry or a note", self.get(at.key(), key).is_none());
-                    again.count_noted(at.key(), dots(&noted), true);
-                }
-            }
+        }
+        for (at, key, part, elements) in self.parts_of_entries(EVERYWHERE.0, EVERYWHERE.1) {
+            again.edit(Spot { database: self.id, key, part, at }, |new| new.extend(elements.iter().cloned()));
+        }
+        for (at, key, _, elements) in self.noted(EVERYWHERE, notes) {
+            base::invariant!("a key has an entry or a note", self.get(at.key(), key).is_none());
+            again.count_noted(at.key(), dots(&elements), true);
         }
         base::invariant!("notes are counted", again.noted == self.noted);
         base::invariant!("digests add up", again.accounts.all == self.accounts.all);

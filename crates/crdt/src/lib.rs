@@ -32,6 +32,8 @@ mod data;
 mod element;
 /// The language in which copies tell each other of elements.
 mod entries;
+/// What a repair brings waits until it is whole.
+mod held;
 /// What starts have counted that are over.
 mod inherit;
 /// What others have changed comes in.

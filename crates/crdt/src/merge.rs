@@ -20,13 +20,15 @@ use core::fmt;
 /// For more items of a delta room is made when they are seen.
 const ITEMS_EXPECTED_MAX: u64 = 1024;
 
-/// What became of something that came from another copy.
+/// What became of a delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Merged {
     /// Everything in it was known.
     Known,
     /// It was taken in.
     New,
+    /// It waits for [`Store::conclude`].
+    Held,
 }
 
 /// Why something from another copy wasn't taken in. Nothing has changed then.
@@ -96,8 +98,23 @@ impl Store {
         base::invariant!("a batch is taken before something is merged", self.batch.is_none());
         let (dots, items) = read(delta)?;
         self.check_time(items.iter().flat_map(new_of), now)?;
+        if self.is_overtaken(&items) && !self.knows(dots, &items) {
+            base::mark!("a_repair_has_overtaken_a_delta");
+            self.held.push(None, delta);
+            return Ok(Merged::Held);
+        }
+        Ok(self.take_batch_in(dots, items, shown))
+    }
+
+    /// Takes in what a delta says.
+    pub(crate) fn take_batch_in(
+        &mut self,
+        dots: Dots,
+        items: Vec<Item<'_>>,
+        shown: &mut dyn Copies,
+    ) -> Merged {
         if self.knows(dots, &items) {
-            return Ok(Merged::Known);
+            return Merged::Known;
         }
         let spots: Vec<Option<Spot<'_>>> = items.iter().map(|item| self.spot_of(item)).collect();
         let (mut touched, mut emptied) = (Vec::new(), Vec::new());
@@ -132,7 +149,7 @@ impl Store {
         self.emptied.extend(emptied);
         self.claim();
         self.finish(touched, shown);
-        Ok(Merged::New)
+        Merged::New
     }
 
     /// Whether [`Store::merge`] would take in a delta's bytes now. Nothing changes.
@@ -377,9 +394,8 @@ fn new_of<'a>(item: &'a Item<'_>) -> impl Iterator<Item = &'a Element> {
     }
 }
 
-/// The dots of a delta and what it says.
-pub(crate) fn read(mut bytes: &[u8]) -> Result<(Dots, Vec<Item<'_>>), DecodeError> {
-    let rest = &mut bytes;
+/// Takes the beginning of a delta: its dots.
+pub(crate) fn read_dots(rest: &mut &[u8]) -> Result<Dots, DecodeError> {
     if byte(rest)? != VERSION {
         return Err(DecodeError::Invalid("a delta's version"));
     }
@@ -387,6 +403,13 @@ pub(crate) fn read(mut bytes: &[u8]) -> Result<(Dots, Vec<Item<'_>>), DecodeErro
     if dots.first == 0 || dots.last < dots.first {
         return Err(DecodeError::Invalid("a delta's dots"));
     }
+    Ok(dots)
+}
+
+/// The dots of a delta and what it says.
+pub(crate) fn read(mut bytes: &[u8]) -> Result<(Dots, Vec<Item<'_>>), DecodeError> {
+    let rest = &mut bytes;
+    let dots = read_dots(rest)?;
     let mut reader = Reader::new(rest)?;
     // Most items have one new element.
     let mut items = Vec::with_capacity(dots.count().min(ITEMS_EXPECTED_MAX) as usize);

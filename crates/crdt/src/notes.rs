@@ -128,14 +128,22 @@ impl Store {
 
     /// What is shown of a key is right, but for its note.
     pub(crate) fn close(&mut self, spot: Spot<'_>, shown: &mut dyn Annotated) {
+        self.close_with(spot, |store, note| {
+            if let Ok(Some(value)) = shown.string(spot.key) {
+                store.note_of(spot, value, note);
+            }
+            if store.open.is_some() || !note.is_empty() {
+                shown.set_note(spot.at.key(), spot.key, note);
+            }
+        });
+    }
+
+    /// Closes a key after `show` has shown it, and has written down the note that it gave it, if any.
+    #[inline]
+    pub(crate) fn close_with(&mut self, spot: Spot<'_>, show: impl FnOnce(&Self, &mut Vec<u8>)) {
         let mut note = core::mem::take(&mut self.note);
         note.clear();
-        if let Ok(Some(value)) = shown.string(spot.key) {
-            self.note_of(spot, value, &mut note);
-        }
-        if self.open.is_some() || !note.is_empty() {
-            shown.set_note(spot.at.key(), spot.key, &note);
-        }
+        show(self, &mut note);
         self.settle(spot, !note.is_empty());
         self.note = note;
     }
@@ -149,11 +157,10 @@ impl Store {
         expiry: Expiry,
         shown: &mut dyn Annotated,
     ) {
-        let mut note = core::mem::take(&mut self.note);
-        self.note_of(spot, value, &mut note);
-        shown.put_noted(spot.at.key(), spot.key, value, expiry, &note);
-        self.settle(spot, !note.is_empty());
-        self.note = note;
+        self.close_with(spot, |store, note| {
+            store.note_of(spot, value, note);
+            shown.put_noted(spot.at.key(), spot.key, value, expiry, note);
+        });
     }
 
     /// The note of a key that shows this string; empty if it can have none.
@@ -167,7 +174,7 @@ impl Store {
 
     /// The elements of a key are in its note now, or are to be in an entry.
     #[inline]
-    pub(crate) fn settle(&mut self, spot: Spot<'_>, is_noted: bool) {
+    fn settle(&mut self, spot: Spot<'_>, is_noted: bool) {
         let spot = spot.text();
         match (self.open.take(), is_noted) {
             (Some(entry), true) => {

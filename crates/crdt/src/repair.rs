@@ -3,8 +3,8 @@
 
 use crate::data::Position;
 use crate::element::{Element, Elements};
-use crate::entries::{Item, Reader, Writer, decoded};
-use crate::merge::{MergeError, Merged};
+use crate::entries::{Item, Part, Reader, Writer, decoded};
+use crate::merge::{MergeError, Touched};
 use crate::show::Copies;
 use crate::store::Store;
 use alloc::collections::BTreeSet;
@@ -136,7 +136,7 @@ impl Store {
         if limit == last || start == Some(limit) { limit } else { Position(limit.0 - 1) }
     }
 
-    /// Takes in what [`Store::extract`] of another copy gave for `range`, and shows what has become visible.
+    /// Takes in what [`Store::extract`] of another copy gave for `range`, and shows what has become visible; or [holds](Store::set_holding) it.
     ///
     /// # Errors
     /// If it can't be read or comes from the future; nothing has changed then.
@@ -146,40 +146,50 @@ impl Store {
         bytes: &[u8],
         now: UnixMillis,
         shown: &mut dyn Copies,
-    ) -> Result<Merged, MergeError> {
+    ) -> Result<(), MergeError> {
+        let fetched = read_range(range, bytes)?;
+        self.check_time(fetched.elements(), now)?;
+        if self.is_holding {
+            self.held.push(Some(range), bytes);
+            return Ok(());
+        }
+        let touched = self.take_range_in(&fetched, shown);
+        self.take(fetched.first, fetched.last, &fetched.seen);
+        self.finish(touched, shown);
+        Ok(())
+    }
+
+    /// Takes in the elements of a range, and what it has deleted; answers what is still to be [shown](Store::finish).
+    pub(crate) fn take_range_in(&mut self, fetched: &Fetched<'_>, shown: &mut dyn Copies) -> Vec<Touched> {
         base::invariant!("a batch is taken before something is merged", self.batch.is_none());
-        let Some((first, last)) = bounds(range) else {
-            return Err(DecodeError::Invalid("a range without positions").into());
-        };
-        let (seen, items) = read(bytes)?;
-        let new = || items.iter().flat_map(|(_, _, _, new)| new);
-        self.check_time(new(), now)?;
-        self.beware_of(&seen, shown);
-        let theirs: BTreeSet<Dot> = new().map(|element| element.dot).collect();
+        let Fetched { first, last, ref seen, ref parts } = *fetched;
+        self.beware_of(seen, shown);
+        let theirs: BTreeSet<Dot> = fetched.elements().map(|element| element.dot).collect();
         let is_gone = |element: &Element| seen.contains(element.dot) && !theirs.contains(&element.dot);
-        let (before, mut touched) = (self.digest(&Range::WHOLE, shown), Vec::new());
+        let mut touched = Vec::new();
         let databases: Vec<DatabaseId> = self.databases.keys().copied().collect();
         for database in databases {
             self.sweep(database, (first, last), is_gone, &mut touched, shown);
         }
-        for (database, key, part, new) in items {
-            let spot = self.spot(database, key, part);
+        for (database, key, part, new) in parts {
+            // Most of what a range has is here already.
+            if new.iter().all(|element| self.context.contains(element.dot)) {
+                continue;
+            }
+            let spot = self.spot(*database, key, *part);
             if first <= spot.at && spot.at <= last {
-                self.take_in(spot, &[], new, &mut touched, shown);
+                self.take_in(spot, &[], new.clone(), &mut touched, shown);
             }
         }
-        self.take(first, last, &seen);
-        let merged = if self.digest(&Range::WHOLE, shown) == before { Merged::Known } else { Merged::New };
-        self.finish(touched, shown);
-        Ok(merged)
+        touched
     }
 
     /// Whether [`Store::merge_range`] would take in these bytes now. Nothing changes.
     ///
     /// # Errors
     /// Those of [`Store::merge_range`].
-    pub fn check_range(&self, bytes: &[u8], now: UnixMillis) -> Result<(), MergeError> {
-        self.check_time(read(bytes)?.1.iter().flat_map(|(_, _, _, new)| new), now)
+    pub fn check_range(&self, range: &Range, bytes: &[u8], now: UnixMillis) -> Result<(), MergeError> {
+        self.check_time(read_range(range, bytes)?.elements(), now)
     }
 
     /// Another copy, which had seen `seen`, had entries with this digest in a range: if this one has the same now, all that was seen there is
@@ -208,18 +218,40 @@ impl Store {
         }
         self.taken.insert(first, last, seen);
         self.claim();
-        self.taken.forget(&self.context);
+        // Otherwise all of it goes when the repair ends.
+        if !self.is_holding {
+            self.taken.forget(&self.context);
+        }
     }
 }
 
-type Part<'a> = (DatabaseId, &'a [u8], crate::entries::Part<'a>, Elements);
+/// What lies from `first` to `last` in another copy, which had `seen` so much.
+pub(crate) struct Fetched<'a> {
+    pub(crate) first: Position,
+    pub(crate) last: Position,
+    pub(crate) seen: Context,
+    parts: Vec<(DatabaseId, &'a [u8], Part<'a>, Elements)>,
+}
 
-fn read(mut bytes: &[u8]) -> Result<(Context, Vec<Part<'_>>), DecodeError> {
-    let rest = &mut bytes;
+impl Fetched<'_> {
+    fn elements(&self) -> impl Iterator<Item = &Element> {
+        self.parts.iter().flat_map(|(.., new)| new)
+    }
+}
+
+/// Takes the beginning of a range's bytes: what its copy had seen.
+pub(crate) fn read_seen(rest: &mut &[u8]) -> Result<Context, DecodeError> {
     if byte(rest)? != VERSION {
         return Err(DecodeError::Invalid("a range's version"));
     }
-    let seen = decoded(rest)?;
+    decoded(rest)
+}
+
+/// What [`Store::extract`] has written for a range.
+pub(crate) fn read_range<'a>(range: &Range, mut bytes: &'a [u8]) -> Result<Fetched<'a>, DecodeError> {
+    let (first, last) = bounds(range).ok_or(DecodeError::Invalid("a range without positions"))?;
+    let rest = &mut bytes;
+    let seen = read_seen(rest)?;
     let mut reader = Reader::new(rest)?;
     let mut parts = Vec::new();
     while let Some(item) = reader.next()? {
@@ -230,5 +262,5 @@ fn read(mut bytes: &[u8]) -> Result<(Context, Vec<Part<'_>>), DecodeError> {
             _ => return Err(DecodeError::Invalid("a range's item")),
         }
     }
-    Ok((seen, parts))
+    Ok(Fetched { first, last, seen, parts })
 }

@@ -25,7 +25,7 @@ impl Store {
     pub fn retire(&mut self, retirement: Retirement) {
         if !retirement.covers(self.own) {
             let seen = self.context.concerned_by(retirement);
-            self.batch().entries.retire(retirement, &seen);
+            self.batch().tell(|entries| entries.retire(retirement, &seen));
             self.context.retire(retirement);
         }
     }

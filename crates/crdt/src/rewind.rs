@@ -35,6 +35,8 @@ impl Store {
     /// Others hear of it as of any change: [`Store::take_delta`].
     pub fn rewind(&mut self, now: UnixMillis, shown: &mut dyn Copies) {
         base::invariant!("a batch is taken before the time is set back", self.batch.is_none());
+        // It may be from the future now.
+        self.forget_repair();
         let latest = now.plus(Self::AHEAD_MS_MAX).0 << 16 | 0xffff;
         let mut late: Vec<(DatabaseId, Box<[u8]>, PartName)> = Vec::new();
         self.clock = now.0 << 16;

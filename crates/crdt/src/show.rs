@@ -38,11 +38,7 @@ fn score(value: &Value<'_>) -> f64 {
 impl Store {
     /// Shows what has become of one part of a key that has no note or is open, and closes that.
     pub(crate) fn show(&mut self, spot: Spot<'_>, shown: &mut dyn Annotated) {
-        let mut note = core::mem::take(&mut self.note);
-        note.clear();
-        self.show_with(spot, &mut note, shown);
-        self.settle(spot, !note.is_empty());
-        self.note = note;
+        self.close_with(spot, |store, note| store.show_with(spot, note, shown));
     }
 
     /// `note` becomes the one that the key is given.

@@ -3,6 +3,7 @@
 
 use crate::data::{Data, Position};
 use crate::entries::{Item, Reader, Writer, decoded, origin};
+use crate::held::Held;
 use crate::store::{Emptied, Store};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -15,12 +16,15 @@ use core::fmt;
 const VERSION: u8 = 1;
 const HEAD: u8 = 0;
 const ENTRIES: u8 = 1;
+const HELD: u8 = 2;
 
 /// What a snapshot has still to say.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     /// Everything but elements.
     head: Option<Vec<u8>>,
+    /// What waited for the end of a repair.
+    held: Held,
     /// The first place that the walk hasn't reached; `None` when it is through.
     next: Option<(DatabaseId, Position)>,
     /// Places ahead of the walk that have changed: what stood there is in `kept`, or written.
@@ -44,11 +48,13 @@ impl core::error::Error for BadPiece {}
 
 impl Snapshot {
     /// Something is about to change at `position`.
-    pub(crate) fn keep(&mut self, database: DatabaseId, data: &Data, position: Position) {
+    pub(crate) fn keep(&mut self, database: DatabaseId, data: Option<&Data>, position: Position) {
         let is_ahead = self.next.is_some_and(|next| (database, position) >= next);
         // What an emptied database holds now is newer than the snapshot.
         if is_ahead && !self.taken_over.contains_key(&database) && self.changed.insert((database, position)) {
-            for (_, key, part, elements) in data.parts_of_entries(position, position) {
+            for (_, key, part, elements) in
+                data.iter().flat_map(|data| data.parts_of_entries(position, position))
+            {
                 self.kept.part((database, key), part, &[], elements);
             }
         }
@@ -64,6 +70,10 @@ impl Snapshot {
     fn next_piece(&mut self, databases: &BTreeMap<DatabaseId, Data>, bytes_max: usize) -> Option<Vec<u8>> {
         if let Some(head) = self.head.take() {
             return Some(head);
+        }
+        let mut held = alloc::vec![VERSION, HELD];
+        if self.held.write_some(&mut held, bytes_max) {
+            return Some(held);
         }
         let mut entries = core::mem::take(&mut self.kept);
         while entries.len() < bytes_max
@@ -116,8 +126,10 @@ impl Store {
     /// Fixes the state as it is now, to be written by [`Store::next_piece`]. A snapshot that is under way is given up.
     pub fn begin_snapshot(&mut self) {
         base::invariant!("a batch is taken before a snapshot begins", self.batch.is_none());
+        base::invariant!("no snapshot begins within a conclusion", !self.is_concluding());
         self.snapshot = Some(Snapshot {
             head: Some(self.head()),
+            held: self.held.clone(),
             next: Some((DatabaseId(0), Position::default())),
             changed: BTreeSet::new(),
             kept: Writer::default(),
@@ -180,6 +192,7 @@ impl Store {
         }
         match byte(rest)? {
             HEAD => self.read_head(rest),
+            HELD => self.held.read_some(rest),
             ENTRIES => {
                 let mut reader = Reader::new(rest)?;
                 while let Some(item) = reader.next()? {

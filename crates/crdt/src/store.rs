@@ -6,6 +6,7 @@ use crate::cell::{self, Edit};
 use crate::data::{Data, EVERYWHERE, Entry, Position, Spot, put_in_order};
 use crate::element::{Element, Elements, Life, Said, Stamp, Until, What, Written};
 use crate::entries::Part;
+use crate::held::Held;
 use crate::names::Hasher;
 use crate::short::Short;
 use crate::snapshot::Snapshot;
@@ -36,11 +37,16 @@ pub struct Store {
     pub(crate) context: Context,
     /// The same of single ranges, beyond that.
     pub(crate) taken: Taken,
+    /// Whether ranges wait until they are whole, and those that do.
+    pub(crate) is_holding: bool,
+    pub(crate) held: Held,
     /// Databases that were emptied by somebody who had seen more than this copy has.
     pub(crate) emptied: Vec<Emptied>,
     pub(crate) databases: BTreeMap<DatabaseId, Data>,
     /// Databases that are gone for good, and what is still told of them with them.
     pub(crate) dropped: BTreeSet<DatabaseId>,
+    /// Whether there is nobody to make deltas for.
+    is_alone: bool,
     /// Whether strings get notes.
     pub(crate) is_noting: bool,
     /// The key that is being changed, if it has no entry in its database.
@@ -93,9 +99,12 @@ impl Store {
             clock: 0,
             context: Context::default(),
             taken: Taken::default(),
+            is_holding: false,
+            held: Held::default(),
             emptied: Vec::new(),
             databases: BTreeMap::new(),
             dropped: BTreeSet::new(),
+            is_alone: false,
             is_noting: false,
             open: None,
             note: Vec::new(),
@@ -137,14 +146,26 @@ impl Store {
 
     /// How many bytes the present batch is to tell.
     pub fn batch_bytes(&self) -> usize {
-        self.batch.as_ref().map_or(0, |batch| batch.entries.len())
+        self.batch.as_ref().map_or(0, Batch::bytes)
     }
 
-    /// Ends a batch: everything since the last call, or since something was merged. Nothing if nothing has changed.
+    /// Ends a batch: everything since the last call, or since something was merged. Nothing if nothing has changed, or this copy is [alone](Store::set_alone).
     pub fn take_delta(&mut self) -> Option<Delta> {
-        let delta = self.batch.take()?.finish(self.own)?;
-        self.context.insert_all(delta.dots);
-        Some(delta)
+        let batch = self.batch.take()?;
+        let dots = batch.dots(self.own)?;
+        self.context.insert_all(dots);
+        batch.finish(dots)
+    }
+
+    /// Whether there is no other copy, so that no deltas are made from the next batch on: who comes later fetches ranges. Large batches then end elsewhere,
+    /// so this is one of the calls that a log must replay; no piece of the store's snapshot says it.
+    pub fn set_alone(&mut self, is_alone: bool) {
+        self.is_alone = is_alone;
+    }
+
+    /// Whether that is so.
+    pub fn is_alone(&self) -> bool {
+        self.is_alone
     }
 
     /// Whether what `key` holds was added to, so that it can't be moved or copied without counting twice what others add.
@@ -232,7 +253,7 @@ impl Store {
 
     pub(crate) fn batch(&mut self) -> &mut Batch {
         let (own, context) = (self.own, &self.context);
-        self.batch.get_or_insert_with(|| Batch::new(context.newest(own) + 1))
+        self.batch.get_or_insert_with(|| Batch::new(context.newest(own) + 1, !self.is_alone))
     }
 
     /// Elements come and go in one part.
@@ -244,7 +265,7 @@ impl Store {
         let batch = self.batch();
         let mut new = Elements::new();
         edit.new.iter().for_each(|said| new.push(Element::new(batch.dot(own), said)));
-        batch.entries.part((spot.database, spot.key), spot.part, &edit.gone, &new);
+        batch.tell(|entries| entries.part((spot.database, spot.key), spot.part, &edit.gone, &new));
         self.forgo(&edit.gone);
         self.edit(spot, |elements| replace(elements, &edit.gone, &mut new));
     }
@@ -269,11 +290,10 @@ impl Store {
             edit(entry.text_mut());
             return put_in_order(entry.text_mut());
         }
-        let data = self.databases.entry(spot.database).or_insert_with(|| Data::new(spot.database));
         if let Some(snapshot) = &mut self.snapshot {
-            snapshot.keep(spot.database, data, spot.at);
+            snapshot.keep(spot.database, self.databases.get(&spot.database), spot.at);
         }
-        data.edit(spot, edit);
+        self.data(spot.database).edit(spot, edit);
     }
 
     /// Everything in a database is gone.
@@ -340,7 +360,7 @@ impl Store {
         let plain = edits.iter().filter(|(_, edit)| edit.new.is_empty());
         let gone: Vec<Dot> = plain.flat_map(|(_, edit)| edit.gone.iter().copied()).collect();
         if !gone.is_empty() {
-            self.batch().entries.gone((database, key), &gone);
+            self.batch().tell(|entries| entries.gone((database, key), &gone));
             self.forgo(&gone);
         }
         for (part, edit) in edits {
@@ -367,7 +387,7 @@ impl Store {
         }
         gone.iter().for_each(|dot| _ = self.context.insert(*dot));
         let seen = self.context.clone();
-        self.batch().entries.clear(database, &seen);
+        self.batch().tell(|entries| entries.clear(database, &seen));
         self.forget(database);
         for (key, part, new) in remains {
             self.write(self.spot(database, &key, part.part()), &Edit { new, ..Edit::default() });

@@ -18,6 +18,8 @@ use std::vec::Vec;
 mod cases;
 /// The bytes of deltas, ranges and snapshots.
 mod formats;
+/// Batches are whole, also where ranges bring them.
+mod held;
 /// Merging is a lattice, for every type.
 mod laws;
 /// Strings that are kept once.

@@ -79,11 +79,11 @@ pub struct Config {
     pub requests_to_one_max: usize,
     /// From how many nodes a node that lacks much fetches at a time.
     pub sources_max: usize,
-    /// Who lacks no more changes than this is as good a source as the first.
+    /// Who is no more changes than this behind or ahead is as good a source as the first, unless that is one for every hundredth entry.
     pub source_lag_max: u64,
     /// Nothing more is fetched while so many bytes wait to be applied.
     pub backlog_bytes_max: usize,
-    /// For how long an answer about ranges may take.
+    /// For how long an answer about ranges may take, and the changes that were made while they came.
     pub range_answer_max: Duration,
 }
 

@@ -13,7 +13,7 @@ use crate::seen::{hash, lacking};
 use crate::source::Source;
 use alloc::collections::{BTreeMap, BTreeSet};
 use base::{Context, Digest, NodeId, Outbox, Range, Time};
-use fetching::Fetching;
+use fetching::{Fetching, Over};
 
 /// Ranges that are compared and fetched.
 mod fetching;
@@ -42,6 +42,8 @@ pub(crate) struct Copies {
     said: Option<(u64, Context, Digest)>,
     known: BTreeMap<NodeId, Known>,
     fetching: Option<Fetching>,
+    /// Whether the last ranges didn't fit together: those of one node do, once it is left in peace.
+    was_uneven: bool,
     /// Whether everybody is to be compared with at once.
     ask_all: bool,
     /// Whether ranges are compared with the next who has more, because something was refused; and when that may be so again.
@@ -174,7 +176,7 @@ impl Copies {
     /// Compares ranges with `node`, which has what can't be had as changes.
     pub fn fetch(&mut self, node: NodeId, source: &dyn Source) {
         let Some(theirs) = self.known.get(&node).filter(|_| self.fetching.is_none()) else { return };
-        let lacks_much = source.digest(&Range::WHOLE).entries < theirs.all.entries / 2;
+        let lacks_much = !self.was_uneven && source.digest(&Range::WHOLE).entries < theirs.all.entries / 2;
         self.fetching = Some(Fetching::new(node, theirs, lacks_much, source.context()));
         self.repairs += 1;
         // Others may have as much, and share the work.
@@ -219,9 +221,9 @@ impl Copies {
             self.reunite_at = now + config.reunite_every;
             self.compare([node], source, out);
         }
-        let is_over = |fetching: &mut Fetching| fetching.flush(config, now, &mut self.number, source, out);
-        if self.fetching.as_mut().is_some_and(is_over) {
-            self.fetching = None;
+        let fetching = self.fetching.as_mut();
+        if let Some(over) = fetching.and_then(|it| it.flush(config, now, &mut self.number, source, out)) {
+            (self.fetching, self.was_uneven) = (None, over == Over::Uneven);
             // Whatever is still missing is seen soon.
             self.compare_at = self.compare_at.min(now + config.reunite_every);
         }

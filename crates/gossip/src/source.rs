@@ -25,6 +25,12 @@ pub trait Source {
     /// `bytes_max`, but at least one entry.
     fn extract(&self, range: &Range, bytes_max: usize) -> (Range, Bytes);
 
+    /// Whether the ranges that were delivered are all here, and can be taken in without a part of some change showing before the rest. They are of
+    /// different moments, so that takes the changes that were made in between.
+    fn holds_whole(&self) -> bool {
+        true
+    }
+
     /// How many bytes were delivered and aren't applied yet. While they are many, nothing more is fetched.
     fn backlog_bytes(&self) -> usize {
         0

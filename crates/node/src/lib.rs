@@ -111,6 +111,8 @@ mod peers;
 mod release;
 /// What a node knows before it knows what the cluster agrees on.
 mod remembered;
+/// What a repair of available databases has fetched is taken in at once.
+mod repairing;
 /// One copy of a group: agreement, then application, then answers.
 pub mod replica;
 /// Waiting for clients who were just answered to come back.

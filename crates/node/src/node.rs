@@ -560,6 +560,7 @@ impl Core for Node {
             self.tick();
         }
         self.ring();
+        self.go_on_concluding();
         self.hub.dirty.extend(self.hub.disk.gathering.due(self.hub.now));
         self.measure_memory();
         self.free_memory();
@@ -581,6 +582,7 @@ impl Core for Node {
                 self.freeze_copies();
             }
             self.tend_spreading();
+            self.tend_repair();
             self.tend_commits();
             self.measure_memory();
             self.name_changers();
@@ -630,7 +632,7 @@ impl Core for Node {
     }
 
     fn deadline(&self) -> Option<Time> {
-        if self.hub.clients.has_resumable() {
+        if self.hub.clients.has_resumable() || self.is_concluding() {
             return Some(self.hub.now);
         }
         let mut first = self.next_tick.min(self.first_alarm());

@@ -5,16 +5,12 @@
 //! a round of asking where there is none. A read behind a write of its own lane waits for that write.
 
 use crate::api::Level;
-use crate::blocking::is_nothing;
-use crate::feed::{Fed, Reteller};
 use crate::fetch::Fetch;
 use crate::fsync;
 use crate::hub::{Hub, Verdict, Waiter, Work};
 use crate::install::{Install, Partial};
-use crate::invalidations::note_changes;
-use crate::journey::Kind;
+use crate::machine::Machine;
 use crate::machine::available::Word;
-use crate::machine::{Machine, Outcome};
 use crate::op::{BatchReader, BatchWriter, Op, Provenance, encode_op};
 use crate::serve::Served;
 use crate::slowlog::note_slow;
@@ -26,14 +22,15 @@ use base::{
     Core, Duration, Entry, GroupId, Index, NodeId, Outbox, Payload, ReplicaId, Term, Time, UnixMillis,
 };
 use bytes::Bytes;
-use keyspace::Keyspace;
 use locks::Transactions;
 use raft::{Effect, Input, Raft};
-use reading::{PlacedRead, Read, read_now};
+use reading::{PlacedRead, Read};
 use room::{Room, UnderWay};
 use std::collections::{BTreeMap, VecDeque};
 use storage::{Op as DiskOp, SnapshotRecord};
 
+/// What is committed is applied.
+mod applying;
 /// Keys whose time has come.
 mod expiry;
 /// Transactions over several shards, and what they keep plain commands from.
@@ -80,6 +77,8 @@ pub struct Replica {
     /// What it does to memory.
     pub(crate) room: Room,
     inflight: VecDeque<Inflight>,
+    /// Committed entries of which the first takes more than one flush.
+    unapplied: VecDeque<Entry>,
     reads: BTreeMap<Index, Vec<Read>>,
     rounds: BTreeMap<u64, Read>,
     next_round: u64,
@@ -160,6 +159,7 @@ impl Replica {
             lasting: Index::ZERO,
             room: Room::default(),
             inflight: VecDeque::new(),
+            unapplied: VecDeque::new(),
             reads: BTreeMap::new(),
             rounds: BTreeMap::new(),
             next_round: 0,
@@ -269,7 +269,13 @@ impl Replica {
         self.write(hub, Waiter::Nobody, &Op::Word(&Word::Clock(now).to_bytes()));
     }
 
-    /// Whether that is still under way.
+    /// Ends a repair in a node's own group. It begins an entry, so that it can be [done in parts](Machine::prepare).
+    pub(crate) fn conclude(&mut self, hub: &mut Hub) {
+        self.propose(hub);
+        self.write(hub, Waiter::Nobody, &Op::Word(&Word::Conclude.to_bytes()));
+    }
+
+    /// Whether the time is still being set back.
     pub(crate) fn is_rewinding(&self) -> bool {
         self.id().is_own() && self.machine.time > self.last_time
     }
@@ -394,7 +400,8 @@ impl Replica {
                 hub.send(to, &PeerMessage::Raft { group: self.group, message });
             }
             Effect::Persist { token, hard_state, entries } => self.persist(hub, token, hard_state, entries),
-            Effect::Apply { entries } => self.apply(hub, entries),
+            Effect::Apply { entries } if self.is_applying() => self.unapplied.extend(entries),
+            Effect::Apply { entries } => self.apply(hub, entries.into()),
             Effect::Restore { from, index, term, membership, manifest } => {
                 self.begin_install(hub, from, index, term, membership, manifest);
             }
@@ -446,147 +453,6 @@ impl Replica {
         self.waitlist = Waitlist::default();
         if !self.raft.is_leader() {
             self.strand_reads(hub);
-        }
-    }
-
-    fn apply(&mut self, hub: &mut Hub, entries: Vec<Entry>) {
-        // Events are the cluster's: the leader tells them, and only those of its own term. What is older, the one before may have told.
-        let told_term = self.raft.is_leader().then(|| self.raft.term());
-        let serves = self.serves();
-        if let Some(keyspace) = self.machine.keyspace_mut() {
-            keyspace.set_encodings(hub.encodings);
-            keyspace.watch_changes(hub.tracks || hub.feeds);
-            keyspace.set_counting(hub.memory.limits.counting);
-        }
-        // Who starts without having heard of the new members may need votes of the old ones, who are gone.
-        let are_members_new = entries.iter().any(|entry| matches!(entry.payload, Payload::Config(_)));
-        for entry in entries {
-            if let Some(keyspace) = self.machine.keyspace_mut() {
-                let is_told = told_term == Some(entry.term);
-                keyspace.listen(if is_told { hub.listening } else { Default::default() });
-            }
-            let (waiters, reads, barriers) = self.claim(hub, &entry);
-            if hub.journeys.is_on() {
-                hub.journeys.committed(hub.now, self.group, entry.index);
-            }
-            match &entry.payload {
-                Payload::Empty => {
-                    self.machine.apply_empty(entry.index);
-                    if self.raft.is_leader() && entry.term == self.raft.term() {
-                        self.serving_term = entry.term;
-                        self.last_time = self.last_time.max(self.machine.time);
-                        if !self.group.is_meta() {
-                            self.begin_participating(hub);
-                        }
-                    }
-                }
-                Payload::Config(_) => self.machine.skip(entry.index),
-                Payload::Command(batch) => self.apply_batch(hub, entry.index, batch, &waiters, reads),
-            }
-            for token in barriers {
-                self.passed(hub, token);
-            }
-            self.applied_term = entry.term;
-            self.raft.step(hub.now, Input::Applied { index: entry.index }, &mut self.effects);
-            while let Some(first) = self.reads.first_entry() {
-                if *first.key() > entry.index {
-                    break;
-                }
-                // A majority was asked already; to ask again would let what came behind it in its lane overtake it.
-                for read in first.remove() {
-                    self.answer(hub, read);
-                }
-            }
-        }
-        // And a node that starts alone still knows its databases and their modes (COUNTEREXAMPLES.md, 17).
-        if self.group.is_meta() || are_members_new {
-            self.raft.keep_commit();
-        }
-        self.count_evicted(hub);
-        if !serves && let Some(keyspace) = self.machine.keyspace_mut() {
-            // Who served then has counted them.
-            keyspace.take_lookups();
-        }
-        if told_term.is_some() {
-            hub.hear(&mut self.machine);
-        }
-    }
-
-    fn apply_batch(
-        &mut self,
-        hub: &mut Hub,
-        index: Index,
-        batch: &[u8],
-        waiters: &[Waiter],
-        reads: Vec<PlacedRead>,
-    ) {
-        let group = self.group;
-        let mut reads = reads.into_iter().peekable();
-        let awaited = !self.waitlist.is_empty();
-        let transactions = &mut self.transactions;
-        let mut nothing = Vec::new();
-        let mut reteller = if hub.feeds { Reteller::new(batch) } else { None };
-        let applied = self.machine.apply(index, batch, |machine, place, from, outcome| {
-            let waiter = waiters.get(place).copied().unwrap_or(Waiter::Nobody);
-            if hub.tracks || hub.feeds {
-                let changed = machine.keyspace_mut().map(Keyspace::take_changed).unwrap_or_default();
-                if let Some(reteller) = &mut reteller {
-                    hub.fed.extend(Fed::of(reteller, group, machine, &changed, &outcome));
-                }
-                if hub.tracks {
-                    note_changes(hub, group, from, waiter, changed);
-                }
-            }
-            if hub.journeys.is_on() {
-                hub.journeys.note_for(hub.now, &waiter, group, Kind::Applied, 0);
-            }
-            if awaited && matches!(outcome, Outcome::Done(reply) if is_nothing(reply)) {
-                nothing.push(place);
-            }
-            match outcome {
-                Outcome::Done(reply) => hub.tell_done(group, waiter, reply),
-                Outcome::Repeated(Some(reply)) => hub.tell_done(group, waiter, &reply),
-                Outcome::Repeated(None) | Outcome::Stale => hub.tell(group, waiter, Verdict::Unknown),
-                Outcome::Gap => hub.tell(group, waiter, Verdict::Gap),
-                Outcome::Barred(error) => {
-                    hub.tell(group, waiter, Verdict::Refused(Bytes::from_static(error)))
-                }
-                Outcome::Found(finding) => {
-                    if let Waiter::Participant(token) = waiter {
-                        transactions.applied(hub, machine, group, token, finding);
-                    }
-                }
-            }
-            while let Some((_, read)) = reads.next_if(|(behind, _)| *behind == place + 1) {
-                if read.turns > 0 {
-                    hub.reads_again.push((group, (read.waiter, read.query, read.turns - 1)));
-                    continue;
-                }
-                let time = machine.time;
-                machine.in_entry = true;
-                read_now(machine, hub, group, read, time);
-                machine.in_entry = false;
-            }
-        });
-        self.note_quiet();
-        if let Err(bad) = applied {
-            let what = bad.0;
-            hub.fatal(format!(
-                "{group}'s log says something that this release can't read ({what}): start a release that can; \
-                 nothing is lost"
-            ));
-        }
-        let changed = std::mem::take(&mut self.machine.stirred);
-        let emptied = std::mem::take(&mut self.machine.emptied);
-        if awaited {
-            let mut stirred = self.stirred(batch, &nothing);
-            stirred.keys.extend(changed);
-            stirred.databases.extend(emptied);
-            self.offer_stirred(hub, stirred);
-        }
-        if self.machine.keyspace_mut().is_some_and(Keyspace::take_spoiled_snapshot) {
-            self.abandon_taking(hub);
-            self.snapshot_asked = true;
         }
     }
 

@@ -9,11 +9,12 @@ use crate::hub::Waiter;
 use crate::inheritance::Inheritance;
 use crate::machine::Machine;
 use crate::machine::available::{Available, Said, Word};
-use crate::meta::{Meta, NOTES_VERSION};
+use crate::meta::{HOLDING_VERSION, Meta, NOTES_VERSION};
 use crate::node::{Copy, Node};
 use crate::numbering::Numbering;
 use crate::op::Op;
 use crate::overview::{AvailableOverview, PeerLag};
+use crate::repairing::Repairing;
 use crate::wire::PeerMessage;
 use base::codec::Encode;
 use base::{Context, Digest, Dot, Dots, Duration, NodeId, Outbox, Range, Term, Time};
@@ -34,6 +35,8 @@ const COMPLAIN_AGAIN: Duration = Duration::from_secs(10);
 const REWOUND_MS: u64 = 60_000;
 /// So long after something was refused everything is looked at before it is logged.
 const WARY: Duration = Duration::from_secs(60);
+/// If the own group doesn't keep the data as it was told to so long ago, the word may have been lost.
+const RULE_AGAIN: Duration = Duration::from_millis(100);
 /// How often others are asked what they have, while a client waits for it.
 const ASK_AGAIN: Duration = Duration::from_millis(20);
 
@@ -46,15 +49,16 @@ pub(crate) struct Spreading {
     pub(crate) inheritance: Inheritance,
     /// While this start may still take a number.
     pub(crate) numbering: Option<Numbering>,
+    /// The end of fetching ranges.
+    pub(crate) repairing: Repairing,
     gossip: Gossip,
     effects: Outbox<Effect>,
     members: Vec<NodeId>,
     /// In which term of the own group this start got its name.
     begun: Term,
-    /// In which one it was last told to keep strings once.
-    noting: Term,
-    /// How many bytes were given to the own group.
-    delivered_bytes: u64,
+    /// Before this it isn't told again how to keep the data.
+    rule_at: Time,
+    delivered: Delivered,
     /// When which of this node's changes had been made.
     moments: VecDeque<(Time, u64)>,
     waits: Vec<Wait>,
@@ -64,6 +68,14 @@ pub(crate) struct Spreading {
     owed: Option<Context>,
     /// Until when what comes is looked at before it is logged, because something was refused.
     wary_until: Option<Time>,
+}
+
+/// How many bytes of other copies were given to the own group.
+#[derive(Clone, Copy, Debug, Default)]
+struct Delivered {
+    bytes: u64,
+    /// How many it was with the last range.
+    with_ranges: u64,
 }
 
 /// A client waits until its changes are elsewhere, too.
@@ -86,14 +98,16 @@ struct Data<'a> {
     store: &'a Store,
     notes: &'a Keyspace,
     backlog_bytes: u64,
+    /// Whether ranges are among them.
+    awaits_ranges: bool,
 }
 
 impl<'a> Data<'a> {
-    /// Those of a node's own group, which was given so many bytes of other copies.
-    fn of(machine: &'a Machine, delivered_bytes: u64) -> Option<Self> {
-        let (store, notes) = machine.copy()?;
-        let backlog_bytes = delivered_bytes.saturating_sub(machine.available.as_deref()?.heard_bytes);
-        Some(Self { store, notes, backlog_bytes })
+    /// Those of a node's own group.
+    fn of(machine: &'a Machine, delivered: Delivered) -> Option<Self> {
+        let ((store, notes), heard) = (machine.copy()?, machine.available.as_deref()?.heard_bytes);
+        let backlog_bytes = delivered.bytes.saturating_sub(heard);
+        Some(Self { store, notes, backlog_bytes, awaits_ranges: heard < delivered.with_ranges })
     }
 }
 
@@ -118,6 +132,10 @@ impl Source for Data<'_> {
         self.store.extract(range, bytes_max, self.notes)
     }
 
+    fn holds_whole(&self) -> bool {
+        !self.awaits_ranges && self.store.holds_whole()
+    }
+
     fn backlog_bytes(&self) -> usize {
         self.backlog_bytes as usize
     }
@@ -129,12 +147,13 @@ impl Spreading {
             filling: Filling::default(),
             inheritance: Inheritance::Unbegun,
             numbering: None,
+            repairing: Repairing::default(),
             gossip: Gossip::new(Config::new(me, seed)),
             effects: Outbox::new(),
             members: Vec::new(),
             begun: Term(0),
-            noting: Term(0),
-            delivered_bytes: 0,
+            rule_at: Time::ZERO,
+            delivered: Delivered::default(),
             moments: VecDeque::new(),
             waits: Vec::new(),
             next_ask: Time::ZERO,
@@ -147,6 +166,11 @@ impl Spreading {
     /// What another member had when it last said so.
     pub(crate) fn known(&self, node: NodeId) -> Option<&Known> {
         self.gossip.known(node)
+    }
+
+    /// Whether ranges are being compared or fetched.
+    pub(crate) fn is_fetching(&self) -> bool {
+        self.gossip.progress().is_some()
     }
 
     /// How much was fetched of what was missing.
@@ -194,7 +218,7 @@ impl Node {
             return self.begin_start();
         }
         self.tend_numbering();
-        self.tend_noting();
+        self.tend_rules();
         if !matches!(self.spreading.filling, Filling::Done) {
             self.tend_filling();
         }
@@ -214,7 +238,7 @@ impl Node {
         let Some(available) = replica.machine.available.as_deref_mut() else { return };
         let said = std::mem::take(&mut available.said);
         if is_settled {
-            self.spreading.delivered_bytes = available.heard_bytes;
+            self.spreading.delivered = Delivered { bytes: available.heard_bytes, with_ranges: 0 };
         }
         let spreading = &mut self.spreading;
         let due = spreading.gossip.deadline().is_some_and(|at| at <= now);
@@ -222,7 +246,7 @@ impl Node {
         if said.is_empty() && spreading.effects.is_empty() && !due && !moved {
             return self.answer_waits();
         }
-        let Some(data) = Data::of(&replica.machine, spreading.delivered_bytes) else { return };
+        let Some(data) = Data::of(&replica.machine, spreading.delivered) else { return };
         if moved {
             spreading.members.clone_from(&self.view.gossipers);
             spreading.inheritance = Inheritance::open(now, &self.hub.config);
@@ -252,18 +276,19 @@ impl Node {
         self.answer_waits();
     }
 
-    /// Has strings kept once as soon as no node can go back to a release that doesn't know how.
-    fn tend_noting(&mut self) {
-        let Some(replica) = self.replicas.get(self.view.own.0 as usize).and_then(Copy::as_live) else {
-            return;
-        };
-        let is_due = self.hub.cluster_version >= NOTES_VERSION
-            && !self.view.gossipers.is_empty()
-            && replica.machine.copy().is_some_and(|(store, _)| !store.is_noting());
-        // Where nothing is under way any more, it was lost.
-        if is_due && (self.spreading.noting != replica.raft.term() || replica.is_settled()) {
-            self.spreading.noting = replica.raft.term();
-            self.log_word(&Word::Noting);
+    /// Tells the own group how to keep the data: each way as soon as no node can go back to a release that doesn't know it.
+    fn tend_rules(&mut self) {
+        let (version, now) = (self.hub.cluster_version, self.hub.now);
+        let Some(store) = self.own_store().filter(|_| !self.view.gossipers.is_empty()) else { return };
+        let is_alone = version >= HOLDING_VERSION && self.view.gossipers == [self.hub.me];
+        let due = [
+            (version >= NOTES_VERSION && !store.is_noting()).then_some(Word::Noting),
+            (version >= HOLDING_VERSION && !store.is_holding()).then_some(Word::Holding),
+            (is_alone != store.is_alone()).then_some(Word::Alone(is_alone)),
+        ];
+        if self.spreading.rule_at <= now && due.iter().any(Option::is_some) {
+            self.spreading.rule_at = now + RULE_AGAIN;
+            due.iter().flatten().for_each(|word| self.log_word(word));
         }
     }
 
@@ -283,6 +308,9 @@ impl Node {
 
     /// Another node gossips.
     pub(crate) fn gossip_heard(&mut self, from: NodeId, message: gossip::Message) {
+        if self.is_concluding() && matches!(message, gossip::Message::Repair(_)) {
+            return self.spreading.repairing.put_off(from, message);
+        }
         self.step_gossip(Input::Message { from, message });
     }
 
@@ -291,7 +319,7 @@ impl Node {
         let (now, at) = (self.hub.now, self.view.own.0 as usize);
         let Some(replica) = self.replicas.get(at).and_then(Copy::as_live) else { return };
         let spreading = &mut self.spreading;
-        let Some(data) = Data::of(&replica.machine, spreading.delivered_bytes) else { return };
+        let Some(data) = Data::of(&replica.machine, spreading.delivered) else { return };
         spreading.gossip.step(now, input, &data, &mut spreading.effects);
     }
 
@@ -321,8 +349,12 @@ impl Node {
                 self.be_wary(error.to_string());
                 continue;
             }
+            let delivered = &mut self.spreading.delivered;
             if let Word::Delta(bytes) | Word::Range(_, bytes) = &word {
-                self.spreading.delivered_bytes += bytes.len() as u64;
+                delivered.bytes += bytes.len() as u64;
+            }
+            if let Word::Range(..) = word {
+                delivered.with_ranges = delivered.bytes;
             }
             self.log_word(&word);
         }
@@ -351,7 +383,7 @@ impl Node {
         let now = self.hub.agreed_wall();
         match word {
             Word::Delta(bytes) => store.check_delta(bytes, now).err(),
-            Word::Range(_, bytes) => store.check_range(bytes, now).err(),
+            Word::Range(range, bytes) => store.check_range(range, bytes, now).err(),
             _ => None,
         }
     }

@@ -79,7 +79,7 @@ impl Cli {
         settings.style = self.style.unwrap_or(settings.style);
         let parts = match self.only {
             None => return settings,
-            Some(Crew::Rumours) => Parts { rumours: true, ..Parts::default() },
+            Some(Crew::Rumours) => Parts { rumours: true, batches: true, ..Parts::default() },
             Some(Crew::Transactions) => Parts { appends: true, spread: true, ..Parts::default() },
         };
         Settings { parts, clients: 2, ..settings }

@@ -153,6 +153,7 @@ fn parts(seed: u64) -> Parts {
         rumours: rng.chance(1, 2),
         leases: rng.chance(1, 3),
         listeners: rng.chance(1, 2),
+        batches: rng.chance(1, 2),
     }
 }
 

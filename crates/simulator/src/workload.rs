@@ -6,6 +6,8 @@
 pub mod accounts;
 /// The trade of those who append to lists.
 pub mod appends;
+/// The trade of those who change many keys of an available database together.
+pub mod batches;
 /// Which command comes next.
 pub mod choice;
 /// One client.
@@ -85,6 +87,8 @@ pub struct Parts {
     pub spread: bool,
     /// Those who meet in an available database.
     pub rumours: bool,
+    /// Those who change many of its keys together.
+    pub batches: bool,
     /// Those who take locks.
     pub locks: bool,
     /// Those who take locks that end by themselves, and look by scripts whether they still have them.
@@ -150,7 +154,7 @@ impl Workload {
             findings: Vec::new(),
         };
         (0..FAMILIES).for_each(|_| workload.add_family());
-        let trades: [(bool, Box<dyn Trade>); 8] = [
+        let trades: [(bool, Box<dyn Trade>); 9] = [
             (parts.queues, Box::new(queues::Queues { apart: parts.apart })),
             (parts.accounts, Box::new(accounts::Accounts::default())),
             (parts.spread, Box::new(accounts::Accounts::spread())),
@@ -159,6 +163,7 @@ impl Workload {
             (parts.locks, Box::new(locks::Locks::default())),
             (parts.leases, Box::new(leases::Leases::default())),
             (parts.listeners, Box::new(listeners::Listeners::default())),
+            (parts.rumours && parts.batches, Box::new(batches::Batches::default())),
         ];
         for (_, trade) in trades.into_iter().filter(|(takes_part, _)| *takes_part) {
             let crew = Crew::new(trade, workload.clients(), hosts, &mut rng);

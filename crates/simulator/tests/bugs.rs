@@ -40,6 +40,7 @@ const NOBODY_ELSE: Parts = Parts {
     appends: false,
     apart: false,
     rumours: false,
+    batches: false,
     locks: false,
     leases: false,
     listeners: false,

@@ -4,7 +4,7 @@
 
 use base::GroupId;
 use node::Node;
-use simulator::checkers::rumoured;
+use simulator::checkers::{Finding, rumoured};
 use simulator::faults::{Director, Fault, OnLeader, Planned};
 use simulator::run::{Outcome, run_plan, settings};
 use simulator::workload::Parts;
@@ -381,4 +381,47 @@ fn a_change_from_the_future_is_not_missed_for_ever_once_the_clocks_are_right() {
     let parts = Parts { rumours: true, ..Parts::default() };
     let settings = Settings { parts, clients: 2, ..settings(3_000_177) };
     assert_eq!(simulator::run::run_world::<Node>(settings).findings, []);
+}
+
+/// Seed 5200360: a database was dropped while a node started. Its gate removed an expired key under the name that the start was about to give up for a
+/// number, and all copies kept both names.
+#[test]
+fn a_start_changes_nothing_under_a_name_that_it_gives_up() {
+    let _passed = base::marks::expect("a_gate_waits_for_the_name_of_a_start");
+    let parts = Parts { rumours: true, ..Parts::default() };
+    let settings = Settings { parts, clients: 2, ..settings(5_200_360) };
+    assert_eq!(simulator::run::run_world::<Node>(settings).findings, []);
+}
+
+/// Again and again a node is away while the others write, and restart so that nobody keeps their deltas. It comes back over slow links, and is soon cut
+/// off. What its clients find.
+fn repaired_by_ranges(seed: u64, behaviour: u32) -> Vec<Finding> {
+    let parts = Parts { rumours: true, batches: true, ..Parts::default() };
+    let mut settings = Settings { parts, clients: 1, engines: [].into(), ..world(seed) };
+    settings.config.behaviour = behaviour;
+    let plan = acts(|act| {
+        let host = act % 5;
+        let cut = || Fault::Cut { side: vec![host], both: true, breaks: true };
+        vec![
+            fault(0, 1_200, cut()),
+            fault(700, 100, Fault::Kill((0..5).filter(|other| *other != host).collect())),
+            fault(1_200, 1_500, Fault::SlowLinks(host, 80)),
+            fault(2_000 + 100 * act as u64, 100, cut()),
+        ]
+    });
+    run_plan::<Node>(settings, plan).findings
+}
+
+/// COUNTEREXAMPLES.md, 28.
+#[test]
+fn a_batch_that_comes_by_ranges_shows_whole_or_not_at_all() {
+    let _passed = base::marks::expect("a_repair_would_bring_batches_in_part");
+    for seed in 1..=3 {
+        assert_eq!(repaired_by_ranges(seed, node::meta::CLUSTER_VERSION), [], "seed {seed}");
+    }
+    let mut before = (1..=3).flat_map(|seed| repaired_by_ranges(seed, 6));
+    assert!(
+        before.any(|finding| finding.to_string().contains("a batch shows in part")),
+        "before version 7 ranges were taken in as they came, which this must see"
+    );
 }

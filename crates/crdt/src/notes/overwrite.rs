@@ -37,8 +37,10 @@ impl Store {
         Written::put_front(stamp, Life::of_key(until), own, &mut front);
         let batch = self.batch();
         let dot = batch.dot(own);
-        batch.entries.begin_part((spot.database, spot.key), spot.part, before.as_slice(), 1);
-        batch.entries.element(dot, &front, value);
+        batch.tell(|entries| {
+            entries.begin_part((spot.database, spot.key), spot.part, before.as_slice(), 1);
+            entries.element(dot, &front, value);
+        });
         self.forgo(before.as_slice());
         self.exchange_values(spot, (before, dot), (&front, value, until), shown);
         self.front = front;

@@ -46,8 +46,10 @@ fn a_range_comes_in_pieces_that_fit() {
     while let Some(range) = rest {
         let (taken, bytes) = from.extract(&range, 4_000);
         assert!(bytes.len() < 10_000, "{}", bytes.len());
-        for merged in [Merged::New, Merged::Known] {
-            assert_eq!(to.store.merge_range(&taken, &bytes, START, &mut to.shown), Ok(merged));
+        for is_new in [true, false] {
+            let before = to.digest(&Range::WHOLE);
+            assert_eq!(to.store.merge_range(&taken, &bytes, START, &mut to.shown), Ok(()));
+            assert_eq!(to.digest(&Range::WHOLE) != before, is_new);
         }
         rest = range.behind(&taken);
         assert_eq!(rest.is_none(), to.store.context() == from.store.context());

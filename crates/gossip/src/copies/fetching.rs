@@ -19,6 +19,9 @@ use bytes::Bytes;
 /// While too much waits to be applied, it is looked again after so long.
 const BACKLOG_EVERY: Duration = Duration::from_millis(20);
 
+/// While changes are still to come that the ranges need, it is looked again after so long.
+const WHOLE_EVERY: Duration = Duration::from_millis(20);
+
 /// Who lacks a change for so many entries, and differs wherever it looks, is better off with all of them than with looking further.
 const ENTRIES_OF_A_CHANGE: u64 = 100;
 
@@ -35,6 +38,17 @@ pub struct Progress {
     pub sources: usize,
 }
 
+/// Why a repair is over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Over {
+    /// All ranges are equal, or have come.
+    Whole,
+    /// They have, but not the changes that some of them have seen and others haven't.
+    Uneven,
+    /// Nobody is left to ask, or this node's log takes nothing.
+    Stuck,
+}
+
 /// One repair: from everything down to what differs.
 #[derive(Debug)]
 pub(crate) struct Fetching {
@@ -44,7 +58,7 @@ pub(crate) struct Fetching {
     lacks_much: bool,
     /// Whether so many changes were missed that nearly all small ranges may differ.
     missed_many: bool,
-    /// What the first source had seen in the beginning.
+    /// What all sources had seen in the beginning.
     target: Context,
     to_divide: VecDeque<Range>,
     /// With the number of entries.
@@ -55,6 +69,8 @@ pub(crate) struct Fetching {
     comparing: BTreeMap<u64, Comparing>,
     /// When more can be asked for.
     next: Option<Time>,
+    /// Once all has come: until when it may take to become whole.
+    whole_by: Option<Time>,
     progress: Progress,
 }
 
@@ -118,6 +134,7 @@ impl Fetching {
             asked: BTreeMap::new(),
             comparing: BTreeMap::new(),
             next: Some(Time::ZERO),
+            whole_by: None,
             progress: Progress { entries: theirs.all.entries, ..Progress::default() },
         }
     }
@@ -133,8 +150,12 @@ impl Fetching {
     /// Another node has seen this: it helps if it has about as much.
     pub fn offer(&mut self, config: &Config, node: NodeId, seen: &Context) {
         let is_wanted = self.lacks_much && self.sources.len() < config.sources_max;
-        if is_wanted && lag(seen, &self.target) <= config.source_lag_max && !self.sources.contains(&node) {
+        let lag_max = config.source_lag_max.min(self.progress.entries / ENTRIES_OF_A_CHANGE);
+        // What only one of them has seen must come as changes, before the ranges can be taken in.
+        let is_near = lag(seen, &self.target).max(lag(&self.target, seen)) <= lag_max;
+        if is_wanted && is_near && !self.sources.contains(&node) {
             self.sources.push(node);
+            self.target = self.target.minimum(seen);
         }
     }
 
@@ -239,7 +260,7 @@ impl Fetching {
         asked.chain(self.comparing.values().map(|comparing| comparing.until)).chain(self.next).min()
     }
 
-    /// Asks for more. Whether there is nothing left to do, or nobody left to ask.
+    /// Asks for more, unless it is over.
     pub fn flush(
         &mut self,
         config: &Config,
@@ -247,10 +268,13 @@ impl Fetching {
         number: &mut u64,
         source: &dyn Source,
         out: &mut Outbox<Effect>,
-    ) -> bool {
+    ) -> Option<Over> {
         self.give_up_late(now);
         if self.sources.is_empty() || self.comparing.values().any(|comparing| comparing.until <= now) {
-            return true;
+            return Some(Over::Stuck);
+        }
+        if let Some(by) = self.whole_by {
+            return self.await_whole(now, by, source);
         }
         self.next = None;
         while let Some(node) = self.free_source(config) {
@@ -273,10 +297,21 @@ impl Fetching {
             };
             self.asked.insert(*number, Asked { whom: node, until: now + config.range_answer_max, what });
         }
-        self.asked.is_empty()
+        let has_come = self.asked.is_empty()
             && self.comparing.is_empty()
             && self.to_fetch.is_empty()
-            && self.to_divide.is_empty()
+            && self.to_divide.is_empty();
+        self.whole_by = has_come.then(|| now + config.range_answer_max);
+        self.await_whole(now, self.whole_by?, source)
+    }
+
+    /// Changes that were made while ranges were on their way come as all others do.
+    fn await_whole(&mut self, now: Time, by: Time, source: &dyn Source) -> Option<Over> {
+        if self.next.is_some_and(|next| now < next) {
+            return None;
+        }
+        self.next = Some(now + WHOLE_EVERY);
+        if source.holds_whole() { Some(Over::Whole) } else { (by <= now).then_some(Over::Uneven) }
     }
 
     /// Who doesn't answer isn't asked again; others are.

@@ -53,3 +53,24 @@ fn who_differs_everywhere_fetches_large_ranges() {
     let messages: u64 = world.sent.values().map(|(_, messages)| *messages).sum();
     assert!(messages < 500, "{messages}");
 }
+
+/// Those of several nodes may never: none of them need keep the changes in which they differ.
+#[test]
+fn ranges_that_don_t_fit_together_are_waited_for_and_then_fetched_of_one_node() {
+    let mut full = Copy::new(16_384);
+    put(&mut full, Origin { node: NodeId(1), start: 1 }, KEYS / 10);
+    let (mut world, new) = (World::new(1, 0), NodeId(4));
+    (1..=3).for_each(|node| world.start(NodeId(node), full.clone()));
+    world.start(new, Copy::new(16_384));
+    world.node(new).copy.is_uneven = true;
+    world.meet();
+    let sources = |world: &World| world.nodes[&new].gossip.progress().map(|progress| progress.sources);
+    world.run_until("all help", ms(2_000), |world| sources(world) == Some(3));
+    let waited = world.run_until("it is given up", ms(5_000), |world| sources(world).is_none());
+    assert!(waited >= ms(3_000), "{waited:?}");
+    world.node(new).copy.is_uneven = false;
+    world.run_until("all are equal", ms(3_000), |world| {
+        assert!(sources(world).is_none_or(|sources| sources == 1));
+        world.all_equal()
+    });
+}

@@ -36,7 +36,8 @@ impl Node {
     /// What this node's copy of the available databases comes to, if it is there. Reads everything.
     pub fn rumoured(&mut self) -> Option<Rumoured> {
         let own = self.view.own.0 as usize;
-        let replica = self.replicas.get_mut(own).and_then(Copy::live).filter(|replica| replica.serves())?;
+        let replica = self.replicas.get_mut(own).and_then(Copy::live);
+        let replica = replica.filter(|replica| replica.serves() && !replica.machine.is_preparing())?;
         let (store, notes) = replica.machine.copy()?;
         store.check(notes);
         let (_, told) = store.extract(&Range::WHOLE, usize::MAX, notes);

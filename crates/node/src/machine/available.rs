@@ -8,11 +8,11 @@ use crate::events::note_lookups;
 use crate::look_ahead::look_ahead_of;
 use crate::meta::databases::is_available;
 use crate::modes;
-use crate::op::{BadBatch, Evicted, Invocation};
+use crate::op::{BadBatch, BatchReader, Evicted, Invocation, Op};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::notes::{Annotated, Noted, Notes};
 use base::database::{Database, EventClasses};
-use base::{Context, DatabaseId, Digest, NodeId, Origin, Range, Retirement, UnixMillis};
+use base::{Context, DatabaseId, Digest, Entry, NodeId, Origin, Payload, Range, Retirement, UnixMillis};
 use bytes::Bytes;
 use command::Error;
 use crdt::{Copies, Delta, MergeError, Store};
@@ -28,6 +28,10 @@ pub(crate) const PIECE: u8 = 0xff;
 const FILLED: u8 = 0xff;
 /// And of the one that says that strings get notes.
 const NOTING: u8 = 0xfe;
+/// And that ranges are held.
+const HOLDING: u8 = 0xfd;
+/// And that no deltas are made.
+const ALONE: u8 = 0xfc;
 
 /// What the own group's log says about other copies: an operation of kind *word*, drawn in `docs/formats/operations.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +50,12 @@ pub(crate) enum Word {
     Retire(Retirement),
     /// From now on strings are kept once. It is logged because it moves revisions of keys, which later operations compare.
     Noting,
+    /// From now on ranges are held until their repair is concluded.
+    Holding,
+    /// No more ranges come: those that are held are taken in if they bring whole batches, and forgotten if not.
+    Conclude,
+    /// Whether there is no other copy from now on, and no deltas are made.
+    Alone(bool),
     /// Another copy has changed.
     Delta(Bytes),
     /// What lies in a range elsewhere.
@@ -138,9 +148,10 @@ impl Available {
         self.said.extend(self.store.take_delta().map(Said::Made));
     }
 
-    /// Nothing is changed before this start has its name.
+    /// Nothing is changed before this start has its name. And what was fetched before it may be so old that nobody reckons with it any more.
     pub(super) fn forget_start(&mut self) {
         self.begun = false;
+        self.store.forget_repair();
     }
 
     /// Whether this start has its name.
@@ -154,8 +165,13 @@ impl Available {
     }
 
     pub(super) fn begin_snapshot(&mut self) {
-        let marks = [self.filled.then_some(FILLED), self.store.is_noting().then_some(NOTING)];
-        self.marks = marks.into_iter().flatten().collect();
+        let marks = [
+            (self.filled, FILLED),
+            (self.store.is_noting(), NOTING),
+            (self.store.is_holding(), HOLDING),
+            (self.store.is_alone(), ALONE),
+        ];
+        self.marks = marks.into_iter().filter_map(|(is_so, mark)| is_so.then_some(mark)).collect();
         self.store.begin_snapshot();
     }
 
@@ -227,10 +243,19 @@ impl Available {
         self.begun = true;
         match piece {
             [FILLED] => self.filled = true,
+            [HOLDING] => self.store.set_holding(true),
+            [ALONE] => self.store.set_alone(true),
             [NOTING] => self.store.set_noting(true),
             _ => self.store.load(piece).map_err(|bad| bad.0)?,
         }
         Ok(())
+    }
+
+    /// One step of ending a repair; whether it was the last.
+    fn conclude(&mut self, keyspace: &mut Keyspace, now: UnixMillis) -> bool {
+        let is_done = self.store.conclude(&mut Shown { keyspace, now });
+        self.end_batch();
+        is_done
     }
 
     fn hear(&mut self, word: Word, keyspace: &mut Keyspace, now: UnixMillis) {
@@ -251,6 +276,12 @@ impl Available {
                 return;
             }
             Word::Noting => return self.store.set_noting(true),
+            Word::Holding => return self.store.set_holding(true),
+            Word::Alone(is_alone) => return self.store.set_alone(is_alone),
+            Word::Conclude => {
+                while !self.conclude(keyspace, now) {}
+                return;
+            }
             Word::Inherit(starts) => {
                 self.store.inherit(&starts);
                 return;
@@ -263,7 +294,7 @@ impl Available {
                 self.store.retire(retirement);
                 return self.end_batch();
             }
-            Word::Delta(delta) => (self.store.merge(&delta, now, &mut shown), delta.len()),
+            Word::Delta(delta) => (self.store.merge(&delta, now, &mut shown).map(drop), delta.len()),
             Word::Range(range, bytes) => {
                 (self.store.merge_range(&range, &bytes, now, &mut shown), bytes.len())
             }
@@ -309,6 +340,30 @@ impl Machine {
             available.hear(word, keyspace, self.time);
         }
         Ok(())
+    }
+
+    /// Does a part of what the next entry begins with, if that is to end a repair, which may take seconds; whether the entry can be applied now. What
+    /// comes of it is the same, however often this was called before.
+    #[inline]
+    pub(crate) fn prepare(&mut self, entry: &Entry) -> bool {
+        let (State::Shard(keyspace), Some(available)) = (&mut self.state, &mut self.available) else {
+            return true;
+        };
+        let (Payload::Command(batch), true) = (&entry.payload, available.store.is_repairing()) else {
+            return true;
+        };
+        let Ok(mut batch) = BatchReader::new(batch) else { return true };
+        if !matches!(batch.next(), Ok(Some((_, Op::Word([CONCLUDE]))))) {
+            return true;
+        }
+        keyspace.set_revision(entry.index.0);
+        available.conclude(keyspace, self.time.max(batch.time))
+    }
+
+    /// Whether an entry is [prepared](Machine::prepare) in part: nobody may see the state.
+    #[inline]
+    pub(crate) fn is_preparing(&self) -> bool {
+        self.available.as_ref().is_some_and(|available| available.store.is_concluding())
     }
 
     /// What the group's data take: of available databases, what commands read and what it takes to agree with others.
@@ -357,7 +412,7 @@ pub(super) fn remove_expired(
 impl Word {
     /// Whether this encoded word only says what other nodes have said, and would say again.
     pub(crate) fn is_hearsay(word: &[u8]) -> bool {
-        matches!(word, [DELTA | RANGE | COMPARE, ..])
+        matches!(word, [DELTA | RANGE | COMPARE | CONCLUDE, ..])
     }
 }
 
@@ -365,6 +420,7 @@ impl Word {
 const DELTA: u8 = 2;
 const RANGE: u8 = 3;
 const COMPARE: u8 = 4;
+const CONCLUDE: u8 = 12;
 
 impl Encode for Word {
     fn encode(&self, to: &mut Encoder<'_>) {
@@ -399,6 +455,12 @@ impl Encode for Word {
             }
             Word::Filled => to.u8(6),
             Word::Noting => to.u8(10),
+            Word::Holding => to.u8(11),
+            Word::Conclude => to.u8(CONCLUDE),
+            Word::Alone(is_alone) => {
+                to.u8(13);
+                to.bool(*is_alone);
+            }
             Word::Inherit(starts) => {
                 to.u8(7);
                 to.u32(starts.len() as u32);
@@ -436,6 +498,9 @@ impl Decode for Word {
             8 => Word::Fold(Range::decode(from)?),
             9 => Word::Retire(Retirement::decode(from)?),
             10 => Word::Noting,
+            11 => Word::Holding,
+            CONCLUDE => Word::Conclude,
+            13 => Word::Alone(from.bool()?),
             _ => return Err(DecodeError::Invalid("what a copy says")),
         })
     }
@@ -445,7 +510,7 @@ impl Decode for Word {
 mod tests {
     use super::*;
     use crate::machine::Outcome;
-    use crate::op::{BatchWriter, Op, Words};
+    use crate::op::{BatchWriter, Words};
     use base::Index;
 
     const DATABASE: DatabaseId = DatabaseId(1 << 27 | 1);
@@ -532,6 +597,42 @@ mod tests {
         assert!(again.available.is_some_and(|available| available.is_filled()));
     }
 
+    /// Who reads the log again may not do it in the same parts, or begin with a snapshot in which ranges are held.
+    #[test]
+    fn a_repair_that_is_concluded_in_parts_comes_to_the_same() {
+        let begun = |node| {
+            let mut machine = own_group();
+            write(&mut machine, &Op::Word(&Word::Begin(Origin { node: NodeId(node), start: 7 }).to_bytes()));
+            write(&mut machine, &Op::Word(&Word::Holding.to_bytes()));
+            machine
+        };
+        let (mut other, mut machine) = (begun(1), begun(2));
+        (0..100u8).for_each(|member| add(&mut other, &[member]));
+        let (store, notes) = other.copy().expect("it has one");
+        for range in store.split(&Range::WHOLE, 4, notes) {
+            let (range, bytes) = store.extract(&range, usize::MAX, notes);
+            write(&mut machine, &Op::Word(&Word::Range(range, bytes).to_bytes()));
+        }
+        assert_eq!(machine.keyspace().map(|keyspace| keyspace.len(DATABASE)), Some(0));
+        let (mut at_once, mut restarted) = (loaded(&mut machine), loaded(&mut machine));
+        let conclude = Word::Conclude.to_bytes();
+        let mut batch = BatchWriter::default();
+        batch.push(None, &Op::Word(&conclude));
+        let payload = Payload::Command(batch.finish(UnixMillis(5), 6).into());
+        let entry = Entry { index: machine.applied.next(), term: base::Term(1), payload };
+        for _ in 0..4 {
+            assert!(!machine.prepare(&entry) && machine.is_preparing() && !machine.can_be_written());
+        }
+        assert!(machine.prepare(&entry) && !machine.is_preparing());
+        for machine in [&mut machine, &mut at_once] {
+            write(machine, &Op::Word(&conclude));
+            assert_eq!(machine.copy().map(|(store, _)| store.context()), Some(store.context()));
+        }
+        assert_eq!(at_once.digest(), machine.digest());
+        restarted.apply_empty(restarted.applied.next());
+        assert!(restarted.copy().is_some_and(|(store, _)| !store.is_repairing()), "a new start begins anew");
+    }
+
     /// While clocks differ nothing expires for good. Such keys were chosen again and again where memory was short, and stayed.
     #[test]
     fn what_has_expired_can_be_evicted() {
@@ -566,6 +667,9 @@ mod tests {
             (Word::Clock(UnixMillis(5)), "05 0500000000000000"),
             (Word::Filled, "06"),
             (Word::Noting, "0a"),
+            (Word::Holding, "0b"),
+            (Word::Conclude, "0c"),
+            (Word::Alone(true), "0d 01"),
             (
                 Word::Inherit(vec![Origin { node: NodeId(3), start: 4 }]),
                 "07 01000000 03000000 0400000000000000",

@@ -34,7 +34,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The version of the cluster's behaviour that this release founds; see [`Meta::version`].
-pub const CLUSTER_VERSION: u32 = NOTES_VERSION;
+pub const CLUSTER_VERSION: u32 = HOLDING_VERSION;
+/// From this version on ranges of available databases are held until they bring whole batches, and a node that is alone makes no deltas.
+pub(crate) const HOLDING_VERSION: u32 = 7;
 /// From this version on strings of available databases have notes, which snapshots hold.
 pub(crate) const NOTES_VERSION: u32 = 6;
 /// From this version on starts of nodes have numbers, and are retired when they are over.

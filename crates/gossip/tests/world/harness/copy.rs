@@ -31,6 +31,8 @@ pub struct Copy {
     taken: BTreeMap<u64, Option<Context>>,
     /// Dots that no change makes seen here, as if others had removed what they stand for: only a range does.
     pub unseen: BTreeSet<Dot>,
+    /// Whether ranges never fit together here, and come to nothing.
+    pub is_uneven: bool,
     /// How many bytes an entry's value has.
     pub value_bytes: usize,
 }
@@ -76,6 +78,7 @@ impl Copy {
             slots: vec![Slot::default(); slots],
             taken,
             unseen: BTreeSet::new(),
+            is_uneven: false,
             value_bytes: 0,
         }
     }
@@ -133,6 +136,9 @@ impl Copy {
     }
 
     pub fn merge_range(&mut self, range: &Range, bytes: Bytes) {
+        if self.is_uneven {
+            return;
+        }
         let mut decoder = Decoder::new(bytes);
         let seen = Context::decode(&mut decoder).expect("a copy wrote it");
         let theirs: BTreeSet<Dot> = decoder.list().expect("a copy wrote it").into_iter().collect();
@@ -185,6 +191,10 @@ impl Copy {
 impl Source for Copy {
     fn context(&self) -> &Context {
         &self.context
+    }
+
+    fn holds_whole(&self) -> bool {
+        !self.is_uneven
     }
 
     fn digest(&self, range: &Range) -> Digest {

@@ -55,6 +55,10 @@ impl Node {
             for keeper in meta.keepers(record.mode).difference(&closing.answered) {
                 match keeper {
                     Keeper::Shard(group) => due.push((*group, record.id, closing.clone())),
+                    // At a gate what has expired is removed, and that is a change.
+                    Keeper::Node(node) if *node == me && !self.has_its_name() => {
+                        base::mark!("a_gate_waits_for_the_name_of_a_start");
+                    }
                     Keeper::Node(node) if *node == me => due.push((own, record.id, closing.clone())),
                     Keeper::Node(_) => {}
                 }

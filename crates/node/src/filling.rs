@@ -70,8 +70,12 @@ impl Node {
 
     /// Whether it has what it must have to answer, and its name.
     pub(crate) fn answers_for_available(&self) -> bool {
-        let is_held_back = self.spreading.numbering.is_some_and(|it| it.holds_back(self.hub.now));
-        self.spreading.filling.answers() && !is_held_back
+        self.spreading.filling.answers() && !self.awaits_number()
+    }
+
+    /// Whether what is logged now is done under the name that this start keeps.
+    pub(crate) fn has_its_name(&self) -> bool {
+        self.own_available().is_some_and(Available::has_begun) && !self.awaits_number()
     }
 
     /// Looks whether this node may answer for available databases.

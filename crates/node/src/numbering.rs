@@ -26,7 +26,7 @@ pub(crate) struct Numbering {
 
 impl Numbering {
     /// Whether available databases wait for it.
-    pub(crate) fn holds_back(&self, now: Time) -> bool {
+    fn holds_back(&self, now: Time) -> bool {
         now < self.until
     }
 }
@@ -39,6 +39,11 @@ impl Node {
         let until = if self.may_be_numbered() { now + WAIT_MAX } else { now };
         self.spreading.numbering = Some(Numbering { origin, until, ask_at: now });
         self.begin_as(origin, until);
+    }
+
+    /// Whether available databases wait for this start's number.
+    pub(crate) fn awaits_number(&self) -> bool {
+        self.spreading.numbering.is_some_and(|it| it.holds_back(self.hub.now))
     }
 
     /// Whether there is somebody who wouldn't be restored together with this node.
@@ -61,9 +66,10 @@ impl Node {
         let last = others.try_fold(seen.last_number(me), |last, node| {
             Some(last.max(self.spreading.known(*node)?.seen.last_number(me)))
         });
-        // WAIT knows of the present name only: no client may have written under the one before.
+        // Nothing may be on its way that will be done under the name before: WAIT knows of the present one only, and copies would keep both.
         let own = self.replicas[self.view.own.0 as usize].as_live();
-        let is_unused = numbering.holds_back(now) || own.is_some_and(|replica| replica.is_settled());
+        let is_unused =
+            own.is_some_and(|own| own.is_settled() || (numbering.holds_back(now) && !own.is_rewinding()));
         if let Some(last) = last.filter(|_| is_unused) {
             self.spreading.numbering = None;
             if let Some(origin) = Origin::numbered(me, last + 1, self.hub.rng.next_u64() as u32) {

@@ -96,7 +96,10 @@ impl Store {
             }
         }
         let mut seen = self.context.clone();
-        if let Some(common) = self.taken.common(first, last) {
+        // Where ranges are held, the elements rest on nothing else; and who fetches would wait for what this copy still lacks elsewhere.
+        if !self.is_holding
+            && let Some(common) = self.taken.common(first, last)
+        {
             seen.merge(&common);
         }
         let mut bytes = Vec::with_capacity(entries.len() + 1024);

@@ -79,6 +79,8 @@ impl Copies {
     pub fn retain(&mut self, is_member: impl Fn(NodeId) -> bool) {
         self.known.retain(|node, _| is_member(*node));
         self.returned.retain(|node| is_member(*node));
+        // A node that is alone now would never look at it again.
+        self.fetching.take_if(|fetching| !fetching.sources().iter().any(|node| is_member(*node)));
     }
 
     /// These are to be compared with soon.

@@ -20,6 +20,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// If nothing comes for so long though others have more, or may, it isn't waited for any more.
 const STALLED: Duration = Duration::from_secs(10);
 
+/// So often fetching may begin anew with nothing, and still count as something that comes.
+const TRIES_AGAIN_MAX: u32 = 3;
+
 /// Whoever heard no leader of meta so lately was away when the first available database was made, and may lack what it holds.
 const AWAY: Duration = Duration::from_secs(2);
 
@@ -48,7 +51,7 @@ impl Filling {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Lacks {
     /// It answers all the same: it was there from the beginning, or has waited long enough.
     answers: bool,
@@ -60,7 +63,21 @@ pub(crate) struct Lacks {
     missing: u64,
     fetched: u64,
     since: Time,
+    /// How often fetching has begun anew.
+    tries_again: u32,
     look_at: Time,
+}
+
+impl Lacks {
+    /// Notes how much is missing, and how much the present repair has fetched; whether that is progress.
+    fn goes_on(&mut self, missing: u64, fetched: u64) -> bool {
+        if (1..self.fetched).contains(&fetched) && self.tries_again < TRIES_AGAIN_MAX {
+            (self.fetched, self.tries_again) = (0, self.tries_again + 1);
+        }
+        let goes_on = missing < self.missing || fetched > self.fetched;
+        (self.missing, self.fetched) = (missing, fetched.max(self.fetched));
+        goes_on
+    }
 }
 
 impl Node {
@@ -108,15 +125,7 @@ impl Node {
             self.spreading.filling = Filling::Alone { away_until };
             return;
         }
-        let begin = |answers| Lacks {
-            answers,
-            heard: BTreeSet::new(),
-            target: Context::default(),
-            missing: 0,
-            fetched: 0,
-            since: now,
-            look_at: now,
-        };
+        let begin = |answers| Lacks { answers, since: now, look_at: now, ..Lacks::default() };
         let lacks = match std::mem::take(&mut self.spreading.filling) {
             Filling::Lacks(lacks) => lacks,
             Filling::Alone { away_until } => begin(away_until.is_none_or(|until| until < now)),
@@ -138,11 +147,9 @@ impl Node {
         let Some(available) = self.own_available() else { return };
         let missing =
             available.store.context().missing(&lacks.target).into_iter().map(Dots::count).sum::<u64>();
-        let fetched = self.spreading.fetched().max(lacks.fetched);
-        if missing < lacks.missing || fetched > lacks.fetched {
+        if lacks.goes_on(missing, self.spreading.fetched()) || self.is_concluding() {
             lacks.since = now;
         }
-        (lacks.missing, lacks.fetched) = (missing, fetched);
         let mut unheard = others.iter().filter(|node| !lacks.heard.contains(*node)).peekable();
         if missing == 0 && unheard.peek().is_none() {
             self.spreading.filling = Filling::Done;
@@ -190,5 +197,23 @@ impl Node {
     /// Why this database can't be used yet, if it can't.
     pub(crate) fn filling_refusal(&self, database: DatabaseId) -> Option<&'static str> {
         (!self.answers_for_available() && is_available(database)).then_some(FILLING)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What a repair has fetched is forgotten if it fails: a node that answered then would have nothing.
+    #[test]
+    fn a_repair_that_begins_anew_is_waited_for_but_not_for_ever() {
+        let mut lacks = Lacks { missing: 100, ..Lacks::default() };
+        for _ in 0..=TRIES_AGAIN_MAX {
+            assert_eq!(
+                [0, 10, 90, 90].map(|fetched| lacks.goes_on(100, fetched)),
+                [false, true, true, false]
+            );
+        }
+        assert_eq!([0, 10, 90, 91].map(|fetched| lacks.goes_on(100, fetched)), [false, false, false, true]);
     }
 }

@@ -132,6 +132,20 @@ fn a_delta_that_a_comparison_has_overtaken_waits_for_the_end() {
     proves(case, |bugs| bugs.overtaken_deltas_are_taken = true);
 }
 
+/// Or three sides that come together would spoil each other's repairs again and again.
+#[test]
+fn a_copy_that_is_being_repaired_gives_whole_ranges() {
+    let ([mut a, mut b, mut c], ranges) = (holding(Bugs::default()), quarters());
+    c.hears(&[&a.changes_all("SADD", 0).expect("it is a change")]);
+    c.changes_all("SADD", 1);
+    c.changes_all("SREM", 1);
+    a.compares(&ranges[0], &c);
+    assert!(a.store.is_repairing());
+    ranges.iter().for_each(|range| b.compares(range, &a));
+    b.concludes();
+    assert_eq!(b.shows_whole(), 1);
+}
+
 #[test]
 fn what_is_held_is_forgotten_when_the_time_is_set_back() {
     let [mut a, mut b] = holding(Bugs::default());

@@ -147,6 +147,11 @@ impl Fetching {
         &self.target
     }
 
+    /// Who is asked.
+    pub fn sources(&self) -> &[NodeId] {
+        &self.sources
+    }
+
     /// Another node has seen this: it helps if it has about as much.
     pub fn offer(&mut self, config: &Config, node: NodeId, seen: &Context) {
         let is_wanted = self.lacks_much && self.sources.len() < config.sources_max;
@@ -301,8 +306,11 @@ impl Fetching {
             && self.comparing.is_empty()
             && self.to_fetch.is_empty()
             && self.to_divide.is_empty();
-        self.whole_by = has_come.then(|| now + config.range_answer_max);
-        self.await_whole(now, self.whole_by?, source)
+        if has_come {
+            // Not at once: the source doesn't know of the last ranges yet, and has nothing in part without them.
+            (self.whole_by, self.next) = (Some(now + config.range_answer_max), Some(now + WHOLE_EVERY));
+        }
+        None
     }
 
     /// Changes that were made while ranges were on their way come as all others do.

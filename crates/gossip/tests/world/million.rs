@@ -74,3 +74,32 @@ fn ranges_that_don_t_fit_together_are_waited_for_and_then_fetched_of_one_node() 
         world.all_equal()
     });
 }
+
+/// Two nodes, of which the second lacks one change that nobody keeps, and has begun to compare ranges.
+fn repairing() -> World {
+    let mut full = Copy::new(64);
+    put(&mut full, Origin { node: NodeId(1), start: 1 }, 100);
+    let lacking = full.clone();
+    put(&mut full, Origin { node: NodeId(1), start: 2 }, 1);
+    let mut world = World::new(1, 0);
+    world.start(NodeId(1), full);
+    world.start(NodeId(2), lacking);
+    world.meet();
+    world.run_until("it compares", ms(3_000), |world| world.nodes[&NodeId(2)].gossip.progress().is_some());
+    world
+}
+
+/// Asked before it has its only range, a source would say that it holds nothing in part.
+#[test]
+fn a_small_repair_isn_t_over_before_its_ranges_are_in() {
+    let mut world = repairing();
+    world.run_until("it is over", ms(1_000), |world| world.nodes[&NodeId(2)].gossip.progress().is_none());
+    assert!(world.all_equal());
+}
+
+#[test]
+fn a_repair_ends_when_its_source_is_removed() {
+    let mut world = repairing();
+    world.step(NodeId(2), gossip::Input::Members(vec![NodeId(2)]));
+    assert_eq!(world.nodes[&NodeId(2)].gossip.progress(), None);
+}

@@ -20,12 +20,16 @@ pub mod leases;
 pub mod listeners;
 /// The trade of those who take locks.
 pub mod locks;
+/// Which trades are in a world.
+mod parts;
 /// The trade of those who fill queues, and wait for them.
 pub mod queues;
 /// The trade of those who meet in an available database.
 pub mod rumours;
 /// Commands as bytes, and replies as what they say.
 pub mod speech;
+
+pub use parts::Parts;
 
 use crate::checkers::{Finding, ledger};
 use crate::history::{
@@ -70,31 +74,6 @@ pub enum Order {
         /// With this name.
         token: u64,
     },
-}
-
-/// Who takes part in a world besides the clients that are always there.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Parts {
-    /// Those who fill queues, and wait for them.
-    pub queues: bool,
-    /// Whether the queues lie on shards of their own.
-    pub apart: bool,
-    /// Those who move amounts between accounts.
-    pub accounts: bool,
-    /// Those who append to lists of different slots, in transactions.
-    pub appends: bool,
-    /// Those who move amounts between accounts on two shards.
-    pub spread: bool,
-    /// Those who meet in an available database.
-    pub rumours: bool,
-    /// Those who change many of its keys together.
-    pub batches: bool,
-    /// Those who take locks.
-    pub locks: bool,
-    /// Those who take locks that end by themselves, and look by scripts whether they still have them.
-    pub leases: bool,
-    /// Those who publish, listen, and keep what they have read.
-    pub listeners: bool,
 }
 
 /// How long no answer is within the promise: 5 s, on a clock that may be slow, and the way there and back.

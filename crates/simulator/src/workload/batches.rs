@@ -1,5 +1,5 @@
 //! Those who change many keys of an available database together, and look whether they ever differ: a batch shows whole or not at all, on every node and at
-//! every moment, however it came there (COUNTEREXAMPLES.md, 28). The database is that of [`super::rumours`].
+//! every moment, however it came there (COUNTEREXAMPLES.md, 28). The database is that of `rumours`.
 
 use super::crew::{Sending, Trade};
 use super::{MILLI, speech};

@@ -39,9 +39,17 @@ impl Unit {
 
     /// The bytes that tell a number.
     pub(crate) fn write(self, number: Wide) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.append(number, &mut bytes);
+        bytes
+    }
+
+    /// Appends them.
+    #[inline]
+    pub(crate) fn append(self, number: Wide, to: &mut Vec<u8>) {
         match self {
-            Unit::Text => write_text(number),
-            Unit::Score => write_score(number).to_bits().to_le_bytes().to_vec(),
+            Unit::Text => write_text(number, to),
+            Unit::Score => to.extend_from_slice(&write_score(number).to_bits().to_le_bytes()),
         }
     }
 }
@@ -92,19 +100,19 @@ fn read_text(text: &[u8]) -> Option<Wide> {
     Some(signed(is_negative, number))
 }
 
-fn write_text(number: Wide) -> Vec<u8> {
+fn write_text(number: Wide, text: &mut Vec<u8>) {
     let magnitude = if number.is_negative() { number.negated() } else { number };
     let (mut whole, mut decimals) = magnitude.divided(ONE);
     // From the last digit to the first.
-    let mut text = Vec::new();
-    for _ in 0..DECIMALS {
-        let digit = (decimals % 10) as u8;
-        decimals /= 10;
-        if digit > 0 || !text.is_empty() {
-            text.push(b'0' + digit);
+    let start = text.len();
+    if decimals > 0 {
+        for _ in 0..DECIMALS {
+            let digit = (decimals % 10) as u8;
+            decimals /= 10;
+            if digit > 0 || text.len() > start {
+                text.push(b'0' + digit);
+            }
         }
-    }
-    if !text.is_empty() {
         text.push(b'.');
     }
     loop {
@@ -118,8 +126,7 @@ fn write_text(number: Wide) -> Vec<u8> {
     if number.is_negative() {
         text.push(b'-');
     }
-    text.reverse();
-    text
+    text[start..].reverse();
 }
 
 fn read_score(score: f64) -> Option<Wide> {

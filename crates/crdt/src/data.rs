@@ -5,6 +5,7 @@ use crate::cell;
 use crate::element::{Element, Elements, Until, dots};
 use crate::entries::Part;
 use crate::names::{Coming, Hasher, Names, ask_for};
+use crate::notes::dots_in;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -449,14 +450,24 @@ impl Data {
                 sum += digest;
                 continue;
             }
-            for (at, _, part, elements) in self.parts((start, end), notes) {
-                sum += digest_of(self.id, at, part, dots(&elements));
-            }
+            self.digests((start, end), notes).for_each(|(_, digest)| sum += digest);
         }
         sum
     }
 
-    /// How many elements there are from `first` to `last`, in order of where they stand: of up to `together` those of neighbours may be
+    /// The digest of each part between two positions, in no order. A comparison may ask for those of all keys at once, so no element is put together for it.
+    fn digests<'a>(
+        &'a self,
+        (first, last): (Position, Position),
+        notes: &'a dyn Notes,
+    ) -> impl Iterator<Item = (Position, Digest)> {
+        let noted = self.noted((first, last), notes);
+        let noted = noted.map(|(at, noted)| (at, digest_of(self.id, at, Part::Text, dots_in(noted.note))));
+        let others = self.parts_of_entries(first, last);
+        noted.chain(others.map(|(at, _, part, elements)| (at, digest_of(self.id, at, part, dots(elements)))))
+    }
+
+    /// How many elements there are from `first` to `last`, by where they stand and in no order: of up to `together` those of neighbours may be
     /// counted together, under the first position.
     pub(crate) fn counts(
         &self,
@@ -471,12 +482,7 @@ impl Data {
                 Some(Digest { entries: 0, .. }) => {}
                 Some(digest) if digest.entries <= together => counts.push((start, digest.entries)),
                 _ => {
-                    for (at, _, _, elements) in self.parts((start, end), notes) {
-                        match counts.last_mut().filter(|(last, _)| *last == at) {
-                            Some((_, count)) => *count += elements.len() as u64,
-                            None => counts.push((at, elements.len() as u64)),
-                        }
-                    }
+                    counts.extend(self.digests((start, end), notes).map(|(at, digest)| (at, digest.entries)))
                 }
             }
         }
@@ -526,9 +532,9 @@ impl Data {
         for (at, key, part, elements) in self.parts_of_entries(EVERYWHERE.0, EVERYWHERE.1) {
             again.edit(Spot { database: self.id, key, part, at }, |new| new.extend(elements.iter().cloned()));
         }
-        for (at, key, _, elements) in self.noted(EVERYWHERE, notes) {
-            base::invariant!("a key has an entry or a note", self.get(at.key(), key).is_none());
-            again.count_noted(at.key(), dots(&elements), true);
+        for (at, noted) in self.noted(EVERYWHERE, notes) {
+            base::invariant!("a key has an entry or a note", self.get(at.key(), noted.key).is_none());
+            again.count_noted(at.key(), dots_in(noted.note), true);
         }
         base::invariant!("notes are counted", again.noted == self.noted);
         base::invariant!("digests add up", again.accounts.all == self.accounts.all);

@@ -203,27 +203,8 @@ impl<'a> Said<'a> {
                 to.extend_from_slice(value);
             }
             What::Counted(counted) => {
-                let Counted { chain, on, at, total, floor_at, floor } = counted;
                 to.reserve(COUNTED_BYTES);
-                let foreign = if chain.origin == of { 0 } else { IS_FOREIGN };
-                let on_value = if on.is_some() { IS_ON_VALUE } else { 0 };
-                let has_floor = if *floor_at == 0 { 0 } else { HAS_FLOOR };
-                to.push(COUNTED | life | foreign | on_value | has_floor);
-                self.life.encode(&mut to);
-                if foreign != 0 {
-                    put_origin(&mut to, chain.origin);
-                }
-                put_varint(&mut to, chain.sequence);
-                if let Some(on) = on {
-                    to.extend_from_slice(&on.time.to_le_bytes());
-                    put_origin(&mut to, on.origin);
-                }
-                put_varint(&mut to, *at);
-                total.encode(&mut to);
-                if *floor_at != 0 {
-                    put_varint(&mut to, *floor_at);
-                    floor.encode(&mut to);
-                }
+                counted.encode(self.life, of, &mut to);
             }
         }
         to.into()
@@ -252,6 +233,38 @@ impl<'a> Said<'a> {
 }
 
 impl Counted {
+    /// Appends the payload of an element of `of`.
+    #[inline]
+    pub(crate) fn encode(&self, life: Life, of: Origin, to: &mut Vec<u8>) {
+        let Counted { chain, on, at, total, floor_at, floor } = self;
+        let foreign = if chain.origin == of { 0 } else { IS_FOREIGN };
+        let on_value = if on.is_some() { IS_ON_VALUE } else { 0 };
+        let has_floor = if *floor_at == 0 { 0 } else { HAS_FLOOR };
+        to.push(COUNTED | life.bits() | foreign | on_value | has_floor);
+        life.encode(to);
+        if foreign != 0 {
+            put_origin(to, chain.origin);
+        }
+        put_varint(to, chain.sequence);
+        if let Some(on) = on {
+            to.extend_from_slice(&on.time.to_le_bytes());
+            put_origin(to, on.origin);
+        }
+        put_varint(to, *at);
+        total.encode(to);
+        if *floor_at != 0 {
+            put_varint(to, *floor_at);
+            floor.encode(to);
+        }
+    }
+
+    /// What an element of `of` says, if that is a sum of its own chain and no more: on no value, without a life or a floor.
+    #[inline]
+    pub(crate) fn plain(payload: &[u8], of: Origin) -> Option<Self> {
+        Self::decode(COUNTED, &mut payload.strip_prefix(&[COUNTED])?, of).ok()
+    }
+
+    #[inline]
     fn decode(head: u8, rest: &mut &[u8], of: Origin) -> Result<Self, DecodeError> {
         let wide = |rest: &mut &[u8]| Wide::decode(rest).ok_or(DecodeError::Invalid("an amount"));
         let chain_origin = if head & IS_FOREIGN == 0 { of } else { origin(rest)? };

@@ -24,7 +24,7 @@ pub(crate) struct Held {
     /// By the order in which they came.
     pieces: BTreeMap<u64, Piece>,
     /// Whether some have been taken in, so that all must be.
-    is_releasing: bool,
+    is_concluding: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -73,26 +73,15 @@ impl Held {
 }
 
 impl Store {
-    /// Whether ranges are held from now on. Earlier releases take them in as they come, so this is one of the calls that a log must replay; no piece of the
-    /// store's snapshot says it.
-    pub fn set_holding(&mut self, is_holding: bool) {
-        self.is_holding = is_holding;
-    }
-
-    /// Whether they are.
-    pub fn is_holding(&self) -> bool {
-        self.is_holding
-    }
-
     /// Whether something is left of a repair, for [`Store::conclude`].
     pub fn is_repairing(&self) -> bool {
-        self.is_holding && !(self.held.pieces.is_empty() && self.taken.is_empty())
+        self.rules.is_holding && !(self.held.pieces.is_empty() && self.taken.is_empty())
     }
 
     /// Whether [`Store::conclude`] has begun and not ended. Batches show in part: nothing else may be called meanwhile that reads or changes data.
     #[inline]
     pub fn is_concluding(&self) -> bool {
-        self.held.is_releasing
+        self.held.is_concluding
     }
 
     /// Whether what is held brings no batch in part. Takes time by the number of ranges.
@@ -122,7 +111,7 @@ impl Store {
     /// Ends a repair: what is held is taken in if it is [whole](Store::holds_whole), and forgotten if not. One call takes in one range; it is to be repeated
     /// until it answers that all is done. After each the store may have changes of its own to tell.
     pub fn conclude(&mut self, shown: &mut dyn Copies) -> bool {
-        if !self.held.is_releasing && !self.holds_whole() {
+        if !self.held.is_concluding && !self.holds_whole() {
             base::mark!("a_repair_would_bring_batches_in_part");
             self.forget_repair();
             return true;
@@ -132,7 +121,7 @@ impl Store {
         if let Some(Piece { range: Some(range), bytes }) =
             next.and_then(|next| self.held.pieces.remove(&next))
         {
-            self.held.is_releasing = true;
+            self.held.is_concluding = true;
             let fetched = repair::read_range(&range, &bytes).expect(CHECKED);
             let touched = self.take_range_in(&fetched, shown);
             self.taken.insert(fetched.first, fetched.last, &fetched.seen);
@@ -150,7 +139,7 @@ impl Store {
 
     /// What was held or found equal counts for nothing: it will be looked at again.
     pub fn forget_repair(&mut self) {
-        if self.is_holding {
+        if self.rules.is_holding {
             self.held = Held::default();
             self.taken.clear();
         }
@@ -168,6 +157,6 @@ impl Store {
             let at = self.spot(*database, key, *part).at;
             new.iter().any(|new| self.taken.contains(at, new.dot) && !self.context.contains(new.dot))
         };
-        self.is_holding && !self.taken.is_empty() && items.iter().any(is_overtaken)
+        self.rules.is_holding && !self.taken.is_empty() && items.iter().any(is_overtaken)
     }
 }

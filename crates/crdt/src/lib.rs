@@ -50,6 +50,8 @@ mod repair;
 mod retire;
 /// The time had run ahead, and is set right.
 mod rewind;
+/// Ways of keeping the data that a log must name.
+mod rules;
 /// Few bytes without an allocation.
 mod short;
 /// What is visible is written to where commands read it.
@@ -68,6 +70,7 @@ mod wide;
 pub use batch::Delta;
 pub use merge::{MergeError, Merged};
 pub use prefetch::Prefetch;
+pub use rules::Rule;
 pub use show::Copies;
 pub use snapshot::BadPiece;
 pub use store::{Census, Store};

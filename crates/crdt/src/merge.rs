@@ -228,6 +228,7 @@ impl Store {
         shown.with(spot.database, &mut |shown| {
             match (spot.part, &new[..]) {
                 (Part::Text, [new]) if self.hear_overwriting(spot, gone, new, shown) => return,
+                (Part::Text, [new]) if self.hear_counting(spot, gone, new, shown) => return,
                 (Part::Text, _) => self.open(spot, shown),
                 _ => self.unpack(spot, shown),
             }

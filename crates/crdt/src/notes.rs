@@ -18,8 +18,12 @@ use base::database::Expiry;
 use base::database::notes::{Annotated, NOTE_BYTES_MAX, NOTED_BYTES_MAX, Noted, Notes};
 use base::{DatabaseId, Dot};
 
+/// An addition to a plain counter.
+mod count;
 /// A value in the place of one other.
 mod overwrite;
+
+const CHECKED: &str = "notes are checked when they are loaded";
 
 /// Writes the note of a string with these elements. It stays empty if there can be none.
 fn write(elements: &[Element], value: &[u8], note: &mut Vec<u8>) {
@@ -27,17 +31,21 @@ fn write(elements: &[Element], value: &[u8], note: &mut Vec<u8>) {
     if value.len() > NOTED_BYTES_MAX || elements.iter().any(Element::has_floor) {
         return;
     }
-    for Element { dot, payload } in elements {
-        let front = payload.strip_suffix(value).filter(|_| payload.len() > value.len());
-        let bytes = front.unwrap_or(payload);
-        if note.len() + bytes.len() > NOTE_BYTES_MAX {
-            return note.clear();
-        }
-        put_element(note, *dot, bytes, front.is_some());
-    }
-    if note.len() > NOTE_BYTES_MAX {
+    if !elements.iter().all(|Element { dot, payload }| put_payload(note, *dot, payload, value)) {
         note.clear();
     }
+}
+
+/// Appends an element to the note of the string `value`; whether it fits. If not, the note is of no use.
+#[inline]
+fn put_payload(note: &mut Vec<u8>, dot: Dot, payload: &[u8], value: &[u8]) -> bool {
+    let front = payload.strip_suffix(value).filter(|_| payload.len() > value.len());
+    let bytes = front.unwrap_or(payload);
+    if bytes.len() > NOTE_BYTES_MAX {
+        return false;
+    }
+    put_element(note, dot, bytes, front.is_some());
+    note.len() <= NOTE_BYTES_MAX
 }
 
 /// `has_value`: its payload is `front` and then the string.
@@ -67,21 +75,16 @@ fn try_read(Noted { value, mut note, .. }: Noted<'_>, elements: &mut Elements) -
 }
 
 fn read(noted: Noted<'_>, elements: &mut Elements) {
-    try_read(noted, elements).expect("notes are checked when they are loaded");
+    try_read(noted, elements).expect(CHECKED);
+}
+
+/// The names of a note's elements, for who needs no more of them.
+#[inline]
+pub(crate) fn dots_in(mut note: &[u8]) -> impl Iterator<Item = Dot> {
+    core::iter::from_fn(move || (!note.is_empty()).then(|| take_element(&mut note).expect(CHECKED).0))
 }
 
 impl Store {
-    /// Whether strings get notes from now on. Earlier releases can't read a snapshot that has any. A key's revision moves with its note, so
-    /// this is one of the calls that a log must replay; no piece of the store's snapshot says it.
-    pub fn set_noting(&mut self, is_noting: bool) {
-        self.is_noting = is_noting;
-    }
-
-    /// Whether they do.
-    pub fn is_noting(&self) -> bool {
-        self.is_noting
-    }
-
     /// Counts a string with a note that was loaded from the snapshot of what commands read.
     ///
     /// # Errors
@@ -163,11 +166,12 @@ impl Store {
         });
     }
 
-    /// The note of a key that shows this string; empty if it can have none.
+    /// Writes the note of a key that shows this string. It stays empty if there can be none.
     #[inline]
     pub(crate) fn note_of(&self, spot: Spot<'_>, value: &[u8], note: &mut Vec<u8>) {
-        note.clear();
-        if let Some(entry) = self.entry_of(spot).filter(|entry| self.is_noting && !entry.has_collections()) {
+        if let Some(entry) =
+            self.entry_of(spot).filter(|entry| self.rules.is_noting && !entry.has_collections())
+        {
             write(entry.text(), value, note);
         }
     }
@@ -202,15 +206,9 @@ impl Data {
         &self,
         (first, last): (Position, Position),
         notes: &'a dyn Notes,
-    ) -> impl Iterator<Item = Found<'a>> + use<'a> {
+    ) -> impl Iterator<Item = (Position, Noted<'a>)> + use<'a> {
         let all = notes.between(self.id(), first.key(), last.key());
-        all.map(|noted| (Position::new(noted.hash, 0), noted)).filter(move |(at, _)| first <= *at).map(
-            |(at, noted)| {
-                let mut elements = Elements::new();
-                read(noted, &mut elements);
-                (at, noted.key, Part::Text, Cow::Owned(elements.into_vec()))
-            },
-        )
+        all.map(|noted| (Position::new(noted.hash, 0), noted)).filter(move |(at, _)| first <= *at)
     }
 
     /// All parts from `first` to `last`, in order, wherever they are kept.
@@ -219,7 +217,12 @@ impl Data {
         (first, last): (Position, Position),
         notes: &'a dyn Notes,
     ) -> impl Iterator<Item = Found<'a>> {
-        let mut noted = self.noted((first, last), notes).peekable();
+        let found = |(at, noted): (Position, Noted<'a>)| {
+            let mut elements = Elements::new();
+            read(noted, &mut elements);
+            (at, noted.key, Part::Text, Cow::Owned(elements.into_vec()))
+        };
+        let mut noted = self.noted((first, last), notes).map(found).peekable();
         let mut others = self.parts_of_entries(first, last).peekable();
         core::iter::from_fn(move || {
             let other = others.peek().map(|(at, key, ..)| (at.key(), *key));

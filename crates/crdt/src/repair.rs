@@ -97,7 +97,7 @@ impl Store {
         }
         let mut seen = self.context.clone();
         // Where ranges are held, the elements rest on nothing else; and who fetches would wait for what this copy still lacks elsewhere.
-        if !self.is_holding
+        if !self.rules.is_holding
             && let Some(common) = self.taken.common(first, last)
         {
             seen.merge(&common);
@@ -139,7 +139,7 @@ impl Store {
         if limit == last || start == Some(limit) { limit } else { Position(limit.0 - 1) }
     }
 
-    /// Takes in what [`Store::extract`] of another copy gave for `range`, and shows what has become visible; or [holds](Store::set_holding) it.
+    /// Takes in what [`Store::extract`] of another copy gave for `range`, and shows what has become visible; or [holds](crate::Rule::Holding) it.
     ///
     /// # Errors
     /// If it can't be read or comes from the future; nothing has changed then.
@@ -152,7 +152,7 @@ impl Store {
     ) -> Result<(), MergeError> {
         let fetched = read_range(range, bytes)?;
         self.check_time(fetched.elements(), now)?;
-        if self.is_holding {
+        if self.rules.is_holding {
             self.held.push(Some(range), bytes);
             return Ok(());
         }
@@ -222,7 +222,7 @@ impl Store {
         self.taken.insert(first, last, seen);
         self.claim();
         // Otherwise all of it goes when the repair ends.
-        if !self.is_holding {
+        if !self.rules.is_holding {
             self.taken.forget(&self.context);
         }
     }

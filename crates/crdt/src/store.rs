@@ -8,6 +8,7 @@ use crate::element::{Element, Elements, Life, Said, Stamp, Until, What, Written}
 use crate::entries::Part;
 use crate::held::Held;
 use crate::names::Hasher;
+use crate::rules::Rules;
 use crate::short::Short;
 use crate::snapshot::Snapshot;
 use crate::taken::Taken;
@@ -37,23 +38,20 @@ pub struct Store {
     pub(crate) context: Context,
     /// The same of single ranges, beyond that.
     pub(crate) taken: Taken,
-    /// Whether ranges wait until they are whole, and those that do.
-    pub(crate) is_holding: bool,
+    /// Ranges that wait until they are whole.
     pub(crate) held: Held,
     /// Databases that were emptied by somebody who had seen more than this copy has.
     pub(crate) emptied: Vec<Emptied>,
     pub(crate) databases: BTreeMap<DatabaseId, Data>,
     /// Databases that are gone for good, and what is still told of them with them.
     pub(crate) dropped: BTreeSet<DatabaseId>,
-    /// Whether there is nobody to make deltas for.
-    is_alone: bool,
-    /// Whether strings get notes.
-    pub(crate) is_noting: bool,
+    pub(crate) rules: Rules,
     /// The key that is being changed, if it has no entry in its database.
     pub(crate) open: Option<Entry>,
-    /// Room for a note, and for what an element says before its value, so that they aren't allocated each time.
+    /// Room for a note, for what an element says before its value, and for a sum, so that they aren't allocated each time.
     pub(crate) note: Vec<u8>,
     pub(crate) front: Vec<u8>,
+    pub(crate) digits: Vec<u8>,
     pub(crate) batch: Option<Batch>,
     pub(crate) snapshot: Option<Snapshot>,
     /// How often something was found that was written on two sides at once.
@@ -99,16 +97,15 @@ impl Store {
             clock: 0,
             context: Context::default(),
             taken: Taken::default(),
-            is_holding: false,
             held: Held::default(),
             emptied: Vec::new(),
             databases: BTreeMap::new(),
             dropped: BTreeSet::new(),
-            is_alone: false,
-            is_noting: false,
+            rules: Rules::default(),
             open: None,
             note: Vec::new(),
             front: Vec::new(),
+            digits: Vec::new(),
             batch: None,
             snapshot: None,
             conflicts: 0,
@@ -149,23 +146,12 @@ impl Store {
         self.batch.as_ref().map_or(0, Batch::bytes)
     }
 
-    /// Ends a batch: everything since the last call, or since something was merged. Nothing if nothing has changed, or this copy is [alone](Store::set_alone).
+    /// Ends a batch: everything since the last call, or since something was merged. Nothing if nothing has changed, or this copy is [alone](crate::Rule::Alone).
     pub fn take_delta(&mut self) -> Option<Delta> {
         let batch = self.batch.take()?;
         let dots = batch.dots(self.own)?;
         self.context.insert_all(dots);
         batch.finish(dots)
-    }
-
-    /// Whether there is no other copy, so that no deltas are made from the next batch on: who comes later fetches ranges. Large batches then end elsewhere,
-    /// so this is one of the calls that a log must replay; no piece of the store's snapshot says it.
-    pub fn set_alone(&mut self, is_alone: bool) {
-        self.is_alone = is_alone;
-    }
-
-    /// Whether that is so.
-    pub fn is_alone(&self) -> bool {
-        self.is_alone
     }
 
     /// Whether what `key` holds was added to, so that it can't be moved or copied without counting twice what others add.
@@ -220,7 +206,7 @@ impl Store {
     }
 }
 
-/// Changes of this node. All of them end in [`Store::write`], but for [`Store::overwrite`].
+/// Changes of this node. All of them end in [`Store::write`], but for [`Store::overwrite`] and [`Store::count`].
 impl Store {
     #[inline]
     pub(crate) fn data(&mut self, database: DatabaseId) -> &mut Data {
@@ -253,7 +239,7 @@ impl Store {
 
     pub(crate) fn batch(&mut self) -> &mut Batch {
         let (own, context) = (self.own, &self.context);
-        self.batch.get_or_insert_with(|| Batch::new(context.newest(own) + 1, !self.is_alone))
+        self.batch.get_or_insert_with(|| Batch::new(context.newest(own) + 1, !self.rules.is_alone))
     }
 
     /// Elements come and go in one part.

@@ -157,14 +157,14 @@ impl Copy {
     /// Every third keeps its strings twice, as earlier releases do.
     fn new(node: u32) -> Self {
         let mut copy = Self::empty(store(Origin { node: NodeId(node), start: u64::from(node) }), START);
-        copy.store.set_noting(!node.is_multiple_of(3));
+        copy.store.rules.is_noting = !node.is_multiple_of(3);
         copy
     }
 
     fn empty(mut store: Store, now: UnixMillis) -> Self {
         let mut keyspace = Keyspace::new(HASH_KEY);
         keyspace.order_by_hash();
-        store.set_noting(true);
+        store.rules.is_noting = true;
         Self { store, shown: Shown { keyspace, now } }
     }
 

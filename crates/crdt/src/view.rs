@@ -243,6 +243,9 @@ impl Database for View<'_> {
 
     fn add_to_string(&mut self, key: &[u8], sum: &[u8]) {
         let spot = self.spot(key, Part::Text);
+        if self.store.count(spot, sum, self.shown) {
+            return;
+        }
         self.store.open(spot, self.shown);
         let (now, until) = (self.now(), self.life_of(key));
         let sum = self.store.add(spot, (sum, Life::of_key(until)), now);

@@ -71,7 +71,12 @@ impl Wide {
     }
 
     /// Quotient and remainder, for a number that isn't negative.
+    #[inline]
     pub(crate) fn divided(self, by: u64) -> (Self, u64) {
+        // Most are so small, and a division of 128 bits is a call.
+        if let [low, 0, 0, 0] = self.0 {
+            return (Self([low / by, 0, 0, 0]), low % by);
+        }
         let mut limbs = self.0;
         let mut rest = 0u128;
         for limb in limbs.iter_mut().rev().skip_while(|limb| **limb == 0) {

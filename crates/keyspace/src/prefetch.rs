@@ -17,6 +17,9 @@ pub const TOGETHER_MAX: usize = 16;
 /// What the processor's cache takes in at once, on most.
 const LINE_BYTES: usize = 64;
 
+/// So much of a record is brought near for a lookup: its key lies behind its note.
+const RECORD_BYTES: usize = 3 * LINE_BYTES;
+
 /// Asks for the memory of all these, and doesn't wait for it.
 #[inline]
 pub(crate) fn ask_for<T>(all: &[T]) {
@@ -99,7 +102,7 @@ pub fn in_steps(coming: &[Option<Prefetch<'_>>; TOGETHER_MAX], is_change: bool) 
     for Prefetch { slot, position } in coming.iter().flatten() {
         match slot.at_or_after(*position) {
             [entry, ..] if entry.position == *position => {
-                records[count] = entry.record.front(LINE_BYTES);
+                records[count] = entry.record.front(RECORD_BYTES);
                 count += 1;
             }
             behind if is_change => ask_for(behind),
@@ -110,4 +113,5 @@ pub fn in_steps(coming: &[Option<Prefetch<'_>>; TOGETHER_MAX], is_change: bool) 
         prefetch_index(record, 0);
         prefetch_index(record, record.len() - 1);
     }
+    records[..count].iter().filter(|record| record.len() > LINE_BYTES).for_each(|record| ask_for(record));
 }

@@ -19,7 +19,7 @@ use crate::wire::PeerMessage;
 use base::codec::Encode;
 use base::{Context, Digest, Dot, Dots, Duration, NodeId, Outbox, Range, Term, Time};
 use bytes::Bytes;
-use crdt::{MergeError, Store};
+use crdt::{MergeError, Rule, Store};
 use gossip::{Config, Delta, Effect, Gossip, Input, Known, Source};
 use keyspace::Keyspace;
 use std::collections::BTreeSet;
@@ -280,15 +280,15 @@ impl Node {
     fn tend_rules(&mut self) {
         let (version, now) = (self.hub.cluster_version, self.hub.now);
         let Some(store) = self.own_store().filter(|_| !self.view.gossipers.is_empty()) else { return };
-        let is_alone = version >= HOLDING_VERSION && self.view.gossipers == [self.hub.me];
-        let due = [
-            (version >= NOTES_VERSION && !store.is_noting()).then_some(Word::Noting),
-            (version >= HOLDING_VERSION && !store.is_holding()).then_some(Word::Holding),
-            (is_alone != store.is_alone()).then_some(Word::Alone(is_alone)),
+        let rules = [
+            (NOTES_VERSION, Rule::Noting),
+            (HOLDING_VERSION, Rule::Holding),
+            (HOLDING_VERSION, Rule::Alone(self.view.gossipers == [self.hub.me])),
         ];
+        let due = rules.map(|(since, rule)| (version >= since && !store.follows(rule)).then_some(rule));
         if self.spreading.rule_at <= now && due.iter().any(Option::is_some) {
             self.spreading.rule_at = now + RULE_AGAIN;
-            due.iter().flatten().for_each(|word| self.log_word(word));
+            due.into_iter().flatten().for_each(|rule| self.log_word(&Word::Follow(rule)));
         }
     }
 

@@ -13,7 +13,7 @@ impl Store {
     /// The dot of the one value that a key holds, or none if it holds nothing. Nothing if it holds anything else, or `value` couldn't have a note.
     #[inline]
     fn only_value(&self, spot: Spot<'_>, value: &[u8], shown: &dyn Annotated) -> Option<Option<Dot>> {
-        if !self.is_noting || value.len() > NOTED_BYTES_MAX || self.entry_of(spot).is_some() {
+        if !self.rules.is_noting || value.len() > NOTED_BYTES_MAX || self.entry_of(spot).is_some() {
             return None;
         }
         let Some(mut noted) = shown.noted(spot.at.key(), spot.key) else { return Some(None) };

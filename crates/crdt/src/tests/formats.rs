@@ -64,7 +64,7 @@ fn the_bytes_of_a_retirement_never_change() {
 #[test]
 fn the_bytes_of_a_range_and_of_a_snapshot_never_change() {
     let mut copy = Copy::new(1);
-    copy.store.set_noting(false);
+    copy.store.rules.is_noting = false;
     copy.does(&["SET k v", "HSET h f v"]);
     let golden = "01 24010000000100000001000000000000000100000001000000000000000300000000000000
          01 010000000100000000000000

@@ -39,7 +39,7 @@ impl Copy {
 
 fn holding<const N: usize>(bugs: Bugs) -> [Copy; N] {
     copies(bugs).map(|mut copy| {
-        copy.store.set_holding(true);
+        copy.store.rules.is_holding = true;
         copy
     })
 }
@@ -122,8 +122,8 @@ fn a_delta_that_a_comparison_has_overtaken_waits_for_the_end() {
         let added = a.changes_all("SADD", 0).expect("it is a change");
         let removed = a.changes_all("SREM", 0).expect("it is a change");
         b.compares(&ranges[0], &a);
-        b.hears(&[&added]);
-        assert_eq!(b.shows_whole(), 0);
+        let merged = b.try_merge(&added);
+        assert_eq!((b.shows_whole(), merged), (0, Ok(Merged::Held)));
         b.concludes();
         assert_eq!(b.shows_whole(), 1);
         b.hears(&[&removed]);
@@ -175,7 +175,7 @@ fn whatever_happens_batches_are_whole_and_copies_become_equal() {
                 3..=5 => drop(rng.pick(&deltas).map(|delta| copy.hears(&[delta]))),
                 6 => {
                     let mut again = copy.backup().restored(START);
-                    again.store.set_holding(true);
+                    again.store.rules.is_holding = true;
                     assert_eq!(again.store.holds_whole(), copy.store.holds_whole());
                     *copy = again;
                 }
@@ -205,7 +205,7 @@ fn whatever_happens_batches_are_whole_and_copies_become_equal() {
 #[test]
 fn a_copy_that_is_alone_makes_no_deltas_and_is_the_same() {
     let [mut alone, mut told] = [Copy::new(1), Copy::new(1)];
-    alone.store.set_alone(true);
+    alone.store.rules.is_alone = true;
     for words in
         ["SET k v", "SET k w", "INCR n", "SADD s a b", "GET k", "SREM s c", "DEL s n", "FLUSHDB", "SET k x"]
     {
@@ -215,7 +215,7 @@ fn a_copy_that_is_alone_makes_no_deltas_and_is_the_same() {
         told.store.take_delta();
         assert_eq!((alone.store.take_delta(), alone.state()), (None, told.state()), "{words}");
     }
-    alone.store.set_alone(false);
+    alone.store.rules.is_alone = false;
     assert_eq!(alone.does(&["SET k y"]), told.does(&["SET k y"]));
 }
 

@@ -75,8 +75,54 @@ fn what_doesn_t_fit_into_a_note_has_an_entry_until_it_does() {
 /// Or a log that an earlier release wrote would give other dots when it is read again.
 #[test]
 fn with_notes_or_without_a_copy_tells_and_shows_the_same() {
-    let table = "SET K V;SET K N PX 30;SET K N;SET K N KEEPTTL;INCR K;DECRBY K N;APPEND K V;SETBIT K N 1;DEL K;DEL K K;PEXPIRE K 40;PERSIST K;\
-        RENAME K K;COPY K K REPLACE;GETDEL K;MSET K V K N;HSET K F V;HINCRBY K F 2;HDEL K F;SADD K F;SREM K F;ZINCRBY K 1 F;PFADD K F;SUNIONSTORE K K K";
+    twins_agree(
+        "SET K V;SET K N PX 30;SET K N;SET K N KEEPTTL;INCR K;DECRBY K N;APPEND K V;SETBIT K N 1;DEL K;DEL K K;PEXPIRE K 40;PERSIST K;\
+        RENAME K K;COPY K K REPLACE;GETDEL K;MSET K V K N;HSET K F V;HINCRBY K F 2;HDEL K F;SADD K F;SREM K F;ZINCRBY K 1 F;PFADD K F;SUNIONSTORE K K K",
+    );
+}
+
+/// There few counters stay plain for long.
+#[test]
+fn so_it_is_where_nearly_all_is_counting() {
+    let counting =
+        "INCR K;INCR K;DECR K;INCRBY K N;DECRBY K N;INCRBY K 0;INCRBY K 4000000000000000000;".repeat(9);
+    twins_agree(&format!("{counting}INCRBYFLOAT K 0.5;DEL K;DEL K;SET K N;PEXPIRE K 40"));
+}
+
+/// Its note grows with each, until it doesn't fit.
+#[test]
+fn a_counter_of_many_starts_is_the_same_with_notes_or_without() {
+    let mut twins = [1, 1].map(Copy::new);
+    twins[1].store.rules.is_noting = false;
+    let mut others = [2, 4, 5, 7, 8, 10, 11, 13, 14].map(Copy::new);
+    let mut sum = 0;
+    for (index, other) in others.iter_mut().enumerate() {
+        let heard = other.does(&["INCRBY n 3"]);
+        sum += 3 + 1;
+        let [with, without] = twins.each_mut().map(|copy| {
+            copy.hears(&[&heard]);
+            (copy.does(&["INCR n"]), copy.state(), copy.ask("GET n"))
+        });
+        assert_eq!(with, without);
+        assert!(with.2.ends_with(&format!(" {sum}")), "{}", with.2);
+        assert_eq!(twins[0].has_note("n"), index < 7, "{index}");
+    }
+}
+
+/// A total of 35 ends in the byte `0`, so a note leaves that out while the counter reads 0.
+#[test]
+fn a_total_that_ends_in_what_is_read_is_still_a_total() {
+    let [mut a, mut b] = [1, 2].map(Copy::new);
+    let mut deltas = Vec::from([a.does(&["INCRBY n 35"]), b.does(&["DECRBY n 35"])]);
+    a.hears(&[&deltas[1]]);
+    let noted = a.shown.between(DATABASE, 0, u64::MAX).next().expect("it has a note");
+    assert_eq!((noted.value, noted.note[17] & 1), (&b"0"[..], 1));
+    deltas.push(a.does(&["INCR n"]));
+    assert_eq!(a.ask("GET n"), "$1 1");
+    settle(&mut [a, b], deltas);
+}
+
+fn twins_agree(table: &str) {
     for seed in 0..150 {
         let mut rng = Rng::new(seed);
         let mut twins = [1, 2, 3].map(|node| [node, node].map(Copy::new));
@@ -88,8 +134,8 @@ fn with_notes_or_without_a_copy_tells_and_shows_the_same() {
             let range = rng.pick(&ranges).expect("there is one");
             let (_, fetched) = twins[other][0].extract(range, usize::MAX);
             let heard = rng.pick(&told[told.len().saturating_sub(6)..]).cloned();
-            twins[node][0].store.set_noting(rng.chance(9, 10));
-            twins[node][1].store.set_noting(false);
+            twins[node][0].store.rules.is_noting = rng.chance(9, 10);
+            twins[node][1].store.rules.is_noting = false;
             let [with, without] = twins[node].each_mut().map(|copy| {
                 copy.shown.now = START.plus(step * 2);
                 let mut replies = Vec::new();

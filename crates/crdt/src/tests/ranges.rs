@@ -134,7 +134,7 @@ fn a_snapshot_is_the_state_at_its_beginning_whatever_changes_meanwhile() {
         let mut backup = Backup::default();
         while backup.go_on(&mut copy, rng.between(1, 600) as usize) {
             // Keys come to be kept once, and twice again.
-            copy.store.set_noting(rng.chance(2, 3));
+            copy.store.rules.is_noting = rng.chance(2, 3);
             for _ in 0..rng.below(6) {
                 copy.ask(&super::plain::chosen(&mut rng, table));
             }

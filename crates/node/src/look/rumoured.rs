@@ -37,7 +37,7 @@ impl Node {
     pub fn rumoured(&mut self) -> Option<Rumoured> {
         let own = self.view.own.0 as usize;
         let replica = self.replicas.get_mut(own).and_then(Copy::live);
-        let replica = replica.filter(|replica| replica.serves() && !replica.machine.is_preparing())?;
+        let replica = replica.filter(|replica| replica.serves() && !replica.machine.is_concluding())?;
         let (store, notes) = replica.machine.copy()?;
         store.check(notes);
         let (_, told) = store.extract(&Range::WHOLE, usize::MAX, notes);

@@ -15,7 +15,7 @@ use base::database::{Database, EventClasses};
 use base::{Context, DatabaseId, Digest, Entry, NodeId, Origin, Payload, Range, Retirement, UnixMillis};
 use bytes::Bytes;
 use command::Error;
-use crdt::{Copies, Delta, MergeError, Store};
+use crdt::{Copies, Delta, MergeError, Rule, Store};
 use keyspace::{BadChunk, Keyspace};
 use resp::Writer;
 
@@ -26,12 +26,8 @@ const BATCH_BYTES: usize = 1 << 20;
 pub(crate) const PIECE: u8 = 0xff;
 /// All of the piece that says that this copy ever had all that others had. Others begin with the version of `crdt`.
 const FILLED: u8 = 0xff;
-/// And of the one that says that strings get notes.
-const NOTING: u8 = 0xfe;
-/// And that ranges are held.
-const HOLDING: u8 = 0xfd;
-/// And that no deltas are made.
-const ALONE: u8 = 0xfc;
+/// And of those that say that a rule is followed.
+const RULES: [(Rule, u8); 3] = [(Rule::Noting, 0xfe), (Rule::Holding, 0xfd), (Rule::Alone(true), 0xfc)];
 
 /// What the own group's log says about other copies: an operation of kind *word*, drawn in `docs/formats/operations.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,14 +44,10 @@ pub(crate) enum Word {
     Fold(Range),
     /// All copies have seen the same of these starts, and needn't name them any more.
     Retire(Retirement),
-    /// From now on strings are kept once. It is logged because it moves revisions of keys, which later operations compare.
-    Noting,
-    /// From now on ranges are held until their repair is concluded.
-    Holding,
+    /// From now on the data are kept so.
+    Follow(Rule),
     /// No more ranges come: those that are held are taken in if they bring whole batches, and forgotten if not.
     Conclude,
-    /// Whether there is no other copy from now on, and no deltas are made.
-    Alone(bool),
     /// Another copy has changed.
     Delta(Bytes),
     /// What lies in a range elsewhere.
@@ -165,13 +157,8 @@ impl Available {
     }
 
     pub(super) fn begin_snapshot(&mut self) {
-        let marks = [
-            (self.filled, FILLED),
-            (self.store.is_noting(), NOTING),
-            (self.store.is_holding(), HOLDING),
-            (self.store.is_alone(), ALONE),
-        ];
-        self.marks = marks.into_iter().filter_map(|(is_so, mark)| is_so.then_some(mark)).collect();
+        let rules = RULES.into_iter().filter(|(rule, _)| self.store.follows(*rule)).map(|(_, mark)| mark);
+        self.marks = self.filled.then_some(FILLED).into_iter().chain(rules).collect();
         self.store.begin_snapshot();
     }
 
@@ -241,12 +228,10 @@ impl Available {
         };
         // Nothing is written before this is so, and what follows in the log changes data again.
         self.begun = true;
-        match piece {
-            [FILLED] => self.filled = true,
-            [HOLDING] => self.store.set_holding(true),
-            [ALONE] => self.store.set_alone(true),
-            [NOTING] => self.store.set_noting(true),
-            _ => self.store.load(piece).map_err(|bad| bad.0)?,
+        match RULES.into_iter().find(|(_, mark)| piece == [*mark]) {
+            Some((rule, _)) => self.store.follow(rule),
+            None if piece == [FILLED] => self.filled = true,
+            None => self.store.load(piece).map_err(|bad| bad.0)?,
         }
         Ok(())
     }
@@ -275,9 +260,7 @@ impl Available {
                 self.filled = true;
                 return;
             }
-            Word::Noting => return self.store.set_noting(true),
-            Word::Holding => return self.store.set_holding(true),
-            Word::Alone(is_alone) => return self.store.set_alone(is_alone),
+            Word::Follow(rule) => return self.store.follow(rule),
             Word::Conclude => {
                 while !self.conclude(keyspace, now) {}
                 return;
@@ -360,9 +343,9 @@ impl Machine {
         available.conclude(keyspace, self.time.max(batch.time))
     }
 
-    /// Whether an entry is [prepared](Machine::prepare) in part: nobody may see the state.
+    /// Whether the end of a repair is [prepared](Machine::prepare) in part: nobody may see the state.
     #[inline]
-    pub(crate) fn is_preparing(&self) -> bool {
+    pub(crate) fn is_concluding(&self) -> bool {
         self.available.as_ref().is_some_and(|available| available.store.is_concluding())
     }
 
@@ -454,10 +437,10 @@ impl Encode for Word {
                 to.u64(now.0);
             }
             Word::Filled => to.u8(6),
-            Word::Noting => to.u8(10),
-            Word::Holding => to.u8(11),
+            Word::Follow(Rule::Noting) => to.u8(10),
+            Word::Follow(Rule::Holding) => to.u8(11),
             Word::Conclude => to.u8(CONCLUDE),
-            Word::Alone(is_alone) => {
+            Word::Follow(Rule::Alone(is_alone)) => {
                 to.u8(13);
                 to.bool(*is_alone);
             }
@@ -497,10 +480,10 @@ impl Decode for Word {
             7 => Word::Inherit((0..from.u32()?).map(|_| Origin::decode(from)).collect::<Result<_, _>>()?),
             8 => Word::Fold(Range::decode(from)?),
             9 => Word::Retire(Retirement::decode(from)?),
-            10 => Word::Noting,
-            11 => Word::Holding,
+            10 => Word::Follow(Rule::Noting),
+            11 => Word::Follow(Rule::Holding),
             CONCLUDE => Word::Conclude,
-            13 => Word::Alone(from.bool()?),
+            13 => Word::Follow(Rule::Alone(from.bool()?)),
             _ => return Err(DecodeError::Invalid("what a copy says")),
         })
     }
@@ -569,7 +552,7 @@ mod tests {
         write(&mut machine, &Op::Word(&Word::Begin(Origin { node: NodeId(1), start: 7 }).to_bytes()));
         let mut before = loaded(&mut machine);
         assert!(!set(&mut machine, b"a") && !set(&mut before, b"a"));
-        write(&mut machine, &Op::Word(&Word::Noting.to_bytes()));
+        write(&mut machine, &Op::Word(&Word::Follow(Rule::Noting).to_bytes()));
         let mut after = loaded(&mut machine);
         assert!(set(&mut machine, b"b") && set(&mut after, b"b"));
         assert_eq!(after.digest(), machine.digest());
@@ -603,7 +586,7 @@ mod tests {
         let begun = |node| {
             let mut machine = own_group();
             write(&mut machine, &Op::Word(&Word::Begin(Origin { node: NodeId(node), start: 7 }).to_bytes()));
-            write(&mut machine, &Op::Word(&Word::Holding.to_bytes()));
+            write(&mut machine, &Op::Word(&Word::Follow(Rule::Holding).to_bytes()));
             machine
         };
         let (mut other, mut machine) = (begun(1), begun(2));
@@ -621,9 +604,9 @@ mod tests {
         let payload = Payload::Command(batch.finish(UnixMillis(5), 6).into());
         let entry = Entry { index: machine.applied.next(), term: base::Term(1), payload };
         for _ in 0..4 {
-            assert!(!machine.prepare(&entry) && machine.is_preparing() && !machine.can_be_written());
+            assert!(!machine.prepare(&entry) && machine.is_concluding() && !machine.can_be_written());
         }
-        assert!(machine.prepare(&entry) && !machine.is_preparing());
+        assert!(machine.prepare(&entry) && !machine.is_concluding());
         for machine in [&mut machine, &mut at_once] {
             write(machine, &Op::Word(&conclude));
             assert_eq!(machine.copy().map(|(store, _)| store.context()), Some(store.context()));
@@ -666,10 +649,10 @@ mod tests {
             (Word::Begin(Origin { node: NodeId(3), start: 4 }), "01 03000000 0400000000000000"),
             (Word::Clock(UnixMillis(5)), "05 0500000000000000"),
             (Word::Filled, "06"),
-            (Word::Noting, "0a"),
-            (Word::Holding, "0b"),
+            (Word::Follow(Rule::Noting), "0a"),
+            (Word::Follow(Rule::Holding), "0b"),
             (Word::Conclude, "0c"),
-            (Word::Alone(true), "0d 01"),
+            (Word::Follow(Rule::Alone(true)), "0d 01"),
             (
                 Word::Inherit(vec![Origin { node: NodeId(3), start: 4 }]),
                 "07 01000000 03000000 0400000000000000",

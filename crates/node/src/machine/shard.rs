@@ -103,7 +103,7 @@ impl Machine {
     /// much. It waits until they are resolved. And in a node's own group it waits until the start has its name, for a moment: so whoever
     /// loads it knows that what follows in the log was taken.
     pub(crate) fn can_be_written(&self) -> bool {
-        if self.is_preparing() || self.available.as_ref().is_some_and(|available| !available.has_begun()) {
+        if self.is_concluding() || self.available.as_ref().is_some_and(|available| !available.has_begun()) {
             return false;
         }
         let mut bytes = 0;

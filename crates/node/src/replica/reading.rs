@@ -56,7 +56,7 @@ impl Replica {
     /// The shard's time for a read: never beyond the logged ceiling, nor beyond a proposal that is still to be applied,
     /// so that nobody sees a key expired and then alive. `None` if an entry must be applied first, such as one that moves the ceiling on.
     pub(super) fn shard_time(&mut self, hub: &mut Hub) -> Option<UnixMillis> {
-        if self.is_rewinding() || self.machine.is_preparing() {
+        if self.is_rewinding() || self.machine.is_concluding() {
             return None;
         }
         let wall = self.time(hub);

@@ -76,6 +76,18 @@ pub enum Op<'a> {
     Refusal(&'a [u8]),
 }
 
+impl Op<'_> {
+    /// Whether it empties a database.
+    #[inline]
+    pub(crate) fn empties(&self) -> bool {
+        match self {
+            Op::Command(invocation) => invocation.empties(),
+            Op::Transaction(transaction) => transaction.commands.iter().any(Invocation::empties),
+            _ => false,
+        }
+    }
+}
+
 /// A key that a command over several shards reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wanted<'a> {
@@ -191,6 +203,14 @@ pub struct Invocation<'a> {
     pub protocol: Protocol,
     /// The command's words, its name first.
     pub words: Words<'a>,
+}
+
+impl Invocation<'_> {
+    /// Whether it empties its database.
+    #[inline]
+    pub(crate) fn empties(&self) -> bool {
+        matches!(self.spec.name, "flushdb" | "flushall")
+    }
 }
 
 /// Where a request came from, so that it takes effect once.

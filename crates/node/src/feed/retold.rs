@@ -149,10 +149,8 @@ impl<'a> Reteller<'a> {
                 Some(Told::Lines(retell(keyspace, &[(invocation, reply)], &[], (now, anew))))
             }
             (Op::Transaction(transaction), Outcome::Done(outcome)) => {
-                let emptied = |invocation: &&Invocation<'_>| {
-                    changed.contains(&ChangedKey::All)
-                        && matches!(invocation.spec.name, "flushdb" | "flushall")
-                };
+                let emptied =
+                    |invocation: &&Invocation<'_>| changed.contains(&ChangedKey::All) && invocation.empties();
                 match transaction.commands.iter().find(emptied) {
                     Some(invocation) => Some(Told::Emptied(invocation.database)),
                     None => {

@@ -552,3 +552,21 @@ fn who_waits_for_the_disk_waits_no_longer_than_told() {
     assert_eq!(world.take(patient), "*2\r\n:1\r\n:0\r\n");
     assert_eq!(world.call(client, "PING"), "+PONG\r\n");
 }
+
+/// A node that has applied a FLUSHDB too early doesn't vouch for that entry, so the ranges which it gives may show it in part.
+#[test]
+fn what_is_written_at_the_same_moment_is_not_in_the_entry_of_a_flush() {
+    let (mut world, _) = world(1);
+    let clients = [(); 3].map(|()| at(&mut world, 1));
+    let mut entries_of = |middle: &[&str]| {
+        let before = world.overview(1).counters.proposals;
+        for (client, words) in clients.into_iter().zip([&["SET", "a", "1"], middle, &["SET", "b", "1"]]) {
+            world.send(client, &request(words));
+        }
+        world.settle();
+        assert_eq!(clients.map(|client| world.take(client)), ["+OK\r\n"; 3]);
+        world.overview(1).counters.proposals - before
+    };
+    assert_eq!(entries_of(&["SET", "c", "1"]), 1);
+    assert_eq!(entries_of(&["FLUSHDB"]), 3);
+}

@@ -81,6 +81,17 @@ impl Node {
                 replica.step(&mut self.hub, RaftInput::Unreachable { peer });
             }
         }
+        self.hint_lost(node);
+    }
+
+    /// A node seems to be gone, by its link or by gossip: where it leads, an election may begin sooner. It decides nothing.
+    pub(crate) fn hint_lost(&mut self, node: NodeId) {
+        for replica in self.replicas.iter_mut().filter_map(Copy::live) {
+            if replica.raft.leader().is_some_and(|leader| leader.node == node) {
+                replica.raft.hint_leader_lost(self.hub.now);
+                self.hub.dirty.push(replica.group);
+            }
+        }
     }
 
     pub(crate) fn peer_frame(&mut self, from: NodeId, bytes: Bytes) {

@@ -338,8 +338,11 @@ impl Node {
                     self.complain(format!("node {from} {what}"));
                     continue;
                 }
-                // The links say it sooner, where there is one.
-                Effect::Alive(_) | Effect::Dead(_) => continue,
+                Effect::Dead(node) => {
+                    self.hint_lost(node);
+                    continue;
+                }
+                Effect::Alive(_) => continue,
             };
             // What finds no room is asked for again.
             if self.hub.disk.is_full() {

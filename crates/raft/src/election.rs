@@ -26,6 +26,8 @@ pub(crate) struct Election {
     timer_from: Time,
     /// How long it lasts this time.
     patience: Duration,
+    /// When it ends instead, because the leader seems to be gone.
+    hinted_end: Option<Time>,
     /// When the leader was heard last.
     heard_at: Option<Time>,
     /// Until when a promise may bind that was given before the last start.
@@ -57,6 +59,7 @@ impl Election {
             rng: Rng::new(config.seed),
             timer_from: now,
             patience: config.election_timeout,
+            hinted_end: None,
             heard_at: None,
             quiet_until: Time::ZERO,
             votes: BTreeMap::new(),
@@ -75,8 +78,13 @@ impl Election {
         self.patience = Duration::from_nanos(least.saturating_add(more));
     }
 
+    /// The patience is counted anew, whatever was hinted.
+    fn restart(&mut self, now: Time) {
+        (self.timer_from, self.hinted_end) = (now, None);
+    }
+
     fn expires(&self) -> Time {
-        (self.timer_from + self.patience).max(self.quiet_until)
+        self.hinted_end.unwrap_or(self.timer_from + self.patience).max(self.quiet_until)
     }
 }
 
@@ -132,7 +140,7 @@ impl Raft {
         if self.role != Role::Follower || self.leader.is_none() {
             self.become_follower(now, self.term, Some(from));
         }
-        self.election.timer_from = now;
+        self.election.restart(now);
         self.election.heard_at = Some(now);
         true
     }
@@ -155,7 +163,7 @@ impl Raft {
         self.election.by_transfer = false;
         self.election.transfer = None;
         self.election.is_lease_over = false;
-        self.election.timer_from = now;
+        self.election.restart(now);
         self.election.draw_patience(&self.config);
         self.progress.clear();
         self.uncommitted_bytes = 0;
@@ -171,13 +179,15 @@ impl Raft {
         self.start_campaign(now, false);
     }
 
-    /// A hint that the leader is gone: campaigns as early as this replica's promise to the leader allows.
+    /// A hint that the leader is gone: saves the random wait behind this replica's promise to it, unless it is heard again. All followers may get the hint at
+    /// once and would split their votes, so they take turns, a heartbeat apart.
     pub fn hint_leader_lost(&mut self, now: Time) {
-        if self.role == Role::Follower && self.leader.is_some() {
-            // From here on nothing is drawn, but a promise has its full length.
-            self.election.timer_from = self.election.heard_at.unwrap_or(now);
-            self.election.patience = self.config.election_timeout;
-        }
+        let (Role::Follower, Some(leader)) = (self.role, self.leader) else { return };
+        let turn = self.membership.voters.range(..self.config.id).filter(|id| **id != leader).count() as u32;
+        let free = self.election.heard_at.map_or(now, |heard| now.max(heard + self.config.election_timeout));
+        // Others have heard the last beat a little later, and their promises end later.
+        let beat = self.config.heartbeat_interval;
+        self.election.hinted_end.get_or_insert(free + beat / 10 + beat * turn);
     }
 
     fn start_campaign(&mut self, now: Time, by_transfer: bool) {
@@ -274,7 +284,7 @@ impl Raft {
                 self.vote = Some(from);
                 self.disk.is_hard_dirty = true;
             }
-            self.election.timer_from = now;
+            self.election.restart(now);
             let answer = self.tail.answer_to(last);
             self.send_when_durable(from, Body::VoteReply { answer });
         } else {
@@ -409,13 +419,13 @@ impl Raft {
             self.check_leadership(now);
         } else if self.is_sole_voter() && now >= self.election.quiet_until {
             if now >= self.election.expires() {
-                self.election.timer_from = now;
+                self.election.restart(now);
             }
             if self.role == Role::Follower && self.config.elects_itself {
                 self.start_campaign(now, false);
             }
         } else if now >= self.election.expires() {
-            self.election.timer_from = now;
+            self.election.restart(now);
             self.start_campaign(now, false);
         }
     }
@@ -481,7 +491,7 @@ impl Raft {
     /// The leader is known to be well, though its heartbeats are still on their way behind something long: no reason for an election.
     pub fn leader_lives(&mut self, now: Time) {
         if self.leader.is_some() && !self.is_leader() {
-            self.election.timer_from = now;
+            self.election.restart(now);
             self.election.heard_at = Some(now);
         }
     }

@@ -515,3 +515,31 @@ fn what_a_leader_has_promised_outlives_its_leadership() {
     world.step(leader, Some(ask(term.next())));
     assert_eq!(world.raft(leader).term(), term.next(), "now it votes");
 }
+
+#[test]
+fn followers_who_get_a_hint_together_don_t_split_their_votes() {
+    for seed in 0..50 {
+        let mut world = World::new(seed, 5);
+        let leader = world.elect();
+        world.run(ms(200));
+        let (followers, term) = (others(&world, leader), world.raft(leader).term());
+        world.crash(leader);
+        followers.iter().for_each(|id| world.with(*id, |raft, now| raft.hint_leader_lost(now)));
+        world.run(ms(380));
+        let heir = followers.iter().map(|id| world.raft(*id)).find(|raft| raft.is_leader());
+        assert_eq!(heir.map(|raft| raft.term()), Some(term.next()), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_hint_decides_nothing() {
+    let mut world = World::new(12, 3);
+    let leader = world.elect();
+    world.run(ms(200));
+    let followers = others(&world, leader);
+    followers.iter().for_each(|id| world.with(*id, |raft, now| raft.hint_leader_lost(now)));
+    for _ in 0..200 {
+        world.run(ms(5));
+        assert!(followers.iter().all(|id| world.raft(*id).leader() == Some(leader)));
+    }
+}

@@ -416,7 +416,7 @@ fn repaired_by_ranges(seed: u64, behaviour: u32) -> Vec<Finding> {
 #[test]
 fn a_batch_that_comes_by_ranges_shows_whole_or_not_at_all() {
     let _passed = base::marks::expect("a_repair_would_bring_batches_in_part");
-    for seed in 1..=3 {
+    for seed in 1..=5 {
         assert_eq!(repaired_by_ranges(seed, node::meta::CLUSTER_VERSION), [], "seed {seed}");
     }
     let mut before = (1..=3).flat_map(|seed| repaired_by_ranges(seed, 6));

@@ -9,7 +9,7 @@ use crate::element::{Counted, Element, Life};
 use crate::store::Store;
 use crate::wide::Wide;
 use base::database::Expiry;
-use base::database::notes::{Annotated, NOTE_BYTES_MAX};
+use base::database::notes::Annotated;
 use base::{Dot, Origin};
 use smallvec::SmallVec;
 

@@ -660,3 +660,18 @@ fn a_node_whose_directory_was_put_back_says_so_and_catches_up() {
     world.crash(2);
     assert_eq!(world.call(client, &format!("INCR {key}")), ":21\r\n");
 }
+
+/// Without the hint each shard waits for 300 to 600 ms.
+#[test]
+fn a_broken_link_saves_the_random_wait_before_an_election() {
+    let mut world = World::cluster_with(3, Config { shards: 16, ..config() });
+    world.pass(Duration::from_secs(10));
+    let led_by_others = |world: &World| {
+        let groups = world.overview(1).groups;
+        groups.iter().all(|group| group.leader.is_some_and(|leader| leader != NodeId(3)))
+    };
+    assert!(!led_by_others(&world));
+    world.kill(3);
+    world.pass(Duration::from_millis(330));
+    assert!(led_by_others(&world));
+}

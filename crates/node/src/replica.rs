@@ -253,7 +253,10 @@ impl Replica {
     #[inline]
     fn will_write(&mut self, hub: &mut Hub, is_apart: bool) {
         if is_apart {
+            // The room that was granted to this one is taken until its own entry is applied.
+            let growth = std::mem::take(&mut self.room.batch.growth);
             self.propose(hub);
+            self.room.batch.growth += growth;
         }
     }
 

@@ -139,8 +139,16 @@ fn a_node_alone_refuses_what_must_agree_and_goes_on_with_what_needn_t() {
     }
     declare(&nodes);
     let mut clients: Vec<Client> = nodes.iter().map(inside).collect();
+    let mut majority = nodes[0].client();
     network.cut_off(3);
     let cut = Instant::now();
+    let going_on = std::thread::spawn(move || {
+        // So many keys lie in all shards, whoever has led them.
+        for key in (0..200).map(|number| format!("k{number}")) {
+            wait_for("the majority goes on", || (majority.call(&["SET", &key, "v"]) == ok()).then_some(()));
+        }
+        cut.elapsed()
+    });
     let mut consistent = nodes[2].client();
     let is_refused = |reply: &Frame| reply.error().is_some_and(|error| error.starts_with("NOQUORUM"));
     // A write that was sent to a leader just before is known to have failed only at its timeout; a read needn't wait.
@@ -149,9 +157,8 @@ fn a_node_alone_refuses_what_must_agree_and_goes_on_with_what_needn_t() {
     assert!(is_refused(&reply), "{reply:?}");
     assert!(cut.elapsed() < Duration::from_secs(5), "{:?}", cut.elapsed());
     assert_eq!(clients[2].call(&["INCRBY", "count", "1"]), Frame::Integer(1));
-    let mut majority = nodes[0].client();
-    wait_for("the majority goes on", || (majority.call(&["SET", "k", "v"]) == ok()).then_some(()));
-    assert!(cut.elapsed() < Duration::from_secs(8), "{:?}", cut.elapsed());
+    let took = going_on.join().expect("the majority goes on");
+    assert!(took < Duration::from_secs(3), "{took:?}");
     // Another amount than on the other side, or all would look equal before they have met.
     assert_eq!(clients[0].call(&["INCRBY", "count", "10"]), Frame::Integer(10));
     network.heal();

@@ -71,7 +71,7 @@ fn a_healed_split_is_seen_by_all_within_ten_seconds() {
 #[test]
 fn one_slow_node_kills_nobody_and_is_not_killed() {
     for slowness in [300, 1_000, 2_000] {
-        for (nodes, seeds) in [(4, 10), (32, 5)] {
+        for (nodes, seeds) in [(4, 10), (32, 5), (100, 2)] {
             for seed in 0..seeds {
                 let mut world = World::new(seed, nodes);
                 world.network.lost = 10;

@@ -570,3 +570,26 @@ fn what_is_written_at_the_same_moment_is_not_in_the_entry_of_a_flush() {
     assert_eq!(entries_of(&["SET", "c", "1"]), 1);
     assert_eq!(entries_of(&["FLUSHDB"]), 3);
 }
+
+#[test]
+fn what_others_lack_conflicts_and_a_wrong_clock_can_be_seen() {
+    let (mut world, clients) = world(3);
+    world.pass(Duration::from_secs(3));
+    world.isolate(3);
+    world.call(clients[0], "SET k here");
+    world.call(clients[2], "SET k there");
+    world.pass(Duration::from_secs(12));
+    let info = world.call(clients[0], "DATABASE INFO words");
+    // A batch and its element.
+    assert!(
+        info.contains("node=2,alive=1,missing=0,") && info.contains("node=3,alive=0,missing=2,age_ms=120"),
+        "{info}"
+    );
+    assert!(info.contains("conflicts\r\n:0\r\n") && info.contains("clock\r\n$6\r\nagrees"), "{info}");
+    world.heal();
+    world.member(1).clock_ahead_ms = 10 * 365 * 86_400_000;
+    world.pass(Duration::from_secs(5));
+    let info = world.call(clients[0], "DATABASE INFO words");
+    assert!(info.contains("node=3,alive=1,missing=0,") && info.contains("clock_ahead_ms=-3153"), "{info}");
+    assert!(info.contains("conflicts\r\n:1\r\n") && info.contains("clock\r\n$5\r\nwrong"), "{info}");
+}

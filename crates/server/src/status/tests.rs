@@ -1,6 +1,8 @@
 use super::{Report, bytes, duration, ranges, render};
 use base::{GroupId, Index, NodeId, ReplicaId};
-use node::overview::{CopyOverview, GroupOverview, NodeOverview, Overview, OwnCopy};
+use node::overview::{
+    AvailableOverview, CopyOverview, GroupOverview, NodeOverview, Overview, OwnCopy, PeerLag,
+};
 
 /// Three nodes with six shards, as one of them sees them: it knows how far the copies are of what it leads.
 fn seen_by(me: u32) -> Overview {
@@ -115,4 +117,14 @@ fn numbers_are_shown_as_people_say_them() {
         (duration(12), duration(300_000), duration(260_000_000)),
         ("12 ms".into(), "5 min".into(), "3 days".into())
     );
+}
+
+#[test]
+fn what_available_databases_lack_and_fetch_is_shown() {
+    let lag = PeerLag { node: NodeId(3), missing: Some(12), age_ms: Some(7_000), ..PeerLag::default() };
+    let available =
+        AvailableOverview { peers: vec![lag], fetching: Some((250, 1_000, 2)), ..Default::default() };
+    let text = shown(&Overview { available: Some(available), ..seen_by(1) });
+    assert!(text.contains("fetching what this node has missed from 2 nodes, 25% done\n"), "{text}");
+    assert!(text.contains("node 3 lacks 12 changes, the first 7 s old\n"), "{text}");
 }

@@ -7,7 +7,7 @@
 //!
 //! A read can't be told to have happened before a write that was sent behind it and may be done by now, nor before another
 //! read behind it that has been answered: such a read isn't sent again but refused with TRYAGAIN. And once a client has the answer
-//! to a read that was sent again, it gets none to what was sent before that: it may be older.
+//! to a command that was sent again, it gets none to reads that were sent before that: they may be older.
 
 use crate::api::ClientId;
 use crate::hub::{Hub, Verdict, Waiter, Work};
@@ -57,7 +57,7 @@ pub struct Lane {
     not_before: Time,
     /// How often it has begun anew with what is unanswered.
     rewinds: u64,
-    /// For clients whose reads were sent several times: after how many rewinds that was sent whose answer they got last.
+    /// For clients whose commands were sent several times: after how many rewinds that was sent whose answer they got last.
     believed: BTreeMap<ClientId, u64>,
 }
 
@@ -80,7 +80,7 @@ struct Waiting {
     undone: bool,
     /// It was sent again without an answer to the time before.
     resent: bool,
-    /// Something that the same client sent behind it has been done already: a read can't be done any more.
+    /// Something that the same client sent behind it has been answered already: a read can't be done any more, and nothing can go to the lane's end.
     overtaken: bool,
     /// That was a read: what is answered only now may have been seen later than what that one saw.
     outread: bool,
@@ -341,7 +341,9 @@ impl Lane {
             }
             Verdict::Refused(error) if error == LOCKED && self.may_ask_again(hub, at) => {
                 base::mark!("a_gateway_asks_again_for_a_lock");
-                let Some(Waiting { waiter, since, ask, .. }) = self.take(id) else { return };
+                let Some(kept) = self.take(id) else { return };
+                self.note_overtaken(&kept, false);
+                let Waiting { waiter, since, ask, .. } = kept;
                 let work = match ask {
                     Ask::Write { op, .. } => Work::Write(op),
                     Ask::Read { query, .. } => Work::Read(query),
@@ -356,6 +358,7 @@ impl Lane {
             verdict => {
                 if let Some(waiting) = self.take(id) {
                     self.note_overtaken(&waiting, matches!(verdict, Verdict::Done(_)));
+                    self.note_written(&waiting);
                     let (sent_at, from) = (waiting.sent_at.unwrap_or(hub.now), u64::from(from.0));
                     let way = [(sent_at, Kind::Asked, from), (hub.now, Kind::Replied, from)];
                     hub.note_slow(self.group, waiting.waiter, waiting.asked(), &way);
@@ -375,7 +378,7 @@ impl Lane {
             ),
             _ => false,
         };
-        !behind && hub.now.since(asked.since) + LOCK_PAUSE < hub.config.request_timeout
+        !behind && !asked.overtaken && hub.now.since(asked.since) + LOCK_PAUSE < hub.config.request_timeout
     }
 
     /// Puts at the lane's end what a lock has kept, once it has paused.
@@ -397,6 +400,13 @@ impl Lane {
                 earlier.overtaken = true;
                 earlier.outread |= is_done && answered.is_read() && earlier.is_read();
             }
+        }
+    }
+
+    /// A write that was sent several times may have been refused at first, and the reads behind it answered without it: of those only the last attempt counts.
+    fn note_written(&mut self, answered: &Waiting) {
+        if let Waiting { waiter: Waiter::Client(by), ask: Ask::Write { .. }, resent: true, .. } = answered {
+            self.believed.insert(by.client(), self.rewinds);
         }
     }
 

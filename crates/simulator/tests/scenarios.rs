@@ -393,6 +393,14 @@ fn a_start_changes_nothing_under_a_name_that_it_gives_up() {
     assert_eq!(simulator::run::run_world::<Node>(settings).findings, []);
 }
 
+/// Seed 7300349: a pipeline's APPEND met a lock and was asked again after the GET behind it had been answered, which so missed it.
+#[test]
+fn a_write_that_met_a_lock_is_not_done_after_the_read_behind_it() {
+    let parts = Parts { rumours: true, batches: true, ..Parts::default() };
+    let settings = Settings { parts, clients: 2, ..settings(7_300_349) };
+    assert_eq!(simulator::run::run_world::<Node>(settings).findings, []);
+}
+
 /// Again and again a node is away while the others write, and restart so that nobody keeps their deltas. It comes back over slow links, and is soon cut
 /// off. What its clients find.
 fn repaired_by_ranges(seed: u64, behaviour: u32) -> Vec<Finding> {

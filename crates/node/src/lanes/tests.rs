@@ -1,4 +1,4 @@
-use super::{ID_BITS, Lane, PAUSE, REPEAT, WINDOW_BYTES};
+use super::{ID_BITS, LOCK_PAUSE, LOCKED, Lane, PAUSE, REPEAT, WINDOW_BYTES};
 use crate::api::ClientId;
 use crate::api::Config;
 use crate::hub::{Hub, Verdict, Waiter, Work};
@@ -104,6 +104,17 @@ fn pipeline() -> (Hub, Lane) {
     (hub, lane)
 }
 
+/// The same of a write and a read.
+fn write_and_read() -> (Hub, Lane) {
+    let (mut hub, mut lane) = (hub(), Lane::new(GROUP));
+    let client = connect(&mut hub, 1);
+    let writer = Waiter::Client(hub.clients.ticket(client, Some(GROUP)));
+    lane.push(writer, Work::Write(Bytes::from_static(b"SET")), hub.now);
+    read(&mut hub, &mut lane, client);
+    assert_eq!(lane.due(&mut hub, Some(LEADER)).len(), 2);
+    (hub, lane)
+}
+
 fn done(reply: &'static str) -> Verdict {
     Verdict::Done(Bytes::from_static(reply.as_bytes()))
 }
@@ -152,14 +163,36 @@ fn a_slow_leaders_answers_count_though_the_pipeline_was_sent_again_meanwhile() {
 #[test]
 fn an_old_leader_settles_nothing_that_the_new_one_may_have_done() {
     let _marks = ["an_old_leaders_answer_misses_a_write", "an_old_leader_refuses"].map(base::marks::expect);
-    let (mut hub, mut lane) = (hub(), Lane::new(GROUP));
-    let client = connect(&mut hub, 1);
-    let writer = Waiter::Client(hub.clients.ticket(client, Some(GROUP)));
-    lane.push(writer, Work::Write(Bytes::from_static(b"SET")), hub.now);
-    read(&mut hub, &mut lane, client);
-    assert_eq!(lane.due(&mut hub, Some(LEADER)).len(), 2);
+    let (mut hub, mut lane) = write_and_read();
     assert_eq!(lane.due(&mut hub, Some(NodeId(3))).len(), 2);
     lane.answered(&mut hub, LEADER, 2, Verdict::Done(Bytes::from_static(b"$3\r\nold\r\n")));
     lane.answered(&mut hub, LEADER, 1, Verdict::Refused(Bytes::from_static(b"-OOM\r\n")));
     assert_eq!(lane.len(), 2, "the read must see the write, which is not refused for certain");
+}
+
+/// Seed 7300349: a lock kept a write, and the answer to the read behind it came before that refusal. The write was asked again as if nothing were behind
+/// it, and its client heard that it was done, and then the value before it.
+#[test]
+fn what_a_lock_has_kept_is_not_asked_again_behind_what_its_client_sent_later() {
+    let locked = || Verdict::Refused(Bytes::from_static(LOCKED));
+    for (later, asked_again) in [(done("+old\r\n"), 0), (locked(), 1)] {
+        let (mut hub, mut lane) = write_and_read();
+        lane.answered(&mut hub, LEADER, 2, later);
+        lane.answered(&mut hub, LEADER, 1, locked());
+        assert!(heard(&mut hub).starts_with("-TRYAGAIN "));
+        hub.set_now(hub.now + LOCK_PAUSE);
+        assert_eq!(lane.due(&mut hub, Some(LEADER)).len(), asked_again);
+    }
+}
+
+/// The old leader had refused the write and answered the read, and is heard only after the new one has done the write.
+#[test]
+fn a_read_behind_a_write_that_is_done_gets_no_answer_from_before_that() {
+    let (mut hub, mut lane) = write_and_read();
+    let next = NodeId(3);
+    let again = lane.due(&mut hub, Some(next));
+    lane.answered(&mut hub, next, again[0].id, done("+OK\r\n"));
+    lane.answered(&mut hub, LEADER, 2, done("+old\r\n"));
+    lane.answered(&mut hub, next, again[1].id, done("+new\r\n"));
+    assert_eq!(heard(&mut hub), "+OK\r\n+new\r\n");
 }

@@ -195,6 +195,20 @@ impl Store {
             (_, false) => {}
         }
     }
+
+    /// Takes the next dot for an element of `front` and `value`, and tells the other copies that it comes in the place of `before`.
+    #[inline]
+    fn replace_element(&mut self, spot: Spot<'_>, before: Option<Dot>, front: &[u8], value: &[u8]) -> Dot {
+        let own = self.own;
+        let batch = self.batch();
+        let dot = batch.dot(own);
+        batch.tell(|entries| {
+            entries.begin_part((spot.database, spot.key), spot.part, before.as_slice(), 1);
+            entries.element(dot, front, value);
+        });
+        self.forgo(before.as_slice());
+        dot
+    }
 }
 
 /// Where a part stands, its key, its name and its elements.

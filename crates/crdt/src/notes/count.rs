@@ -69,13 +69,7 @@ impl Store {
         );
         let fits = self.note_sum(spot, counter, (dot, &payload), sum);
         if fits {
-            let batch = self.batch();
-            batch.dot(own);
-            batch.tell(|entries| {
-                entries.begin_part((spot.database, spot.key), spot.part, before.as_slice(), 1);
-                entries.element(dot, &payload, &[]);
-            });
-            self.forgo(before.as_slice());
+            self.replace_element(spot, before, &payload, &[]);
             self.show_sum(spot, shown);
         }
         self.front = payload;

@@ -35,13 +35,7 @@ impl Store {
         let mut front = core::mem::take(&mut self.front);
         front.clear();
         Written::put_front(stamp, Life::of_key(until), own, &mut front);
-        let batch = self.batch();
-        let dot = batch.dot(own);
-        batch.tell(|entries| {
-            entries.begin_part((spot.database, spot.key), spot.part, before.as_slice(), 1);
-            entries.element(dot, &front, value);
-        });
-        self.forgo(before.as_slice());
+        let dot = self.replace_element(spot, before, &front, value);
         self.exchange_values(spot, (before, dot), (&front, value, until), shown);
         self.front = front;
         true

@@ -123,8 +123,8 @@ const LEASE_OVER_PAUSE: Case = Case {
         settings.config.bugs.raft.lease_over_pause = true;
         settings.config.link_silence = Some(settings.config.heartbeat_interval * 2);
     },
-    seeds: 40,
-    first: 12,
+    seeds: 200,
+    first: 56,
     parts: NOBODY_ELSE,
 };
 

@@ -10,7 +10,6 @@ use crate::everywhere::is_everywhere;
 use crate::hub::{Verdict, Waiter, Work};
 use crate::journey::{Kind, Name};
 use crate::lanes::Lane;
-use crate::memory::Memory;
 use crate::meta::databases::{are_alike, is_available};
 use crate::modes;
 use crate::node::{Copy, Node};
@@ -549,8 +548,10 @@ impl Node {
                 self.hub.tell(group, waiter, Verdict::Refused(DiskQueue::full_error()));
             } else if matches!(op, Op::Command(invocation) if replica.comes_behind(invocation)) {
                 self.hub.tell(group, waiter, Verdict::Done(Bytes::from_static(NOTHING)));
-            } else if self.hub.memory.is_limited() && !replica.has_room(&mut self.hub, op) {
-                self.hub.tell(group, waiter, Verdict::Refused(Memory::full_error()));
+            } else if self.hub.is_selective()
+                && let Err(refusal) = replica.admit(&mut self.hub, op)
+            {
+                self.hub.tell(group, waiter, Verdict::Refused(refusal));
             } else if replica.holds_up(op) {
                 let mut bytes = Vec::new();
                 encode_op(&mut bytes, op);

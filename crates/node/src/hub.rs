@@ -3,6 +3,7 @@
 
 use crate::api::{ClientId, Config, Effect, Level};
 use crate::clients::{Clients, Ticket};
+use crate::clocks::Clocks;
 use crate::disk::DiskQueue;
 use crate::everywhere::{Outcome as PageOutcome, PageName};
 use crate::feed::Fed;
@@ -150,30 +151,6 @@ pub enum Said {
         /// The answer.
         reply: twophase::Reply,
     },
-}
-
-/// What this node's clock is worth beside those of the other members. A node's own group can't be handed to somebody whose clock is right: it goes
-/// by the others' time, and removes nothing whose time has come unless most clocks are known and agree.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Clocks {
-    /// What is to be added to this node's clock, in milliseconds.
-    pub correction_ms: i64,
-    /// Whether those of most members are known, and this node's is one of those that agree.
-    pub agree: bool,
-    /// Whether there are two, and they differ: nobody can say which is wrong.
-    pub differ: bool,
-}
-
-impl Clocks {
-    /// How this node's clock is, in a word.
-    pub fn word(self) -> &'static str {
-        match self {
-            Self { agree: true, .. } => "agrees",
-            Self { differ: true, .. } => "differs",
-            Self { correction_ms: 0, .. } => "unknown",
-            _ => "wrong",
-        }
-    }
 }
 
 /// The link to another member.
@@ -465,17 +442,6 @@ impl Hub {
     /// The wall clock now.
     pub fn wall(&self) -> UnixMillis {
         self.clock.read(self.now)
-    }
-
-    /// The time by most clocks, as far as they are known.
-    pub fn agreed_wall(&self) -> UnixMillis {
-        UnixMillis(self.wall().0.saturating_add_signed(self.clocks.correction_ms))
-    }
-
-    /// The time for a group whose time has come as far as `least`. A clock that is off moves no group's time on: that
-    /// would hide keys for ever whose time hasn't come.
-    pub fn time_from(&self, least: UnixMillis) -> UnixMillis {
-        if self.clock_off { least } else { self.wall().max(least) }
     }
 
     /// Something a person should know.

@@ -21,6 +21,8 @@ pub mod broadcast;
 mod client_memory;
 /// The connections, and their replies in order.
 pub mod clients;
+/// Whose wall clock is right.
+pub mod clocks;
 /// Databases that end.
 mod closing;
 /// What concerns several shards, and happens on all or on none.

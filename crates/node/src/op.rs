@@ -76,15 +76,21 @@ pub enum Op<'a> {
     Refusal(&'a [u8]),
 }
 
-impl Op<'_> {
+impl<'a> Op<'a> {
+    /// The clients' commands that it carries out, but for those that have waited.
+    #[inline]
+    pub(crate) fn commands(&self) -> &[Invocation<'a>] {
+        match self {
+            Op::Command(invocation) => std::slice::from_ref(invocation),
+            Op::Transaction(transaction) => &transaction.commands,
+            _ => &[],
+        }
+    }
+
     /// Whether it empties a database.
     #[inline]
     pub(crate) fn empties(&self) -> bool {
-        match self {
-            Op::Command(invocation) => invocation.empties(),
-            Op::Transaction(transaction) => transaction.commands.iter().any(Invocation::empties),
-            _ => false,
-        }
+        self.commands().iter().any(Invocation::empties)
     }
 }
 
@@ -210,6 +216,18 @@ impl Invocation<'_> {
     #[inline]
     pub(crate) fn empties(&self) -> bool {
         matches!(self.spec.name, "flushdb" | "flushall")
+    }
+
+    /// Whether it may give a time to live that is counted from when it is carried out.
+    pub(crate) fn counts_from_now(&self) -> bool {
+        let is_unit = |word: &&[u8]| word.eq_ignore_ascii_case(b"EX") || word.eq_ignore_ascii_case(b"PX");
+        match self.spec.name {
+            "setex" | "psetex" | "expire" | "pexpire" | "hexpire" | "hpexpire" => true,
+            "restore" | "restore-asking" => self.words.get(2).is_some_and(|life| *life != b"0"),
+            "set" => self.words.iter().skip(3).any(is_unit),
+            "getex" | "hgetex" | "hsetex" | "msetex" => self.words.iter().skip(2).any(is_unit),
+            _ => false,
+        }
     }
 }
 

@@ -275,9 +275,13 @@ impl Replica {
         }
     }
 
-    /// The time for what is done now.
+    /// The time for what is done now. A clock that is off moves no shard's time on: that would hide keys for ever whose time hasn't come.
     fn time(&self, hub: &Hub) -> UnixMillis {
-        if self.id().is_own() { hub.agreed_wall().max(self.last_time) } else { hub.time_from(self.last_time) }
+        if hub.clock_off && !self.id().is_own() {
+            self.last_time
+        } else {
+            hub.agreed_wall().max(self.last_time)
+        }
     }
 
     /// The time of a node's own group had run ahead, and is set to `now`.

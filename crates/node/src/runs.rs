@@ -121,6 +121,8 @@ struct Run {
     wanted: BTreeMap<KeyOf, What>,
     /// The latest time of any shard that has answered.
     latest: UnixMillis,
+    /// Whether it has run by the time of day, and so may give a time to live.
+    knows_time: bool,
     /// When this try has run first, which scripts are told: keys that are named by the time would be others in every round.
     moment: Option<(UnixMillis, u16)>,
     /// Answers of earlier rounds are of no interest.
@@ -293,6 +295,7 @@ impl Node {
             scratch,
             wanted,
             latest: UnixMillis(0),
+            knows_time: false,
             moment: None,
             round: 0,
             questions: 0,
@@ -351,7 +354,12 @@ impl Node {
     fn compute(&mut self, id: u64) {
         let Some(run) = self.runs.live.get_mut(&id) else { return };
         let Some(mut scratch) = run.scratch.take() else { return };
-        let time = self.hub.time_from(run.latest);
+        // The time of a shard in which nothing expires is that of its last entry, however long ago that was.
+        let is_own =
+            run.plan.requests.iter().any(|request| self.view.own_group_of(request.database).is_some());
+        let wall = if is_own { Some(self.hub.agreed_wall()) } else { self.hub.known_wall() };
+        run.knows_time = wall.is_some();
+        let time = wall.map_or(run.latest, |wall| wall.max(run.latest));
         let moment = (self.hub.agreed_wall(), self.hub.clock.micros(self.hub.now));
         scratch.moment = Some(*run.moment.get_or_insert(moment));
         if self.hub.journeys.is_on() {
@@ -485,6 +493,9 @@ impl Node {
         }
         if let Some(bytes) = shares.values().map(Share::len).find(|bytes| *bytes > WRITE_BYTES_MAX) {
             return self.end_run(id, Err(too_long_for_the_log(bytes)));
+        }
+        if !run.knows_time && shares.values().any(Share::gives_life) {
+            return self.end_run(id, Err(crate::clocks::unknown_time()));
         }
         run.round += 1;
         run.stage = Stage::Committing(replies);

@@ -8,7 +8,6 @@ use crate::blocking::NOTHING;
 use crate::disk::DiskQueue;
 use crate::hub::{Hub, Verdict, Waiter};
 use crate::journey::Kind;
-use crate::memory::Memory;
 use crate::op::{Op, Provenance, decode_op, encode_op};
 use crate::replica::Replica;
 use crate::replica::locks::LOCKED;
@@ -168,7 +167,7 @@ impl Replica {
 
     /// What is answered to a write that isn't done.
     fn refusal_of(&mut self, hub: &mut Hub, op: &[u8]) -> Option<Verdict> {
-        if self.waitlist.is_empty() && !hub.memory.is_limited() {
+        if self.waitlist.is_empty() && !hub.is_selective() {
             return None;
         }
         let op = decode_op(&mut &op[..]).ok()?;
@@ -176,7 +175,7 @@ impl Replica {
             // It waits at its gateway for an offer.
             return Some(Verdict::Done(Bytes::from_static(NOTHING)));
         }
-        (hub.memory.is_limited() && !self.has_room(hub, &op)).then(|| Verdict::Refused(Memory::full_error()))
+        self.admit(hub, &op).err().map(Verdict::Refused)
     }
 
     /// Answers a write of a lane that isn't done. What was sent before gets a place in the log for that: the other copy may reach a leader

@@ -19,7 +19,7 @@ impl Node {
     pub(super) fn may_commit_in_one_phase(&mut self, parts: &Parts) -> bool {
         // Room is taken last, since it isn't given back; and what is evicted for it comes before the parts in the shards' logs.
         self.is_sure_of(parts)
-            && (!self.hub.memory.is_limited() || self.take_room(parts) && self.is_sure_of(parts))
+            && (!self.hub.is_selective() || self.admit_parts(parts) && self.is_sure_of(parts))
     }
 
     fn is_sure_of(&self, parts: &Parts) -> bool {
@@ -32,12 +32,12 @@ impl Node {
             })
     }
 
-    fn take_room(&mut self, parts: &Parts) -> bool {
+    fn admit_parts(&mut self, parts: &Parts) -> bool {
         parts.iter().all(|(group, part)| {
             self.free_memory();
             let replica = self.replicas[group.0 as usize].live();
             let op = decode_op(&mut &part[..]).ok();
-            replica.zip(op).is_some_and(|(replica, op)| replica.has_room(&mut self.hub, &op))
+            replica.zip(op).is_some_and(|(replica, op)| replica.admit(&mut self.hub, &op).is_ok())
         })
     }
 

@@ -153,9 +153,11 @@ impl Replica {
                 hub.said.push_back(Said::Reply { to: request.from, reply });
                 return;
             }
-            if hub.memory.is_limited() && !self.has_room_to_prepare(hub, &prepare.operations) {
+            if hub.is_selective()
+                && let Err(refusal) = self.admit_part(hub, &prepare.operations)
+            {
                 // That it is refused must be in the log, or a second copy of the request could be taken after all.
-                prepare.operations = locking::refusal(&crate::memory::Memory::full_error());
+                prepare.operations = locking::refusal(&refusal);
             }
         }
         let followed = if hub.journeys.is_on() { Errand::asked(&request.body) } else { None };
@@ -169,10 +171,10 @@ impl Replica {
         }
     }
 
-    fn has_room_to_prepare(&mut self, hub: &mut Hub, operations: &[u8]) -> bool {
+    fn admit_part(&mut self, hub: &mut Hub, operations: &[u8]) -> Result<(), Bytes> {
         match locking::decode(operations) {
-            Some((_, transaction)) => self.has_room(hub, &Op::Transaction(transaction)),
-            None => true,
+            Some((_, transaction)) => self.admit(hub, &Op::Transaction(transaction)),
+            None => Ok(()),
         }
     }
 

@@ -1,8 +1,9 @@
-//! What a leader asks of memory before it proposes, and what it has under way there.
+//! What a leader asks of memory and of its clock before it proposes, and what it has under way in memory.
 
 use super::Replica;
+use crate::clocks::unknown_time;
 use crate::hub::Hub;
-use crate::memory::KEY_OVERHEAD_BYTES;
+use crate::memory::{KEY_OVERHEAD_BYTES, Memory};
 use crate::op::{Invocation, Op};
 use crate::waitlist::KeyOf;
 use base::database::Database;
@@ -55,10 +56,30 @@ impl Room {
     }
 }
 
+impl Hub {
+    /// Whether a leader here may refuse what it is asked to [admit](Replica::admit). Mostly it needn't look.
+    #[inline]
+    pub(crate) fn is_selective(&self) -> bool {
+        self.memory.is_limited() || self.clock_off
+    }
+}
+
 impl Replica {
+    /// Takes note that an operation will be proposed, or says with which error it is refused.
+    pub(crate) fn admit(&mut self, hub: &mut Hub, op: &Op<'_>) -> Result<(), Bytes> {
+        // The shard's time stands still. It will leap when it goes on, and a life that was counted from here would be shorter by as much.
+        if hub.clock_off && !self.id().is_own() && op.commands().iter().any(Invocation::counts_from_now) {
+            return Err(unknown_time());
+        }
+        if hub.memory.is_limited() && !self.has_room(hub, op) {
+            return Err(Memory::full_error());
+        }
+        Ok(())
+    }
+
     /// Whether there is room for an operation, of which note is taken if there is. What was offered to a command that
     /// waits only changes its place.
-    pub(crate) fn has_room(&mut self, hub: &mut Hub, op: &Op<'_>) -> bool {
+    fn has_room(&mut self, hub: &mut Hub, op: &Op<'_>) -> bool {
         let takes = |invocation: &Invocation<'_>| invocation.spec.flags.has(Flags::DENYOOM);
         let bytes = match op {
             Op::Command(invocation) if takes(invocation) => bytes_of(invocation),

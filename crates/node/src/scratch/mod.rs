@@ -162,6 +162,11 @@ impl Share {
             effects: effects.map(|effects| Effects::new(self.grows, effects.count, &effects.bytes)),
         }
     }
+
+    /// Whether it says when something expires.
+    pub fn gives_life(&self) -> bool {
+        self.transaction().effects.is_some_and(|effects| effects.mutations().any(|done| done.gives_life()))
+    }
 }
 
 impl Scratch {

@@ -102,6 +102,18 @@ impl Mutation<'_> {
 }
 
 impl<'a> Mutation<'a> {
+    /// Whether it says when something expires.
+    pub fn gives_life(&self) -> bool {
+        matches!(
+            self.act,
+            Act::Put { expires_at: Some(_), .. }
+                | Act::PutString { expiry: Expiry::At(_), .. }
+                | Act::HashSet { expiry: Expiry::At(_), .. }
+                | Act::SetExpiry { at: Some(_) }
+                | Act::HashSetExpiry { at: Some(_), .. }
+        )
+    }
+
     /// The keys that it changes, each with its database; none if it only tells of something.
     pub fn places(&self) -> impl Iterator<Item = (DatabaseId, &'a [u8])> {
         let own =

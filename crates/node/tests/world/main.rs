@@ -12,6 +12,8 @@ mod basics;
 mod batches;
 /// Clients that wait for something to come.
 mod blocking;
+/// Clocks that are wrong.
+mod clocks;
 /// Several nodes.
 mod cluster;
 /// The world.

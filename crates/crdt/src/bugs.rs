@@ -32,6 +32,8 @@ pub struct Bugs {
     pub uneven_ranges_are_taken: bool,
     /// A delta is taken in although a range that was found equal hides a part of it.
     pub overtaken_deltas_are_taken: bool,
+    /// A batch that empties a database is taken in though something that it deletes hasn't come.
+    pub early_batches_are_taken: bool,
     /// Who hears that starts are retired counts them as seen, whatever it has seen of them.
     pub retirements_are_believed: bool,
     /// A start goes on although its number is retired.

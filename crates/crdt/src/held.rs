@@ -5,6 +5,7 @@
 //! See docs/decisions/0027-whole-repairs.md.
 
 use crate::data::Position;
+use crate::early::Early;
 use crate::entries::Item;
 use crate::repair::{self, bounds};
 use crate::show::Copies;
@@ -134,11 +135,13 @@ impl Store {
             let (dots, items) = crate::merge::read(&bytes).expect(CHECKED);
             self.take_batch_in(dots, items, shown);
         }
+        self.take_due(shown);
         true
     }
 
-    /// What was held or found equal counts for nothing: it will be looked at again.
+    /// What was held, deferred or found equal counts for nothing: it will be looked at again.
     pub fn forget_repair(&mut self) {
+        self.early = Early::default();
         if self.rules.is_holding {
             self.held = Held::default();
             self.taken.clear();

@@ -28,6 +28,8 @@ pub mod bugs;
 mod cell;
 /// The elements of one database, and what follows from them.
 mod data;
+/// What empties a database waits for what it deletes.
+mod early;
 /// Elements and what they say.
 mod element;
 /// The language in which copies tell each other of elements.

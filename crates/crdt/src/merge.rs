@@ -27,7 +27,7 @@ pub enum Merged {
     Known,
     /// It was taken in.
     New,
-    /// It waits for [`Store::conclude`].
+    /// It waits for [`Store::conclude`], or for [what it deletes](crate::Rule::Deferring).
     Held,
 }
 
@@ -98,12 +98,29 @@ impl Store {
         base::invariant!("a batch is taken before something is merged", self.batch.is_none());
         let (dots, items) = read(delta)?;
         self.check_time(items.iter().flat_map(new_of), now)?;
+        if self.is_early(dots, &items) && !self.knows(dots, &items) {
+            self.early.keep(delta)?;
+            return Ok(Merged::Held);
+        }
+        let merged = self.take_or_hold(dots, items, delta, shown);
+        self.take_due(shown);
+        Ok(merged)
+    }
+
+    /// Takes in what `delta` says, unless that must wait for the end of a repair.
+    pub(crate) fn take_or_hold(
+        &mut self,
+        dots: Dots,
+        items: Vec<Item<'_>>,
+        delta: &[u8],
+        shown: &mut dyn Copies,
+    ) -> Merged {
         if self.is_overtaken(&items) && !self.knows(dots, &items) {
             base::mark!("a_repair_has_overtaken_a_delta");
             self.held.push(None, delta);
-            return Ok(Merged::Held);
+            return Merged::Held;
         }
-        Ok(self.take_batch_in(dots, items, shown))
+        self.take_batch_in(dots, items, shown)
     }
 
     /// Takes in what a delta says.

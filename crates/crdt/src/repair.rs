@@ -159,6 +159,7 @@ impl Store {
         let touched = self.take_range_in(&fetched, shown);
         self.take(fetched.first, fetched.last, &fetched.seen);
         self.finish(touched, shown);
+        self.take_due(shown);
         Ok(())
     }
 
@@ -202,6 +203,7 @@ impl Store {
         let is_same = self.digest(range, shown) == digest;
         if is_same && let Some((first, last)) = bounds(range) {
             self.take(first, last, seen);
+            self.take_due(shown);
         }
         is_same
     }

@@ -10,6 +10,8 @@ pub enum Rule {
     Noting,
     /// Ranges are held until their repair is [concluded](Store::conclude).
     Holding,
+    /// A batch that empties a database is taken in only when all has been seen that its node had seen.
+    Deferring,
     /// Whether there is no other copy, so that no deltas are made from the next batch on: who comes later fetches ranges. Large batches then end elsewhere.
     Alone(bool),
 }
@@ -19,6 +21,7 @@ pub enum Rule {
 pub(crate) struct Rules {
     pub(crate) is_noting: bool,
     pub(crate) is_holding: bool,
+    pub(crate) is_deferring: bool,
     pub(crate) is_alone: bool,
 }
 
@@ -28,6 +31,7 @@ impl Store {
         match rule {
             Rule::Noting => self.rules.is_noting = true,
             Rule::Holding => self.rules.is_holding = true,
+            Rule::Deferring => self.rules.is_deferring = true,
             Rule::Alone(is_alone) => self.rules.is_alone = is_alone,
         }
     }
@@ -37,6 +41,7 @@ impl Store {
         match rule {
             Rule::Noting => self.rules.is_noting,
             Rule::Holding => self.rules.is_holding,
+            Rule::Deferring => self.rules.is_deferring,
             Rule::Alone(is_alone) => self.rules.is_alone == is_alone,
         }
     }

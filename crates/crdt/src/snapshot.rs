@@ -2,6 +2,7 @@
 //! can be read alone, and pieces in any order.
 
 use crate::data::{Data, Position};
+use crate::early::Early;
 use crate::entries::{Item, Reader, Writer, decoded, origin};
 use crate::held::Held;
 use crate::store::{Emptied, Store};
@@ -17,6 +18,7 @@ const VERSION: u8 = 1;
 const HEAD: u8 = 0;
 const ENTRIES: u8 = 1;
 const HELD: u8 = 2;
+const EARLY: u8 = 3;
 
 /// What a snapshot has still to say.
 #[derive(Clone, Debug)]
@@ -25,6 +27,8 @@ pub(crate) struct Snapshot {
     head: Option<Vec<u8>>,
     /// What waited for the end of a repair.
     held: Held,
+    /// What waited for what it deletes.
+    early: Early,
     /// The first place that the walk hasn't reached; `None` when it is through.
     next: Option<(DatabaseId, Position)>,
     /// Places ahead of the walk that have changed: what stood there is in `kept`, or written.
@@ -74,6 +78,9 @@ impl Snapshot {
         let mut held = alloc::vec![VERSION, HELD];
         if self.held.write_some(&mut held, bytes_max) {
             return Some(held);
+        }
+        if let Some(delta) = self.early.pop() {
+            return Some([&[VERSION, EARLY], &delta[..]].concat());
         }
         let mut entries = core::mem::take(&mut self.kept);
         while entries.len() < bytes_max
@@ -130,6 +137,7 @@ impl Store {
         self.snapshot = Some(Snapshot {
             head: Some(self.head()),
             held: self.held.clone(),
+            early: self.early.clone(),
             next: Some((DatabaseId(0), Position::default())),
             changed: BTreeSet::new(),
             kept: Writer::default(),
@@ -193,6 +201,7 @@ impl Store {
         match byte(rest)? {
             HEAD => self.read_head(rest),
             HELD => self.held.read_some(rest),
+            EARLY => self.early.keep(rest),
             ENTRIES => {
                 let mut reader = Reader::new(rest)?;
                 while let Some(item) = reader.next()? {

@@ -4,6 +4,7 @@ use crate::amount::Unit;
 use crate::batch::{Batch, Delta};
 use crate::cell::{self, Edit};
 use crate::data::{Data, EVERYWHERE, Entry, Position, Spot, put_in_order};
+use crate::early::Early;
 use crate::element::{Element, Elements, Life, Said, Stamp, Until, What, Written};
 use crate::entries::Part;
 use crate::held::Held;
@@ -40,7 +41,9 @@ pub struct Store {
     pub(crate) taken: Taken,
     /// Ranges that wait until they are whole.
     pub(crate) held: Held,
-    /// Databases that were emptied by somebody who had seen more than this copy has.
+    /// Batches that wait for what they delete.
+    pub(crate) early: Early,
+    /// Databases that were emptied by somebody who had seen more than this copy has, before such batches were deferred.
     pub(crate) emptied: Vec<Emptied>,
     pub(crate) databases: BTreeMap<DatabaseId, Data>,
     /// Databases that are gone for good, and what is still told of them with them.
@@ -98,6 +101,7 @@ impl Store {
             context: Context::default(),
             taken: Taken::default(),
             held: Held::default(),
+            early: Early::default(),
             emptied: Vec::new(),
             databases: BTreeMap::new(),
             dropped: BTreeSet::new(),
@@ -131,9 +135,9 @@ impl Store {
         &self.context
     }
 
-    /// Batches that have emptied a database of something that hasn't come here. To be taken in doesn't make them seen.
+    /// Batches that empty a database of something that hasn't come here. That they have come doesn't make them seen.
     pub fn unclaimed(&self) -> impl Iterator<Item = Dots> {
-        self.emptied.iter().map(|emptied| emptied.dots)
+        self.emptied.iter().map(|emptied| emptied.dots).chain(self.early.dots())
     }
 
     /// A database as commands see and change it. `shown` is what they read: what this store has shown there, and nothing else.

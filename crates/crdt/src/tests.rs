@@ -154,10 +154,11 @@ fn run(db: &mut dyn Database, words: &str, seed: u64) -> String {
 }
 
 impl Copy {
-    /// Every third keeps its strings twice, as earlier releases do.
+    /// Every third keeps its strings twice and defers nothing, as earlier releases do.
     fn new(node: u32) -> Self {
         let mut copy = Self::empty(store(Origin { node: NodeId(node), start: u64::from(node) }), START);
         copy.store.rules.is_noting = !node.is_multiple_of(3);
+        copy.store.rules.is_deferring = !node.is_multiple_of(3);
         copy
     }
 
@@ -165,6 +166,7 @@ impl Copy {
         let mut keyspace = Keyspace::new(HASH_KEY);
         keyspace.order_by_hash();
         store.rules.is_noting = true;
+        store.rules.is_deferring = true;
         Self { store, shown: Shown { keyspace, now } }
     }
 

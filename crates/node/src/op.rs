@@ -86,12 +86,6 @@ impl<'a> Op<'a> {
             _ => &[],
         }
     }
-
-    /// Whether it empties a database.
-    #[inline]
-    pub(crate) fn empties(&self) -> bool {
-        self.commands().iter().any(Invocation::empties)
-    }
 }
 
 /// A key that a command over several shards reads.

@@ -11,7 +11,7 @@ use crate::hub::{Hub, Verdict, Waiter, Work};
 use crate::install::{Install, Partial};
 use crate::machine::Machine;
 use crate::machine::available::Word;
-use crate::op::{BatchReader, BatchWriter, Op, Provenance, decode_op, encode_op};
+use crate::op::{BatchReader, BatchWriter, Op, Provenance, encode_op};
 use crate::serve::Served;
 use crate::slowlog::note_slow;
 use crate::transfer::Taking;
@@ -231,37 +231,20 @@ impl Replica {
     /// Takes an operation into the next batch. The caller has checked that this copy serves.
     #[inline]
     pub fn write(&mut self, hub: &mut Hub, waiter: Waiter, op: &Op<'_>) {
-        let is_own = self.id().is_own();
-        let is_apart = is_own && op.empties();
-        self.will_write(hub, is_apart);
         self.batch.push(None, op);
-        self.batch_lasts |= is_own && !fsync::may_be_lost(op);
-        self.wrote(hub, waiter, is_apart);
+        self.batch_lasts |= self.id().is_own() && !fsync::may_be_lost(op);
+        self.wrote(hub, waiter);
     }
 
     /// Takes an encoded operation of a gateway's lane into the next batch.
     pub fn write_encoded(&mut self, hub: &mut Hub, waiter: Waiter, from: Option<Provenance>, op: &[u8]) {
-        let is_apart = self.id().is_own() && decode_op(&mut { op }).is_ok_and(|op| op.empties());
-        self.will_write(hub, is_apart);
         self.batch.push_encoded(from, op);
         self.batch_lasts = true;
-        self.wrote(hub, waiter, is_apart);
-    }
-
-    /// `is_apart`: the operation gets an entry of its own. One that empties an available database does, for its entry may show in part on other
-    /// nodes (decision 27), and what others write at the same moment must not.
-    #[inline]
-    fn will_write(&mut self, hub: &mut Hub, is_apart: bool) {
-        if is_apart {
-            // The room that was granted to this one is taken until its own entry is applied.
-            let growth = std::mem::take(&mut self.room.batch.growth);
-            self.propose(hub);
-            self.room.batch.growth += growth;
-        }
+        self.wrote(hub, waiter);
     }
 
     #[inline]
-    fn wrote(&mut self, hub: &mut Hub, waiter: Waiter, is_apart: bool) {
+    fn wrote(&mut self, hub: &mut Hub, waiter: Waiter) {
         if self.batch_waiters.is_empty() {
             hub.dirty.push(self.group);
         }
@@ -270,7 +253,7 @@ impl Replica {
         if waiter != Waiter::Nobody {
             hub.disk.gathering.take();
         }
-        if is_apart || self.batch.len() >= BATCH_BYTES {
+        if self.batch.len() >= BATCH_BYTES {
             self.propose(hub);
         }
     }

@@ -9,7 +9,7 @@ use crate::hub::Waiter;
 use crate::inheritance::Inheritance;
 use crate::machine::Machine;
 use crate::machine::available::{Available, Said, Word};
-use crate::meta::{HOLDING_VERSION, Meta, NOTES_VERSION};
+use crate::meta::{DEFERRING_VERSION, HOLDING_VERSION, Meta, NOTES_VERSION};
 use crate::node::{Copy, Node};
 use crate::numbering::Numbering;
 use crate::op::Op;
@@ -284,6 +284,7 @@ impl Node {
             (NOTES_VERSION, Rule::Noting),
             (HOLDING_VERSION, Rule::Holding),
             (HOLDING_VERSION, Rule::Alone(self.view.gossipers == [self.hub.me])),
+            (DEFERRING_VERSION, Rule::Deferring),
         ];
         let due = rules.map(|(since, rule)| (version >= since && !store.follows(rule)).then_some(rule));
         if self.spreading.rule_at <= now && due.iter().any(Option::is_some) {

@@ -14,6 +14,12 @@ impl Copy {
         self.store.take_delta()
     }
 
+    /// Empties the database and adds a member to all sets, in one batch.
+    fn begins_anew(&mut self, member: u64) -> Delta {
+        self.clear();
+        self.changes_all("SADD", member).expect("it is a change")
+    }
+
     /// Panics unless all sets have the same members; how many.
     fn shows_whole(&mut self) -> usize {
         let mut has = |key, member| self.ask(&format!("SISMEMBER s{key} {member}")) == ":1";
@@ -40,6 +46,7 @@ impl Copy {
 fn holding<const N: usize>(bugs: Bugs) -> [Copy; N] {
     copies(bugs).map(|mut copy| {
         copy.store.rules.is_holding = true;
+        copy.store.rules.is_deferring = true;
         copy
     })
 }
@@ -132,6 +139,38 @@ fn a_delta_that_a_comparison_has_overtaken_waits_for_the_end() {
     proves(case, |bugs| bugs.overtaken_deltas_are_taken = true);
 }
 
+/// b hears that a has emptied the database, without having all that a had. Its ranges and those of c, who has heard nothing, say that the same was seen.
+#[test]
+fn who_hears_too_early_that_a_database_was_emptied_gives_whole_ranges() {
+    fn case(bugs: Bugs) {
+        let ([mut a, mut b, mut c, mut d], ranges) = (holding(bugs), quarters());
+        let added = a.changes_all("SADD", 0).expect("it is a change");
+        let missed = a.does(&["SET k v"]);
+        b.hears(&[&added, &a.begins_anew(1)]);
+        c.hears(&[&added]);
+        ranges.iter().zip([&b, &b, &c, &c]).for_each(|(range, other)| d.compares(range, other));
+        d.concludes();
+        assert_eq!(d.shows_whole(), 1);
+        b.hears(&[&missed]);
+        assert_equal(&mut [a, b]);
+    }
+    proves(case, |bugs| bugs.early_batches_are_taken = true);
+}
+
+/// Or a copy that lacks much would never be repaired while somebody empties a database again and again.
+#[test]
+fn a_database_that_is_emptied_between_two_ranges_spoils_no_repair() {
+    let ([mut a, mut b], ranges) = (holding(Bugs::default()), quarters());
+    a.changes_all("SADD", 0);
+    for (member, range) in ranges.iter().enumerate() {
+        b.compares(range, &a);
+        assert_eq!(b.try_merge(&a.begins_anew(member as u64)), Ok(Merged::Held));
+    }
+    b.concludes();
+    assert_eq!(b.store.unclaimed().count(), 0);
+    assert_equal(&mut [a, b]);
+}
+
 /// Or three sides that come together would spoil each other's repairs again and again.
 #[test]
 fn a_copy_that_is_being_repaired_gives_whole_ranges() {
@@ -159,8 +198,12 @@ fn what_is_held_is_forgotten_when_the_time_is_set_back() {
 /// Deltas come in any order or never, ranges from anybody at any moment, repairs end at any point, and copies go on from their snapshots.
 #[test]
 fn whatever_happens_batches_are_whole_and_copies_become_equal() {
-    let _passed =
-        ["a_repair_would_bring_batches_in_part", "a_repair_has_overtaken_a_delta"].map(base::marks::expect);
+    let _passed = [
+        "a_repair_would_bring_batches_in_part",
+        "a_repair_has_overtaken_a_delta",
+        "a_deferred_batch_is_taken_in",
+    ]
+    .map(base::marks::expect);
     let (ranges, mut brought) = (quarters(), 0);
     for seed in 0..600 {
         let (mut rng, mut all, mut deltas) = (Rng::new(seed), holding::<3>(Bugs::default()), Vec::new());
@@ -170,6 +213,7 @@ fn whatever_happens_batches_are_whole_and_copies_become_equal() {
             let from = (to + 1 + usize::from(rng.chance(1, 8))) % 3;
             let [copy, other] = all.get_disjoint_mut([to, from]).expect("they are two");
             match rng.below(16) {
+                0 if rng.chance(1, 3) => deltas.push(copy.begins_anew(rng.below(4))),
                 0 => deltas.extend(copy.changes_all("SADD", rng.below(4))),
                 1 | 2 => deltas.extend(copy.changes_all("SREM", rng.below(4))),
                 3..=5 => drop(rng.pick(&deltas).map(|delta| copy.hears(&[delta]))),
@@ -177,6 +221,7 @@ fn whatever_happens_batches_are_whole_and_copies_become_equal() {
                     let mut again = copy.backup().restored(START);
                     again.store.rules.is_holding = true;
                     assert_eq!(again.store.holds_whole(), copy.store.holds_whole());
+                    assert!(again.store.unclaimed().eq(copy.store.unclaimed()));
                     *copy = again;
                 }
                 _ if next[to] == ranges.len() || rng.chance(1, 12) => {
@@ -228,4 +273,13 @@ fn the_bytes_of_what_is_held_never_change() {
     let range = formats::hex(&base::codec::Encode::to_bytes(&range));
     let golden = format!("0102 00 08{range} {:02x}{}", bytes.len(), formats::hex(&bytes));
     assert_eq!(formats::hex(&b.backup().pieces[1]), golden.replace(' ', ""));
+}
+
+#[test]
+fn the_bytes_of_what_is_deferred_never_change() {
+    let [mut a, mut b] = holding(Bugs::default());
+    a.does(&["SADD s m"]);
+    let early = a.begins_anew(0);
+    b.hears(&[&early]);
+    assert_eq!(formats::hex(&b.backup().pieces[1]), format!("0103{}", formats::hex(&early.bytes)));
 }

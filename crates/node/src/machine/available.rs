@@ -27,7 +27,8 @@ pub(crate) const PIECE: u8 = 0xff;
 /// All of the piece that says that this copy ever had all that others had. Others begin with the version of `crdt`.
 const FILLED: u8 = 0xff;
 /// And of those that say that a rule is followed.
-const RULES: [(Rule, u8); 3] = [(Rule::Noting, 0xfe), (Rule::Holding, 0xfd), (Rule::Alone(true), 0xfc)];
+const RULES: [(Rule, u8); 4] =
+    [(Rule::Noting, 0xfe), (Rule::Holding, 0xfd), (Rule::Alone(true), 0xfc), (Rule::Deferring, 0xfb)];
 
 /// What the own group's log says about other copies: an operation of kind *word*, drawn in `docs/formats/operations.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -439,6 +440,7 @@ impl Encode for Word {
             Word::Filled => to.u8(6),
             Word::Follow(Rule::Noting) => to.u8(10),
             Word::Follow(Rule::Holding) => to.u8(11),
+            Word::Follow(Rule::Deferring) => to.u8(14),
             Word::Conclude => to.u8(CONCLUDE),
             Word::Follow(Rule::Alone(is_alone)) => {
                 to.u8(13);
@@ -484,6 +486,7 @@ impl Decode for Word {
             11 => Word::Follow(Rule::Holding),
             CONCLUDE => Word::Conclude,
             13 => Word::Follow(Rule::Alone(from.bool()?)),
+            14 => Word::Follow(Rule::Deferring),
             _ => return Err(DecodeError::Invalid("what a copy says")),
         })
     }
@@ -653,6 +656,7 @@ mod tests {
             (Word::Follow(Rule::Holding), "0b"),
             (Word::Conclude, "0c"),
             (Word::Follow(Rule::Alone(true)), "0d 01"),
+            (Word::Follow(Rule::Deferring), "0e"),
             (
                 Word::Inherit(vec![Origin { node: NodeId(3), start: 4 }]),
                 "07 01000000 03000000 0400000000000000",

@@ -553,22 +553,20 @@ fn who_waits_for_the_disk_waits_no_longer_than_told() {
     assert_eq!(world.call(client, "PING"), "+PONG\r\n");
 }
 
-/// A node that has applied a FLUSHDB too early doesn't vouch for that entry, so the ranges which it gives may show it in part.
+/// Node 3 hears of node 1's FLUSHDB before it has what node 2 wrote. Applied then, it could have shown in part to whoever fetched ranges there.
 #[test]
-fn what_is_written_at_the_same_moment_is_not_in_the_entry_of_a_flush() {
-    let (mut world, _) = world(1);
-    let clients = [(); 3].map(|()| at(&mut world, 1));
-    let mut entries_of = |middle: &[&str]| {
-        let before = world.overview(1).counters.proposals;
-        for (client, words) in clients.into_iter().zip([&["SET", "a", "1"], middle, &["SET", "b", "1"]]) {
-            world.send(client, &request(words));
-        }
-        world.settle();
-        assert_eq!(clients.map(|client| world.take(client)), ["+OK\r\n"; 3]);
-        world.overview(1).counters.proposals - before
-    };
-    assert_eq!(entries_of(&["SET", "c", "1"]), 1);
-    assert_eq!(entries_of(&["FLUSHDB"]), 3);
+fn a_flush_waits_for_what_it_deletes() {
+    let _passed = base::marks::expect("a_deferred_batch_is_taken_in");
+    let (mut world, _) = world(3);
+    let [one, two, three] = [1, 2, 3].map(|node| at(&mut world, node));
+    assert_eq!(world.call(one, "MSET a 1 b 1"), "+OK\r\n");
+    assert_eq!(world.call(one, "WAIT 2 0"), ":2\r\n");
+    world.cut(2, 3);
+    assert_eq!(world.call(two, "SET c 1"), "+OK\r\n");
+    assert_eq!(world.call(two, "WAIT 1 0"), ":1\r\n");
+    assert_eq!(world.call(one, "FLUSHDB"), "+OK\r\n");
+    assert_eq!(world.call(one, "WAIT 2 0"), ":2\r\n");
+    assert_eq!(world.call(three, "DBSIZE"), ":0\r\n");
 }
 
 #[test]

@@ -5,7 +5,6 @@ use crate::hub::{Hub, Peer};
 use crate::machine::WallClock;
 use crate::node::Node;
 use base::{NodeId, UnixMillis};
-use bytes::Bytes;
 
 /// How many beats it takes to judge a clock.
 const CLOCK_SAMPLES: usize = 8;
@@ -15,12 +14,9 @@ const CLOCK_GROSS_MS: u64 = 30_000;
 const CLOCK_JUMP_MS: u64 = 50;
 
 /// What is answered to a write that gives a time to live, where nobody knows from when to count it.
-pub(crate) fn unknown_time() -> Bytes {
-    Bytes::from_static(
-        b"-TRYAGAIN not executed: a time to live can't be counted while the clock of this node, or of the shard's leader, differs from the \
-          others'; retry, and if it lasts, set the clocks\r\n",
-    )
-}
+pub(crate) const UNKNOWN_TIME: &[u8] =
+    b"-TRYAGAIN not executed: a time to live can't be counted while the clock of this node, or of the shard's leader, differs from the \
+      others'; retry, and if it lasts, set the clocks\r\n";
 
 /// What this node's clock is worth beside those of the other members. A node's own group can't be handed to somebody whose clock is right: it goes
 /// by the others' time, and removes nothing whose time has come unless most clocks are known and agree.

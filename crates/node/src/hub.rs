@@ -27,6 +27,8 @@ use storage::{DiskRequest, Op as DiskOp, Token};
 const STANDSTILL: Duration = Duration::from_millis(400);
 /// So long it may take then to hear what has come meanwhile.
 const WAKING: Duration = Duration::from_millis(200);
+/// So long a complaint about one thing isn't repeated.
+pub(crate) const COMPLAIN_AGAIN: Duration = Duration::from_secs(10);
 
 /// A read that is looked at once more: who asks, what, and how often it may still let others go first.
 pub type ReadAgain = (Waiter, Bytes, u8);
@@ -183,6 +185,8 @@ pub struct Peer {
     pub silent_looks: u32,
     /// Whether a second link was asked for since it fell silent.
     pub second_asked: bool,
+    /// When it was last said that it sends what can't be read.
+    pub complained_at: Option<Time>,
     frame: Vec<u8>,
 }
 
@@ -653,6 +657,7 @@ impl Peer {
             reaches: Vec::new(),
             silent_looks: 0,
             second_asked: false,
+            complained_at: None,
             frame: Vec::new(),
         }
     }

@@ -10,6 +10,7 @@
 //! to a command that was sent again, it gets none to reads that were sent before that: they may be older.
 
 use crate::api::ClientId;
+use crate::clocks::UNKNOWN_TIME;
 use crate::hub::{Hub, Verdict, Waiter, Work};
 use crate::journey::{Errand, Kind, Name};
 use crate::machine::gates::GONE_REPLY;
@@ -453,7 +454,7 @@ impl Lane {
             let verdict = match waiting.ask {
                 Ask::Write { .. } if waiting.sent_at.is_some() => Verdict::Unknown,
                 _ if leaderless => Verdict::Refused(no_quorum(self.group)),
-                _ => Verdict::Refused(try_again()),
+                _ => Verdict::Refused(Bytes::from_static(NO_ANSWER)),
             };
             hub.tell(self.group, waiting.waiter, verdict);
         }
@@ -467,10 +468,16 @@ impl Lane {
     }
 }
 
+/// A read, or a write that was never sent, has waited for `request-timeout`.
+const NO_ANSWER: &[u8] = b"-TRYAGAIN not executed: no answer came in time (who has its keys is slow, catches up, or was lost); retry\r\n";
+
 /// Whether a reply that the log keeps says that nothing was done, as [`Op::Refusal`](crate::op::Op::Refusal) does.
 fn is_refusal(reply: &[u8]) -> bool {
     reply.first() == Some(&b'-')
-        && (reply == LOCKED || reply == GONE_REPLY || *reply == Memory::full_error()[..])
+        && (reply == LOCKED
+            || reply == GONE_REPLY
+            || reply == UNKNOWN_TIME
+            || *reply == Memory::full_error()[..])
 }
 
 /// Not executed: nobody leads the group, as far as this node can see.

@@ -1,7 +1,7 @@
 //! The other members: links, beats, and where each of their messages goes.
 
 use crate::api::{Effect, Level, PeerAddress};
-use crate::hub::{Peer, Verdict, Waiter};
+use crate::hub::{COMPLAIN_AGAIN, Peer, Verdict, Waiter};
 use crate::machine::{Machine, State};
 use crate::meta::ENGINES_VERSION;
 use crate::node::{Copy, Node};
@@ -10,7 +10,7 @@ use crate::replica::Replica;
 use crate::transfer::serve_piece;
 use crate::waitlist::WaitToken;
 use crate::wire::{Answer, Beat, Lead, PeerMessage, Request};
-use base::codec::{Decode, Decoder};
+use base::codec::{Decode, DecodeError, Decoder};
 use base::{GroupId, NodeId, ReplicaId};
 use bytes::Bytes;
 use raft::Input as RaftInput;
@@ -95,14 +95,20 @@ impl Node {
         while !decoder.is_empty() {
             match PeerMessage::decode(&mut decoder) {
                 Ok(message) => self.peer_message(from, message),
-                Err(error) => {
-                    self.hub.note(
-                        Level::Warn,
-                        format!("node {from} sent something that can't be read ({error}); the rest of it was dropped"),
-                    );
-                    return;
-                }
+                Err(error) => return self.unreadable(from, error),
             }
+        }
+    }
+
+    fn unreadable(&mut self, from: NodeId, error: DecodeError) {
+        let now = self.hub.now;
+        let Some(peer) = self.hub.peers.get_mut(&from) else { return };
+        if peer.complained_at.is_none_or(|at| now.since(at) >= COMPLAIN_AGAIN) {
+            peer.complained_at = Some(now);
+            let text = format!(
+                "node {from} sent something that can't be read ({error}); the rest of it was dropped"
+            );
+            self.hub.note(Level::Warn, text);
         }
     }
 

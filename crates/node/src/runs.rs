@@ -495,7 +495,7 @@ impl Node {
             return self.end_run(id, Err(too_long_for_the_log(bytes)));
         }
         if !run.knows_time && shares.values().any(Share::gives_life) {
-            return self.end_run(id, Err(crate::clocks::unknown_time()));
+            return self.end_run(id, Err(Bytes::from_static(crate::clocks::UNKNOWN_TIME)));
         }
         run.round += 1;
         run.stage = Stage::Committing(replies);

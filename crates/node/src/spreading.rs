@@ -5,7 +5,7 @@
 use crate::api::{ClientId, Level};
 use crate::clients::Ticket;
 use crate::filling::Filling;
-use crate::hub::Waiter;
+use crate::hub::{COMPLAIN_AGAIN, Waiter};
 use crate::inheritance::Inheritance;
 use crate::machine::Machine;
 use crate::machine::available::{Available, Said, Word};
@@ -29,8 +29,6 @@ use std::collections::VecDeque;
 const MOMENTS_MAX: usize = 4096;
 /// They are so far apart at least.
 const MOMENT: Duration = Duration::from_millis(20);
-/// So long a complaint about one thing isn't repeated.
-const COMPLAIN_AGAIN: Duration = Duration::from_secs(10);
 /// How far the time of the own group may be ahead of most clocks. Up to that it waits for them.
 const REWOUND_MS: u64 = 60_000;
 /// So long after something was refused everything is looked at before it is logged.

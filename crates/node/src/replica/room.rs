@@ -1,7 +1,7 @@
 //! What a leader asks of memory and of its clock before it proposes, and what it has under way in memory.
 
 use super::Replica;
-use crate::clocks::unknown_time;
+use crate::clocks::UNKNOWN_TIME;
 use crate::hub::Hub;
 use crate::memory::{KEY_OVERHEAD_BYTES, Memory};
 use crate::op::{Invocation, Op};
@@ -69,7 +69,7 @@ impl Replica {
     pub(crate) fn admit(&mut self, hub: &mut Hub, op: &Op<'_>) -> Result<(), Bytes> {
         // The shard's time stands still. It will leap when it goes on, and a life that was counted from here would be shorter by as much.
         if hub.clock_off && !self.id().is_own() && op.commands().iter().any(Invocation::counts_from_now) {
-            return Err(unknown_time());
+            return Err(Bytes::from_static(UNKNOWN_TIME));
         }
         if hub.memory.is_limited() && !self.has_room(hub, op) {
             return Err(Memory::full_error());

@@ -557,16 +557,16 @@ fn who_waits_for_the_disk_waits_no_longer_than_told() {
 #[test]
 fn a_flush_waits_for_what_it_deletes() {
     let _passed = base::marks::expect("a_deferred_batch_is_taken_in");
-    let (mut world, _) = world(3);
-    let [one, two, three] = [1, 2, 3].map(|node| at(&mut world, node));
+    let (mut world, clients) = world(3);
+    let [one, two, three] = clients[..] else { unreachable!("there are three") };
     assert_eq!(world.call(one, "MSET a 1 b 1"), "+OK\r\n");
-    assert_eq!(world.call(one, "WAIT 2 0"), ":2\r\n");
+    world.pass(Duration::from_secs(2));
     world.cut(2, 3);
     assert_eq!(world.call(two, "SET c 1"), "+OK\r\n");
-    assert_eq!(world.call(two, "WAIT 1 0"), ":1\r\n");
+    agree(&mut world, &[one], "GET c", "$1\r\n1\r\n");
+    assert_eq!(world.call(three, "EXISTS c"), ":0\r\n");
     assert_eq!(world.call(one, "FLUSHDB"), "+OK\r\n");
-    assert_eq!(world.call(one, "WAIT 2 0"), ":2\r\n");
-    assert_eq!(world.call(three, "DBSIZE"), ":0\r\n");
+    agree(&mut world, &clients, "DBSIZE", ":0\r\n");
 }
 
 #[test]
@@ -590,4 +590,35 @@ fn what_others_lack_conflicts_and_a_wrong_clock_can_be_seen() {
     let info = world.call(clients[0], "DATABASE INFO words");
     assert!(info.contains("node=3,alive=1,missing=0,") && info.contains("clock_ahead_ms=-3153"), "{info}");
     assert!(info.contains("conflicts\r\n:1\r\n") && info.contains("clock\r\n$5\r\nwrong"), "{info}");
+}
+
+/// A node that stands still breaks no link. Without the hint each shard waits for 8 to 16 s.
+#[test]
+fn a_death_that_gossip_finds_saves_the_random_wait_before_an_election() {
+    let election_timeout = Duration::from_secs(8);
+    let mut world = World::cluster_with(3, Config { shards: 16, election_timeout, ..config() });
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "DATABASE CREATE words MODE available"), ":16\r\n");
+    world.pass(Duration::from_secs(30));
+    let led_by_three = |world: &World| {
+        let groups = world.overview(1).groups;
+        groups.iter().filter(|group| group.leader.is_none_or(|leader| leader == NodeId(3))).count()
+    };
+    assert!(led_by_three(&world) >= 4);
+    world.member(3).paused = true;
+    world.pass(Duration::from_millis(8_500));
+    assert_eq!(led_by_three(&world), 0);
+}
+
+#[test]
+fn a_member_that_sends_garbage_is_named_without_filling_the_log() {
+    let (mut world, clients) = world(2);
+    for _ in 0..100 {
+        world.give(1, node::Input::Peer { from: NodeId(2), bytes: vec![0xfe; 20].into() });
+    }
+    world.settle();
+    let notes = world.member(1).notes.iter().filter(|(_, text)| text.contains("node 2 sent something"));
+    assert_eq!(notes.count(), 1);
+    assert_eq!(world.call(clients[1], "INCR n"), ":1\r\n");
+    agree(&mut world, &clients, "GET n", "$1\r\n1\r\n");
 }

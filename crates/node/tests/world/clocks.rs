@@ -183,3 +183,17 @@ fn a_script_at_a_node_that_knows_no_right_time_gives_none() {
         ":1\r\n"
     );
 }
+
+#[test]
+fn a_clock_that_is_beyond_both_halves_goes_by_the_nearer() {
+    let mut world = World::cluster_with(4, node::Config { shards: 4, ..crate::common::config() });
+    for (node, days) in [(2, 1), (3, 2), (4, 5)] {
+        world.member(node).clock_ahead_ms = days * DAY_MS;
+    }
+    world.pass(Duration::from_secs(3));
+    for (node, days) in [(1, 1), (4, 2)] {
+        let client = world.connect(node);
+        let seconds = world.call_words(client, &["EVAL", "return tonumber(redis.call('TIME')[1])", "0"]);
+        assert_eq!(seconds, format!(":{}\r\n", world.wall().plus(days * DAY_MS).0 / 1000), "node {node}");
+    }
+}

@@ -2,6 +2,7 @@
 
 use super::plain::chosen;
 use super::*;
+use crate::entries::{Item, Part};
 use base::Rng;
 use base::database::notes::{NOTED_BYTES_MAX, Noted};
 
@@ -120,6 +121,31 @@ fn a_total_that_ends_in_what_is_read_is_still_a_total() {
     deltas.push(a.does(&["INCR n"]));
     assert_eq!(a.ask("GET n"), "$1 1");
     settle(&mut [a, b], deltas);
+}
+
+/// No command is known to make such changes, but their bytes can be read: an addition that removes another start's, or one that is here and removes itself.
+#[test]
+fn an_odd_addition_comes_to_the_same_with_notes_or_without() {
+    for is_here in [false, true] {
+        let [mut b, mut c] = [2, 4].map(Copy::new);
+        let deltas = [b.does(&["INCRBY n 3"]), c.does(&["INCRBY n 4"])];
+        let [theirs, new] = deltas.each_ref().map(|delta| {
+            let item = crate::merge::read(&delta.bytes).expect("it is a delta").1.pop();
+            let Some(Item::Part { new, .. }) = item else { panic!("it adds to a string") };
+            new
+        });
+        let [with, without] = [true, false].map(|is_noting| {
+            let mut copy = Copy::new(1);
+            copy.store.rules.is_noting = is_noting;
+            let (spot, mut touched) = (copy.store.spot(DATABASE, b"n", Part::Text), Vec::new());
+            let here = if is_here { &new } else { &theirs };
+            copy.store.take_in(spot, &[], here.clone(), &mut touched, &mut copy.shown);
+            copy.store.take_in(spot, &[here[0].dot], new.clone(), &mut touched, &mut copy.shown);
+            copy.store.finish(touched, &mut copy.shown);
+            (copy.state(), copy.visible())
+        });
+        assert_eq!(with, without, "{is_here}");
+    }
 }
 
 fn twins_agree(table: &str) {

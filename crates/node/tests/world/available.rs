@@ -6,7 +6,12 @@ use node::Config;
 
 /// A cluster with an available database, and a client of each node in it.
 pub fn world(nodes: u64) -> (World, Vec<Connection>) {
-    let mut world = World::cluster_with(nodes, Config { shards: 2, ..config() });
+    world_with(nodes, Config { shards: 2, ..config() })
+}
+
+/// The same with these settings.
+pub fn world_with(nodes: u64, config: Config) -> (World, Vec<Connection>) {
+    let mut world = World::cluster_with(nodes, config);
     let first = world.connect(1);
     assert_eq!(world.call(first, "DATABASE CREATE words MODE available"), ":16\r\n");
     let clients = (1..=nodes as u32).map(|node| at(&mut world, node)).collect();
@@ -14,7 +19,7 @@ pub fn world(nodes: u64) -> (World, Vec<Connection>) {
 }
 
 /// A client of this node in the database, once the node has heard of it.
-fn at(world: &mut World, node: u32) -> Connection {
+pub fn at(world: &mut World, node: u32) -> Connection {
     let client = world.connect(node);
     for _ in 0..500 {
         if world.call(client, "SELECT words") == "+OK\r\n" {
@@ -596,9 +601,7 @@ fn what_others_lack_conflicts_and_a_wrong_clock_can_be_seen() {
 #[test]
 fn a_death_that_gossip_finds_saves_the_random_wait_before_an_election() {
     let election_timeout = Duration::from_secs(8);
-    let mut world = World::cluster_with(3, Config { shards: 16, election_timeout, ..config() });
-    let client = world.connect(1);
-    assert_eq!(world.call(client, "DATABASE CREATE words MODE available"), ":16\r\n");
+    let (mut world, _) = world_with(3, Config { shards: 16, election_timeout, ..config() });
     world.pass(Duration::from_secs(30));
     let led_by_three = |world: &World| {
         let groups = world.overview(1).groups;

@@ -1,10 +1,10 @@
 //! What seeds of the simulator have found, each told as the shortest story that shows it: a seed's world changes with every change of the
 //! nodes, and these don't.
 
-use crate::available::{agree, world};
-use crate::common::{World, request};
+use crate::available::{agree, at, world, world_with};
+use crate::common::{Connection, World, config, request};
 use base::{Duration, NodeId};
-use node::Input;
+use node::{Config, Input};
 
 /// Seed 101536. A read waited at the end of the log because somebody else had written through its gateway. Once that write was applied, the
 /// next read of the same client had nothing to wait for, and saw less than the one before it.
@@ -66,11 +66,9 @@ fn a_node_that_stood_still_hears_what_has_come_before_it_judges() {
     assert!(!notes.contains("clock"), "{notes}");
 }
 
-/// Seeds 101232 and 102050. A node emptied a database, and was lost with a change that it had never told. So that flush never counted as seen,
-/// nor did any later one that deleted what had come with it; and all asked for the same news again and again.
-#[test]
-fn a_flush_counts_as_heard_though_something_that_it_deleted_is_lost() {
-    let (mut world, clients) = world(3);
+/// Node 3 empties the database, and dies with an earlier change that it has never told. The clients of the other two.
+fn flushed_by_who_is_lost(behaviour: u32) -> (World, Vec<Connection>) {
+    let (mut world, mut clients) = world_with(3, Config { shards: 2, behaviour, ..config() });
     world.pass(Duration::from_secs(1));
     world.isolate(3);
     assert_eq!(world.call(clients[2], "SET untold 1"), "+OK\r\n");
@@ -81,10 +79,36 @@ fn a_flush_counts_as_heard_though_something_that_it_deleted_is_lost() {
     assert!(said.ends_with("*2\r\n+OK\r\n+OK\r\n"), "{said}");
     world.pass(Duration::from_millis(15));
     world.crash(3);
-    agree(&mut world, &clients[..2], "EXISTS told", ":1\r\n");
+    clients.pop();
+    (world, clients)
+}
+
+/// Seeds 101232 and 102050, before flushes were deferred. That flush never counted as seen, nor did any later one that deleted what had come with it; and
+/// all asked for the same news again and again.
+#[test]
+fn a_flush_counts_as_heard_though_something_that_it_deleted_is_lost() {
+    let (mut world, clients) = flushed_by_who_is_lost(7);
+    agree(&mut world, &clients, "EXISTS told", ":1\r\n");
     assert_eq!(world.call(clients[0], "FLUSHDB"), "+OK\r\n");
-    agree(&mut world, &clients[..2], "DBSIZE", ":0\r\n");
+    agree(&mut world, &clients, "DBSIZE", ":0\r\n");
     assert_eq!(world.call(clients[0], "WAIT 1 3000"), ":1\r\n");
+}
+
+/// The same now: it is as if the others hadn't heard of that flush, until its node is back.
+#[test]
+fn a_deferred_flush_holds_up_no_later_one() {
+    let _passed = base::marks::expect("a_deferred_batch_is_taken_in");
+    let (mut world, mut clients) = flushed_by_who_is_lost(node::meta::CLUSTER_VERSION);
+    assert_eq!(world.call(clients[0], "SET later 1"), "+OK\r\n");
+    world.pass(Duration::from_secs(3));
+    agree(&mut world, &clients, "KEYS *", "*1\r\n$5\r\nlater\r\n");
+    assert_eq!(world.call(clients[0], "FLUSHDB"), "+OK\r\n");
+    agree(&mut world, &clients, "DBSIZE", ":0\r\n");
+    assert_eq!(world.call(clients[0], "WAIT 1 3000"), ":1\r\n");
+    world.restart(3);
+    world.until_ready();
+    clients.push(at(&mut world, 3));
+    agree(&mut world, &clients, "KEYS *", "*1\r\n$4\r\ntold\r\n");
 }
 
 /// Seed 101840. A late request to join from the same address took the place of a node that had just been welcomed, which then waited for ever.

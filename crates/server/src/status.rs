@@ -106,6 +106,7 @@ struct Lag {
     node: u32,
     missing: Option<u64>,
     age_ms: Option<u64>,
+    heard_ms: Option<u64>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -209,7 +210,12 @@ fn available(report: &Report) -> String {
     for lag in available.copies.iter().filter(|lag| lag.missing.is_some_and(|missing| missing > 0)) {
         let age = lag.age_ms.map(|age| format!(", the first {} old", duration(age))).unwrap_or_default();
         let missing = lag.missing.unwrap_or_default();
-        let _ = writeln!(text, "Available databases: node {} lacks {missing} changes{age}", lag.node);
+        // Nodes compare themselves with one other a second, so it may have had them for a while.
+        let heard = lag
+            .heard_ms
+            .map(|heard| format!(", by what it said {} ago", duration(heard)))
+            .unwrap_or_default();
+        let _ = writeln!(text, "Available databases: node {} lacks {missing} changes{age}{heard}", lag.node);
     }
     if !text.is_empty() {
         text.push('\n');

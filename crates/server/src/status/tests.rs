@@ -121,10 +121,16 @@ fn numbers_are_shown_as_people_say_them() {
 
 #[test]
 fn what_available_databases_lack_and_fetch_is_shown() {
-    let lag = PeerLag { node: NodeId(3), missing: Some(12), age_ms: Some(7_000), ..PeerLag::default() };
+    let lag = PeerLag {
+        node: NodeId(3),
+        missing: Some(12),
+        age_ms: Some(7_000),
+        heard_ms: Some(5_000),
+        ..PeerLag::default()
+    };
     let available =
         AvailableOverview { peers: vec![lag], fetching: Some((250, 1_000, 2)), ..Default::default() };
     let text = shown(&Overview { available: Some(available), ..seen_by(1) });
     assert!(text.contains("fetching what this node has missed from 2 nodes, 25% done\n"), "{text}");
-    assert!(text.contains("node 3 lacks 12 changes, the first 7 s old\n"), "{text}");
+    assert!(text.contains("node 3 lacks 12 changes, the first 7 s old, by what it said 5 s ago\n"), "{text}");
 }

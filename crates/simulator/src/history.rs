@@ -376,6 +376,8 @@ pub struct Rumours {
     pub losses: Vec<Loss>,
     /// Whether somebody has asked for no more than a sync every second.
     pub every_second: bool,
+    /// Until when the disks of hosts hang.
+    pub hung_until: BTreeMap<usize, u64>,
 }
 
 /// What was acknowledged on one host, and may be gone.

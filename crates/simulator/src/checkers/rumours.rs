@@ -110,7 +110,7 @@ mod tests {
         let losses =
             losses.iter().map(|(host, until)| Loss { host: *host, from: 3, until: *until }).collect();
         let deeds = deeds.iter().map(deed).collect();
-        let rumours = Rumours { deeds, heard: vec![heard], losses, every_second: false };
+        let rumours = Rumours { deeds, heard: vec![heard], losses, ..Rumours::default() };
         check(&History { rumours, ..History::default() }).len()
     }
 

@@ -48,9 +48,10 @@ enum What {
 type Answer = Result<bool, String>;
 
 /// Whether an available database may refuse a change with these words: its node has just started, or its disk is full. That others can't
-/// be reached is no excuse.
-fn is_excuse(error: &str) -> bool {
+/// be reached is no excuse. That it doesn't know is one only while its own disk hangs: after a pause, that can outlast a client's wait (seed 8001320).
+fn is_excuse(error: &str, disk_hangs: bool) -> bool {
     ["LOADING", "TRYAGAIN"].iter().any(|word| error.starts_with(word))
+        || (disk_hangs && error.starts_with("UNKNOWN"))
 }
 
 /// In which database a worker is.
@@ -198,7 +199,7 @@ impl Trade for Rumours {
         first.counts.is_some() && first.members.is_some() && heard.iter().all(|other| other == first)
     }
 
-    fn answered(&mut self, command: usize, frame: Frame, _: u64, history: &mut History) -> Answer {
+    fn answered(&mut self, command: usize, frame: Frame, now: u64, history: &mut History) -> Answer {
         let (worker, what) = self.steps[command];
         let is_error = matches!(frame, Frame::Error(_));
         match what {
@@ -224,8 +225,9 @@ impl Trade for Rumours {
                 Ok(!is_error)
             }
             What::Deed(number) => {
-                let action = history.rumours.deeds[number].action;
-                if let Some(error) = frame.error().filter(|error| !is_excuse(error)) {
+                let Deed { action, host, .. } = history.rumours.deeds[number];
+                let disk_hangs = history.rumours.hung_until.get(&host).is_some_and(|until| now < *until);
+                if let Some(error) = frame.error().filter(|error| !is_excuse(error, disk_hangs)) {
                     return Err(format!("an available database doesn't take {action:?}: {error}"));
                 }
                 let outcome = speech::outcome_of(frame);
@@ -269,4 +271,16 @@ impl Trade for Rumours {
     }
 
     fn said_in_vain(&mut self, _: Frame, _: &mut History) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_excuse;
+
+    #[test]
+    fn a_disk_that_hangs_excuses_not_knowing_and_nothing_else() {
+        assert!(is_excuse("UNKNOWN the command may have been executed", true));
+        assert!(!is_excuse("UNKNOWN the command may have been executed", false));
+        assert!(!is_excuse("NOQUORUM not executed", true));
+    }
 }

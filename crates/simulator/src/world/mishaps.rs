@@ -122,6 +122,7 @@ impl<P: Program> World<P> {
     /// The disk does nothing until `until`.
     pub(crate) fn hang_disk(&mut self, host: usize, until: u64) {
         self.hosts[host].disk.hung_until = until;
+        self.workload.history.rumours.hung_until.insert(host, until);
     }
 
     /// The disk has room for `more` bytes only, or for any number again.

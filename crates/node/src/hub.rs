@@ -28,7 +28,16 @@ const STANDSTILL: Duration = Duration::from_millis(400);
 /// So long it may take then to hear what has come meanwhile.
 const WAKING: Duration = Duration::from_millis(200);
 /// So long a complaint about one thing isn't repeated.
-pub(crate) const COMPLAIN_AGAIN: Duration = Duration::from_secs(10);
+const COMPLAIN_AGAIN: Duration = Duration::from_secs(10);
+
+/// Whether to complain now of something of which it was `last` done then; takes note if so.
+pub(crate) fn may_complain(last: &mut Option<Time>, now: Time) -> bool {
+    let is_due = last.is_none_or(|at| now.since(at) >= COMPLAIN_AGAIN);
+    if is_due {
+        *last = Some(now);
+    }
+    is_due
+}
 
 /// A read that is looked at once more: who asks, what, and how often it may still let others go first.
 pub type ReadAgain = (Waiter, Bytes, u8);

@@ -1,7 +1,7 @@
 //! The other members: links, beats, and where each of their messages goes.
 
 use crate::api::{Effect, Level, PeerAddress};
-use crate::hub::{COMPLAIN_AGAIN, Peer, Verdict, Waiter};
+use crate::hub::{Peer, Verdict, Waiter, may_complain};
 use crate::machine::{Machine, State};
 use crate::meta::ENGINES_VERSION;
 use crate::node::{Copy, Node};
@@ -103,8 +103,7 @@ impl Node {
     fn unreadable(&mut self, from: NodeId, error: DecodeError) {
         let now = self.hub.now;
         let Some(peer) = self.hub.peers.get_mut(&from) else { return };
-        if peer.complained_at.is_none_or(|at| now.since(at) >= COMPLAIN_AGAIN) {
-            peer.complained_at = Some(now);
+        if may_complain(&mut peer.complained_at, now) {
             let text = format!(
                 "node {from} sent something that can't be read ({error}); the rest of it was dropped"
             );

@@ -5,7 +5,7 @@
 use crate::api::{ClientId, Level};
 use crate::clients::Ticket;
 use crate::filling::Filling;
-use crate::hub::{COMPLAIN_AGAIN, Waiter};
+use crate::hub::{Waiter, may_complain};
 use crate::inheritance::Inheritance;
 use crate::machine::Machine;
 use crate::machine::available::{Available, Said, Word};
@@ -397,9 +397,7 @@ impl Node {
     }
 
     fn complain(&mut self, why: String) {
-        let now = self.hub.now;
-        if self.spreading.complained_at.is_none_or(|at| now.since(at) >= COMPLAIN_AGAIN) {
-            self.spreading.complained_at = Some(now);
+        if may_complain(&mut self.spreading.complained_at, self.hub.now) {
             self.hub.note(Level::Warn, format!("available databases: {why}"));
         }
     }

@@ -81,20 +81,15 @@ impl Replica {
     /// waits only changes its place.
     fn has_room(&mut self, hub: &mut Hub, op: &Op<'_>) -> bool {
         let takes = |invocation: &Invocation<'_>| invocation.spec.flags.has(Flags::DENYOOM);
-        let bytes = match op {
-            Op::Command(invocation) if takes(invocation) => bytes_of(invocation),
-            Op::Transaction(transaction)
-                if transaction.commands.iter().any(takes)
-                    || transaction.effects.is_some_and(|effects| effects.grows) =>
-            {
-                let effects = transaction.effects.map_or(0, |effects| effects.len() as u64);
-                transaction.commands.iter().map(bytes_of).sum::<u64>() + effects
-            }
-            _ => return true,
-        };
+        let effects = if let Op::Transaction(transaction) = op { transaction.effects } else { None };
+        if !op.commands().iter().any(takes) && !effects.is_some_and(|effects| effects.grows) {
+            return true;
+        }
         if hub.memory.is_full() {
             return false;
         }
+        let bytes = op.commands().iter().map(bytes_of).sum::<u64>()
+            + effects.map_or(0, |effects| effects.len() as u64);
         self.room.batch.growth += bytes;
         hub.memory.growing += bytes;
         true

@@ -214,10 +214,10 @@ impl<P: Program> World<P> {
     /// Everything that is wrong with hosts is put right.
     pub(super) fn heal_hosts(&mut self) {
         for host in 0..self.hosts.len() {
+            self.hang_disk(host, 0);
             self.repair_disk(host);
             let this = &mut self.hosts[host];
             this.disk.slowness = 1;
-            this.disk.hung_until = 0;
             this.clock.wall_error_ms = this.clock.wall_error_ms.clamp(-50, 50);
             if this.is_paused() {
                 self.resume(host);

@@ -102,6 +102,9 @@ pub struct Node {
     /// Whether it has reached its memory limit.
     #[serde(default)]
     pub memory_full: bool,
+    /// The smoothed round-trip time from the reporting node, if it is known and the link is up.
+    #[serde(default)]
+    pub rtt_us: Option<u64>,
 }
 
 /// One Raft group.
@@ -350,6 +353,7 @@ impl Node {
             clock_ahead_ms: node.clock_ahead_ms,
             disk_full: node.health.disk_full,
             memory_full: node.health.memory_full(),
+            rtt_us: node.rtt_us,
         }
     }
 }

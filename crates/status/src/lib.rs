@@ -13,6 +13,7 @@
 
 pub mod cluster;
 pub mod format;
+pub mod gather;
 pub mod info;
 pub mod json;
 pub mod model;

@@ -88,6 +88,8 @@ pub struct NodeStatus {
     pub replicas: usize,
     /// How far its wall clock is ahead of this node's, in milliseconds, if known.
     pub clock_ahead_ms: Option<i64>,
+    /// The smoothed round-trip time to it, if it is known and the link is up.
+    pub rtt_us: Option<u64>,
     /// Its capacity.
     pub health: Health,
 }

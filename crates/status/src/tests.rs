@@ -27,6 +27,7 @@ fn node(id: u32, connected: bool, leads: usize) -> NodeStatus {
         leads,
         replicas: 3,
         clock_ahead_ms: (id != 1).then_some(-2),
+        rtt_us: (id != 1 && connected).then_some(250),
         health: Default::default(),
     }
 }
@@ -329,7 +330,7 @@ fn status_json_is_stable() {
         \"copies_held\":1,\"copies_voting\":1,\"acknowledged_on_disks\":1,\
         \"nodes\":[{\"id\":1,\"host\":1,\"me\":true,\"client\":\"10.0.0.1:6379\",\"peer\":\"10.0.0.1:16379\",\
         \"http\":\"10.0.0.1:8379\",\"linked\":true,\"silent_ms\":0,\"leads\":1,\"copies\":3,\"clock_ahead_ms\":null,\
-        \"disk_full\":false,\"memory_full\":false}],\
+        \"disk_full\":false,\"memory_full\":false,\"rtt_us\":null}],\
         \"groups\":[{\"group\":0,\"name\":\"meta\",\"slots\":[],\"leader\":2,\"term\":2,\"copies\":[\
         {\"node\":1,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null},\
         {\"node\":2,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null},\

@@ -208,6 +208,7 @@ impl<'a> Inspector<'a> {
                     replicas: meta.replicas_on(id).count(),
                     health: self.raft.health_of(self.env, id),
                     clock_ahead_ms: if me { Some(0) } else { peer.and_then(|peer| peer.clock_ahead_ms()) },
+                    rtt_us: None,
                 }
             })
             .collect()

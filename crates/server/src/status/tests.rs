@@ -12,6 +12,7 @@ fn seen_by(me: u32) -> Status {
         leads: 2,
         replicas: 7,
         clock_ahead_ms: (id != me).then_some(-3),
+        rtt_us: None,
         addresses: node::api::Addresses { client: format!("10.0.0.{id}:6379"), ..Default::default() },
         ..Default::default()
     });

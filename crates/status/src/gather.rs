@@ -1,0 +1,195 @@
+//! The replies of `SIHAI GATHER`: what every node reports on one topic, as JSON. The console deserializes
+//! them.
+//!
+//! Names are stable, as in [`crate::json`]: fields are added, never renamed.
+
+use serde::{Deserialize, Serialize};
+
+/// The time between two samples. Samples end at multiples of it on the wall clock, so that those of different
+/// nodes line up.
+pub const SAMPLE_INTERVAL_MS: u64 = 5_000;
+/// How many samples a node keeps: one hour.
+pub const SAMPLES_MAX: usize = 720;
+/// The number of equal slot ranges for which traffic is counted.
+pub const SLOT_RANGES: usize = 64;
+
+/// The reports of all nodes on one topic.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Gathered<T> {
+    /// The node that gathered them.
+    pub node: u32,
+    /// The reports, by node id. A node that gave none is missing.
+    pub reports: Vec<NodeReport<T>>,
+}
+
+/// One node's report.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NodeReport<T> {
+    /// The reporting node.
+    pub node: u32,
+    /// 0 if the node has just replied. Otherwise this is the age of its last report (topic `STATUS` only).
+    pub age_ms: u64,
+    /// The report.
+    pub report: T,
+}
+
+/// Topic `HISTORY`: a node's recent past, oldest first.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct History {
+    /// Measurements at regular intervals.
+    pub samples: Vec<Sample>,
+    /// Notable changes.
+    pub events: Vec<Event>,
+}
+
+/// A latency distribution: for each non-empty bucket, its upper bound in microseconds (a power of two) and
+/// its count. The lower bound is half the upper one.
+pub type Buckets = Vec<(u64, u64)>;
+
+/// What a node measured during one interval.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sample {
+    /// The end of the interval, in Unix milliseconds.
+    pub at_ms: u64,
+    /// Commands of this node's clients.
+    pub commands: u64,
+    /// Error replies.
+    pub errors: u64,
+    /// Command latency, without blocking and administrative commands.
+    pub latency: Buckets,
+    /// The latency of WAL writes with their fsync.
+    pub fsync: Buckets,
+    /// Elections won.
+    pub elections: u64,
+    /// Resident memory of the process.
+    pub memory_bytes: u64,
+    /// The size of the WAL.
+    pub log_bytes: u64,
+    /// Free space on the data directory's file system.
+    pub disk_free_bytes: u64,
+    /// Key accesses of this node's clients, for each of the [`SLOT_RANGES`]; empty if there were none.
+    pub slots: Vec<u64>,
+}
+
+/// A notable change, as one node saw it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// When it happened, in Unix milliseconds.
+    pub at_ms: u64,
+    /// What happened.
+    #[serde(flatten)]
+    pub kind: EventKind,
+}
+
+/// The kinds of events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum EventKind {
+    /// The reporting node has started.
+    Started,
+    /// It has become the leader of a group.
+    Elected {
+        /// The group; 0 is the meta group.
+        group: u32,
+        /// The new term.
+        term: u64,
+    },
+    /// A node has become a member.
+    Joined {
+        /// The new member.
+        member: u32,
+    },
+    /// A member was removed.
+    Removed {
+        /// The former member.
+        member: u32,
+    },
+    /// It has lost contact with a peer.
+    LinkDown {
+        /// The peer.
+        peer: u32,
+    },
+    /// It has regained contact with a peer.
+    LinkUp {
+        /// The peer.
+        peer: u32,
+    },
+    /// Its replica of a group was filled or repaired from another node's snapshot.
+    SnapshotInstalled {
+        /// The group.
+        group: u32,
+    },
+    /// Anti-entropy has repaired its available databases.
+    Repaired,
+    /// A shard that it leads has begun to recover a transaction whose coordinator was silent.
+    TransactionRecovery {
+        /// The shard.
+        group: u32,
+    },
+    /// A kind that a later release has added.
+    #[serde(other)]
+    Unknown,
+}
+
+/// Topic `TRANSACTIONS`: one cross-shard transaction in flight, as one node sees it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Transaction {
+    /// Its id, the same on all nodes.
+    pub id: String,
+    /// The node that coordinates it.
+    pub coordinator: u32,
+    /// All its shards.
+    pub shards: Vec<u32>,
+    /// `None` if the reporting node is its coordinator. Otherwise a shard that the node leads, in which it is
+    /// prepared and holds its locks.
+    pub prepared_in: Option<u32>,
+    /// How long it has been in that state, if known.
+    pub age_ms: Option<u64>,
+}
+
+/// Topic `SLOWLOG`: one entry of a node's slow log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SlowCommand {
+    /// When it ended, in Unix seconds.
+    pub at_s: u64,
+    /// Its duration.
+    pub took_us: u64,
+    /// Its arguments, truncated as in SLOWLOG. Bytes that aren't UTF-8 are escaped as `\xNN`.
+    pub args: Vec<String>,
+    /// The client's address.
+    pub address: String,
+    /// The client's name.
+    pub name: String,
+}
+
+/// Topic `CLIENTS`: a node's clients.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Clients {
+    /// How many are connected.
+    pub count: u64,
+    /// The most recently active ones.
+    pub clients: Vec<Client>,
+}
+
+/// One client connection.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Client {
+    /// Its id on its node.
+    pub id: u64,
+    /// Its address.
+    pub address: String,
+    /// Its name (CLIENT SETNAME).
+    pub name: String,
+    /// Its ACL user.
+    pub user: String,
+    /// Its library (CLIENT SETINFO).
+    pub library: String,
+    /// The selected database.
+    pub database: u32,
+    /// The time since it connected.
+    pub age_s: u64,
+    /// The time since its last command.
+    pub idle_s: u64,
+    /// The name of its last command.
+    pub command: String,
+}

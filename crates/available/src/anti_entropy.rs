@@ -10,6 +10,7 @@ use crate::replicator::Replicator;
 use base::{Duration, NodeId, Time};
 use crdt::Store;
 use env::Io;
+use env::events::NodeEvent;
 use gossip::Message;
 use multiraft::MultiRaft;
 
@@ -26,9 +27,16 @@ pub(crate) struct RepairCommit {
     commit_at: Time,
     /// Peers' repair messages that arrived while the data was inaccessible.
     deferred: Vec<(NodeId, Message)>,
+    /// Ranges were fetched, and the repair hasn't been reported yet.
+    has_ranges: bool,
 }
 
 impl RepairCommit {
+    /// Records that a range was proposed to the local group.
+    pub(crate) fn record_range(&mut self) {
+        self.has_ranges = true;
+    }
+
     /// Defers a message until the commit has finished.
     pub(crate) fn defer(&mut self, from: NodeId, message: Message) {
         if self.deferred.len() < DEFERRED_MAX {
@@ -67,9 +75,12 @@ impl Replicator {
             self.repair.commit_at = now;
             return;
         }
-        let is_due = local_store(raft).is_some_and(Store::is_repairing)
-            && self.repair.commit_at <= now
-            && !io.env.disk().is_full();
+        let is_repairing = local_store(raft).is_some_and(Store::is_repairing);
+        if self.repair.has_ranges && !is_repairing && !self.is_committing_repair(raft) {
+            self.repair.has_ranges = false;
+            io.env.record_event(NodeEvent::Repaired);
+        }
+        let is_due = is_repairing && self.repair.commit_at <= now && !io.env.disk().is_full();
         if is_due && raft.is_serving(raft.view().local_group) && !self.is_committing_repair(raft) {
             self.repair.commit_at = now + COMMIT_RETRY_INTERVAL;
             raft.commit_local_repair(io);

@@ -236,6 +236,7 @@ impl Replicator {
             }
             if let CrdtOp::Range(..) = op {
                 delivered.through_last_range = delivered.bytes;
+                self.repair.record_range();
             }
             try_propose_crdt_op(io, raft, &op);
         }

@@ -31,7 +31,10 @@ pub mod scripts;
 mod tests;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = HEALTH_VERSION;
+pub const CLUSTER_VERSION: u32 = GATHER_VERSION;
+
+/// From this version on nodes ask each other for reports (`SIHAI GATHER`), and measure round-trip times.
+pub const GATHER_VERSION: u32 = 10;
 
 /// From this version on nodes report full disks and memory limits to each other, and relay the addresses of
 /// members that have moved.

@@ -28,7 +28,7 @@ use shard::lock_set::CommitCondition;
 use shard::op::{Op, Transaction, encode_op};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use twophase::coordinator::{Effect, Input};
-use twophase::{CoordinatorConfig, Part};
+use twophase::{CoordinatorConfig, Part, PendingTxn};
 
 pub(crate) mod batch;
 mod freeze;
@@ -393,6 +393,11 @@ impl Coordinator {
             read_retries: counters.read_retries,
             ..env.counters().transactions
         }
+    }
+
+    /// The two-phase commits that this node coordinates, and whose outcome it doesn't know yet.
+    pub fn pending_transactions(&self) -> impl Iterator<Item = PendingTxn<'_>> {
+        self.commits.coordinator.pending_transactions()
     }
 }
 

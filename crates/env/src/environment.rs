@@ -6,6 +6,7 @@
 
 use crate::api::{Config, Effect, Level, SystemStats};
 use crate::clock::ClockAgreement;
+use crate::events::NodeEvent;
 use crate::peer::Peer;
 use crate::stats::Counters;
 use crate::trace::Tracer;
@@ -14,7 +15,7 @@ use crate::wal::{DiskQueue, DiskRead, DiskWrite};
 use base::{Duration, GroupId, NodeId, Outbox, ReplicaId, Rng, SessionId, Time, UnixMillis};
 use bytes::Bytes;
 use shard::state_machine::WallClock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use storage::{Op as DiskOp, Token};
 
 mod access;
@@ -80,6 +81,10 @@ pub struct Env {
     pub(crate) clock_agreement: ClockAgreement,
     /// Whether all peer traffic is dropped, in both directions (DEBUG ISOLATE).
     pub(crate) isolated: bool,
+    /// The peers whose messages are dropped on arrival (DEBUG DROP).
+    pub(crate) dropped_peers: BTreeSet<NodeId>,
+    /// Notable changes that the front end hasn't taken yet.
+    pub(crate) events: Vec<NodeEvent>,
 }
 
 impl Env {
@@ -112,6 +117,8 @@ impl Env {
             clock_skewed: false,
             clock_agreement: ClockAgreement::default(),
             isolated: false,
+            dropped_peers: BTreeSet::new(),
+            events: Vec::new(),
             config,
         }
     }

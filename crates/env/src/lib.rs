@@ -16,12 +16,14 @@
 //! 6. `io`: the [`ReplySink`] through which the reply reaches its client.
 //!
 //! Beside that path, [`clock`] corrects a skewed wall clock, [`trace`] records the steps of single requests,
-//! and [`stats`] counts them all.
+//! [`stats`] and [`histogram`] count them all, and [`events`] collects notable changes.
 #![forbid(unsafe_code)]
 
 pub mod api;
 pub mod clock;
 pub mod environment;
+pub mod events;
+pub mod histogram;
 mod io;
 pub mod linger;
 pub mod peer;

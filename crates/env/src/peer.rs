@@ -19,6 +19,9 @@ const _: () = assert!(REPLY_BYTES_MAX + 2 * FRAME_BYTES < PEER_FRAME_BYTES_MAX);
 /// its input first.
 const SILENT_CHECKS_MAX: u32 = 2;
 
+/// A new round-trip time counts for one part in this many of the smoothed one.
+const RTT_SMOOTHING: u32 = 4;
+
 /// The state of another member and of the link to it.
 #[derive(Debug)]
 pub struct Peer {
@@ -33,6 +36,7 @@ pub struct Peer {
     /// The offsets seen in its last heartbeats. A delayed heartbeat makes its clock look behind, so the
     /// highest sample is the best estimate.
     clock_samples: VecDeque<i64>,
+    rtt: Option<Duration>,
     version: u32,
     can_lead: bool,
     removed: bool,
@@ -61,6 +65,7 @@ impl Peer {
             version: 0,
             clock_ahead_ms: None,
             clock_samples: VecDeque::new(),
+            rtt: None,
             can_lead: false,
             removed: false,
             active_peers: Vec::new(),
@@ -82,6 +87,7 @@ impl Peer {
         self.down_since = now;
         // The peer may come back running another release.
         self.version = 0;
+        self.rtt = None;
         self.frame = Vec::new();
     }
 
@@ -113,6 +119,12 @@ impl Peer {
     /// Records the capacity that it reports.
     pub fn record_health(&mut self, health: Health) {
         self.health = health;
+    }
+
+    /// Records the round-trip time of a ping.
+    pub fn record_rtt(&mut self, sample: Duration) {
+        let smoothed = |rtt| (rtt * (RTT_SMOOTHING - 1) + sample) / RTT_SMOOTHING;
+        self.rtt = Some(self.rtt.map_or(sample, smoothed));
     }
 
     /// Records how far its clock seemed ahead in a heartbeat. Returns whether that was the first sample.
@@ -217,6 +229,11 @@ impl Peer {
         self.clock_ahead_ms
     }
 
+    /// The smoothed round-trip time, once it has been measured on this link.
+    pub fn rtt(&self) -> Option<Duration> {
+        self.rtt
+    }
+
     /// Whether a reading of its wall clock has arrived.
     #[inline]
     pub fn has_clock_sample(&self) -> bool {
@@ -269,15 +286,27 @@ impl Env {
         }
     }
 
-    /// Whether the link to `node` is up.
+    /// Whether the link to `node` is up. A link that DEBUG DROP has silenced stays open for sending, but
+    /// counts as down from the time at which it would have been broken.
     pub fn is_connected(&self, node: NodeId) -> bool {
+        if self.dropped_peers.contains(&node) {
+            return self.is_in_contact(node);
+        }
         !self.isolated && self.peers.get(&node).is_some_and(|peer| peer.up)
+    }
+
+    /// Whether the link to `node` is up, and `node` was heard from recently.
+    pub fn is_in_contact(&self, node: NodeId) -> bool {
+        !self.isolated && self.peers.get(&node).is_some_and(|peer| self.is_active(peer))
+    }
+
+    fn is_active(&self, peer: &Peer) -> bool {
+        peer.up && self.now.since(peer.last_received) <= self.silence_timeout()
     }
 
     /// The members that are connected and were heard from recently.
     pub fn active_peers(&self) -> impl Iterator<Item = NodeId> {
-        let is_active = |peer: &Peer| peer.up && self.now.since(peer.last_received) <= self.silence_timeout();
-        self.peers.iter().filter(move |(_, peer)| is_active(peer)).map(|(node, _)| *node)
+        self.peers.iter().filter(|(_, peer)| self.is_active(peer)).map(|(node, _)| *node)
     }
 
     /// Whether `node` is in contact with all of this node's active peers, and also with those partitioned

@@ -1,5 +1,7 @@
 //! Counters that the layers increment, and that `INFO` and the metrics show.
 
+use crate::histogram::Histogram;
+
 /// Statistics since this node started.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
@@ -24,6 +26,10 @@ pub struct Counters {
     /// Per command: its name; calls, microseconds, rejected calls and failed calls; and the p50, p99 and
     /// p99.9 latencies in microseconds.
     pub commands_by_name: Vec<(&'static str, [u64; 4], [u64; 3])>,
+    /// The latency of all commands but blocking and administrative ones.
+    pub command_latency: Histogram,
+    /// The latency of WAL writes, with their fsync.
+    pub fsync_latency: Histogram,
     /// Error replies, by error code.
     pub errors: std::collections::BTreeMap<String, u64>,
     /// ACL denials by reason: authentication, command, key, channel.

@@ -6,16 +6,18 @@
 use crate::peer::Health;
 use crate::trace::propagation::SpanId;
 use crate::trace::record::TraceEvent;
-use base::{GroupId, Index, NodeId, ReplicaId, SessionId, Term};
+use base::{GroupId, Index, NodeId, ReplicaId, SessionId, Term, Time};
 use broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
 use bytes::Bytes;
 use catalog::member::{Addresses, PeerAddress};
+use gather::GatherRequest;
 use page::{PageId, PageRequest, PageResult};
 use shard::wait::WaitRequest;
 use snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
 
 pub mod broadcast;
 mod codec;
+pub mod gather;
 pub mod page;
 pub mod snapshot_lease;
 #[cfg(test)]
@@ -161,6 +163,19 @@ pub enum PeerMessage {
     LeaseSnapshot(SnapshotLeaseRequest),
     /// Grants a snapshot lease.
     SnapshotLeased(SnapshotLeaseRequest, SnapshotLeaseGrant),
+    /// Measures the round-trip time. Carries the sender's monotonic clock.
+    Ping(Time),
+    /// The reply to a ping, with its time.
+    Pong(Time),
+    /// Requests a report, for `SIHAI GATHER`.
+    Gather(GatherRequest),
+    /// A report.
+    GatherReply {
+        /// The request.
+        request: GatherRequest,
+        /// The report, as JSON.
+        report: Bytes,
+    },
 }
 
 /// A group that a node leads.

@@ -71,10 +71,9 @@ impl Frontend<'_> {
         self.state.users.default().user().is_open()
     }
 
-    /// True if remote clients are rejected. False while loading: the users aren't known yet, and no command
-    /// is served anyway.
+    /// True if remote clients are rejected. False until the users are known: no command is served before.
     pub(crate) fn is_protected(&self) -> bool {
-        self.env.config().protected_mode && !self.state.startup.is_loading() && self.is_passwordless()
+        self.env.config().protected_mode && self.state.startup.knows_users() && self.is_passwordless()
     }
 
     /// Applies protected mode to the clients that connected before the users were known.

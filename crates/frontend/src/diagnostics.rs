@@ -1,7 +1,10 @@
 //! Diagnostics of this node and its clients: MONITOR, the slow log, command statistics, traces, DEBUG SLEEP,
-//! and the status that INFO and the metrics render. None of them changes data.
+//! the status that INFO and the metrics render, the node's history, and the reports of SIHAI GATHER. None of
+//! them changes data.
 
 pub(crate) mod command_stats;
+pub(crate) mod gather;
+pub(crate) mod history;
 pub(crate) mod inspector;
 pub(crate) mod monitor;
 pub(crate) mod sleep;

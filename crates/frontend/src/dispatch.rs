@@ -2,6 +2,7 @@
 //! on this node. Every node is a gateway for every key.
 
 use crate::connection::{Batch, ReplyState};
+use crate::diagnostics::gather::GATHER;
 use crate::dispatch::route::Route;
 use crate::frontend::Frontend;
 use crate::multi::is_immediate;
@@ -65,6 +66,9 @@ impl Frontend<'_> {
     /// Counts a command that was rejected before execution.
     fn record_rejected(&mut self, slot: u32, spec: &Spec) {
         self.connections.stats_mut().record_rejected(spec);
+        if spec.name == GATHER {
+            self.state.history.exclude_command();
+        }
         self.skip_command_stats(slot);
     }
 
@@ -97,14 +101,8 @@ impl Frontend<'_> {
 
     /// Checks a command and sends it on by its scope. Returns false if it must wait and be parsed again.
     pub(crate) fn dispatch_command(&mut self, slot: u32, args: &[&[u8]]) -> bool {
-        if self.state.startup.is_loading() {
-            self.env.counters_mut().commands += 1;
-            self.reply_error(
-                slot,
-                "LOADING Sihai is starting: its shards don't serve yet. Retry in a moment",
-            );
-            self.skip_command_stats(slot);
-            return true;
+        if self.state.startup.is_loading() && !self.is_served_while_loading(args) {
+            return self.defer_or_reject_while_loading(slot, args);
         }
         let Some(spec) = self.resolve_command(slot, args) else { return true };
         let now = self.env.now();
@@ -181,7 +179,7 @@ impl Frontend<'_> {
     }
 
     /// Keeps the current reply (a rejection, or QUEUED) from being counted as a call.
-    fn skip_command_stats(&mut self, slot: u32) {
+    pub(crate) fn skip_command_stats(&mut self, slot: u32) {
         if let Some(client) = self.connections.get(slot) {
             client.reply_state = ReplyState::Unanswered;
         }
@@ -190,7 +188,7 @@ impl Frontend<'_> {
     fn dispatch_keyed(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) {
         let Some(client) = self.connections.get(slot) else { return };
         let index = client.database;
-        let group = match self.route(index, spec, args) {
+        let group = match self.route_and_count(index, spec, args) {
             Route::One(group) => group,
             Route::Split(split) => return self.dispatch_split(slot, spec, args, &split),
             Route::Optimistic => return self.dispatch_optimistic(slot, spec, args),
@@ -231,7 +229,12 @@ impl Frontend<'_> {
         }
         let owned: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         match self.coordinator.resolve_script(self.raft, spec, &owned) {
-            Ok(_) => self.dispatch_optimistic(slot, spec, args),
+            Ok(_) => {
+                if let Some(index) = self.connections.get(slot).map(|client| client.database) {
+                    self.record_key_accesses(index, spec, args);
+                }
+                self.dispatch_optimistic(slot, spec, args)
+            }
             Err(error) => self.reply_error(slot, error),
         }
     }

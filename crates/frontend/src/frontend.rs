@@ -9,6 +9,8 @@ use crate::connection::Connections;
 use crate::connection::eviction::IdleCheck;
 use crate::connection::pause::Pause;
 use crate::cross_shard::scatter::ScatterJobs;
+use crate::diagnostics::gather::Gathers;
+use crate::diagnostics::history::History;
 use crate::diagnostics::inspector::{Inspector, StatsBaseline};
 use crate::diagnostics::monitor::Monitors;
 use crate::diagnostics::sleep::Sleepers;
@@ -23,7 +25,7 @@ use crate::sync::stream::ReplicationStream;
 use crate::tracking::TrackingTable;
 use crate::wait::Waits;
 use available::Replicator;
-use base::{GroupId, Outbox, Time};
+use base::{GroupId, Outbox, Time, UnixMillis};
 use coordinator::Coordinator;
 use env::api::Effect;
 use env::request::Waiter;
@@ -56,7 +58,9 @@ pub struct FrontendState {
     pub(crate) slow_log: SlowLog,
     pub(crate) sleepers: Sleepers,
     pub(crate) stats_baseline: StatsBaseline,
-    /// The last id of a scatter job, a migration or an export.
+    pub(crate) history: History,
+    pub(crate) gathers: Gathers,
+    /// The last id of a scatter job, a migration, an export or a gather.
     last_job_id: u64,
 }
 
@@ -72,8 +76,8 @@ pub struct Frontend<'a> {
 }
 
 impl FrontendState {
-    /// The state of a node that starts at `now`.
-    pub fn new(now: Time) -> Self {
+    /// The state of a node that starts at these times.
+    pub fn new(now: Time, wall: UnixMillis) -> Self {
         Self {
             startup: Startup::new(now),
             idle_check: IdleCheck::new(now),
@@ -96,6 +100,8 @@ impl FrontendState {
             slow_log: SlowLog::default(),
             sleepers: Sleepers::default(),
             stats_baseline: StatsBaseline::default(),
+            history: History::new(now, wall),
+            gathers: Gathers::default(),
             last_job_id: 0,
         }
     }
@@ -115,7 +121,7 @@ impl FrontendState {
         self.startup.is_loading()
     }
 
-    /// A new id for a scatter job, a migration or an export.
+    /// A new id for a scatter job, a migration, an export or a gather.
     pub(crate) fn next_job_id(&mut self) -> u64 {
         self.last_job_id += 1;
         self.last_job_id
@@ -150,6 +156,8 @@ impl<'a> Frontend<'a> {
         self.tick_broadcasts();
         self.tick_exports();
         self.tick_followers();
+        self.tick_gathers();
+        self.tick_history();
         self.tick_startup();
     }
 

@@ -75,6 +75,8 @@ pub struct MultiRaft {
     /// The index of the replica that began a snapshot last.
     pub(crate) last_snapshotted: usize,
     pub(crate) next_heartbeat: Time,
+    /// When the round-trip times are measured next.
+    pub(crate) next_ping: Time,
     /// When a graceful shutdown began.
     pub(crate) stopping: Option<Time>,
     /// Whether the driver has been told that the node has stopped.
@@ -126,6 +128,7 @@ impl MultiRaft {
             next_replace_check: now,
             last_snapshotted: 0,
             next_heartbeat: now,
+            next_ping: now,
             stopping: None,
             stopped: false,
         };

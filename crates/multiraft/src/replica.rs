@@ -23,6 +23,7 @@ use base::{
 use bytes::Bytes;
 use env::Env;
 use env::api::{Config, Level};
+use env::events::NodeEvent;
 use env::request::{Outcome, Request, Waiter};
 use env::wal::sync_policy;
 use env::wire::PeerMessage;
@@ -486,6 +487,9 @@ impl Replica {
     fn handle_role_change(&mut self, cx: &mut Context, leader: Option<ReplicaId>, term: Term) {
         if self.raft.is_leader() {
             cx.env.counters_mut().elections_won += 1;
+            if !self.id().is_local() {
+                cx.env.record_event(NodeEvent::Elected(self.group, term));
+            }
         }
         cx.shared.update_leader_hint(cx.env, self.group, term, leader.map(|replica| replica.node));
         self.close_sessions(cx);

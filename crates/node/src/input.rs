@@ -60,7 +60,7 @@ impl Node {
     }
 
     fn handle_peer_frame(&mut self, from: NodeId, bytes: Bytes) {
-        if self.env.isolated() {
+        if self.env.isolated() || self.env.dropped_peers().contains(&from) {
             return;
         }
         if !self.raft.record_peer_activity(&mut self.env, from, bytes.is_empty()) {
@@ -97,6 +97,8 @@ impl Node {
             | PeerMessage::AddressChanged(_)
             | PeerMessage::Located(_)
             | PeerMessage::Health(_)
+            | PeerMessage::Ping(_)
+            | PeerMessage::Pong(_)
             | PeerMessage::Request(_)
             | PeerMessage::Reply(_)
             | PeerMessage::ChunkRequest(_)
@@ -135,6 +137,10 @@ impl Node {
             }
             PeerMessage::BroadcastReply { id, response } => {
                 self.frontend().handle_broadcast_response(from, id, response)
+            }
+            PeerMessage::Gather(request) => self.frontend().handle_gather_request(from, request),
+            PeerMessage::GatherReply { request, report } => {
+                self.frontend().handle_gather_reply(from, request, &report)
             }
             PeerMessage::LeaseSnapshot(request) => {
                 self.frontend().handle_snapshot_lease_request(from, request)

@@ -59,7 +59,7 @@ impl Node {
             raft,
             coordinator: Coordinator::new(&env),
             available: Replicator::new(&env),
-            frontend: FrontendState::new(now),
+            frontend: FrontendState::new(now, wall),
             connections,
             env,
             joins: BTreeMap::new(),

@@ -30,4 +30,6 @@ pub struct Bugs {
     pub crdt: crdt::bugs::Bugs,
     /// Tracking clients get invalidations only for shards that their own node leads.
     pub followers_invalidate_nothing: bool,
+    /// SIHAI GATHER passes off a silent peer's last status as a fresh one.
+    pub gather_hides_age: bool,
 }

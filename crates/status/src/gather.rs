@@ -3,6 +3,7 @@
 //!
 //! Names are stable, as in [`crate::json`]: fields are added, never renamed.
 
+use env::events::NodeEvent;
 use serde::{Deserialize, Serialize};
 
 /// The time between two samples. Samples end at multiples of it on the wall clock, so that those of different
@@ -10,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub const SAMPLE_INTERVAL_MS: u64 = 5_000;
 /// How many samples a node keeps: one hour.
 pub const SAMPLES_MAX: usize = 720;
+/// How many events a node keeps.
+pub const EVENTS_MAX: usize = 2_000;
 /// The number of equal slot ranges for which traffic is counted.
 pub const SLOT_RANGES: usize = 64;
 
@@ -51,7 +54,7 @@ pub type Buckets = Vec<(u64, u64)>;
 pub struct Sample {
     /// The end of the interval, in Unix milliseconds.
     pub at_ms: u64,
-    /// Commands of this node's clients.
+    /// Commands of this node's clients, without `SIHAI GATHER`.
     pub commands: u64,
     /// Error replies.
     pub errors: u64,
@@ -67,7 +70,8 @@ pub struct Sample {
     pub log_bytes: u64,
     /// Free space on the data directory's file system.
     pub disk_free_bytes: u64,
-    /// Key accesses of this node's clients, for each of the [`SLOT_RANGES`]; empty if there were none.
+    /// Key accesses of this node's clients in consistent databases, for each of the [`SLOT_RANGES`]; empty if
+    /// there were none.
     pub slots: Vec<u64>,
 }
 
@@ -131,6 +135,17 @@ pub enum EventKind {
     Unknown,
 }
 
+impl From<NodeEvent> for EventKind {
+    fn from(event: NodeEvent) -> Self {
+        match event {
+            NodeEvent::Elected(group, term) => Self::Elected { group: group.0, term: term.0 },
+            NodeEvent::SnapshotInstalled(group) => Self::SnapshotInstalled { group: group.0 },
+            NodeEvent::Repaired => Self::Repaired,
+            NodeEvent::TransactionRecovery(group) => Self::TransactionRecovery { group: group.0 },
+        }
+    }
+}
+
 /// Topic `TRANSACTIONS`: one cross-shard transaction in flight, as one node sees it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Transaction {
@@ -192,4 +207,22 @@ pub struct Client {
     pub idle_s: u64,
     /// The name of its last command.
     pub command: String,
+}
+
+/// One node's report as JSON.
+pub fn to_json(report: &impl Serialize) -> String {
+    serde_json::to_string(report).expect("every key of a report is a string")
+}
+
+/// The JSON of a [`Gathered`] by `node`, from reports that are JSON already.
+pub fn splice<'a>(node: u32, reports: impl Iterator<Item = NodeReport<&'a [u8]>>) -> Vec<u8> {
+    let mut json = format!("{{\"node\":{node},\"reports\":[").into_bytes();
+    for (position, NodeReport { node, age_ms, report }) in reports.enumerate() {
+        let comma = if position == 0 { "" } else { "," };
+        json.extend(format!("{comma}{{\"node\":{node},\"age_ms\":{age_ms},\"report\":").bytes());
+        json.extend_from_slice(report);
+        json.push(b'}');
+    }
+    json.extend_from_slice(b"]}");
+    json
 }

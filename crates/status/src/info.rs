@@ -323,6 +323,10 @@ fn sihai(fields: &mut Fields, status: &Status, config: &Config) {
             fields.field(format_args!("available_copy_{number}"), lag(peer));
         }
     }
+    if !status.dropped_peers.is_empty() {
+        let nodes: Vec<String> = status.dropped_peers.iter().map(ToString::to_string).collect();
+        fields.field("debug_drop_from", nodes.join(","));
+    }
     fields.flag("lease_reads", config.lease_reads);
     fields.flag("disk_full", is_disk_full(status));
     fields.field("disk_free_bytes", status.system.disk_free_bytes);

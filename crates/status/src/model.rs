@@ -39,6 +39,8 @@ pub struct Status {
     pub not_ready: Vec<String>,
     /// Sentences about the full disks and reached memory limits of all members.
     pub warnings: Vec<String>,
+    /// The peers whose messages this node drops (DEBUG DROP).
+    pub dropped_peers: Vec<NodeId>,
     /// The cluster version.
     pub cluster_version: u32,
     /// Whether `cluster-version-hold` keeps it from rising.
@@ -78,7 +80,7 @@ pub struct NodeStatus {
     pub host: Option<NodeId>,
     /// Its addresses.
     pub addresses: Addresses,
-    /// Whether this node has a link to it (true for itself).
+    /// Whether this node has a link to it, and has heard from it recently (true for itself).
     pub connected: bool,
     /// Milliseconds since the last contact; 0 for this node.
     pub silent_ms: u64,

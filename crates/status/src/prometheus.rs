@@ -5,8 +5,13 @@ use crate::format::{
     acknowledged_on_disks, keyspace_bytes, leaderless, replica_lag, replicas_held, replicas_voting, seconds,
 };
 use crate::model::{DatabaseStatus, GroupStatus, LocalReplica, NodeStatus, Status};
+use env::histogram::Histogram;
 use env::stats::{Counters, TransactionStats};
 use std::fmt::{Display, Write};
+use std::ops::RangeInclusive;
+
+/// The bucket bounds of histograms, in microseconds: the powers of two from 16 µs to about 17 s.
+const BOUNDS_US: RangeInclusive<u64> = 1 << 4..=1 << 24;
 
 /// Renders all metrics.
 pub fn metrics(status: &Status) -> String {
@@ -107,6 +112,21 @@ impl Page {
         self.family(name, "gauge", help, items);
     }
 
+    /// Writes a histogram of durations.
+    fn histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
+        self.head(name, "histogram", help);
+        let mut total = 0;
+        for (bound_us, count) in histogram.buckets() {
+            total += count;
+            if BOUNDS_US.contains(&bound_us) {
+                self.line(format_args!("sihai_{name}_bucket{{le=\"{}\"}} {total}", seconds(bound_us, 6)));
+            }
+        }
+        self.line(format_args!("sihai_{name}_bucket{{le=\"+Inf\"}} {total}"));
+        self.line(format_args!("sihai_{name}_sum {}", seconds(histogram.sum_us(), 6)));
+        self.line(format_args!("sihai_{name}_count {total}"));
+    }
+
     fn family<V: Display>(
         &mut self,
         name: &str,
@@ -171,13 +191,18 @@ fn node_metrics(page: &mut Page, status: &Status) {
     };
     page.gauges(
         "node_linked",
-        "Whether there is a link to the node.",
+        "Whether there is a link to the node, and it isn't silent.",
         each(&|node| Some(u8::from(node.connected).to_string())),
     );
     page.gauges(
         "node_silent_seconds",
         "Time since the last contact with the node.",
         each(&|node| Some(seconds(node.silent_ms, 3))),
+    );
+    page.gauges(
+        "node_rtt_seconds",
+        "The smoothed round-trip time to the node.",
+        each(&|node| Some(seconds(node.rtt_us?, 6))),
     );
     page.gauges(
         "node_leads",
@@ -292,6 +317,16 @@ fn counter_metrics(page: &mut Page, counters: &Counters) {
     }
     let errors = counters.errors.iter().map(|(code, count)| (label("code", code), count));
     page.family("errors_total", "counter", "Errors answered, by their first word.", errors);
+    page.histogram(
+        "command_duration_seconds",
+        "Time from a command's arrival to its reply, without blocking and administrative commands.",
+        &counters.command_latency,
+    );
+    page.histogram(
+        "fsync_duration_seconds",
+        "Time to write to the log and sync it.",
+        &counters.fsync_latency,
+    );
 }
 
 fn system_metrics(page: &mut Page, status: &Status) {

@@ -3,7 +3,8 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{GroupId, NodeId, SessionId, UnixMillis};
+use base::{GroupId, NodeId, SessionId, Time, UnixMillis};
+use core::fmt;
 
 /// A hybrid logical timestamp (Kulkarni and others, 2014): 48 bits of Unix milliseconds and a 16-bit counter.
 /// It orders transactions by age and drives their garbage collection. Key expiry never depends on it.
@@ -31,6 +32,25 @@ impl TxId {
     pub const fn is_persistent(self) -> bool {
         self.sequence & Self::PERSISTENT != 0
     }
+}
+
+impl fmt::Display for TxId {
+    /// The coordinator's node, its incarnation and the counter, which together are unique.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let SessionId { node, incarnation } = self.session;
+        write!(f, "{node}-{incarnation}-{}", self.sequence & !Self::PERSISTENT)
+    }
+}
+
+/// An undecided transaction, as its coordinator or a participant reports it.
+#[derive(Clone, Copy, Debug)]
+pub struct PendingTxn<'a> {
+    /// The current attempt.
+    pub id: TxId,
+    /// Its shards.
+    pub participants: &'a Participants,
+    /// When the coordinator began it, or since when the participant's leader has known it as prepared.
+    pub since: Time,
 }
 
 /// The id of one attempt of a cross-shard read.

@@ -80,7 +80,7 @@ pub mod table;
 pub use clock::HybridClock;
 pub use config::{CoordinatorConfig, ParticipantConfig};
 pub use coordinator::{Coordinator, Outcome, Part};
-pub use ids::{Participants, ReadId, Timestamp, TxId};
+pub use ids::{Participants, PendingTxn, ReadId, Timestamp, TxId};
 pub use locks::{Lock, LockTable, Locks, Mode};
 pub use message::{Rejection, Reply, ReplyBody, Request, RequestBody, Requester};
 pub use operation::{Check, Decision, Operation, Prepare};

@@ -254,6 +254,14 @@ const SIHAI: &[Spec] = &[
         "O(N) for N copies on the node",
         "NODE <id> [FORCE]: takes a node out of the cluster; its copies are made anew elsewhere.",
     ),
+    server(919, "sihai|gather", -3)
+        .flags(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE, F::SKIP_SLOWLOG, F::NO_MULTI])
+        .docs(
+            "7.2.0",
+            "O(N) for N nodes",
+            "STATUS | HISTORY [<since-unix-ms>] | TRANSACTIONS | SLOWLOG | CLIENTS: collects every node's report, as JSON.",
+        )
+        .tips(VARYING),
     server(499, "sihai|help", 2).flags(&[F::LOADING, F::STALE]).docs(
         "7.2.0",
         "O(1)",

@@ -398,6 +398,7 @@ fn command_ids_never_change() {
         (916, "database|drop"),
         (917, "database|mode"),
         (918, "database|help"),
+        (919, "sihai|gather"),
         (930, "script"),
         (931, "script|load"),
         (932, "script|exists"),

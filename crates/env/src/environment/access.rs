@@ -10,7 +10,7 @@ use crate::wal::sync_policy::SyncPolicy;
 use crate::wal::{DiskQueue, DiskRead};
 use base::{NodeId, Rng, SessionId, Time};
 use shard::state_machine::WallClock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use storage::Token;
 
 impl Env {
@@ -197,6 +197,17 @@ impl Env {
     /// Sets [`Self::isolated`].
     pub fn set_isolated(&mut self, value: bool) {
         self.isolated = value;
+    }
+
+    /// The peers whose messages are dropped on arrival (DEBUG DROP).
+    #[inline]
+    pub fn dropped_peers(&self) -> &BTreeSet<NodeId> {
+        &self.dropped_peers
+    }
+
+    /// Mutable access to [`Self::dropped_peers`].
+    pub fn dropped_peers_mut(&mut self) -> &mut BTreeSet<NodeId> {
+        &mut self.dropped_peers
     }
 
     /// The node's only source of randomness.

@@ -1,6 +1,7 @@
 //! The encoding of the messages between nodes. A message's first byte is its tag, which is never reused.
 
 use super::broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
+use super::gather::GatherRequest;
 use super::page::{PageId, PageRequest, PageResult};
 use super::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
 use super::{
@@ -11,7 +12,7 @@ use crate::peer::Health;
 use crate::trace::propagation::SpanId;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::StreamId;
-use base::{DatabaseId, GroupId, Index, NodeId, ReplicaId, SessionId, Term, UnixMillis};
+use base::{DatabaseId, GroupId, Index, NodeId, ReplicaId, SessionId, Term, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::member::{Addresses, PeerAddress};
 use command::blocking::WaitCondition;
@@ -163,6 +164,19 @@ impl PeerMessage {
                 to.u8(21);
                 message.encode(to);
             }
+            PeerMessage::Ping(sent_at) | PeerMessage::Pong(sent_at) => {
+                to.u8(if matches!(self, PeerMessage::Ping(_)) { 30 } else { 31 });
+                to.u64(sent_at.as_nanos());
+            }
+            PeerMessage::Gather(request) => {
+                to.u8(32);
+                request.encode(to);
+            }
+            PeerMessage::GatherReply { request, report } => {
+                to.u8(33);
+                request.encode(to);
+                to.bytes(report);
+            }
             _ => unreachable!("the caller writes all others"),
         }
     }
@@ -230,6 +244,10 @@ impl Decode for PeerMessage {
             ),
             28 => PeerMessage::Located(PeerAddress { node: NodeId(from.u32()?), address: from.string()? }),
             29 => PeerMessage::Health(Health::decode(from)?),
+            30 => PeerMessage::Ping(Time::from_nanos(from.u64()?)),
+            31 => PeerMessage::Pong(Time::from_nanos(from.u64()?)),
+            32 => PeerMessage::Gather(GatherRequest::decode(from)?),
+            33 => PeerMessage::GatherReply { request: GatherRequest::decode(from)?, report: from.bytes()? },
             21 => PeerMessage::Gossip(gossip::Message::decode(from)?),
             _ => return Err(DecodeError::Invalid("a message between nodes")),
         })

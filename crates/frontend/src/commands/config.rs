@@ -36,6 +36,7 @@ impl Frontend<'_> {
                 self.change_catalog(slot, args, &CatalogCommand::SetAll { settings });
             }
             ConfigCommand::ResetStat => {
+                self.save_counters_for_history();
                 *self.env.counters_mut() =
                     Counters { clients: self.env.counters().clients, ..Counters::default() };
                 self.connections.errors_mut().clear();

@@ -1,6 +1,7 @@
 //! The DEBUG subcommands that apply to Sihai and can't damage data.
 
 use super::CommandResult;
+use super::sihai::parse_node_id;
 use crate::frontend::Frontend;
 use base::Duration;
 use env::api::Level;
@@ -8,6 +9,8 @@ use resp::number::parse_integer;
 
 /// The longest DEBUG SLEEP, in seconds.
 const SLEEP_S_MAX: f64 = 3600.0;
+
+const DROP_USAGE: &str = "ERR DEBUG DROP takes a node's id, and 1 to drop its messages or 0 to accept them";
 
 impl Frontend<'_> {
     pub(super) fn debug_command(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
@@ -42,6 +45,8 @@ impl Frontend<'_> {
                 }
                 return self.reply_ok(slot);
             }
+            (b"drop", [node, switch]) => return self.debug_drop(slot, node, switch),
+            (b"drop", _) => return Err(DROP_USAGE.into()),
             (b"journey", traced) => return self.debug_journey(slot, traced),
             (b"set-active-expire", [switch]) => {
                 let active = parse_integer(switch).ok_or("ERR value is not an integer or out of range")? != 0;
@@ -60,8 +65,10 @@ impl Frontend<'_> {
                 return Err(String::from_utf8_lossy(text).replace(['\r', '\n'], " ").into());
             }
             (b"help", []) => self.reply(slot, |reply| {
-                const LINES: [&str; 17] = [
+                const LINES: [&str; 19] = [
                     "DEBUG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+                    "DROP <node-id> <0|1>",
+                    "    Drop (1) or accept again (0) all messages that arrive from this peer.",
                     "ERROR <message>",
                     "    Reply with this error, to test a client's error handling.",
                     "ISOLATE <0|1>",
@@ -92,5 +99,27 @@ impl Frontend<'_> {
             }
         }
         Ok(())
+    }
+
+    fn debug_drop(&mut self, slot: u32, node: &[u8], switch: &[u8]) -> CommandResult {
+        let node = parse_node_id(node)?;
+        let text = match switch {
+            b"1" if !self.env.peers().contains_key(&node) => {
+                return Err(format!("ERR node {node} is not a peer of this node").into());
+            }
+            b"1" => self.env.dropped_peers_mut().insert(node).then(|| {
+                format!(
+                    "DEBUG DROP: this node drops all messages from node {node}, until DEBUG DROP {node} 0 or a restart"
+                )
+            }),
+            b"0" => self.env.dropped_peers_mut().remove(&node).then(|| {
+                format!("DEBUG DROP {node} 0: this node accepts the messages from node {node} again")
+            }),
+            _ => return Err(DROP_USAGE.into()),
+        };
+        if let Some(text) = text {
+            self.env.log(Level::Warn, text);
+        }
+        self.reply_ok(slot)
     }
 }

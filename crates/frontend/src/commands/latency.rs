@@ -2,6 +2,7 @@
 
 use super::{CommandResult, lossy};
 use crate::diagnostics::command_stats::Spikes;
+use crate::diagnostics::gather::GATHER;
 use crate::frontend::Frontend;
 use base::Duration;
 use command::Spec;
@@ -124,8 +125,9 @@ impl Frontend<'_> {
         let found: Vec<_> = stats
             .all()
             .into_iter()
-            .filter(|(name, calls)| calls.calls > 0 && (names.is_empty() || wanted.contains(name)))
-            .map(|(name, calls)| (name, calls.calls, calls.histogram()))
+            .filter(|(name, calls)| calls.calls() > 0 && *name != GATHER)
+            .filter(|(name, _)| names.is_empty() || wanted.contains(name))
+            .map(|(name, calls)| (name, calls.calls(), calls.histogram()))
             .collect();
         self.reply(slot, |reply| {
             reply.map(found.len());

@@ -1,12 +1,15 @@
-//! The SIHAI command: cluster status and node removal, which have no Redis equivalent.
+//! The SIHAI command: cluster status, the nodes' reports and node removal, which have no Redis equivalent.
 
 use super::{CommandResult, is, lossy, syntax};
+use crate::auth::log::Context;
 use crate::frontend::Frontend;
 use base::NodeId;
 use catalog::command::CatalogCommand;
 use command::Spec;
+use env::wire::gather::Topic;
 use resp::number::parse_integer;
 use status::json::status_json;
+use std::borrow::Cow;
 
 impl Frontend<'_> {
     pub(super) fn sihai_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
@@ -16,6 +19,7 @@ impl Frontend<'_> {
                 self.reply(slot, |reply| reply.text(&text));
                 Ok(())
             }
+            "gather" => self.gather(slot, &args[2..]),
             "remove" => self.remove_node(slot, args),
             _ => {
                 let container = command::lookup(b"sihai").expect("SIHAI is in the table");
@@ -25,20 +29,50 @@ impl Frontend<'_> {
         }
     }
 
+    fn gather(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+        self.state.history.exclude_command();
+        let topic = match (args[0].to_ascii_lowercase().as_slice(), &args[1..]) {
+            (b"status", []) => Topic::Status,
+            (b"history", []) => Topic::History { since_ms: 0 },
+            (b"history", [since]) => {
+                let since_ms = parse_integer(since).and_then(|since| u64::try_from(since).ok());
+                let error = || format!("ERR '{}' is not a time in Unix milliseconds", lossy(since));
+                Topic::History { since_ms: since_ms.ok_or_else(error)? }
+            }
+            (b"transactions", []) => Topic::Transactions,
+            (b"slowlog", []) => self.require(slot, &[b"slowlog", b"get"]).map(|()| Topic::SlowLog)?,
+            (b"clients", []) => self.require(slot, &[b"client", b"list"]).map(|()| Topic::Clients)?,
+            _ => {
+                return Err(
+                    "ERR SIHAI GATHER takes STATUS, HISTORY [since-unix-ms], TRANSACTIONS, SLOWLOG or CLIENTS".into(),
+                );
+            }
+        };
+        self.begin_gather(slot, topic);
+        Ok(())
+    }
+
+    /// Fails unless the client's user may run this command.
+    fn require(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+        let spec = command::resolve(args).expect("the command is in the table");
+        let Some(denied) = self.acl_denial(slot, spec, args) else { return Ok(()) };
+        self.log_acl_denial(slot, spec, args, denied, Context::Toplevel);
+        Err(denied.text(spec).into())
+    }
+
     fn remove_node(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
         let (id, force) = match &args[2..] {
             [object, id] if is(object, "node") => (id, false),
             [object, id, option] if is(object, "node") && is(option, "force") => (id, true),
             _ => return Err(syntax()),
         };
-        let number =
-            parse_integer(id).and_then(|number| u32::try_from(number).ok()).filter(|number| *number > 0);
-        let Some(number) = number else {
-            return Err(
-                format!("ERR '{}' is no node's id: ids are the numbers of SIHAI STATUS", lossy(id)).into()
-            );
-        };
-        self.change_catalog(slot, args, &CatalogCommand::RemoveNode { node: NodeId(number), force });
+        self.change_catalog(slot, args, &CatalogCommand::RemoveNode { node: parse_node_id(id)?, force });
         Ok(())
     }
+}
+
+pub(super) fn parse_node_id(id: &[u8]) -> Result<NodeId, Cow<'static, str>> {
+    let number = parse_integer(id).and_then(|number| u32::try_from(number).ok()).filter(|number| *number > 0);
+    let error = || format!("ERR '{}' is no node's id: ids are the numbers of SIHAI STATUS", lossy(id)).into();
+    number.map(NodeId).ok_or_else(error)
 }

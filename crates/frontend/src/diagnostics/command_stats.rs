@@ -2,16 +2,15 @@
 //!
 //! Time advances only between inputs, so a command that is answered within one step has a latency of zero.
 
+use super::gather::GATHER;
 use crate::frontend::Frontend;
 use base::{Duration, UnixMillis};
 use command::{Flags, Spec};
+use env::histogram::Histogram;
 use std::collections::{BTreeMap, VecDeque};
 
 /// An exclusive upper bound on command ids.
 const IDS: usize = 1024;
-
-/// One bucket per power of two of microseconds. The last also counts everything above about an hour.
-const BUCKETS: usize = 33;
 
 /// The number of samples kept per latency event.
 const SAMPLES_MAX: usize = 160;
@@ -19,36 +18,41 @@ const SAMPLES_MAX: usize = 160;
 /// The statistics of one command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CallStats {
-    /// The number of executions.
-    pub(crate) calls: u64,
-    /// Their total latency, in microseconds.
-    pub(crate) took_us: u64,
     /// The number of calls rejected before execution.
     pub(crate) rejected: u64,
     /// The number of executions that replied with an error.
     pub(crate) failed: u64,
-    /// Bucket `i` counts the calls that took more than `2^(i-1)` and at most `2^i` microseconds.
-    buckets: Option<Box<[u64; BUCKETS]>>,
+    /// The latencies of clients' calls.
+    latency: Option<Box<Histogram>>,
+    /// The number of scripts' calls, whose latencies aren't known.
+    script_calls: u64,
 }
 
 impl CallStats {
     /// Records one call.
     pub(crate) fn record(&mut self, took_us: u64, failed: bool) {
-        self.calls += 1;
-        self.took_us += took_us;
         self.failed += u64::from(failed);
-        let bucket = took_us.max(1).next_power_of_two().trailing_zeros() as usize;
-        self.buckets.get_or_insert_with(|| Box::new([0; BUCKETS]))[bucket.min(BUCKETS - 1)] += 1;
+        self.latency.get_or_insert_default().record(took_us);
+    }
+
+    /// The number of executions.
+    pub(crate) fn calls(&self) -> u64 {
+        self.script_calls + self.latency.as_ref().map_or(0, |latency| latency.count())
+    }
+
+    /// Their total latency, in microseconds.
+    pub(crate) fn took_us(&self) -> u64 {
+        self.latency.as_ref().map_or(0, |latency| latency.sum_us())
     }
 
     /// The cumulative histogram: for each non-empty bucket, its upper bound in microseconds and the number of
-    /// calls up to that bound.
+    /// calls up to that bound. Scripts' calls are in the lowest bucket.
     pub(crate) fn histogram(&self) -> Vec<(u64, u64)> {
-        let (mut sum, mut found) = (0, Vec::new());
-        for (power, count) in self.buckets.iter().flat_map(|buckets| buckets.iter()).enumerate() {
+        let (mut sum, mut found) = (self.script_calls, Vec::new());
+        for (bound_us, count) in self.latency.as_deref().cloned().unwrap_or_default().buckets() {
             sum += count;
-            if *count > 0 {
-                found.push((1 << power, sum));
+            if sum > found.last().map_or(0, |(_, before)| *before) {
+                found.push((bound_us, sum));
             }
         }
         found
@@ -56,7 +60,7 @@ impl CallStats {
 
     /// The latency in microseconds at this quantile, given in thousandths.
     pub(super) fn permille_us(&self, permille: u64) -> u64 {
-        let wanted = (self.calls * permille).div_ceil(1000);
+        let wanted = (self.calls() * permille).div_ceil(1000);
         self.histogram().into_iter().find(|(_, sum)| *sum >= wanted).map_or(0, |(most, _)| most)
     }
 }
@@ -96,7 +100,7 @@ impl CommandStats {
         wall: impl FnOnce() -> UnixMillis,
     ) {
         self.calls[usize::from(spec.id.0)].record(took.as_micros() as u64, failed);
-        if self.threshold > Duration::ZERO && !spec.flags.has(Flags::BLOCKING) {
+        if self.threshold > Duration::ZERO && !spec.flags.has(Flags::BLOCKING) && spec.name != GATHER {
             let event = if spec.flags.has(Flags::FAST) { "fast-command" } else { "command" };
             if took >= self.threshold {
                 self.record_event(event, took, wall());
@@ -107,12 +111,9 @@ impl CommandStats {
     /// Records calls that scripts made. Their latencies aren't known.
     pub(crate) fn record_script_calls(&mut self, spec: &Spec, calls: u64, failed: u64, rejected: u64) {
         let all = &mut self.calls[usize::from(spec.id.0)];
-        all.calls += calls;
+        all.script_calls += calls;
         all.failed += failed;
         all.rejected += rejected;
-        if calls > 0 {
-            all.buckets.get_or_insert_with(|| Box::new([0; BUCKETS]))[0] += calls;
-        }
     }
 
     /// Records a command that was rejected before execution.
@@ -149,10 +150,24 @@ impl CommandStats {
         let mut found: Vec<(&'static str, &CallStats)> = (0..IDS as u16)
             .filter_map(|id| command::by_id(command::CommandId(id)))
             .map(|spec| (spec.name, self.of(spec)))
-            .filter(|(_, calls)| calls.calls > 0 || calls.rejected > 0)
+            .filter(|(_, calls)| calls.calls() > 0 || calls.rejected > 0)
             .collect();
         found.sort_unstable_by_key(|(name, _)| *name);
         found
+    }
+
+    /// The latency of clients' commands, without blocking and administrative ones.
+    pub(crate) fn latency(&self) -> Histogram {
+        let mut total = Histogram::default();
+        for (id, calls) in (0..).zip(&self.calls) {
+            if let Some(latency) = &calls.latency
+                && let Some(spec) = command::by_id(command::CommandId(id))
+                && !(spec.flags.has(Flags::BLOCKING) || spec.flags.has(Flags::ADMIN))
+            {
+                total.add(latency);
+            }
+        }
+        total
     }
 
     /// Resets the call statistics.
@@ -187,8 +202,9 @@ impl CommandStats {
 }
 
 impl Frontend<'_> {
-    /// Records the duration of a disk sync, for LATENCY.
+    /// Records the duration of a disk sync.
     pub fn record_fsync(&mut self, took: Duration) {
+        self.env.counters_mut().fsync_latency.record(took.as_micros() as u64);
         self.connections.stats_mut().record_event("aof-fsync-always", took, self.env.wall());
     }
 }
@@ -205,7 +221,7 @@ mod tests {
             calls.record(took_us, took_us == 3);
         }
         assert_eq!(calls.histogram(), [(1, 2), (2, 3), (4, 5), (128, 6)]);
-        assert_eq!((calls.calls, calls.took_us, calls.failed), (6, 110, 1));
+        assert_eq!((calls.calls(), calls.took_us(), calls.failed), (6, 110, 1));
         assert_eq!([calls.permille_us(500), calls.permille_us(999)], [2, 128]);
     }
 

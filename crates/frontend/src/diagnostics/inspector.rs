@@ -58,6 +58,7 @@ impl<'a> Inspector<'a> {
             me: self.env.me(),
             loading: self.state.startup.is_loading(),
             counters: self.counters(),
+            dropped_peers: self.env.dropped_peers().iter().copied().collect(),
             replication: self.state.repl_stream.status(self.connections, self.env.now()),
             memory: *self.raft.memory().limits(),
             memory_limit_bytes: self.raft.memory_limit(self.env),
@@ -107,10 +108,11 @@ impl<'a> Inspector<'a> {
                 .all()
                 .into_iter()
                 .map(|(name, calls)| {
-                    let counts = [calls.calls, calls.took_us, calls.rejected, calls.failed];
+                    let counts = [calls.calls(), calls.took_us(), calls.rejected, calls.failed];
                     (name, counts, [500, 990, 999].map(|permille| calls.permille_us(permille)))
                 })
                 .collect(),
+            command_latency: stats.latency(),
             errors: self.connections.errors().clone(),
             access_denied: self.state.acl_log.counts(),
             transactions: self.transaction_counts(),
@@ -198,17 +200,19 @@ impl<'a> Inspector<'a> {
             .map(|(id, member)| {
                 let peer = self.env.peers().get(&id);
                 let me = id == self.env.me();
+                let in_contact = self.env.is_in_contact(id);
+                let rtt = peer.filter(|_| in_contact).and_then(|peer| peer.rtt());
                 NodeStatus {
                     id,
                     host: member.host,
                     addresses: member.addresses.clone(),
-                    connected: me || self.env.is_connected(id),
-                    silent_ms: peer.map_or(0, |peer| now.since(peer.last_activity()).as_millis() as u64),
+                    connected: me || in_contact,
+                    silent_ms: peer.map_or(0, |peer| now.since(peer.last_received()).as_millis() as u64),
                     leads: groups.iter().filter(|group| group.leader == Some(id)).count(),
                     replicas: meta.replicas_on(id).count(),
                     health: self.raft.health_of(self.env, id),
                     clock_ahead_ms: if me { Some(0) } else { peer.and_then(|peer| peer.clock_ahead_ms()) },
-                    rtt_us: None,
+                    rtt_us: rtt.map(|rtt| rtt.as_micros() as u64),
                 }
             })
             .collect()

@@ -19,6 +19,26 @@ pub(crate) enum Route<'a> {
 }
 
 impl Frontend<'_> {
+    /// Routes a command that is about to be executed, and counts its key accesses.
+    #[inline]
+    pub(super) fn route_and_count<'a>(
+        &mut self,
+        index: DatabaseIndex,
+        spec: &Spec,
+        args: &[&'a [u8]],
+    ) -> Route<'a> {
+        if let Some(own) = self.raft.local_group_at(index) {
+            return Route::One(own);
+        }
+        let Some(key) = spec.only_key(args) else {
+            self.record_key_accesses(index, spec, args);
+            return self.route(index, spec, args);
+        };
+        let slot = base::slot::slot_of(key);
+        self.state.history.record_access(slot);
+        Route::One(self.raft.view().slots.group_of(slot))
+    }
+
     /// Routes a command by its keys.
     #[inline]
     pub(crate) fn route<'a>(&self, index: DatabaseIndex, spec: &Spec, args: &[&'a [u8]]) -> Route<'a> {
@@ -125,6 +145,7 @@ fn is_pipeline_barrier(spec: &Spec) -> bool {
             | "memory|stats"
             | "shutdown"
             | "sihai|status"
+            | "sihai|gather"
             | "cluster|countkeysinslot"
             | "cluster|getkeysinslot"
     )

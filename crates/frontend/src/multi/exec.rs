@@ -55,6 +55,9 @@ impl Frontend<'_> {
             Ok(plan) => plan,
             Err(error) => return self.reply_error(slot, error),
         };
+        for ((spec, owned), _) in queued.commands.iter().zip(&denied).filter(|(_, denied)| denied.is_none()) {
+            self.record_key_accesses(database, spec, &args_of(owned));
+        }
         let executing = PendingExec { parts: plan.parts, protocol };
         let shards = plan.shards;
         if shards.is_empty() {

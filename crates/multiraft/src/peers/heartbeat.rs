@@ -1,14 +1,17 @@
 //! The node heartbeat. Apart from Raft's own heartbeats, each node periodically tells all peers its wall
-//! clock, version, health and leaderships.
+//! clock, version, health and leaderships. Some heartbeats also carry a ping, to measure the round-trip time.
 
 use super::GROUPS_MAX;
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
-use base::NodeId;
-use catalog::state::{ENGINES_VERSION, HEALTH_VERSION};
+use base::{Duration, NodeId, Time};
+use catalog::state::{ENGINES_VERSION, GATHER_VERSION, HEALTH_VERSION};
 use env::peer::Peer;
 use env::wire::{Heartbeat, Leadership, PeerMessage};
 use env::{Env, Io};
+
+/// The interval between two measurements of the round-trip times.
+const PING_INTERVAL: Duration = Duration::from_millis(500);
 
 impl MultiRaft {
     /// Sends the node heartbeat if it is due, and returns whether it was.
@@ -56,6 +59,10 @@ impl MultiRaft {
                 io.env.send(node, &PeerMessage::Health(health));
             }
         }
+        if io.env.now() >= self.next_ping && io.env.cluster_version() >= GATHER_VERSION {
+            self.next_ping = io.env.now() + PING_INTERVAL;
+            io.env.send_to_all(&PeerMessage::Ping(io.env.now()));
+        }
         self.tick_addresses(io);
         io.env.detect_partitions();
         self.check_clock_skew(io.env);
@@ -84,5 +91,13 @@ impl MultiRaft {
     pub(super) fn peers_of_version(&self, env: &Env, version: u32) -> Vec<NodeId> {
         let understands = |peer: &Peer| env.cluster_version().max(peer.version()) >= version;
         env.peers().iter().filter(|(_, peer)| understands(peer)).map(|(node, _)| *node).collect()
+    }
+}
+
+/// Records a round trip. One that outlasts the silence timeout has measured an outage, not the link.
+pub(super) fn handle_pong(env: &mut Env, from: NodeId, sent_at: Time) {
+    let rtt = env.now().since(sent_at);
+    if sent_at <= env.now() && rtt <= env.silence_timeout() {
+        env.peers_mut().entry(from).and_modify(|peer| peer.record_rtt(rtt));
     }
 }

@@ -82,6 +82,10 @@ impl MultiRaft {
                 silent.push(*node);
             }
         }
+        // DEBUG DROP cuts one direction only, and a broken link would lose messages in both.
+        for nodes in [&mut suspect, &mut silent] {
+            nodes.retain(|node| !io.env.dropped_peers().contains(node));
+        }
         for node in suspect {
             io.env.emit(Effect::SecondLink { node });
         }

@@ -8,6 +8,7 @@ use crate::shared::Context;
 use base::codec::Encode;
 use base::{Duration, GroupId, Outbox, Time};
 use env::Io;
+use env::events::NodeEvent;
 use env::request::{Outcome, Waiter};
 use env::stats::TransactionStats;
 use env::trace::TraceKey;
@@ -20,7 +21,8 @@ use shard::{StateMachine, lock_set};
 use std::collections::VecDeque;
 use twophase::participant::{Effect, Input};
 use twophase::{
-    Operation, Participant, ParticipantConfig, ReadId, Rejection, Reply, ReplyBody, RequestBody, TxnStatus,
+    Operation, Participant, ParticipantConfig, PendingTxn, ReadId, Rejection, Reply, ReplyBody, RequestBody,
+    TxnStatus,
 };
 
 /// How long no read window may open while a leadership transfer is waiting.
@@ -92,6 +94,11 @@ impl TxnState {
 }
 
 impl Replica {
+    /// The transactions that are prepared in this shard, with its id. Empty unless this replica leads.
+    pub fn prepared_transactions(&self) -> impl Iterator<Item = (GroupId, PendingTxn<'_>)> {
+        self.txns.participant.prepared_transactions(self.machine.txns()).map(|txn| (self.group, txn))
+    }
+
     /// Injects known bugs, for the simulator.
     #[cfg(feature = "bugs")]
     pub(crate) fn set_bugs(&mut self, bugs: twophase::bugs::Bugs) {
@@ -170,7 +177,11 @@ impl Replica {
     /// Flushes the participant before the batch is closed. Returns whether it had any effects.
     pub(super) fn flush_participant(&mut self, cx: &mut Context) -> bool {
         let txns = &mut self.txns;
+        let recoveries = txns.participant.counters().recoveries;
         txns.participant.flush(cx.env.now(), self.machine.txns(), &mut txns.effects);
+        if txns.participant.counters().recoveries > recoveries {
+            cx.env.record_event(NodeEvent::TransactionRecovery(self.group));
+        }
         self.drain_participant(cx)
     }
 

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use catalog::state::placement::Placement;
 use env::Env;
 use env::api::{Effect, Level};
+use env::events::NodeEvent;
 use env::wal::DiskRead;
 use env::wire::ChunkId;
 use raft::Input;
@@ -330,6 +331,7 @@ impl Replica {
         let is_clean = self.machine.is_fully_committed();
         self.set_snapshot(install.record, is_clean);
         cx.env.counters_mut().snapshots_installed += 1;
+        cx.env.record_event(NodeEvent::SnapshotInstalled(self.group));
         self.fail_inflight(cx);
         self.step(cx, Input::SnapshotInstalled { index });
     }

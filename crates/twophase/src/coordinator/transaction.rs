@@ -6,7 +6,7 @@
 //! reply based on a shard's log ends it.
 
 use super::{Coordinator, Effect, Outcome, Part, Timer};
-use crate::ids::{Participants, Timestamp, TxId};
+use crate::ids::{Participants, PendingTxn, Timestamp, TxId};
 use crate::message::{Rejection, RequestBody};
 use crate::operation::{Decision, Prepare};
 use crate::table::{AbortReason, TxnStatus};
@@ -40,6 +40,7 @@ pub(super) struct Transaction {
     id: TxId,
     participants: Participants,
     parts: BTreeMap<GroupId, Part>,
+    began_at: Time,
     deadline: Time,
     /// From this time on, it sends `TryAbort` to force an outcome.
     abort_at: Time,
@@ -65,6 +66,12 @@ pub(super) struct Transaction {
 }
 
 impl Coordinator {
+    /// The transactions whose outcome isn't known yet.
+    pub fn pending_transactions(&self) -> impl Iterator<Item = PendingTxn<'_>> {
+        let all = self.transactions.values();
+        all.map(|txn| PendingTxn { id: txn.id, participants: &txn.participants, since: txn.began_at })
+    }
+
     pub(super) fn begin(
         &mut self,
         now: Time,
@@ -90,6 +97,7 @@ impl Coordinator {
             id,
             participants,
             parts,
+            began_at: now,
             deadline,
             abort_at: deadline - abort_margin,
             next: now,

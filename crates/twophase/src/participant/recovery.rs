@@ -9,7 +9,7 @@
 //! deposed, its decision can't change an outcome that is already resolved.
 
 use super::{Effect, Participant, Proposal};
-use crate::ids::TxId;
+use crate::ids::{PendingTxn, TxId};
 use crate::message::{RequestBody, Requester};
 use crate::operation::{Decision, Operation};
 use crate::table::{TxnStatus, TxnTable};
@@ -30,6 +30,16 @@ pub(super) struct PreparedTxn {
 }
 
 impl Participant {
+    /// The transactions that are prepared in `table`. Empty unless this participant leads.
+    pub fn prepared_transactions<'a, U>(
+        &'a self,
+        table: &'a TxnTable<U>,
+    ) -> impl Iterator<Item = PendingTxn<'a>> {
+        self.prepared.iter().filter_map(|(id, txn)| {
+            Some(PendingTxn { id: *id, participants: table.prepared(*id)?, since: txn.since })
+        })
+    }
+
     pub(super) fn track_prepared(&mut self, now: Time, id: TxId) {
         let next = now + self.config.query_after;
         let txn = PreparedTxn {

@@ -1,0 +1,29 @@
+//! Notable changes that the layers report. The front end takes them at every tick, for the node's history.
+
+use crate::environment::Env;
+use base::{GroupId, Term};
+
+/// A notable change on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeEvent {
+    /// It has won an election of a shard or the meta group.
+    Elected(GroupId, Term),
+    /// Its replica of a group was replaced by another node's snapshot.
+    SnapshotInstalled(GroupId),
+    /// Anti-entropy has merged a peer's ranges into its available databases.
+    Repaired,
+    /// A shard that it leads has begun to recover a transaction.
+    TransactionRecovery(GroupId),
+}
+
+impl Env {
+    /// Reports a notable change.
+    pub fn record_event(&mut self, event: NodeEvent) {
+        self.events.push(event);
+    }
+
+    /// The changes reported since the last call, oldest first.
+    pub fn take_events(&mut self) -> Vec<NodeEvent> {
+        std::mem::take(&mut self.events)
+    }
+}

@@ -1,0 +1,123 @@
+//! SIHAI GATHER: collects every node's report on one topic, over the peer links.
+//!
+//! It needs no quorum and logs nothing. A peer that is out of contact isn't asked, and one that doesn't reply
+//! in time is left out; for the status, its last report stands in, with its age. Peers' reports are spliced
+//! into the reply without being parsed.
+
+use crate::frontend::Frontend;
+use base::{Duration, NodeId, Time};
+use bytes::Bytes;
+use catalog::Catalog;
+use catalog::state::GATHER_VERSION;
+use env::request::ReplyTicket;
+use env::wire::PeerMessage;
+use env::wire::gather::{GatherRequest, Topic};
+use resp::{Protocol, Writer};
+use status::gather::{NodeReport, splice};
+use std::collections::{BTreeMap, BTreeSet};
+
+mod reports;
+
+/// The command's name in the command table.
+pub(crate) const GATHER: &str = "sihai|gather";
+
+/// How long to wait for the peers' reports (`gather-timeout`).
+const GATHER_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// The GATHER commands in flight, and the peers' last status reports.
+#[derive(Debug, Default)]
+pub(crate) struct Gathers {
+    pending: BTreeMap<u64, Gather>,
+    /// Each report with the time at which it was requested.
+    last_status: BTreeMap<NodeId, (Time, Bytes)>,
+}
+
+#[derive(Debug)]
+struct Gather {
+    ticket: ReplyTicket,
+    request: GatherRequest,
+    awaited: BTreeSet<NodeId>,
+    reports: BTreeMap<NodeId, Bytes>,
+}
+
+impl Frontend<'_> {
+    /// Asks the peers for their reports. The client gets its reply when they have arrived.
+    pub(crate) fn begin_gather(&mut self, slot: u32, topic: Topic) {
+        let (incarnation, id) = (self.env.session().incarnation, self.state.next_job_id());
+        let request = GatherRequest { incarnation, id, sent_at: self.env.now(), topic };
+        let can_ask = self.env.cluster_version() >= GATHER_VERSION;
+        let members = self.raft.catalog().into_iter().flat_map(Catalog::active).map(|(node, _)| node);
+        let awaited: BTreeSet<NodeId> =
+            members.filter(|node| can_ask && self.env.is_in_contact(*node)).collect();
+        for node in &awaited {
+            self.env.send(*node, &PeerMessage::Gather(request));
+        }
+        let reports = BTreeMap::from([(self.env.me(), self.report(topic))]);
+        let gather = Gather { ticket: self.connections.ticket(slot, None), request, awaited, reports };
+        self.advance_gather(gather);
+    }
+
+    /// Replies to a peer's request for a report.
+    pub fn handle_gather_request(&mut self, from: NodeId, request: GatherRequest) {
+        let report = self.report(request.topic);
+        self.env.send(from, &PeerMessage::GatherReply { request, report });
+    }
+
+    /// Handles a peer's report. A status that comes too late for its command is kept for the next one.
+    pub fn handle_gather_reply(&mut self, from: NodeId, request: GatherRequest, report: &[u8]) {
+        if request.incarnation != self.env.session().incarnation {
+            return;
+        }
+        // Copied so that the report doesn't keep the whole frame alive.
+        let report = Bytes::copy_from_slice(report);
+        let Gathers { pending, last_status } = &mut self.state.gathers;
+        if request.topic == Topic::Status
+            && last_status.get(&from).is_none_or(|(sent_at, _)| *sent_at <= request.sent_at)
+        {
+            last_status.insert(from, (request.sent_at, report.clone()));
+        }
+        let Some(mut gather) = pending.remove(&request.id) else { return };
+        if gather.request == request && gather.awaited.remove(&from) {
+            gather.reports.insert(from, report);
+        }
+        self.advance_gather(gather);
+    }
+
+    /// Stops waiting for peers that are late or out of contact.
+    pub(crate) fn tick_gathers(&mut self) {
+        for mut gather in std::mem::take(&mut self.state.gathers.pending).into_values() {
+            let has_time = self.env.now().since(gather.request.sent_at) < GATHER_TIMEOUT;
+            gather.awaited.retain(|node| has_time && self.env.is_in_contact(*node));
+            self.advance_gather(gather);
+        }
+    }
+
+    /// Replies to the client, unless a report is still awaited.
+    fn advance_gather(&mut self, gather: Gather) {
+        if !gather.awaited.is_empty() {
+            self.state.gathers.pending.insert(gather.request.id, gather);
+            return;
+        }
+        let fresh = gather.reports.iter().map(|(node, report)| (*node, (0, report)));
+        let mut reports: BTreeMap<NodeId, (u64, &Bytes)> = fresh.collect();
+        if gather.request.topic == Topic::Status {
+            let (catalog, last_status) = (self.raft.catalog(), &mut self.state.gathers.last_status);
+            last_status.retain(|node, _| catalog.is_some_and(|it| it.active_member(*node).is_some()));
+            for (node, (sent_at, report)) in last_status.iter() {
+                // An age of 0 would claim that the node has just replied.
+                let age_ms = (self.env.now().since(*sent_at).as_millis() as u64).max(1);
+                #[cfg(feature = "bugs")]
+                let age_ms = if self.env.config().bugs.gather_hides_age { 0 } else { age_ms };
+                reports.entry(*node).or_insert((age_ms, report));
+            }
+        }
+        let reports = reports.into_iter().map(|(node, (age_ms, report))| NodeReport {
+            node: node.0,
+            age_ms,
+            report: &report[..],
+        });
+        let mut reply = Vec::new();
+        Writer::new(&mut reply, Protocol::Resp2).bulk(&splice(self.env.me().0, reports));
+        self.connections.reply(gather.ticket, &reply);
+    }
+}

@@ -1,0 +1,111 @@
+//! This node's recent past, for SIHAI GATHER HISTORY: `samples` of its measurements, and a log of `events`.
+//!
+//! Both are bounded, and kept in memory only. Their times are on the current wall clock: when it jumps, the
+//! whole history is moved with it, and so keeps its order and its true age.
+
+use crate::frontend::Frontend;
+use base::{Slot, Time, UnixMillis};
+use command::Spec;
+use env::events::NodeEvent;
+use events::EventLog;
+use samples::{Gauges, Sampler, Totals};
+use status::gather::{self, EventKind};
+
+mod events;
+mod samples;
+
+/// A smaller change of the wall clock is an ordinary correction, which moves nothing.
+const CLOCK_JUMP_MS_MIN: u64 = 1_000;
+
+/// The samples and events.
+#[derive(Debug)]
+pub(crate) struct History {
+    sampler: Sampler,
+    events: EventLog,
+    /// Both clocks at the last tick.
+    clocks: (Time, UnixMillis),
+}
+
+impl History {
+    /// The history of a node that starts at these times.
+    pub(crate) fn new(now: Time, wall: UnixMillis) -> Self {
+        Self { sampler: Sampler::new(wall), events: EventLog::new(wall), clocks: (now, wall) }
+    }
+
+    /// Counts an access to a key of this slot.
+    #[inline]
+    pub(crate) fn record_access(&mut self, slot: Slot) {
+        self.sampler.record_access(slot);
+    }
+
+    /// Leaves the current command out of the samples.
+    pub(crate) fn exclude_command(&mut self) {
+        self.sampler.exclude_command();
+    }
+
+    fn follow_clock(&mut self, now: Time, wall: UnixMillis) {
+        let (then, wall_then) = std::mem::replace(&mut self.clocks, (now, wall));
+        let expected = wall_then.plus(now.since(then).as_millis() as u64);
+        if wall.0.abs_diff(expected.0) >= CLOCK_JUMP_MS_MIN {
+            let jump_ms = wall.0.wrapping_sub(expected.0) as i64;
+            self.sampler.shift(jump_ms);
+            self.events.shift(jump_ms);
+        }
+    }
+}
+
+impl Frontend<'_> {
+    /// Records the events since the last tick, and ends a sample if that is due.
+    pub(crate) fn tick_history(&mut self) {
+        let (history, wall) = (&mut self.state.history, self.env.wall());
+        history.follow_clock(self.env.now(), wall);
+        for event in self.env.take_events() {
+            if let NodeEvent::Elected(..) = event {
+                history.sampler.record_election();
+            }
+            history.events.record(wall, EventKind::from(event));
+        }
+        history.events.observe_members(self.env, self.raft, self.state.startup.is_loading());
+        history.events.observe_links(self.env);
+        if history.sampler.is_due(wall) {
+            let (totals, system) = (self.totals(), self.env.system_stats());
+            let gauges = Gauges {
+                memory_bytes: system.memory_bytes,
+                log_bytes: self.raft.disk().log_bytes,
+                disk_free_bytes: system.disk_free_bytes,
+            };
+            self.state.history.sampler.end_sample(wall, totals, gauges);
+        }
+    }
+
+    /// Counts an access to each key of a command. Available and local databases aren't divided by slot.
+    pub(crate) fn record_key_accesses(&mut self, index: base::DatabaseIndex, spec: &Spec, args: &[&[u8]]) {
+        if self.raft.local_group_at(index).is_none() {
+            for key in spec.keys(args) {
+                self.state.history.record_access(base::slot::slot_of(key));
+            }
+        }
+    }
+
+    /// Saves what the counters hold for the current sample. Call it just before they are reset.
+    pub(crate) fn save_counters_for_history(&mut self) {
+        let totals = self.totals();
+        self.state.history.sampler.handle_reset(totals);
+    }
+
+    /// The samples and events at `since_ms` or later.
+    pub(super) fn history_since(&mut self, since_ms: u64) -> gather::History {
+        self.tick_history();
+        let History { sampler, events, .. } = &self.state.history;
+        gather::History { samples: sampler.since(since_ms), events: events.since(since_ms) }
+    }
+
+    fn totals(&self) -> Totals {
+        Totals {
+            commands: self.env.counters().commands,
+            errors: self.connections.errors().values().sum(),
+            latency: self.connections.stats().latency(),
+            fsync: self.env.counters().fsync_latency.clone(),
+        }
+    }
+}

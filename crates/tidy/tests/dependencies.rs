@@ -36,7 +36,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("available", &[CORES, "catalog", "shard", "env", "status", "multiraft"]),
     ("frontend", &[ALL_ABOVE]),
     ("node", &[ALL_ABOVE]),
-    ("server", &["base", "node", "storage"]),
+    ("console", &["base", "resp", "command", "status"]),
+    ("server", &["base", "node", "storage", "console"]),
     ("simulator", &["base", "node", "storage"]),
     ("tidy", &[]),
 ];
@@ -44,15 +45,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
 /// External crates that access sockets, files, clocks or system randomness, with the crates that may use
 /// them.
 const DRIVERS_ONLY: &[(&str, &[&str])] = &[
-    ("tokio", &["server"]),
-    ("axum", &["server"]),
+    ("tokio", &["server", "console"]),
+    ("axum", &["server", "console"]),
     ("hyper", &["server"]),
     ("mio", &["server"]),
     ("socket2", &["server"]),
     ("rustix", &["server"]),
     ("libc", &["server"]),
     ("nix", &["server"]),
-    ("getrandom", &["server"]),
+    ("getrandom", &["server", "console"]),
     ("rand", &["server"]),
     ("tracing-subscriber", &["server"]),
     ("clap", &["server", "simulator"]),

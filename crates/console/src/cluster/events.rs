@@ -1,0 +1,149 @@
+//! The list of recent events. Those that belong together share a line: a node's failure is seen by every
+//! peer, and causes an election in many shards.
+
+use crate::format::{self, plural};
+use crate::language::Language;
+use crate::layout::{self, Tone};
+use crate::viewer::Viewer;
+use maud::{Markup, html};
+use status::gather::{Event, EventKind};
+use std::collections::BTreeSet;
+use std::mem::discriminant;
+
+/// Similar events within this time share a line.
+const BURST_MS: u64 = 3_000;
+const LINES_MAX: usize = 40;
+
+/// Events of one kind about one node.
+struct Burst {
+    /// The latest of them.
+    at_ms: u64,
+    kind: EventKind,
+    subject: u32,
+    /// Their groups, or the nodes that saw them.
+    details: BTreeSet<u32>,
+}
+
+pub(super) fn title(language: Language) -> &'static str {
+    language.pick("Recent events", "最近事件")
+}
+
+pub(super) fn render(viewer: &Viewer, events: Vec<(u32, &Event)>) -> Markup {
+    let language = viewer.language;
+    let bursts = bursts(events);
+    let body = html! {
+        @if bursts.is_empty() {
+            (layout::empty(
+                language.pick("Nothing has happened", "暂无事件"),
+                language.pick("Elections, joins and repairs are listed here.", "选举、节点加入和修复会列在这里。"),
+            ))
+        } @else {
+            ol.events tabindex="0" aria-label=(title(language)) {
+                @for burst in &bursts {
+                    @let (tone, text) = describe(viewer, burst);
+                    li class=(tone.class()) { span { (text) } (format::clock(burst.at_ms)) }
+                }
+            }
+        }
+    };
+    layout::card("events", title(language), html! {}, body)
+}
+
+/// The latest bursts, newest first.
+fn bursts(mut events: Vec<(u32, &Event)>) -> Vec<Burst> {
+    events.sort_by_key(|(_, event)| event.at_ms);
+    let mut bursts: Vec<Burst> = Vec::new();
+    for (reporter, &Event { at_ms, kind }) in events.into_iter().rev() {
+        let (subject, detail) = match kind {
+            EventKind::Unknown => continue,
+            EventKind::Started | EventKind::Repaired => (reporter, 0),
+            EventKind::Elected { group, .. }
+            | EventKind::SnapshotInstalled { group }
+            | EventKind::TransactionRecovery { group } => (reporter, group),
+            EventKind::Joined { member } | EventKind::Removed { member } => (member, reporter),
+            EventKind::LinkDown { peer } | EventKind::LinkUp { peer } => (peer, reporter),
+        };
+        let is_full = bursts.len() == LINES_MAX;
+        let mut recent = bursts.iter_mut().rev().take_while(|burst| burst.at_ms - at_ms <= BURST_MS);
+        match recent
+            .find(|burst| burst.subject == subject && discriminant(&burst.kind) == discriminant(&kind))
+        {
+            Some(burst) => _ = burst.details.insert(detail),
+            None if is_full => break,
+            None => bursts.push(Burst { at_ms, kind, subject, details: [detail].into() }),
+        }
+    }
+    bursts
+}
+
+fn describe(viewer: &Viewer, burst: &Burst) -> (Tone, String) {
+    let (language, node, count) = (viewer.language, viewer.node_name(burst.subject), burst.details.len());
+    let groups = match (burst.details.first(), burst.details.iter().filter(|group| **group > 0).count()) {
+        (Some(0), 0) => tr!(language, "the meta group", "元数据组"),
+        (Some(group), _) if count == 1 => tr!(language, "shard {group}", "分片 {group}"),
+        (_, shards) => {
+            let english = plural(shards as u64, "shard");
+            tr!(language, "{english}", " {shards} 个分片")
+        }
+    };
+    let peers = match count {
+        ..=3 => format::list(language, burst.details.iter().map(|node| viewer.node_name(*node))),
+        _ => tr!(language, "{count} nodes", "{count} 个节点"),
+    };
+    match burst.kind {
+        EventKind::Started => (Tone::Good, tr!(language, "{node} started", "{node}已启动")),
+        EventKind::Elected { .. } => (
+            Tone::Neutral,
+            tr!(language, "{node} was elected to lead {groups}", "{node}当选{groups}的领导者"),
+        ),
+        EventKind::Joined { .. } => {
+            (Tone::Good, tr!(language, "{node} joined the cluster", "{node}加入集群"))
+        }
+        EventKind::Removed { .. } => (Tone::Warn, tr!(language, "{node} was removed", "{node}已被移除")),
+        EventKind::LinkDown { .. } => {
+            (Tone::Bad, tr!(language, "{peers} lost contact with {node}", "{peers}与{node}失去联系"))
+        }
+        EventKind::LinkUp { .. } => {
+            (Tone::Good, tr!(language, "{peers} regained contact with {node}", "{peers}与{node}恢复联系"))
+        }
+        EventKind::SnapshotInstalled { .. } => (
+            Tone::Neutral,
+            tr!(language, "{node} received a snapshot of {groups}", "{node}收到{groups}的快照"),
+        ),
+        EventKind::Repaired => (
+            Tone::Neutral,
+            tr!(
+                language,
+                "Anti-entropy repaired the available databases of {node}",
+                "反熵修复了{node}的可用模式数据库"
+            ),
+        ),
+        EventKind::TransactionRecovery { .. } => (
+            Tone::Warn,
+            tr!(
+                language,
+                "{node} began to recover a transaction in {groups}",
+                "{node}开始恢复{groups}中的事务"
+            ),
+        ),
+        EventKind::Unknown => (Tone::Neutral, node),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_and_its_elections_take_two_lines() {
+        let event = |at_ms, kind| Event { at_ms, kind };
+        let lost = event(10_000, EventKind::LinkDown { peer: 3 });
+        let elected = [1, 2, 3].map(|group| event(10_400, EventKind::Elected { group, term: 2 }));
+        let earlier = event(1_000, EventKind::Elected { group: 4, term: 1 });
+        let events =
+            [(1, &earlier), (1, &lost), (2, &lost)].into_iter().chain(elected.iter().map(|event| (1, event)));
+        let lines: Vec<_> =
+            bursts(events.collect()).iter().map(|it| (it.at_ms, it.subject, it.details.len())).collect();
+        assert_eq!(lines, [(10_400, 1, 3), (10_000, 3, 2), (1_000, 1, 1)]);
+    }
+}

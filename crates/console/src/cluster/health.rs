@@ -1,0 +1,237 @@
+//! One sentence on the cluster's health, and what to do about it.
+
+use super::model::{Cluster, LinkState, NodeState, Shard};
+use crate::format::{self, plural};
+use crate::layout::Tone;
+use crate::viewer::Viewer;
+use maud::{Markup, html};
+use status::json::Node;
+
+/// The most pressing thing to know.
+struct Finding {
+    tone: Tone,
+    headline: String,
+    advice: String,
+}
+
+/// The banner, with the id `health`.
+pub(crate) fn banner(viewer: &Viewer, cluster: &Cluster) -> Markup {
+    let checks = [starting, leaderless, capacity, missing_nodes, broken_links, catching_up];
+    let finding =
+        checks.iter().find_map(|check| check(viewer, cluster)).unwrap_or_else(|| healthy(viewer, cluster));
+    let language = viewer.language;
+    let up = cluster.members.iter().filter(|member| member.state == NodeState::Up).count();
+    let led = cluster.shards().filter(|shard| shard.leader.is_some()).count();
+    let keys: Option<u64> = cluster.shards().map(|shard| shard.keys).sum();
+    html! {
+        section #health class={ "card health " (finding.tone.class()) } {
+            div.verdict role="status" { strong { (finding.headline) } p { (finding.advice) } }
+            dl.figures {
+                div { dt { (language.pick("Nodes up", "在线节点")) } dd { (up) small { " / " (cluster.members.len()) } } }
+                div { dt { (language.pick("Shards serving", "可用分片")) } dd { (led) small { " / " (cluster.shards().count()) } } }
+                div { dt { (language.pick("Keys in shards", "分片中的键")) } dd { (keys.map_or("–".into(), format::count)) } }
+            }
+        }
+    }
+}
+
+fn names(viewer: &Viewer, nodes: &[u32]) -> String {
+    format::list(viewer.language, nodes.iter().map(|node| viewer.node_name(*node)))
+}
+
+fn absent(cluster: &Cluster) -> Vec<u32> {
+    cluster.members.iter().filter(|member| member.state != NodeState::Up).map(|member| member.id).collect()
+}
+
+/// How many more of its voters a shard can lose; negative if it has lost its majority.
+fn spare_voters(cluster: &Cluster, shard: &Shard) -> isize {
+    let voters = shard.replicas.iter().filter(|replica| replica.voter);
+    let up = voters.clone().filter(|replica| cluster.is_up(replica.node)).count();
+    up as isize - (voters.count() / 2 + 1) as isize
+}
+
+fn starting(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
+    let language = viewer.language;
+    if cluster.base().is_none() {
+        return Some(Finding {
+            tone: Tone::Bad,
+            headline: tr!(language, "No node answers.", "没有节点响应。"),
+            advice: tr!(
+                language,
+                "Start them again: every acknowledged write is on their disks.",
+                "请重新启动它们：所有已确认的写入都在磁盘上。"
+            ),
+        });
+    }
+    cluster.groups.is_empty().then(|| Finding {
+        tone: Tone::Warn,
+        headline: tr!(language, "This node is starting.", "本节点正在启动。"),
+        advice: tr!(
+            language,
+            "It is reading its disk, or waiting for its cluster.",
+            "它正在读取磁盘，或等待集群的消息。"
+        ),
+    })
+}
+
+fn leaderless(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
+    let language = viewer.language;
+    let lost: Vec<&Shard> = cluster.shards().filter(|shard| shard.leader.is_none()).collect();
+    let (count, all) = (lost.len(), cluster.shards().count());
+    if count == 0 {
+        return None;
+    }
+    let stopped = lost.iter().filter(|shard| spare_voters(cluster, shard) < 0).count();
+    if stopped == 0 {
+        return Some(Finding {
+            tone: Tone::Warn,
+            headline: tr!(
+                language,
+                "No leader in {count} of {all} shards.",
+                "{all} 个分片中有 {count} 个没有领导者。"
+            ),
+            advice: tr!(
+                language,
+                "An election takes about a second, and commands wait for it. If this lasts, check the links.",
+                "选举约需一秒，命令会等待其完成。如果持续如此，请检查链路。"
+            ),
+        });
+    }
+    let names = names(viewer, &absent(cluster));
+    Some(Finding {
+        tone: Tone::Bad,
+        headline: tr!(
+            language,
+            "No majority for {stopped} of {all} shards: their keys can't be used here.",
+            "{all} 个分片中有 {stopped} 个失去多数派：它们的键在此不可用。"
+        ),
+        advice: tr!(
+            language,
+            "Restart or reconnect {names}. Available databases keep serving.",
+            "请重启或重新连接{names}。可用模式的数据库仍可读写。"
+        ),
+    })
+}
+
+fn capacity(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
+    let language = viewer.language;
+    let those = |is_full: fn(&Node) -> bool| {
+        let nodes: Vec<u32> =
+            cluster.base()?.nodes.iter().filter(|node| is_full(node)).map(|node| node.id).collect();
+        (!nodes.is_empty()).then(|| names(viewer, &nodes))
+    };
+    let (headline, advice) = if let Some(names) = those(|node| node.disk_full) {
+        (
+            tr!(language, "The disk is full on {names}.", "{names}的磁盘已满。"),
+            tr!(
+                language,
+                "New data may be refused. Free space there, or delete keys.",
+                "新数据可能被拒绝。请释放磁盘空间或删除键。"
+            ),
+        )
+    } else if let Some(names) = those(|node| node.memory_full) {
+        (
+            tr!(language, "The memory limit is reached on {names}.", "{names}已达到内存上限。"),
+            tr!(
+                language,
+                "New data may be refused. Raise the limit, or delete keys.",
+                "新数据可能被拒绝。请提高上限或删除键。"
+            ),
+        )
+    } else {
+        let report = cluster.fresh().find(|report| !report.disk.degraded.is_empty())?;
+        let (name, mirrors) = (viewer.node_name(report.node), report.disk.degraded.join(", "));
+        (
+            tr!(language, "A mirror of {name} has failed: {mirrors}.", "{name}的镜像目录故障：{mirrors}。"),
+            tr!(language, "Replace that disk, and restart the node.", "请更换该磁盘并重启节点。"),
+        )
+    };
+    Some(Finding { tone: Tone::Bad, headline, advice })
+}
+
+fn missing_nodes(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
+    let (language, absent) = (viewer.language, absent(cluster));
+    let (first, names) = (absent.first()?, names(viewer, &absent));
+    let verb = if absent.len() == 1 { "is" } else { "are" };
+    let risk = if cluster.shards().any(|shard| spare_voters(cluster, shard) <= 0) {
+        language.pick("One more failure may stop shards. ", "再有一个故障就可能使分片停止服务。")
+    } else {
+        ""
+    };
+    Some(Finding {
+        tone: Tone::Warn,
+        headline: tr!(
+            language,
+            "Every shard serves, but {names} {verb} unreachable.",
+            "所有分片均可用，但{names}不可达。"
+        ),
+        advice: tr!(
+            language,
+            "{risk}Restart the node, or if it is gone for good, run SIHAI REMOVE NODE {first}.",
+            "{risk}请重启该节点；若已永久丢失，请执行 SIHAI REMOVE NODE {first}。"
+        ),
+    })
+}
+
+fn broken_links(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
+    let language = viewer.language;
+    let link = cluster.links.iter().find(|link| matches!(link.state, LinkState::Down | LinkState::Cut))?;
+    let (first, second) = (viewer.node_name(link.ends.0), viewer.node_name(link.ends.1));
+    Some(Finding {
+        tone: Tone::Warn,
+        headline: tr!(
+            language,
+            "Every shard has a leader, but {first} and {second} can't reach each other.",
+            "所有分片都有领导者，但{first}与{second}之间不通。"
+        ),
+        advice: tr!(
+            language,
+            "Commands that need this link fail. Check the network between their peer ports.",
+            "需要经过该链路的命令会失败。请检查两者对等端口之间的网络。"
+        ),
+    })
+}
+
+fn catching_up(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
+    let language = viewer.language;
+    let report = cluster.fresh().find(|report| !report.ready)?;
+    let (name, reason) = (viewer.node_name(report.node), report.not_ready.first()?);
+    Some(Finding {
+        tone: Tone::Warn,
+        headline: tr!(
+            language,
+            "Every shard serves, but {name} isn't ready yet.",
+            "所有分片均可用，但{name}尚未就绪。"
+        ),
+        advice: tr!(
+            language,
+            "This usually passes by itself. It reports: {reason}.",
+            "通常会自行恢复。节点报告：{reason}。"
+        ),
+    })
+}
+
+fn healthy(viewer: &Viewer, cluster: &Cluster) -> Finding {
+    let language = viewer.language;
+    let disks = cluster.base().map_or(0, |report| report.acknowledged_on_disks);
+    let count = cluster.shards().count();
+    let shards = plural(count as u64, "shard");
+    let advice = if cluster.shards().all(|shard| spare_voters(cluster, shard) > 0) {
+        tr!(
+            language,
+            "An acknowledged write is on {disks} disks, and any one node may fail.",
+            "每次已确认的写入都在 {disks} 块磁盘上，任何一个节点都可以故障。"
+        )
+    } else {
+        tr!(
+            language,
+            "It takes three nodes to survive the loss of one. Add nodes with sihai serve --join.",
+            "需要三个节点才能承受一个节点的故障。可用 sihai serve --join 添加节点。"
+        )
+    };
+    Finding {
+        tone: Tone::Good,
+        headline: tr!(language, "All is well: {shards} serving.", "一切正常：{count} 个分片均可用。"),
+        advice,
+    }
+}

@@ -1,0 +1,65 @@
+//! The page of `sihai demo`: controls that kill nodes and cut links, and guided scenes.
+
+mod supervisor;
+
+pub use supervisor::{Action, DemoNode, Process, Supervisor};
+
+use crate::language::Language;
+use crate::routes::Console;
+use crate::viewer::Viewer;
+use axum::Router;
+use maud::{Markup, html};
+use std::sync::Arc;
+
+/// The names of nodes 1 to 4, in English and in Chinese.
+pub const BROTHERS: [(&str, &str); 4] =
+    [("Zhang San", "张三"), ("Li Si", "李四"), ("Wang Wu", "王五"), ("Zhao Liu", "赵六")];
+
+/// The demo's state.
+pub(crate) struct Demo {
+    pub(crate) supervisor: Arc<dyn Supervisor>,
+}
+
+impl Demo {
+    pub(crate) fn new(supervisor: Arc<dyn Supervisor>) -> Self {
+        Self { supervisor }
+    }
+
+    /// The ids of the nodes that run.
+    pub(crate) fn running(&self) -> Vec<u32> {
+        let nodes = self.supervisor.nodes();
+        nodes.iter().filter(|node| node.process == Process::Running).map(|node| node.id).collect()
+    }
+
+    /// The node that a user talks to: the chosen one if it runs, or else the first that does.
+    pub(crate) fn gateway(&self, chosen: Option<u32>) -> u32 {
+        let running = self.running();
+        chosen.filter(|node| running.contains(node)).or(running.first().copied()).unwrap_or(1)
+    }
+}
+
+pub(crate) fn routes() -> Router<Console> {
+    Router::new()
+}
+
+/// The name of one of the demo's nodes.
+pub(crate) fn brother(node: u32, language: Language) -> Option<&'static str> {
+    let (english, chinese) = BROTHERS.get(usize::try_from(node).ok()?.checked_sub(1)?)?;
+    Some(language.pick(english, chinese))
+}
+
+/// The choice of the node to talk to; nothing outside the demo.
+pub(crate) fn gateway_picker(viewer: &Viewer) -> Markup {
+    html! {
+        @if let Some(demo) = &viewer.console.demo {
+            label.inline {
+                (viewer.language.pick("Talk to", "连接到"))
+                select data-cookie="sihai_node" {
+                    @for node in demo.running() {
+                        option value=(node) selected[viewer.node == Some(node)] { (viewer.node_name(node)) }
+                    }
+                }
+            }
+        }
+    }
+}

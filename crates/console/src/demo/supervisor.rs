@@ -1,0 +1,52 @@
+//! What the console needs from the process that runs the demo's nodes.
+
+use futures_util::future::BoxFuture;
+
+/// Runs the demo's nodes, whose ids are 1 to 4.
+pub trait Supervisor: Send + Sync {
+    /// All nodes, by id.
+    fn nodes(&self) -> Vec<DemoNode>;
+
+    /// The links that are cut, each with the lower id first.
+    fn cuts(&self) -> Vec<(u32, u32)>;
+
+    /// Returns once the action has taken effect. The error is a sentence for the user.
+    fn apply(&self, action: Action) -> BoxFuture<'_, Result<(), String>>;
+}
+
+/// One node of the demo.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DemoNode {
+    /// Its id in the cluster.
+    pub id: u32,
+    /// Its port for Redis clients.
+    pub port: u16,
+    /// The state of its process.
+    pub process: Process,
+}
+
+/// The state of a node's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Process {
+    /// It runs.
+    Running,
+    /// It was stopped with SIGSTOP.
+    Paused,
+    /// It has ended.
+    Killed,
+}
+
+/// A fault, or its end. Applying one twice does no harm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Ends a node's process with SIGKILL.
+    Kill(u32),
+    /// Stops a node's process with SIGSTOP.
+    Pause(u32),
+    /// Resumes a paused node, or restarts a killed one on its data.
+    Start(u32),
+    /// Cuts the link between two nodes. It stays cut across pauses and restarts.
+    Cut(u32, u32),
+    /// Heals the link between two nodes.
+    Heal(u32, u32),
+}

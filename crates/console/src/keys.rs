@@ -1,0 +1,8 @@
+//! The Keys view.
+
+use crate::routes::Console;
+use axum::Router;
+
+pub(crate) fn routes() -> Router<Console> {
+    Router::new()
+}

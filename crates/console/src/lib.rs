@@ -1,0 +1,37 @@
+//! The web console, which every node serves at `/` of its HTTP port.
+//!
+//! The console is an ordinary client. All that it shows or changes goes through commands, on connections that
+//! are authenticated as the browser's user, so ACLs and protected mode hold. Pages are rendered here, by a
+//! template macro that escapes all text. The scripts in `web/` only insert rendered fragments and animate
+//! them.
+//!
+//! In the order in which a request meets them:
+//!
+//! 1. `routes`: the [`Console`] and its router.
+//! 2. `access`: the checks of Host and Origin, and the login.
+//! 3. `viewer`: the user behind a request; `connection` talks to a node for that user.
+//! 4. The views: `cluster`, `terminal` with `trace`, `keys`, `databases`, and [`demo`].
+//! 5. `layout`, `format` and `language` are what the views render with; `live` keeps them up to date.
+#![forbid(unsafe_code)]
+
+#[macro_use]
+mod language;
+
+mod access;
+mod assets;
+mod cluster;
+mod connection;
+mod databases;
+pub mod demo;
+mod error;
+mod format;
+mod keys;
+mod layout;
+mod live;
+mod routes;
+mod terminal;
+mod viewer;
+
+pub use connection::{Connector, Stream};
+pub use futures_util::future::BoxFuture;
+pub use routes::{Config, Console, RemoteAddress};

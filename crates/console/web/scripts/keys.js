@@ -1,0 +1,4 @@
+/** @param {HTMLElement} view */
+export function start(view) {
+  void view;
+}

@@ -34,6 +34,9 @@ const FILES: &[(&str, &str, &str)] = &[
     script!("preferences.js"),
     script!("packets.js"),
     script!("charts.js"),
+    script!("trace.js"),
+    script!("terminal.js"),
+    script!("completion.js"),
     script!("demo.js"),
     script!("keys.js"),
 ];

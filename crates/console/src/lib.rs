@@ -30,6 +30,7 @@ mod layout;
 mod live;
 mod routes;
 mod terminal;
+mod trace;
 mod viewer;
 
 pub use connection::{Connector, Stream};

@@ -42,6 +42,11 @@ pub enum Command {
     /// file of --config (peer-port = 16379). Flags override the environment, which overrides the file.
     #[command(after_help = SERVE_EXAMPLES)]
     Serve(Box<Options>),
+    /// Runs a cluster of four nodes on this machine, with a console that kills nodes and cuts links.
+    ///
+    /// The data lies in a temporary folder, which is removed when the demo is stopped with Ctrl-C. SIHAI_
+    /// variables are ignored.
+    Demo(Demo),
     /// Shows the health of a cluster, as one of its nodes sees it.
     Status(Status),
     /// Creates, lists, describes and drops databases, and sets their consistency modes.
@@ -88,6 +93,18 @@ Examples:
   sihai database info carts
   sihai database mode carts consistent
   sihai database drop carts force";
+
+/// The arguments of `sihai demo`.
+#[derive(Args, Debug)]
+pub struct Demo {
+    /// The first node's port for Redis clients; the other nodes take the next three. The console is on this
+    /// port + 1999.
+    #[arg(long, value_name = "PORT", default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=i64::from(crate::demo::PORT_MAX)))]
+    pub port: u16,
+    /// Don't open the console in a browser.
+    #[arg(long)]
+    pub no_browser: bool,
+}
 
 /// The arguments of `sihai status`.
 #[derive(Args, Debug)]

@@ -7,8 +7,11 @@
 //! Invariant: every `Input::Connected` is followed by exactly one `Input::Closed`, whichever side
 //! disconnects, and by no input after that.
 
+pub mod in_process;
+mod writer;
+
 use crate::clock;
-use crate::engine::{Engine, NodeCore, poll_write_queue, write_queue};
+use crate::engine::{Engine, NodeCore};
 use crate::outgoing::Outgoing;
 use crate::ports::Listener;
 use base::Duration;
@@ -17,14 +20,14 @@ use node::api::{ClientId, Input};
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
-use std::net::{Shutdown, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::timeout;
+use writer::Writer;
 
 /// How long a client that is being disconnected may take to read its last replies.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,6 +59,10 @@ impl ClientCounts {
     pub fn open(&self) -> usize {
         self.open.get()
     }
+
+    fn is_full(&self) -> bool {
+        self.open.get() >= self.max
+    }
 }
 
 /// One client's connection.
@@ -63,7 +70,7 @@ pub(crate) struct Client {
     pub(crate) id: ClientId,
     /// Whether the client is on this machine.
     pub(crate) loopback: bool,
-    socket: RefCell<OwnedWriteHalf>,
+    writer: RefCell<Writer>,
     outgoing: RefCell<Outgoing>,
     /// Whether it is queued for writing at the end of this round.
     pub(crate) dirty: Cell<bool>,
@@ -105,7 +112,7 @@ impl Client {
         if outgoing.is_empty() || self.broken.get() || self.backlog.get() > 0 {
             return;
         }
-        if write_queue(&mut outgoing, scratch, &self.socket.borrow()).is_err() {
+        if self.writer.borrow_mut().write_now(&mut outgoing, scratch).is_err() {
             self.broken.set(true);
         }
         if !outgoing.is_empty() || self.broken.get() {
@@ -134,8 +141,7 @@ impl Client {
     }
 
     fn poll_write(&self, scratch: &mut Vec<u8>, context: &mut Context<'_>) -> io::Result<()> {
-        let mut outgoing = self.outgoing.borrow_mut();
-        poll_write_queue(&mut outgoing, scratch, &mut self.socket.borrow_mut(), context)
+        self.writer.borrow_mut().poll_write(&mut self.outgoing.borrow_mut(), scratch, context)
     }
 }
 
@@ -172,20 +178,30 @@ pub async fn accept<C: NodeCore>(engine: Rc<Engine<C>>, listener: impl Into<List
 
 /// Registers a connected client. `early` holds input that was already read.
 pub fn connect<C: NodeCore>(engine: &Rc<Engine<C>>, stream: TcpStream, address: SocketAddr, early: Bytes) {
-    let counts = &engine.counts;
-    if counts.open.get() >= counts.max {
+    if engine.counts.is_full() {
         return reject(stream);
     }
     configure_socket(&stream);
+    let (read, write) = stream.into_split();
+    register(engine, read, Writer::Tcp(write), address, early);
+}
+
+fn register<C: NodeCore>(
+    engine: &Rc<Engine<C>>,
+    read: impl AsyncRead + Unpin + 'static,
+    writer: Writer,
+    address: SocketAddr,
+    early: Bytes,
+) {
+    let counts = &engine.counts;
     counts.open.set(counts.open.get() + 1);
     let id = ClientId(counts.last.get() + 1);
     counts.last.set(id.0);
-    let (read, write) = stream.into_split();
     let loopback = address.ip().to_canonical().is_loopback();
     let client = Rc::new(Client {
         id,
         loopback,
-        socket: RefCell::new(write),
+        writer: RefCell::new(writer),
         outgoing: RefCell::default(),
         dirty: Cell::new(false),
         reading: Cell::new(true),
@@ -218,7 +234,7 @@ pub(crate) fn configure_socket(stream: &TcpStream) {
         .set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 3));
 }
 
-async fn serve<C: NodeCore>(engine: Rc<Engine<C>>, client: Rc<Client>, mut read: OwnedReadHalf) {
+async fn serve<C: NodeCore>(engine: Rc<Engine<C>>, client: Rc<Client>, mut read: impl AsyncRead + Unpin) {
     let end = poll_fn(|context| poll_client(&engine, &client, &mut read, context)).await;
     // The client counts as connected until its socket is fully closed.
     match end {
@@ -234,7 +250,7 @@ async fn serve<C: NodeCore>(engine: Rc<Engine<C>>, client: Rc<Client>, mut read:
 fn poll_client<C: NodeCore>(
     engine: &Rc<Engine<C>>,
     client: &Client,
-    read: &mut OwnedReadHalf,
+    read: &mut (impl AsyncRead + Unpin),
     context: &mut Context<'_>,
 ) -> Poll<CloseReason> {
     if client.broken.get() {
@@ -277,7 +293,7 @@ fn poll_client<C: NodeCore>(
 /// filled.
 fn poll_read<C: NodeCore>(
     engine: &Engine<C>,
-    read: &mut OwnedReadHalf,
+    read: &mut (impl AsyncRead + Unpin),
     context: &mut Context<'_>,
 ) -> Poll<io::Result<(Bytes, bool)>> {
     engine.with_chunk(|chunk| {
@@ -294,7 +310,11 @@ fn poll_read<C: NodeCore>(
 }
 
 /// Closes without losing the last replies: writes them, shuts down the sending side, and drains the input.
-async fn close_gracefully<C: NodeCore>(engine: &Rc<Engine<C>>, client: &Client, read: &mut OwnedReadHalf) {
+async fn close_gracefully<C: NodeCore>(
+    engine: &Rc<Engine<C>>,
+    client: &Client,
+    read: &mut (impl AsyncRead + Unpin),
+) {
     let written = timeout(
         FINAL_WRITE_TIMEOUT,
         poll_fn(|context| {
@@ -308,7 +328,7 @@ async fn close_gracefully<C: NodeCore>(engine: &Rc<Engine<C>>, client: &Client, 
     if !matches!(written.await, Ok(Ok(()))) {
         return;
     }
-    if socket2::SockRef::from(read.as_ref()).shutdown(Shutdown::Write).is_err() {
+    if poll_fn(|context| client.writer.borrow_mut().poll_shutdown(context)).await.is_err() {
         return;
     }
     // Closing a socket with unread input sends a reset, which makes the client lose the replies it hasn't

@@ -21,13 +21,13 @@ use node::api::Addresses;
 use node::catalog::acl::password::PasswordDigest;
 use node::catalog::seeds::Seeds;
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 /// The default peer port, relative to the client port.
-const PEER_PORT_OFFSET: u16 = 10_000;
+pub(crate) const PEER_PORT_OFFSET: u16 = 10_000;
 /// The default HTTP port, relative to the client port.
-const HTTP_PORT_OFFSET: u16 = 2_000;
+pub(crate) const HTTP_PORT_OFFSET: u16 = 2_000;
 
 /// Validated settings.
 #[derive(Clone, Debug)]
@@ -41,8 +41,12 @@ pub struct Settings {
     pub client: SocketAddr,
     /// For other nodes.
     pub peer: SocketAddr,
-    /// For probes and metrics.
+    /// For the console, probes and metrics.
     pub http: SocketAddr,
+    /// The addresses of the HTTP port, if they were given apart from `bind`.
+    pub http_bind: Option<Vec<IpAddr>>,
+    /// What the HTTP port serves, and to whom.
+    pub http_access: HttpAccess,
     /// The number of engines, if given.
     pub engines: Option<u16>,
     /// Peer addresses of members to join through.
@@ -59,6 +63,17 @@ pub struct Settings {
     pub log_level: String,
     /// The log format.
     pub log_format: LogFormat,
+}
+
+/// What the HTTP port serves, and to whom.
+#[derive(Clone, Debug)]
+pub struct HttpAccess {
+    /// Whether it serves the console.
+    pub console: bool,
+    /// Whether `/status` and `/metrics` need a login.
+    pub auth: bool,
+    /// The host names that browsers may use, besides IP literals and `localhost`.
+    pub hosts: Vec<String>,
 }
 
 /// An invalid setting, as a message for the user.
@@ -99,7 +114,7 @@ impl Options {
                 "TLS comes in a later release: leave the --tls- flags out, and keep the ports in a network you trust",
             );
         }
-        let bind = addresses::bind(&self.bind)?;
+        let bind = addresses::bind(&self.bind, addresses::BIND)?.unwrap_or(vec![Ipv4Addr::LOCALHOST.into()]);
         let main = bind[0];
         let secret = match self.cluster_secret_file.clone() {
             Some(path) => secrets::read_secret(&values::path(path))?,
@@ -113,6 +128,9 @@ impl Options {
             ));
         }
         let [client, peer, http] = self.ports()?.map(|port| SocketAddr::new(main, port));
+        let http_bind = addresses::bind(&self.http_bind, addresses::HTTP_BIND)?;
+        let http = http_bind.as_ref().map_or(http, |all| SocketAddr::new(all[0], http.port()));
+        let http_access = self.http_access()?;
         if self.engines.is_some_and(|engines| !(1..=ENGINES_MAX).contains(&engines)) {
             return error(format!(
                 "--engines must be between 1 and {ENGINES_MAX}; one for two cores is plenty"
@@ -128,6 +146,8 @@ impl Options {
             client,
             peer,
             http,
+            http_bind,
+            http_access,
             engines: self.engines,
             join: addresses::join(&self.join)?,
             advertise: addresses::advertise(self.advertise.as_deref())?,
@@ -164,6 +184,15 @@ impl Options {
         Ok([port, peer_port, http_port])
     }
 
+    fn http_access(&self) -> Result<HttpAccess, ConfigError> {
+        let own = [self.advertise.as_slice(), &self.bind, &self.http_bind].concat();
+        Ok(HttpAccess {
+            console: self.console.is_none_or(|choice| choice.0),
+            auth: self.http_auth.is_some_and(|choice| choice.0),
+            hosts: addresses::http_hosts(&self.http_host, &own)?,
+        })
+    }
+
     fn seeds(&self) -> Result<Seeds, ConfigError> {
         let path = self.requirepass_file.clone().map(values::path);
         let password = path.as_deref().map(secrets::read_new_password).transpose()?;
@@ -176,6 +205,11 @@ impl Options {
 }
 
 impl Settings {
+    /// The addresses on which the HTTP port listens.
+    pub fn http_addresses(&self) -> &[IpAddr] {
+        self.http_bind.as_ref().unwrap_or(&self.bind)
+    }
+
     /// The addresses to advertise, once the ports are open. `reachable` is this machine's address as others
     /// see it.
     pub fn addresses(&self, client: u16, peer: u16, http: u16, reachable: IpAddr) -> Addresses {
@@ -186,11 +220,16 @@ impl Settings {
             None => bound.to_string(),
         };
         let host = if host.contains(':') && !host.starts_with('[') { format!("[{host}]") } else { host };
-        Addresses {
-            client: format!("{host}:{client}"),
-            peer: format!("{host}:{peer}"),
-            http: format!("{host}:{http}"),
-        }
+        let covers_bound =
+            |ip: &IpAddr| *ip == bound || (ip.is_unspecified() && ip.is_ipv4() == bound.is_ipv4());
+        let http = match self.http.ip() {
+            _ if self.http_addresses().iter().any(covers_bound) => format!("{host}:{http}"),
+            any if any.is_unspecified() => {
+                SocketAddr::new(crate::ports::reachable(None, any), http).to_string()
+            }
+            ip => SocketAddr::new(ip, http).to_string(),
+        };
+        Addresses { client: format!("{host}:{client}"), peer: format!("{host}:{peer}"), http }
     }
 }
 

@@ -427,10 +427,9 @@ pub(crate) fn write_queue(
 pub(crate) fn poll_write_queue(
     queue: &mut Outgoing,
     scratch: &mut Vec<u8>,
-    socket: &mut tokio::net::tcp::OwnedWriteHalf,
+    socket: &mut (impl tokio::io::AsyncWrite + Unpin),
     context: &mut Context<'_>,
 ) -> std::io::Result<()> {
-    use tokio::io::AsyncWrite;
     queue.write(scratch, |slices| match Pin::new(&mut *socket).poll_write_vectored(context, slices) {
         Poll::Ready(written) => written,
         Poll::Pending => Err(std::io::ErrorKind::WouldBlock.into()),

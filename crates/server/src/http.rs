@@ -1,14 +1,18 @@
-//! The HTTP port, for probes and Prometheus. It has its own thread, so a slow client never delays the engine.
-//! `/healthz` checks liveness by querying the engine with a timeout.
+//! The HTTP port, for probes, Prometheus and the console. It has its own thread, so a slow client never
+//! delays the engine. `/healthz` checks liveness by querying the engine with a timeout.
 
+mod activity;
 pub(crate) mod connections;
 
+use crate::client::in_process::InProcessConnector;
+use crate::config::HttpAccess;
 use crate::ports::BoundPort;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use console::Console;
 use node::status::Status;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -60,12 +64,12 @@ enum EngineState {
 }
 
 /// Serves the port from a thread of its own, for as long as the process lives.
-pub fn spawn(port: BoundPort, handle: StatusHandle) -> io::Result<()> {
+pub fn spawn(port: BoundPort, router: Router) -> io::Result<()> {
     std::thread::Builder::new().name("http".into()).spawn(move || {
         let serve = || -> io::Result<()> {
             let runtime = Builder::new_current_thread().enable_all().build_local(LocalOptions::default())?;
             runtime.block_on(async {
-                connections::accept(port.register()?, router(handle)).await;
+                connections::accept(port.register()?, router).await;
                 Ok(())
             })
         };
@@ -76,13 +80,27 @@ pub fn spawn(port: BoundPort, handle: StatusHandle) -> io::Result<()> {
     Ok(())
 }
 
-fn router(handle: StatusHandle) -> Router {
-    Router::new()
+/// All routes of a node whose HTTP port is `port`.
+pub fn router(
+    access: &HttpAccess,
+    port: u16,
+    handle: &StatusHandle,
+    connector: &InProcessConnector,
+) -> Router {
+    let (connector, hosts) = (Arc::new(connector.clone()), access.hosts.clone());
+    let console = Console::new(console::Config { connector, hosts, port, demo: None });
+    // With `--http-auth`, a report is for the users who may execute the command that tells the same.
+    let report = |path, handler, command| {
+        let route = Router::new().route(path, handler).with_state(handle.clone());
+        if access.auth { console.require_login(route, command) } else { route }
+    };
+    let routes = Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
-        .route("/metrics", get(metrics))
-        .route("/status", get(status))
-        .with_state(handle)
+        .with_state(handle.clone())
+        .merge(report("/metrics", get(metrics), &["INFO", "server"]))
+        .merge(report("/status", get(status), &["SIHAI", "STATUS"]));
+    if access.console { routes.merge(console.router()) } else { routes }
 }
 
 const STARTING: &str = "sihai is starting: it isn't a member of a cluster yet\n";

@@ -4,8 +4,9 @@
 //!   thread.
 //! - Clients: [`client`], [`outgoing`], and [`loading`] until the node has joined a cluster.
 //! - Peers: [`peers`] (outbound), [`inbound`], [`frame`], [`handshake`], [`join`].
-//! - Background threads: [`disk`] for storage, [`workers`] for scripts, [`http`] for probes and metrics.
-//! - Subcommands: [`status`], [`database`], [`check`], [`import`], [`export`].
+//! - Background threads: [`disk`] for storage, [`workers`] for scripts, [`http`] for probes, metrics and
+//!   the console.
+//! - Subcommands: [`status`], [`database`], [`check`], [`import`], [`export`], [`demo`].
 //!
 //! All clocks, sockets, files and threads live in this crate. Protocol decisions are made in the sans-IO
 //! cores, which the simulator runs too.
@@ -29,6 +30,8 @@ pub mod config;
 pub mod connection;
 /// `sihai database`: manages databases and their modes.
 pub mod database;
+/// `sihai demo`: runs four nodes and a console that can break them.
+pub mod demo;
 /// File I/O and the disk thread.
 pub mod disk;
 /// The event loop: one thread that owns a node and its sockets.
@@ -41,7 +44,7 @@ pub mod frame;
 pub mod handshake;
 /// The engines of one process.
 pub mod host;
-/// The HTTP port: probes, metrics and status.
+/// The HTTP port: probes, metrics, status and the console.
 pub mod http;
 /// Human-readable sizes, times and names.
 pub mod human;

@@ -5,7 +5,7 @@ use crate::human::printable;
 use node::api::Addresses;
 use std::fmt::{self, Write as _};
 use std::io::{IsTerminal, Write as _};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use tracing::field::Field;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt;
@@ -69,12 +69,14 @@ pub fn stop_on_panic() {
 pub fn banner(settings: &Settings, addresses: &Addresses, cluster: u128, node: u32) {
     let dirs: Vec<_> = settings.dirs.iter().map(|dir| dir.display().to_string()).collect();
     let bound: Vec<_> = settings.bind.iter().map(IpAddr::to_string).collect();
+    let console = settings.http_access.console.then(|| console_url(settings, addresses));
     if settings.log_format == LogFormat::Json {
         tracing::info!(
             version = settings.node.version,
             client = addresses.client,
             peer = addresses.peer,
             http = addresses.http,
+            console,
             bind = bound.join(","),
             dirs = dirs.join(","),
             cluster = format!("{cluster:032x}"),
@@ -102,6 +104,7 @@ pub fn banner(settings: &Settings, addresses: &Addresses, cluster: u128, node: u
     for (name, value) in [
         ("clients", format!("{}  (redis-cli {host}-p {port})", addresses.client)),
         ("peers", format!("{}  ({secret})", addresses.peer)),
+        ("console", console.unwrap_or_else(|| "off".into())),
         ("http", format!("http://{}/status", addresses.http)),
         ("bound to", bound.join(", ")),
         ("data", dirs.join(", ")),
@@ -111,4 +114,17 @@ pub fn banner(settings: &Settings, addresses: &Addresses, cluster: u128, node: u
     }
     // As with log lines, a failed write is ignored.
     let _ = writeln!(std::io::stderr(), "{text}");
+}
+
+/// The console's URL. Unless a host is advertised it prefers loopback, which protected mode admits.
+fn console_url(settings: &Settings, addresses: &Addresses) -> String {
+    let has_loopback = |ip: &IpAddr| *ip == Ipv4Addr::LOCALHOST || *ip == Ipv4Addr::UNSPECIFIED;
+    match addresses.http.rsplit_once(':') {
+        Some((_, port))
+            if settings.advertise.is_none() && settings.http_addresses().iter().any(has_loopback) =>
+        {
+            format!("http://127.0.0.1:{port}/")
+        }
+        _ => format!("http://{}/", addresses.http),
+    }
 }

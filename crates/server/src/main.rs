@@ -4,7 +4,7 @@
 use server::cli::{Cli, Command, manual};
 use server::config::{Options, Settings};
 use server::status::Health;
-use server::{check, database, export, host, human, import, logging, status};
+use server::{check, database, demo, export, host, human, import, logging, status};
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -18,11 +18,12 @@ const WITH_EXCEPTIONS: u8 = 3;
 
 fn main() -> ExitCode {
     let (cli, warnings) = Cli::read();
-    if !matches!(cli.command, Command::Serve(_)) {
+    if !matches!(cli.command, Command::Serve(_) | Command::Demo(_)) {
         warnings.iter().for_each(|warning| print_error(&format!("warning: {warning}")));
     }
     match cli.command {
         Command::Serve(options) => serve(*options, &warnings),
+        Command::Demo(arguments) => finish(demo::run(&arguments).map(|()| true)),
         Command::Status(arguments) => match status::run(&arguments) {
             Ok(Health::Degraded) if arguments.check => ExitCode::from(WITH_EXCEPTIONS),
             health => finish(health.map(|health| health != Health::Down || !arguments.check)),

@@ -19,24 +19,34 @@ pub struct Listeners {
     pub client: BoundPort,
     /// For other nodes.
     pub peer: BoundPort,
-    /// For probes and metrics.
+    /// For the console, probes and metrics.
     pub http: BoundPort,
 }
 
 impl Listeners {
     /// Opens all three ports.
     pub fn open(settings: &Settings) -> Result<Self, String> {
-        let bind =
-            |address: SocketAddr, what, flag| BoundPort::open(&settings.bind, address.port(), what, flag);
+        let clients = Purpose { name: "clients", port_flag: "--port", address_flag: "--bind" };
+        let peers = Purpose { name: "peers", port_flag: "--peer-port", ..clients };
+        let address_flag = if settings.http_bind.is_some() { "--http-bind" } else { "--bind" };
+        let http = Purpose { name: "HTTP", port_flag: "--http-port", address_flag };
         Ok(Self {
-            client: bind(settings.client, "clients", "--port")?,
-            peer: bind(settings.peer, "peers", "--peer-port")?,
-            http: bind(settings.http, "HTTP", "--http-port")?,
+            client: BoundPort::open(&settings.bind, settings.client.port(), clients)?,
+            peer: BoundPort::open(&settings.bind, settings.peer.port(), peers)?,
+            http: BoundPort::open(settings.http_addresses(), settings.http.port(), http)?,
         })
     }
 }
 
-/// One port, open on every address of `--bind`, and not yet registered with a runtime.
+/// What a port is for, and the flags that move it, for error messages.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Purpose {
+    pub name: &'static str,
+    pub port_flag: &'static str,
+    pub address_flag: &'static str,
+}
+
+/// One port, open on all its addresses, and not yet registered with a runtime.
 #[derive(Debug)]
 pub struct BoundPort {
     sockets: Vec<TcpListener>,
@@ -44,15 +54,14 @@ pub struct BoundPort {
 }
 
 impl BoundPort {
-    /// With port 0, the first address gets any free port and the others the same one. `flag` chooses another
-    /// port.
-    fn open(addresses: &[IpAddr], mut port: u16, what: &str, flag: &str) -> Result<Self, String> {
+    /// With port 0, the first address gets any free port and the others the same one.
+    pub(crate) fn open(addresses: &[IpAddr], mut port: u16, purpose: Purpose) -> Result<Self, String> {
         let mut sockets = Vec::new();
         // By default `::` takes IPv4 too, and would collide with an IPv4 socket.
         let only_v6 = addresses.iter().any(IpAddr::is_ipv4);
         for ip in addresses {
             let address = SocketAddr::new(*ip, port);
-            let failed = |error| explain(&error, address, what, flag);
+            let failed = |error| explain(&error, address, purpose);
             let socket = open(address, only_v6).map_err(failed)?;
             port = socket.local_addr().map_err(failed)?.port();
             sockets.push(socket);
@@ -103,7 +112,8 @@ impl From<tokio::net::TcpListener> for Listener {
     }
 }
 
-fn explain(error: &io::Error, address: SocketAddr, what: &str, flag: &str) -> String {
+fn explain(error: &io::Error, address: SocketAddr, purpose: Purpose) -> String {
+    let Purpose { name: what, port_flag: flag, address_flag } = purpose;
     let (ip, port) = (address.ip(), address.port());
     match error.kind() {
         io::ErrorKind::AddrInUse => {
@@ -112,7 +122,7 @@ fn explain(error: &io::Error, address: SocketAddr, what: &str, flag: &str) -> St
             )
         }
         io::ErrorKind::AddrNotAvailable => {
-            format!("{ip} is no address of this machine: choose another one with --bind")
+            format!("{ip} is no address of this machine: choose another one with {address_flag}")
         }
         io::ErrorKind::PermissionDenied => {
             format!("port {port} for {what} may not be opened by this user: choose one with {flag}")

@@ -3,6 +3,7 @@
 
 use crate::bootstrap::{Bootstrapped, bootstrap_engine};
 use crate::client;
+use crate::client::in_process::InProcessConnector;
 use crate::clock;
 use crate::config::Settings;
 use crate::disk;
@@ -55,7 +56,9 @@ pub(crate) async fn run(
 ) -> Result<(), String> {
     let mut signals = Signals::listen()?;
     let (status_handle, client_capacity) = (StatusHandle::default(), host.client_capacity);
-    let ports = serve_ports(listeners, &status_handle)?;
+    let connector = InProcessConnector::default();
+    let router = http::router(&settings.http_access, listeners.http.port(), &status_handle, &connector);
+    let ports = serve_ports(listeners, router)?;
     let node_state = tokio::select! {
         node_state = bootstrap_engine(host, number, &mut settings, &ports) => node_state?,
         () = wait_for_stop(host, &mut signals) => return Ok(()),
@@ -108,6 +111,7 @@ pub(crate) async fn run(
         client::connect(&engine, stream, address, bytes);
     }
     spawn_local(client::accept(engine.clone(), ports.client));
+    spawn_local(connector.accept(engine.clone()));
     spawn_local(log_when_ready(engine.clone(), host.started));
     run_until_exit(host, &engine, exited, &mut signals).await
 }
@@ -163,13 +167,10 @@ fn exit_result(exit: Option<ExitReason>) -> Result<(), String> {
     }
 }
 
-fn serve_ports(
-    Listeners { client, peer, http }: Listeners,
-    status_handle: &StatusHandle,
-) -> Result<Ports, String> {
+fn serve_ports(Listeners { client, peer, http }: Listeners, router: axum::Router) -> Result<Ports, String> {
     let opened = || -> std::io::Result<Ports> {
         let numbers = [client.port(), peer.port(), http.port()];
-        http::spawn(http, status_handle.clone())?;
+        http::spawn(http, router)?;
         Ok(Ports { client: client.register()?, peer: peer.register()?, numbers })
     };
     opened().map_err(|error| format!("the ports can't be served: {error}"))

@@ -1,19 +1,29 @@
-//! Parses and validates `--bind`, `--join` and `--advertise`.
+//! Parses and validates `--bind`, `--http-bind`, `--http-host`, `--join` and `--advertise`.
 
 use super::values::items;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
-/// The addresses to listen on, at least one. The first is advertised to other nodes: the first that isn't
-/// loopback, if any.
-pub(super) fn bind(given: &[String]) -> Result<Vec<IpAddr>, String> {
+/// A flag that takes addresses to listen on, and the flag for their port.
+#[derive(Clone, Copy)]
+pub(super) struct BindFlags {
+    address: &'static str,
+    port: &'static str,
+}
+
+pub(super) const BIND: BindFlags = BindFlags { address: "--bind", port: "--port" };
+pub(super) const HTTP_BIND: BindFlags = BindFlags { address: "--http-bind", port: "--http-port" };
+
+/// The addresses to listen on, at least one if any is given. The first is advertised to other nodes: the
+/// first that isn't loopback, if any.
+pub(super) fn bind(given: &[String], flags: BindFlags) -> Result<Option<Vec<IpAddr>>, String> {
     if items(given).next().is_none() {
-        return Ok(vec![Ipv4Addr::LOCALHOST.into()]);
+        return Ok(None);
     }
     let mut all = Vec::new();
     for item in items(given) {
         // As in redis.conf, `-` marks an address that the machine may lack.
         let optional = item.strip_prefix('-');
-        let ip = resolve(optional.unwrap_or(item))?;
+        let ip = resolve(optional.unwrap_or(item), flags)?;
         if !all.contains(&ip) && (optional.is_none() || UdpSocket::bind((ip, 0)).is_ok()) {
             all.push(ip);
         }
@@ -22,12 +32,12 @@ pub(super) fn bind(given: &[String]) -> Result<Vec<IpAddr>, String> {
     all.retain(|ip| ip.is_unspecified() || !wildcards.iter().any(|any| any.is_ipv4() == ip.is_ipv4()));
     all.sort_by_key(IpAddr::is_loopback);
     if all.is_empty() {
-        return Err("this machine has none of the addresses of --bind".into());
+        return Err(format!("this machine has none of the addresses of {}", flags.address));
     }
-    Ok(all)
+    Ok(Some(all))
 }
 
-fn resolve(host: &str) -> Result<IpAddr, String> {
+fn resolve(host: &str, BindFlags { address: flag, port }: BindFlags) -> Result<IpAddr, String> {
     let plain = match host {
         "*" => return Ok(Ipv4Addr::UNSPECIFIED.into()),
         "::*" => return Ok(Ipv6Addr::UNSPECIFIED.into()),
@@ -37,12 +47,12 @@ fn resolve(host: &str) -> Result<IpAddr, String> {
         return Ok(ip);
     }
     if has_port(host) {
-        return Err(format!("--bind {host} has a port: give the address alone, and the port with --port"));
+        return Err(format!("{flag} {host} has a port: give the address alone, and the port with {port}"));
     }
     let found: Vec<SocketAddr> = (plain, 0).to_socket_addrs().into_iter().flatten().collect();
     let chosen = found.iter().find(|address| address.is_ipv4()).or(found.first());
     chosen.map(SocketAddr::ip).ok_or_else(|| {
-        format!("--bind {host} is no address of this machine: give an IP address, or 0.0.0.0 for all")
+        format!("{flag} {host} is no address of this machine: give an IP address, or 0.0.0.0 for all")
     })
 }
 
@@ -76,6 +86,22 @@ pub(super) fn advertise(given: Option<&str>) -> Result<Option<String>, String> {
         return Err("--advertise must be a host that other nodes can reach".into());
     }
     Ok(Some(host.to_string()))
+}
+
+/// The names under which the console is served: those of `--http-host`, and those among `addresses`.
+pub(super) fn http_hosts(given: &[String], addresses: &[String]) -> Result<Vec<String>, String> {
+    // Browsers send international names as Punycode.
+    if items(given).any(|name| !is_host(name) || has_port(name) || !name.is_ascii()) {
+        // Not shown: a URL may hold a password.
+        return Err(
+            "--http-host takes names such as db.example.net, in ASCII, and without a scheme, a port \
+                    or a wildcard"
+                .into(),
+        );
+    }
+    let all = items(given).chain(items(addresses).map(|item| item.trim_start_matches('-')));
+    let is_name = |host: &&str| is_host(host) && without_brackets(host).parse::<IpAddr>().is_err();
+    Ok(all.filter(is_name).map(String::from).collect())
 }
 
 fn is_host(host: &str) -> bool {

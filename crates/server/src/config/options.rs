@@ -20,9 +20,22 @@ pub struct Options {
     /// The port for other nodes [default: the port + 10000].
     #[arg(long, value_name = "PORT", env = "SIHAI_PEER_PORT")]
     pub peer_port: Option<Port>,
-    /// The port for probes and metrics [default: the port + 2000].
+    /// The port for the console, probes and metrics [default: the port + 2000].
     #[arg(long, value_name = "PORT", env = "SIHAI_HTTP_PORT")]
     pub http_port: Option<Port>,
+    /// The address of the HTTP port [default: those of --bind]. Repeated: all of them.
+    #[arg(long, value_name = "ADDR", env = "SIHAI_HTTP_BIND")]
+    pub http_bind: Vec<String>,
+    /// Host names under which browsers may open the console, separated by commas. IP addresses, localhost
+    /// and the names in --advertise, --bind and --http-bind are always allowed.
+    #[arg(long, value_name = "NAME", env = "SIHAI_HTTP_HOST")]
+    pub http_host: Vec<String>,
+    /// Whether /status and /metrics need the login of an ACL user, as the console does [default: no].
+    #[arg(long, value_name = "yes|no", env = "SIHAI_HTTP_AUTH", num_args = 0..=1, default_missing_value = "yes")]
+    pub http_auth: Option<YesNo>,
+    /// Whether the HTTP port serves the web console [default: yes].
+    #[arg(long, value_name = "yes|no", env = "SIHAI_CONSOLE")]
+    pub console: Option<YesNo>,
     /// Members of the cluster to join, separated by commas. Not needed if the directory already belongs to a
     /// cluster.
     #[arg(long, value_name = "HOST:PEERPORT", env = "SIHAI_JOIN")]
@@ -170,6 +183,10 @@ impl Options {
             port: first!(port),
             peer_port: first!(peer_port),
             http_port: first!(http_port),
+            http_bind: if self.http_bind.is_empty() { other.http_bind } else { self.http_bind },
+            http_host: if self.http_host.is_empty() { other.http_host } else { self.http_host },
+            http_auth: first!(http_auth),
+            console: first!(console),
             shards: first!(shards),
             requirepass_file: first!(requirepass_file),
             maxmemory: first!(maxmemory),

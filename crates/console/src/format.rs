@@ -75,7 +75,12 @@ pub(crate) fn group(language: Language, group: u32) -> String {
 
 /// Joins the items of a list.
 pub(crate) fn list(language: Language, items: impl IntoIterator<Item = String>) -> String {
-    items.into_iter().collect::<Vec<_>>().join(language.pick(", ", "、"))
+    let mut items: Vec<String> = items.into_iter().collect();
+    let last = items.pop().unwrap_or_default();
+    if items.is_empty() {
+        return last;
+    }
+    items.join(language.pick(", ", "、")) + language.pick(" and ", "、") + &last
 }
 
 /// Bytes as one line of text. Backslashes, control characters and invalid UTF-8 are escaped as redis-cli

@@ -17,8 +17,8 @@ use crate::language::Language;
 use crate::layout::{self, Tab};
 use crate::live::{self, LiveView};
 use crate::routes::Console;
+use crate::trace;
 use crate::viewer::Viewer;
-use crate::{format, trace};
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Form, Router};
@@ -175,7 +175,7 @@ fn render(viewer: &Viewer, output: &Output) -> Markup {
         div.result {
             (reply::render(language, &output.reply))
             @if let Some(trace) = &output.trace {
-                @let time = format::micros(trace.total_us);
+                @let time = trace.duration(language);
                 button.small.quiet data-trace aria-label=(tr!(language, "Show the trace, {time}", "显示追踪，{time}")) { (time) }
                 template { (trace::waterfall(viewer, trace)) }
             }

@@ -6,6 +6,8 @@ mod waterfall;
 
 pub(crate) use waterfall::render as waterfall;
 
+use crate::format;
+use crate::language::Language;
 use resp::Frame;
 use std::collections::BTreeMap;
 
@@ -52,6 +54,15 @@ impl Trace {
         align(&mut events, gateway);
         let total_us = events.iter().map(|event| event.at_us).max().unwrap_or(0);
         Self { gateway, total_us, events, lines }
+    }
+
+    /// How long the command took. A node reads its clock once for each input, so a command that waited for
+    /// nothing has no duration.
+    pub(crate) fn duration(&self, language: Language) -> String {
+        match self.total_us {
+            0 => tr!(language, "no wait", "无等待"),
+            micros => format::micros(micros),
+        }
     }
 
     /// The messages as JSON, for `play` of `trace.js`.

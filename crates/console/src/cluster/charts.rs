@@ -49,14 +49,14 @@ impl Unit {
         })
     }
 
-    /// The top of the axis: a round number at or above `highest`.
+    /// The top of the axis: a round number somewhat above `highest`.
     fn ceiling(self, highest: f64) -> f64 {
-        let highest = highest.max(1.0);
+        let highest = (highest * 1.05).max(1.0);
         if let Self::Bytes = self {
             return highest.log2().ceil().exp2();
         }
         let power = 10f64.powf(highest.log10().floor());
-        [1.0, 2.0, 5.0]
+        [1.0, 2.0, 3.0, 5.0]
             .into_iter()
             .map(|factor| factor * power)
             .find(|top| *top >= highest)
@@ -147,7 +147,7 @@ fn draw(language: Language, series: &Series, chart: &Chart) -> Markup {
     let top = chart.unit.ceiling(plotted().flat_map(values).flatten().fold(0.0, f64::max));
     let headline = |line: &Line| match line.style {
         Style::Bars => values(line).into_iter().flatten().reduce(|sum, count| sum + count),
-        _ => values(line).pop().flatten(),
+        _ => values(line).into_iter().flatten().next_back(),
     };
     html! {
         figure.card.chart id={ "chart-" (chart.id) } tabindex="0" data-end=(series.end_ms) data-step=(series.step_ms) {
@@ -193,7 +193,8 @@ fn style_class(style: Style) -> &'static str {
 fn plot(style: Style, values: &[Option<f64>], top: f64) -> Markup {
     let points =
         values.iter().enumerate().map(|(x, value)| value.map(|value| (x, HEIGHT * (1.0 - value / top))));
-    let points: Vec<_> = points.collect();
+    let points: Vec<_> =
+        points.map(|point| point.filter(|(_, y)| style != Style::Errors || *y < HEIGHT)).collect();
     let (mut stroke, mut fill) = (String::new(), String::new());
     for run in points.split(Option::is_none).map(|run| run.iter().flatten().collect::<Vec<_>>()) {
         let (Some((first_x, first_y)), Some((last_x, _))) = (run.first(), run.last()) else { continue };
@@ -210,11 +211,10 @@ fn plot(style: Style, values: &[Option<f64>], top: f64) -> Markup {
         }
         stroke += &line;
     }
-    let is_quiet = style == Style::Errors && values.iter().flatten().all(|value| *value == 0.0);
     html! {
         g class=(style_class(style)) {
             @if !fill.is_empty() { path.fill d=(fill) {} }
-            @if !stroke.is_empty() && !is_quiet { path.stroke d=(stroke) {} }
+            @if !stroke.is_empty() { path.stroke d=(stroke) {} }
         }
     }
 }

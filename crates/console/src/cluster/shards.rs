@@ -66,7 +66,8 @@ fn cell(language: Language, cluster: &Cluster, shard: &Shard, node: u32, is_wide
     let Some(replica) = shard.replicas.iter().find(|replica| replica.node == node) else {
         return html! { td {} };
     };
-    let lag = replica.lag.unwrap_or(0);
+    // A new leader knows nothing of a replica that hasn't answered it yet.
+    let lag = replica.lag.filter(|_| replica.durable > Some(0)).unwrap_or(0);
     let role = match () {
         _ if !cluster.is_up(node) => "lost",
         _ if shard.leader == Some(node) => "leader",

@@ -1,0 +1,116 @@
+//! The view's state, which is the query of its URL.
+
+use serde::Deserialize;
+use std::fmt::Write;
+
+/// What the page shows. Names are in the form of `format::escaped`, which URLs and forms leave intact.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Address {
+    /// The database's number or name; empty for database 0.
+    pub(super) db: String,
+    /// The list's glob pattern.
+    pub(super) pattern: String,
+    /// The list's type filter.
+    #[serde(rename = "type")]
+    pub(super) kind: String,
+    /// Whether the form for a new key is open.
+    pub(super) new: bool,
+    /// The open key. The empty name is a name too.
+    pub(super) key: Option<String>,
+    /// The glob pattern for the collection's elements.
+    pub(super) find: String,
+    /// The start of the collection's page: a cursor, an index or a stream id.
+    pub(super) at: String,
+    /// The open element; see `Element::reference`.
+    pub(super) item: Option<String>,
+    /// The index of the open field of a stream entry.
+    pub(super) field: usize,
+    /// The value's format; empty for the one that suits it.
+    pub(super) format: String,
+    /// The first byte shown of a large value.
+    pub(super) offset: usize,
+    /// Whether a large value is loaded whole, for editing.
+    pub(super) whole: bool,
+}
+
+impl Address {
+    /// The same list, with no key open.
+    pub(super) fn list(&self) -> Self {
+        Self {
+            db: self.db.clone(),
+            pattern: self.pattern.clone(),
+            kind: self.kind.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// The same list, with this key open.
+    pub(super) fn with_key(&self, key: &[u8]) -> Self {
+        Self { key: Some(crate::format::escaped(key)), ..self.list() }
+    }
+
+    /// The page of the open collection that starts at `at`.
+    pub(super) fn page(&self, at: &str) -> Self {
+        Self { key: self.key.clone(), find: self.find.clone(), at: at.into(), ..self.list() }
+    }
+
+    /// The link to this state.
+    pub(super) fn href(&self) -> String {
+        self.url("/keys")
+    }
+
+    /// `path` with this state as its query.
+    pub(super) fn url(&self, path: &str) -> String {
+        let mut url = path.to_string();
+        for (index, (name, value)) in self.parameters().enumerate() {
+            _ = write!(url, "{}{name}=", if index == 0 { '?' } else { '&' });
+            for byte in value.bytes() {
+                match byte {
+                    b'-' | b'_' | b'.' | b':' | b'*' => url.push(byte.into()),
+                    _ if byte.is_ascii_alphanumeric() => url.push(byte.into()),
+                    _ => _ = write!(url, "%{byte:02X}"),
+                }
+            }
+        }
+        url
+    }
+
+    /// The parameters that differ from their defaults.
+    pub(super) fn parameters(&self) -> impl Iterator<Item = (&'static str, String)> + use<> {
+        let text = |text: &String| (!text.is_empty()).then(|| text.clone());
+        let number = |number: usize| (number > 0).then(|| number.to_string());
+        let flag = |flag: bool| flag.then(|| flag.to_string());
+        let parameters = [
+            ("db", text(&self.db)),
+            ("pattern", text(&self.pattern)),
+            ("type", text(&self.kind)),
+            ("new", flag(self.new)),
+            ("key", self.key.clone()),
+            ("find", text(&self.find)),
+            ("at", text(&self.at)),
+            ("item", self.item.clone()),
+            ("field", number(self.field)),
+            ("format", text(&self.format)),
+            ("offset", number(self.offset)),
+            ("whole", flag(self.whole)),
+        ];
+        parameters.into_iter().filter_map(|(name, value)| Some((name, value?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::text::unescape;
+    use super::*;
+    use axum::extract::Query;
+
+    #[test]
+    fn every_name_survives_a_link() {
+        for name in [(0..=255).collect(), Vec::new(), "四海 a+b&c=%41#".as_bytes().to_vec()] {
+            let uri = Address::default().with_key(&name).href().parse().unwrap();
+            let Query(address) = Query::<Address>::try_from_uri(&uri).unwrap();
+            assert_eq!(unescape(&address.key.unwrap()), Some(name));
+        }
+    }
+}

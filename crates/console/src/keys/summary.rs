@@ -1,0 +1,111 @@
+//! A key's type, TTL and length.
+
+use super::session::{Reply, Session, checked, command};
+use super::text::NAME_BYTES_MAX;
+use crate::error::Error;
+use crate::format;
+use crate::language::Language;
+use base::database::Kind;
+use maud::{Markup, html};
+
+/// The types, in the order in which they are offered.
+pub(super) const KINDS: [Kind; 6] =
+    [Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream];
+
+/// What is known of a key without reading its value.
+#[derive(Clone, Copy)]
+pub(super) struct Summary {
+    pub(super) kind: Kind,
+    /// `None` if the user may not ask, `Some(None)` if the key doesn't expire.
+    pub(super) ttl_ms: Option<Option<u64>>,
+    /// The bytes of a string or the elements of a collection, if the user may ask.
+    pub(super) length: Option<u64>,
+}
+
+/// A key's summary, `None` if it doesn't exist, or the reason why it can't be read.
+pub(super) type Lookup = Result<Option<Summary>, Error>;
+
+/// Looks up keys, in two round trips.
+pub(super) async fn read_all(session: &mut Session<'_>, keys: &[&[u8]]) -> Result<Vec<Lookup>, Error> {
+    let commands: Vec<_> =
+        keys.iter().flat_map(|key| [command!["TYPE", key], command!["PTTL", key]]).collect();
+    let mut lookups = Vec::new();
+    let mut lengths = Vec::new();
+    for (key, replies) in keys.iter().zip(session.call_all(&commands).await?.chunks_exact(2)) {
+        let ttl_ms = replies[1].error().is_none().then(|| replies[1].count());
+        let kind = checked(replies[0].clone()).map(|name| kind_named(&name.text()));
+        if let Ok(Some(kind)) = kind {
+            lengths.push(command![length_command(kind), key]);
+        }
+        lookups.push(kind.map(|kind| kind.map(|kind| Summary { kind, ttl_ms, length: None })));
+    }
+    for (summary, length) in lookups.iter_mut().flatten().flatten().zip(session.call_all(&lengths).await?) {
+        summary.length = length.count();
+    }
+    Ok(lookups)
+}
+
+/// Looks up one key.
+pub(super) async fn read(session: &mut Session<'_>, key: &[u8]) -> Lookup {
+    read_all(session, &[key]).await?.remove(0)
+}
+
+/// The type with this name in TYPE.
+pub(super) fn kind_named(name: &str) -> Option<Kind> {
+    KINDS.into_iter().find(|kind| kind.name() == name)
+}
+
+fn length_command(kind: Kind) -> &'static str {
+    match kind {
+        Kind::String => "STRLEN",
+        Kind::Hash => "HLEN",
+        Kind::List => "LLEN",
+        Kind::Set => "SCARD",
+        Kind::SortedSet => "ZCARD",
+        Kind::Stream => "XLEN",
+    }
+}
+
+pub(super) fn kind_title(language: Language, kind: Kind) -> &'static str {
+    match kind {
+        Kind::String => language.pick("String", "字符串"),
+        Kind::Hash => language.pick("Hash", "哈希"),
+        Kind::List => language.pick("List", "列表"),
+        Kind::Set => language.pick("Set", "集合"),
+        Kind::SortedSet => language.pick("Sorted set", "有序集合"),
+        Kind::Stream => language.pick("Stream", "流"),
+    }
+}
+
+pub(super) fn kind_badge(language: Language, kind: Kind) -> Markup {
+    html! { span class={ "badge kind-" (kind.name()) } { (kind_title(language, kind)) } }
+}
+
+/// Why a key with a name above [`NAME_BYTES_MAX`] can't be opened.
+pub(super) fn name_too_long(language: Language) -> String {
+    let limit = format::bytes(NAME_BYTES_MAX as u64);
+    tr!(
+        language,
+        "The name is longer than this view's limit of {limit}. Use the command line.",
+        "键名超过了本页 {limit} 的上限，请使用命令行。"
+    )
+}
+
+impl Summary {
+    /// `12 B`, `3 fields`.
+    pub(super) fn size(&self, language: Language) -> Option<String> {
+        let length = self.length?;
+        let (english, chinese) = match self.kind {
+            Kind::String => return Some(format::bytes(length)),
+            Kind::Hash => (["field", "fields"], "个字段"),
+            Kind::List => (["item", "items"], "个元素"),
+            Kind::Set | Kind::SortedSet => (["member", "members"], "个成员"),
+            Kind::Stream => (["entry", "entries"], "条消息"),
+        };
+        Some(format!(
+            "{} {}",
+            format::count(length),
+            language.pick(english[usize::from(length != 1)], chinese)
+        ))
+    }
+}

@@ -1,6 +1,21 @@
 //! The page of `sihai demo`: controls that kill nodes and cut links, and guided scenes.
+//!
+//! `faults` applies faults through the [`Supervisor`]. `player` runs one of the `scenes` at a time. A scene
+//! acts on a `stage`, which sends its commands and records them in the `transcript`. `view` renders the page,
+//! and `actions` handles its buttons. All browsers share one transcript, as they share the cluster.
 
+#[macro_use]
+mod text;
+
+mod actions;
+mod client;
+mod faults;
+mod player;
+mod scenes;
+mod stage;
 mod supervisor;
+mod transcript;
+mod view;
 
 pub use supervisor::{Action, DemoNode, Process, Supervisor};
 
@@ -8,21 +23,38 @@ use crate::language::Language;
 use crate::routes::Console;
 use crate::viewer::Viewer;
 use axum::Router;
+use faults::Faults;
 use maud::{Markup, html};
+use player::Player;
 use std::sync::Arc;
 
 /// The names of nodes 1 to 4, in English and in Chinese.
 pub const BROTHERS: [(&str, &str); 4] =
     [("Zhang San", "张三"), ("Li Si", "李四"), ("Wang Wu", "王五"), ("Zhao Liu", "赵六")];
 
+const ZHANG: u32 = 1;
+const LI: u32 = 2;
+const WANG: u32 = 3;
+const ZHAO: u32 = 4;
+const NODES: [u32; 4] = [ZHANG, LI, WANG, ZHAO];
+/// All links, each with the lower id first.
+const LINKS: [(u32, u32); 6] =
+    [(ZHANG, LI), (ZHANG, WANG), (ZHANG, ZHAO), (LI, WANG), (LI, ZHAO), (WANG, ZHAO)];
+
 /// The demo's state.
 pub(crate) struct Demo {
     pub(crate) supervisor: Arc<dyn Supervisor>,
+    faults: Faults,
+    player: Player,
 }
 
 impl Demo {
     pub(crate) fn new(supervisor: Arc<dyn Supervisor>) -> Self {
-        Self { supervisor }
+        Self { faults: Faults::new(supervisor.clone()), player: Player::default(), supervisor }
+    }
+
+    fn of(viewer: &Viewer) -> &Self {
+        viewer.console.demo.as_ref().expect("only a demo has these routes")
     }
 
     /// The ids of the nodes that run.
@@ -39,7 +71,7 @@ impl Demo {
 }
 
 pub(crate) fn routes() -> Router<Console> {
-    Router::new()
+    view::routes().merge(actions::routes())
 }
 
 /// The name of one of the demo's nodes.

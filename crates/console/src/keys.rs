@@ -37,6 +37,12 @@ use edit::{Input, Outcome};
 use list::Progress;
 use maud::{Markup, html};
 use session::Session;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long the page waits for each pane. During a failure a reply may take seconds, and the script loads
+/// such a pane afterwards.
+const PANE_TIMEOUT: Duration = Duration::from_millis(400);
 
 pub(crate) fn routes() -> Router<Console> {
     Router::new()
@@ -52,11 +58,19 @@ async fn page(viewer: Viewer, Query(address): Query<Address>) -> Response {
     let content = async {
         let mut session = Session::open(&viewer, &address.db).await?;
         let question = language.pick("Discard your unsaved changes?", "放弃尚未保存的修改？");
+        let filter = list::filter(&mut session, &address).await?;
+        let list = timeout(PANE_TIMEOUT, list::render(&mut session, &address)).await;
+        let detail = timeout(PANE_TIMEOUT, detail::render(&mut session, &address)).await;
+        let loading = |id: &str| {
+            html! {
+                section.card.loading id=(id) { p.muted { span.spinner {} (language.pick("Loading…", "正在加载……")) } }
+            }
+        };
         Ok(html! {
             div.keys data-script="keys" data-discard=(question) {
-                (list::filter(&mut session, &address).await?)
-                (list::render(&mut session, &address).await)
-                (detail::render(&mut session, &address).await)
+                (filter)
+                (list.unwrap_or_else(|_| loading("key-list")))
+                (detail.unwrap_or_else(|_| loading("key-detail")))
             }
         })
     };

@@ -21,7 +21,9 @@ const exactly = (text) => new RegExp(`^${text.replace(/[\\^$.*+?()[\]{}|]/g, "\\
 async function setUp(t, db, commands, query = "") {
   const call = (...commands) => node.call(["SELECT", db], ...commands);
   await call(...commands);
-  return { call, page: await open(t, browser, `${node.url}/keys?db=${db}${query}`, { viewport: { width: 1100, height: 700 } }) };
+  const page = await open(t, browser, `${node.url}/keys?db=${db}${query}`, { viewport: { width: 1100, height: 700 } });
+  await page.locator(".keys:not(:has(.loading)), .login").first().waitFor();
+  return { call, page };
 }
 
 /** Activates a visible link or button. The keyboard needs no animation frames, unlike a click. */
@@ -78,7 +80,14 @@ test("keys are paged and filtered, and the URL keeps the state", async (t) => {
 
   // More keys than one request examines.
   await call(["MSET", ...pairs("{filler}", 70_000)]);
-  await visit(page, "/keys?db=1&pattern=user:44?");
+  await page.route("**/keys/more*", () => {}, { times: 1 });
+  const held = page.waitForRequest("**/keys/more*");
+  await visit(page, "/keys?db=1&pattern=absent*");
+  await held;
+  await page.locator("#scan-toggle").press("Enter");
+  await page.getByRole("button", { name: "Continue" }).press("Enter");
+  await sees(page, "#scan", "No key matches");
+  await search(page, "user:44?");
   await sees(page, "#scan", /^10 found · scan complete/);
   await search(page, "user:7");
   await sees(page, "#scan", "Exact match");

@@ -31,7 +31,12 @@ pub(super) async fn render(session: &mut Session<'_>, address: &Address) -> Mark
                 true => language.pick("Your user may not read this key", "当前用户无权读取这个键"),
                 false => language.pick("This key can't be shown", "无法显示这个键"),
             };
-            layout::empty(title, &error.message(language))
+            html! {
+                div.failed {
+                    (layout::empty(title, &error.message(language)))
+                    a.button.small #reload href=(address.href()) { (language.pick("Try again", "重试")) }
+                }
+            }
         }),
     };
     let row = address.key.as_deref().and_then(text::unescape).map(|key| list::row_id(&key));
@@ -82,15 +87,21 @@ async fn key(session: &mut Session<'_>, name: &str, address: &Address) -> Result
 
 async fn facts(session: &mut Session<'_>, key: &[u8], summary: &Summary) -> Result<Markup, Error> {
     let language = session.language;
-    let memory = session.call_all(&[command!["MEMORY", "USAGE", key]]).await?[0].count();
+    let memory = session::checked(session.call_all(&[command!["MEMORY", "USAGE", key]]).await?.remove(0));
     let or_unknown = |text: Option<String>| match text {
         Some(text) => html! { (text) },
-        None => html! { span.muted { (language.pick("No access", "无权查看")) } },
+        None => html! { span.muted { (language.pick("Unknown", "未知")) } },
+    };
+    let memory = match memory {
+        Err(error) if error.has_code("NOPERM") => {
+            html! { span.muted { (language.pick("Needs MEMORY USAGE", "需要 MEMORY USAGE 权限")) } }
+        }
+        reply => or_unknown(reply.ok().and_then(|bytes| bytes.count()).map(format::bytes)),
     };
     Ok(html! {
         dl.facts {
             (fact(language.pick("Size", "大小"), or_unknown(summary.size(language))))
-            (fact(language.pick("Memory", "内存"), or_unknown(memory.map(format::bytes))))
+            (fact(language.pick("Memory", "内存"), memory))
             (fact("TTL", or_unknown(summary.ttl_ms.map(|ttl_ms| ttl_text(language, ttl_ms)))))
             (placement::render(session, key).await)
         }

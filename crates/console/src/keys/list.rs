@@ -13,9 +13,13 @@ use crate::layout::{self, Tone};
 use maud::{Markup, html};
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// The keys of one page.
 const PAGE_KEYS: usize = 100;
+/// DBSIZE needs every shard, and the list is useful without it.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The databases that exist without being declared.
 const NUMBERED_DATABASES: u32 = 16;
 
@@ -51,9 +55,6 @@ pub(super) async fn filter(session: &mut Session<'_>, address: &Address) -> Resu
                     option value=(address.db) selected { (address.db) }
                 }
             }
-            input.mono name="pattern" type="search" value=(address.pattern) placeholder=(pattern_hint)
-                aria-label=(pattern_hint) aria-keyshortcuts="/" autocomplete="off" autocapitalize="off"
-                spellcheck="false";
             select name="type" aria-label=(language.pick("Type", "类型")) {
                 option value="" { (language.pick("All types", "全部类型")) }
                 @for kind in KINDS {
@@ -62,6 +63,9 @@ pub(super) async fn filter(session: &mut Session<'_>, address: &Address) -> Resu
                     }
                 }
             }
+            input.mono name="pattern" type="search" value=(address.pattern) placeholder=(pattern_hint)
+                aria-label=(pattern_hint) aria-keyshortcuts="/" autocomplete="off" autocapitalize="off"
+                spellcheck="false";
             button { (language.pick("Search", "搜索")) }
             button.primary #new-key type="button" { (language.pick("New key", "新建键")) }
         }
@@ -152,7 +156,7 @@ fn appended(target: &str, rows: Markup) -> Markup {
 }
 
 async fn count_keys(session: &mut Session<'_>) -> Option<u64> {
-    session.call(command!["DBSIZE"]).await.ok()?.count()
+    timeout(COUNT_TIMEOUT, session.call(command!["DBSIZE"])).await.ok()?.ok()?.count()
 }
 
 fn total_label(language: Language, total: Option<u64>) -> Markup {
@@ -292,7 +296,7 @@ fn scan_footer(language: Language, address: &Address, progress: Progress) -> Mar
             } @else if is_filtered {
                 (layout::empty(
                     language.pick("No key matches", "没有匹配的键"),
-                    language.pick("In a pattern, * stands for any text and ? for one byte.", "模式中的 * 匹配任意内容，? 匹配一个字节。"),
+                    language.pick("In a pattern, * is any text and ? is one byte.", "模式中的 * 匹配任意内容，? 匹配一个字节。"),
                 ))
             } @else {
                 (layout::empty(

@@ -20,7 +20,7 @@ pub(super) struct Session<'a> {
     pub(super) viewer: &'a Viewer,
     pub(super) language: Language,
     db: &'a str,
-    /// `None` after a failure. The next command connects again.
+    /// `None` after a failed or cancelled command. The next command connects again.
     connection: Option<Connection>,
     is_selected: bool,
 }
@@ -45,7 +45,7 @@ impl<'a> Session<'a> {
 
     /// Executes a pipeline. Error replies are among the results.
     pub(super) async fn call_all(&mut self, commands: &[Command]) -> Result<Vec<Frame>, Error> {
-        if !self.is_selected {
+        if !self.is_selected || self.connection.is_none() {
             // A user may read database 0 without the right to SELECT.
             if !self.uses(0, "") {
                 self.call_node(command!["SELECT", self.db]).await?;
@@ -65,9 +65,12 @@ impl<'a> Session<'a> {
     async fn exchange(&mut self, commands: &[Command]) -> Result<Vec<Frame>, Error> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => self.viewer.connect().await?,
+            None => {
+                self.is_selected = false;
+                self.viewer.connect().await?
+            }
         };
-        let replies = connection.call_all(commands).await.inspect_err(|_| self.is_selected = false)?;
+        let replies = connection.call_all(commands).await?;
         self.connection = Some(connection);
         Ok(replies)
     }

@@ -33,7 +33,9 @@ export function start(view) {
   addEventListener("popstate", handleHistory);
   addEventListener("beforeunload", (event) => hasUnsavedInput() && event.preventDefault());
   markOpenRow();
-  if (element("#scan").hasAttribute("data-unfinished")) scan();
+  if (element("#key-detail").matches(".loading")) load("detail", shown);
+  if (element("#key-list").matches(".loading")) load("list", shown);
+  else if (element("#scan").hasAttribute("data-unfinished")) scan();
 }
 
 // Navigation
@@ -145,7 +147,12 @@ async function scan() {
     url = element("#scan").dataset.next ?? "";
     const html = await request(url, { signal });
     if (signal.aborted) return;
+    const hadFocus = document.activeElement?.id === "scan-toggle";
     if (html !== null) apply(html);
+    // The button goes away at the end of the scan.
+    if (hadFocus && document.activeElement === document.body) {
+      /** @type {HTMLElement | null} */ (list.querySelector("#key-rows tr:last-child a"))?.focus();
+    }
   } while (element("#scan").hasAttribute("data-unfinished") && element("#scan").dataset.next !== url);
   list.classList.remove("scanning");
 }
@@ -170,7 +177,7 @@ function mergeRows(body) {
     else if (old) old.replaceWith(row);
     else body.append(row);
   }
-  if (body.id === "new-rows" && body.children.length > 0) element("#scan").querySelector(".empty")?.remove();
+  if (body.id === "new-rows" && body.children.length > 0) document.querySelector("#scan .empty")?.remove();
   markOpenRow();
 }
 

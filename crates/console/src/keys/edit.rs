@@ -1,8 +1,9 @@
 //! Executes the forms.
 //!
 //! An edit that depends on what is stored reads it again under WATCH, compares it with what the user saw, and
-//! writes in a transaction. In an available database, or for a user who may not WATCH, the comparison remains,
-//! but a change between it and the write goes unnoticed. No edit changes a TTL unless that is its purpose.
+//! writes in a transaction. In an available database, or for a user who may not WATCH, the comparison
+//! remains, but a change between it and the write goes unnoticed. No edit changes a TTL unless that is its
+//! purpose.
 
 use super::address::Address;
 use super::elements::{self, Element};

@@ -151,7 +151,7 @@ fn capacity(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
 
 fn missing_nodes(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
     let (language, absent) = (viewer.language, absent(cluster));
-    let (first, names) = (absent.first()?, names(viewer, &absent));
+    let names = (!absent.is_empty()).then(|| names(viewer, &absent))?;
     let verb = if absent.len() == 1 { "is" } else { "are" };
     let risk = if cluster.shards().any(|shard| spare_voters(cluster, shard) <= 0) {
         language.pick("One more failure may stop shards. ", "再有一个故障就可能使分片停止服务。")
@@ -167,8 +167,8 @@ fn missing_nodes(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
         ),
         advice: tr!(
             language,
-            "{risk}Restart the node, or if it is gone for good, run SIHAI REMOVE NODE {first}.",
-            "{risk}请重启该节点；若已永久丢失，请执行 SIHAI REMOVE NODE {first}。"
+            "{risk}Restart {names}. To replace a node that is gone for good, join an empty one at its address.",
+            "{risk}请重启{names}。若节点已永久丢失，可在原地址加入一个空节点来替换。"
         ),
     })
 }

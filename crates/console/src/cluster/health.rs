@@ -43,11 +43,11 @@ fn absent(cluster: &Cluster) -> Vec<u32> {
     cluster.members.iter().filter(|member| member.state != NodeState::Up).map(|member| member.id).collect()
 }
 
-/// How many more of its voters a shard can lose; negative if it has lost its majority.
+/// How many more of its voters a shard can lose; negative if no voter can reach a majority.
 fn spare_voters(cluster: &Cluster, shard: &Shard) -> isize {
-    let voters = shard.replicas.iter().filter(|replica| replica.voter);
-    let up = voters.clone().filter(|replica| cluster.is_up(replica.node)).count();
-    up as isize - (voters.count() / 2 + 1) as isize
+    let voters = || shard.replicas.iter().filter(|replica| replica.voter).map(|replica| replica.node);
+    let reach = |node| voters().filter(|other| cluster.are_connected(node, *other)).count();
+    voters().map(reach).max().unwrap_or(0) as isize - (voters().count() / 2 + 1) as isize
 }
 
 fn starting(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
@@ -97,7 +97,10 @@ fn leaderless(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
             ),
         });
     }
-    let names = names(viewer, &absent(cluster));
+    let remedy = match names(viewer, &absent(cluster)) {
+        names if names.is_empty() => tr!(language, "Restore the links.", "请恢复链路。"),
+        names => tr!(language, "Restart or reconnect {names}.", "请重启或重新连接{names}。"),
+    };
     Some(Finding {
         tone: Tone::Bad,
         headline: tr!(
@@ -107,8 +110,8 @@ fn leaderless(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
         ),
         advice: tr!(
             language,
-            "Restart or reconnect {names}. Available databases keep serving.",
-            "请重启或重新连接{names}。可用模式的数据库仍可读写。"
+            "{remedy} Available databases keep serving.",
+            "{remedy}可用模式的数据库仍可读写。"
         ),
     })
 }
@@ -158,6 +161,13 @@ fn missing_nodes(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
     } else {
         ""
     };
+    let replacement = match viewer.console.demo {
+        Some(_) => "",
+        None => language.pick(
+            " To replace a node that is gone for good, join an empty one at its address.",
+            "若节点已永久丢失，可在原地址加入一个空节点来替换。",
+        ),
+    };
     Some(Finding {
         tone: Tone::Warn,
         headline: tr!(
@@ -165,17 +175,31 @@ fn missing_nodes(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
             "Every shard serves, but {names} {verb} unreachable.",
             "所有分片均可用，但{names}不可达。"
         ),
-        advice: tr!(
-            language,
-            "{risk}Restart {names}. To replace a node that is gone for good, join an empty one at its address.",
-            "{risk}请重启{names}。若节点已永久丢失，可在原地址加入一个空节点来替换。"
-        ),
+        advice: tr!(language, "{risk}Restart {names}.{replacement}", "{risk}请重启{names}。{replacement}"),
     })
 }
 
 fn broken_links(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
     let language = viewer.language;
     let link = cluster.links.iter().find(|link| matches!(link.state, LinkState::Down | LinkState::Cut))?;
+    let nodes = || cluster.members.iter().map(|member| member.id);
+    let isolated =
+        nodes().find(|node| nodes().filter(|other| cluster.are_connected(*node, *other)).count() == 1);
+    if let Some(name) = isolated.map(|node| viewer.node_name(node)) {
+        return Some(Finding {
+            tone: Tone::Warn,
+            headline: tr!(
+                language,
+                "Every shard serves, but {name} is cut off from the others.",
+                "所有分片均可用，但{name}与其他节点隔绝。"
+            ),
+            advice: tr!(
+                language,
+                "Until the links are restored, {name} serves only available and local databases.",
+                "链路恢复之前，{name}只能提供可用模式和本地模式的数据库。"
+            ),
+        });
+    }
     let (first, second) = (viewer.node_name(link.ends.0), viewer.node_name(link.ends.1));
     Some(Finding {
         tone: Tone::Warn,
@@ -186,8 +210,8 @@ fn broken_links(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
         ),
         advice: tr!(
             language,
-            "Commands that need this link fail. Check the network between their peer ports.",
-            "需要经过该链路的命令会失败。请检查两者对等端口之间的网络。"
+            "Commands that need this link fail until it is restored.",
+            "链路恢复之前，需要经过它的命令会失败。"
         ),
     })
 }

@@ -14,7 +14,7 @@ pub(crate) struct Cluster {
     /// The node whose console this is. The demo sees all nodes alike.
     pub(crate) viewpoint: Option<u32>,
     pub(crate) members: Vec<Member>,
-    /// One for each pair of members.
+    /// One for each pair of members, in the order of their ends.
     pub(crate) links: Vec<Link>,
     /// All Raft groups, the meta group first.
     pub(crate) groups: Vec<Shard>,
@@ -103,7 +103,7 @@ impl Cluster {
         cluster
     }
 
-    pub(super) fn merge(viewpoint: Option<u32>, reports: Vec<NodeReport<Report>>) -> Self {
+    fn merge(viewpoint: Option<u32>, reports: Vec<NodeReport<Report>>) -> Self {
         let mut cluster = Self { viewpoint, reports, ..Self::default() };
         let Some(base) = cluster.base() else { return cluster };
         let groups: Vec<Shard> = base.groups.iter().map(|group| cluster.shard(group)).collect();
@@ -149,6 +149,14 @@ impl Cluster {
 
     pub(crate) fn is_up(&self, node: u32) -> bool {
         self.member(node).is_some_and(|member| member.state == NodeState::Up)
+    }
+
+    /// Whether both nodes are up, and no break between them is known.
+    pub(crate) fn are_connected(&self, first: u32, second: u32) -> bool {
+        let link = self.links.binary_search_by_key(&(first.min(second), first.max(second)), |link| link.ends);
+        let is_broken =
+            link.is_ok_and(|index| matches!(self.links[index].state, LinkState::Down | LinkState::Cut));
+        self.is_up(first) && self.is_up(second) && !is_broken
     }
 
     /// The groups that hold keys.

@@ -1,8 +1,81 @@
-//! The Databases view.
+//! The Databases view: each database's mode and size, the convergence of available ones, and what clients are
+//! doing.
+//!
+//! All of it comes from the nodes' reports, so it takes no locks and needs no quorum. `inventory` and `lag`
+//! merge the status reports, and `topic` fetches the others. The remaining modules render one region each.
 
+mod clients;
+mod convergence;
+mod inventory;
+mod lag;
+mod modes;
+mod slow_log;
+mod topic;
+mod transactions;
+
+use crate::cluster::observer::Observer;
+use crate::error::Error;
+use crate::layout::{self, Tab};
+use crate::live::{self, LiveView};
 use crate::routes::Console;
+use crate::viewer::Viewer;
 use axum::Router;
+use axum::response::Response;
+use axum::routing::get;
+use convergence::Convergence;
+use maud::Markup;
+use status::gather::{Clients, SlowCommand, Transaction};
+use std::time::Duration;
+use topic::Topic;
+
+const STREAM: &str = "/databases/live";
+/// How often the long lists are fetched. A node visits all its clients to make one of them.
+const LIST_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) fn routes() -> Router<Console> {
     Router::new()
+        .route("/databases", get(page))
+        .route(STREAM, get(async |viewer: Viewer| live::stream(viewer, DatabasesView::new())))
+}
+
+async fn page(viewer: Viewer) -> Response {
+    let content = live::embed(&viewer, DatabasesView::new(), STREAM, "databases").await;
+    layout::page(&viewer, Tab::Databases, content)
+}
+
+struct DatabasesView {
+    observer: Observer,
+    convergence: Convergence,
+    transactions: Topic<Vec<Transaction>>,
+    slow_log: Topic<Vec<SlowCommand>>,
+    clients: Topic<Clients>,
+}
+
+impl DatabasesView {
+    fn new() -> Self {
+        Self {
+            observer: Observer::default(),
+            convergence: Convergence::default(),
+            transactions: Topic::new("TRANSACTIONS", None, Duration::ZERO),
+            slow_log: Topic::new("SLOWLOG", Some("SLOWLOG GET"), LIST_INTERVAL),
+            clients: Topic::new("CLIENTS", Some("CLIENT LIST"), LIST_INTERVAL),
+        }
+    }
+}
+
+impl LiveView for DatabasesView {
+    async fn render(&mut self, viewer: &Viewer) -> Result<Vec<Markup>, Error> {
+        let cluster = self.observer.cluster(viewer).await?;
+        self.transactions.refresh(&mut self.observer, viewer).await?;
+        self.slow_log.refresh(&mut self.observer, viewer).await?;
+        self.clients.refresh(&mut self.observer, viewer).await?;
+        let databases = inventory::list(&cluster);
+        Ok(vec![
+            modes::render(viewer, &databases),
+            self.convergence.render(viewer, &cluster, &databases),
+            transactions::render(viewer, &cluster, &self.transactions),
+            slow_log::render(viewer, &cluster, &self.slow_log),
+            clients::render(viewer, &cluster, &self.clients),
+        ])
+    }
 }

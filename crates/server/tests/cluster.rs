@@ -1,6 +1,9 @@
 //! Several processes on one machine: they join, forward commands to each other, and survive a kill.
 
 mod common;
+#[cfg(target_os = "linux")]
+#[path = "cluster/demo.rs"]
+mod demo;
 
 use common::timing::Timing;
 use common::{Dir, Node, Ports, bulk, cluster, ok, run, wait_for, wait_voters};

@@ -2,6 +2,8 @@
 //! on its ports.
 
 mod common;
+#[path = "one_node/console.rs"]
+mod console;
 
 use common::timing::Timing;
 use common::{Client, Dir, Node, Ports, bulk, ok, request, run, wait_for};

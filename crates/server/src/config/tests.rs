@@ -296,6 +296,44 @@ fn several_addresses_are_bound_and_the_one_off_loopback_is_advertised() {
 }
 
 #[test]
+fn the_advertised_http_address_follows_http_bind() {
+    let here: IpAddr = "10.1.2.3".parse().expect("an address");
+    let secret = file("secret", "correct horse battery staple");
+    for (flags, wanted) in [
+        ("--bind 10.0.0.1", "10.0.0.1:3"),
+        ("--bind 10.0.0.1 --http-bind 127.0.0.1", "127.0.0.1:3"),
+        ("--bind 10.0.0.1 --http-bind 0.0.0.0", "10.0.0.1:3"),
+        ("--bind 10.0.0.1 --advertise db --http-bind 10.0.0.1", "db:3"),
+        ("--bind 0.0.0.0 --advertise db --http-bind 127.0.0.1 --http-bind 10.9.0.1", "10.9.0.1:3"),
+        ("--bind 0.0.0.0 --http-bind 0.0.0.0", "10.1.2.3:3"),
+        ("--http-bind ::1", "[::1]:3"),
+    ] {
+        let flags: Vec<&str> = flags.split(' ').chain(["--cluster-secret-file", &secret]).collect();
+        assert_eq!(
+            resolve(&flags).expect("it makes sense").addresses(1, 2, 3, here).http,
+            wanted,
+            "{flags:?}"
+        );
+    }
+    assert!(resolve(&["--http-bind", "0.0.0.0"]).is_ok(), "the peer port stays on loopback");
+    assert!(rejection(&["--http-bind", "127.0.0.1:80"]).contains("the port with --http-port"));
+}
+
+#[test]
+fn the_console_is_on_and_knows_the_names_of_its_node() {
+    let access = resolve(&[]).expect("it makes sense").http_access;
+    assert_eq!((access.console, access.auth, access.hosts.len()), (true, false, 0));
+    let toml = "console = false\nhttp-auth = true\nhttp-host = ['a.example', 'b,c']\nadvertise = 'db'\n\
+                bind = '127.0.0.1'\nhttp-bind = 'localhost'";
+    let access = from_file(toml).expect("it makes sense").http_access;
+    assert_eq!((access.console, access.auth), (false, true));
+    assert_eq!(access.hosts, ["a.example", "b", "c", "db", "localhost"]);
+    for name in ["db:8379", "http://db", "*.example", "四海.example"] {
+        assert!(rejection(&["--http-host", name]).contains("--http-host takes names"), "{name}");
+    }
+}
+
+#[test]
 fn the_packaged_configuration_and_the_manual_name_every_setting() {
     let packaged = include_str!("../../../../packaging/sihai.toml");
     let manual = include_str!("../../../../docs/configuration.md");

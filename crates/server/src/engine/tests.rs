@@ -1,3 +1,5 @@
+mod in_process;
+
 use super::{Engine, ExitReason, NodeCore};
 use crate::client::{self, ClientCounts};
 use crate::handshake::{Identity, Secret};

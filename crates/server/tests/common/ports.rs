@@ -20,6 +20,8 @@ struct Claims {
     unused: Range<u16>,
 }
 
+static CLAIMS: Mutex<Claims> = Mutex::new(Claims { sockets: Vec::new(), unused: 0..0 });
+
 /// A node's ports for clients, peers and HTTP.
 #[derive(Clone, Copy, Debug)]
 pub struct Ports {
@@ -36,9 +38,25 @@ impl Ports {
 
     /// The same, each the first of `count` in a row.
     pub fn for_engines(count: u16) -> Self {
-        static CLAIMS: Mutex<Claims> = Mutex::new(Claims { sockets: Vec::new(), unused: 0..0 });
         let mut claims = CLAIMS.lock().unwrap_or_else(PoisonError::into_inner);
         Self { client: claims.take(count), peer: claims.take(count), http: claims.take(count) }
+    }
+
+    /// A `--port` for `sihai demo`, which derives all its ports from it.
+    pub fn for_demo() -> u16 {
+        const OFFSETS: [u16; 3] = [0, 2_000, 10_000];
+        let claim = |first: u16| {
+            let blocks = OFFSETS.map(|offset| first + offset);
+            let sockets = blocks.iter().map(|block| UdpSocket::bind(("127.0.0.1", *block)).ok());
+            let sockets: Vec<UdpSocket> = sockets.collect::<Option<_>>()?;
+            // The console's port is one below the first HTTP port.
+            blocks.iter().flat_map(|block| *block..block + 5).all(is_free).then_some((first + 1, sockets))
+        };
+        let mut claims = CLAIMS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut firsts = (0..BLOCKS / 2).map(|block| FIRST + block * BLOCK_PORTS);
+        let (port, sockets) = firsts.find_map(claim).expect("blocks of ports are unclaimed");
+        claims.sockets.extend(sockets);
+        port
     }
 
     pub fn flags(&self) -> Vec<String> {

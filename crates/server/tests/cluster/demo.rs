@@ -1,0 +1,104 @@
+//! `sihai demo` starts a cluster, and leaves nothing behind.
+
+use crate::common::{Client, Dir, Ports, bulk, ok, run, sihai, wait_for};
+use rustix::process::{Pid, Signal, kill_process};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::{Child, Stdio};
+
+/// A running demo, killed with its test.
+struct Demo {
+    child: Child,
+    port: u16,
+    /// The console's `HOST:PORT`.
+    console: String,
+    temporary: Dir,
+}
+
+impl Demo {
+    fn start(port: u16) -> Self {
+        let temporary = Dir::in_memory("demo, with a comma");
+        let mut command = sihai(&["demo", "--no-browser", "--port", &port.to_string()]);
+        command.env("TMPDIR", temporary.path()).env("SIHAI_SHARDS", "not for the demo");
+        let child = command.stdout(Stdio::piped()).spawn().expect("the binary runs");
+        let mut demo = Self { child, port, console: String::new(), temporary };
+        let mut lines = BufReader::new(demo.child.stdout.take().expect("it was asked for")).lines();
+        let address = |line: String| Some(line.split_once("http://")?.1.strip_suffix("/demo")?.to_string());
+        demo.console = lines.find_map(|line| address(line.ok()?)).expect("it prints the console's URL");
+        demo
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).expect("it is ours");
+    }
+
+    /// Pauses a node, which can then be ended only by SIGKILL.
+    fn pause_a_node(&self) {
+        let children = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.child.id()));
+        let first =
+            children.expect("it runs").split(' ').next().and_then(|pid| Pid::from_raw(pid.parse().ok()?));
+        kill_process(first.expect("it has children"), Signal::STOP).expect("it is the demo's");
+    }
+
+    fn listening_nodes(&self) -> usize {
+        (self.port..self.port + 4).filter(|port| Client::try_connect(*port).is_ok()).count()
+    }
+
+    fn folders(&self) -> usize {
+        self.temporary.path().read_dir().expect("it exists").count()
+    }
+}
+
+impl Drop for Demo {
+    fn drop(&mut self) {
+        // Both fail only if it has ended already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+#[test]
+fn the_demo_serves_four_nodes_and_cleans_up_after_sigterm() {
+    let mut demo = Demo::start(Ports::for_demo());
+    assert_eq!(demo.console, format!("127.0.0.1:{}", demo.port + 1999));
+    for (id, port) in (1..=4).zip(demo.port..) {
+        let report = Client::connect(port).call(&["SIHAI", "STATUS"]);
+        let report: serde_json::Value =
+            serde_json::from_slice(report.as_bytes().expect("text")).expect("JSON");
+        assert_eq!((&report["node"], &report["copies_voting"]), (&id.into(), &3.into()));
+    }
+    assert_eq!(Client::connect(demo.port).call(&["SET", "a", "b"]), ok());
+    assert_eq!(Client::connect(demo.port + 3).call(&["GET", "a"]), bulk("b"));
+    let mut browser = TcpStream::connect(&demo.console).expect("it listens");
+    browser.write_all(b"GET / HTTP/1.0\r\nHost: localhost\r\n\r\n").expect("it is open");
+    let mut page = String::new();
+    browser.read_to_string(&mut page).expect("it answers");
+    assert!(page.contains("Zhao Liu"), "{page}");
+
+    assert_eq!(demo.folders(), 1);
+    demo.pause_a_node();
+    demo.signal(Signal::TERM);
+    assert!(wait_for("its end", || demo.child.try_wait().expect("it is ours")).success());
+    assert_eq!((demo.listening_nodes(), demo.folders()), (0, 0));
+}
+
+#[test]
+fn the_demos_nodes_do_not_outlive_its_sigkill() {
+    let port = Ports::for_demo();
+    let _taken = TcpListener::bind(("127.0.0.1", port + 1999)).expect("it is free");
+    let demo = Demo::start(port);
+    assert_ne!(demo.console, format!("127.0.0.1:{}", port + 1999), "the console takes another port");
+    demo.pause_a_node();
+    demo.signal(Signal::KILL);
+    wait_for("all nodes end", || (demo.listening_nodes() == 0).then_some(()));
+}
+
+#[test]
+fn the_demo_names_a_port_that_is_taken_before_it_starts() {
+    let port = Ports::for_demo();
+    let _taken = TcpListener::bind(("127.0.0.1", port + 10_003)).expect("it is free");
+    let output = run(&["demo", "--no-browser", "--port", &port.to_string()]);
+    assert_eq!((output.code, output.out.as_str()), (Some(1), ""));
+    assert!(output.err.contains(&format!("port {} for peers", port + 10_003)), "{}", output.err);
+    assert_eq!(run(&["demo", "--no-browser", "--port", "60000"]).code, Some(2));
+}

@@ -26,6 +26,8 @@ after(async () => {
   if (demo?.kill("SIGTERM")) await once(demo, "exit");
 });
 
+// Without a GPU, animations take the processor from the nodes.
+const openDemo = (t, options) => open(t, browser, url, { reducedMotion: "reduce", ...options });
 const button = (page, name) => page.getByRole("button", { name, exact: true });
 const texts = (page, selector) => page.locator(`#transcript ${selector}`).allTextContents();
 
@@ -55,7 +57,7 @@ async function play(page, scene) {
 }
 
 test("the buttons kill, pause and restart nodes, and cut and heal links", async (t) => {
-  const page = await open(t, browser, url);
+  const page = await openDemo(t);
   await sees(page, "#health", "All is well");
   assert.ok(await page.evaluate(() => document.documentElement.scrollHeight <= innerHeight), "the page fits the window");
 
@@ -87,29 +89,34 @@ test("the buttons kill, pause and restart nodes, and cut and heal links", async 
   await sees(page, "#health", "All is well");
 });
 
-test("a scene refuses other faults, and repairs the cluster when it is stopped", async (t) => {
-  const page = await open(t, browser, url, { viewport: { width: 390, height: 844 } });
+test("a scene repairs the cluster before it begins and when it is stopped, and refuses other faults", async (t) => {
+  const page = await openDemo(t, { viewport: { width: 390, height: 844 } });
   await choosePace(page, "reading");
-  await button(page, "Kill Zhao Liu").click();
-  await button(page, "Restart Zhao Liu").waitFor();
-  await page.click('#scenes [value="partition"]');
-  await sees(page, "#transcript .narration", "The company has earned 400");
+  await button(page, "Pause Zhao Liu").click();
+  await button(page, "Resume Zhao Liu").waitFor();
+  await page.click('#scenes [value="investment"]');
+  await sees(page, "#transcript .narration", "each put 100,000");
   assert.equal(await call(4, "PING"), "PONG");
-  await button(page, "Kill Li Si").click({ force: true });
+  await button(page, "Kill Li Si").dispatchEvent("click");
   await sees(page, "#toast", "A scene is playing");
-  await page.keyboard.press("Escape");
-  await sees(page, "#transcript .fault", "links to Zhang San are cut");
   assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), "the page fits a phone");
-  await button(page, "Stop").click();
-  await sees(page, '#transcript[data-state="stopped"]', "The cluster is whole again");
-  assert.equal(await call(1, "GET", "income"), "400");
+  await call(4, "DEBUG", "DROP", 1, 1);
+  await untilLinked(4, 1, false);
+  await button(page, "Stop").press("Enter");
+  await sees(page, '#transcript[data-state="stopped"]', "its faults were repaired");
+  await untilLinked(4, 1, true);
 });
 
 test("unicast, broadcast and gossip, in the viewer's language", async (t) => {
-  const page = await open(t, browser, url);
+  const page = await openDemo(t, { reducedMotion: "no-preference" });
+  await page.evaluate(() => {
+    const layer = document.querySelector("#map .packets");
+    new MutationObserver(() => (window.hasAnimated ||= !!layer.querySelector(".packet"))).observe(layer, { childList: true });
+  });
   await play(page, "spreading");
+  assert.ok(await page.evaluate(() => window.hasAnimated), "messages travel on the map");
   const heard = '1) "message"\n2) "family"\n3) "hello"';
-  assert.deepEqual(await texts(page, "samp"), ["OK", "(integer) 4", heard, heard, heard, heard, '"sunshine"', "OK", '"rain"']);
+  assert.deepEqual(await texts(page, "samp"), ["OK", heard, heard, heard, heard, "(integer) 4", '"sunshine"', "OK", '"rain"']);
   await sees(page, "#transcript .waterfall", "Front end on Zhang San");
   assert.equal(await redis(port + 3, ["SELECT", "market"], ["GET", "rumour"]), "rain");
   await page.click("#language");
@@ -117,7 +124,7 @@ test("unicast, broadcast and gossip, in the viewer's language", async (t) => {
 });
 
 test("Jack and Jim get two answers only from the available database", async (t) => {
-  const page = await open(t, browser, url);
+  const page = await openDemo(t);
   await play(page, "partition");
   const asked = page.locator("#transcript .exchanges", { hasText: "Jack" });
   const [refusal, ...answers] = await asked.first().locator("samp").allTextContents();
@@ -128,7 +135,7 @@ test("Jack and Jim get two answers only from the available database", async (t) 
 });
 
 test("an election keeps the acknowledged write", async (t) => {
-  const page = await open(t, browser, url);
+  const page = await openDemo(t);
   await play(page, "election");
   assert.deepEqual(await texts(page, "samp"), ["OK", '"signed"']);
   const [first, elected, rejoined] = await page.locator("#transcript .report").evaluateAll((reports) =>
@@ -143,7 +150,7 @@ test("an election keeps the acknowledged write", async (t) => {
 });
 
 test("the shards finish an investment whose coordinator was killed", async (t) => {
-  const page = await open(t, browser, url);
+  const page = await openDemo(t);
   await play(page, "investment");
   const replies = await texts(page, "samp");
   assert.ok(replies.includes("1) (integer) 400000\n2) (integer) 400000\n3) (integer) 200000"), `${replies}`);
@@ -155,10 +162,22 @@ test("the shards finish an investment whose coordinator was killed", async (t) =
 });
 
 test("a scene fails, and says why, if a reply isn't what it expects", async (t) => {
-  const page = await open(t, browser, url);
+  const page = await openDemo(t);
   await call(1, "ACL", "SETUSER", "default", "-publish");
   t.after(() => call(1, "ACL", "SETUSER", "default", "+publish"));
   await choosePace(page, "fast");
   await page.click('#scenes [value="spreading"]');
   await sees(page, '#transcript[data-state="failed"] .ending', /reply to PUBLISH family hello isn't what the scene expects: \(error\) NOPERM/);
+});
+
+test("a fault needs a POST, a node that exists, and a login once there are users", async () => {
+  const kill = (node) => {
+    const body = new URLSearchParams({ verb: "kill", node });
+    return fetch(`${url}/fault`, { method: "POST", body, headers: { origin: new URL(url).origin } });
+  };
+  assert.equal((await fetch(`${url}/fault?verb=kill&node=1`)).status, 405);
+  assert.match(await (await kill(5)).text(), /There is no such node/);
+  await call(1, "ACL", "SETUSER", "jack", "on", ">secret");
+  assert.equal((await kill(1)).status, 401);
+  assert.equal(await call(1, "ACL", "DELUSER", "jack"), 1);
 });

@@ -77,7 +77,7 @@ async fn fault(viewer: Viewer, Form(form): Form<FaultForm>) -> Handled {
                 "场景正在播放。请先停止，或等它结束。"
             )));
         }
-        let _turn = demo.player.take_turn().await;
+        let _turn = demo.player.between_scenes().await;
         demo.faults.apply(vec![action]).await
     };
     respond(&viewer, done.await)
@@ -88,7 +88,7 @@ async fn repair(viewer: Viewer) -> Handled {
     let done = async {
         authorize(&viewer).await?;
         demo.player.stop();
-        let _turn = demo.player.take_turn().await;
+        let _turn = demo.player.between_scenes().await;
         demo.faults.repair(&viewer).await
     };
     respond(&viewer, done.await)

@@ -5,13 +5,13 @@ use crate::error::Error;
 use crate::viewer::Viewer;
 use futures_util::future::join_all;
 use std::sync::Arc;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{RwLock, watch};
 
 /// The way to the supervisor's actions.
 pub(super) struct Faults {
     supervisor: Arc<dyn Supervisor>,
-    /// Held while actions are under way.
-    busy: Arc<Mutex<()>>,
+    /// Shared by the actions that are under way.
+    busy: Arc<RwLock<()>>,
     changed: watch::Sender<()>,
 }
 
@@ -27,7 +27,7 @@ impl Faults {
 
     /// Applies actions all at once. They are completed even if the caller is cancelled.
     pub(super) async fn apply(&self, actions: Vec<Action>) -> Result<(), Error> {
-        let busy = self.busy.clone().lock_owned().await;
+        let busy = self.busy.clone().read_owned().await;
         let (supervisor, changed) = (self.supervisor.clone(), self.changed.clone());
         let task = tokio::spawn(async move {
             let results = join_all(actions.into_iter().map(|action| supervisor.apply(action))).await;
@@ -41,7 +41,7 @@ impl Faults {
     /// Heals all links and starts all nodes. Also ends the faults that were made with DEBUG commands.
     pub(super) async fn repair(&self, viewer: &Viewer) -> Result<(), Error> {
         // The action of a scene that was just stopped may still be under way.
-        drop(self.busy.lock().await);
+        drop(self.busy.write().await);
         let heal = self.supervisor.cuts().into_iter().map(|(first, second)| Action::Heal(first, second));
         self.apply(heal.collect()).await?;
         let stopped = self.supervisor.nodes().into_iter().filter(|node| node.process != Process::Running);

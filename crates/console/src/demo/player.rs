@@ -8,7 +8,7 @@ use super::transcript::{Entry, Phase, Reply, Transcript};
 use crate::viewer::Viewer;
 use serde::Deserialize;
 use std::time::Duration;
-use tokio::sync::{Mutex, MutexGuard, watch};
+use tokio::sync::{RwLock, RwLockReadGuard, watch};
 use tokio::time::{Instant, sleep_until};
 
 /// How many times shorter the pauses are at the fast pace.
@@ -36,8 +36,8 @@ pub(super) struct Player {
     pace: watch::Sender<Pace>,
     /// Signals to the scene that is playing, and to any that waits for its turn, that it should end.
     stop: watch::Sender<()>,
-    /// Held by the scene or the button that controls the cluster.
-    turn: Mutex<()>,
+    /// A scene holds it alone. The buttons share it, since one restart may have to wait for another.
+    turn: RwLock<()>,
 }
 
 impl Player {
@@ -51,9 +51,9 @@ impl Player {
         self.stop.send_replace(());
     }
 
-    /// Waits until nothing else controls the cluster, and keeps scenes from beginning.
-    pub(super) async fn take_turn(&self) -> MutexGuard<'_, ()> {
-        self.turn.lock().await
+    /// Waits until no scene plays, and keeps the next from beginning.
+    pub(super) async fn between_scenes(&self) -> RwLockReadGuard<'_, ()> {
+        self.turn.read().await
     }
 
     pub(super) fn transcript(&self) -> watch::Ref<'_, Transcript> {
@@ -93,7 +93,7 @@ impl Player {
 
 async fn perform(viewer: Viewer, scene: Scene, mut stop: watch::Receiver<()>) {
     let player = &Demo::of(&viewer).player;
-    let _turn = player.take_turn().await;
+    let _turn = player.turn.write().await;
     if stop.has_changed().unwrap_or(true) {
         return;
     }

@@ -53,9 +53,7 @@ impl Scene {
     pub(super) fn subject(self, language: Language) -> &'static str {
         match self {
             Self::Spreading => language.pick("Unicast, broadcast and gossip", "单播、广播与 gossip"),
-            Self::Partition => {
-                language.pick("Consistent or available in a partition", "网络分区：要一致，还是要可用")
-            }
+            Self::Partition => language.pick("CAP: consistent or available", "CAP：要一致，还是要可用"),
             Self::Election => language.pick("A Raft election, with nothing lost", "一次 Raft 选举，数据不丢"),
             Self::Investment => language.pick("Two-phase commit, and a crash", "两阶段提交，协调者中途崩溃"),
         }

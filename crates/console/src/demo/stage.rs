@@ -22,12 +22,12 @@ use tokio::time::{Instant, sleep};
 /// The pause after any step, at the reading pace.
 const BEAT: Duration = Duration::from_millis(900);
 /// The further pause for each character of an English text.
-const READING_PER_CHARACTER: Duration = Duration::from_millis(28);
+const READING_PER_CHARACTER: Duration = Duration::from_millis(38);
 /// How long a message takes across the map, at the reading pace.
 const FLIGHT: Duration = Duration::from_millis(650);
 /// The same at the fast pace, where the scene doesn't wait for it.
 const FAST_FLIGHT: Duration = Duration::from_millis(250);
-/// How long the browser takes to play a trace, at most.
+/// About how long the browser takes to play a trace.
 const TRACE_PLAYBACK: Duration = Duration::from_millis(4500);
 /// How many flights the transcript keeps.
 const FLIGHTS_MAX: usize = 32;
@@ -99,7 +99,7 @@ impl<'a> Stage<'a> {
         self.player.record(|transcript| transcript.entries.push(entry));
     }
 
-    async fn beat(&self) {
+    pub(super) async fn beat(&self) {
         self.player.pause(BEAT).await;
     }
 

@@ -5,8 +5,10 @@ import { find } from "./fragments.js";
 import { send } from "./packets.js";
 import { play, playWaterfall } from "./trace.js";
 
-/** How far from his node a client stands, in the map's units. */
-const CALLER_DISTANCE = 90;
+/** Where a client stands, in the map's units: outwards from its node, and towards the map's middle row. */
+const CALLER_OFFSET = { x: 90, y: 60 };
+/** The part of the way from a client to its node's centre that the line between them covers. */
+const CALLER_LINE = 0.72;
 /** A reader within this many pixels of the transcript's end is following it. */
 const FOLLOW_SLACK = 40;
 
@@ -18,6 +20,12 @@ export function start(view) {
     if (event.target.closest('#stop-scene[aria-disabled="true"], .brother.bad [value="pause"]')) event.preventDefault();
     const link = event.target.closest("#map [data-link]")?.getAttribute("data-link");
     if (link) view.querySelector(`[data-toggles="${link}"]`)?.dispatchEvent(new MouseEvent("click"));
+  });
+  view.addEventListener("submit", (event) => {
+    // Where the transcript is under the map, the window has room for just these two.
+    const map = find(view, "#map", SVGSVGElement);
+    const isStacked = find(view, "#transcript", HTMLElement).getBoundingClientRect().top > map.getBoundingClientRect().bottom;
+    if (isStacked && event.submitter?.getAttribute("name") === "scene") map.scrollIntoView();
   });
   showCallers(view);
   showFlights(view);
@@ -34,9 +42,14 @@ function showCallers(view) {
     for (const original of source.children) {
       const node = map.querySelector(`[data-node="${original.getAttribute("data-beside")}"]`);
       if (!node) continue;
-      const [nodeX, y] = [Number(node.getAttribute("data-x")), Number(node.getAttribute("data-y"))];
-      const x = nodeX + Math.sign(nodeX - map.viewBox.baseVal.width / 2) * CALLER_DISTANCE;
+      const [nodeX, nodeY] = [Number(node.getAttribute("data-x")), Number(node.getAttribute("data-y"))];
+      const { width, height } = map.viewBox.baseVal;
+      const x = nodeX + Math.sign(nodeX - width / 2) * CALLER_OFFSET.x;
+      const y = nodeY - Math.sign(nodeY - height / 2) * CALLER_OFFSET.y;
       const caller = /** @type {SVGElement} */ (original.cloneNode(true));
+      const line = find(caller, "line", SVGLineElement);
+      line.setAttribute("x2", `${(nodeX - x) * CALLER_LINE}`);
+      line.setAttribute("y2", `${(nodeY - y) * CALLER_LINE}`);
       Object.assign(caller.dataset, { x, y });
       caller.setAttribute("transform", `translate(${x} ${y})`);
       // A trace has only one client, and calls it that.

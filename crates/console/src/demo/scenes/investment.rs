@@ -123,8 +123,8 @@ async fn interrupt(stage: &Stage<'_>, accounts: &Accounts) -> Result<(), Failure
     stage.heading(text!("Once more, with a crash", "再来一次，中途出事"));
     stage
         .say(text!(
-            "A commit takes milliseconds. To stop one halfway, we keep Li Si from talking to the other two, and make Zhang San deaf to them.",
-            "一次提交只要几毫秒。为了让它停在半路，我们不让李四跟另外两位通话，再让张三听不见他们。"
+            "A commit takes milliseconds. To stop one halfway, we cut Li Si off from Wang Wu and Zhao Liu, and make Zhang San deaf to those two. His own words still reach them.",
+            "一次提交只要几毫秒。为了让它停在半路，我们切断李四与王五、赵六的联系，再让张三听不见这两位的声音；他说的话，他们仍能听到。"
         ))
         .await;
     let cut = text!("Li Si's links to Wang Wu and Zhao Liu are cut.", "李四与王五、赵六之间的链路被切断。");
@@ -137,20 +137,14 @@ async fn interrupt(stage: &Stage<'_>, accounts: &Accounts) -> Result<(), Failure
     let prepared = await_prepared(&mut witnesses, accounts.shards).await?;
     stage.animate_request(ZHANG).await;
     stage.animate(prepared.values().map(|node| Message::new(ZHANG, node, "request")).collect()).await;
-    let facts = prepared.iter().map(|(shard, &node)| Fact {
-        node,
+    let facts = accounts.shards.map(|shard| Fact {
+        node: prepared[&shard],
         tone: Tone::Warn,
         text: text!("shard {shard}: prepared, locked", "分片 {shard}：已准备，已加锁"),
     });
-    stage
-        .report(
-            text!(
-                "In flight · from SIHAI GATHER TRANSACTIONS",
-                "进行中的事务 · 来自 SIHAI GATHER TRANSACTIONS"
-            ),
-            facts.collect(),
-        )
-        .await;
+    let title =
+        text!("In flight · from SIHAI GATHER TRANSACTIONS", "进行中的事务 · 来自 SIHAI GATHER TRANSACTIONS");
+    stage.report(title, facts.into()).await;
     let killed =
         text!("Zhang San is killed before he has heard both.", "张三还没听全两人的答复，就被终止了。");
     stage.apply(&[Action::Kill(ZHANG)], killed).await?;
@@ -230,8 +224,8 @@ async fn recover(stage: &Stage<'_>, accounts: &Accounts) -> Result<u64, Failure>
     let time = measured(since.elapsed());
     stage
         .say(text!(
-            "A shard whose coordinator is silent asks the other one: have you prepared too? Within {time}, no transaction is in flight.",
-            "协调者迟迟不出声，分片就互相询问：你也准备好了吗？不到 {time}，已经没有悬而未决的事务了。"
+            "A shard whose coordinator is silent asks the other one: have you prepared too? Within {time}, the transaction was settled.",
+            "协调者迟迟不出声，分片就互相询问：你也准备好了吗？{time} 之内，事务就了结了。"
         ))
         .await;
     let note = text!(

@@ -65,7 +65,7 @@ pub(super) async fn play(stage: &Stage<'_>) -> Result<Text, Failure> {
     li.write(stage, &format!("INCRBY {KEY} 200"), "600").await?;
     stage
         .say(text!(
-            "Jack asks Zhang San, and Jim asks Li Si, at the same moment: what have you earned this year?",
+            "At the same moment, Jack asks Zhang San and Jim asks Li Si: what have you earned?",
             "Jack 去问张三，Jim 同时去问李四：你们今年挣了多少？"
         ))
         .await;

@@ -7,7 +7,6 @@ use crate::demo::transcript::{Message, Mode, Reply, caller_place};
 use crate::demo::{Action, LI, NODES, WANG, ZHANG, ZHAO};
 use crate::format;
 use crate::trace::Trace;
-use futures_util::future::join_all;
 use tokio::time::Instant;
 
 pub(super) async fn play(stage: &Stage<'_>) -> Result<Text, Failure> {
@@ -47,14 +46,14 @@ fn route(trace: &Trace) -> Option<Text> {
     let time = format::micros(trace.total_us);
     Some(if leader == gateway {
         text!(
-            "{gateway} led the shard himself, and said OK once {disks} disks had the order. It took {time}.",
-            "该分片正好由{gateway}自己领导；订单写进 {disks} 块磁盘后，他才回复 OK。全程 {time}。",
+            "{gateway} led the shard himself. He said OK after {time}, and by then the order was on {disks} disks.",
+            "该分片正好由{gateway}自己领导。{time} 后他回复 OK，此时订单已在 {disks} 块磁盘上。",
             gateway
         )
     } else {
         text!(
-            "{gateway} forwarded the order to {leader}, who said OK once {disks} disks had it. It all took {time}.",
-            "{gateway}把订单转给了{leader}；写进 {disks} 块磁盘后，{leader}才回复 OK。全程 {time}。",
+            "{gateway} forwarded the order to {leader} alone. The OK came after {time}, and by then the order was on {disks} disks.",
+            "{gateway}只把订单转给了{leader}。{time} 后收到 OK，此时订单已在 {disks} 块磁盘上。",
             gateway,
             leader
         )
@@ -62,6 +61,7 @@ fn route(trace: &Trace) -> Option<Text> {
 }
 
 async fn broadcast(stage: &Stage<'_>) -> Result<(), Failure> {
+    const SUBSCRIBE: &str = "SUBSCRIBE family";
     const PUBLISH: &str = "PUBLISH family hello";
     stage.heading(text!("Broadcast: a conference call", "广播：电话会议"));
     stage
@@ -73,15 +73,19 @@ async fn broadcast(stage: &Stage<'_>) -> Result<(), Failure> {
     let mut listeners = Vec::new();
     for node in NODES {
         let mut listener = stage.caller(text!("Listener", "听众"), node).await?;
-        listener.call("SUBSCRIBE family").await?.require(r#"["subscribe", "family", 1]"#)?;
+        listener.call(SUBSCRIBE).await?.require(r#"["subscribe", "family", 1]"#)?;
         listeners.push(listener);
     }
-    let count = stage.ask(&mut stage.client(ZHANG).await?, PUBLISH).await?.number()?;
-    let opened =
-        stage.open(listeners.iter().map(|listener| listener.exchange(&["SUBSCRIBE family"])).collect());
+    let listening = stage.open(listeners.iter().map(|listener| listener.exchange(&[SUBSCRIBE])).collect());
+    stage.beat().await;
+    let mut speaker = stage.client(ZHANG).await?;
+    let speaking = stage.open(vec![speaker.exchange(&[PUBLISH])]);
+    stage.animate_request(ZHANG).await;
+    let published = speaker.call(PUBLISH).await?;
+    let count = published.number()?;
     let mut messages = Vec::new();
-    for answer in join_all(listeners.iter_mut().map(|listener| listener.receive("SUBSCRIBE family"))).await {
-        let answer = answer?;
+    for listener in &mut listeners {
+        let answer = listener.receive(SUBSCRIBE).await?;
         answer.require(r#"["message", "family", "hello"]"#)?;
         messages.push(answer.frame);
     }
@@ -89,10 +93,10 @@ async fn broadcast(stage: &Stage<'_>) -> Result<(), Failure> {
     stage.animate([LI, WANG, ZHAO].map(|node| Message::new(ZHANG, node, "request")).into()).await;
     stage.animate(NODES.map(|node| Message::new(node, caller_place(node), "reply")).into()).await;
     let heard = messages.len();
-    messages
-        .into_iter()
-        .enumerate()
-        .for_each(|(index, frame)| stage.fill(opened, index, Reply::Frame(frame)));
+    for (index, frame) in messages.into_iter().enumerate() {
+        stage.fill(listening, index, Reply::Frame(frame));
+    }
+    stage.fill(speaking, 0, Reply::Frame(published.frame));
     stage
         .conclude(text!(
             "PUBLISH counted {count} subscribers, and the listeners at all {heard} houses heard it. Nothing was stored: whoever is away misses it.",
@@ -146,7 +150,7 @@ async fn gossip(stage: &Stage<'_>) -> Result<(), Failure> {
     stage
         .conclude(text!(
             "Zhao Liu knew within {time}. With the direct link cut, he can only have heard it from Li Si or Wang Wu.",
-            "不到 {time}，赵六就知道了。直通的线已断，他只可能是从李四或王五那里听来的。"
+            "{time} 之内，赵六就知道了。直通的线已断，他只可能是从李四或王五那里听来的。"
         ))
         .await;
     stage.apply(&[Action::Heal(ZHANG, ZHAO)], text!("The link is healed.", "链路已恢复。")).await

@@ -58,7 +58,13 @@ pub(super) fn faults(language: Language, nodes: &[DemoNode], cuts: &[(u32, u32)]
                 @for ends in LINKS { (link(language, ends, cuts.contains(&ends), is_locked)) }
             }
             div.repair {
-                span.muted { (language.pick("Click a link, here or on the map, to cut or heal it.", "在这里或图上点击链路，即可切断或恢复。")) }
+                span.muted {
+                    @if is_locked {
+                        (language.pick("The scene has the controls until it ends.", "场景播放期间，由它来操作节点和链路。"))
+                    } @else {
+                        (language.pick("Click a link, here or on the map, to cut or heal it.", "在这里或图上点击链路，即可切断或恢复。"))
+                    }
+                }
                 form method="post" action="/demo/repair" data-fragments {
                     button.small #repair { (language.pick("Repair everything", "全部修复")) }
                 }

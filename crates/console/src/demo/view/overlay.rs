@@ -6,7 +6,6 @@ use crate::demo::NODES;
 use crate::demo::transcript::{Entry, Exchange, Phase, Reply, Transcript, abridged, caller_place};
 use crate::language::Language;
 use maud::{Markup, html};
-use resp::Frame;
 use std::time::Duration;
 
 /// An older message isn't animated in a browser that has just connected.
@@ -29,19 +28,20 @@ pub(super) fn legend(language: Language) -> Markup {
     }
 }
 
-/// A box for each client of the latest exchanges, centred on its origin.
+/// A box for the latest client of each node in the current part of the scene, centred on its origin.
 pub(super) fn callers(language: Language, transcript: &Transcript) -> Markup {
-    let part = transcript.entries.iter().rev().take_while(|entry| !matches!(entry, Entry::Heading(_)));
-    let latest = part.filter(|_| matches!(transcript.phase, Phase::Playing)).find_map(|entry| match entry {
-        Entry::Exchanges(exchanges) => Some(exchanges.as_slice()),
-        _ => None,
-    });
+    let entries = if matches!(transcript.phase, Phase::Playing) { &transcript.entries[..] } else { &[] };
+    let latest = |node| {
+        let mut part = entries.iter().rev().take_while(|entry| !matches!(entry, Entry::Heading(_)));
+        part.find_map(|entry| {
+            let Entry::Exchanges(exchanges) = entry else { return None };
+            let own: Vec<&Exchange> = exchanges.iter().filter(|exchange| exchange.node == node).collect();
+            (!own.is_empty()).then_some(own)
+        })
+    };
     html! {
         svg #callers hidden {
-            @for node in NODES {
-                @let own: Vec<&Exchange> = latest.unwrap_or_default().iter().filter(|it| it.node == node).collect();
-                @if !own.is_empty() { (caller(language, node, &own)) }
-            }
+            @for node in NODES { @if let Some(exchanges) = latest(node) { (caller(language, node, &exchanges)) } }
         }
     }
 }
@@ -52,10 +52,11 @@ fn caller(language: Language, node: u32, exchanges: &[&Exchange]) -> Markup {
     let top = -height / 2;
     html! {
         g.caller data-node=(caller_place(node)) data-beside=(node) {
+            line {}
             rect x="-44" y=(top) width="88" height=(height) rx="8" {}
             text.who y=(top + 17) { (exchanges[0].caller.get(language)) }
             @for (exchange, number) in exchanges.iter().zip(1..) {
-                @let (class, reply) = last_reply(exchange);
+                @let (class, reply) = last_reply(language, exchange);
                 @let y = top + 17 + row * number;
                 @if let Some(mode) = exchange.mode { text.mode y=(y - 15) { (mode_name(language, mode)) } }
                 text class={ "said " (class) } y=(y) { (reply) }
@@ -64,13 +65,13 @@ fn caller(language: Language, node: u32, exchanges: &[&Exchange]) -> Markup {
     }
 }
 
-fn last_reply(exchange: &Exchange) -> (&'static str, String) {
+fn last_reply(language: Language, exchange: &Exchange) -> (&'static str, String) {
     match exchange.lines.last().map(|line| &line.reply) {
         Some(Reply::Frame(frame)) => {
             let class = if frame.error().is_some() { "bad" } else { "good" };
             let text = match frame.elements() {
-                // A published message, or the company's account.
-                Some([.., last @ (Frame::Bulk(_) | Frame::Integer(_))]) => format!("…{}", abridged(last)),
+                Some([kind, _, message]) if kind.as_bytes() == Some(b"message") => abridged(message),
+                Some(values) => format!("{} {}", values.len(), language.pick("values", "个值")),
                 _ => abridged(frame),
             };
             (class, text.chars().take(REPLY_CHARACTERS_MAX).collect())

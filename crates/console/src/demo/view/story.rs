@@ -82,7 +82,10 @@ fn ending(language: Language, scene: Scene, phase: &Phase) -> Markup {
         Phase::Stopped => (
             Tone::Neutral,
             language.pick("Stopped", "已停止"),
-            language.pick("The cluster is whole again.", "集群已恢复原样。"),
+            language.pick(
+                "The scene was stopped, and its faults were repaired.",
+                "场景已中止，它造成的故障均已修复。",
+            ),
         ),
     };
     html! {

@@ -46,9 +46,8 @@ async function choosePace(page, pace) {
   await page.locator(`.pace [value="${pace}"][aria-pressed="true"]`).waitFor();
 }
 
-/** Plays a scene at the fast pace. It must succeed, and leave no fault behind. */
+/** Plays a scene. It must succeed, and leave no fault behind. */
 async function play(page, scene) {
-  await choosePace(page, "fast");
   const run = Number(await page.getAttribute("#transcript", "data-run")) + 1;
   await page.click(`#scenes [value="${scene}"]`);
   const ended = page.locator(`#transcript[data-run="${run}"]:not([data-state="playing"])`);
@@ -107,67 +106,67 @@ test("a scene repairs the cluster before it begins and when it is stopped, and r
   await untilLinked(4, 1, true);
 });
 
-test("unicast, broadcast and gossip, in the viewer's language", async (t) => {
-  const page = await openDemo(t, { reducedMotion: "no-preference" });
-  await page.evaluate(() => {
-    const layer = document.querySelector("#map .packets");
-    new MutationObserver(() => (window.hasAnimated ||= !!layer.querySelector(".packet"))).observe(layer, { childList: true });
-  });
-  await play(page, "spreading");
-  assert.ok(await page.evaluate(() => window.hasAnimated), "messages travel on the map");
-  const heard = '1) "message"\n2) "family"\n3) "hello"';
-  assert.deepEqual(await texts(page, "samp"), ["OK", heard, heard, heard, heard, "(integer) 4", '"sunshine"', "OK", '"rain"']);
-  await sees(page, "#transcript .waterfall", "Front end on Zhang San");
-  assert.equal(await redis(port + 3, ["SELECT", "market"], ["GET", "rumour"]), "rain");
-  await page.click("#language");
-  await sees(page, "#transcript .finding", "赵六就知道了");
-});
-
-test("Jack and Jim get two answers only from the available database", async (t) => {
+test("the scenes, at the fast pace", async (t) => {
   const page = await openDemo(t);
-  await play(page, "partition");
-  const asked = page.locator("#transcript .exchanges", { hasText: "Jack" });
-  const [refusal, ...answers] = await asked.first().locator("samp").allTextContents();
-  assert.match(refusal, /^(NOQUORUM|TRYAGAIN)$/);
-  assert.deepEqual(answers, ['"400"', '"600"', '"600"']);
-  assert.deepEqual(await asked.first().locator(".mode").allTextContents(), ["consistent", "available", "consistent", "available"]);
-  assert.deepEqual(await asked.last().locator("samp").allTextContents(), Array(4).fill('"600"'));
-});
-
-test("an election keeps the acknowledged write", async (t) => {
-  const page = await openDemo(t);
-  await play(page, "election");
-  assert.deepEqual(await texts(page, "samp"), ["OK", '"signed"']);
-  const [first, elected, rejoined] = await page.locator("#transcript .report").evaluateAll((reports) =>
-    reports.map((report) => ({
-      term: Number(report.querySelector("p").textContent.match(/term (\d+)/)[1]),
-      roles: [...report.querySelectorAll("dd")].map((role) => role.textContent).sort(),
-    })),
-  );
-  assert.deepEqual(elected.roles, ["follower", "killed", "leader"]);
-  assert.deepEqual(rejoined.roles, ["follower", "follower", "leader"]);
-  assert.ok(first.term < elected.term && elected.term <= rejoined.term, `terms ${[first.term, elected.term, rejoined.term]}`);
-});
-
-test("the shards finish an investment whose coordinator was killed", async (t) => {
-  const page = await openDemo(t);
-  await play(page, "investment");
-  const replies = await texts(page, "samp");
-  assert.ok(replies.includes("1) (integer) 400000\n2) (integer) 400000\n3) (integer) 200000"), `${replies}`);
-  assert.match(replies.at(-2), /^(\(connection closed, no reply\)|UNKNOWN)$/);
-  assert.equal(replies.at(-1), '1) "300000"\n2) "300000"\n3) "400000"');
-  assert.equal((await texts(page, ".report dd")).filter((fact) => fact.includes("prepared")).length, 2);
-  const read = (await texts(page, ".command code")).at(-1).split(" ");
-  assert.deepEqual(await call(1, ...read), ["300000", "300000", "400000"]);
-});
-
-test("a scene fails, and says why, if a reply isn't what it expects", async (t) => {
-  const page = await openDemo(t);
-  await call(1, "ACL", "SETUSER", "default", "-publish");
-  t.after(() => call(1, "ACL", "SETUSER", "default", "+publish"));
   await choosePace(page, "fast");
-  await page.click('#scenes [value="spreading"]');
-  await sees(page, '#transcript[data-state="failed"] .ending', /reply to PUBLISH family hello isn't what the scene expects: \(error\) NOPERM/);
+
+  await t.test("a scene fails, and says why, if a reply isn't what it expects", async (t) => {
+    await call(1, "ACL", "SETUSER", "default", "-publish");
+    t.after(() => call(1, "ACL", "SETUSER", "default", "+publish"));
+    await page.click('#scenes [value="messaging"]');
+    await sees(page, '#transcript[data-state="failed"] .ending', /reply to PUBLISH family hello isn't what the scene expects: \(error\) NOPERM/);
+  });
+
+  await t.test("Jack and Jim get two answers only from the available database", async () => {
+    await play(page, "partition");
+    const asked = page.locator("#transcript .exchanges", { hasText: "Jack" });
+    const [refusal, ...answers] = await asked.first().locator("samp").allTextContents();
+    assert.match(refusal, /^(NOQUORUM|TRYAGAIN)$/);
+    assert.deepEqual(answers, ['"400"', '"600"', '"600"']);
+    assert.deepEqual(await asked.first().locator(".mode").allTextContents(), ["consistent", "available", "consistent", "available"]);
+    assert.deepEqual(await asked.last().locator("samp").allTextContents(), Array(4).fill('"600"'));
+  });
+
+  await t.test("an election keeps the acknowledged write", async () => {
+    await play(page, "election");
+    assert.deepEqual(await texts(page, "samp"), ["OK", '"signed"']);
+    const [first, elected, rejoined] = await page.locator("#transcript .report").evaluateAll((reports) =>
+      reports.map((report) => ({
+        term: Number(report.querySelector("p").textContent.match(/term (\d+)/)[1]),
+        roles: [...report.querySelectorAll("dd")].map((role) => role.textContent).sort(),
+      })),
+    );
+    assert.deepEqual(elected.roles, ["follower", "killed", "leader"]);
+    assert.deepEqual(rejoined.roles, ["follower", "follower", "leader"]);
+    assert.ok(first.term < elected.term && elected.term <= rejoined.term, `terms ${[first.term, elected.term, rejoined.term]}`);
+  });
+
+  await t.test("the shards finish an investment whose coordinator was killed", async () => {
+    await play(page, "investment");
+    const replies = await texts(page, "samp");
+    assert.ok(replies.includes("1) (integer) 400000\n2) (integer) 400000\n3) (integer) 200000"), `${replies}`);
+    assert.match(replies.at(-2), /^(\(connection closed, no reply\)|UNKNOWN)$/);
+    assert.equal(replies.at(-1), '1) "300000"\n2) "300000"\n3) "400000"');
+    assert.equal((await texts(page, ".report dd")).filter((fact) => fact.includes("prepared")).length, 2);
+    const read = (await texts(page, ".command code")).at(-1).split(" ");
+    assert.deepEqual(await call(1, ...read), ["300000", "300000", "400000"]);
+  });
+
+  await t.test("unicast, broadcast and gossip, in the viewer's language", async () => {
+    await page.emulateMedia({ reducedMotion: "no-preference" });
+    await page.evaluate(() => {
+      const layer = document.querySelector("#map .packets");
+      new MutationObserver(() => (window.hasAnimated ||= !!layer.querySelector(".packet"))).observe(layer, { childList: true });
+    });
+    await play(page, "messaging");
+    assert.ok(await page.evaluate(() => window.hasAnimated), "messages travel on the map");
+    const heard = '1) "message"\n2) "family"\n3) "hello"';
+    assert.deepEqual(await texts(page, "samp"), ["OK", heard, heard, heard, heard, "(integer) 4", '"sunshine"', "OK", '"rain"']);
+    await sees(page, "#transcript .waterfall", "Front end on Zhang San");
+    assert.equal(await redis(port + 3, ["SELECT", "market"], ["GET", "rumour"]), "rain");
+    await page.click("#language");
+    await sees(page, "#transcript .finding", "赵六就知道了");
+  });
 });
 
 test("a fault needs a POST, a node that exists, and a login once there are users", async () => {

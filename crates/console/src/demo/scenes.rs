@@ -3,8 +3,8 @@
 
 mod election;
 mod investment;
+mod messaging;
 mod partition;
-mod spreading;
 
 use super::stage::{Failure, Stage};
 use super::text::Text;
@@ -20,7 +20,7 @@ const KEY_SUFFIX_MAX: u32 = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Scene {
-    Spreading,
+    Messaging,
     Partition,
     Election,
     Investment,
@@ -28,12 +28,12 @@ pub(super) enum Scene {
 
 impl Scene {
     /// In the order of the story.
-    pub(super) const ALL: [Self; 4] = [Self::Spreading, Self::Partition, Self::Election, Self::Investment];
+    pub(super) const ALL: [Self; 4] = [Self::Messaging, Self::Partition, Self::Election, Self::Investment];
 
     /// Its name in forms.
     pub(super) fn id(self) -> &'static str {
         match self {
-            Self::Spreading => "spreading",
+            Self::Messaging => "messaging",
             Self::Partition => "partition",
             Self::Election => "election",
             Self::Investment => "investment",
@@ -42,7 +42,7 @@ impl Scene {
 
     pub(super) fn title(self, language: Language) -> &'static str {
         match self {
-            Self::Spreading => language.pick("How news travels", "消息怎样传开"),
+            Self::Messaging => language.pick("How news travels", "消息怎样传开"),
             Self::Partition => language.pick("Jack and Jim ask", "Jack 和 Jim 来问账"),
             Self::Election => language.pick("The leader falls", "领导者倒下了"),
             Self::Investment => language.pick("All or nothing", "要么全成，要么全不成"),
@@ -52,7 +52,7 @@ impl Scene {
     /// What it teaches.
     pub(super) fn subject(self, language: Language) -> &'static str {
         match self {
-            Self::Spreading => language.pick("Unicast, broadcast and gossip", "单播、广播与 gossip"),
+            Self::Messaging => language.pick("Unicast, broadcast and gossip", "单播、广播与 gossip"),
             Self::Partition => language.pick("CAP: consistent or available", "CAP：要一致，还是要可用"),
             Self::Election => language.pick("A Raft election, with nothing lost", "一次 Raft 选举，数据不丢"),
             Self::Investment => language.pick("Two-phase commit, and a crash", "两阶段提交，协调者中途崩溃"),
@@ -66,7 +66,7 @@ impl Scene {
     /// Plays the scene on a whole cluster, and returns its conclusion.
     pub(super) async fn play(self, stage: &Stage<'_>) -> Result<Text, Failure> {
         match self {
-            Self::Spreading => spreading::play(stage).await,
+            Self::Messaging => messaging::play(stage).await,
             Self::Partition => partition::play(stage).await,
             Self::Election => election::play(stage).await,
             Self::Investment => investment::play(stage).await,

@@ -328,7 +328,7 @@ impl Stage<'_> {
             .await
     }
 
-    /// Waits until the nodes that have returned have their leaderships back, so that none moves during a scene.
+    /// Waits until returned nodes have their leaderships back, so that none moves during a scene.
     pub(super) async fn await_balance(&self) -> Result<(), Failure> {
         let since = Instant::now();
         self.watch(text!("the cluster to recover", "集群恢复"), |cluster| {

@@ -2,7 +2,7 @@
 
 use crate::language::Language;
 
-/// Formats a [`Text`]. Further arguments are variables that hold node ids; they appear as the brothers' names.
+/// Formats a [`Text`]. Further arguments are variables with node ids, which appear as the brothers' names.
 macro_rules! text {
     ($english:literal, $chinese:literal $(, $node:ident)* $(,)?) => {
         $crate::demo::text::Text::new(|language| {

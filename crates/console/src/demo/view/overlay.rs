@@ -59,7 +59,7 @@ fn caller(language: Language, node: u32, exchanges: &[&Exchange]) -> Markup {
                 @let (class, reply) = last_reply(language, exchange);
                 @let y = top + 17 + row * number;
                 @if let Some(mode) = exchange.mode { text.mode y=(y - 15) { (mode_name(language, mode)) } }
-                text class={ "said " (class) } y=(y) { (reply) }
+                text class={ "answer " (class) } y=(y) { (reply) }
             }
         }
     }

@@ -92,15 +92,15 @@ async fn broadcast(stage: &Stage<'_>) -> Result<(), Failure> {
     // PUBLISH goes straight to every peer, so what was received has come this way.
     stage.animate([LI, WANG, ZHAO].map(|node| Message::new(ZHANG, node, "request")).into()).await;
     stage.animate(NODES.map(|node| Message::new(node, caller_place(node), "reply")).into()).await;
-    let heard = messages.len();
+    let received = messages.len();
     for (index, frame) in messages.into_iter().enumerate() {
         stage.fill(listening, index, Reply::Frame(frame));
     }
     stage.fill(speaking, 0, Reply::Frame(published.frame));
     stage
         .conclude(text!(
-            "PUBLISH counted {count} subscribers, and the listeners at all {heard} houses heard it. Nothing was stored: whoever is away misses it.",
-            "PUBLISH 数到 {count} 位订阅者，{heard} 家的听众都听到了。广播不留记录，谁不在场，谁就错过。"
+            "PUBLISH counted {count} subscribers, and the listeners at all {received} houses heard it. Nothing was stored: whoever is away misses it.",
+            "PUBLISH 数到 {count} 位订阅者，{received} 家的听众都听到了。广播不留记录，谁不在场，谁就错过。"
         ))
         .await;
     Ok(())
@@ -142,9 +142,9 @@ async fn gossip(stage: &Stage<'_>) -> Result<(), Failure> {
         "The path on the map is schematic: gossip doesn't record which brother passed it on.",
         "图上的路径是示意：gossip 不记录是哪位兄弟转告的。"
     );
-    let told = [LI, WANG].map(|node| Message::new(ZHANG, node, "replicate"));
+    let sent = [LI, WANG].map(|node| Message::new(ZHANG, node, "replicate"));
     let passed_on = [LI, WANG].map(|node| Message::new(node, ZHAO, "replicate"));
-    stage.sketch(note, vec![told.into(), passed_on.into()]).await;
+    stage.sketch(note, vec![sent.into(), passed_on.into()]).await;
     stage.ask(&mut asker, GET).await?.require(r#""rain""#)?;
     let time = measured(arrived - since);
     stage

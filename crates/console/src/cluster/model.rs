@@ -1,7 +1,7 @@
 //! One picture of the cluster, merged from its nodes' reports.
 //!
-//! Only a leader knows its followers' lag, and only the ends of a link know its state, so each fact comes from
-//! the report that knows it best. A report that isn't fresh tells nothing about leaders or links.
+//! Only a leader knows its followers' lag, and only the ends of a link know its state, so each fact comes
+//! from the report that knows it best. A stale report tells nothing about leaders or links.
 
 use crate::demo::Process;
 use crate::viewer::Viewer;

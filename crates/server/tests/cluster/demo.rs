@@ -40,6 +40,30 @@ impl Demo {
         kill_process(first.expect("it has children"), Signal::STOP).expect("it is the demo's");
     }
 
+    /// Sends a request to the console, and returns the response's body.
+    fn request(&self, method_and_path: &str, form: &str) -> String {
+        let mut browser = TcpStream::connect(&self.console).expect("it listens");
+        let request = format!(
+            "{method_and_path} HTTP/1.0\r\nHost: localhost\r\nSec-Fetch-Site: same-origin\r\n\
+             Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
+            form.len()
+        );
+        browser.write_all(request.as_bytes()).expect("it is open");
+        let mut response = String::new();
+        browser.read_to_string(&mut response).expect("it answers");
+        assert!(response.starts_with("HTTP/1.0 200"), "{response}");
+        response.split_once("\r\n\r\n").expect("it has a head").1.to_string()
+    }
+
+    /// What a node has been told about its link to `peer` so far: `true` to cut it, `false` to heal it.
+    fn told(&self, node: u32, peer: u32) -> Vec<bool> {
+        let folder = self.temporary.path().read_dir().expect("it exists").flatten().next().expect("a folder");
+        let log =
+            std::fs::read_to_string(folder.path().join(format!("node-{node}.log"))).expect("it has a log");
+        let lines = log.lines().filter(|line| line.contains(&format!("DEBUG DROP {peer} 0")));
+        lines.map(|line| line.contains("drops all messages")).collect()
+    }
+
     fn listening_nodes(&self) -> usize {
         (self.port..self.port + 4).filter(|port| Client::try_connect(*port).is_ok()).count()
     }
@@ -69,10 +93,7 @@ fn the_demo_serves_four_nodes_and_cleans_up_after_sigterm() {
     }
     assert_eq!(Client::connect(demo.port).call(&["SET", "a", "b"]), ok());
     assert_eq!(Client::connect(demo.port + 3).call(&["GET", "a"]), bulk("b"));
-    let mut browser = TcpStream::connect(&demo.console).expect("it listens");
-    browser.write_all(b"GET / HTTP/1.0\r\nHost: localhost\r\n\r\n").expect("it is open");
-    let mut page = String::new();
-    browser.read_to_string(&mut page).expect("it answers");
+    let page = demo.request("GET /demo", "");
     assert!(page.contains("Zhao Liu"), "{page}");
 
     assert_eq!(demo.folders(), 1);
@@ -80,6 +101,23 @@ fn the_demo_serves_four_nodes_and_cleans_up_after_sigterm() {
     demo.signal(Signal::TERM);
     assert!(wait_for("its end", || demo.child.try_wait().expect("it is ours")).success());
     assert_eq!((demo.listening_nodes(), demo.folders()), (0, 0));
+}
+
+#[test]
+fn a_cut_reaches_a_node_that_was_paused_or_killed() {
+    let demo = Demo::start(Ports::for_demo());
+    let apply = |forms: &[&str]| {
+        for form in forms {
+            let response = demo.request("POST /demo/fault", form);
+            assert!(!response.contains("notice"), "{form}: {response}");
+        }
+        (demo.told(1, 4), demo.told(4, 1))
+    };
+    assert_eq!(apply(&["verb=pause&node=4", "verb=cut&node=1&peer=4"]), (vec![true], vec![]));
+    assert_eq!(apply(&["verb=start&node=4"]).1, [true]);
+    assert_eq!(apply(&["verb=kill&node=4", "verb=start&node=4"]).1, [true, true]);
+    assert_eq!(apply(&["verb=kill&node=4", "verb=heal&node=1&peer=4"]).0, [true, false]);
+    assert_eq!(apply(&["verb=start&node=4"]).1, [true, true]);
 }
 
 #[test]

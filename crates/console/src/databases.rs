@@ -66,6 +66,11 @@ impl DatabasesView {
 impl LiveView for DatabasesView {
     async fn render(&mut self, viewer: &Viewer) -> Result<Vec<Markup>, Error> {
         let cluster = self.observer.cluster(viewer).await?;
+        // Only in the demo, whose console outlives its nodes.
+        if cluster.base().is_none() {
+            let language = viewer.language;
+            return Err(Error::Unreachable(tr!(language, "no node answers", "没有节点响应")));
+        }
         self.transactions.refresh(&mut self.observer, viewer).await?;
         self.slow_log.refresh(&mut self.observer, viewer).await?;
         self.clients.refresh(&mut self.observer, viewer).await?;

@@ -40,9 +40,6 @@ pub(super) enum KeyCount {
 
 /// Database 0, and those that are declared or have keys, by index.
 pub(super) fn list(cluster: &Cluster) -> Vec<Database> {
-    if cluster.base().is_none() {
-        return Vec::new();
-    }
     // Only the nodes that hold its keys list an undeclared database. The base report overrides the others.
     let listed = cluster.fresh().chain(cluster.base()).flat_map(|report| &report.databases);
     let listed: BTreeMap<u32, &json::Database> = listed.map(|database| (database.index, database)).collect();

@@ -47,7 +47,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     (
         "debug",
         "Supports `ERROR`, `SLEEP` (which blocks only its client), `SET-ACTIVE-EXPIRE` and \
-         `STRINGMATCH-LEN`, and adds [`JOURNEY` and `ISOLATE`](commands.md#debug-journey). Other \
+         `STRINGMATCH-LEN`, and adds [`JOURNEY`, `ISOLATE` and `DROP`](commands.md#debug-journey). Other \
          subcommands are rejected.",
     ),
     ("eval", "Runs on the client's node, atomically, on keys of any shards: see [scripts](#scripts)."),

@@ -36,7 +36,8 @@
 //!    - `pubsub`: messages and keyspace events.
 //!    - `tracking`: invalidations for client-side caching.
 //!    - `sync`: RDB export and the replication stream, for SYNC and PSYNC.
-//! 7. `diagnostics`: MONITOR, the slow log, statistics, traces, the node's status and history, and SIHAI GATHER.
+//! 7. `diagnostics`: MONITOR, the slow log, statistics, traces, the node's status and history, and
+//!    SIHAI GATHER.
 
 #![forbid(unsafe_code)]
 

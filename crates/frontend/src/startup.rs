@@ -1,7 +1,7 @@
 //! Decides when a starting node stops answering `LOADING`.
 //!
-//! SIHAI GATHER, DEBUG DROP and AUTH need no shard, and are served sooner. But no command is served before the
-//! catalog is current, since its stored users and passwords may have been replaced.
+//! SIHAI GATHER, DEBUG DROP and AUTH need no shard, and are served sooner. But no command is served before
+//! the catalog is current, since its stored users and passwords may have been replaced.
 
 use crate::diagnostics::gather::GATHER;
 use crate::frontend::Frontend;

@@ -18,6 +18,8 @@ pub mod elections;
 pub mod exactly_once;
 /// Keys expire at their TTL, within the clock tolerance.
 pub mod expiry;
+/// SIHAI GATHER is answered in time, and its reports are as fresh as they claim.
+pub mod gathers;
 /// No job is lost, and contention is not an error.
 pub mod jobs;
 /// The generic linearizability search.
@@ -79,6 +81,7 @@ pub fn check_history(history: &History) -> Vec<Violation> {
         locks::check,
         available::check,
         pubsub::check,
+        gathers::check,
     ];
     all.iter().flat_map(|check| check(history)).collect()
 }

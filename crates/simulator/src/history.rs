@@ -8,6 +8,8 @@ use crate::checkers::linearizability::Call;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+/// SIHAI GATHER.
+pub mod gathers;
 /// Job queues.
 pub mod jobs;
 
@@ -444,6 +446,8 @@ pub struct History {
     pub available: AvailableHistory,
     /// Pub/sub and client-side caching.
     pub pubsub: PubSubHistory,
+    /// The replies to SIHAI GATHER, in the order of their arrival.
+    pub gathers: Vec<gathers::Gather>,
     /// The time since which all faults and their after-effects are over.
     pub healthy_since: Option<u64>,
     /// The number of commands sent.

@@ -74,6 +74,8 @@ enum Only {
     Transactions,
     /// Queues with blocking pops.
     Queues,
+    /// Consoles that poll with SIHAI GATHER.
+    Gathers,
 }
 
 impl Cli {
@@ -88,6 +90,7 @@ impl Cli {
             Some(Only::Transactions) => {
                 WorkloadSet { list_append: true, cross_shard_accounts: true, ..WorkloadSet::default() }
             }
+            Some(Only::Gathers) => WorkloadSet { gathers: true, ..WorkloadSet::default() },
             Some(Only::Queues) => WorkloadSet {
                 queues: true,
                 cross_shard_queues: settings.workloads.cross_shard_queues,

@@ -155,6 +155,7 @@ fn workloads(seed: u64) -> WorkloadSet {
         subscribers: rng.chance(1, 2),
         batches: rng.chance(1, 2),
         jobs: rng.chance(1, 4),
+        gathers: rng.chance(1, 2),
     }
 }
 

@@ -12,6 +12,8 @@ pub mod batches;
 pub mod client;
 /// Key names, command encoding and reply decoding.
 pub mod codec;
+/// Consoles that poll with SIHAI GATHER.
+pub mod gathers;
 /// Generates random string commands.
 pub mod generator;
 /// Producers and a pool of workers on job queues.
@@ -43,7 +45,7 @@ use client::{Client, Final, Pending, Purpose, ScanState};
 use codec::{COUNTER, FRAGMENTS, KeyKind};
 use generator::{Generator, Kind};
 use node::resp::Frame;
-use pool::{Context, Pool, PoolWorkload};
+use pool::{Context, Pool};
 
 /// An action that a client asks the simulation to perform.
 #[derive(Debug)]
@@ -135,19 +137,7 @@ impl Workload {
             violations: Vec::new(),
         };
         (0..FAMILIES).for_each(|_| workload.add_family());
-        let kinds: [(bool, Box<dyn PoolWorkload>); 10] = [
-            (set.queues, Box::new(queues::Queues { cross_shard: set.cross_shard_queues })),
-            (set.accounts, Box::new(accounts::Accounts::default())),
-            (set.cross_shard_accounts, Box::new(accounts::Accounts::cross_shard())),
-            (set.list_append, Box::new(list_append::ListAppend::default())),
-            (set.available, Box::new(available::Available::default())),
-            (set.locks, Box::new(locks::Locks::default())),
-            (set.leases, Box::new(leases::Leases::default())),
-            (set.subscribers, Box::new(subscribers::Subscribers::default())),
-            (set.available && set.batches, Box::new(batches::Batches::default())),
-            (set.jobs, Box::new(jobs::Jobs { hosts })),
-        ];
-        for (_, kind) in kinds.into_iter().filter(|(enabled, _)| *enabled) {
+        for kind in set.workloads(hosts) {
             let pool = Pool::new(kind, workload.clients(), hosts, &mut rng);
             workload.pools.push(pool);
         }

@@ -172,3 +172,8 @@ fn resurrected_deletion_is_detected() {
 fn missed_invalidation_is_detected() {
     MISSED_INVALIDATION.assert_detected();
 }
+
+#[test]
+fn old_report_passed_off_as_fresh_is_detected() {
+    STALE_REPORT.assert_detected();
+}

@@ -202,7 +202,7 @@ fn node_metrics(page: &mut Page, status: &Status) {
     page.gauges(
         "node_rtt_seconds",
         "The smoothed round-trip time to the node.",
-        each(&|node| Some(seconds(node.rtt_us?, 6))),
+        each(&|node| Some(seconds(if node.id == status.me { 0 } else { node.rtt_us? }, 6))),
     );
     page.gauges(
         "node_leads",

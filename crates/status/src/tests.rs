@@ -82,6 +82,7 @@ fn sample_status() -> Status {
         ready: false,
         not_ready: vec!["node 3 can't be \"reached\"".to_string()],
         warnings: Vec::new(),
+        dropped_peers: Vec::new(),
         cluster_version: 9,
         cluster_version_hold: false,
         memory_limit_bytes: None,
@@ -396,6 +397,7 @@ fn metrics_are_valid_prometheus_text() {
         "sihai_acknowledged_on_disks 2",
         "sihai_node_linked{node=\"3\"} 0",
         "sihai_node_clock_ahead_seconds{node=\"2\"} -0.002",
+        "sihai_node_rtt_seconds{node=\"2\"} 0.000250",
         "sihai_group_leads{group=\"1\"} 1",
         "sihai_copy_lag_entries{group=\"1\",node=\"3\"} 2",
         "sihai_database_keys{db=\"0\",mode=\"consistent\"} 4",
@@ -414,7 +416,8 @@ fn metrics_are_valid_prometheus_text() {
             assert!(typed.insert(name.to_string(), false).is_none(), "{name} is declared twice");
         } else if !line.starts_with('#') {
             let name = line.split(['{', ' ']).next().expect("a name");
-            *typed.get_mut(name).expect("declared before it is given") = true;
+            let histogram = ["_bucket", "_sum", "_count"].iter().find_map(|end| name.strip_suffix(end));
+            *typed.get_mut(histogram.unwrap_or(name)).expect("declared before it is given") = true;
             assert!(line.rsplit(' ').next().is_some_and(|value| value.parse::<f64>().is_ok()), "{line}");
         }
     }
@@ -422,6 +425,21 @@ fn metrics_are_valid_prometheus_text() {
     let mut odd = sample_status();
     odd.counters.errors = BTreeMap::from([("a\"\\\n".to_string(), 1)]);
     assert!(metrics(&odd).contains("sihai_errors_total{code=\"a\\\"\\\\\\n\"} 1\n"));
+}
+
+#[test]
+fn histograms_are_cumulative_with_fixed_bounds() {
+    let mut status = sample_status();
+    [0, 16, 17, 60_000_000].into_iter().for_each(|us| status.counters.fsync_latency.record(us));
+    let text = metrics(&status);
+    let of = |name| text.lines().filter_map(|line| line.strip_prefix(name)).collect::<Vec<_>>();
+    let lines = of("sihai_fsync_duration_seconds_");
+    assert_eq!(lines[..2], ["bucket{le=\"0.000016\"} 2", "bucket{le=\"0.000032\"} 3"]);
+    assert_eq!(
+        lines[20..],
+        ["bucket{le=\"16.777216\"} 3", "bucket{le=\"+Inf\"} 4", "sum 60.000033", "count 4"]
+    );
+    assert_eq!(of("sihai_command_duration_seconds_").len(), lines.len(), "also when it is empty");
 }
 
 #[test]

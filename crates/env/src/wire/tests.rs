@@ -6,11 +6,12 @@ use crate::peer::Health;
 use crate::trace::propagation::SpanId;
 use crate::trace::record::{Kind, TraceEvent};
 use crate::wire::broadcast::{self, BroadcastRequest, BroadcastResponse, BroadcastSerial};
+use crate::wire::gather::{GatherRequest, Topic};
 use crate::wire::page::{PageId, PageRequest, PageResult};
 use crate::wire::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
 use base::codec::{Decode, Encode};
 use base::database::StreamId;
-use base::{DatabaseId, GroupId, Index, NodeId, ReplicaId, SessionId, Term, UnixMillis};
+use base::{DatabaseId, GroupId, Index, NodeId, ReplicaId, SessionId, Term, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::member::{Addresses, PeerAddress};
 use command::blocking::WaitCondition;
@@ -35,6 +36,8 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
     let from = base::database::ScanPosition { slot, hash: 9 };
     let page = PageId { session, id: 8, group: GroupId(2), from };
     let of_page = "03000000 0500000000000000 0800000000000000 02000000 0700 0900000000000000";
+    let gather = |topic| GatherRequest { incarnation: 5, id: 8, sent_at: Time::from_nanos(7), topic };
+    let of_gather = "0500000000000000 0800000000000000 0700000000000000";
     vec![
         (
             PeerMessage::Raft {
@@ -285,6 +288,19 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
                 }],
             },
             "12 02000000 03 03000000 0500000000000000 0800000000000000 01000000 e803000000000000 06 0300000000000000",
+        ),
+        (PeerMessage::Ping(Time::from_nanos(7)), "1e 0700000000000000"),
+        (PeerMessage::Pong(Time::from_nanos(7)), "1f 0700000000000000"),
+        (PeerMessage::Gather(gather(Topic::Status)), leak(format!("20 {of_gather} 01"))),
+        (
+            PeerMessage::Gather(gather(Topic::History { since_ms: 9 })),
+            leak(format!("20 {of_gather} 02 0900000000000000")),
+        ),
+        (PeerMessage::Gather(gather(Topic::Transactions)), leak(format!("20 {of_gather} 03"))),
+        (PeerMessage::Gather(gather(Topic::SlowLog)), leak(format!("20 {of_gather} 04"))),
+        (
+            PeerMessage::GatherReply { request: gather(Topic::Clients), report: Bytes::from_static(b"[]") },
+            leak(format!("21 {of_gather} 05 02000000 5b5d")),
         ),
     ]
 }

@@ -30,6 +30,8 @@ pub(crate) struct Gathers {
     pending: BTreeMap<u64, Gather>,
     /// Each report with the time at which it was requested.
     last_status: BTreeMap<NodeId, (Time, Bytes)>,
+    /// The lag of the peers in available databases isn't refreshed again before this time.
+    next_lag_refresh: Time,
 }
 
 #[derive(Debug)]
@@ -70,7 +72,7 @@ impl Frontend<'_> {
         }
         // Copied so that the report doesn't keep the whole frame alive.
         let report = Bytes::copy_from_slice(report);
-        let Gathers { pending, last_status } = &mut self.state.gathers;
+        let Gathers { pending, last_status, .. } = &mut self.state.gathers;
         if request.topic == Topic::Status
             && last_status.get(&from).is_none_or(|(sent_at, _)| *sent_at <= request.sent_at)
         {

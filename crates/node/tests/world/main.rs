@@ -35,6 +35,8 @@ mod design_regressions;
 mod engines;
 /// Keyspace notifications.
 mod events;
+/// SIHAI GATHER and DEBUG DROP.
+mod gather;
 /// Time bounds under faults, in virtual time.
 mod latency;
 /// `ALLSHARDS` functions.

@@ -75,7 +75,9 @@ pub struct Submission {
     pub bytes: Vec<u8>,
     /// The ids of the commands.
     pub commands: Vec<usize>,
-    /// The time that the commands may block, in addition to `REPLY_MAX`.
+    /// The longest allowed wait for a reply.
+    pub reply_max: u64,
+    /// The time that the commands may block, in addition to `reply_max`.
     pub block_time: u64,
     /// True for a blocking command. The node awaits an attempt in flight for as long as faults delay it, so
     /// the reply time is bounded only in a healthy cluster.
@@ -337,6 +339,7 @@ impl Pool {
             host: this.client.host,
             bytes: Vec::new(),
             commands: Vec::new(),
+            reply_max: REPLY_MAX,
             block_time: 0,
             blocks: false,
             timeout: None,
@@ -355,7 +358,7 @@ impl Pool {
         cx.history.commands += out.commands.len() as u64;
         let pending = out.commands.into_iter().map(|purpose| Pending { purpose, sent: cx.now });
         this.client.pending.extend(pending);
-        this.reply_max = out.block_time + REPLY_MAX;
+        this.reply_max = out.block_time + out.reply_max;
         (this.think_time, this.blocks) = (out.think_time, out.blocks);
         this.client.timeout = out.timeout.unwrap_or(this.reply_max);
         let at = cx.now + this.client.timeout;

@@ -1,5 +1,8 @@
 //! The selection of optional workloads.
 
+use super::pool::PoolWorkload;
+use super::{accounts, available, batches, gathers, jobs, leases, list_append, locks, queues, subscribers};
+
 /// The workloads that run in addition to the base clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WorkloadSet {
@@ -25,4 +28,26 @@ pub struct WorkloadSet {
     pub subscribers: bool,
     /// A pool of workers that block on several queues over several shards.
     pub jobs: bool,
+    /// Consoles that poll with SIHAI GATHER.
+    pub gathers: bool,
+}
+
+impl WorkloadSet {
+    /// The selected workloads, for a cluster of `hosts` hosts.
+    pub(super) fn workloads(self, hosts: usize) -> impl Iterator<Item = Box<dyn PoolWorkload>> {
+        let kinds: [(bool, Box<dyn PoolWorkload>); 11] = [
+            (self.queues, Box::new(queues::Queues { cross_shard: self.cross_shard_queues })),
+            (self.accounts, Box::new(accounts::Accounts::default())),
+            (self.cross_shard_accounts, Box::new(accounts::Accounts::cross_shard())),
+            (self.list_append, Box::new(list_append::ListAppend::default())),
+            (self.available, Box::new(available::Available::default())),
+            (self.locks, Box::new(locks::Locks::default())),
+            (self.leases, Box::new(leases::Leases::default())),
+            (self.subscribers, Box::new(subscribers::Subscribers::default())),
+            (self.available && self.batches, Box::new(batches::Batches::default())),
+            (self.jobs, Box::new(jobs::Jobs { hosts })),
+            (self.gathers, Box::new(gathers::Gathers::default())),
+        ];
+        kinds.into_iter().filter_map(|(enabled, kind)| enabled.then_some(kind))
+    }
 }

@@ -8,7 +8,8 @@ use simulator::workload::WorkloadSet;
 use simulator::world::Settings;
 
 /// The checkers of safety properties. Other violations, such as a run that is too small, don't prove a bug.
-const SAFETY_CHECKERS: [&str; 17] = [
+const SAFETY_CHECKERS: [&str; 18] = [
+    "gathers",
     "available",
     "pubsub",
     "serializability",
@@ -45,6 +46,7 @@ pub const BASE_ONLY: WorkloadSet = WorkloadSet {
     leases: false,
     subscribers: false,
     jobs: false,
+    gathers: false,
 };
 
 /// With cross-shard account transfers.
@@ -89,7 +91,7 @@ pub const FORGOTTEN_VOTE: Case = Case {
         settings.config.bugs.raft.skip_startup_embargo = true;
     },
     seeds: 200,
-    first: 129,
+    first: 135,
     workloads: BASE_ONLY,
 };
 
@@ -97,7 +99,7 @@ pub const COMMIT_BY_COUNTING: Case = Case {
     style: Style::NewLeaders,
     bug: |settings| settings.config.bugs.raft.commit_earlier_term_by_counting = true,
     seeds: 300,
-    first: 47,
+    first: 53,
     workloads: BASE_ONLY,
 };
 
@@ -109,7 +111,7 @@ pub const LEASE_OVER_PAUSE: Case = Case {
         settings.config.link_timeout = Some(settings.config.heartbeat_interval * 2);
     },
     seeds: 200,
-    first: 56,
+    first: 60,
     workloads: BASE_ONLY,
 };
 
@@ -157,7 +159,7 @@ pub const CORRUPT_TAIL: Case = Case {
     style: Style::CorruptTails,
     bug: |settings| settings.bugs.corrupt_tail_treated_as_torn = true,
     seeds: 100,
-    first: 3,
+    first: 4,
     workloads: BASE_ONLY,
 };
 
@@ -205,7 +207,7 @@ pub const LOCKS_IGNORED: Case = Case {
     style: Style::PausedLeaders,
     bug: |settings| settings.config.bugs.plain_commands_ignore_locks = true,
     seeds: 60,
-    first: 6,
+    first: 22,
     workloads: CROSS_SHARD,
 };
 
@@ -271,6 +273,14 @@ pub const MISSED_INVALIDATION: Case = Case {
     workloads: WorkloadSet { subscribers: true, ..BASE_ONLY },
 };
 
+pub const STALE_REPORT: Case = Case {
+    style: Style::Mixed,
+    bug: |settings| settings.config.bugs.gather_hides_age = true,
+    seeds: 20,
+    first: 1,
+    workloads: WorkloadSet { gathers: true, ..BASE_ONLY },
+};
+
 /// Every case, by name.
 #[allow(dead_code, reason = "only the example lists the cases")]
 pub const ALL: &[(&str, Case)] = &[
@@ -298,4 +308,5 @@ pub const ALL: &[(&str, Case)] = &[
     ("list-abort-not-undone", LIST_ABORT_NOT_UNDONE),
     ("resurrected-deletion", RESURRECTED_DELETION),
     ("missed-invalidation", MISSED_INVALIDATION),
+    ("stale-report", STALE_REPORT),
 ];

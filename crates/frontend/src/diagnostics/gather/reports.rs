@@ -2,11 +2,13 @@
 
 use crate::connection::Client;
 use crate::frontend::Frontend;
-use base::GroupId;
+use base::{Duration, GroupId};
 use bytes::Bytes;
+use env::Io;
 use env::wire::gather::Topic;
 use status::gather::{self, Clients, SlowCommand, Transaction, to_json};
 use status::json::status_json;
+use status::model::PeerLag;
 use std::cmp::Reverse;
 use std::fmt::Write;
 use twophase::PendingTxn;
@@ -17,16 +19,34 @@ const ITEMS_MAX: usize = 100;
 /// Names that clients choose are cut to this length (`gather-name-bytes-max`).
 const NAME_BYTES_MAX: usize = 256;
 
+/// The least time between two queries of the peers' lag in available databases.
+const LAG_REFRESH_INTERVAL: Duration = Duration::from_millis(500);
+
 impl Frontend<'_> {
     /// The report as JSON.
     pub(super) fn report(&mut self, topic: Topic) -> Bytes {
         Bytes::from(match topic {
-            Topic::Status => status_json(&self.inspector().status(self.env.now())),
+            Topic::Status => self.status_report(),
             Topic::History { since_ms } => to_json(&self.history_since(since_ms)),
             Topic::Transactions => to_json(&self.oldest_transactions()),
             Topic::SlowLog => to_json(&self.newest_slow_commands()),
             Topic::Clients => to_json(&self.most_recent_clients()),
         })
+    }
+
+    /// Anti-entropy hears from only one peer per second, so others seem to lag long after they have a write.
+    /// They are asked now, for the next report.
+    fn status_report(&mut self) -> String {
+        let now = self.env.now();
+        let status = self.inspector().status(now);
+        let seems_to_lag = |peer: &PeerLag| peer.alive && peer.missing != Some(0);
+        if now >= self.state.gathers.next_lag_refresh
+            && status.available.as_ref().is_some_and(|available| available.peers.iter().any(seems_to_lag))
+        {
+            self.state.gathers.next_lag_refresh = now + LAG_REFRESH_INTERVAL;
+            self.available.query_version_vectors(&mut Io::new(self.env, self.connections), self.raft);
+        }
+        status_json(&status)
     }
 
     fn oldest_transactions(&self) -> Vec<Transaction> {

@@ -150,8 +150,8 @@ fn totals(language: Language, cluster: &Cluster) -> Markup {
 fn matrix(viewer: &Viewer, cluster: &Cluster, lags: &Lags, peak: u64) -> Markup {
     let language = viewer.language;
     let caption = language.pick(
-        "Changes that the row's node has, and the column's node lacks. A write can be several changes.",
-        "每格是该行节点已有、而该列节点还缺少的变更数。一次写入可能包含多项变更。",
+        "The most changes of the row's node that the column's node may lack. A write can be several changes.",
+        "每格是该行节点已有、而该列节点可能还缺少的变更数上限。一次写入可能包含多项变更。",
     );
     html! {
         figure.lacking {

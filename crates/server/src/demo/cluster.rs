@@ -39,7 +39,7 @@ struct Node {
     process: Mutex<NodeProcess>,
     /// The peers whose links have changed since the process was last told. Held while it is being told, so
     /// that commands arrive in order.
-    untold: tokio::sync::Mutex<BTreeSet<u32>>,
+    unsent: tokio::sync::Mutex<BTreeSet<u32>>,
 }
 
 impl Cluster {
@@ -48,7 +48,7 @@ impl Cluster {
         let node = |index: u16| {
             let (id, port) = (u32::from(index) + 1, first_port + index);
             let process = NodeProcess::new(binary, folder, id, port, (index > 0).then_some(first_port));
-            Node { id, port, process: Mutex::new(process), untold: Default::default() }
+            Node { id, port, process: Mutex::new(process), unsent: Default::default() }
         };
         Self { nodes: (0..NODES).map(node).collect(), cuts: Mutex::default() }
     }
@@ -83,16 +83,16 @@ impl Cluster {
         started.map_err(|error| format!("{} can't be started: {error}.", name(node.id)))?;
         if before == State::Ended {
             let peers = self.nodes.iter().map(|peer| peer.id);
-            node.untold.lock().await.extend(peers.filter(|peer| self.is_cut(node.id, *peer)));
+            node.unsent.lock().await.extend(peers.filter(|peer| self.is_cut(node.id, *peer)));
         }
-        let told = self.tell(node, deadline).await;
+        let synced = self.send_drops(node, deadline).await;
         // Any reply will do: a password may have been set.
         let serves = node.call(&["EXISTS", "demo"], deadline).await;
         lock(&node.process).mark_started();
         if node.state() == State::Ended {
             return Err(node.ended());
         }
-        told.and(serves.map(drop))
+        synced.and(serves.map(drop))
     }
 
     /// Cuts or heals a link. If a running end refuses, the link stays as it was.
@@ -115,25 +115,25 @@ impl Cluster {
             true => lock(&self.cuts).insert((a.id, b.id)),
             false => lock(&self.cuts).remove(&(a.id, b.id)),
         };
-        let tell_end = async |end: &Node, peer: u32| {
-            end.untold.lock().await.insert(peer);
-            self.tell(end, deadline).await
+        let update_end = async |end: &Node, peer: u32| {
+            end.unsent.lock().await.insert(peer);
+            self.send_drops(end, deadline).await
         };
-        let (first, second) = tokio::join!(tell_end(a, b.id), tell_end(b, a.id));
+        let (first, second) = tokio::join!(update_end(a, b.id), update_end(b, a.id));
         first.and(second)
     }
 
     /// Tells a node about the links that have changed, unless it is paused or has ended.
-    async fn tell(&self, node: &Node, deadline: Instant) -> Result<(), String> {
-        let mut untold = node.untold.lock().await;
-        while let Some(&peer) = untold.first() {
+    async fn send_drops(&self, node: &Node, deadline: Instant) -> Result<(), String> {
+        let mut unsent = node.unsent.lock().await;
+        while let Some(&peer) = unsent.first() {
             let id = peer.to_string();
             let args = ["DEBUG", "DROP", &id, if self.is_cut(node.id, peer) { "1" } else { "0" }];
             let Some(reply) = node.call(&args, deadline).await? else { break };
             if let Some(error) = reply.error() {
                 return Err(node.refused(&args, &error));
             }
-            untold.remove(&peer);
+            unsent.remove(&peer);
         }
         Ok(())
     }
@@ -203,7 +203,7 @@ impl Node {
         Ok(stream)
     }
 
-    /// Repeats an idempotent command until the reply isn't LOADING. `None` if the node is paused or has ended.
+    /// Repeats an idempotent command until the reply isn't LOADING. `None` if the node is paused or ended.
     async fn call(&self, args: &[&str], deadline: Instant) -> Result<Option<Frame>, String> {
         while matches!(self.state(), State::Starting | State::Running) {
             if let Ok(Ok(reply)) = timeout(REPLY_TIMEOUT, self.call_once(args)).await

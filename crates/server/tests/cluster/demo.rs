@@ -56,7 +56,7 @@ impl Demo {
     }
 
     /// What a node has been told about its link to `peer` so far: `true` to cut it, `false` to heal it.
-    fn told(&self, node: u32, peer: u32) -> Vec<bool> {
+    fn drop_commands(&self, node: u32, peer: u32) -> Vec<bool> {
         let folder = self.temporary.path().read_dir().expect("it exists").flatten().next().expect("a folder");
         let log =
             std::fs::read_to_string(folder.path().join(format!("node-{node}.log"))).expect("it has a log");
@@ -111,7 +111,7 @@ fn a_cut_reaches_a_node_that_was_paused_or_killed() {
             let response = demo.request("POST /demo/fault", form);
             assert!(!response.contains("notice"), "{form}: {response}");
         }
-        (demo.told(1, 4), demo.told(4, 1))
+        (demo.drop_commands(1, 4), demo.drop_commands(4, 1))
     };
     assert_eq!(apply(&["verb=pause&node=4", "verb=cut&node=1&peer=4"]), (vec![true], vec![]));
     assert_eq!(apply(&["verb=start&node=4"]).1, [true]);

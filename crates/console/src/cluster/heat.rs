@@ -12,6 +12,8 @@ use std::fmt::Write;
 const SLOTS: usize = 16_384;
 /// The number of shades.
 const LEVELS: usize = 8;
+/// The last shade takes at least this many times the mean, so that even traffic doesn't look hot.
+const HOT_FACTOR: f64 = 8.0;
 
 pub(super) fn render(language: Language, series: &Series) -> Markup {
     let title = language.pick("Traffic by slot range", "各槽位区间的流量");
@@ -34,10 +36,12 @@ pub(super) fn render(language: Language, series: &Series) -> Markup {
             layout::empty(language.pick("No traffic yet", "暂无流量"), hint),
         );
     };
+    let mean = cells.iter().map(|(.., rate)| rate).sum::<f64>() / cells.len() as f64;
+    let top = highest.max(HOT_FACTOR * mean);
     let mut paths = vec![String::new(); LEVELS];
     for (x, y, rate) in cells {
         // On a linear scale one hot key would hide all other traffic.
-        let level = ((rate / highest).sqrt() * LEVELS as f64) as usize;
+        let level = ((rate / top).sqrt() * LEVELS as f64) as usize;
         _ = write!(paths[level.min(LEVELS - 1)], "M{x} {y}h1");
     }
     let (first, last) = (hottest * SLOTS / SLOT_RANGES, (hottest + 1) * SLOTS / SLOT_RANGES - 1);

@@ -48,10 +48,13 @@ pub(crate) fn render(viewer: &Viewer, cluster: &Cluster, with_client: bool) -> M
     let count = cluster.members.len();
     let place =
         |node| position(cluster.members.iter().position(|member| member.id == node).unwrap_or(0), count);
+    // The viewpoint's links come last, so that no other crosses their labels.
+    let mut links: Vec<&Link> = cluster.links.iter().collect();
+    links.sort_by_key(|link| cluster.viewpoint.is_some_and(|own| own == link.ends.0 || own == link.ends.1));
     let label = viewer.language.pick("Map of the cluster", "集群拓扑图");
     html! {
         svg #map .map viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } role="group" aria-label=(label) {
-            g { @for link in &cluster.links { (draw_link(viewer, cluster, link, place(link.ends.0), place(link.ends.1))) } }
+            g { @for link in links { (draw_link(viewer, cluster, link, place(link.ends.0), place(link.ends.1))) } }
             @if with_client {
                 g.client data-node="client" data-x="44" data-y="30" transform="translate(44 30)" {
                     rect x="-34" y="-14" width="68" height="28" rx="7" {}

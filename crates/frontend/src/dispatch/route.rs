@@ -3,6 +3,7 @@
 use crate::connection::Batch;
 use crate::frontend::Frontend;
 use base::{DatabaseIndex, GroupId};
+use command::spec::Group;
 use command::{Scope, Spec};
 use coordinator::optimistic::batch::SCRIPTS_MAX;
 use coordinator::split::Split;
@@ -60,8 +61,11 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(slot) else { return false };
         let (index, batch, since, pending) =
             (client.database, client.batch, client.arrived, client.pending());
+        // The previous message has waited for all other commands, and a node's messages stay in order.
+        let continues_publishing = is_publish(client.current) && is_publish(spec) && !client.subscribed;
         match spec.scope {
-            _ if self.env.config().pipeline_order_strict || is_pipeline_barrier(spec) => true,
+            _ if self.env.config().pipeline_order_strict => true,
+            _ if is_pipeline_barrier(spec) => !continues_publishing,
             Scope::Script if batch == Some(Batch::Scripts) && pending < SCRIPTS_MAX => {
                 !(self.knows_script(spec, args[1]) && self.can_batch_script(slot, spec, args))
             }
@@ -102,6 +106,10 @@ impl Frontend<'_> {
         let fixed = pattern.split(|byte| *byte == b'*').next()?;
         (base::slot::hash_tag(fixed).len() < fixed.len()).then(|| self.raft.view().slots.group_of_key(fixed))
     }
+}
+
+fn is_publish(spec: &Spec) -> bool {
+    spec.group == Group::PubSub && spec.name.ends_with("publish")
 }
 
 /// True if a command must wait until all earlier commands of its connection are answered, because it

@@ -169,3 +169,28 @@ fn own_message_arrives_after_the_publish_reply() {
         assert_eq!(received, format!(":{node}\r\n{}:{node}\r\n{}", message("x"), message("y")));
     }
 }
+
+#[test]
+fn pipelined_messages_share_a_round_and_follow_earlier_writes() {
+    let mut world = World::cluster(3);
+    world.run_for(base::Duration::from_secs(2));
+    let key = world.key_led_by(1);
+    let (publisher, subscriber) = (world.connect(1), world.connect(2));
+    world.call(subscriber, "SUBSCRIBE c");
+    let message = |text| format!("*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\n{text}\r\n");
+
+    // No round can end while node 3 is paused, and no write can commit while node 2's disk hangs too.
+    world.member(3).paused = true;
+    world.member(2).disk_hangs = true;
+    assert_eq!(
+        world.exchange(publisher, format!("SET {key} 1\r\nPUBLISH c a\r\nPUBLISH c b\r\n").as_bytes()),
+        ""
+    );
+    assert_eq!(world.take(subscriber), "");
+    world.resume_disk(2);
+    world.run_for(base::Duration::from_millis(20));
+    assert_eq!(world.take(subscriber), message("a") + &message("b"));
+    assert_eq!(world.take(publisher), "+OK\r\n");
+    world.member(3).paused = false;
+    assert_eq!(receive_soon(&mut world, publisher), ":1\r\n:1\r\n");
+}

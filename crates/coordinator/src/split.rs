@@ -12,7 +12,6 @@ use shard::errors::UNKNOWN_REPLY;
 use shard::lock_set::CommitCondition;
 use shard::op::{Args, Invocation, Transaction};
 use smallvec::SmallVec;
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// A command, split by shard.
@@ -191,20 +190,20 @@ pub fn merge(
         to.extend_from_slice(error);
         return;
     }
+    let start = to.len();
     let merged = match merge {
-        Merge::Same => replies.first().map(|(_, reply)| Cow::Borrowed(*reply)),
+        Merge::Same => replies.first().map(|(_, reply)| to.extend_from_slice(reply)),
         Merge::Sum => {
             let sum: Option<i64> = replies.iter().map(|(_, reply)| integer(reply)).sum();
-            sum.map(|sum| format!(":{sum}\r\n").into_bytes().into())
+            sum.map(|sum| Writer::new(to, protocol).integer(sum))
         }
-        Merge::Elements(positions) => elements(positions, replies).map(Cow::Owned),
-        Merge::Scattered(after) => {
-            let mut reply = Vec::new();
-            let merged = crate::merge::merge_parts(spec, protocol, replies, *after, seed, &mut reply);
-            merged.map(|()| reply.into())
-        }
+        Merge::Elements(positions) => elements(positions, replies, to),
+        Merge::Scattered(after) => crate::merge::merge_parts(spec, protocol, replies, *after, seed, to),
     };
-    to.extend_from_slice(merged.as_deref().unwrap_or(UNKNOWN_REPLY));
+    if merged.is_none() {
+        to.truncate(start);
+        to.extend_from_slice(UNKNOWN_REPLY);
+    }
 }
 
 fn integer(reply: &[u8]) -> Option<i64> {
@@ -212,22 +211,22 @@ fn integer(reply: &[u8]) -> Option<i64> {
     resp::number::parse_integer(digits)
 }
 
-/// Interleaves the elements of several arrays in the order of their keys.
-fn elements(positions: &[GroupId], replies: &[(GroupId, &[u8])]) -> Option<Vec<u8>> {
-    let mut rest = BTreeMap::new();
+/// Interleaves the elements of several arrays, given in shard order, in the order of their keys.
+fn elements(positions: &[GroupId], replies: &[(GroupId, &[u8])], to: &mut Vec<u8>) -> Option<()> {
+    let mut unread = Replies::default();
     for (group, reply) in replies {
         let (count, elements) = line(reply)?;
         count.strip_prefix(b"*")?;
-        rest.insert(*group, elements);
+        unread.0.push((*group, elements));
     }
-    let mut merged = Vec::new();
-    Writer::new(&mut merged, Protocol::Resp2).array(positions.len());
+    Writer::new(to, Protocol::Resp2).array(positions.len());
     for group in positions {
-        let (element, after) = element(rest.get(group)?)?;
-        merged.extend_from_slice(element);
-        rest.insert(*group, after);
+        let rest = unread.rest_of(*group)?;
+        let (element, after) = element(rest)?;
+        to.extend_from_slice(element);
+        *rest = after;
     }
-    Some(merged)
+    Some(())
 }
 
 /// Splits off the first element, a bulk string or null.
@@ -286,10 +285,11 @@ mod tests {
         let (a, b) = (GroupId(1), GroupId(2));
         let replies: [(GroupId, &[u8]); 2] =
             [(a, b"*2\r\n$4\r\n\r\n$1\r\n$-1\r\n"), (b, b"*1\r\n$0\r\n\r\n")];
-        let merged = elements(&[a, b, a], &replies).expect("they can be merged");
+        let mut merged = Vec::new();
+        elements(&[a, b, a], &replies, &mut merged).expect("they can be merged");
         assert_eq!(merged, b"*3\r\n$4\r\n\r\n$1\r\n$0\r\n\r\n$-1\r\n");
-        assert_eq!(elements(&[a, b, b], &replies), None, "there is one too few");
-        assert_eq!(elements(&[a], &[(a, b"*1\r\n$9\r\nshort\r\n")]), None);
+        assert_eq!(elements(&[a, b, b], &replies, &mut merged), None, "there is one too few");
+        assert_eq!(elements(&[a], &[(a, b"*1\r\n$9\r\nshort\r\n")], &mut merged), None);
     }
 
     #[test]

@@ -16,6 +16,7 @@ use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
 mod events;
+mod lease_read;
 pub(crate) mod scatter;
 
 /// A script with longer arguments isn't batched.
@@ -24,6 +25,9 @@ const ARGS_BYTES_MAX: usize = 64 << 10;
 impl Frontend<'_> {
     /// Commits a client's multi-key command, each shard executing its part.
     pub(crate) fn commit_split_command(&mut self, slot: u32, invocation: &Invocation<'_>, split: &Split<'_>) {
+        if !invocation.spec.is_write() && self.read_under_leases(slot, invocation, split) {
+            return;
+        }
         let ticket = self.connections.ticket(slot, None);
         let Invocation { spec, protocol, .. } = *invocation;
         let mut groups = Vec::with_capacity(invocation.args.len().min(self.raft.view().shards.len()));

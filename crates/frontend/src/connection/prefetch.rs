@@ -1,6 +1,7 @@
-//! Prefetches the keys of a pipeline of reads into the CPU cache. Affects speed only.
+//! Prefetches the keys of a pipeline of reads, or of a multi-key read, into the CPU cache. Affects speed only.
 
 use crate::frontend::Frontend;
+use base::DatabaseId;
 use keyspace::prefetch::{PREFETCH_BATCH_MAX, prefetch_batch};
 use shard::prefetch::{BYTES_MIN, PREFETCH_MIN, RECHECK_BYTES};
 
@@ -32,14 +33,19 @@ impl Frontend<'_> {
         if count < PREFETCH_MIN {
             return data.len();
         }
-        let prefetches = keys.map(|key| {
-            let group = self.raft.view().group_of(database, key);
-            let replica_slot = self.raft.slots().get(group.0 as usize).filter(|_| !key.is_empty())?;
+        self.prefetch_keys(database, &keys[..count]);
+        consumed
+    }
+
+    /// Prefetches the first of `keys`.
+    pub(crate) fn prefetch_keys(&self, database: DatabaseId, keys: &[&[u8]]) {
+        let prefetches = std::array::from_fn(|index| {
+            let key = keys.get(index).filter(|key| !key.is_empty())?;
+            let replica_slot = self.raft.slots().get(self.raft.view().group_of(database, key).0 as usize)?;
             // If another node leads, the key isn't read here.
             let replica = replica_slot.active().filter(|replica| replica.is_serving())?;
             replica.machine().keyspace()?.prefetch(database, key)
         });
         prefetch_batch(&prefetches, false);
-        consumed
     }
 }

@@ -232,3 +232,28 @@ fn command_on_a_locked_key_waits_for_the_outcome() {
     assert_eq!(world.take(watching), "+OK\r\n");
     assert_replies(&mut world, watching, &[("MULTI", "+OK"), ("PING", "+QUEUED")]);
 }
+
+#[test]
+fn read_under_leases_never_sees_a_prepared_transaction() {
+    let _mark = base::marks::expect("cross_shard_read_under_leases");
+    let mut world = World::cluster_with(3, Config { shards: 16, ..config() });
+    world.run_for(Duration::from_secs(20));
+    let places = placements(&world);
+    let led_by = |node| places.iter().filter(move |place| place.leader == node);
+    let [a, b] = [0, 1].map(|nth| led_by(1).nth(nth).expect("node 1 leads several shards"));
+    let far = led_by(2).next().expect("node 2 leads a shard");
+    let (writer, reader) = (seed_accounts(&mut world, 1, a, b), world.connect(1));
+    let read = format!("MGET {} {}\r\n", a.key, b.key);
+    let reads_before = world.status(1).counters.transactions.reads;
+    assert_eq!(world.exchange(reader, read.as_bytes()), "*2\r\n$2\r\n10\r\n$2\r\n20\r\n");
+    assert_eq!(world.status(1).counters.transactions.reads, reads_before, "it took no read locks");
+
+    // Only one of the two shards prepares, and the transaction's outcome is open.
+    world.member(2).paused = true;
+    send_transfer(&mut world, writer, a, far);
+    assert_eq!(world.status(1).counters.transactions.prepared, 1);
+    assert_eq!(world.exchange(reader, read.as_bytes()), "");
+    world.member(2).paused = false;
+    world.run_for(Duration::from_millis(200));
+    assert_eq!(world.take(reader), "*2\r\n$1\r\n7\r\n$2\r\n20\r\n");
+}

@@ -389,7 +389,7 @@ impl Coordinator {
             not_executed: counters.not_executed,
             unknown: counters.unknown,
             retries: counters.retries,
-            reads: counters.reads,
+            reads: counters.reads + env.counters().transactions.reads,
             read_retries: counters.read_retries,
             ..env.counters().transactions
         }

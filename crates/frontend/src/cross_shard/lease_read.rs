@@ -29,6 +29,7 @@ impl Frontend<'_> {
             reads.push((group, part, read));
         }
         base::mark!("cross_shard_read_under_leases");
+        self.env.counters_mut().transactions.reads += 1;
         self.prefetch_keys(invocation.database, &invocation.args[1..]);
         let (mut output, mut ranges) = (Vec::new(), SmallVec::<[_; 16]>::new());
         for (group, part, read) in reads {

@@ -535,6 +535,8 @@ fn timed_out_read_is_not_reported_as_unknown() {
     disk.set_capacity(Some(disk.used_bytes()));
     // This write waits for disk space, and its shard grants no read lock until it is applied.
     assert_eq!(world.exchange(filler, &request(&["SET", "a", &"x".repeat(1 << 20)])), "");
-    let received = world.call(client, "MGET a b");
+    assert_eq!(world.call(client, "MGET a b"), "*2\r\n$-1\r\n$-1\r\n", "under the leases it needs none");
+    world.exchange(client, b"MULTI\r\nGET a\r\nGET b\r\n");
+    let received = world.call(client, "EXEC");
     assert!(received.starts_with("-TRYAGAIN not executed: one of its shards didn't answer"), "{received}");
 }

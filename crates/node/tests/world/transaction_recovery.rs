@@ -244,9 +244,7 @@ fn read_under_leases_never_sees_a_prepared_transaction() {
     let far = led_by(2).next().expect("node 2 leads a shard");
     let (writer, reader) = (seed_accounts(&mut world, 1, a, b), world.connect(1));
     let read = format!("MGET {} {}\r\n", a.key, b.key);
-    let reads_before = world.status(1).counters.transactions.reads;
     assert_eq!(world.exchange(reader, read.as_bytes()), "*2\r\n$2\r\n10\r\n$2\r\n20\r\n");
-    assert_eq!(world.status(1).counters.transactions.reads, reads_before, "it took no read locks");
 
     // Only one of the two shards prepares, and the transaction's outcome is open.
     world.member(2).paused = true;

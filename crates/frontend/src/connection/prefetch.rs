@@ -1,4 +1,4 @@
-//! Prefetches the keys of a pipeline of reads, or of a multi-key read, into the CPU cache. Affects speed only.
+//! Prefetches the keys of pipelined and multi-key reads into the CPU cache. Affects speed only.
 
 use crate::frontend::Frontend;
 use base::DatabaseId;

@@ -32,9 +32,10 @@ test("any node shows the whole cluster, with its history", async (t) => {
   const page = await open(t, browser, nodes[1].url);
   await sees(page, "#health", "All is well: 16 shards serving.");
   await until("all links have a round-trip time", async () => (await page.locator(".link.up .label", { hasText: /s$/ }).count()) === 3);
-  assert.equal(await page.locator("#shards td.leader").count(), 16);
-  assert.equal(await page.locator("#shards td.follower").count(), 32);
-  assert.deepEqual(await page.locator("#nodes .age").allTextContents(), ["now", "now", "now"]);
+  await until("all nodes have just reported, and every shard has a leader and two followers", () => page.evaluate(() => {
+    const count = (selector) => document.querySelectorAll(selector).length;
+    return count("#nodes tbody tr:not(.old)") === 3 && count("#shards td.leader") === 16 && count("#shards td.follower") === 32;
+  }));
   await sees(page, "#events", "Node 3 joined the cluster");
   // The key was used through another node. Its slot is 6093.
   await sees(page, "#heat", "slots 5888–6143");

@@ -1,4 +1,4 @@
-//! Who may use the console.
+//! Access control.
 //!
 //! - [`guard`] refuses requests that another site has caused, and sets the security headers.
 //! - [`login`] is the form, and [`basic`] the login of programs. Both ask the node's ACL, under the

@@ -177,7 +177,7 @@ pub(crate) fn card(id: &str, title: &str, aside: Markup, body: Markup) -> Markup
     html! { section.card id=(id) { header { h2 { (title) } div.aside { (aside) } } (body) } }
 }
 
-/// What a list or a card shows when it has nothing to show.
+/// The empty state of a list or a card.
 pub(crate) fn empty(title: &str, hint: &str) -> Markup {
     html! { div.empty { strong { (title) } p { (hint) } } }
 }

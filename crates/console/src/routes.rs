@@ -28,7 +28,7 @@ const BODY_BYTES_MAX: usize = 8 << 20;
 #[derive(Clone, Copy, Debug)]
 pub struct RemoteAddress(pub SocketAddr);
 
-/// What a console is made from.
+/// A console's configuration.
 pub struct Config {
     /// The way to the node.
     pub connector: Arc<dyn Connector>,

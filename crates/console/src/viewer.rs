@@ -113,7 +113,7 @@ impl Viewer {
         }
     }
 
-    /// What the user calls a node: a brother's name in the demo, and otherwise its number.
+    /// A node's display name: a brother's name in the demo, and otherwise its number.
     pub(crate) fn node_name(&self, node: u32) -> String {
         let brother = self.console.demo.as_ref().and_then(|_| crate::demo::brother(node, self.language));
         brother.map_or_else(|| tr!(self.language, "Node {node}", "节点{node}"), String::from)

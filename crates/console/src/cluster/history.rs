@@ -16,7 +16,7 @@ const HOUR_MS: u64 = SAMPLE_INTERVAL_MS * SAMPLES_MAX as u64;
 /// How many events of one node are kept.
 const EVENTS_MAX: usize = 2_000;
 
-/// What the nodes have reported so far. A node that restarts forgets its past, but an open page doesn't.
+/// The samples and events of each node. An open page keeps them across that node's restart.
 #[derive(Default)]
 pub(super) struct Histories(BTreeMap<u32, NodeHistory>);
 

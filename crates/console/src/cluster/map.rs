@@ -67,7 +67,7 @@ pub(crate) fn render(viewer: &Viewer, cluster: &Cluster, with_client: bool) -> M
     }
 }
 
-/// What the map's symbols mean.
+/// The legend of the map's symbols.
 pub(crate) fn legend(language: Language) -> Markup {
     html! {
         ul.legend {

@@ -27,7 +27,7 @@ pub(super) struct Database {
     pub(super) keys: KeyCount,
 }
 
-/// What the reports tell about the number of a database's keys.
+/// A database's key count, according to the reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum KeyCount {
     Exact(u64),

@@ -7,7 +7,7 @@
 use crate::cluster::model::Cluster;
 use std::collections::BTreeMap;
 
-/// What a peer lacks of one node's changes.
+/// A peer's replication lag behind one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lag {
     /// At most this many changes; `None` before the two have compared.
@@ -32,7 +32,7 @@ impl Lags {
         Self(lags).tightened(&cluster.members.iter().map(|member| member.id).collect::<Vec<_>>())
     }
 
-    /// What `peer` lacks of the changes on `holder`, if that has ever reported.
+    /// The lag of `peer` behind `holder`, if that has ever reported.
     pub(super) fn get(&self, holder: u32, peer: u32) -> Option<Lag> {
         self.0.get(&(holder, peer)).copied()
     }

@@ -22,7 +22,7 @@ pub(super) struct Topic<T> {
     reports: Option<Vec<NodeReport<T>>>,
 }
 
-/// What a card shows of its topic.
+/// The content of a topic's card.
 pub(super) struct Content {
     /// A few words beside the title.
     pub(super) summary: Option<String>,

@@ -49,7 +49,7 @@ impl Scene {
         }
     }
 
-    /// What it teaches.
+    /// Its subject.
     pub(super) fn subject(self, language: Language) -> &'static str {
         match self {
             Self::Messaging => language.pick("Unicast, broadcast and gossip", "单播、广播与 gossip"),

@@ -1,4 +1,4 @@
-//! What a scene can do: narrate, send commands, apply faults and watch the cluster. Each step is recorded in
+//! A scene's actions: narrate, send commands, apply faults and watch the cluster. Each step is recorded in
 //! the transcript, and followed by a pause for the reader.
 
 use super::client::{Answer, Client};

@@ -1,4 +1,4 @@
-//! What the console needs from the process that runs the demo's nodes.
+//! The interface to the process that runs the demo's nodes.
 
 use futures_util::future::BoxFuture;
 

@@ -56,9 +56,9 @@ pub(super) enum Entry {
     Exchanges(Vec<Exchange>),
     /// The trace of the last command.
     Trace(Trace),
-    /// What the nodes report, under a title that names the source.
+    /// The nodes' reports, under a title that names the source.
     Report(Text, Vec<Fact>),
-    /// What follows from the replies.
+    /// A conclusion from the replies.
     Finding(Text),
 }
 
@@ -91,7 +91,7 @@ pub(super) struct Line {
     pub(super) reply: Reply,
 }
 
-/// What came back.
+/// The result of a command.
 pub(super) enum Reply {
     Pending,
     Frame(Frame),

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use std::fmt::Write;
 
-/// What the page shows. Names are in the form of `format::escaped`, which URLs and forms leave intact.
+/// The page's state. Names are in the form of `format::escaped`, which URLs and forms leave intact.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Address {

@@ -29,7 +29,7 @@ pub(super) struct Input(Vec<(String, String)>);
 
 /// The result of an edit.
 pub(super) struct Outcome {
-    /// What to show now.
+    /// The next page.
     pub(super) next: Address,
     pub(super) message: &'static str,
 }

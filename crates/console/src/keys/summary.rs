@@ -12,7 +12,7 @@ use maud::{Markup, html};
 pub(super) const KINDS: [Kind; 6] =
     [Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream];
 
-/// What is known of a key without reading its value.
+/// A key's metadata, without its value.
 #[derive(Clone, Copy)]
 pub(super) struct Summary {
     pub(super) kind: Kind,

@@ -1,4 +1,4 @@
-//! What a scene adds to the map: the clients with their latest replies, and the messages in flight. Both are
+//! A scene's overlay on the map: the clients with their latest replies, and the messages in flight. Both are
 //! rendered hidden, and `demo.js` puts them on the map.
 
 use super::story::mode_name;

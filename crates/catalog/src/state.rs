@@ -31,7 +31,17 @@ pub mod scripts;
 mod tests;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = GATHER_VERSION;
+pub const CLUSTER_VERSION: u32 = RECEIPTS_VERSION;
+
+/// From this version on scripts are forwarded to a shard's leader, their commits carry receipts, and commands
+/// on large values are evaluated where the values are.
+pub const RECEIPTS_VERSION: u32 = 11;
+
+/// From this version on a push hands its element to a blocked client in the same entry.
+pub const HANDOVER_VERSION: u32 = 11;
+
+/// From this version on a large operation is split over several log entries.
+pub const PIECES_VERSION: u32 = 11;
 
 /// From this version on nodes ask each other for reports (`SIHAI GATHER`), and measure round-trip times.
 pub const GATHER_VERSION: u32 = 10;

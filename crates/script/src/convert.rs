@@ -1,84 +1,16 @@
-//! Conversion between RESP replies and Lua values, by the rules that Redis documents for RESP2 and RESP3.
+//! Conversion of a script's result to a reply, by the rules that Redis documents for RESP2 and RESP3.
 
-use crate::error::{error_reply, error_table, stop};
+use crate::error::stop;
 use crate::limits::Meter;
 use crate::numbers::truncated;
-use mlua::{Lua, Table, Value};
-use resp::{Frame, Protocol, Writer};
+use mlua::{Table, Value};
+use resp::{Protocol, Writer};
 
 /// The maximum nesting depth of a table converted to a reply. It also ends the conversion of a cyclic table.
 const DEPTH_MAX: usize = 1000;
 
 /// The cost, in instructions, of finding a table's reply type.
 const TABLE_COST: u64 = 100;
-
-/// Converts a reply to a Lua value. Null becomes `false` in RESP2 and nil in RESP3.
-pub(crate) fn frame_to_lua(
-    lua: &Lua,
-    meter: &Meter,
-    frame: Frame,
-    protocol: Protocol,
-) -> mlua::Result<Value> {
-    meter.charge_value().map_err(stop)?;
-    let inner = |frame: Frame| frame_to_lua(lua, meter, frame, protocol);
-    let tagged = |name: &str, value: Value| -> mlua::Result<Value> {
-        let table = lua.create_table_with_capacity(0, 1)?;
-        table.raw_set(name, value)?;
-        Ok(Value::Table(table))
-    };
-    let text = |bytes: &[u8]| lua.create_string(bytes).map(Value::String);
-    Ok(match frame {
-        Frame::Simple(payload) => tagged("ok", text(&payload)?)?,
-        Frame::Error(payload) => {
-            Value::Table(error_table(lua, &error_reply(&[b"-", &payload[..]].concat()))?)
-        }
-        // Lua 5.1 has only doubles.
-        Frame::Integer(number) => Value::Number(number as f64),
-        Frame::Bulk(bytes) => text(&bytes)?,
-        Frame::Null | Frame::NullArray if protocol == Protocol::Resp2 => Value::Boolean(false),
-        Frame::Null | Frame::NullArray => Value::Nil,
-        Frame::Array(elements) | Frame::Push(elements) => {
-            let table = lua.create_table_with_capacity(elements.len(), 0)?;
-            for (at, element) in (1..).zip(elements) {
-                table.raw_set(at, inner(element)?)?;
-            }
-            Value::Table(table)
-        }
-        Frame::Map(pairs) => {
-            let table = lua.create_table_with_capacity(0, pairs.len())?;
-            for (key, value) in pairs {
-                set(&table, inner(key)?, inner(value)?)?;
-            }
-            tagged("map", Value::Table(table))?
-        }
-        Frame::Set(elements) => {
-            let table = lua.create_table_with_capacity(0, elements.len())?;
-            for element in elements {
-                set(&table, inner(element)?, Value::Boolean(true))?;
-            }
-            tagged("set", Value::Table(table))?
-        }
-        Frame::Double(number) => tagged("double", Value::Number(number))?,
-        Frame::Bool(boolean) => Value::Boolean(boolean),
-        Frame::BigNumber(digits) => tagged("big_number", text(&digits)?)?,
-        Frame::Verbatim { format, text: payload } => {
-            let verbatim = lua.create_table_with_capacity(0, 2)?;
-            verbatim.raw_set("string", text(&payload)?)?;
-            verbatim.raw_set("format", text(&format)?)?;
-            tagged("verbatim_string", Value::Table(verbatim))?
-        }
-    })
-}
-
-/// Sets a table entry, unless the key is nil or NaN, which Lua forbids.
-fn set(table: &Table, key: Value, value: Value) -> mlua::Result<()> {
-    let is_valid_key = match &key {
-        Value::Nil => false,
-        Value::Number(number) => !number.is_nan(),
-        _ => true,
-    };
-    if is_valid_key { table.raw_set(key, value) } else { Ok(()) }
-}
 
 /// Encodes a script's return value as a reply.
 pub(crate) struct ReplyEncoder<'a> {
@@ -106,13 +38,19 @@ impl ReplyEncoder<'_> {
         let mut writer = Writer::new(to, protocol);
         match value {
             _ if depth == 0 => writer.error("ERR reached lua stack limit"),
-            Value::String(text) => writer.bulk(&text.as_bytes()),
+            Value::String(text) => {
+                let text = text.as_bytes();
+                self.meter.charge_growth(before + text.len(), text.len()).map_err(stop)?;
+                writer.bulk(&text);
+                return Ok(());
+            }
             Value::Boolean(boolean) if self.script_protocol == Protocol::Resp3 => writer.bool(*boolean),
             Value::Boolean(true) => writer.integer(1),
             Value::Integer(number) => writer.integer(*number),
             Value::Number(number) => writer.integer(truncated(*number)),
             Value::Table(table) => {
                 self.meter.charge(TABLE_COST).map_err(stop)?;
+                self.meter.check_depth(DEPTH_MAX - depth).map_err(stop)?;
                 if !write_tagged(table, &mut writer)? {
                     return self.write_collection(table, to, protocol, depth - 1);
                 }

@@ -11,8 +11,9 @@ pub trait Host {
     /// A host that must fetch data first has two options:
     ///
     /// - Return `DataUnavailable` and remember the reason. The run stops, and the script can't observe it.
-    /// - Return a speculative reply. The script continues briefly, only to reveal which other data it needs,
-    ///   and its results are discarded.
+    /// - Return a speculative reply. The script continues only to reveal which other data it needs, and
+    ///   its results are discarded. It may then compute only briefly between two commands, but the host must
+    ///   bound the number of commands.
     fn call(
         &mut self,
         args: &[&[u8]],

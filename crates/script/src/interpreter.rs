@@ -1,26 +1,28 @@
 //! `Interpreter`: a Lua state, its cache of compiled scripts, and the host of the current run.
 //!
 //! `eval` runs a script and `fcall` a function; `check` and `load` validate a script or a library. The state
-//! is discarded after a run that was stopped, or that left it modified or large.
+//! outlives a run, even a stopped one, unless the run left it modified or large.
 
 use crate::convert::ReplyEncoder;
-use crate::error::{OUT_OF_MEMORY, PRELUDE, ScriptError, error_reply, is_memory, stop, to_script_value};
+use crate::error::{OUT_OF_MEMORY, ScriptError, error_reply, is_memory, stop};
+use crate::handler::error_of;
 use crate::header::Header;
 use crate::host::Host;
 use crate::library::Library;
 use crate::limits::{
-    COMPILED_MAX, HOOK_INTERVAL, LOAD_INSTRUCTIONS_MAX, Limits, Meter, RETAINED_BYTES_MAX, SOURCE_BYTES_MAX,
-    StopReason,
+    BYTES_PER_INSTRUCTION, COMPILED_MAX, LOAD_INSTRUCTIONS_MAX, Limits, Meter, SOURCE_BYTES_MAX, StopReason,
 };
 use crate::redis::{Loading, RunState, rand48_state};
-use crate::sandbox::{Globals, Sandbox};
+use crate::sandbox::Sandbox;
 use crate::sha::Sha;
+use crate::source::Source;
 use crate::stdlib::msgpack;
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
-use mlua::{Error, Function, HookTriggers, Lua, Table, Value, VmState};
+use mlua::{Error, Function, Lua, Table, Value};
 use resp::{Protocol, Writer};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt::Display;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -73,7 +75,7 @@ pub enum Outcome {
 pub struct Interpreter<H: Host + 'static> {
     meter: Rc<Meter>,
     run_state: Rc<RunState<H>>,
-    sandbox: Option<Sandbox>,
+    sandbox: Option<Rc<Sandbox>>,
     compiled: CompileCache,
 }
 
@@ -125,8 +127,22 @@ impl From<Error> for Failure {
 impl<H: Host + 'static> Interpreter<H> {
     /// An interpreter with an empty cache.
     pub fn new() -> Self {
+        Self::with_meter(Meter::new(false))
+    }
+
+    /// An interpreter for a thread that must not stall, whose caller repeats a stopped run elsewhere. It stops
+    /// some runs that [`Interpreter::new`] would finish:
+    ///
+    /// - It estimates the work of operators on long strings, which instructions don't measure.
+    /// - Garbage counts against the memory limit, because it is collected only between runs.
+    /// - It converts no deeply nested values, so that 2 MiB of stack suffice instead of 16.
+    pub fn for_short_runs() -> Self {
+        Self::with_meter(Meter::new(true))
+    }
+
+    fn with_meter(meter: Meter) -> Self {
         Self {
-            meter: Rc::default(),
+            meter: Rc::new(meter),
             run_state: Rc::default(),
             sandbox: None,
             compiled: CompileCache::default(),
@@ -136,54 +152,51 @@ impl<H: Host + 'static> Interpreter<H> {
     /// Checks that a script compiles, and returns its SHA-1. The error is a message for the client.
     pub fn check(&mut self, text: &[u8]) -> Result<Sha, String> {
         check_length(text).map_err(failure_message)?;
-        let header = Header::of_script(text).map_err(|error| format!("ERR {error}"))?;
         let sha = Sha::of(text);
-        let limits = Limits::default();
-        self.meter.begin(&limits, 0);
-        let compiled = self
-            .limit_memory(limits.memory_bytes)
-            .and_then(|()| self.compile(Kind::Script, sha, &text[header.code_at..]).map(|_| sha));
-        self.clean_up(matches!(compiled, Err(Failure::Stopped(_))));
+        self.meter.begin(&Limits::default(), 0);
+        let compiled = self.compile(Kind::Script, text, sha).map(|_| sha);
+        self.clean_up();
         compiled.map_err(failure_message)
     }
 
     /// Runs a script. Returns the host too, with whatever it has recorded.
-    pub fn eval(&mut self, text: &[u8], call: &Call, host: H) -> (Outcome, H) {
+    pub fn eval(&mut self, source: &Source, call: &Call, host: H) -> (Outcome, H) {
         self.run(call, host, |this| {
-            check_length(text)?;
-            let header = Header::of_script(text).map_err(|error| Failure::Rejected(as_error(&error.0)))?;
-            let sha = Sha::of(text);
-            let function = this.compile(Kind::Script, sha, &text[header.code_at..])?;
-            let (keys, arguments) = (this.list(&call.keys)?, this.list(&call.arguments)?);
-            let globals = this.sandbox()?.globals(&[("KEYS", &keys), ("ARGV", &arguments)])?;
-            function.set_environment(globals.visible.clone())?;
-            let no_args = (Value::Nil, Value::Nil);
-            this.invoke(&function, no_args, &sha.to_string(), call)
+            let script = this.compile(Kind::Script, source.text(), source.sha())?;
+            let sandbox = this.begin()?;
+            let (keys, arguments) =
+                (this.list(&sandbox.lua, &call.keys)?, this.list(&sandbox.lua, &call.arguments)?);
+            let returned = sandbox.run_script(&script, keys, arguments)?;
+            this.encode(&sandbox.lua, returned, &source.sha(), call)
         })
     }
 
-    /// Runs a function. Its library is reloaded for each call, so the library's variables last for one call
-    /// only.
-    pub fn fcall(&mut self, library: &[u8], function: &str, call: &Call, host: H) -> (Outcome, H) {
+    /// Runs a function of a library that [`Interpreter::load`] has accepted. The library's compiled code runs
+    /// again for each call, so its variables last for one call only.
+    pub fn fcall(&mut self, library: &Source, function: &str, call: &Call, host: H) -> (Outcome, H) {
         self.run(call, host, |this| {
-            let (loading, globals) = this.register(library).map_err(|failure| match failure {
-                Failure::Rejected(message) => Failure::Rejected(as_error(&String::from_utf8_lossy(&message))),
-                stopped => stopped,
-            })?;
-            let sandbox = this.sandbox()?;
-            sandbox.restrict(&globals, false)?;
-            let Some(callback) = loading.callbacks.raw_get::<Option<Function>>(function)? else {
+            let code = this.compile(Kind::Library, library.text(), library.sha())?;
+            let sandbox = this.begin()?;
+            let lua = &sandbox.lua;
+            let wanted = Loading::One { name: lua.create_string(function)?, callback: None };
+            let Loading::One { callback: Some(callback), .. } = this.register(&sandbox, &code, wanted)?
+            else {
                 return Err(Failure::Rejected(as_error("Function not found")));
             };
-            let lua = sandbox.lua.clone();
-            let arguments = this.list(&call.arguments)?;
+            let arguments = this.list(lua, &call.arguments)?;
             let first = match &call.mode {
-                CallMode::Merge(parts) => this.unpack_partials(&lua, parts)?,
-                CallMode::Client | CallMode::Partial => this.list(&call.keys)?,
+                CallMode::Merge(parts) => this.unpack_partials(lua, parts)?,
+                CallMode::Client | CallMode::Partial => this.list(lua, &call.keys)?,
             };
-            let call_args = (Value::Table(first), Value::Table(arguments));
-            this.invoke(&callback, call_args, function, call)
+            let returned = sandbox.run_function(&callback, first, arguments)?;
+            this.encode(lua, returned, &function, call)
         })
+    }
+
+    /// The instructions charged to the last run. Lua's own count in whole thousands. Compiling is included
+    /// if the source wasn't cached.
+    pub fn spent(&self) -> u64 {
+        self.meter.spent_with_compiling()
     }
 
     /// Runs a library's source to find the functions that it registers. Setting `killed` aborts it. The error
@@ -195,39 +208,37 @@ impl<H: Host + 'static> Interpreter<H> {
             Limits { instructions: LOAD_INSTRUCTIONS_MAX, killed: Arc::clone(killed), ..Limits::default() };
         self.meter.begin(&limits, 0);
         self.run_state.protocol.set(Protocol::Resp2);
-        let registered = self.limit_memory(limits.memory_bytes).and_then(|()| self.register(text));
-        self.clean_up(matches!(registered, Err(Failure::Stopped(_))));
-        let functions = match registered {
-            Ok((loading, _)) => loading.functions,
-            Err(Failure::Stopped(StopReason::Instructions | StopReason::Killed)) => {
-                return Err("ERR FUNCTION LOAD timeout".into());
+        let registered = self.compile(Kind::Library, text, Sha::of(text)).and_then(|code| {
+            let sandbox = self.begin()?;
+            self.register(
+                &sandbox,
+                &code,
+                Loading::All { functions: Vec::new(), names: BTreeSet::new(), bytes: 0 },
+            )
+        });
+        self.clean_up();
+        match registered {
+            Ok(Loading::All { functions, .. }) if !functions.is_empty() => {
+                Ok(Library { name: header.name, functions })
             }
-            Err(failure) => return Err(failure_message(failure)),
-        };
-        if functions.is_empty() {
-            return Err("ERR No functions registered".into());
+            Ok(_) => Err("ERR No functions registered".into()),
+            Err(Failure::Stopped(StopReason::Instructions | StopReason::Killed)) => {
+                Err("ERR FUNCTION LOAD timeout".into())
+            }
+            Err(failure) => Err(failure_message(failure)),
         }
-        Ok(Library { name: header.name, functions })
     }
 
-    /// Runs a library's source. Returns its registrations and the globals that its functions see.
-    fn register(&mut self, text: &[u8]) -> Result<(Loading, Globals), Failure> {
-        check_length(text)?;
-        let header = Header::of_library(text).map_err(|error| Failure::Rejected(as_error(&error.0)))?;
-        let function = self.compile(Kind::Library, Sha::of(text), &text[header.code_at..])?;
-        let sandbox = self.sandbox()?;
-        let globals = sandbox.globals(&[])?;
-        sandbox.restrict(&globals, true)?;
-        function.set_environment(globals.visible.clone())?;
-        let callbacks = sandbox.lua.create_table()?;
-        *self.run_state.loading.borrow_mut() = Some(Loading { functions: Vec::new(), callbacks, bytes: 0 });
-        let loaded = function.call::<()>(());
+    /// Runs a library's code, and returns `loading` with its registrations.
+    fn register(&self, sandbox: &Sandbox, code: &Function, loading: Loading) -> Result<Loading, Failure> {
+        *self.run_state.loading.borrow_mut() = Some(loading);
+        let loaded = sandbox.run_library(code);
         let loading = self.run_state.loading.borrow_mut().take();
         if let Some(reason) = self.meter.stopped() {
             return Err(Failure::Stopped(reason));
         }
         match (loaded, loading) {
-            (Ok(()), Some(loading)) => Ok((loading, globals)),
+            (Ok(()), Some(loading)) => Ok(loading),
             (Ok(()), None) => Err(Failure::Rejected(as_error("No functions registered"))),
             (Err(error), _) if is_memory(&error) => Err(Failure::Stopped(StopReason::Memory)),
             (Err(error), _) => {
@@ -242,14 +253,17 @@ impl<H: Host + 'static> Interpreter<H> {
     }
 
     /// Builds a Lua array of strings.
-    fn list(&mut self, args: &[Bytes]) -> Result<Table, Failure> {
-        let lua = self.sandbox()?.lua.clone();
-        let table = lua.create_table_with_capacity(args.len(), 0)?;
-        for (at, arg) in (1..).zip(args) {
-            self.meter.charge_growth(arg.len(), arg.len()).map_err(Failure::Stopped)?;
-            table.raw_set(at, lua.create_string(arg)?)?;
-        }
-        Ok(table)
+    fn list(&self, lua: &Lua, args: &[Bytes]) -> mlua::Result<Table> {
+        let bytes: usize = args.iter().map(Bytes::len).sum();
+        self.meter.check_size(bytes).map_err(stop)?;
+        self.meter.charge((args.len() + bytes / BYTES_PER_INSTRUCTION) as u64).map_err(stop)?;
+        self.meter.allocating(lua, args.len() + bytes, || {
+            let table = lua.create_table_with_capacity(args.len(), 0)?;
+            for (at, arg) in (1..).zip(args) {
+                table.raw_seti(at, lua.create_string(arg)?)?;
+            }
+            Ok(table)
+        })
     }
 
     /// Decodes partial results into a Lua array, skipping nils.
@@ -282,7 +296,7 @@ impl<H: Host + 'static> Interpreter<H> {
         }
         self.run_state.protocol.set(Protocol::Resp2);
         *self.run_state.host.borrow_mut() = Some(host);
-        let done = self.limit_memory(call.limits.memory_bytes).and_then(|()| body(self));
+        let done = body(self);
         let outcome = match (self.meter.stopped(), done) {
             (Some(reason), _) | (None, Err(Failure::Stopped(reason))) => Outcome::Stopped(reason),
             (None, Ok(reply)) => Outcome::Replied(reply),
@@ -292,28 +306,26 @@ impl<H: Host + 'static> Interpreter<H> {
                 Outcome::Replied(reply)
             }
         };
-        self.clean_up(matches!(outcome, Outcome::Stopped(_)));
+        self.clean_up();
         let Some(host) = self.run_state.host.borrow_mut().take() else {
             unreachable!("the host was installed above, and only this function removes it");
         };
         (outcome, host)
     }
 
-    /// Calls a compiled script or a registered function, and encodes its result.
-    fn invoke(
-        &mut self,
-        function: &Function,
-        (keys, arguments): (Value, Value),
-        name: &str,
+    /// Encodes the result of the script or function `name`, or the error that ended it.
+    fn encode(
+        &self,
+        lua: &Lua,
+        (ok, value): (bool, Value),
+        name: &dyn Display,
         call: &Call,
     ) -> Result<Vec<u8>, Failure> {
-        let run_state = Rc::clone(&self.run_state);
-        let sandbox = self.sandbox()?;
-        let handler = sandbox
-            .lua
-            .create_function(move |lua, raised: Value| error_with_location(lua, &run_state, raised))?;
-        let call_args = (function, handler, keys, arguments);
-        let (ok, value) = sandbox.invoke.call::<(bool, Value)>(call_args)?;
+        if let Some(reason) = self.meter.stopped() {
+            return Err(Failure::Stopped(reason));
+        }
+        // No more Lua code runs, and tables are read faster without a limit.
+        lua.set_memory_limit(0)?;
         let (mut reply, protocol) = (Vec::new(), call.protocol);
         if ok && call.mode == CallMode::Partial {
             reply.push(PARTIAL_TAG);
@@ -331,12 +343,22 @@ impl<H: Host + 'static> Interpreter<H> {
         Ok(reply)
     }
 
-    fn compile(&mut self, kind: Kind, sha: Sha, code: &[u8]) -> Result<Function, Failure> {
+    /// The compiled code of a source, from the cache if possible.
+    fn compile(&mut self, kind: Kind, text: &[u8], sha: Sha) -> Result<Function, Failure> {
+        check_length(text)?;
+        self.meter.check_source(text.len()).map_err(Failure::Stopped)?;
         if let Some(function) = self.compiled.functions.get(&(kind, sha)) {
             return Ok(function.clone());
         }
-        let lua = self.sandbox()?.lua.clone();
-        let chunk = lua.load(code).set_name(kind.source()).set_mode(ChunkMode::Text);
+        self.meter.note_compiling(text.len());
+        let sandbox = self.sandbox()?;
+        let (header, globals) = match kind {
+            Kind::Script => (Header::of_script(text), sandbox.script_globals()),
+            Kind::Library => (Header::of_library(text), sandbox.function_globals()),
+        };
+        let code = &text[header.map_err(|error| Failure::Rejected(as_error(&error.0)))?.code_at..];
+        self.meter.limit_heap(&sandbox.lua)?;
+        let chunk = sandbox.lua.load(code).set_name(kind.source()).set_mode(ChunkMode::Text);
         let function = chunk.into_function().map_err(|error| match &error {
             error if is_memory(error) => Failure::Stopped(StopReason::Memory),
             Error::SyntaxError { message, .. } => Failure::Rejected(match kind {
@@ -345,6 +367,7 @@ impl<H: Host + 'static> Interpreter<H> {
             }),
             _ => Failure::from(error),
         })?;
+        function.set_environment(globals.clone())?;
         if self.compiled.order.len() >= COMPILED_MAX
             && let Some(oldest) = self.compiled.order.pop_front()
         {
@@ -356,38 +379,26 @@ impl<H: Host + 'static> Interpreter<H> {
     }
 
     /// The Lua state, created on demand.
-    fn sandbox(&mut self) -> Result<&Sandbox, Failure> {
-        if self.sandbox.is_none() {
-            let sandbox = Sandbox::new(&self.meter, &self.run_state)?;
-            let meter = Rc::clone(&self.meter);
-            let triggers = HookTriggers::new().every_nth_instruction(HOOK_INTERVAL);
-            sandbox.lua.set_global_hook(triggers, move |_, _| {
-                meter.charge(u64::from(HOOK_INTERVAL)).map(|()| VmState::Continue).map_err(stop)
-            })?;
-            self.sandbox = Some(sandbox);
+    fn sandbox(&mut self) -> Result<Rc<Sandbox>, Failure> {
+        if let Some(sandbox) = &self.sandbox {
+            return Ok(Rc::clone(sandbox));
         }
-        match &self.sandbox {
-            Some(sandbox) => Ok(sandbox),
-            None => unreachable!("it was built above"),
-        }
+        let sandbox = Rc::new(Sandbox::new(&self.meter, &self.run_state)?);
+        Ok(Rc::clone(self.sandbox.insert(sandbox)))
     }
 
-    /// Lets a run allocate `bytes` on top of the state's current usage.
-    fn limit_memory(&mut self, bytes: usize) -> Result<(), Failure> {
-        let lua = &self.sandbox()?.lua;
-        lua.set_memory_limit(lua.used_memory() + bytes)?;
-        Ok(())
+    /// The Lua state, with the limits of a new run in force.
+    fn begin(&mut self) -> Result<Rc<Sandbox>, Failure> {
+        let sandbox = self.sandbox()?;
+        sandbox.begin(&self.meter)?;
+        Ok(sandbox)
     }
 
-    /// Resets the per-run state. Discards the Lua state if the run was stopped or modified it, or if it holds
-    /// too much memory, garbage included.
-    fn clean_up(&mut self, was_stopped: bool) {
+    /// Resets the per-run state. Discards the Lua state if the run modified it, or if it holds too much memory.
+    fn clean_up(&mut self) {
         *self.run_state.loading.borrow_mut() = None;
         *self.run_state.stashed_error.borrow_mut() = None;
-        let Some(sandbox) = &self.sandbox else { return };
-        let _ = sandbox.lua.set_memory_limit(0);
-        let too_large = sandbox.lua.used_memory() > RETAINED_BYTES_MAX;
-        if was_stopped || too_large || self.meter.stopped().is_some() || !sandbox.is_intact() {
+        if self.sandbox.as_ref().is_some_and(|sandbox| !matches!(sandbox.reset(&self.meter), Ok(true))) {
             self.compiled = CompileCache::default();
             self.sandbox = None;
         }
@@ -438,77 +449,4 @@ fn first_line(error: &Error) -> String {
         Error::RuntimeError(text) => text.lines().next().unwrap_or_default().into(),
         error => error.to_string(),
     }
-}
-
-/// The error handler of a run. As in Redis, it turns the error into a table with the message and its
-/// location.
-fn error_with_location<H>(lua: &Lua, run_state: &RunState<H>, raised: Value) -> mlua::Result<Value> {
-    let Ok(visible) = to_script_value(lua, &mut run_state.stashed_error.borrow_mut(), raised.clone()) else {
-        return Ok(raised);
-    };
-    let table = match visible? {
-        Value::Table(table) => table,
-        value => {
-            let table = lua.create_table()?;
-            let message = match &value {
-                Value::String(text) => text.as_bytes().to_vec(),
-                Value::Integer(number) => number.to_string().into_bytes(),
-                Value::Number(number) => crate::numbers::format_general(*number, 14).into_bytes(),
-                Value::Nil => b"nil".to_vec(),
-                Value::Boolean(boolean) => boolean.to_string().into_bytes(),
-                other => crate::arguments::type_name(other).as_bytes().to_vec(),
-            };
-            table.raw_set("err", lua.create_string([b"ERR ", &message[..]].concat())?)?;
-            table
-        }
-    };
-    // Report the innermost frame that is the user's Lua code.
-    for level in 1..GLUE_FRAMES_MAX {
-        let found = lua.inspect_stack(level, |debug| {
-            let source = debug.source();
-            let name = source.source.map(|name| name.into_owned()).unwrap_or_default();
-            let is_users = source.what != "C" && name != PRELUDE;
-            (is_users, name, debug.current_line())
-        });
-        let Some((is_users, name, line)) = found else { break };
-        if is_users {
-            if let Some(line) = line {
-                table.raw_set("source", name)?;
-                table.raw_set("line", line)?;
-            }
-            break;
-        }
-    }
-    Ok(Value::Table(table))
-}
-
-/// The most C and prelude frames that may lie between an error and the user's code.
-const GLUE_FRAMES_MAX: usize = 8;
-
-/// Formats a run's error for the client.
-fn error_of(value: &Value, name: &str) -> mlua::Result<Vec<u8>> {
-    let Value::Table(table) = value else {
-        let message = match value {
-            Value::String(text) => text.as_bytes().iter().take(100).copied().collect(),
-            _ => b"execution failure".to_vec(),
-        };
-        return Ok([format!("ERR Error running script {name}, ").as_bytes(), &message].concat());
-    };
-    let text = |field: &str| -> mlua::Result<Option<Vec<u8>>> {
-        Ok(match table.raw_get(field)? {
-            Value::String(text) => Some(text.as_bytes().to_vec()),
-            Value::Integer(number) => Some(number.to_string().into_bytes()),
-            Value::Number(number) => Some(crate::numbers::format_general(number, 14).into_bytes()),
-            _ => None,
-        })
-    };
-    let mut message = text("err")?.unwrap_or_else(|| b"ERR unknown error".to_vec());
-    if let (Some(line), Some(source)) = (text("line")?, text("source")?) {
-        message.extend_from_slice(format!(" script: {name}, on ").as_bytes());
-        message.extend_from_slice(&source);
-        message.push(b':');
-        message.extend_from_slice(&line);
-        message.push(b'.');
-    }
-    Ok(message)
 }

@@ -3,8 +3,8 @@
 //! - [`header`] parses the shebang line.
 //! - An [`Interpreter`] compiles the source and runs it with its keys and arguments, with its own globals
 //!   (`sandbox`) and the libraries that Redis provides (`stdlib`).
-//! - `redis.call` goes to the [`Host`]. `convert` turns replies into Lua values, and the script's result into
-//!   a reply.
+//! - `redis.call` goes to the [`Host`]. `replies` turns its replies into Lua values, and `convert` the
+//!   script's result into a reply.
 //! - [`library`] describes the functions that a library registers, which are found by running it once.
 //!
 //! A run is a deterministic function of the source, its keys and arguments, the time, the seed and the host's
@@ -18,10 +18,12 @@
 
 /// Argument checking for library functions, as Lua does it.
 mod arguments;
-/// Conversion between RESP replies and Lua values.
+/// Conversion of a script's result to a reply.
 mod convert;
 /// Error propagation between Rust and Lua.
 mod error;
+/// The report of an error that ends a run.
+mod handler;
 /// The shebang line: engine, name and flags.
 pub mod header;
 /// The `Host` trait, a script's only access to the outside.
@@ -36,10 +38,14 @@ pub mod limits;
 mod numbers;
 /// The `redis` table.
 mod redis;
+/// Conversion of a command's reply to a Lua value.
+mod replies;
 /// A script's read-only globals.
 mod sandbox;
 /// SHA-1 digests, which identify scripts.
 pub mod sha;
+/// The text of a script or library, with its SHA-1.
+mod source;
 /// `cjson`, `cmsgpack`, `struct`, `bit`, string patterns, and metered wrappers of Lua's C functions.
 mod stdlib;
 
@@ -49,6 +55,7 @@ pub use interpreter::{Call, CallMode, Interpreter, Outcome};
 pub use library::{Function, Library};
 pub use limits::{Limits, StopReason};
 pub use sha::Sha;
+pub use source::Source;
 
 #[cfg(test)]
 mod tests;

@@ -1,9 +1,12 @@
 //! Resource limits (`Limits`) and their accounting (`Meter`).
 //!
-//! Every limit counts something deterministic, so a script that exceeds one will exceed it again on a rerun.
-//! Only [`Limits::killed`] comes from outside.
+//! The instructions charged to a run depend only on its call and the host's replies, so a script that exceeds
+//! its budget stops at the same point on a rerun. The size of Lua's heap also depends a little on earlier
+//! runs, and [`Limits::killed`] comes from outside.
 
+use crate::error::stop;
 use crate::stdlib::json::Settings;
+use mlua::Lua;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +17,8 @@ pub const INSTRUCTIONS_MAX: u64 = 500_000_000;
 /// The instruction budget for loading a library.
 pub const LOAD_INSTRUCTIONS_MAX: u64 = 50_000_000;
 
-/// The remaining budget after a speculative reply. The run then only serves to reveal which data it needs.
+/// The budget between two commands, once a reply was speculative. The run then only serves to reveal which
+/// data it needs. The host bounds the number of commands.
 pub const SPECULATIVE_INSTRUCTIONS_MAX: u64 = 2_000_000;
 
 /// The memory limit of a run.
@@ -27,7 +31,7 @@ pub const SOURCE_BYTES_MAX: usize = 512 << 20;
 /// The number of compiled scripts and libraries that an interpreter caches.
 pub const COMPILED_MAX: usize = 512;
 
-/// A Lua state that holds more memory than this after a run is discarded.
+/// The most memory that a Lua state holds between runs, garbage included.
 pub const RETAINED_BYTES_MAX: usize = 8 << 20;
 
 /// The number of instructions between two budget checks by the hook.
@@ -47,6 +51,12 @@ pub(crate) const BYTES_PER_INSTRUCTION: usize = 16;
 
 /// Bytes copied or compared as a block per charged instruction.
 pub(crate) const COPIED_BYTES_PER_INSTRUCTION: usize = 64;
+
+/// The deepest value that a short run converts. The conversions recurse on the native stack.
+const SHORT_RUN_DEPTH_MAX: usize = 32;
+
+/// The longest input that [`Meter::allocating`] converts before it checks the memory limit.
+const UNCHECKED_INPUT_BYTES_MAX: usize = 16 << 10;
 
 /// The resource limits of a run.
 #[derive(Clone, Debug)]
@@ -83,10 +93,20 @@ pub enum StopReason {
 pub(crate) struct Meter {
     spent: Cell<u64>,
     instructions: Cell<u64>,
+    /// The value of `spent` above which the run stops: `instructions`, or less while it speculates.
+    spent_max: Cell<u64>,
+    /// The cost of compiling the source, if it wasn't cached. Not part of `spent`.
+    compiling: Cell<u64>,
+    /// The estimated cost of operators on long strings. Not part of `spent`.
+    operators: Cell<u64>,
     memory_bytes: Cell<usize>,
+    /// The size of Lua's heap when the run began.
+    heap_base_bytes: Cell<usize>,
     killed: RefCell<Arc<AtomicBool>>,
     stopped: Cell<Option<StopReason>>,
     speculating: Cell<bool>,
+    /// True in an interpreter for short runs.
+    pub short_runs: bool,
     /// The state of `math.random`.
     pub random: Cell<u64>,
     /// The `cjson` settings of this run.
@@ -94,10 +114,18 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
+    /// A meter for the runs of one interpreter.
+    pub fn new(short_runs: bool) -> Self {
+        Self { short_runs, ..Self::default() }
+    }
+
     /// Resets the meter for a new run.
     pub fn begin(&self, limits: &Limits, seed: u64) {
         self.spent.set(0);
         self.instructions.set(limits.instructions);
+        self.spent_max.set(limits.instructions);
+        self.compiling.set(0);
+        self.operators.set(0);
         self.memory_bytes.set(limits.memory_bytes);
         *self.killed.borrow_mut() = Arc::clone(&limits.killed);
         self.stopped.set(None);
@@ -128,18 +156,81 @@ impl Meter {
         }
         let spent = self.spent.get().saturating_add(instructions);
         self.spent.set(spent);
-        if spent > self.instructions.get() {
+        if spent > self.spent_max.get() {
             return Err(self.stop(StopReason::Instructions));
         }
         Ok(())
     }
 
-    /// Caps the remaining budget, because the run now depends on a speculative reply.
-    pub fn begin_speculation(&self) {
-        if !self.speculating.replace(true) {
+    /// Renews the budget of a speculative run after a command. The first speculative reply makes it one.
+    pub fn after_command(&self, is_speculative: bool) {
+        if is_speculative || self.speculating.get() {
+            self.speculating.set(true);
             let limit = self.spent.get().saturating_add(SPECULATIVE_INSTRUCTIONS_MAX);
-            self.instructions.set(self.instructions.get().min(limit));
+            self.spent_max.set(self.instructions.get().min(limit));
         }
+    }
+
+    /// Checks that the budget covers compiling a source, at an instruction a byte. It is checked for cached
+    /// code too, and leaves the budget whole, so that the cache never decides where a run stops.
+    pub fn check_source(&self, bytes: usize) -> Result<(), StopReason> {
+        if bytes as u64 > self.instructions.get() { Err(self.stop(StopReason::Instructions)) } else { Ok(()) }
+    }
+
+    /// Records that the source is being compiled.
+    pub fn note_compiling(&self, bytes: usize) {
+        self.compiling.set(bytes as u64);
+    }
+
+    /// Charges for one interval of the instruction hook.
+    pub fn charge_interval(&self, lua: &Lua) -> Result<(), StopReason> {
+        if self.short_runs {
+            // An operator counts as one instruction, however long its strings are. None that the run made is
+            // longer than the heap's growth, so that serves as an estimate, with a budget of its own.
+            let grown = lua.used_memory().saturating_sub(self.heap_base_bytes.get());
+            self.operators.set(self.operators.get() + (grown / BYTES_PER_INSTRUCTION) as u64);
+            if self.operators.get() > self.instructions.get() {
+                return Err(self.stop(StopReason::Instructions));
+            }
+        }
+        self.charge(u64::from(HOOK_INTERVAL))
+    }
+
+    /// Stops a short run that converts a value nested `depth` deep, if that needs too much native stack.
+    pub fn check_depth(&self, depth: usize) -> Result<(), StopReason> {
+        if self.short_runs && depth > SHORT_RUN_DEPTH_MAX {
+            Err(self.stop(StopReason::Memory))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Lets the run allocate its memory limit on top of the heap's current size.
+    pub fn limit_heap(&self, lua: &Lua) -> mlua::Result<()> {
+        let used = lua.used_memory();
+        self.heap_base_bytes.set(used);
+        lua.set_memory_limit(used.saturating_add(self.memory_bytes.get()).min(isize::MAX as usize)).map(drop)
+    }
+
+    /// Runs `convert`, which builds Lua values in proportion to `input_bytes` and runs no Lua code. Under a
+    /// memory limit, `mlua` makes a protected call for every allocation, which costs more than the allocation.
+    /// So for a short input the limit is lifted, and checked afterwards.
+    pub fn allocating<T>(
+        &self,
+        lua: &Lua,
+        input_bytes: usize,
+        convert: impl FnOnce() -> mlua::Result<T>,
+    ) -> mlua::Result<T> {
+        if input_bytes > UNCHECKED_INPUT_BYTES_MAX {
+            return convert();
+        }
+        let limit = lua.set_memory_limit(0)?;
+        let converted = convert();
+        lua.set_memory_limit(limit)?;
+        if limit != 0 && lua.used_memory() > limit {
+            return Err(stop(self.stop(StopReason::Memory)));
+        }
+        converted
     }
 
     /// Charges for reading or writing one value.
@@ -161,5 +252,10 @@ impl Meter {
     /// The number of instructions charged so far.
     pub fn spent(&self) -> u64 {
         self.spent.get()
+    }
+
+    /// The same, with the cost of compiling if the source wasn't cached.
+    pub fn spent_with_compiling(&self) -> u64 {
+        self.spent.get().saturating_add(self.compiling.get())
     }
 }

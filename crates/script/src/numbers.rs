@@ -8,10 +8,9 @@ pub(crate) fn format_general(value: f64, digits: usize) -> String {
     if value.is_infinite() {
         return if value < 0.0 { "-inf" } else { "inf" }.to_string();
     }
-    // Fast path for small integers, which look the same at any precision from 10 up.
+    // Fast path for integers that the precision shows in full, such as times in milliseconds.
     if value.fract() == 0.0
-        && value.abs() < 1e9
-        && digits >= 10
+        && value.abs() < 10f64.powi(digits.min(15) as i32)
         && !(value == 0.0 && value.is_sign_negative())
     {
         return (value as i64).to_string();

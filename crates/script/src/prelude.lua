@@ -135,7 +135,7 @@ function safe.iterator(step, text, pattern)
   end
 end
 
--- Runs a script or function, and returns its result, or the result of `handler` for its error.
+-- Runs a function, and returns its result, or the result of `handler` for its error.
 local function invoke(run, handler, keys, arguments)
   return xpcall(function()
     return run(keys, arguments)

@@ -1,19 +1,24 @@
 //! The `redis` table (commands, reply helpers, logging and legacy no-ops), and Redis's `math.random`.
 
 use crate::arguments::{Arguments, add, metered};
-use crate::convert::frame_to_lua;
 use crate::error::{ScriptError, error_reply, error_table, raise, stop};
 use crate::host::{DataUnavailable, Host, LogLevel, ReplyKind};
 use crate::library::{Function, read_registration};
 use crate::limits::{COMMAND_COST, Meter, StopReason, VALUE_COST};
+use crate::replies;
 use crate::sha::Sha;
-use mlua::{Error, Lua, Table, Value};
-use resp::{Frame, Protocol};
+use mlua::{BorrowedBytes, Error, Lua, Table, Value};
+use resp::Protocol;
+use resp::number::IntegerText;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// The Redis version reported to scripts.
 pub(crate) const VERSION: (&str, u32) = ("7.2.0", 0x0007_0200);
+
+/// A reply buffer with more capacity than this is freed after its command.
+const REPLY_BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// The state of the current run, shared with the functions that Lua calls.
 #[derive(Debug)]
@@ -26,6 +31,8 @@ pub(crate) struct RunState<H> {
     pub loading: RefCell<Option<Loading>>,
     /// A Lua error value that is propagating through Rust as `ScriptError::Stashed`.
     pub stashed_error: RefCell<Option<Value>>,
+    /// The buffer for a command's reply, reused by the next command.
+    reply: RefCell<Vec<u8>>,
 }
 
 impl<H> Default for RunState<H> {
@@ -35,19 +42,30 @@ impl<H> Default for RunState<H> {
             protocol: Cell::new(Protocol::Resp2),
             loading: RefCell::new(None),
             stashed_error: RefCell::new(None),
+            reply: RefCell::default(),
         }
     }
 }
 
 /// A library that is being loaded.
 #[derive(Debug)]
-pub(crate) struct Loading {
-    /// Its functions, in registration order.
-    pub functions: Vec<Function>,
-    /// Their callbacks, by name.
-    pub callbacks: Table,
-    /// The total length of their names and descriptions, which lie outside Lua's heap.
-    pub bytes: usize,
+pub(crate) enum Loading {
+    /// For `FUNCTION LOAD`, which validates and lists all its functions.
+    All {
+        /// Its functions, in registration order.
+        functions: Vec<Function>,
+        /// Their names.
+        names: BTreeSet<String>,
+        /// The total length of their names and descriptions, which lie outside Lua's heap.
+        bytes: usize,
+    },
+    /// For a call, which needs only one callback of a library that is known to be valid.
+    One {
+        /// The function's name.
+        name: mlua::LuaString,
+        /// Its callback, once it is registered.
+        callback: Option<mlua::Function>,
+    },
 }
 
 /// The `redis` table of scripts and functions.
@@ -96,28 +114,51 @@ pub(crate) fn table_for_loading<H: Host + 'static>(
     let redis = lua.create_table()?;
     add_version_and_log(lua, &redis, meter, run_state)?;
     let shared = Rc::clone(run_state);
-    add(lua, &redis, meter, "register_function", move |args| {
-        let mut loading = shared.loading.borrow_mut();
-        let Some(loading) = &mut *loading else {
-            return Err(reply_error("redis.register_function can only be called on FUNCTION LOAD command"));
-        };
-        if let Value::Table(named) = args.value(1) {
-            named.for_each(|_: Value, value: Value| {
-                args.charge_bytes(value.as_string().map_or(0, |text| text.as_bytes().len()))?;
-                args.charge(VALUE_COST + value.as_table().map_or(0, |flags| flags.raw_len() as u64))
-            })?;
+    add(lua, &redis, meter, "register_function", move |args| match &mut *shared.loading.borrow_mut() {
+        None => Err(reply_error("redis.register_function can only be called on FUNCTION LOAD command")),
+        Some(Loading::One { callback: Some(_), .. }) => Ok(()),
+        Some(Loading::One { name, callback }) => {
+            *callback = callback_named(args, name)?;
+            Ok(())
         }
-        let (function, callback) = read_registration(args.all()).map_err(|reason| reply_error(&reason))?;
-        loading.bytes += function.name.len() + function.description.as_ref().map_or(0, Vec::len);
-        args.meter.charge_growth(loading.bytes, function.name.len()).map_err(stop)?;
-        if !loading.callbacks.raw_get::<Value>(function.name.as_str())?.is_nil() {
-            return Err(reply_error("Function already exists in the library"));
+        Some(Loading::All { functions, names, bytes }) => {
+            let (function, _) = registration(args)?;
+            *bytes += function.name.len() + function.description.as_ref().map_or(0, Vec::len);
+            args.meter.charge_growth(*bytes, function.name.len()).map_err(stop)?;
+            if !names.insert(function.name.clone()) {
+                return Err(reply_error("Function already exists in the library"));
+            }
+            functions.push(function);
+            Ok(())
         }
-        loading.callbacks.raw_set(function.name.as_str(), callback)?;
-        loading.functions.push(function);
-        Ok(())
     })?;
     Ok(redis)
+}
+
+/// Parses and validates the arguments of `redis.register_function`.
+fn registration(args: &Arguments<'_>) -> mlua::Result<(Function, mlua::Function)> {
+    if let Value::Table(named) = args.value(1) {
+        named.for_each(|_: Value, value: Value| {
+            args.charge_bytes(value.as_string().map_or(0, |text| text.as_bytes().len()))?;
+            args.charge(VALUE_COST + value.as_table().map_or(0, |flags| flags.raw_len() as u64))
+        })?;
+    }
+    read_registration(args.all()).map_err(|reason| reply_error(&reason))
+}
+
+/// The callback in the arguments of `redis.register_function`, if they register the function `wanted`.
+fn callback_named(args: &Arguments<'_>, wanted: &mlua::LuaString) -> mlua::Result<Option<mlua::Function>> {
+    // Lua interns strings, so equal ones have the same address.
+    let is_other = |name: &Value| name.is_string() && name.to_pointer() != wanted.to_pointer();
+    let skips = match args.value(1) {
+        Value::Table(named) => is_other(&named.raw_get("function_name")?),
+        name => is_other(name),
+    };
+    if skips {
+        return Ok(None);
+    }
+    let (function, callback) = registration(args)?;
+    Ok((*wanted == function.name).then_some(callback))
 }
 
 fn add_version_and_log<H: Host + 'static>(
@@ -139,61 +180,78 @@ fn add_version_and_log<H: Host + 'static>(
 fn call<H: Host>(args: &Arguments<'_>, run_state: &RunState<H>, raises: bool) -> mlua::Result<Value> {
     let meter = args.meter;
     args.charge(COMMAND_COST)?;
-    let argv = command_args(args)?;
-    let argv: Vec<&[u8]> = argv.iter().map(|arg| &arg[..]).collect();
     let protocol = run_state.protocol.get();
-    let mut reply = Vec::new();
-    {
-        let mut host = run_state.host.borrow_mut();
-        let Some(host) = &mut *host else {
-            return Err(reply_error("redis.call/pcall can only be called inside a script invocation"));
-        };
-        match host.call(&argv, protocol, &mut reply) {
-            Ok(ReplyKind::Actual) => {}
-            Ok(ReplyKind::Speculative) => meter.begin_speculation(),
-            Err(DataUnavailable) => return Err(stop(meter.stop(StopReason::DataUnavailable))),
-        }
+    let mut reply = run_state.reply.take();
+    reply.clear();
+    let called = with_command(args, |command| {
+        run_state.host.borrow_mut().as_mut().map(|host| host.call(command, protocol, &mut reply))
+    })?;
+    match called {
+        None => return Err(reply_error("redis.call/pcall can only be called inside a script invocation")),
+        Some(Ok(kind)) => meter.after_command(kind == ReplyKind::Speculative),
+        Some(Err(DataUnavailable)) => return Err(stop(meter.stop(StopReason::DataUnavailable))),
     }
-    meter.charge_growth(reply.len(), reply.len()).map_err(stop)?;
-    let Ok(Some((frame, _))) = Frame::parse(&reply) else {
-        return Err(reply_error("the command's reply can't be shown to a script"));
-    };
-    match frame {
-        Frame::Error(message) if raises => {
-            Err(ScriptError::Reply(error_reply(&[b"-", &message[..]].concat())).into())
-        }
-        frame => frame_to_lua(args.lua, meter, frame, protocol),
+    let value = replies::to_lua(args.lua, meter, &reply, protocol, raises);
+    if reply.capacity() <= REPLY_BUFFER_BYTES_MAX {
+        run_state.reply.replace(reply);
     }
+    value
 }
 
 fn reply_error(reason: &str) -> Error {
     ScriptError::Reply(error_reply(reason.as_bytes())).into()
 }
 
-/// Formats a number as a command argument, as Redis 7.2 does: integers without a fraction, and zero without a
-/// sign.
-fn number_to_arg(number: f64) -> Vec<u8> {
-    let mut text = Vec::new();
-    resp::number::push_double(&mut text, if number == 0.0 { 0.0 } else { number });
-    text
+/// An argument of a command. A string stays in Lua's heap.
+enum CommandArg {
+    Text(BorrowedBytes),
+    Integer(IntegerText),
+    Fraction(Vec<u8>),
 }
 
-/// Converts a script's values to command arguments, as Redis does.
-fn command_args(args: &Arguments<'_>) -> mlua::Result<Vec<Vec<u8>>> {
+impl CommandArg {
+    /// Formats numbers as Redis 7.2 does: integers without a fraction, and zero without a sign.
+    fn of(value: &Value) -> Option<Self> {
+        let number = match value {
+            Value::String(text) => return Some(Self::Text(text.as_bytes())),
+            Value::Integer(number) if number.unsigned_abs() <= 1 << 53 => {
+                return Some(Self::Integer(IntegerText::new(*number)));
+            }
+            Value::Integer(number) => *number as f64,
+            Value::Number(number) => *number,
+            _ => return None,
+        };
+        let mut text = Vec::new();
+        resp::number::push_double(&mut text, if number == 0.0 { 0.0 } else { number });
+        Some(Self::Fraction(text))
+    }
+
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Text(text) => text,
+            Self::Integer(digits) => digits.as_bytes(),
+            Self::Fraction(text) => text,
+        }
+    }
+}
+
+/// Converts a script's values to a command, as Redis does, and passes it to `use_command`.
+fn with_command<T>(args: &Arguments<'_>, use_command: impl FnOnce(&[&[u8]]) -> T) -> mlua::Result<T> {
     if args.len() == 0 {
         return Err(reply_error("Please specify at least one argument for this redis lib call"));
     }
-    charge_for_copying(args)?;
-    let mut argv = Vec::with_capacity(args.len());
+    let mut converted = Vec::with_capacity(args.len());
     for value in args.all() {
-        argv.push(match value {
-            Value::String(text) => text.as_bytes().to_vec(),
-            Value::Integer(number) => number_to_arg(*number as f64),
-            Value::Number(number) => number_to_arg(*number),
-            _ => return Err(reply_error("Lua redis lib command arguments must be strings or integers")),
-        });
+        let Some(arg) = CommandArg::of(value) else {
+            return Err(reply_error("Lua redis lib command arguments must be strings or integers"));
+        };
+        converted.push(arg);
     }
-    Ok(argv)
+    let command: Vec<&[u8]> = converted.iter().map(CommandArg::bytes).collect();
+    // The host may copy them.
+    let bytes = command.iter().map(|arg| arg.len()).sum();
+    args.meter.charge_growth(bytes, bytes).map_err(stop)?;
+    Ok(use_command(&command))
 }
 
 /// Charges for copying the string arguments out of Lua's heap. One string may be passed thousands of times,
@@ -204,13 +262,13 @@ fn charge_for_copying(args: &Arguments<'_>) -> mlua::Result<()> {
 }
 
 fn may_call<H: Host>(args: &Arguments<'_>, run_state: &RunState<H>) -> mlua::Result<bool> {
-    let argv = command_args(args)?;
-    let argv: Vec<&[u8]> = argv.iter().map(|arg| &arg[..]).collect();
-    let mut host = run_state.host.borrow_mut();
-    let Some(host) = &mut *host else {
+    let asked = with_command(args, |command| {
+        run_state.host.borrow_mut().as_mut().map(|host| host.may_call(command))
+    })?;
+    let Some(allowed) = asked else {
         return Err(reply_error("redis.acl_check_cmd can only be called inside a script invocation"));
     };
-    host.may_call(&argv).ok_or_else(|| reply_error("Invalid command passed to redis.acl_check_cmd()"))
+    allowed.ok_or_else(|| reply_error("Invalid command passed to redis.acl_check_cmd()"))
 }
 
 fn set_protocol<H>(args: &Arguments<'_>, run_state: &RunState<H>) -> mlua::Result<()> {

@@ -1,23 +1,29 @@
 //! A script's read-only globals.
 //!
-//! Lua 5.1 has no read-only tables, so scripts see each library through an empty proxy table. A run's globals
-//! are a proxy too, backed by its `KEYS` and `ARGV` and then by the libraries. After each run,
-//! [`Sandbox::is_intact`] checks that the library proxies are still empty. If they aren't, the state is
-//! discarded.
+//! Lua 5.1 has no read-only tables, so scripts see each library through an empty proxy table. The globals
+//! are a proxy too: one for all scripts, whose backing table has the current `KEYS` and `ARGV`, and one for all
+//! functions. After each run, [`Sandbox::reset`] checks that the proxies are still empty. If they aren't, the
+//! state is discarded.
 //!
 //! A script must never get a reference to a shared backing table: all runs on a state share them, whoever
 //! their users are.
 
 use crate::arguments::{Arguments, add, metered, type_name};
 use crate::error::{OUT_OF_MEMORY, PRELUDE, ScriptError, raise, stop, to_script_value};
+use crate::handler::error_with_location;
 use crate::host::Host;
-use crate::limits::{BYTES_PER_INSTRUCTION, ERROR_COST, HOOK_INTERVAL, Meter, VALUE_COST};
+use crate::limits::{
+    BYTES_PER_INSTRUCTION, ERROR_COST, HOOK_INTERVAL, Meter, RETAINED_BYTES_MAX, VALUE_COST,
+};
 use crate::numbers;
 use crate::redis::{self, RunState};
 use crate::stdlib::{self, natives};
 use mlua::state::{GcIncParams, GcMode};
-use mlua::{Error, Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value};
+use mlua::{
+    Error, Function, HookTriggers, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value, VmState,
+};
 use std::cell::{Cell, RefCell};
+use std::ffi::c_void;
 use std::rc::Rc;
 
 /// The instruction rate that `os.clock` assumes, which makes it deterministic.
@@ -25,6 +31,9 @@ const CLOCK_INSTRUCTIONS_PER_SECOND: f64 = 1e8;
 
 /// The collector's pause: a cycle starts when memory reaches this percentage of what survived the last one.
 const COLLECT_AT_PERCENT: i32 = 150;
+
+/// The least garbage for which an interpreter for short runs starts a collection.
+const GARBAGE_BYTES_MIN: usize = 256 << 10;
 
 /// Lua functions that scripts get unchanged. `getfenv` and `setfenv` are excluded, because they would let a
 /// function keep state across runs. So is `newproxy`, whose finalizers run during collection, where no limit
@@ -37,12 +46,20 @@ const PASSTHROUGH: &[&str] =
 pub(crate) struct Sandbox {
     /// The state.
     pub lua: Lua,
-    /// Calls a function and catches its errors.
-    pub invoke: Function,
-    /// The metatable that links a run's own globals to the shared API table.
-    api_metatable: Table,
+    /// Lua's own `xpcall`.
+    xpcall: Function,
+    /// The prelude's `xpcall` for a function with two arguments.
+    invoke: Function,
+    /// The error handler of every run.
+    handler: Function,
+    scripts: Globals,
+    functions: Globals,
+    /// The names `KEYS`, `ARGV` and `__index`.
+    names: [LuaString; 3],
     /// The globals' backing table while a library loads.
     loading: Table,
+    /// The size of the heap after the last collection between runs.
+    live_bytes: Cell<usize>,
     proxies: Rc<Proxies>,
     read_only: Function,
     /// The result of `getmetatable` for a proxy: an empty proxy, for which `getmetatable` in turn returns
@@ -58,36 +75,38 @@ pub(crate) struct Sandbox {
 /// The read-only proxy tables.
 #[derive(Debug, Default)]
 struct Proxies {
-    /// Each shared proxy with its backing table.
-    tables: RefCell<Vec<(Table, Table)>>,
-    /// The current run's globals proxy, with the table of its own variables.
-    globals: RefCell<Option<(Table, Table)>>,
+    /// Each proxy's address, the proxy and its backing table.
+    tables: RefCell<Vec<(*const c_void, Table, Table)>>,
     /// The last id that `fake_address` assigned in this run.
     last_object_id: Cell<u32>,
 }
 
 impl Proxies {
     fn backing_of(&self, proxy: &Table) -> Option<Table> {
-        let tables = self.tables.borrow();
-        tables.iter().find(|(candidate, _)| candidate == proxy).map(|(_, backing)| backing.clone())
-    }
-
-    fn is_globals(&self, table: &Table) -> bool {
-        self.globals.borrow().as_ref().is_some_and(|(globals, _)| globals == table)
+        let (tables, address) = (self.tables.borrow(), proxy.to_pointer());
+        tables.iter().find(|(candidate, ..)| *candidate == address).map(|(.., backing)| backing.clone())
     }
 
     fn is_proxy(&self, table: &Table) -> bool {
-        self.is_globals(table) || self.backing_of(table).is_some()
+        self.backing_of(table).is_some()
     }
 }
 
-/// The globals of one run.
+/// The globals of all scripts, or of all functions.
 #[derive(Debug)]
-pub(crate) struct Globals {
-    /// The proxy that the run sees as `_G`.
-    pub visible: Table,
-    own: Table,
+struct Globals {
+    /// The proxy that a run sees as `_G`.
+    visible: Table,
+    /// Its backing table. No entry is ever removed, so the order of `pairs(_G)` doesn't change.
+    backing: Table,
+    /// The proxy's metatable.
     meta: Table,
+}
+
+impl Globals {
+    fn new(lua: &Lua) -> mlua::Result<Self> {
+        Ok(Self { visible: lua.create_table()?, backing: lua.create_table()?, meta: lua.create_table()? })
+    }
 }
 
 impl Sandbox {
@@ -107,9 +126,15 @@ impl Sandbox {
         let weak = lua.create_table()?;
         weak.raw_set("__mode", "k")?;
         ids.set_metatable(Some(weak))?;
+        let shared = Rc::clone(run_state);
         let mut sandbox = Self {
+            xpcall: lua.globals().raw_get("xpcall")?,
             invoke: absent.clone(),
-            api_metatable: lua.create_table()?,
+            handler: lua.create_function(move |lua, raised| error_with_location(lua, &shared, raised))?,
+            scripts: Globals::new(&lua)?,
+            functions: Globals::new(&lua)?,
+            names: [lua.create_string("KEYS")?, lua.create_string("ARGV")?, lua.create_string("__index")?],
+            live_bytes: Cell::new(0),
             loading: lua.create_table()?,
             proxies,
             read_only,
@@ -125,26 +150,40 @@ impl Sandbox {
         sandbox.add_libraries(&api, meter, run_state)?;
         let missing = sandbox.lua.create_table()?;
         missing.raw_set("__index", absent)?;
-        api.set_metatable(Some(missing.clone()))?;
-        sandbox.api_metatable.raw_set("__index", api)?;
+        for globals in [&sandbox.scripts, &sandbox.functions] {
+            api.for_each(|name: Value, value: Value| globals.backing.raw_set(name, value))?;
+            globals.backing.raw_set("_G", &globals.visible)?;
+            globals.backing.set_metatable(Some(missing.clone()))?;
+            sandbox.seal(&globals.visible, &globals.meta, &globals.backing)?;
+        }
+        sandbox.set_variables(Value::Boolean(false), Value::Boolean(false))?;
 
         let redis = redis::table_for_loading(&sandbox.lua, meter, run_state)?;
         redis.set_metatable(Some(missing.clone()))?;
         let redis = sandbox.read_only_proxy(&redis)?;
         sandbox.loading.raw_set("redis", redis)?;
         sandbox.loading.set_metatable(Some(missing))?;
+        if meter.short_runs {
+            sandbox.lua.gc_stop();
+        }
         Ok(sandbox)
     }
 
     /// Creates an empty, read-only proxy for `backing`.
     fn read_only_proxy(&self, backing: &Table) -> mlua::Result<Table> {
-        let (proxy, meta) = (self.lua.create_table()?, self.lua.create_table()?);
+        let proxy = self.lua.create_table()?;
+        self.seal(&proxy, &self.lua.create_table()?, backing)?;
+        Ok(proxy)
+    }
+
+    /// Makes the empty table `proxy` a read-only view of `backing`, with `meta` as its metatable.
+    fn seal(&self, proxy: &Table, meta: &Table, backing: &Table) -> mlua::Result<()> {
         meta.raw_set("__index", backing)?;
         meta.raw_set("__newindex", &self.read_only)?;
         meta.raw_set("__metatable", &self.hidden_metatable)?;
-        proxy.set_metatable(Some(meta))?;
-        self.proxies.tables.borrow_mut().push((proxy.clone(), backing.clone()));
-        Ok(proxy)
+        proxy.set_metatable(Some(meta.clone()))?;
+        self.proxies.tables.borrow_mut().push((proxy.to_pointer(), proxy.clone(), backing.clone()));
+        Ok(())
     }
 
     /// Installs Lua's base functions and `coroutine`.
@@ -279,22 +318,13 @@ impl Sandbox {
         add(lua, api, meter, "pairs", move |args| {
             let Value::Table(table) = args.value(1) else { return Err(args.wrong_type(1, "table")) };
             // `pairs` returns this table to the script, so it must be a copy of the backing table.
-            let visible = match proxies.backing_of(table) {
-                Some(backing) => Some(merged(args, [&backing])?),
-                None if proxies.is_globals(table) => all_globals(args, &proxies)?,
-                None => None,
-            };
+            let visible = proxies.backing_of(table).map(|backing| copy_of(args, &backing)).transpose()?;
             Ok((next.clone(), visible.unwrap_or_else(|| table.clone()), Value::Nil))
         })?;
         let proxies = Rc::clone(&self.proxies);
         add(lua, api, meter, "rawget", move |args| {
             let Value::Table(table) = args.value(1) else { return Err(args.wrong_type(1, "table")) };
-            let visible = if proxies.is_globals(table) {
-                all_globals(args, &proxies)?
-            } else {
-                proxies.backing_of(table)
-            };
-            visible.unwrap_or_else(|| table.clone()).raw_get::<Value>(args.value(2))
+            proxies.backing_of(table).as_ref().unwrap_or(table).raw_get::<Value>(args.value(2))
         })?;
         let proxies = Rc::clone(&self.proxies);
         add(lua, api, meter, "rawset", move |args| {
@@ -366,48 +396,106 @@ impl Sandbox {
             api.raw_set(name, self.read_only_proxy(&table)?)?;
         }
         // All strings share one metatable, which provides their methods.
-        let meta: Option<Table> = lua.type_metatable::<mlua::LuaString>();
+        let meta: Option<Table> = lua.type_metatable::<LuaString>();
         let meta = meta.map_or_else(|| lua.create_table(), Ok)?;
         meta.raw_set("__index", string)?;
         let public = lua.create_table()?;
         public.raw_set("__index", api.raw_get::<Value>("string")?)?;
         meta.raw_set("__metatable", self.read_only_proxy(&public)?)?;
-        lua.set_type_metatable::<mlua::LuaString>(Some(meta));
+        lua.set_type_metatable::<LuaString>(Some(meta));
         Ok(())
     }
 
-    /// Creates the globals for a run, with its own variables (`KEYS`, `ARGV`).
-    pub fn globals(&self, variables: &[(&str, &Table)]) -> mlua::Result<Globals> {
-        let lua = &self.lua;
-        let (visible, own, meta) = (lua.create_table()?, lua.create_table()?, lua.create_table()?);
-        for (name, value) in variables {
-            own.raw_set(*name, *value)?;
-        }
-        own.raw_set("_G", &visible)?;
-        own.set_metatable(Some(self.api_metatable.clone()))?;
-        meta.raw_set("__index", &own)?;
-        meta.raw_set("__newindex", &self.read_only)?;
-        meta.raw_set("__metatable", &self.hidden_metatable)?;
-        visible.set_metatable(Some(meta.clone()))?;
+    /// The environment of every script.
+    pub fn script_globals(&self) -> &Table {
+        &self.scripts.visible
+    }
+
+    /// The environment of every library.
+    pub fn function_globals(&self) -> &Table {
+        &self.functions.visible
+    }
+
+    /// Puts the meter's limits in force for a new run.
+    pub fn begin(&self, meter: &Rc<Meter>) -> mlua::Result<()> {
+        meter.limit_heap(&self.lua)?;
+        // Setting the hook restarts its count, which would otherwise carry over from the last run.
+        let (triggers, meter) = (HookTriggers::new().every_nth_instruction(HOOK_INTERVAL), Rc::clone(meter));
+        self.lua.set_global_hook(triggers, move |lua, _| {
+            meter.charge_interval(lua).map(|()| VmState::Continue).map_err(stop)
+        })
+    }
+
+    /// Runs a script. Returns true and its result, or false and the handler's result for its error.
+    pub fn run_script(
+        &self,
+        script: &Function,
+        keys: Table,
+        arguments: Table,
+    ) -> mlua::Result<(bool, Value)> {
+        // Both variables exist, so this allocates nothing.
+        let limit = self.lua.set_memory_limit(0)?;
+        self.set_variables(Value::Table(keys), Value::Table(arguments))?;
+        self.lua.set_memory_limit(limit)?;
         // Chunks loaded during the run get these globals.
-        lua.set_globals(visible.clone())?;
-        self.proxies.last_object_id.set(0);
-        self.object_ids.clear()?;
-        *self.proxies.globals.borrow_mut() = Some((visible.clone(), own.clone()));
-        Ok(Globals { visible, own, meta })
+        self.lua.set_globals(self.scripts.visible.clone())?;
+        self.xpcall.call((script, &self.handler))
     }
 
-    /// Switches the globals between the full API and the restricted one of a loading library, which can only
-    /// register functions and log.
-    pub fn restrict(&self, globals: &Globals, while_loading: bool) -> mlua::Result<()> {
-        globals.meta.raw_set("__index", if while_loading { &self.loading } else { &globals.own })
+    /// Runs a library's code with the restricted globals, with which it can only register functions and log.
+    pub fn run_library(&self, code: &Function) -> mlua::Result<()> {
+        let [.., index] = &self.names;
+        self.lua.set_globals(self.functions.visible.clone())?;
+        self.functions.meta.raw_set(index, &self.loading)?;
+        code.call(())
     }
 
-    /// True if the last run left no trace in the shared state.
-    pub fn is_intact(&self) -> bool {
-        let is_empty = |table: &Table| table.raw_len() == 0 && table.pairs::<Value, Value>().next().is_none();
-        self.proxies.tables.borrow().iter().all(|(proxy, _)| is_empty(proxy))
-            && self.glue.iter().all(|glue| glue.environment().as_ref() == Some(&self.glue_environment))
+    /// Runs a function that [`Sandbox::run_library`] has just registered. The result is as for a script.
+    pub fn run_function(
+        &self,
+        callback: &Function,
+        keys: Table,
+        arguments: Table,
+    ) -> mlua::Result<(bool, Value)> {
+        let [.., index] = &self.names;
+        self.functions.meta.raw_set(index, &self.functions.backing)?;
+        self.invoke.call((callback, &self.handler, keys, arguments))
+    }
+
+    /// Drops the last run's values. Returns false if the state must be discarded, because the run left a
+    /// trace in it or because it is too large.
+    pub fn reset(&self, meter: &Meter) -> mlua::Result<bool> {
+        let lua = &self.lua;
+        lua.set_memory_limit(0)?;
+        // Only `setfenv` could change these, and no script has it.
+        debug_assert!(
+            self.glue.iter().all(|glue| glue.environment().as_ref() == Some(&self.glue_environment))
+        );
+        if !self.proxies.tables.borrow().iter().all(|(_, proxy, _)| proxy.is_empty()) {
+            return Ok(false);
+        }
+        self.set_variables(Value::Boolean(false), Value::Boolean(false))?;
+        if self.proxies.last_object_id.replace(0) > 0 {
+            self.object_ids.clear()?;
+        }
+        let with_garbage = |live: usize| live / 100 * COLLECT_AT_PERCENT as usize + GARBAGE_BYTES_MIN;
+        let bytes_max =
+            if meter.short_runs { with_garbage(self.live_bytes.get()) } else { RETAINED_BYTES_MAX };
+        if lua.used_memory() > bytes_max {
+            lua.gc_collect()?;
+            if meter.short_runs {
+                // A collection restarts the collector.
+                lua.gc_stop();
+            }
+            self.live_bytes.set(lua.used_memory());
+        }
+        Ok(with_garbage(self.live_bytes.get()) <= RETAINED_BYTES_MAX)
+    }
+
+    fn set_variables(&self, keys: Value, arguments: Value) -> mlua::Result<()> {
+        let [keys_name, arguments_name, _] = &self.names;
+        self.scripts.backing.raw_set(keys_name, keys)?;
+        self.scripts.backing.raw_set(arguments_name, arguments)
     }
 }
 
@@ -432,24 +520,14 @@ fn absent_global(args: &Arguments<'_>) -> Result<Value, Error> {
     Err(raise(lua, format!("Script attempted to access nonexistent global variable '{name}'")))
 }
 
-/// The run's own globals and the shared API, merged into one table for iteration.
-fn all_globals(args: &Arguments<'_>, proxies: &Proxies) -> mlua::Result<Option<Table>> {
-    let globals = proxies.globals.borrow();
-    let Some((_, own)) = &*globals else { return Ok(None) };
-    let backing = own.metatable().map(|meta| meta.raw_get::<Table>("__index")).transpose()?;
-    merged(args, backing.iter().chain([own])).map(Some)
-}
-
-/// A new table with the entries of `tables`.
-fn merged<'a>(args: &Arguments<'_>, tables: impl IntoIterator<Item = &'a Table>) -> mlua::Result<Table> {
-    let all = args.lua.create_table()?;
-    for table in tables {
-        table.for_each(|name: Value, value: Value| {
-            args.charge(VALUE_COST)?;
-            all.raw_set(name, value)
-        })?;
-    }
-    Ok(all)
+/// A new table with the entries of `table`.
+fn copy_of(args: &Arguments<'_>, table: &Table) -> mlua::Result<Table> {
+    let copy = args.lua.create_table()?;
+    table.for_each(|name: Value, value: Value| {
+        args.charge(VALUE_COST)?;
+        copy.raw_set(name, value)
+    })?;
+    Ok(copy)
 }
 
 /// Converts the results of `pcall` to the function's first value, or to the error that it raised.

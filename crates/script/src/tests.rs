@@ -2,8 +2,8 @@
 
 use crate::host::LogLevel;
 use crate::interpreter::PARTIAL_TAG;
-use crate::limits::{Limits, StopReason};
-use crate::{Call, CallMode, DataUnavailable, Host, Interpreter, Outcome, ReplyKind, Sha};
+use crate::limits::{Limits, SPECULATIVE_INSTRUCTIONS_MAX, StopReason};
+use crate::{Call, CallMode, DataUnavailable, Host, Interpreter, Outcome, ReplyKind, Sha, Source};
 use bytes::Bytes;
 use resp::{Protocol, Writer};
 use std::collections::BTreeMap;
@@ -14,6 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 mod advisories;
 /// Conversions and library functions count against the budget and see the kill flag.
 mod metering;
+/// The reuse of a Lua state, and the bounds that a thread with other work relies on.
+mod short_runs;
 
 /// A host with a few string commands.
 #[derive(Debug, Default)]
@@ -102,8 +104,12 @@ fn call() -> Call {
     Call { keys: vec![arg(b"k1"), arg(b"k2")], arguments: vec![arg(b"a1")], limits, ..Call::default() }
 }
 
+fn source(text: impl AsRef<[u8]>) -> Source {
+    Source::new(Bytes::copy_from_slice(text.as_ref()))
+}
+
 fn eval(script: &str) -> Outcome {
-    Interpreter::new().eval(script.as_bytes(), &call(), StringHost::default()).0
+    Interpreter::new().eval(&source(script), &call(), StringHost::default()).0
 }
 
 fn reply_of(script: &str) -> String {
@@ -138,9 +144,13 @@ fn unescaped(line: &str) -> Vec<u8> {
 /// The stack size of the server's workers. Traversing deeply nested tables needs more than a test thread has.
 const STACK_BYTES: usize = 16 << 20;
 
-#[expect(clippy::disallowed_methods, reason = "the thread stands for one of the server's workers")]
 fn on_worker_stack(test: fn()) {
-    let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(test);
+    on_stack(STACK_BYTES, test);
+}
+
+#[expect(clippy::disallowed_methods, reason = "the thread stands for one of the server's")]
+fn on_stack(bytes: usize, test: fn()) {
+    let thread = std::thread::Builder::new().stack_size(bytes).spawn(test);
     if let Err(panic) = thread.expect("there is room for a thread").join() {
         std::panic::resume_unwind(panic);
     }
@@ -160,7 +170,7 @@ fn replay_recorded_scripts() {
         let wanted = unescaped(reply_line.strip_prefix("< ").expect("a reply"));
         let protocol = if script.starts_with(b"--3") { Protocol::Resp3 } else { Protocol::Resp2 };
         let request = Call { protocol, limits: Limits::default(), ..call() };
-        let (outcome, back) = interpreter.eval(&script, &request, host);
+        let (outcome, back) = interpreter.eval(&source(script), &request, host);
         host = back;
         let Outcome::Replied(reply) = outcome else { panic!("{script_line}: {outcome:?}") };
         assert_eq!(reply.escape_ascii().to_string(), wanted.escape_ascii().to_string(), "{script_line}");
@@ -173,7 +183,7 @@ fn replay_recorded_scripts() {
 fn replies_round_trip_through_lua_in_both_protocols() {
     let reply = |script: &str, protocol| {
         let request = Call { protocol, ..call() };
-        let (outcome, _) = Interpreter::new().eval(script.as_bytes(), &request, StringHost::default());
+        let (outcome, _) = Interpreter::new().eval(&source(script), &request, StringHost::default());
         let Outcome::Replied(reply) = outcome else { panic!("{script}: {outcome:?}") };
         reply.escape_ascii().to_string()
     };
@@ -250,7 +260,7 @@ fn garbage_does_not_count_against_the_memory_limit() {
         "return 450",
     ] {
         for _ in 0..5 {
-            let outcome = interpreter.eval(script.as_bytes(), &call(), StringHost::default()).0;
+            let outcome = interpreter.eval(&source(script), &call(), StringHost::default()).0;
             assert_eq!(outcome, Outcome::Replied(b":450\r\n".to_vec()), "{script}");
         }
     }
@@ -264,26 +274,40 @@ fn kill_flag_stops_the_script() {
     let limits = Limits { killed: Arc::clone(&killed), ..Limits::default() };
     let request = Call { limits, ..call() };
     let mut interpreter = Interpreter::new();
-    let (outcome, host) =
-        interpreter.eval(b"pcall(function() while true do end end)", &request, StringHost::default());
+    let (outcome, host) = interpreter.eval(
+        &source(b"pcall(function() while true do end end)"),
+        &request,
+        StringHost::default(),
+    );
     assert_eq!(outcome, Outcome::Stopped(StopReason::Killed));
     killed.store(false, Ordering::Relaxed);
-    let (outcome, _) = interpreter.eval(b"return 1", &request, host);
+    let (outcome, _) = interpreter.eval(&source(b"return 1"), &request, host);
     assert_eq!(outcome, Outcome::Replied(b":1\r\n".to_vec()));
 }
 
 #[test]
-fn speculative_run_has_a_small_budget() {
+fn speculative_run_has_a_small_budget_between_commands() {
     let host =
         || StringHost { remote_keys: vec![b"far".to_vec()], speculates: true, ..StringHost::default() };
     let short = b"if not redis.call('get', 'far') then return redis.call('echo', 'on') end";
-    let (outcome, _) = Interpreter::new().eval(short, &call(), host());
+    let (outcome, _) = Interpreter::new().eval(&source(short), &call(), host());
     assert_eq!(outcome, Outcome::Replied(b"$2\r\non\r\n".to_vec()));
-    let endless = b"while not redis.call('get', 'far') do end";
     let unlimited = Call { limits: Limits::default(), ..call() };
-    let (outcome, host) = Interpreter::new().eval(endless, &unlimited, host());
-    assert_eq!(outcome, Outcome::Stopped(StopReason::Instructions));
-    assert!(host.calls < 20_000, "{}", host.calls);
+    let mut interpreter = Interpreter::new();
+    let computing = source("redis.call('get', 'far') while true do end");
+    assert_eq!(
+        interpreter.eval(&computing, &unlimited, host()).0,
+        Outcome::Stopped(StopReason::Instructions)
+    );
+    assert!(interpreter.spent() < SPECULATIVE_INSTRUCTIONS_MAX + 2000, "{}", interpreter.spent());
+
+    let calling = source(
+        "redis.call('get', 'far') for i = 1, 30 do for j = 1, 1e5 do end redis.call('ping') end return 1",
+    );
+    assert_eq!(interpreter.eval(&calling, &unlimited, host()).0, Outcome::Replied(b":1\r\n".to_vec()));
+    assert!(interpreter.spent() > SPECULATIVE_INSTRUCTIONS_MAX);
+    // The call's own budget still applies.
+    assert_eq!(interpreter.eval(&calling, &call(), host()).0, Outcome::Stopped(StopReason::Instructions));
 }
 
 #[test]
@@ -297,7 +321,7 @@ fn unavailable_data_stops_the_run_uncatchably() {
         "xpcall(function() redis.call('get', 'far') end, function() return 'seen' end) return 'swallowed'",
     ] {
         let host = StringHost { remote_keys: vec![b"far".to_vec()], ..StringHost::default() };
-        let (outcome, host) = Interpreter::new().eval(script.as_bytes(), &call(), host);
+        let (outcome, host) = Interpreter::new().eval(&source(script), &call(), host);
         assert_eq!(outcome, Outcome::Stopped(StopReason::DataUnavailable), "{script}");
         assert!(host.calls > 0);
     }
@@ -307,7 +331,7 @@ fn unavailable_data_stops_the_run_uncatchably() {
 fn no_state_leaks_between_runs() {
     let mut interpreter = Interpreter::new();
     let mut reply = |script: &str| {
-        let (outcome, _) = interpreter.eval(script.as_bytes(), &call(), StringHost::default());
+        let (outcome, _) = interpreter.eval(&source(script), &call(), StringHost::default());
         let Outcome::Replied(reply) = outcome else { panic!("{script}: {outcome:?}") };
         reply.escape_ascii().to_string()
     };
@@ -360,7 +384,7 @@ fn library_is_reloaded_for_each_call() {
     assert_eq!(found.functions[1].description.as_deref(), Some(&b"Reads."[..]));
     assert_eq!(found.functions[1].flags, crate::Flags::NO_WRITES);
     let mut call_it = |function: &str| {
-        let (outcome, _) = interpreter.fcall(library.as_bytes(), function, &call(), StringHost::default());
+        let (outcome, _) = interpreter.fcall(&source(library), function, &call(), StringHost::default());
         let Outcome::Replied(reply) = outcome else { panic!("{function}: {outcome:?}") };
         reply.escape_ascii().to_string()
     };
@@ -413,7 +437,7 @@ fn invalid_library_reports_the_reason() {
 #[test]
 fn log_messages_reach_the_host() {
     let script = b"redis.log(redis.LOG_WARNING, 'one', 2, 'three')";
-    let (_, host) = Interpreter::new().eval(script, &call(), StringHost::default());
+    let (_, host) = Interpreter::new().eval(&source(script), &call(), StringHost::default());
     assert_eq!(host.logged, [(LogLevel::Warning, b"one 2 three".to_vec())]);
 }
 
@@ -444,13 +468,16 @@ fn large_tables_do_not_exhaust_the_lua_stack() {
     ] {
         let limits = Limits::default();
         let (outcome, _) =
-            Interpreter::new().eval(script.as_bytes(), &Call { limits, ..call() }, StringHost::default());
+            Interpreter::new().eval(&source(script), &Call { limits, ..call() }, StringHost::default());
         let Outcome::Replied(reply) = outcome else { panic!("{script}: {outcome:?}") };
         assert!(reply.starts_with(b":"), "{script}: {}", reply.escape_ascii());
     }
     let script = b"local t = {} for i = 1, 20000 do t[i] = 'x' .. i end return t";
-    let (outcome, _) =
-        Interpreter::new().eval(script, &Call { limits: Limits::default(), ..call() }, StringHost::default());
+    let (outcome, _) = Interpreter::new().eval(
+        &source(script),
+        &Call { limits: Limits::default(), ..call() },
+        StringHost::default(),
+    );
     let Outcome::Replied(reply) = outcome else { panic!("{outcome:?}") };
     assert!(reply.starts_with(b"*20000\r\n$2\r\nx1\r\n"));
 }
@@ -458,7 +485,7 @@ fn large_tables_do_not_exhaust_the_lua_stack() {
 proptest::proptest! {
     #[test]
     fn arbitrary_source_never_panics(text: Vec<u8>) {
-        let (outcome, _) = Interpreter::new().eval(&text, &call(), StringHost::default());
+        let (outcome, _) = Interpreter::new().eval(&source(text), &call(), StringHost::default());
         proptest::prop_assert!(outcome != Outcome::Stopped(StopReason::DataUnavailable));
     }
 
@@ -466,7 +493,7 @@ proptest::proptest! {
     fn arbitrary_pattern_gets_a_reply(text in "[ab().%*+?^$-]{0,12}", pattern in "[ab().%*+?^$\\[\\]-]{0,8}") {
         let request = Call { arguments: vec![text.into(), pattern.into()], ..call() };
         let script = b"return {pcall(string.find, ARGV[1], ARGV[2]), pcall(string.gsub, ARGV[1], ARGV[2], '%1')}";
-        let (outcome, _) = Interpreter::new().eval(script, &request, StringHost::default());
+        let (outcome, _) = Interpreter::new().eval(&source(script), &request, StringHost::default());
         proptest::prop_assert!(matches!(outcome, Outcome::Replied(_)));
     }
 }
@@ -485,16 +512,16 @@ fn partial_results_reach_the_merge_function_unchanged() {
     for key in ["a", "none", "b"] {
         let request =
             Call { keys: vec![key.into()], mode: CallMode::Partial, limits: Limits::default(), ..call() };
-        let (outcome, _) = interpreter.fcall(library.as_bytes(), "first", &request, StringHost::default());
+        let (outcome, _) = interpreter.fcall(&source(library), "first", &request, StringHost::default());
         let Outcome::Replied(partial) = outcome else { panic!("{outcome:?}") };
         assert_eq!(partial.first(), Some(&PARTIAL_TAG));
         partials.push(partial.into());
     }
     let request = Call { mode: CallMode::Partial, limits: Limits::default(), ..call() };
-    let (outcome, _) = interpreter.fcall(library.as_bytes(), "fails", &request, StringHost::default());
+    let (outcome, _) = interpreter.fcall(&source(library), "fails", &request, StringHost::default());
     assert!(matches!(outcome, Outcome::Replied(error) if error.starts_with(b"-")), "an error is no answer");
     let request = Call { mode: CallMode::Merge(partials), limits: Limits::default(), ..call() };
-    let (outcome, _) = interpreter.fcall(library.as_bytes(), "second", &request, StringHost::default());
+    let (outcome, _) = interpreter.fcall(&source(library), "second", &request, StringHost::default());
     let expected = b"*3\r\n$8\r\na2.5true\r\n$8\r\nb2.5true\r\n$2\r\na1\r\n";
     assert_eq!(outcome, Outcome::Replied(expected.to_vec()));
 }

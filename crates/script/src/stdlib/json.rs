@@ -74,7 +74,7 @@ pub(crate) fn table(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Table> {
         }
         args.charge_bytes(text.len())?;
         let mut decoder = Decoder { lua, meter, settings: &settings, text: &text, at: 0, depth: 0 };
-        decoder.document()
+        meter.allocating(lua, text.len(), || decoder.document())
     })?;
     cjson.raw_set("decode", decode)?;
     for (name, set) in SETTERS {
@@ -198,6 +198,7 @@ impl Encoder<'_> {
     }
 
     fn table(&mut self, table: &Table, depth: i64) -> mlua::Result<()> {
+        self.meter.check_depth(depth as usize).map_err(stop)?;
         if depth > self.settings.encode_depth_max.min(DEPTH_MAX) {
             return Err(raise(self.lua, format!("Cannot serialise, excessive nesting ({depth})")));
         }
@@ -402,6 +403,7 @@ impl Decoder<'_> {
 
     fn descend(&mut self) -> Result<(), Error> {
         self.depth += 1;
+        self.meter.check_depth(self.depth as usize).map_err(stop)?;
         if self.depth > self.settings.decode_depth_max.min(DEPTH_MAX) {
             let (depth, at) = (self.depth, self.at);
             let reason = format!("Found too many nested data structures ({depth}) at character {at}");
@@ -444,7 +446,7 @@ impl Decoder<'_> {
         if !matches!(token.0, Token::ArrayEnd) {
             for at in 1.. {
                 let value = self.value(token)?;
-                table.raw_set(at, value)?;
+                table.raw_seti(at, value)?;
                 match self.token() {
                     (Token::ArrayEnd, _) => break,
                     (Token::Comma, _) => token = self.token(),

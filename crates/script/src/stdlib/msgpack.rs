@@ -70,8 +70,8 @@ fn push(meter: &Meter, value: &Value, depth: usize, to: &mut Vec<u8>) -> mlua::R
         Value::String(text) => {
             let text = text.as_bytes();
             push_length(to, text.len(), [0xa0, 31, 0xd9, 0xda, 0xdb]);
+            meter.charge_growth(to.len() + text.len(), text.len()).map_err(stop)?;
             to.extend_from_slice(&text);
-            meter.charge_growth(to.len(), text.len()).map_err(stop)?;
         }
         Value::Boolean(boolean) => to.push(if *boolean { 0xc3 } else { 0xc2 }),
         Value::Integer(number) => push_integer(to, *number),
@@ -188,7 +188,7 @@ impl<'a> Cursor<'a> {
         let table = self.lua.create_table()?;
         for at in 1..=length {
             let value = self.value(depth)?;
-            table.raw_set(at, value)?;
+            table.raw_seti(at as usize, value)?;
         }
         Ok(Value::Table(table))
     }
@@ -210,6 +210,7 @@ impl<'a> Cursor<'a> {
 
     fn value(&mut self, depth: usize) -> Result<Value, Error> {
         self.meter.charge_value().map_err(stop)?;
+        self.meter.check_depth(UNPACK_DEPTH_MAX - depth).map_err(stop)?;
         let Some(depth) = depth.checked_sub(1) else {
             return Err(raise(self.lua, "too many nested values in input."));
         };
@@ -288,7 +289,7 @@ fn unpack(args: &Arguments<'_>, limit: i64, offset: i64) -> mlua::Result<MultiVa
                 "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)";
             return Err(raise(args.lua, reason));
         }
-        values.push(cursor.value(UNPACK_DEPTH_MAX)?);
+        values.push(args.meter.allocating(args.lua, rest.len(), || cursor.value(UNPACK_DEPTH_MAX))?);
     }
     if !all {
         let next = if cursor.left.is_empty() { -1 } else { (input.len() - cursor.left.len()) as i64 };

@@ -31,19 +31,40 @@ const MOVES_PER_INSTRUCTION: i64 = 2;
 /// inputs.
 const UNINTERRUPTED_SORT_MAX: usize = 10_000;
 
+/// The same, in an interpreter for short runs.
+const SHORT_RUN_SORT_MAX: usize = 200;
+
 /// Longer strings are sorted with a comparator that charges for the bytes that it compares.
 const SHORT_STRING_BYTES_MAX: usize = 256;
 
 /// Wraps `string.upper` and the others that build a string.
 pub(crate) fn wrap_string(lua: &Lua, string: &Table, meter: &Rc<Meter>) -> mlua::Result<()> {
-    for name in ["upper", "lower", "reverse", "dump"] {
+    for name in ["upper", "lower", "reverse"] {
         wrap(lua, string, meter, name, |args, native| {
-            let result: LuaString = forward(args, native)?;
-            args.charge_bytes(result.as_bytes().len())?;
-            Ok(result)
+            args.charge_bytes(args.string_bytes())?;
+            forward::<LuaString>(args, native)
         })?;
     }
-    wrap(lua, string, meter, "sub", copying)?;
+    wrap(lua, string, meter, "dump", |args, native| {
+        let result: LuaString = forward(args, native)?;
+        args.charge_bytes(result.as_bytes().len())?;
+        Ok(result)
+    })?;
+    wrap(lua, string, meter, "sub", |args, native| {
+        let (text, first, last) = match (args.value(1), args.value(2), args.value(3)) {
+            (Value::String(text), Value::Integer(first), Value::Integer(last)) => {
+                (text.as_bytes(), *first, *last)
+            }
+            (Value::String(text), Value::Integer(first), Value::Nil) => (text.as_bytes(), *first, -1),
+            _ => return copying(args, native),
+        };
+        let length = text.len() as i64;
+        let position = |at: i64| if at < 0 { at + length + 1 } else { at };
+        let (first, last) = (position(first).max(1), position(last).min(length));
+        let part = if first <= last { &text[first as usize - 1..last as usize] } else { &[] };
+        args.charge((part.len() / COPIED_BYTES_PER_INSTRUCTION) as u64)?;
+        args.lua.create_string(part)
+    })?;
     wrap(lua, string, meter, "format", |args, native| {
         args.charge((args.string_bytes() / COPIED_BYTES_PER_INSTRUCTION) as u64)?;
         copying(args, native)
@@ -68,6 +89,9 @@ pub(crate) fn wrap_table(lua: &Lua, table: &Table, meter: &Rc<Meter>) -> mlua::R
         copying(args, native)
     })?;
     wrap(lua, table, meter, "insert", |args, native| {
+        if let (2, Value::Table(list)) = (args.len(), args.value(1)) {
+            return list.raw_push(args.value(2));
+        }
         if let (3, Value::Table(list)) = (args.len(), args.value(1))
             && let Some(position) = c_int(args, 2)?
         {
@@ -153,7 +177,8 @@ impl Callbacks {
         if strings == length && longest > SHORT_STRING_BYTES_MAX {
             return Ok(Some(by_bytes.clone()));
         }
-        if length > UNINTERRUPTED_SORT_MAX || (0 < strings && strings < length) {
+        let length_max = if args.meter.short_runs { SHORT_RUN_SORT_MAX } else { UNINTERRUPTED_SORT_MAX };
+        if length > length_max || (0 < strings && strings < length) {
             return Ok(Some(self.less.clone()));
         }
         args.charge(length as u64 * u64::from(length.max(1).ilog2()) * 2)?;
@@ -252,7 +277,8 @@ fn wrap<R: mlua::IntoLuaMulti>(
     add(lua, library, meter, name, move |args| wrapper(args, &native))
 }
 
-/// Calls a function that builds its result by copying strings, and charges for the result's length.
+/// Calls a function that builds its result by copying strings, and charges for the result's length. That
+/// isn't known in advance, but the memory limit bounds it.
 fn copying(args: &Arguments<'_>, native: &Function) -> mlua::Result<LuaString> {
     let result: LuaString = forward(args, native)?;
     args.charge((result.as_bytes().len() / COPIED_BYTES_PER_INSTRUCTION) as u64)?;

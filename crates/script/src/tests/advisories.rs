@@ -1,6 +1,7 @@
-use super::{StringHost, call, on_worker_stack, reply_of};
+use super::{StringHost, call, on_worker_stack, reply_of, source};
 use crate::limits::SOURCE_BYTES_MAX;
-use crate::{Interpreter, Outcome};
+use crate::{Interpreter, Outcome, Sha, Source};
+use bytes::Bytes;
 use std::sync::Arc;
 
 fn assert_fails_with(script: &str, message: &str) {
@@ -58,7 +59,7 @@ fn no_table_that_a_script_can_reach_is_shared_with_the_next_run() {
     let find =
         walk("if rawget(t, 'mark') or rawget(getmetatable(t) or {}, 'mark') then count = count + 1 end");
     let mut interpreter = Interpreter::new();
-    let mut run = |script: &str| interpreter.eval(script.as_bytes(), &call(), StringHost::default()).0;
+    let mut run = |script: &str| interpreter.eval(&source(script), &call(), StringHost::default()).0;
     // Both views of 15 tables: the globals, KEYS, ARGV, ten libraries and two metatables.
     assert_eq!(run(&mark), Outcome::Replied(b":30\r\n".to_vec()));
     assert_eq!(run(&find), Outcome::Replied(b":0\r\n".to_vec()));
@@ -77,12 +78,15 @@ fn the_reader_of_load_is_drained_before_the_parser_starts() {
 #[test]
 fn a_source_that_could_overflow_the_lexer_is_not_compiled() {
     // Zeroed and never read, so it takes no memory.
-    let source = vec![0; SOURCE_BYTES_MAX + 1];
+    let text = Bytes::from(vec![0; SOURCE_BYTES_MAX + 1]);
     let mut interpreter = Interpreter::new();
     let errors = [
-        interpreter.check(&source).expect_err("too long"),
-        format!("{:?}", interpreter.load(&source, &Arc::default())),
-        match interpreter.eval(&source, &call(), StringHost::default()).0 {
+        interpreter.check(&text).expect_err("too long"),
+        format!("{:?}", interpreter.load(&text, &Arc::default())),
+        match interpreter
+            .eval(&Source::with_sha(text.clone(), Sha([0; 20])), &call(), StringHost::default())
+            .0
+        {
             Outcome::Replied(reply) => reply.escape_ascii().to_string(),
             stopped => format!("{stopped:?}"),
         },

@@ -1,4 +1,4 @@
-use super::{StringHost, call, eval, on_worker_stack, reply_of};
+use super::{StringHost, call, eval, on_worker_stack, reply_of, source};
 use crate::limits::{Limits, StopReason};
 use crate::{Call, CallMode, Interpreter, Outcome};
 use resp::Frame;
@@ -12,7 +12,7 @@ fn killed_by_logging() -> (Call, StringHost) {
 }
 
 fn eval_with(limits: Limits, script: &str) -> Outcome {
-    Interpreter::new().eval(script.as_bytes(), &Call { limits, ..call() }, StringHost::default()).0
+    Interpreter::new().eval(&source(script), &Call { limits, ..call() }, StringHost::default()).0
 }
 
 #[test]
@@ -21,7 +21,7 @@ fn the_conversion_of_a_reply_sees_the_kill_flag() {
         let body = "local t = {} t[1] = t t[2] = t t[3] = t redis.log(0, 'kill') return t";
         let (request, host) = killed_by_logging();
         assert_eq!(
-            Interpreter::new().eval(body.as_bytes(), &request, host).0,
+            Interpreter::new().eval(&source(body), &request, host).0,
             Outcome::Stopped(StopReason::Killed)
         );
 
@@ -29,7 +29,7 @@ fn the_conversion_of_a_reply_sees_the_kill_flag() {
         let (request, host) = killed_by_logging();
         let request = Call { mode: CallMode::Partial, ..request };
         assert_eq!(
-            Interpreter::new().fcall(library.as_bytes(), "f", &request, host).0,
+            Interpreter::new().fcall(&source(&library), "f", &request, host).0,
             Outcome::Stopped(StopReason::Killed)
         );
     });
@@ -63,7 +63,7 @@ fn library_functions_see_the_kill_flag_unless_they_do_no_more_than_an_operator()
         let script = format!("local f = {name} redis.log(0, 'kill') f() error('unseen')");
         let (request, host) = killed_by_logging();
         assert_eq!(
-            Interpreter::new().eval(script.as_bytes(), &request, host).0,
+            Interpreter::new().eval(&source(&script), &request, host).0,
             Outcome::Stopped(StopReason::Killed),
             "{name}"
         );

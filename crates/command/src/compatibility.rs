@@ -50,7 +50,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
          `STRINGMATCH-LEN`, and adds [`JOURNEY`, `ISOLATE` and `DROP`](commands.md#debug-journey). Other \
          subcommands are rejected.",
     ),
-    ("eval", "Runs on the client's node, atomically, on keys of any shards: see [scripts](#scripts)."),
+    ("eval", "Runs atomically, on keys of any shards: see [scripts](#scripts)."),
     (
         "evalsha",
         "Scripts from `SCRIPT LOAD` are known to all nodes; those from `EVAL`, only to the node that ran \

@@ -132,7 +132,8 @@ impl<'a> Scan<'a> {
         if rest.is_empty() { Ok(scan) } else { Err(Error::Syntax) }
     }
 
-    fn matches(&self, key: &[u8], kind: Kind) -> bool {
+    /// Whether a key passes the filters.
+    pub fn matches(&self, key: &[u8], kind: Kind) -> bool {
         self.kind.is_none_or(|name| is(name, kind.name()))
             && self.pattern.is_none_or(|pattern| glob::matches(pattern, key))
     }

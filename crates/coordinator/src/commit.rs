@@ -8,7 +8,6 @@
 
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
-use crate::optimistic::OccOwner;
 use crate::split::{Merge, Replies};
 use base::{Core, GroupId, Outbox, Time};
 use batch::{BatchedTxn, Batches};
@@ -20,7 +19,7 @@ use env::stats::TransactionStats;
 use env::trace::TraceKey;
 use env::{Env, Io};
 use local_apply_wait::ApplyWait;
-use multiraft::MultiRaft;
+use multiraft::{MultiRaft, Parts};
 use resp::Protocol;
 use shard::errors::RequestError;
 use shard::lock_set;
@@ -192,10 +191,25 @@ impl Coordinator {
         }
     }
 
+    /// Commits parts that are certain to be executed, in one write to the WAL. Returns the commit's id.
+    pub(crate) fn commit_in_one_phase(
+        &mut self,
+        io: &mut Io,
+        raft: &mut MultiRaft,
+        owner: CommitOwner,
+        since: Time,
+        parts: &Parts,
+    ) -> u64 {
+        let client = self.client_of_owner(&owner);
+        let id = self.begin_commit(io.env, owner, parts.len());
+        raft.commit_one_phase(io, Waiter::Commit { id, client, since }, parts);
+        id
+    }
+
     /// A client can't read back what a blocking command popped, so such a commit is awaited until its outcome
     /// is known.
     fn is_blocking_commit(&self, owner: &CommitOwner) -> bool {
-        matches!(owner, CommitOwner::Occ(txn, _) if matches!(self.occ.owner(*txn), Some(OccOwner::Blocked { .. })))
+        matches!(owner, CommitOwner::Occ(txn, _) if self.occ.is_persistent(*txn))
     }
 
     /// Like `commit_parts`, but always uses the cross-shard protocol, even for one shard.
@@ -312,7 +326,7 @@ impl Coordinator {
         match owner {
             CommitOwner::Batch { .. } | CommitOwner::Scatter { .. } => None,
             CommitOwner::Exec(ticket) | CommitOwner::Command { ticket, .. } => Some(ticket.client()),
-            CommitOwner::Occ(txn, _) | CommitOwner::KeyLocks(txn) => self.client_of_occ(*txn),
+            CommitOwner::Occ(txn, _) | CommitOwner::KeyLocks(txn) => self.occ.client_of(*txn),
             CommitOwner::Export { client, .. } => Some(*client),
         }
     }
@@ -337,7 +351,9 @@ impl Coordinator {
             }
             // The parts of a one-phase commit can't be rejected. Only the disk can be late, and it may still
             // persist them all.
-            Err(_) if matches!(commit.owner, CommitOwner::Batch { .. }) => Err(RequestError::Unknown),
+            Err(_) if commit.direct_parts > 1 || matches!(commit.owner, CommitOwner::Batch { .. }) => {
+                Err(RequestError::Unknown)
+            }
             Err(error) => Err(error),
         };
         self.finish_commit(io, raft, id, result);

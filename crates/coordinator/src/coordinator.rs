@@ -66,7 +66,10 @@ impl Coordinator {
 
     /// Whether nothing is left to flush or to deliver.
     pub fn is_idle(&self) -> bool {
-        !self.commits.has_effects() && !self.map_reduce.has_local_results() && self.events.is_empty()
+        !self.commits.has_effects()
+            && !self.map_reduce.has_local_results()
+            && self.events.is_empty()
+            && !self.has_occ_work()
     }
 
     /// When the coordinator must next be flushed.

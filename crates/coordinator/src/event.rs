@@ -3,14 +3,17 @@
 
 use crate::commit::batch::BatchedTxn;
 use crate::commit::{CommitOwner, CommitResult, replies_of};
-use crate::optimistic::OccOwner;
+use crate::optimistic::{OccOwner, QuestionId};
 use crate::split::Replies;
-use base::{GroupId, Time, UnixMillis};
+use base::{GroupId, Time};
 use bytes::Bytes;
+use env::api::ClientId;
+use resp::Protocol;
 use shard::errors::RequestError;
-use shard::scripting::host::ScriptEffects;
+use shard::scripting::effects::ScriptEffects;
+use shard::scripting::step::StepResult;
 use shard::workspace::OwnedInvocation;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A result for the front end. Events must be handled in order.
 #[derive(Debug)]
@@ -35,21 +38,32 @@ pub enum Event {
     Executed {
         /// The recipient of the result.
         owner: OccOwner,
-        /// Its commands.
-        requests: Vec<OwnedInvocation>,
+        /// Its command, unless it is an EXEC.
+        request: Option<OwnedInvocation>,
         /// When it began.
         since: Time,
-        /// The commands' replies, or none if a watched key had changed; or an error.
-        result: Result<Vec<Vec<u8>>, RequestError>,
+        /// The commands' results, or none if a watched key had changed; or an error.
+        result: Result<Vec<StepResult>, RequestError>,
     },
-    /// An attempt of a blocking command is about to commit.
-    Popping {
-        /// The blocked command.
-        id: u64,
-        /// The expiries of the keys that it read, which a requeue restores.
-        expiries: Vec<(Bytes, UnixMillis)>,
+    /// The scripts of a client that caches keys have accessed these. Their transaction validates them next.
+    ScriptAccesses {
+        /// The client.
+        client: ClientId,
+        /// The keys that they have read.
+        read: BTreeSet<Bytes>,
+        /// The keys that they have written.
+        written: BTreeSet<Bytes>,
     },
-    /// Scripts have taken effect, so their messages and log lines may be emitted.
+    /// A script needs the reply to INFO or PUBSUB, or the number of receivers for a PUBLISH.
+    Question {
+        /// Identifies it for `Coordinator::handle_occ_reply`.
+        id: QuestionId,
+        /// The command. PUBLISH lacks its message.
+        args: Vec<Bytes>,
+        /// The protocol version of the reply.
+        protocol: Protocol,
+    },
+    /// A map or merge function has ended, so its messages and log lines may be emitted.
     ScriptEffects(Box<ScriptEffects>),
 }
 

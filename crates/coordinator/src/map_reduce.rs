@@ -21,8 +21,7 @@ use pages::PageTask;
 use resp::Protocol;
 use script::CallMode;
 use shard::errors::RequestError;
-use shard::scripting::ScriptSource;
-use shard::workspace::Halt;
+use shard::scripting::execute::Execution;
 use std::collections::BTreeMap;
 
 mod pages;
@@ -87,6 +86,11 @@ struct ShardProgress {
 }
 
 impl MapReduce {
+    /// Whether a script job runs a map or merge function.
+    pub(crate) fn has_job(&self, job: u64) -> bool {
+        self.merging.contains_key(&job) || self.pages.values().any(|page| page.has_job(job))
+    }
+
     /// Whether local page results wait for delivery.
     pub(crate) fn has_local_results(&self) -> bool {
         !self.local_results.is_empty()
@@ -210,10 +214,8 @@ impl Coordinator {
         let Some(call) = self.map_reduce.calls.get_mut(&id) else { return };
         let results = std::mem::take(&mut call.results).into_values().collect();
         let merge = FunctionCall {
-            source: ScriptSource::Function {
-                library: call.request.library.clone(),
-                name: call.request.merge.clone(),
-            },
+            library: call.request.library.clone(),
+            function: call.request.merge.clone(),
             database: call.request.database,
             protocol: call.request.protocol,
             keys: Vec::new(),
@@ -226,19 +228,13 @@ impl Coordinator {
         }
     }
 
-    /// Handles a finished script job. Returns false if it wasn't a map or merge function.
-    pub(crate) fn handle_map_reduce_job(
-        &mut self,
-        io: &mut Io,
-        job: u64,
-        outcome: &Result<Vec<Vec<u8>>, Halt>,
-    ) -> bool {
-        let reply = pages::reply_of(outcome);
-        if let Some((id, _)) = self.map_reduce.merging.remove(&job) {
-            self.finish_map_reduce(io, id, &reply);
-            return true;
+    /// Handles the end of a map or merge function.
+    pub(crate) fn handle_map_reduce_job(&mut self, io: &mut Io, job: u64, execution: &Execution) {
+        let reply = pages::reply_of(execution);
+        match self.map_reduce.merging.remove(&job) {
+            Some((id, _)) => self.finish_map_reduce(io, id, &reply),
+            None => self.handle_page_job(io.env, job, reply),
         }
-        self.handle_page_job(io.env, job, reply)
     }
 
     fn finish_map_reduce(&mut self, io: &mut Io, id: u64, reply: &[u8]) {

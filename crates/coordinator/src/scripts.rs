@@ -1,19 +1,44 @@
-//! Scripts and functions: the cache of their sources, and the jobs that run them outside the engine's thread.
+//! Scripts and functions: the cache of their sources, the engine's interpreter, and the jobs that run long
+//! ones on workers.
 
-use cache::ScriptCache;
+use cache::SourceCache;
 use jobs::RunningScript;
+use script::{Limits, Source};
+use shard::scripting::ScriptRunner;
 use std::collections::BTreeMap;
 
 mod cache;
 pub mod jobs;
 
 /// This node's script state.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Scripts {
     /// The scripts that EVAL has run here.
-    cache: ScriptCache,
-    /// The jobs at the driver, by transaction or job id.
+    cache: SourceCache,
+    /// The scripts and libraries that gateways have forwarded.
+    forwarded: SourceCache,
+    /// The library of each function that was called, so that it isn't hashed for every call.
+    libraries: BTreeMap<String, Source>,
+    /// Runs short scripts on the engine's thread.
+    pub(crate) runner: ScriptRunner,
+    /// Limits whose kill flag is never set.
+    pub(crate) default_limits: Limits,
+    /// The runs that are at the driver or paused, by transaction or job id.
     running: BTreeMap<u64, RunningScript>,
     /// Whether any client runs MONITOR, so that scripts must record their calls.
     is_monitored: bool,
+}
+
+impl Default for Scripts {
+    fn default() -> Self {
+        Self {
+            cache: SourceCache::default(),
+            forwarded: SourceCache::default(),
+            libraries: BTreeMap::new(),
+            runner: ScriptRunner::for_engine(),
+            default_limits: Limits::default(),
+            running: BTreeMap::new(),
+            is_monitored: false,
+        }
+    }
 }

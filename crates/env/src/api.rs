@@ -302,8 +302,13 @@ pub struct Config {
     /// The approximate size of a snapshot chunk.
     pub snapshot_chunk_bytes: usize,
     /// Scripts and cross-shard commands read values of at least this size from the local replica instead of
-    /// having the leader send them.
+    /// having the leader send them. At `u64::MAX`, they read nothing from a follower, as if there were none.
     pub local_read_bytes_min: u64,
+    /// The cost of a round trip to another node, in bytes. A script's command on a larger value, of which its
+    /// node has no replica, travels there.
+    pub round_trip_bytes: u32,
+    /// A script that needs more instructions moves from the engine's thread to a worker.
+    pub inline_instructions_max: u64,
     /// A client of any class with more pending output than this is disconnected. Reading from it pauses at a
     /// fraction of it.
     pub client_output_bytes_max: usize,
@@ -423,6 +428,9 @@ impl Default for Config {
             append_bytes_max: 1 << 20,
             snapshot_chunk_bytes: 256 << 10,
             local_read_bytes_min: 2 << 10,
+            round_trip_bytes: 64 << 10,
+            // A few milliseconds, or some thousand commands.
+            inline_instructions_max: 1_000_000,
             client_output_bytes_max: 256 << 20,
             output_limits: OutputLimits::default(),
             idle_timeout: Duration::ZERO,

@@ -158,6 +158,13 @@ pub enum Waiter {
         /// When the request began.
         since: Time,
     },
+    /// The settlement of a run that was forwarded to a shard's leader.
+    Settle {
+        /// The run's sequence.
+        sequence: u64,
+        /// When the request began.
+        since: Time,
+    },
     /// A request forwarded to this leader by a gateway, which may be this node itself.
     Forwarded {
         /// The gateway's session; the reply goes to its node.
@@ -185,6 +192,7 @@ impl Waiter {
             | Waiter::Migrate { since, .. }
             | Waiter::Page { since, .. }
             | Waiter::Commit { since, .. }
+            | Waiter::Settle { since, .. }
             | Waiter::Run { since, .. } => Some(since),
             Waiter::Join(_)
             | Waiter::CatalogSync(_)

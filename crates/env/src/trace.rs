@@ -62,6 +62,7 @@ impl TraceKey {
             Waiter::Join(_)
             | Waiter::Migrate { .. }
             | Waiter::Page { .. }
+            | Waiter::Settle { .. }
             | Waiter::CatalogSync(_)
             | Waiter::StartupBarrier
             | Waiter::Requeue(_)

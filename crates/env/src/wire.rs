@@ -12,6 +12,7 @@ use bytes::Bytes;
 use catalog::member::{Addresses, PeerAddress};
 use gather::GatherRequest;
 use page::{PageId, PageRequest, PageResult};
+use run::{RunReply, RunRequest};
 use shard::wait::WaitRequest;
 use snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
 
@@ -19,6 +20,7 @@ pub mod broadcast;
 mod codec;
 pub mod gather;
 pub mod page;
+pub mod run;
 pub mod snapshot_lease;
 #[cfg(test)]
 mod tests;
@@ -145,6 +147,10 @@ pub enum PeerMessage {
         /// The function's result, or the reason why there is none.
         outcome: PageResult,
     },
+    /// Asks a shard's leader to execute scripts or cross-shard commands.
+    RunRequest(RunRequest),
+    /// The reply to such a request.
+    RunReply(RunReply),
     /// Gossip for available databases.
     Gossip(gossip::Message),
     /// Subscribes the sender's replicas, for one second, to immediate commit notifications from the groups

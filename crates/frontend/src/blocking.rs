@@ -305,7 +305,8 @@ impl Frontend<'_> {
                     watched: Vec::new(),
                     user: None,
                     is_tracking: false,
-                    can_batch: false,
+                    // XREADGROUP writes even if it finds nothing, and that must be discarded.
+                    can_batch: spec.name != "xreadgroup",
                 },
             );
             return self.state.blocked.set_run(id, run);

@@ -21,7 +21,7 @@ mod database;
 mod debug;
 mod debug_journey;
 mod latency;
-mod pubsub;
+pub(crate) mod pubsub;
 mod replconf;
 mod scripting;
 mod server;

@@ -8,7 +8,6 @@ use crate::frontend::Frontend;
 use crate::multi::is_immediate;
 use crate::scripts::map_reduce::is_map_reduce;
 use base::GroupId;
-use bytes::Bytes;
 use catalog::acl::permissions::Access;
 use catalog::modes;
 use catalog::modes::{CROSS_AVAILABLE, CROSS_MODE};
@@ -222,21 +221,15 @@ impl Frontend<'_> {
         self.track_cross_shard(slot, spec, args, tracked);
     }
 
-    /// Dispatches a script or function call, which runs on this node unless it is a map-reduce.
+    /// Dispatches a script or function call, or a map-reduce.
     fn dispatch_script(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) {
         if is_map_reduce(spec, args) {
             return self.call_map_reduce(slot, spec, args);
         }
-        let owned: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        match self.coordinator.resolve_script(self.raft, spec, &owned) {
-            Ok(_) => {
-                if let Some(index) = self.connections.get(slot).map(|client| client.database) {
-                    self.record_key_accesses(index, spec, args);
-                }
-                self.dispatch_optimistic(slot, spec, args)
-            }
-            Err(error) => self.reply_error(slot, error),
+        if let Some(index) = self.connections.get(slot).map(|client| client.database) {
+            self.record_key_accesses(index, spec, args);
         }
+        self.dispatch_optimistic(slot, spec, args)
     }
 
     /// The connection's user, unless it is unrestricted.
@@ -261,7 +254,8 @@ impl Frontend<'_> {
             && !spec.is_write()
             && self.track_read(slot, spec, args);
         let ticket = self.connections.ticket(slot, None);
-        let batches = is_script && self.can_batch_script(slot, spec, args);
+        let can_batch = self.can_batch_script(slot, spec, args);
+        let batches = is_script && can_batch;
         if let Some(client) = self.connections.get(slot) {
             // Later commands wait for it: by suspension, or in the connection's script queue.
             (client.suspended, client.batch) = (!batches, batches.then_some(Batch::Scripts));
@@ -274,7 +268,7 @@ impl Frontend<'_> {
             watched: Vec::new(),
             user,
             is_tracking: is_script && self.caches_replies(slot),
-            can_batch: batches,
+            can_batch,
         };
         self.coordinator.start_occ(&mut Io::new(self.env, self.connections), self.raft, plan);
         if is_script {

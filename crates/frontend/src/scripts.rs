@@ -1,7 +1,6 @@
 //! Script jobs that the driver's workers finish: the validation for SCRIPT LOAD, FUNCTION LOAD and FUNCTION
 //! RESTORE, and runs, which go back to the coordinator.
 
-use crate::auth::log::Context;
 use crate::frontend::Frontend;
 use base::Time;
 use bytes::Bytes;
@@ -10,16 +9,17 @@ use catalog::state::scripts::RestorePolicy;
 use env::Io;
 use env::api::Effect;
 use env::request::ReplyTicket;
+use env::wire::run::RunRequest;
 use script::{Library, Sha};
 use shard::errors::RequestError;
-use shard::op::args_of;
-use shard::scripting::{RunTask, ScriptJob, Task};
+use shard::scripting::{ScriptJob, Task};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 mod effects;
 pub(crate) mod map_reduce;
+mod questions;
 
 /// SCRIPT LOAD, FUNCTION LOAD and FUNCTION RESTORE jobs at the driver.
 #[derive(Debug, Default)]
@@ -43,31 +43,18 @@ impl Frontend<'_> {
     /// Handles a job that the driver has finished.
     pub fn handle_script_job(&mut self, job: ScriptJob) {
         match job.task {
-            Task::Run(task) => self.finish_script_run(*task),
+            Task::Run(task) => {
+                self.coordinator.handle_script_run(&mut Io::new(self.env, self.connections), self.raft, *task)
+            }
             Task::Check { job, text, result } => self.handle_script_checked(job, text, result),
             Task::Load { job, result, .. } => self.handle_libraries_loaded(job, result),
         }
     }
 
-    /// Tracking and the ACL log must see what the scripts did before their transaction commits.
-    fn finish_script_run(&mut self, mut task: RunTask) {
-        let mut revalidate = false;
-        if let Some((ticket, is_tracking)) = self.coordinator.script_client(&task) {
-            revalidate = is_tracking && self.track_script_reads(ticket.client(), &task.effects.calls);
-            let denials = std::mem::take(&mut task.effects.denied);
-            // If the client has left, its slot may belong to another by now.
-            if self.connections.of(ticket).is_some() {
-                for (spec, args, denied) in denials {
-                    self.log_acl_denial(ticket.slot(), spec, &args_of(&args), denied, Context::Script);
-                }
-            }
-        }
-        self.coordinator.handle_script_run(
-            &mut Io::new(self.env, self.connections),
-            self.raft,
-            task,
-            revalidate,
-        );
+    /// Handles scripts that another node has forwarded, with the current rules of their user.
+    pub fn handle_run_request(&mut self, request: RunRequest) {
+        let user = request.user.as_ref().and_then(|name| self.state.users.get(name)).cloned();
+        self.coordinator.handle_run_request(self.env, self.raft, request, user);
     }
 
     /// Kills load jobs at the request timeout: they belong to no transaction that would.

@@ -2,10 +2,12 @@
 //! another thread, while the shard continues. Large collections are shared copy-on-write, whatever their
 //! size.
 
+use crate::keyspace::Keyspace;
 use crate::lazy_free::LazyFree;
 use crate::packed;
 use crate::rdb;
 use crate::types::Collection;
+use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 
 /// A key's value at one point in time. Cloning takes constant time.
@@ -18,6 +20,15 @@ pub(crate) enum Repr {
     Collection(Collection),
 }
 
+impl Keyspace {
+    /// The earliest deadline of a hash's stored fields, expired or not.
+    pub fn first_field_expiry(&self, database: DatabaseId, key: &[u8]) -> Option<UnixMillis> {
+        let store = &self.stores[self.store(database)?];
+        store.field_deadlines.first()?;
+        store.table.get(self.placement.of(key), key)?.record.field_expiry().first
+    }
+}
+
 impl SharedValue {
     /// The value as `rdb::write_typed` encodes it.
     pub fn to_rdb(&self) -> Vec<u8> {
@@ -27,6 +38,11 @@ impl SharedValue {
             Repr::Collection(collection) => rdb::write_typed(&mut typed, &collection.value()),
         }
         typed
+    }
+
+    /// Whether it is a collection, which its shard should take back.
+    pub fn is_collection(&self) -> bool {
+        matches!(self.0, Repr::Collection(_))
     }
 
     /// Its approximate memory, shared or not.

@@ -17,6 +17,9 @@ use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 use std::borrow::Cow;
 
+/// The longest undo log in which a key is looked up.
+const SEARCHED_KEYS_MAX: usize = 1024;
+
 /// The old values that uncommitted writes replaced, and the events to emit on commit.
 #[derive(Debug, Default)]
 pub struct UndoLog {
@@ -45,6 +48,15 @@ enum OldValue {
     },
 }
 
+impl OldValue {
+    fn revision(&self) -> u64 {
+        match self {
+            OldValue::InMemory(record, _) => record.revision(),
+            OldValue::Serialized { revision, .. } => *revision,
+        }
+    }
+}
+
 /// The state between `begin_undoable` and `end_undoable`.
 #[derive(Debug)]
 pub(crate) struct UndoScope {
@@ -64,6 +76,17 @@ impl UndoLog {
     /// The keys that may have changed.
     pub fn keys(&self) -> impl Iterator<Item = (DatabaseId, &[u8])> {
         self.keys.iter().map(|entry| (entry.database, &entry.key[..]))
+    }
+
+    /// Whether a rollback may give a key another value under the same revision, as it does if one entry has
+    /// written both. In doubt, true: a long log isn't searched.
+    pub fn may_restore(&self, database: DatabaseId, key: &[u8], revision: u64) -> bool {
+        let restores = |entry: &UndoEntry| {
+            entry.database == database
+                && *entry.key == *key
+                && entry.value.as_ref().is_some_and(|old| old.revision() == revision)
+        };
+        !self.flushed.is_empty() || self.keys.len() > SEARCHED_KEYS_MAX || self.keys.iter().any(restores)
     }
 
     /// The databases that were flushed.
@@ -118,10 +141,7 @@ impl Keyspace {
             let store = self.store(entry.database).map(|index| &self.stores[index]);
             let current =
                 store.and_then(|store| store.table.get(position, &entry.key)).map(|e| e.record.revision());
-            let was = entry.value.as_ref().map(|old| match old {
-                OldValue::InMemory(record, _) => record.revision(),
-                OldValue::Serialized { revision, .. } => *revision,
-            });
+            let was = entry.value.as_ref().map(OldValue::revision);
             // Revisions can't show a change, because two writes of one log entry share one. Reporting an
             // unchanged key is harmless.
             if current.is_some() || was.is_some() {

@@ -55,6 +55,7 @@ pub mod groups;
 pub mod key_changes;
 mod memory;
 mod observers;
+mod peek;
 mod peers;
 pub mod replica;
 mod shared;

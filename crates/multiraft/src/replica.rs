@@ -44,6 +44,7 @@ mod locks;
 mod membership;
 mod participant;
 mod read;
+pub(crate) mod validation;
 mod wait_queue;
 pub mod wakeup;
 

@@ -18,14 +18,14 @@ impl MultiRaft {
         self.stopping.is_some()
     }
 
-    /// Stops the node once nothing is left to hand over or to answer. `has_pops`: whether blocking pops are
-    /// in flight.
-    pub fn tick_shutdown(&mut self, env: &mut Env, has_pops: bool) {
+    /// Stops the node once nothing is left to hand over or to answer. `is_busy`: whether blocking pops, or
+    /// scripts of other nodes, are in flight.
+    pub fn tick_shutdown(&mut self, env: &mut Env, is_busy: bool) {
         let Some(since) = self.stopping else { return };
         let leads = self
             .replicas()
             .any(|replica| replica.raft.is_leader() && replica.raft.membership().voters.len() > 1);
-        let has_pending = has_pops || self.replicas().any(|replica| !replica.is_idle());
+        let has_pending = is_busy || self.replicas().any(|replica| !replica.is_idle());
         let timeout = env.config().request_timeout / 2;
         if ((!leads && !has_pending) || env.now().since(since) > timeout) && !self.stopped {
             self.stopped = true;

@@ -2,6 +2,7 @@
 
 use crate::Node;
 use base::GroupId;
+use coordinator::optimistic::QuestionId;
 use env::Io;
 use env::request::{Outcome, Waiter};
 use shard::errors::RequestError;
@@ -23,7 +24,12 @@ impl Node {
             Outcome::Done(reply) => Ok(reply),
             Outcome::Fetched(values) => {
                 if let Waiter::Run { run, round, part, .. } = waiter {
-                    self.coordinator.handle_occ_values(io, &mut self.raft, run, round, part, *values);
+                    self.coordinator.handle_occ_values(
+                        io,
+                        &mut self.raft,
+                        QuestionId { txn: run, round, part },
+                        *values,
+                    );
                 }
                 return;
             }
@@ -52,9 +58,13 @@ impl Node {
             }
             Waiter::CatalogSync(client) => self.frontend().handle_catalog_index(client, reply),
             Waiter::Fence { database, number } => self.handle_fence_result(group, (database, number), reply),
-            Waiter::Run { run, round, part, .. } => {
-                self.coordinator.handle_occ_reply(io, &mut self.raft, run, round, part, reply)
-            }
+            Waiter::Run { run, round, part, .. } => self.coordinator.handle_occ_reply(
+                io,
+                &mut self.raft,
+                QuestionId { txn: run, round, part },
+                reply,
+            ),
+            Waiter::Settle { sequence, .. } => self.coordinator.handle_settlement(io, group, sequence, reply),
             Waiter::Forwarded { .. } | Waiter::StartupBarrier | Waiter::Participant(_) | Waiter::None => {}
         }
     }

@@ -17,7 +17,7 @@ impl Node {
         self.raft.fire_timers(io);
         self.available.advance_repair_commit(io, &mut self.raft);
         self.raft.begin_flush(io);
-        self.coordinator.poll_occ_backoffs(io, &mut self.raft);
+        self.coordinator.begin_occ_flush(io, &mut self.raft);
         self.frontend().advance_exports();
     }
 
@@ -69,7 +69,7 @@ impl Node {
         self.frontend().resume_clients();
         let io = &mut Io::new(&mut self.env, &mut self.connections);
         self.coordinator.flush_txn_batches(io, &mut self.raft);
-        self.coordinator.flush_script_batches(io, &mut self.raft);
+        self.coordinator.flush_occ(io, &mut self.raft);
         self.frontend().handle_coordinator_events();
     }
 

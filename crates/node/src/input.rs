@@ -125,6 +125,11 @@ impl Node {
                 self.coordinator.handle_page_result(io, &mut self.raft, name, outcome)
             }
 
+            PeerMessage::RunRequest(request) if request.id.session.node == from => {
+                self.frontend().handle_run_request(request)
+            }
+            PeerMessage::RunReply(reply) => self.coordinator.handle_run_reply(io, &mut self.raft, reply),
+
             PeerMessage::Gossip(message) => {
                 self.available.handle_gossip(&self.env, &mut self.raft, from, message)
             }
@@ -157,7 +162,10 @@ impl Node {
                 self.env.tracer_mut().add_remote(from, group, span, events)
             }
 
-            PeerMessage::PageRequest(_) | PeerMessage::Wakeup { .. } | PeerMessage::TraceStart { .. } => {}
+            PeerMessage::PageRequest(_)
+            | PeerMessage::RunRequest(_)
+            | PeerMessage::Wakeup { .. }
+            | PeerMessage::TraceStart { .. } => {}
         }
     }
 }

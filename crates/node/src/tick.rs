@@ -26,7 +26,8 @@ impl Node {
         self.frontend().handle_coordinator_events();
         self.frontend().tick();
         self.frontend().handle_coordinator_events();
-        let has_pops = self.frontend.has_pops_in_flight();
-        self.raft.tick_shutdown(&mut self.env, has_pops);
+        let is_busy = self.raft.is_stopping()
+            && (self.frontend.has_pops_in_flight() || self.coordinator.has_received_runs());
+        self.raft.tick_shutdown(&mut self.env, is_busy);
     }
 }

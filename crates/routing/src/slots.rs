@@ -3,6 +3,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
@@ -16,7 +17,8 @@ const SLOTS: usize = Slot::COUNT as usize;
 pub struct SlotMap {
     epoch: u64,
     /// The group of each slot. Ids are at most [`SlotMap::GROUP_MAX`], so 16 bits suffice.
-    groups: Box<[u16; SLOTS]>,
+    /// Shared, because every optimistic transaction has a copy of the map.
+    groups: Arc<[u16; SLOTS]>,
 }
 
 /// A contiguous, inclusive range of slots.
@@ -60,7 +62,7 @@ impl SlotMap {
             // There are no more groups than slots, so the id fits.
             groups[from..to].fill((shard + 1) as u16);
         }
-        Self { epoch, groups }
+        Self { epoch, groups: groups.into() }
     }
 
     /// A map in which one group owns all slots.
@@ -71,7 +73,7 @@ impl SlotMap {
         let owner = u16::try_from(group.0).ok().filter(|&owner| owner != UNASSIGNED);
         let mut groups = empty();
         groups.fill(owner.expect("a group from 1 to SlotMap::GROUP_MAX"));
-        Self { epoch, groups }
+        Self { epoch, groups: groups.into() }
     }
 
     /// Builds a map from ranges in any order, which must cover every slot exactly once.
@@ -97,7 +99,7 @@ impl SlotMap {
         }
         match all_slots().find(|slot| groups[usize::from(slot.number())] == UNASSIGNED) {
             Some(slot) => Err(SlotMapError::Missing(slot)),
-            None => Ok(Self { epoch, groups }),
+            None => Ok(Self { epoch, groups: groups.into() }),
         }
     }
 
@@ -241,6 +243,7 @@ impl core::error::Error for SlotMapError {}
 mod tests {
     use super::{SlotMap, SlotMapError, SlotRange};
     use alloc::format;
+    use alloc::sync::Arc;
     use alloc::vec;
     use alloc::vec::Vec;
     use base::codec::{Decode, DecodeError, Encode};

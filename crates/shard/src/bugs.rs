@@ -24,6 +24,12 @@ pub struct Bugs {
     pub plain_commands_ignore_locks: bool,
     /// Optimistic transactions commit without validating their read set.
     pub runs_ignore_versions: bool,
+    /// A shard reports a forwarded script as not executed, whatever its receipt says.
+    pub settle_ignores_receipts: bool,
+    /// A script that only reads replies from a local replica without validation.
+    pub peeks_skip_validation: bool,
+    /// The results of KEYS, SCAN and DBSIZE in a script aren't validated.
+    pub listings_skip_validation: bool,
     /// Bugs in two-phase commit.
     pub twophase: twophase::bugs::Bugs,
     /// Bugs in the CRDTs of available databases.

@@ -58,6 +58,9 @@ pub fn visit_locks<'a>(
         Op::Fetch(wanted) => {
             wanted.iter().all(|wanted| visit(wanted.database, Some(wanted.key), Mode::Shared))
         }
+        Op::Evaluate(evaluation) => visit_transaction(&evaluation.transaction, &mut |database, key, _| {
+            visit(database, key, Mode::Shared)
+        }),
         Op::Scan { database, .. } => visit(*database, None, Mode::Shared),
         Op::Drop(database) | Op::Fence { database, .. } => visit(*database, None, Mode::Exclusive),
         // Expiry and eviction check locks key by key when they are applied.
@@ -67,7 +70,8 @@ pub fn visit_locks<'a>(
         | Op::Evict(_)
         | Op::Txn(_)
         | Op::Crdt(_)
-        | Op::Reject(_) => true,
+        | Op::Reject(_)
+        | Op::Settle(_) => true,
     }
 }
 
@@ -76,6 +80,7 @@ fn visit_transaction<'a>(
     visit: &mut impl FnMut(DatabaseId, Option<&'a [u8]>, Mode) -> bool,
 ) -> bool {
     transaction.watched.iter().all(|watched| visit(watched.database, Some(watched.key), Mode::Shared))
+        && transaction.listings.iter().all(|listing| visit(listing.command.database, None, Mode::Shared))
         && transaction.commands.iter().all(|command| visit_command(command, visit))
         && transaction.write_set.iter().flat_map(WriteSet::mutations).all(|mutation| {
             mutation.written_keys().all(|(database, key)| visit(database, Some(key), Mode::Exclusive))

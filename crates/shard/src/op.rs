@@ -8,9 +8,9 @@
 use crate::state_machine::fences::FenceAction;
 use crate::wait::WaitToken;
 use crate::workspace::write_set::Mutation;
-use base::codec::DecodeError;
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::ScanPosition;
-use base::{DatabaseId, SessionId};
+use base::{DatabaseId, NodeId, SessionId, UnixMillis};
 use command::Spec;
 use resp::Protocol;
 use smallvec::SmallVec;
@@ -82,6 +82,10 @@ pub enum Op<'a> {
     /// Rejects a forwarded write with this reply. It is logged because the gateway has sent the write before:
     /// a delayed duplicate, perhaps at another leader, must find it answered.
     Reject(&'a [u8]),
+    /// Asks for the results of a request that was forwarded for execution, and cancels it if it has none.
+    Settle(RequestId),
+    /// Evaluates one command of an optimistic transaction. A query, never logged.
+    Evaluate(Box<Evaluation<'a>>),
 }
 
 impl<'a> Op<'a> {
@@ -149,6 +153,8 @@ pub enum FetchLevel {
     Version,
     /// Also its type and expiry; enough for a key that is overwritten.
     Metadata,
+    /// Also its value if that has at most this many bytes, and otherwise its size.
+    SmallValue(u32),
     /// Also its value.
     Value,
 }
@@ -174,6 +180,48 @@ pub struct Transaction<'a> {
     pub commands: Vec<Invocation<'a>>,
     /// Mutations computed elsewhere from the watched versions. Applied after the commands.
     pub write_set: Option<WriteSet<'a>>,
+    /// KEYS, SCAN and DBSIZE commands that must still have the same results.
+    pub listings: Vec<ListingCheck<'a>>,
+    /// The forwarded requests that it executes. None of them may be executed or cancelled already.
+    pub receipts: Vec<Receipt<'a>>,
+}
+
+/// A shard's part of KEYS, SCAN or DBSIZE, and the result that a transaction has seen.
+#[derive(Clone, Debug)]
+pub struct ListingCheck<'a> {
+    /// The command.
+    pub command: Invocation<'a>,
+    /// The shard time at which it ran. It is repeated at that time, so that keys that have merely expired
+    /// since are no conflict.
+    pub time: UnixMillis,
+    /// The digest of its result.
+    pub digest: u64,
+}
+
+/// The results of a forwarded request, which the shard keeps for its gateway.
+#[derive(Clone, Copy, Debug)]
+pub struct Receipt<'a> {
+    /// The request.
+    pub id: RequestId,
+    /// The encoded results, opaque to the shard.
+    pub results: &'a [u8],
+}
+
+/// One command of an optimistic transaction, with everything that its result depends on.
+#[derive(Clone, Debug)]
+pub struct Evaluation<'a> {
+    /// The transaction's time.
+    pub time: UnixMillis,
+    /// The seed of the command's random choices.
+    pub seed: u64,
+    /// Whether it is the retry of a blocking command.
+    pub has_waited: bool,
+    /// Whether a script has called it.
+    pub in_script: bool,
+    /// The largest value that the answer includes.
+    pub small_bytes_max: u32,
+    /// The command, the versions of its keys, and a write set with the mutations that precede it.
+    pub transaction: Transaction<'a>,
 }
 
 /// The encoded mutations of an optimistic transaction on one shard, in order.
@@ -229,6 +277,22 @@ pub struct RequestId {
     pub sequence: u64,
     /// The lowest sequence that the gateway still awaits a reply for. Cached replies below it may be dropped.
     pub watermark: u64,
+}
+
+impl Encode for RequestId {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u32(self.session.node.0);
+        [self.session.incarnation, self.sequence, self.watermark]
+            .into_iter()
+            .for_each(|number| to.u64(number));
+    }
+}
+
+impl Decode for RequestId {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let session = SessionId { node: NodeId(from.u32()?), incarnation: from.u64()? };
+        Ok(Self { session, sequence: from.u64()?, watermark: from.u64()? })
+    }
 }
 
 /// A batch that this release can't decode; names the part that failed.

@@ -1,26 +1,40 @@
-//! Jobs that the driver runs off the engine's thread: commands and scripts in a workspace, and the
-//! compilation of scripts and libraries.
+//! Runs commands and scripts in a workspace: on the engine's thread if they are short, and otherwise as a job
+//! that the driver runs on a worker. Scripts and libraries are compiled in such jobs too.
 //!
 //! A job's result depends only on the job's contents. The driver hands the job back when it is done.
+//!
+//! `step` defines what is run, `execute` runs it, and `host` serves `redis.call`. `effects` and `call_log`
+//! record what a script does besides writing. `read_ahead` guesses which keys a paused script needs next.
 
 use crate::errors::RequestError;
-use crate::workspace::{Halt, MissingKeys, OwnedInvocation, Workspace};
-use base::UnixMillis;
+use crate::workspace::needs::{Needs, Supplies};
+use crate::workspace::{Halt, Workspace};
 use bytes::Bytes;
-use host::{MISSING_MAX, ScriptContext, ScriptEffects, ScriptHost};
-use script::limits::SPECULATIVE_INSTRUCTIONS_MAX;
-use script::{Call, Interpreter, Library, Outcome, Sha, StopReason};
-use std::collections::BTreeSet;
+use coroutine::{Coroutine, Progress};
+use execute::{Execution, Place};
+use host::{ScriptContext, ScriptHost};
+use script::{Interpreter, Library, Sha};
+use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
+use step::Step;
 
 pub mod call_log;
+pub mod effects;
+pub mod execute;
 pub mod host;
+mod read_ahead;
+pub mod step;
 
-/// A worker thread's Lua interpreter with its compiled scripts. It belongs to one thread.
+/// The stack of a script that can pause, as large as a worker's.
+const STACK_BYTES: usize = 16 << 20;
+
+/// A Lua interpreter with its compiled scripts. It belongs to one thread.
 #[derive(Debug, Default)]
 pub struct ScriptRunner {
     interpreter: Interpreter<ScriptHost>,
+    /// The instructions that its scripts have spent.
+    spent: u64,
 }
 
 /// A job for a `ScriptRunner`.
@@ -57,67 +71,49 @@ pub enum Task {
     },
 }
 
-/// One execution of an optimistic transaction.
+/// One run of an optimistic transaction, or the part of it between two pauses.
 #[derive(Debug)]
 pub struct RunTask {
     /// The transaction's id.
     pub run: u64,
-    /// The fetch round within the transaction.
+    /// The round within the transaction.
     pub round: u32,
-    /// `None` only while a script runs and its `ScriptHost` owns the workspace.
-    pub workspace: Option<Box<Workspace>>,
-    /// The approximate execution time.
-    pub time: UnixMillis,
-    /// The commands and scripts, in order.
-    pub steps: Vec<Step>,
-    /// Whether the steps are separate requests, each of which gets a distinct TIME.
-    pub is_batch: bool,
-    /// The caller's user, databases and limits.
-    pub context: Arc<ScriptContext>,
-    /// The replies of the steps, or the reason why there are none.
-    pub outcome: Result<Vec<Vec<u8>>, Halt>,
-    /// The side effects of the scripts.
-    pub effects: ScriptEffects,
+    /// The first two states go to the worker, and the others come back.
+    pub state: RunState,
 }
 
-/// One step of a run.
+/// The state of a `RunTask`.
 #[derive(Debug)]
-pub enum Step {
-    /// A reply that is already known.
-    Reply(Vec<u8>),
-    /// An ordinary command.
-    Command(OwnedInvocation),
-    /// A script or function.
-    Script(Box<Script>),
-}
-
-/// A call of a script or function.
-#[derive(Debug)]
-pub struct Script {
-    /// Its code.
-    pub source: ScriptSource,
-    /// Its keys, arguments and limits.
-    pub call: Call,
-    /// The database that the client selected.
-    pub database: base::DatabaseId,
-    /// Whether writes are forbidden.
-    pub read_only: bool,
-    /// Whether it may write while memory is full.
-    pub allows_oom: bool,
-}
-
-/// The code to run.
-#[derive(Clone, Debug)]
-pub enum ScriptSource {
-    /// The text of a script.
-    Script(Bytes),
-    /// A function of a library.
-    Function {
-        /// The library's code.
-        library: Bytes,
-        /// The function's name.
-        name: String,
+pub enum RunState {
+    /// Not started.
+    New {
+        /// The keys that are loaded so far.
+        workspace: Box<Workspace>,
+        /// The commands and scripts, in order.
+        steps: Vec<Step>,
+        /// The time, the databases and the node's state.
+        context: Arc<ScriptContext>,
+        /// Whether it pauses for what it needs. Otherwise it guesses, and must be run again.
+        pauses: bool,
     },
+    /// To be continued with what it has needed.
+    Resumed(PausedRun, Supplies),
+    /// Waiting for keys or answers.
+    Paused(PausedRun, Needs),
+    /// Ended.
+    Ended(Box<Workspace>, Execution),
+    /// Ended without its workspace, because the system has refused it a stack.
+    Lost,
+}
+
+/// A run that waits in the middle of a command. Dropping it aborts it.
+pub type PausedRun = Coroutine<Supplies, Needs, (Box<Workspace>, Execution)>;
+
+impl ScriptRunner {
+    /// A runner for the engine's thread, which stops a script before any step that could stall it.
+    pub fn for_engine() -> Self {
+        Self { interpreter: Interpreter::for_short_runs(), spent: 0 }
+    }
 }
 
 impl ScriptJob {
@@ -137,7 +133,9 @@ impl ScriptJob {
     /// Runs the job and stores its result in it.
     pub fn run(&mut self, runner: &mut ScriptRunner) {
         match &mut self.task {
-            Task::Run(task) => task.run(runner, &self.killed),
+            Task::Run(task) => {
+                task.state = std::mem::replace(&mut task.state, RunState::Lost).advance(runner, &self.killed)
+            }
             Task::Check { text, result, .. } => *result = Some(runner.interpreter.check(text)),
             Task::Load { texts, result, .. } => {
                 let load = |text: &Bytes| Ok((runner.interpreter.load(text, &self.killed)?, text.clone()));
@@ -147,88 +145,37 @@ impl ScriptJob {
     }
 }
 
-impl RunTask {
-    fn run(&mut self, runner: &mut ScriptRunner, killed: &AtomicBool) {
-        self.effects = ScriptEffects::default();
-        if self.workspace.as_mut().is_none_or(|workspace| workspace.begin(self.time).is_err()) {
-            self.outcome = Err(Halt::Failed(RequestError::UnknownReply.to_resp()));
-            return;
-        }
-        self.outcome = self.run_steps(runner, killed);
-    }
-
-    /// After a step has missed keys, the rest run speculatively, so that their missing keys are fetched in
-    /// the same round.
-    fn run_steps(&mut self, runner: &mut ScriptRunner, killed: &AtomicBool) -> Result<Vec<Vec<u8>>, Halt> {
-        let (mut replies, mut missing) = (Vec::new(), BTreeSet::new());
-        for at in 0..self.steps.len() {
-            // Ordinary commands don't check the flag themselves.
-            if killed.load(Ordering::Relaxed) {
-                return Err(failed(StopReason::Killed));
+impl RunState {
+    fn advance(self, runner: &mut ScriptRunner, killed: &Arc<AtomicBool>) -> Self {
+        let progress = match self {
+            RunState::New { workspace, mut steps, context, pauses: false } => Ok(Progress::Returned(
+                runner.execute(workspace, &mut steps, &context, &Place::Worker, killed),
+            )),
+            RunState::New { workspace, mut steps, context, pauses: true } => {
+                let killed = Arc::clone(killed);
+                // It needs its own Lua state, because the worker runs other scripts while it waits.
+                Coroutine::start(STACK_BYTES, move |yielder| {
+                    let place = Place::Coroutine(Rc::new(yielder));
+                    ScriptRunner::default().execute(workspace, &mut steps, &context, &place, &killed)
+                })
             }
-            match self.step(at, runner) {
-                Ok(reply) => replies.push(reply),
-                Err(Halt::Missing(MissingKeys(keys))) => missing.extend(keys),
-                Err(halt) if missing.is_empty() || halt == failed(StopReason::Killed) => return Err(halt),
-                Err(Halt::Failed(_)) => break,
-            }
-            if missing.len() > MISSING_MAX {
-                break;
-            }
-            if let Some(Step::Script(next)) = self.steps.get_mut(at + 1)
-                && !missing.is_empty()
-            {
-                next.call.limits.instructions =
-                    next.call.limits.instructions.min(SPECULATIVE_INSTRUCTIONS_MAX);
-            }
-            // Scripts derive names from the time, and rely on no two calls seeing the same one.
-            let script_time = self.workspace.as_mut().and_then(|workspace| workspace.script_time.as_mut());
-            if let Some((millis, micros)) = script_time.filter(|_| self.is_batch) {
-                (*millis, *micros) = (millis.plus(u64::from(*micros + 1) / 1000), (*micros + 1) % 1000);
-            }
-        }
-        if missing.is_empty() {
-            Ok(replies)
-        } else {
-            Err(Halt::Missing(MissingKeys(missing.into_iter().collect())))
-        }
-    }
-
-    fn step(&mut self, at: usize, runner: &mut ScriptRunner) -> Result<Vec<u8>, Halt> {
-        let script = match &self.steps[at] {
-            Step::Reply(reply) => return Ok(reply.clone()),
-            Step::Command(request) => {
-                let Some(workspace) = &mut self.workspace else {
-                    return Err(failed(StopReason::DataUnavailable));
-                };
-                return workspace.run(&request.invocation(), false);
-            }
-            Step::Script(script) => script,
+            RunState::Resumed(paused, supplies) => Ok(paused.resume(supplies)),
+            RunState::Paused(..) | RunState::Ended(..) | RunState::Lost => return self,
         };
-        let Some(workspace) = self.workspace.take() else { return Err(failed(StopReason::DataUnavailable)) };
-        let host =
-            ScriptHost::new(workspace, script, Arc::clone(&self.context), std::mem::take(&mut self.effects));
-        let (outcome, host) = match &script.source {
-            ScriptSource::Script(text) => runner.interpreter.eval(text, &script.call, host),
-            ScriptSource::Function { library, name } => {
-                runner.interpreter.fcall(library, name, &script.call, host)
-            }
-        };
-        let (workspace, effects, halt) = host.into_parts();
-        self.workspace = Some(workspace);
-        self.effects = effects;
-        match (outcome, halt) {
-            (Outcome::Stopped(StopReason::Killed), _) => Err(failed(StopReason::Killed)),
-            (_, Some(halt)) => Err(halt),
-            (Outcome::Replied(reply), None) => {
-                self.effects.calls.record_end(&reply);
-                Ok(reply)
-            }
-            (Outcome::Stopped(why), None) => Err(failed(why)),
+        match progress {
+            Ok(Progress::Yielded(paused, needs)) => RunState::Paused(paused, needs),
+            Ok(Progress::Returned((workspace, execution))) => RunState::Ended(workspace, execution),
+            Err(_) => RunState::Lost,
         }
     }
-}
 
-fn failed(why: StopReason) -> Halt {
-    Halt::Failed(Bytes::from(format!("-{}\r\n", script::interpreter::stop_message(why))))
+    /// The execution of a run that can't pause.
+    pub fn into_execution(self) -> Execution {
+        match self {
+            RunState::Ended(_, execution) => execution,
+            _ => {
+                Execution { results: Vec::new(), halt: Some(Halt::Failed(RequestError::TimedOut.to_resp())) }
+            }
+        }
+    }
 }

@@ -1,5 +1,5 @@
 //! The replicated state machine of a Raft group. Besides the data (a shard's keyspace, or the catalog), its
-//! state includes the group's time, the gateways' sessions, fences and prepared transactions.
+//! state includes the group's time, the gateways' sessions and receipts, fences and prepared transactions.
 //!
 //! Invariant: apply is deterministic. The same entries give the same state, replies and snapshots on every
 //! replica.
@@ -22,6 +22,7 @@ use bytes::Bytes;
 use catalog::Catalog;
 use catalog::command::CatalogCommand;
 use keyspace::{Keyspace, UndoLog};
+use receipts::Receipts;
 use sessions::{Admission, Session};
 use std::collections::BTreeMap;
 use twophase::{TxnStatus, TxnTable};
@@ -32,6 +33,7 @@ mod execute;
 pub mod fences;
 mod participant;
 mod read;
+pub mod receipts;
 mod sessions;
 mod snapshot;
 #[cfg(test)]
@@ -70,6 +72,8 @@ pub struct StateMachine {
     flushed: Vec<base::DatabaseId>,
     /// The deduplication state of each gateway.
     sessions: BTreeMap<NodeId, Session>,
+    /// The results of requests that gateways have forwarded for execution.
+    receipts: Receipts,
     /// The number of operations that changed data since this replica was started. Not part of the replicated
     /// state.
     changes: u64,
@@ -128,6 +132,7 @@ impl StateMachine {
             ready_keys: Vec::new(),
             flushed: Vec::new(),
             sessions: BTreeMap::new(),
+            receipts: Receipts::default(),
             changes: 0,
             reply: Vec::new(),
             in_entry: false,

@@ -5,6 +5,7 @@ use base::Slot;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::{Database, ScanPosition};
 use bytes::Bytes;
+use catalog::digest::fnv1a;
 use command::scatter;
 use resp::Writer;
 
@@ -16,6 +17,19 @@ pub struct Part {
     pub keys: Vec<Bytes>,
     /// Where a SCAN continues in this shard, if it does.
     pub next: Option<ScanPosition>,
+}
+
+impl Part {
+    /// Equal for equal results of one command. KEYS and SCAN don't depend on the number of keys.
+    pub(crate) fn digest(&self, spec: &command::Spec) -> u64 {
+        if spec.name == "dbsize" {
+            return self.count;
+        }
+        let next = self.next.map_or(0, |next| scatter::Cursor::of(next).0);
+        self.keys
+            .iter()
+            .fold(next, |digest, key| fnv1a(fnv1a(digest, &(key.len() as u64).to_le_bytes()), key))
+    }
 }
 
 impl Encode for Part {
@@ -45,6 +59,11 @@ impl Decode for Part {
 
 /// Runs one shard's part of a read-only command. The gateway merges the parts.
 pub(crate) fn run_part(invocation: &Invocation<'_>, db: &dyn Database, seed: u64, to: &mut Vec<u8>) {
+    part_of(invocation, db, seed).encode(&mut Encoder::new(to));
+}
+
+/// One shard's part of a read-only command.
+pub(crate) fn part_of(invocation: &Invocation<'_>, db: &dyn Database, seed: u64) -> Part {
     let args = &invocation.args;
     let mut part = Part { count: db.len(), keys: Vec::new(), next: None };
     match invocation.spec.name {
@@ -61,7 +80,7 @@ pub(crate) fn run_part(invocation: &Invocation<'_>, db: &dyn Database, seed: u64
         "randomkey" => part.keys = db.pick(seed).into_iter().map(Bytes::from).collect(),
         _ => {}
     }
-    part.encode(&mut Encoder::new(to));
+    part
 }
 
 /// Runs a scatter-gather command on the only shard, as in a transaction, and writes the client's reply.

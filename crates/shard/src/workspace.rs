@@ -1,62 +1,88 @@
 //! `Workspace`: the private keyspace of an optimistic transaction, on which cross-shard commands and scripts
-//! execute.
+//! execute (`docs/decisions/0011-computing-over-shards.md`).
 //!
-//! It holds fetched values, and records a write set and the versions of all keys read. The shards apply the
-//! write set only if those versions are unchanged.
+//! It records a write set and the versions of all keys read. The shards apply the write set only if those
+//! versions are unchanged, so no result depends on where a key was loaded from, or on how fresh it was.
 //!
-//! A command that reads a key that isn't loaded halts with `Halt::Missing`. The key is then fetched and
-//! everything runs again from the start, with the same values, time and seed. A workspace knows nothing of
-//! nodes, clients or rounds, and can be sent to another thread.
+//! Before a command runs, `load` gets its keys from this node's replicas. If something is still lacking, the
+//! command halts with `Halt::Missing`, and may be run again once that is supplied. A command on a large value
+//! of another node is sent there (`remote`, `evaluate`), and so are KEYS, SCAN and DBSIZE (`listing`).
+//!
+//! A workspace knows nothing of nodes, clients or rounds, and can be sent to another thread.
 
-use crate::limits::WRITE_BYTES_MAX;
-use crate::op::{BadBatch, Invocation, Transaction, Watched, WriteSet, seed_of};
-use crate::workspace::read_set::VERSION_CHANGING;
-use base::database::Kind;
+use crate::lock_set::DatabaseKey;
+use crate::op::{FetchLevel, Invocation, seed_of};
+use base::database::{Database, EventClasses};
 use base::{DatabaseId, GroupId, UnixMillis};
 use bytes::Bytes;
 use catalog::modes;
 use command::{Error, Flags, Scope};
-use keyspace::rdb::{self, Value};
+use keys::KeyTable;
 use keyspace::{Encodings, Keyspace, SharedValue};
+use needs::{Needs, Question, Replicas};
+use read_plan::{NamedKey, named_keys};
 use read_set::FetchedKey;
 use resp::Writer;
 use routing::SlotMap;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use view::{Accesses, KeySet, RecordingView, contains_key};
-use write_set::Mutation;
+use view::RecordingView;
+use write_log::WriteLog;
 
 pub(crate) mod apply;
+mod evaluate;
+mod invocation;
+mod keys;
+mod listing;
+mod load;
+pub mod needs;
 pub mod read_plan;
 pub mod read_set;
+mod remote;
 #[cfg(test)]
 mod tests;
 mod view;
+mod write_log;
 pub(crate) mod write_set;
 
-/// Fetched values, and the record of the commands that ran on them.
+pub use invocation::OwnedInvocation;
+pub use write_log::SubTransaction;
+
+/// A command that walks over values of more than this total size doesn't run on the engine's thread.
+const INLINE_WALK_BYTES_MAX: u64 = 1 << 20;
+
+/// Loaded keys, and the record of the commands that ran on them.
 #[derive(Debug)]
 pub struct Workspace {
     layout: Layout,
-    now: UnixMillis,
     seed: u64,
-    keyspace: Keyspace,
-    loaded: KeySet,
-    fetched: BTreeMap<(DatabaseId, Bytes), FetchedKey>,
+    keys: KeyTable,
+    /// The bytes that were copied to load the keys.
     bytes: u64,
-    accesses: RefCell<Accesses>,
-    /// The number of commands run since `begin`.
-    commands: u64,
-    /// Whether the keyspace differs from the fetched values and must be rebuilt.
-    changed: bool,
-    grows: bool,
+    answers: BTreeMap<Question, Bytes>,
     /// Whether a script is running on it.
     pub(crate) in_script: bool,
-    /// The time that scripts get from TIME, with microseconds. Expiry uses `now` instead.
-    pub(crate) script_time: Option<(UnixMillis, u16)>,
+    run: Run,
 }
 
-/// The cluster parameters that all workspaces of a node share.
+/// The state of one run, which [`Workspace::begin`] resets.
+#[derive(Debug)]
+struct Run {
+    now: UnixMillis,
+    keyspace: Keyspace,
+    writes: WriteLog,
+    /// The KEYS, SCAN and DBSIZE commands that each shard has evaluated, with their times and digests.
+    listings: Vec<(GroupId, (OwnedInvocation, UnixMillis, u64))>,
+    /// The number of commands that have run.
+    commands: u64,
+    /// The number of SCANs among them.
+    scans: u64,
+    grows: bool,
+    /// Whether nothing that follows counts, because it builds on a guess or on a command that lacked keys.
+    is_spoiled: bool,
+}
+
+/// The parameters of a workspace.
 #[derive(Clone, Debug)]
 pub struct Layout {
     /// The secret hash key that orders keys and members, as on every shard. Random picks depend on that
@@ -66,197 +92,104 @@ pub struct Layout {
     pub slots: SlotMap,
     /// The thresholds of OBJECT ENCODING.
     pub encodings: Encodings,
+    /// The keyspace events that are enabled. Others aren't recorded.
+    pub event_classes: EventClasses,
+    /// The most bytes that may be written to one shard.
+    pub write_bytes_max: usize,
+    /// The cost of a round trip, in bytes that could have been fetched instead.
+    pub round_trip_bytes: u32,
+    /// The largest value that is fetched from another node at once.
+    pub small_bytes_max: u32,
+    /// Whether the cluster version lets shards and nodes answer questions.
+    pub can_ask: bool,
 }
-
-/// The encoded write set for one shard.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WriteSetBuf {
-    count: u64,
-    bytes: Vec<u8>,
-}
-
-impl WriteSetBuf {
-    fn push(&mut self, mutation: &Mutation<'_>) {
-        self.count += 1;
-        mutation.encode(&mut self.bytes);
-    }
-
-    fn len(&self) -> usize {
-        self.bytes.len()
-    }
-}
-
-/// Keys that must be fetched before there is a result.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MissingKeys(pub Vec<(DatabaseId, Bytes)>);
 
 /// The reason why a command produced no reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Halt {
-    /// It has read keys that aren't loaded.
-    Missing(MissingKeys),
+    /// It needs keys or answers. Unless the run is spoiled, it has had no effect, and may be repeated.
+    Missing(Needs),
+    /// A key has changed since it was loaded.
+    Conflict,
+    /// It would take too long on the engine's thread, or can't be part of a batch.
+    TooLong,
     /// It can't be executed; carries the error for the client.
     Failed(Bytes),
 }
 
-/// An `Invocation` that owns its arguments.
-#[derive(Clone, Debug)]
-pub struct OwnedInvocation {
-    /// Its entry in the command table.
-    pub spec: &'static command::Spec,
-    /// The database that the client selected.
-    pub database: DatabaseId,
-    /// The other database, for COPY and MOVE.
-    pub target: Option<DatabaseId>,
-    /// The protocol version of the reply.
-    pub protocol: resp::Protocol,
-    /// The command's name and arguments.
-    pub args: Vec<Bytes>,
-}
-
-impl OwnedInvocation {
-    /// Copies an invocation.
-    pub fn of(invocation: &Invocation<'_>) -> Self {
-        let Invocation { spec, database, target, protocol, args } = invocation;
-        let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        Self { spec, database: *database, target: *target, protocol: *protocol, args }
-    }
-
-    /// Borrows it as an invocation.
-    pub fn invocation(&self) -> Invocation<'_> {
-        let Self { spec, database, target, protocol, args } = self;
-        let args = args.iter().map(|arg| &arg[..]).collect();
-        Invocation { spec, database: *database, target: *target, protocol: *protocol, args }
-    }
-}
-
-/// One shard's part of an optimistic transaction.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SubTransaction {
-    /// The read set to validate: database, key and version.
-    pub watched: Vec<(DatabaseId, Bytes, u64)>,
-    /// The mutations to apply, if any.
-    pub write_set: Option<WriteSetBuf>,
-    /// Whether one of the commands is rejected when memory is full (`DENYOOM`).
-    pub grows: bool,
-}
-
-impl SubTransaction {
-    /// The size of its write set in bytes.
-    pub fn len(&self) -> usize {
-        self.write_set.as_ref().map_or(0, |write_set| write_set.bytes.len())
-    }
-
-    /// Whether it only validates.
-    pub fn is_empty(&self) -> bool {
-        self.write_set.is_none()
-    }
-
-    /// The transaction to log.
-    pub fn transaction(&self) -> Transaction<'_> {
-        let watched = self.watched.iter();
-        let watched =
-            watched.map(|(database, key, version)| Watched { database: *database, key, version: *version });
-        let write_set = self.write_set.as_ref();
-        Transaction {
-            watched: watched.collect(),
-            commands: Vec::new(),
-            write_set: write_set
-                .map(|write_set| WriteSet::new(self.grows, write_set.count, &write_set.bytes)),
-        }
-    }
-
-    /// Whether it sets an expiry time.
-    pub fn sets_expiry(&self) -> bool {
-        self.transaction()
-            .write_set
-            .is_some_and(|write_set| write_set.mutations().any(|mutation| mutation.sets_expiry()))
-    }
-}
-
-impl Workspace {
-    /// Sets what TIME returns to scripts: milliseconds, and the microseconds beyond them.
-    pub fn set_script_time(&mut self, time: (UnixMillis, u16)) {
-        self.script_time = Some(time);
-    }
-
-    /// An empty workspace. `seed` determines the random choices of its commands.
-    pub fn new(layout: Layout, seed: u64) -> Self {
-        Self {
-            keyspace: Self::keyspace(&layout),
-            layout,
-            now: UnixMillis(0),
-            seed,
-            loaded: KeySet::new(),
-            fetched: BTreeMap::new(),
-            bytes: 0,
-            accesses: RefCell::default(),
-            commands: 0,
-            changed: false,
-            grows: false,
-            in_script: false,
-            script_time: None,
-        }
-    }
-
-    fn keyspace(layout: &Layout) -> Keyspace {
+impl Run {
+    fn new(layout: &Layout, now: UnixMillis) -> Self {
         let mut keyspace = Keyspace::new(layout.hash_key);
         keyspace.set_encodings(layout.encodings);
         // LRU/LFU data is kept by the shards.
         keyspace.hide_usage(true);
-        keyspace
+        let (writes, listings) = (WriteLog::default(), Vec::new());
+        Self { now, keyspace, writes, listings, commands: 0, scans: 0, grows: false, is_spoiled: false }
+    }
+}
+
+impl Workspace {
+    /// An empty workspace. `seed` determines the random choices of its commands.
+    pub fn new(layout: Layout, seed: u64) -> Self {
+        let run = Run { is_spoiled: true, ..Run::new(&layout, UnixMillis(0)) };
+        let (keys, answers) = (KeyTable::default(), BTreeMap::new());
+        Self { layout, seed, keys, bytes: 0, answers, in_script: false, run }
     }
 
-    /// Drops all values. Returns those shared by local shards, each with its group.
-    pub fn clear(&mut self) -> impl Iterator<Item = (GroupId, SharedValue)> {
+    /// The transaction that runs `commands` on their one key, on condition that it doesn't exist. It isn't
+    /// rejected when memory is full, and its shard decides whether an expiry time has passed.
+    pub fn create_key(
+        layout: Layout,
+        key: DatabaseKey,
+        commands: &[Invocation<'_>],
+    ) -> Option<SubTransaction> {
+        let mut workspace = Self::new(layout, 0);
+        let absent = FetchedKey { database: key.0, key: key.1, version: 0, content: None };
+        workspace.supply(needs::Supplies { keys: vec![absent], answers: Vec::new() }).ok()?;
+        workspace.begin(UnixMillis(0)).ok()?;
+        commands.iter().try_for_each(|command| workspace.run(command, false, None, &mut Vec::new())).ok()?;
+        workspace.restore_grows(false);
+        workspace.sub_transactions().into_values().next()
+    }
+
+    /// Ends the workspace. Returns the values that local shards have shared with it, each with its group.
+    pub fn into_shared(mut self) -> impl Iterator<Item = (GroupId, SharedValue)> {
         // Drop the keyspace first, so that a shard taking a value back sees whether it is still shared.
-        self.keyspace = Self::keyspace(&self.layout);
-        self.loaded = KeySet::new();
-        self.bytes = 0;
-        let fetched = std::mem::take(&mut self.fetched);
-        self.shared_values(fetched.into_values())
-    }
-
-    /// The values among `fetched` that are shared by local shards, each with its group.
-    pub fn shared_values(
-        &self,
-        fetched: impl IntoIterator<Item = FetchedKey>,
-    ) -> impl Iterator<Item = (GroupId, SharedValue)> {
-        fetched.into_iter().filter_map(|fetched| {
+        drop(self.run);
+        self.keys.drain().filter_map(move |fetched| {
             let Some(read_set::Value::Shared(shared)) = fetched.content?.value else { return None };
-            Some((self.layout.slots.group_of_key(&fetched.key), shared))
+            shared.is_collection().then(|| (self.layout.slots.group_of_key(&fetched.key), shared))
         })
     }
 
-    /// Adds a fetched key. Returns false if the key was being changed; it must then be fetched again.
-    pub fn insert(&mut self, fetched: FetchedKey) -> bool {
-        if fetched.version == VERSION_CHANGING {
-            return false;
-        }
-        let value = fetched.content.as_ref().and_then(|content| content.value.as_ref());
-        self.bytes += fetched.key.len() as u64 + value.map_or(0, read_set::Value::copied_bytes);
-        let name = (fetched.database, fetched.key.clone());
-        self.loaded.entry(fetched.database).or_default().insert(fetched.key[..].into());
-        self.fetched.insert(name, fetched);
-        // `begin` puts it into the keyspace.
-        self.changed = true;
-        true
+    /// The number of loaded keys.
+    pub fn key_count(&self) -> usize {
+        self.keys.len()
     }
 
-    /// Whether a key is loaded; if `with_value`, including its value.
-    pub fn is_loaded(&self, database: DatabaseId, key: &Bytes, with_value: bool) -> bool {
-        let fetched = self.fetched.get(&(database, key.clone()));
-        fetched.is_some_and(|fetched| {
-            let content = fetched.content.as_ref();
-            !with_value || content.is_none_or(|content| content.value.is_some())
+    /// Whether a key is loaded.
+    pub fn has_key(&self, database: DatabaseId, key: &[u8]) -> bool {
+        self.keys.get(database, key).is_some()
+    }
+
+    /// The keys that the run has accessed, each with the level at which another attempt should fetch it.
+    pub fn accessed_keys(&self) -> impl Iterator<Item = (DatabaseKey, FetchLevel)> {
+        self.keys.iter().filter(|loaded| loaded.is_touched.get()).map(|loaded| {
+            let FetchedKey { database, key, content, .. } = &loaded.fetched;
+            let is_metadata =
+                |content: &read_set::Content| content.value.is_none() && content.withheld_bytes.is_none();
+            let level = if content.as_ref().is_some_and(is_metadata) {
+                FetchLevel::Metadata
+            } else {
+                FetchLevel::SmallValue(self.layout.small_bytes_max)
+            };
+            ((*database, key.clone()), level)
         })
     }
 
-    /// The loaded keys that expire, with their expiry times as fetched.
-    pub fn expiries(&self) -> impl Iterator<Item = (Bytes, UnixMillis)> {
-        self.fetched
-            .values()
-            .filter_map(|fetched| Some((fetched.key.clone(), fetched.content.as_ref()?.expires_at?)))
+    /// The databases whose keys the run has listed or counted.
+    pub fn listed_databases(&self) -> impl Iterator<Item = DatabaseId> {
+        self.run.listings.iter().map(|(_, (command, ..))| command.database)
     }
 
     /// The approximate number of bytes copied for it.
@@ -266,157 +199,208 @@ impl Workspace {
 
     /// The time at which its commands run.
     pub fn now(&self) -> UnixMillis {
-        self.now
+        self.run.now
     }
 
-    /// Resets the workspace to the fetched values for a new execution at `time`. The time is lowered if
-    /// necessary, so that nothing fetched has expired.
-    ///
-    /// # Errors
-    /// If a fetched value can't be decoded because a shard of another release has sent it.
-    pub fn begin(&mut self, time: UnixMillis) -> Result<(), BadBatch> {
-        let contents = self.fetched.values().filter_map(|fetched| fetched.content.as_ref());
-        let first = contents.filter_map(|content| content.first_expiry).min();
-        self.now = first.map_or(time, |first| time.min(UnixMillis(first.0.saturating_sub(1))));
-        self.commands = 0;
-        self.grows = false;
-        *self.accesses.get_mut() = Accesses::default();
-        if !std::mem::take(&mut self.changed) {
+    /// Whether the results of further commands don't count, so that only a new run can have one.
+    pub fn is_spoiled(&self) -> bool {
+        self.run.is_spoiled
+    }
+
+    /// Ends the run for further commands.
+    pub(crate) fn spoil(&mut self) {
+        self.run.is_spoiled = true;
+    }
+
+    /// Runs the next command and appends its reply to `out`. `replicas` are given on the engine's thread.
+    pub fn run(
+        &mut self,
+        invocation: &Invocation<'_>,
+        has_waited: bool,
+        replicas: Option<&dyn Replicas>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Halt> {
+        let Invocation { spec, database, protocol, args, .. } = invocation;
+        if spec.scope != Scope::Keys {
+            return self.run_listing(invocation, out);
+        }
+        if let Some(error) = modes::workspace_rejection(*database, spec, args) {
+            Writer::new(out, *protocol).error(error);
             return Ok(());
         }
-        self.keyspace = Self::keyspace(&self.layout);
-        for fetched in self.fetched.values() {
-            let Some(content) = &fetched.content else { continue };
-            let mut db = self.keyspace.database(fetched.database, self.now);
-            let value = match &content.value {
-                Some(read_set::Value::Shared(shared)) => {
-                    db.put_shared(&fetched.key, shared.clone(), content.expires_at);
-                    continue;
-                }
-                Some(read_set::Value::Serialized(bytes)) => rdb::read_typed(&mut &bytes[..]).ok(),
-                None => {
-                    let metadata_only = &mut self.accesses.get_mut().metadata_only;
-                    metadata_only.entry(fetched.database).or_default().insert(fetched.key[..].into());
-                    Some(placeholder(content.kind))
-                }
-            };
-            let put = value.map(|value| db.put_value(&fetched.key, value, content.expires_at));
-            if !matches!(put, Some(Ok(()))) {
-                return Err(BadBatch("a value"));
-            }
+        let named = named_keys(invocation, self.layout.small_bytes_max);
+        let has_values = self.load_named(&named, replicas)?;
+        if replicas.is_some() && self.walks_far(invocation, &named) {
+            return Err(Halt::TooLong);
+        }
+        let seed = seed_of(self.seed, self.run.commands + 1);
+        if !has_values && named.iter().any(|key| self.is_withheld(key)) {
+            self.run_remotely(invocation, &named, has_waited, seed, out)?;
+        } else {
+            let is_complete = has_values && spec.key_patterns(args).is_empty();
+            while !self.execute(invocation, has_waited, seed, is_complete, replicas, out)? {}
+            self.mark_diverged(invocation, &named, has_values);
+        }
+        self.run.commands += 1;
+        self.run.grows |= spec.flags.has(Flags::DENYOOM);
+        // One shard's share is checked at the commit. This only bounds the memory.
+        if self.run.writes.bytes() > 2 * self.layout.write_bytes_max {
+            return Err(Halt::Failed(write_set_too_large(
+                self.run.writes.bytes(),
+                self.layout.write_bytes_max,
+            )));
         }
         Ok(())
     }
 
-    /// Runs the next command and returns its reply.
-    pub fn run(&mut self, invocation: &Invocation<'_>, has_waited: bool) -> Result<Vec<u8>, Halt> {
-        match self.run_speculative(invocation, has_waited)? {
-            (reply, MissingKeys(missing)) if missing.is_empty() => Ok(reply),
-            (_, missing_keys) => Err(Halt::Missing(missing_keys)),
-        }
-    }
-
-    /// Like `run`, but treats keys that aren't loaded as absent, and returns them with the speculative reply.
-    pub(crate) fn run_speculative(
+    /// Executes a command on the keyspace. Returns false if it must be repeated, because it has accessed keys
+    /// that it doesn't name, as SORT … BY does. If `is_complete`, there can be none.
+    fn execute(
         &mut self,
         invocation: &Invocation<'_>,
         has_waited: bool,
-    ) -> Result<(Vec<u8>, MissingKeys), Halt> {
-        if invocation.spec.scope != Scope::Keys {
-            return Err(needs_whole_shard(invocation.spec));
-        }
-        self.commands += 1;
-        let mut reply = Vec::new();
-        if let Some(error) =
-            modes::workspace_rejection(invocation.database, invocation.spec, &invocation.args)
-        {
-            Writer::new(&mut reply, invocation.protocol).error(error);
-            return Ok((reply, MissingKeys(Vec::new())));
-        }
+        seed: u64,
+        is_complete: bool,
+        replicas: Option<&dyn Replicas>,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, Halt> {
+        let Invocation { spec, database, target, protocol, ref args } = *invocation;
+        let (reply_at, writes_before) = (out.len(), self.run.writes.count());
         let mut db = RecordingView {
-            view: self.keyspace.database(invocation.database, self.now),
-            database: invocation.database,
-            loaded: &self.loaded,
-            slots: &self.layout.slots,
-            accesses: &self.accesses,
+            view: self.run.keyspace.database(database, self.run.now),
+            database,
+            layout: &self.layout,
+            keys: (!is_complete).then_some(&self.keys),
+            missing: RefCell::default(),
+            needs_whole_shard: Cell::new(false),
+            writes: &mut self.run.writes,
         };
-        let mut context = command::Context {
-            db: &mut db,
-            database: invocation.database,
-            target: invocation.target,
-            args: &invocation.args,
-            reply: Writer::new(&mut reply, invocation.protocol),
-            seed: seed_of(self.seed, self.commands),
-            has_waited,
-            in_script: self.in_script,
-        };
+        let (reply, in_script) = (Writer::new(out, protocol), self.in_script);
+        let mut context =
+            command::Context { db: &mut db, database, target, args, reply, seed, has_waited, in_script };
         // The reply carries any error.
-        let _: Result<(), Error> = command::run(invocation.spec, &mut context);
-        self.changed |= invocation.spec.is_write();
-        self.grows |= invocation.spec.flags.has(Flags::DENYOOM);
-        let accesses = self.accesses.get_mut();
-        if accesses.needs_whole_shard {
-            return Err(needs_whole_shard(invocation.spec));
+        let _: Result<(), Error> = command::run(spec, &mut context);
+        if db.needs_whole_shard.get() {
+            return Err(needs_whole_shard(spec));
         }
-        if accesses.write_set_bytes_max > WRITE_BYTES_MAX {
-            return Err(Halt::Failed(write_set_too_large(accesses.write_set_bytes_max)));
+        let missing = db.missing.into_inner();
+        if missing.is_empty() {
+            return Ok(true);
         }
-        // A missing key forces a restart, whatever follows.
-        self.changed |= !accesses.missing.is_empty();
-        let missing = std::mem::take(&mut accesses.missing);
-        let names = missing
-            .into_iter()
-            .flat_map(|(database, keys)| keys.into_iter().map(move |key| (database, Bytes::from(key))));
-        Ok((reply, MissingKeys(names.collect())))
+        out.truncate(reply_at);
+        let has_written = self.run.writes.count() > writes_before;
+        self.run.is_spoiled |= has_written;
+        let needs = self.load_missing(missing, replicas)?;
+        if needs.is_empty() && !has_written { Ok(false) } else { Err(Halt::Missing(needs)) }
+    }
+
+    /// Records that a command may have changed keys whose values aren't loaded.
+    fn mark_diverged(&mut self, invocation: &Invocation<'_>, named: &[NamedKey<'_>], has_values: bool) {
+        for key in named.iter().filter(|_| !has_values && invocation.spec.is_write()) {
+            if let Some(loaded) = self.keys.get_mut(key.database, key.key) {
+                loaded.has_diverged = true;
+            }
+        }
+    }
+
+    /// Whether a command's work grows with its values, and they are large.
+    fn walks_far(&mut self, invocation: &Invocation<'_>, named: &[NamedKey<'_>]) -> bool {
+        let name = invocation.spec.name;
+        let walks = ["sunion", "sinter", "sdiff", "zunion", "zinter", "zdiff", "sort"]
+            .iter()
+            .any(|family| name.starts_with(family))
+            || matches!(name, "smembers" | "hgetall" | "hkeys" | "hvals" | "dump" | "bitop" | "lcs")
+            || matches!(name, "rename" | "renamenx" | "copy") && !self.is_one_shard(named);
+        let Run { keyspace, now, .. } = &mut self.run;
+        let size = |key: &NamedKey<'_>| keyspace.database(key.database, *now).key_info(key.key);
+        walks
+            && named.iter().filter_map(size).map(|info| info.memory_bytes).sum::<u64>()
+                > INLINE_WALK_BYTES_MAX
+    }
+
+    fn is_one_shard(&self, named: &[NamedKey<'_>]) -> bool {
+        named.windows(2).all(|pair| {
+            self.layout.slots.group_of_key(pair[0].key) == self.layout.slots.group_of_key(pair[1].key)
+        })
+    }
+
+    /// The answer to a question, if it has been supplied.
+    pub(crate) fn answer(&self, question: Question) -> Result<Bytes, Halt> {
+        let answer = self.answers.get(&question).cloned();
+        answer.ok_or_else(|| Halt::Missing(Needs { questions: [question].into(), ..Needs::default() }))
+    }
+
+    /// Whether shards and nodes answer questions.
+    pub(crate) fn can_ask(&self) -> bool {
+        self.layout.can_ask
     }
 
     /// Whether a command has run that is rejected when memory is full (`DENYOOM`).
-    pub fn grows(&self) -> bool {
-        self.grows
+    pub(crate) fn grows(&self) -> bool {
+        self.run.grows
     }
 
-    /// Exempts the last command from the memory check. `before` is the value of [`Workspace::grows`] before
-    /// it ran.
-    pub fn restore_grows(&mut self, before: bool) {
-        self.grows = before;
+    /// Exempts the last command from the memory check. `before` is the value of `grows` before it ran.
+    pub(crate) fn restore_grows(&mut self, before: bool) {
+        self.run.grows = before;
     }
 
     /// The arguments with which a blocking command that found nothing must retry; see
     /// [`command::Spec::blocking_args`].
-    pub fn blocking_args(&mut self, invocation: &Invocation<'_>) -> Option<Vec<Vec<u8>>> {
-        let view = self.keyspace.database(invocation.database, self.now);
+    pub(crate) fn blocking_args(&mut self, invocation: &Invocation<'_>) -> Option<Vec<Vec<u8>>> {
+        let view = self.run.keyspace.database(invocation.database, self.run.now);
         invocation.spec.blocking_args(&view, &invocation.args)
     }
 
-    /// Whether the write set isn't empty.
-    pub fn has_writes(&self) -> bool {
-        !self.accesses.borrow().write_sets.is_empty()
+    /// The keys of a command that had an expiry time when they were loaded, with that time.
+    pub(crate) fn expiries(&self, invocation: &Invocation<'_>) -> Vec<(Bytes, UnixMillis)> {
+        let named = named_keys(invocation, self.layout.small_bytes_max);
+        let fetched = named.iter().filter_map(|key| Some(&self.keys.get(key.database, key.key)?.fetched));
+        fetched
+            .filter_map(|fetched| Some((fetched.key.clone(), fetched.content.as_ref()?.expires_at?)))
+            .collect()
+    }
+
+    /// The number of mutations so far.
+    pub fn write_count(&self) -> usize {
+        self.run.writes.count()
+    }
+
+    /// Their total size.
+    pub(crate) fn write_bytes(&self) -> usize {
+        self.run.writes.bytes()
+    }
+
+    /// Ends the run, and discards all mutations but the first `count`.
+    pub fn truncate_writes(&mut self, count: usize) {
+        self.run.writes.truncate(count);
+        self.spoil();
     }
 
     /// The sub-transaction of every shard whose keys were read or written.
     pub fn sub_transactions(&self) -> BTreeMap<GroupId, SubTransaction> {
-        let accesses = self.accesses.borrow();
         let mut parts = BTreeMap::<GroupId, SubTransaction>::new();
-        for ((database, key), fetched) in &self.fetched {
-            if contains_key(&accesses.touched, *database, key) {
-                let part = parts.entry(self.layout.slots.group_of_key(key)).or_default();
-                part.watched.push((*database, key.clone(), fetched.version));
-            }
+        for loaded in self.keys.iter().filter(|loaded| loaded.is_touched.get() && !loaded.is_guess) {
+            let FetchedKey { database, key, version, .. } = &loaded.fetched;
+            let part = parts.entry(self.layout.slots.group_of_key(key)).or_default();
+            part.watched.push((*database, key.clone(), *version));
         }
-        for (group, write_set) in &accesses.write_sets {
-            let part = parts.entry(*group).or_default();
-            part.write_set = Some(write_set.clone());
-            part.grows = self.grows;
+        for (group, listing) in &self.run.listings {
+            parts.entry(*group).or_default().listings.push(listing.clone());
+        }
+        for (group, mutation) in self.run.writes.iter() {
+            let part = parts.entry(group).or_default();
+            part.push(mutation);
+            part.grows = self.run.grows;
         }
         parts
     }
 }
 
-/// The error for a write set of `bytes` bytes that doesn't fit in one log entry.
-pub fn write_set_too_large(bytes: usize) -> Bytes {
+/// The error for a write set of `bytes` bytes that exceeds the limit.
+pub fn write_set_too_large(bytes: usize, bytes_max: usize) -> Bytes {
     Bytes::from(format!(
-        "-ERR not executed: what it does to one shard takes {bytes} bytes, and write-bytes-max is {WRITE_BYTES_MAX}, \
-         the most that one log entry takes\r\n"
+        "-ERR not executed: what it does to one shard takes {bytes} bytes, and write-bytes-max is {bytes_max}\r\n"
     ))
 }
 
@@ -425,20 +409,4 @@ fn needs_whole_shard(spec: &command::Spec) -> Halt {
     Halt::Failed(Bytes::from(format!(
         "-ERR '{name}' concerns all keys of a database, and can't run together with commands over several shards\r\n"
     )))
-}
-
-/// An arbitrary value of this type, for a key whose value wasn't fetched.
-fn placeholder(kind: Kind) -> Value {
-    let element = || vec![b"?".to_vec()];
-    match kind {
-        Kind::String => Value::String(b"?".to_vec()),
-        Kind::List => Value::List(element()),
-        Kind::Set => Value::Set(element()),
-        Kind::Hash => {
-            let (field, value) = (b"?".to_vec(), b"?".to_vec());
-            Value::Hash(vec![rdb::HashField { field, value, expires_at: None }])
-        }
-        Kind::SortedSet => Value::SortedSet(vec![(b"?".to_vec(), 0.0)]),
-        Kind::Stream => Value::Stream(rdb::StreamValue::default()),
-    }
 }

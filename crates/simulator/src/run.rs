@@ -116,6 +116,9 @@ pub fn settings(seed: u64) -> Settings {
         append_bytes_max: *rng.pick(&[1, 300, 4_000, 1 << 20]).unwrap_or(&1),
         snapshot_chunk_bytes: 1 << 10,
         local_read_bytes_min: if seed.is_multiple_of(3) { u64::MAX } else { 0 },
+        // Small, so that commands travel to short lists, and short scripts move to a worker.
+        round_trip_bytes: if seed % 4 < 2 { 16 } else { 64 << 10 },
+        inline_instructions_max: if seed % 5 == 2 { 700 } else { 1_000_000 },
         lease_reads: rng.chance(5, 6),
         pipeline_order_strict: rng.chance(1, 5),
         // Short, or no incarnation would be retired before the run ends.

@@ -70,6 +70,21 @@ fn skipped_optimistic_validation_is_detected() {
 }
 
 #[test]
+fn script_repeated_despite_its_receipt_is_detected() {
+    RECEIPT_IGNORED.assert_detected();
+}
+
+#[test]
+fn script_reading_a_stale_replica_is_detected() {
+    STALE_REPLICA_READ.assert_detected();
+}
+
+#[test]
+fn key_missed_by_a_scripts_listing_is_detected() {
+    PHANTOM_KEY.assert_detected();
+}
+
+#[test]
 fn vote_forgotten_on_restart_is_detected() {
     FORGOTTEN_VOTE.assert_detected();
 }

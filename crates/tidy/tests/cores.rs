@@ -7,8 +7,8 @@ use tidy::tree;
 /// The crates that must be `no_std`.
 const NO_STD: &[&str] = &["base", "resp", "routing", "raft", "twophase", "gossip", "crdt"];
 
-/// The crates that do I/O by design, and so have their own clippy.toml.
-const EXEMPT_FROM_BANS: &[&str] = &["console", "server", "tidy"];
+/// The crates that do I/O or use threads by design, and so have their own clippy.toml.
+const EXEMPT_FROM_BANS: &[&str] = &["console", "coroutine", "server", "tidy"];
 
 #[test]
 fn protocol_crates_are_no_std() {

@@ -27,6 +27,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     // Only its tests use commands and a keyspace: the crate itself is `no_std`.
     ("crdt", &["base", "resp", "command", "keyspace"]),
     ("script", &["base", "resp"]),
+    ("coroutine", &[]),
     ("catalog", &[CORES]),
     ("shard", &[CORES, "catalog"]),
     ("env", &[CORES, "catalog", "shard"]),

@@ -17,7 +17,8 @@ use script::interpreter::PARTIAL_TAG;
 use shard::errors::RequestError;
 use shard::op::{Op, encode_op};
 use shard::page::decode_page;
-use shard::scripting::ScriptSource;
+use shard::scripting::execute::Execution;
+use shard::workspace::needs::Supplies;
 use shard::workspace::read_set::ReadSet;
 use shard::workspace::{Halt, Workspace};
 
@@ -34,6 +35,11 @@ pub(super) struct PageTask {
 }
 
 impl PageTask {
+    /// Whether this script job runs its function.
+    pub(super) fn has_job(&self, job: u64) -> bool {
+        self.running.is_some_and(|(of, _)| of == job)
+    }
+
     /// The script job's id, if it has started and belongs to call `id` of `session`.
     pub(super) fn job_for(&self, session: SessionId, id: u64) -> Option<u64> {
         let (job, _) = self.running?;
@@ -99,14 +105,12 @@ impl Coordinator {
     ) -> Option<u64> {
         let page = self.map_reduce.pages.get(&id)?;
         let PageRequest { library, function, arguments, database, .. } = page.request.clone();
-        let mut workspace = Box::new(Workspace::new(self.workspace_config(raft, database)?, 0));
+        let mut workspace = Box::new(Workspace::new(self.workspace_layout(env, raft, database)?, 0));
         let time = values.time;
-        if !values.keys.into_iter().all(|fetched| workspace.insert(fetched)) {
-            return None;
-        }
-        let source = ScriptSource::Function { library, name: function };
+        workspace.supply(Supplies { keys: values.keys, ..Supplies::default() }).ok()?;
         let map = FunctionCall {
-            source,
+            library,
+            function,
             database,
             protocol: Protocol::Resp3,
             keys,
@@ -116,16 +120,10 @@ impl Coordinator {
         self.submit_function_job(env, raft, map, Some((workspace, time)))
     }
 
-    /// Handles a finished script job. Returns false if it wasn't for a page.
-    pub(super) fn handle_page_job(&mut self, env: &mut Env, job: u64, reply: Bytes) -> bool {
-        let has_job = |page: &PageTask| page.running.is_some_and(|(of, _)| of == job);
-        let Some(id) = self.map_reduce.pages.iter().find(|(_, page)| has_job(page)).map(|(id, _)| *id) else {
-            return false;
-        };
-        let Some(PageTask { request, since, running: Some((_, next)) }) = self.map_reduce.pages.remove(&id)
-        else {
-            return false;
-        };
+    /// Handles the reply of a page's function.
+    pub(super) fn handle_page_job(&mut self, env: &mut Env, job: u64, reply: Bytes) {
+        let page = self.map_reduce.pages.extract_if(.., |_, page| page.has_job(job)).next();
+        let Some((_, PageTask { request, since, running: Some((_, next)) })) = page else { return };
         let outcome = if reply.first() == Some(&PARTIAL_TAG) {
             PageResult::Done { value: reply, next }
         } else if env.now().since(since) >= env.config().request_timeout {
@@ -134,7 +132,6 @@ impl Coordinator {
             PageResult::Failed(reply)
         };
         self.send_page_result(env, request.page, outcome);
-        true
     }
 
     fn send_page_result(&mut self, env: &mut Env, name: PageId, outcome: PageResult) {
@@ -158,11 +155,11 @@ impl Coordinator {
 }
 
 /// Converts a worker's outcome to a reply.
-pub(super) fn reply_of(outcome: &Result<Vec<Vec<u8>>, Halt>) -> Bytes {
-    match outcome {
-        Ok(replies) => Bytes::copy_from_slice(replies.first().map_or(&[][..], |reply| reply)),
-        Err(Halt::Failed(error)) => error.clone(),
-        Err(Halt::Missing(_)) => Bytes::from_static(
+pub(super) fn reply_of(execution: &Execution) -> Bytes {
+    match &execution.halt {
+        None => Bytes::copy_from_slice(execution.results.first().map_or(&[][..], |result| &result.reply)),
+        Some(Halt::Failed(error)) => error.clone(),
+        Some(Halt::Missing(_) | Halt::Conflict | Halt::TooLong) => Bytes::from_static(
             b"-ERR a function at all shards may only read the keys that it is given, and the merge function may read none\r\n",
         ),
     }

@@ -1,108 +1,124 @@
-//! Group commit for scripts. A script at the head of its queues takes along those that wait only for it or
-//! for each other. They run in sequence on its workspace, and their writes commit as one transaction. A
-//! pipeline of scripts, or many clients on one queue key, thus costs the round trips of one script
-//! (`docs/decisions/0020-batches-of-transactions.md`).
+//! Group commit for short requests. Those that meet at a node execute in sequence on one workspace, and their
+//! writes commit as one transaction (`docs/decisions/0020-batches-of-transactions.md`).
 //!
-//! Invariant: no script fails because of another. If a batch fails before it has taken effect, each script is
-//! retried alone.
+//! Requests that probably share keys use the same *lane*, which has one batch in flight at a time. So they
+//! don't abort each other.
+//!
+//! Invariant: no request fails because of another. One that can't finish in a batch ends it, and runs alone.
+//! If a batch fails before it has taken effect, each of its requests runs alone.
 
-use super::{OccTable, OccTxn, Stage};
+use super::txn::Run;
 use crate::coordinator::Coordinator;
-use base::Duration;
+use base::{DatabaseId, Duration, GroupId, Time};
 use env::Io;
 use multiraft::MultiRaft;
-use shard::workspace::OwnedInvocation;
-use shard::workspace::read_plan::read_plan_of;
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use shard::scripting::step::StepKind;
+use std::collections::{BTreeMap, VecDeque};
 
-/// The maximum number of scripts in a batch, and of one connection's scripts dispatched before the first is
-/// answered.
+/// The maximum number of one connection's scripts that are dispatched before the first is answered.
 pub const SCRIPTS_MAX: usize = 256;
 
-/// A batch that hasn't reached its commit after this long is split: one of its scripts may need a shard that
+/// A batch takes no further run once it has this many steps.
+const STEPS_MAX: usize = 1024;
+
+/// A batch that hasn't reached its commit after this long is split: one of its requests may need a shard that
 /// doesn't respond.
 pub(super) const SPLIT_AFTER: Duration = Duration::from_secs(1);
 
-impl OccTxn {
-    /// Whether `other` can join the batch that this transaction heads.
-    fn can_batch_with(&self, other: &OccTxn) -> bool {
-        let setting = |txn: &OccTxn| {
-            (
-                txn.plan.requests.first().map(|request| request.database),
-                txn.plan.user.as_ref().map(Arc::as_ptr),
-            )
-        };
-        // A batch has the deadline of its oldest member.
-        other.plan.can_batch
-            && setting(self) == setting(other)
-            && self.since.max(other.since) <= self.since.min(other.since) + SPLIT_AFTER
+/// The next batch of a lane doesn't wait longer than this for the one in flight.
+const WAIT_MAX: Duration = Duration::from_millis(200);
+
+/// Identifies a lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LaneKey {
+    database: DatabaseId,
+    /// The shard of the first keys, if they share one.
+    home: Option<GroupId>,
+    /// Whether it is for attempts of blocking commands, whose commits have no timeout.
+    pub(super) is_blocking: bool,
+}
+
+/// The lanes that are in use.
+#[derive(Debug, Default)]
+pub(super) struct Lanes {
+    all: BTreeMap<LaneKey, Lane>,
+    /// Whether one of them may be able to start a batch.
+    is_due: bool,
+}
+
+#[derive(Debug, Default)]
+struct Lane {
+    waiting: VecDeque<Run>,
+    /// The batch in flight, and when it began.
+    in_flight: Option<(u64, Time)>,
+}
+
+impl LaneKey {
+    /// The lane for a run whose first keys are on shard `home`.
+    pub(super) fn of(raft: &MultiRaft, home: Option<GroupId>, run: &Run) -> Self {
+        let first = &run.steps[0];
+        // Shards without other members commit together in one phase, so one lane serves them all.
+        let has_others =
+            |home: &GroupId| raft.replica(*home).is_none_or(|replica| replica.raft().progress().count() > 1);
+        let is_blocking = matches!(first.kind, StepKind::Attempt { .. });
+        Self { database: first.request.database, home: home.filter(has_others), is_blocking }
     }
 }
 
-impl OccTable {
-    /// Forms the batch for an attempt of `id`. Its size limit halves every second retry, because a larger
-    /// read set conflicts sooner.
-    pub(super) fn form_batch(&mut self, id: u64) {
-        let Some(first) = self.txns.get(&id).filter(|txn| txn.plan.can_batch) else { return };
-        let max = SCRIPTS_MAX.checked_shr(first.retries / 2).unwrap_or(0);
-        let mut batch = BTreeSet::from([id]);
-        let mut next: BTreeSet<u64> = self.queues.successors(id, &first.queue_keys).collect();
-        while batch.len() < max
-            && let Some(other) = next.pop_first()
-        {
-            let txn = &self.txns[&other];
-            if first.can_batch_with(txn)
-                && self.queues.predecessors(other, &txn.queue_keys).all(|before| batch.contains(&before))
-            {
-                batch.insert(other);
-                next.extend(self.queues.successors(other, &txn.queue_keys));
-            }
+impl Lanes {
+    pub(super) fn push(&mut self, key: LaneKey, run: Run) {
+        let lane = self.all.entry(key).or_default();
+        lane.waiting.push_back(run);
+        self.is_due |= lane.in_flight.is_none();
+    }
+
+    /// Returns runs that a batch had no room for to the front of their lane.
+    pub(super) fn push_front(&mut self, key: LaneKey, runs: Vec<Run>) {
+        let lane = self.all.entry(key).or_default();
+        runs.into_iter().rev().for_each(|run| lane.waiting.push_front(run));
+    }
+
+    /// Records that a batch has ended.
+    pub(super) fn release(&mut self, key: LaneKey, id: u64) {
+        if let Some(lane) = self.all.get_mut(&key) {
+            lane.in_flight.take_if(|(of, _)| *of == id);
         }
-        for other in batch.into_iter().skip(1) {
-            let Some(txn) = self.txns.get_mut(&other) else { continue };
-            txn.stage = Stage::Batched;
-            let (read_plan, since) = (txn.read_plan.clone(), txn.since);
-            let Some(first) = self.txns.get_mut(&id) else { return };
-            first.read_plan.extend(read_plan);
-            first.since = first.since.min(since);
-            first.batched.push(other);
+        self.is_due = true;
+    }
+
+    /// Frees the lanes whose batch is slow.
+    pub(super) fn tick(&mut self, now: Time) {
+        for lane in self.all.values_mut() {
+            self.is_due |= lane.in_flight.take_if(|(_, since)| now.since(*since) >= WAIT_MAX).is_some();
         }
     }
 
-    /// The commands of a transaction, followed by those batched with it.
-    pub(super) fn requests_of(&self, id: u64) -> Vec<OwnedInvocation> {
-        let batched = self.txns.get(&id).into_iter().flat_map(|txn| &txn.batched);
-        let txns = std::iter::once(&id).chain(batched).filter_map(|id| self.txns.get(id));
-        txns.flat_map(|txn| txn.plan.requests.iter().cloned()).collect()
-    }
-
-    /// Returns a batch's members to their queues. If `permanently`, none of them is batched again.
-    pub(super) fn split_batch(&mut self, id: u64, permanently: bool) {
-        let Some(first) = self.txns.get_mut(&id).filter(|txn| !txn.batched.is_empty()) else { return };
-        first.read_plan = read_plan_of(&first.plan.requests, &first.plan.watched);
-        first.plan.can_batch = !permanently;
-        for other in std::mem::take(&mut first.batched) {
-            if let Some(txn) = self.txns.get_mut(&other) {
-                (txn.stage, txn.plan.can_batch) = (Stage::Waiting, !permanently);
-            }
-        }
+    pub(super) fn is_due(&self) -> bool {
+        self.is_due
     }
 }
 
 impl Coordinator {
-    /// Starts the scripts that arrived in this flush iteration, now that all can be batched.
-    pub fn flush_script_batches(&mut self, io: &mut Io, raft: &mut MultiRaft) {
-        for id in std::mem::take(&mut self.occ.arrived) {
-            self.begin_occ_attempt(io, raft, id);
+    /// Starts a batch in every lane that has requests and none in flight.
+    pub(super) fn start_batches(&mut self, io: &mut Io, raft: &mut MultiRaft) {
+        if !std::mem::take(&mut self.occ.lanes.is_due) {
+            return;
         }
-    }
-
-    /// Retries each script of a batch alone, after a failure without effect that may concern only one of
-    /// them.
-    pub(super) fn retry_unbatched(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
-        base::mark!("script_batch_split");
-        self.occ.split_batch(id, true);
-        self.retry_occ(io, raft, id);
+        let mut batches = Vec::new();
+        self.occ.lanes.all.retain(|key, lane| {
+            if lane.in_flight.is_none() && !lane.waiting.is_empty() {
+                let (mut count, mut steps) = (0, 0);
+                while let Some(run) = lane.waiting.get(count).filter(|_| steps < STEPS_MAX) {
+                    (count, steps) = (count + 1, steps + run.steps.len());
+                }
+                self.occ.last_id += 1;
+                lane.in_flight = Some((self.occ.last_id, io.env.now()));
+                batches.push((self.occ.last_id, *key, lane.waiting.drain(..count).collect()));
+            }
+            lane.in_flight.is_some()
+        });
+        for (id, key, runs) in batches {
+            self.start_batch(io, raft, id, key, runs);
+        }
     }
 }

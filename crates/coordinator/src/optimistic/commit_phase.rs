@@ -1,73 +1,75 @@
 //! The validation and write phase of an optimistic transaction: one commit checks the versions that were
 //! read, and applies the write set.
 
-use super::{OccOwner, Stage, blocking};
+use super::txn::{OccTxn, Origin, Remainder, Stage};
 use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
-use crate::event::Event;
+use base::GroupId;
 use env::Io;
+use env::wire::run::encode_results;
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
-use shard::limits::WRITE_BYTES_MAX;
+use shard::scripting::step::StepResult;
 use shard::workspace::{SubTransaction, write_set_too_large};
+use std::collections::BTreeMap;
 
 impl Coordinator {
-    /// After a complete execution: commits the writes, or validates that the reads were consistent.
-    pub(super) fn finish_occ_execution(
+    /// Commits the writes of the steps that have `results`, or validates that their reads were consistent.
+    pub(super) fn commit_occ(
         &mut self,
         io: &mut Io,
         raft: &mut MultiRaft,
         id: u64,
-        mut replies: Vec<Vec<u8>>,
+        results: Vec<StepResult>,
+        remainder: Remainder,
     ) {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
-        let Some(workspace) = &mut txn.workspace else { return };
-        if let (OccOwner::Blocked { waited, .. }, [request], [reply]) = (txn.plan.owner, &txn.plan.requests[..], &mut replies[..])
-            // A woken command that finds nothing must not write: XREADGROUP records when its consumer was
-            // last seen, and would wake itself.
-            && (waited || !workspace.has_writes())
-            && blocking::finds_nothing(workspace, request, reply)
-        {
-            return self.finish_empty_attempt(io, raft, id, replies);
+        let Some(workspace) = &mut txn.attempt.workspace else { return };
+        self.scripts.abandon(id, false);
+        if matches!(remainder, Remainder::Failed(_)) {
+            workspace.truncate_writes(0);
         }
         // A single query to a single shard is already atomic.
-        if workspace.has_writes() || txn.queries > 1 || txn.revalidate {
-            self.commit_occ(io, raft, id, replies);
-        } else {
-            self.finish_occ(io, raft, id, Ok(replies));
+        let is_valid = txn.attempt.queries <= 1
+            && workspace.key_count() == txn.attempt.queried_keys
+            && !txn.conditions.is_tracking;
+        #[cfg(feature = "bugs")]
+        let is_valid = is_valid || io.env.config().bugs.peeks_skip_validation;
+        let has_writes = workspace.write_count() > 0;
+        let mut parts = workspace.sub_transactions();
+        for (database, key, version) in &txn.conditions.watched {
+            let part = parts.entry(raft.view().group_of(*database, key)).or_default();
+            part.watched.push((*database, key.clone(), *version));
         }
-    }
-
-    fn commit_occ(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, replies: Vec<Vec<u8>>) {
-        let Some(txn) = self.occ.txns.get_mut(&id) else { return };
-        let Some(workspace) = &txn.workspace else { return };
-        let mut write_sets = workspace.sub_transactions();
-        for (database, key, version) in &txn.plan.watched {
-            let write_set = write_sets.entry(raft.view().group_of(*database, key)).or_default();
-            write_set.watched.push((*database, key.clone(), *version));
+        if parts.is_empty() || is_valid && !has_writes {
+            return self.finish_occ(io, raft, id, results, remainder);
         }
         #[cfg(feature = "bugs")]
-        if io.env.config().bugs.runs_ignore_versions {
-            write_sets.values_mut().for_each(|write_set| write_set.watched.clear());
-        }
-        if let Some(bytes) =
-            write_sets.values().map(SubTransaction::len).find(|bytes| *bytes > WRITE_BYTES_MAX)
+        plant_bugs(&io.env.config().bugs, &mut parts);
+        let bytes_max = shard::limits::WRITE_BYTES_MAX;
+        if let Some(bytes) = parts.values().map(SubTransaction::write_bytes).find(|bytes| *bytes > bytes_max)
         {
-            return self.finish_occ(io, raft, id, Err(RequestError::Other(write_set_too_large(bytes))));
+            return self.fail_occ(io, raft, id, RequestError::Other(write_set_too_large(bytes, bytes_max)));
         }
-        if !txn.knows_time && write_sets.values().any(SubTransaction::sets_expiry) {
-            return self.finish_occ(io, raft, id, Err(RequestError::UnknownTime));
+        if !txn.attempt.knows_time && parts.values().any(SubTransaction::sets_expiry) {
+            return self.fail_occ(io, raft, id, RequestError::UnknownTime);
         }
-        if let OccOwner::Blocked { id, .. } = txn.plan.owner {
-            self.events.push_back(Event::Popping { id, expiries: workspace.expiries().collect() });
-        }
+        add_receipts(txn, &results, &remainder, &mut parts);
         txn.round += 1;
-        txn.stage = Stage::Committing(replies);
+        txn.stage = Stage::Committing(results, remainder);
         let (since, owner) = (txn.since, CommitOwner::Occ(id, txn.round));
-        let parts = write_sets.iter().map(|(group, write_set)| (*group, write_set.transaction()));
-        match txn.lock_id {
-            Some(lock_id) => self.commit_under_locks(io, raft, owner, since, lock_id, parts.collect()),
-            None => self.commit_parts(io, raft, owner, since, parts.collect()),
+        let parts: BTreeMap<_, _> = parts.iter().map(|(group, part)| (*group, part.transaction())).collect();
+        if let Some(lock_id) = txn.lock_id {
+            return self.commit_under_locks(io, raft, owner, since, lock_id, parts);
+        }
+        let Some(workspace) = &txn.attempt.workspace else { return };
+        let is_read = |database, key: &[u8]| workspace.has_key(database, key);
+        match (has_writes && parts.len() > 1)
+            .then(|| raft.validate_for_one_phase(io, &parts, &is_read))
+            .flatten()
+        {
+            Some(parts) => _ = self.commit_in_one_phase(io, raft, owner, since, &parts),
+            None => self.commit_parts(io, raft, owner, since, parts),
         }
     }
 
@@ -81,14 +83,47 @@ impl Coordinator {
         done: Result<bool, RequestError>,
     ) {
         let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.round == round) else { return };
-        match (done, &mut txn.stage) {
-            (Ok(true), Stage::Committing(replies)) => {
-                let replies = std::mem::take(replies);
-                self.finish_occ(io, raft, id, Ok(replies));
+        match (done, std::mem::replace(&mut txn.stage, Stage::Waiting)) {
+            (Ok(true), Stage::Committing(results, remainder)) => {
+                self.finish_occ(io, raft, id, results, remainder)
             }
-            (Ok(_), _) => self.handle_occ_conflict(io, raft, id),
+            // A prepare reports a changed listing or a settled request as contention.
+            (Ok(_) | Err(RequestError::Contention), _) => self.handle_occ_conflict(io, raft, id),
+            // A script that has run into a limit would only do so again.
+            (Err(_), Stage::Committing(_, Remainder::Failed(error))) => self.fail_occ(io, raft, id, error),
             (Err(error), _) if error.is_retryable() => self.retry_occ(io, raft, id),
-            (Err(error), _) => self.finish_occ(io, raft, id, Err(error)),
+            (Err(error), _) => self.fail_occ(io, raft, id, error),
+        }
+    }
+}
+
+/// Adds a receipt for each forwarded run that has written. Executing any other again does no harm.
+fn add_receipts(
+    txn: &OccTxn,
+    mut results: &[StepResult],
+    remainder: &Remainder,
+    parts: &mut BTreeMap<GroupId, SubTransaction>,
+) {
+    for member in &txn.members {
+        let own;
+        (own, results) = results.split_at(member.count.min(results.len()));
+        if let Origin::Gateway(home, id) = member.origin
+            && own.iter().any(|result| result.has_written)
+        {
+            let is_next_alone = own.len() < member.count && *remainder == Remainder::Alone;
+            parts.entry(home).or_default().receipts.push((id, encode_results(own, is_next_alone)));
+        }
+    }
+}
+
+#[cfg(feature = "bugs")]
+fn plant_bugs(bugs: &shard::bugs::Bugs, parts: &mut BTreeMap<GroupId, SubTransaction>) {
+    for part in parts.values_mut() {
+        if bugs.runs_ignore_versions {
+            part.watched.clear();
+        }
+        if bugs.listings_skip_validation {
+            part.listings.clear();
         }
     }
 }

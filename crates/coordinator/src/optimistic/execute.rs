@@ -1,135 +1,219 @@
-//! The execution phase of an optimistic transaction: runs its commands on the workspace, here or, if there is
-//! a script among them, in a worker. A key that turns out to be missing leads back to the read phase.
+//! The execution phase of an optimistic transaction. Its steps run on the engine's thread, directly on the
+//! local replicas' values. One that needs too long there runs alone, on a worker.
+//!
+//! A run that lacks keys goes on as if they were absent, to find more of them, and is repeated once they are
+//! fetched. If that doesn't converge quickly, the next run pauses for each instead. So the total work is a
+//! small multiple of one run.
 
-use super::batch::SPLIT_AFTER;
-use super::{OccOwner, Stage, release};
+use super::OccOwner;
+use super::txn::{Remainder, Stage, Thread, TxnKind, release};
 use crate::coordinator::Coordinator;
-use crate::scripts::jobs::JobInput;
-use command::Scope;
-use env::Io;
-use env::request::ReplyTicket;
+use crate::event::Event;
 use env::trace::TraceKey;
 use env::trace::record::Kind;
+use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
-use shard::op::FetchLevel;
-use shard::scripting::RunTask;
-use shard::workspace::{Halt, Workspace};
+use shard::scripting::execute::{BATCH_INSTRUCTIONS_MAX, Execution, Place};
+use shard::scripting::host::ScriptContext;
+use shard::scripting::step::StepResult;
+use shard::scripting::{PausedRun, RunState, RunTask};
+use shard::workspace::Halt;
+use shard::workspace::needs::{Needs, Supplies};
+use std::sync::Arc;
+
+/// After this many runs, an attempt runs again only if the last has doubled the number of its keys.
+const RUNS_MAX: u32 = 3;
+
+/// The maximum number of transactions that may pause. Each has a stack and a Lua state.
+const COROUTINES_MAX: usize = 64;
+
+/// TIME in scripts runs at most this many microseconds ahead of the clock, to stay unique.
+const TIME_LEAD_MICROS_MAX: u64 = 1_000_000;
 
 impl Coordinator {
-    /// Executes the commands on the workspace.
-    pub(super) fn execute_occ(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
-        let Some(txn) = self.occ.txns.get_mut(&id) else { return };
-        let Some(mut workspace) = txn.workspace.take() else { return };
-        // A shard without TTLs has the time of its last entry, however old that is, so the wall clock is
-        // needed too.
-        let is_local =
-            txn.plan.requests.iter().any(|request| raft.view().local_group_of(request.database).is_some());
-        let wall = if is_local { Some(io.env.agreed_wall()) } else { io.env.known_wall() };
-        txn.knows_time = wall.is_some();
-        let time = wall.map_or(txn.latest, |wall| wall.max(txn.latest));
-        let script_time = (io.env.agreed_wall(), io.env.clock().micros(io.env.now()));
-        workspace.set_script_time(*txn.script_time.get_or_insert(script_time));
-        if io.env.tracer().is_on() {
-            io.env.trace(TraceKey::Run(id), None, Kind::Runs, 0);
-        }
-        if txn.plan.requests.iter().any(|request| request.spec.scope == Scope::Script) {
-            txn.stage = Stage::Running;
-            let input = JobInput {
-                id,
-                round: txn.round,
-                workspace,
-                time,
-                user: txn.plan.user.clone(),
-                is_tracking: txn.plan.is_tracking,
-            };
-            let (seed, is_batch) = (txn.seed, !txn.batched.is_empty());
-            let requests = self.occ.requests_of(id);
-            return self.submit_occ_job(io, raft, input, &requests, seed, is_batch);
-        }
-        let outcome = match workspace.begin(time) {
-            Ok(()) => {
-                let waited = matches!(txn.plan.owner, OccOwner::Blocked { waited: true, .. });
-                let requests = txn.plan.requests.iter();
-                requests.map(|request| workspace.run(&request.invocation(), waited)).collect()
-            }
-            Err(_) => Err(Halt::Failed(RequestError::UnknownReply.to_resp())),
-        };
-        let round = txn.round;
-        self.handle_occ_executed(io, raft, id, round, workspace, outcome);
+    /// Whether scripts may take more of this flush. Other clients' commands wait for it.
+    pub(super) fn has_engine_budget(&self) -> bool {
+        self.scripts.runner.spent() - self.occ.flush_began.1 < BATCH_INSTRUCTIONS_MAX
     }
 
-    /// The client of a finished script job whose result will be used, and whether it caches what its scripts
-    /// read.
-    pub fn script_client(&self, task: &RunTask) -> Option<(ReplyTicket, bool)> {
-        let txn = self.occ.txns.get(&task.run).filter(|txn| txn.round == task.round)?;
-        let (OccOwner::Client(ticket) | OccOwner::Exec(ticket)) = txn.plan.owner else { return None };
-        let is_rerun = !txn.batched.is_empty() && task.effects.needs_separate_runs();
-        (task.workspace.is_some() && task.outcome.is_ok() && !is_rerun)
-            .then_some((ticket, txn.plan.is_tracking))
+    /// Runs a transaction's steps from the first.
+    pub(super) fn execute_occ(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
+        raft.free_memory(io);
+        let Some(context) = self.begin_run(io.env, raft, id) else { return };
+        let Some(txn) = self.occ.txns.get_mut(&id) else { return };
+        let Some(workspace) = txn.attempt.workspace.take() else { return };
+        if txn.thread != Thread::Engine {
+            txn.stage = Stage::Running;
+            let (steps, pauses) = (txn.steps.clone(), txn.thread == Thread::Coroutine);
+            return self.scripts.submit(
+                io.env,
+                RunTask {
+                    run: id,
+                    round: txn.round,
+                    state: RunState::New { workspace, steps, context, pauses },
+                },
+            );
+        }
+        let (runner, never_killed) = (&mut self.scripts.runner, &self.scripts.default_limits.killed);
+        let (workspace, execution) = raft.lend_replicas(io.env, |replicas| {
+            runner.execute(workspace, &mut txn.steps, &context, &Place::Engine(replicas), never_killed)
+        });
+        txn.attempt.workspace = Some(workspace);
+        self.handle_execution(io, raft, id, execution);
+    }
+
+    /// Fixes the times of a runnable transaction's next run, and returns its context.
+    fn begin_run(&mut self, env: &mut Env, raft: &MultiRaft, id: u64) -> Option<Arc<ScriptContext>> {
+        let txn = self.occ.txns.get_mut(&id).filter(|txn| matches!(txn.stage, Stage::Runnable))?;
+        let database = txn.database();
+        // A shard without TTLs has the time of its last entry, however old that is, so the wall clock is
+        // needed too.
+        let wall = if raft.view().local_group_of(database).is_some() {
+            Some(env.agreed_wall())
+        } else {
+            env.known_wall()
+        };
+        let attempt = &mut txn.attempt;
+        attempt.runs += 1;
+        attempt.knows_time = wall.is_some();
+        // A later run keeps the time if it can, so that its questions are those that were answered.
+        if attempt.runs == 1 {
+            attempt.time = attempt.time.max(wall.unwrap_or_default());
+        }
+        let script_micros = *attempt.script_micros.get_or_insert_with(|| {
+            let now = env.agreed_wall().0 * 1000 + u64::from(env.clock().micros(env.now()));
+            let next = &mut self.occ.next_script_micros;
+            let first = if (now..now + TIME_LEAD_MICROS_MAX).contains(next) { *next } else { now };
+            *next = first + txn.steps.len() as u64;
+            first
+        });
+        if env.tracer().is_on() {
+            env.trace(TraceKey::Run(id), None, Kind::Runs, 0);
+        }
+        let mut context = self.scripts.context(env, raft, database, attempt.time);
+        (context.script_micros, context.is_batch) = (script_micros, txn.is_batch());
+        context.observers.is_tracking = txn.conditions.is_tracking;
+        Some(Arc::new(context))
+    }
+
+    /// Continues a paused run on a worker.
+    pub(super) fn resume_occ(&mut self, env: &mut Env, id: u64, paused: PausedRun, supplies: Supplies) {
+        let Some(txn) = self.occ.txns.get_mut(&id) else { return };
+        txn.stage = Stage::Running;
+        self.scripts
+            .submit(env, RunTask { run: id, round: txn.round, state: RunState::Resumed(paused, supplies) });
     }
 
     /// Handles a worker's result, unless it belongs to an earlier round.
-    pub(crate) fn handle_occ_job(
-        &mut self,
-        io: &mut Io,
-        raft: &mut MultiRaft,
-        task: RunTask,
-        revalidate: bool,
-    ) {
-        let RunTask { run: id, round, workspace, outcome, effects, .. } = task;
-        let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.round == round) else {
-            return workspace.into_iter().for_each(|mut workspace| release(workspace.clear(), raft));
-        };
-        let Some(workspace) = workspace else {
-            return self.finish_occ(io, raft, id, Err(RequestError::LeaderChanged));
-        };
-        if !txn.batched.is_empty() && outcome.is_ok() && effects.needs_separate_runs() {
-            txn.workspace = Some(workspace);
-            return self.retry_unbatched(io, raft, id);
+    pub(crate) fn handle_occ_job(&mut self, io: &mut Io, raft: &mut MultiRaft, task: RunTask) {
+        let RunTask { run: id, round, state } = task;
+        match (self.occ.txns.get_mut(&id).filter(|txn| txn.round == round), state) {
+            (Some(txn), RunState::Ended(workspace, execution)) => {
+                txn.attempt.workspace = Some(workspace);
+                txn.stage = Stage::Runnable;
+                self.handle_execution(io, raft, id, execution);
+            }
+            (Some(txn), RunState::Paused(paused, needs)) => {
+                base::mark!("script_paused");
+                txn.attempt.paused = Some(paused);
+                txn.stage = Stage::Runnable;
+                self.fetch_in_time(io, raft, id, needs);
+            }
+            (Some(txn), _) => {
+                txn.stage = Stage::Runnable;
+                self.retry_occ(io, raft, id);
+            }
+            (None, state) => {
+                self.scripts.abandon(id, false);
+                if let RunState::Ended(workspace, _) = state {
+                    release(*workspace, raft);
+                }
+            }
         }
-        (txn.effects, txn.revalidate) = (effects, revalidate);
-        self.handle_occ_executed(io, raft, id, round, workspace, outcome);
     }
 
-    /// Handles the end of an execution: commits, fetches missing keys, or fails.
-    fn handle_occ_executed(
+    fn handle_execution(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, execution: Execution) {
+        let Execution { results, halt } = execution;
+        if let Some(halt) = halt {
+            return self.handle_occ_halt(io, raft, id, results, halt);
+        }
+        let Some(txn) = self.occ.txns.get(&id) else { return };
+        if let TxnKind::Alone(OccOwner::Client(ticket) | OccOwner::Exec(ticket)) = txn.kind
+            && txn.conditions.is_tracking
+        {
+            // The keys are tracked before they are validated, so no change can fall between.
+            let calls = || results.iter().map(|result| &result.effects.calls);
+            let read = calls().flat_map(|calls| calls.read.iter().cloned()).collect();
+            let written = calls().flat_map(|calls| calls.written.iter().cloned()).collect();
+            self.events.push_back(Event::ScriptAccesses { client: ticket.client(), read, written });
+        }
+        self.commit_occ(io, raft, id, results, Remainder::Again);
+    }
+
+    /// Handles a run that has ended at the step after those with `results`.
+    pub(super) fn handle_occ_halt(
         &mut self,
         io: &mut Io,
         raft: &mut MultiRaft,
         id: u64,
-        round: u32,
-        workspace: Box<Workspace>,
-        outcome: Result<Vec<Vec<u8>>, Halt>,
+        results: Vec<StepResult>,
+        halt: Halt,
     ) {
-        let Some(txn) = self.occ.txns.get_mut(&id) else { return };
-        txn.workspace = Some(workspace);
-        if txn.round != round {
-            return;
-        }
-        match outcome {
-            Ok(replies) => self.finish_occ_execution(io, raft, id, replies),
-            Err(Halt::Missing(needs)) => {
-                base::mark!("occ_fetches_more_keys");
-                if !txn.batched.is_empty() && io.env.now().since(txn.attempt_at) >= SPLIT_AFTER {
-                    return self.retry_unbatched(io, raft, id);
-                }
-                if io.env.now().since(txn.since) >= io.env.config().request_timeout {
-                    let error = if txn.retries == 0 {
-                        RequestError::ScriptTimedOut
-                    } else {
-                        RequestError::Contention
-                    };
-                    return self.finish_occ(io, raft, id, Err(error));
-                }
-                let more = needs.0.into_iter().map(|(database, key)| (database, key, FetchLevel::Value));
-                let more: Vec<_> = more.collect();
-                for (database, key, level) in &more {
-                    txn.read_plan.insert((*database, key.clone()), *level);
-                }
-                self.fetch_occ_keys(io, raft, id, more);
+        let coroutines =
+            |this: &Self| this.occ.txns.values().filter(|txn| txn.thread == Thread::Coroutine).count();
+        let Some(txn) = self.occ.txns.get(&id) else { return };
+        let keys = txn.attempt.workspace.as_ref().map_or(0, |workspace| workspace.key_count());
+        let converges = |needs: &Needs| {
+            txn.attempt.runs <= RUNS_MAX || !needs.keys.is_empty() && 2 * needs.keys.len() >= keys
+        };
+        let (thread, needs) = match halt {
+            Halt::Conflict => return self.handle_occ_conflict(io, raft, id),
+            // Evaluations take a round trip each, which the others in a batch shouldn't wait for.
+            Halt::Missing(needs) if converges(&needs) && !(txn.is_batch() && needs.has_evaluations()) => {
+                (txn.thread, needs)
             }
-            Err(Halt::Failed(error)) => self.finish_occ(io, raft, id, Err(RequestError::from_resp(error))),
+            _ if txn.is_batch() && results.is_empty() => {
+                return self.finish_occ(io, raft, id, results, Remainder::Alone);
+            }
+            _ if txn.is_batch() => {
+                base::mark!("step_leaves_its_batch");
+                return self.commit_occ(io, raft, id, results, Remainder::Alone);
+            }
+            Halt::Missing(needs) if coroutines(self) < COROUTINES_MAX => (Thread::Coroutine, needs),
+            Halt::Missing(needs) => (txn.thread, needs),
+            Halt::TooLong => (Thread::Worker, Needs::default()),
+            Halt::Failed(error) if self.scripts.is_killed(id) => {
+                return self.fail_occ(io, raft, id, RequestError::from_resp(error));
+            }
+            // The failure may be due to a stale key, so the reads are validated first.
+            Halt::Failed(error) => {
+                return self.commit_occ(
+                    io,
+                    raft,
+                    id,
+                    Vec::new(),
+                    Remainder::Failed(RequestError::from_resp(error)),
+                );
+            }
+        };
+        if let Some(txn) = self.occ.txns.get_mut(&id) {
+            txn.thread = thread;
         }
+        self.fetch_in_time(io, raft, id, needs);
+    }
+
+    /// Fetches what a run has lacked, unless the transaction has timed out.
+    fn fetch_in_time(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, needs: Needs) {
+        let Some(txn) = self.occ.txns.get(&id) else { return };
+        if io.env.now().since(txn.since) >= io.env.config().request_timeout {
+            let error =
+                if txn.retries == 0 { RequestError::ScriptTimedOut } else { RequestError::Contention };
+            return self.fail_occ(io, raft, id, error);
+        }
+        if !needs.is_empty() {
+            base::mark!("occ_fetches_more_keys");
+        }
+        self.fetch_needs(io, raft, id, needs);
     }
 }

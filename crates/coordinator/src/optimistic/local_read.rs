@@ -1,6 +1,6 @@
-//! Reads large values from a local follower instead of over the network. The leader is asked only for the
-//! version; if the local replica has exactly that version, it shares the value as a leader would. A small
-//! script on a long list is therefore cheap through any node.
+//! When a key is fetched from its leader, a large value still comes from the local follower. The leader is
+//! asked only for the version; if the local replica has exactly that version, it shares the value as a leader
+//! would.
 //!
 //! Invariant: the follower is never trusted to be current. Only the leader says which version is the newest.
 
@@ -11,7 +11,7 @@ use shard::op::{FetchKey, FetchLevel};
 use shard::workspace::read_set::FetchedKey;
 use twophase::Mode;
 
-/// After this many attempts in which the local replica had another version, the leaders send the values.
+/// After this many attempts in which the local replica had another version, it isn't used.
 pub(super) const MISSES_MAX: u32 = 6;
 
 /// Whether a local follower has a value of at least `bytes_min` bytes under this key.
@@ -44,5 +44,6 @@ pub(super) fn value_of(
 
 fn follower(raft: &mut MultiRaft, group: GroupId) -> Option<&mut StateMachine> {
     let replica = raft.replica_mut(group)?;
-    (!replica.is_serving() && !replica.is_loading()).then_some(replica.machine_mut())
+    (!replica.is_serving() && !replica.is_loading() && !replica.is_applying())
+        .then_some(replica.machine_mut())
 }

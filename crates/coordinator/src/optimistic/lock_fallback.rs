@@ -5,7 +5,7 @@
 //! Only liveness depends on the locks. Versions are validated as usual, so locks that time out because the
 //! transaction or its node was slow do no harm.
 
-use super::Stage;
+use super::txn::Stage;
 use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
 use base::{Duration, GroupId};
@@ -31,8 +31,17 @@ impl Coordinator {
     /// Retries a transaction whose keys changed before it could commit.
     pub(super) fn handle_occ_conflict(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
         if let Some(txn) = self.occ.txns.get_mut(&id) {
-            txn.conflicts =
-                if io.env.now().since(txn.fetched_at) <= ATTEMPT_TIME_MAX { txn.conflicts + 1 } else { 0 };
+            // Any new key conflicts with KEYS, SCAN or DBSIZE, so they lock at once.
+            let has_listed = txn
+                .attempt
+                .workspace
+                .as_ref()
+                .is_some_and(|workspace| workspace.listed_databases().next().is_some());
+            txn.conflicts = match io.env.now().since(txn.attempt.since) {
+                _ if has_listed => CONFLICTS_MAX,
+                took if took <= ATTEMPT_TIME_MAX => txn.conflicts + 1,
+                _ => 0,
+            };
         }
         self.retry_occ(io, raft, id);
     }
@@ -44,9 +53,18 @@ impl Coordinator {
             return false;
         };
         let mut locks = BTreeMap::<GroupId, Vec<Lock>>::new();
-        for (database, key) in txn.read_plan.keys() {
+        for (database, key) in txn.read_plan.keys.keys() {
             let lock = Lock { database: *database, key: Some(key.clone()), mode: Mode::Shared };
             locks.entry(raft.view().group_of(*database, key)).or_default().push(lock);
+        }
+        for database in &txn.listed {
+            for group in raft.view().groups_of(*database) {
+                locks.entry(group).or_default().push(Lock {
+                    database: *database,
+                    key: None,
+                    mode: Mode::Shared,
+                });
+            }
         }
         // The local group never takes part in cross-shard transactions.
         if locks.is_empty() || locks.contains_key(&raft.view().local_group) {
@@ -67,7 +85,7 @@ impl Coordinator {
     /// The locks are held, or couldn't be acquired. The attempt continues either way.
     pub(crate) fn handle_occ_locked(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, ticket: u64) {
         if self.occ.txns.get(&id).is_some_and(|txn| txn.lock_id == Some(ticket)) {
-            self.fetch_read_plan(io, raft, id);
+            self.begin_reading(io, raft, id);
         }
     }
 

@@ -1,58 +1,49 @@
-//! FIFO queues of optimistic transactions: one per key, because local writers of the same key would only
-//! abort each other, and one per connection, to keep its order. All queues are ordered by transaction id, so
-//! they can't deadlock.
+//! FIFO queues, one per key, of the transactions that run alone: local writers of the same key would only
+//! abort each other. All queues are ordered by transaction id, so they can't deadlock.
 
-use env::api::ClientId;
+use bytes::Bytes;
 use shard::lock_set::DatabaseKey;
+use shard::scripting::step::Step;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Identifies a queue.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum QueueKey {
-    /// A key that may be written.
-    Key(DatabaseKey),
-    /// A connection.
-    Client(ClientId),
-}
 
 /// The transaction ids in each queue. The lowest may run.
 #[derive(Debug, Default)]
-pub(super) struct Queues(BTreeMap<QueueKey, BTreeSet<u64>>);
+pub(super) struct Queues(BTreeMap<DatabaseKey, BTreeSet<u64>>);
 
 impl Queues {
     /// Adds a transaction to these queues.
-    pub(super) fn join(&mut self, id: u64, keys: &[QueueKey]) {
+    pub(super) fn join(&mut self, id: u64, keys: &[DatabaseKey]) {
         for key in keys {
             self.0.entry(key.clone()).or_default().insert(id);
         }
     }
 
-    /// Removes a transaction from these queues.
-    pub(super) fn leave(&mut self, id: u64, keys: &[QueueKey]) {
+    /// Removes a transaction from these queues, and returns those that head them now.
+    pub(super) fn leave(&mut self, id: u64, keys: &[DatabaseKey]) -> BTreeSet<u64> {
         for key in keys {
             if self.0.get_mut(key).is_some_and(|queue| queue.remove(&id) && queue.is_empty()) {
                 self.0.remove(key);
             }
         }
+        keys.iter().filter_map(|key| self.0.get(key)?.first().copied().filter(|first| *first > id)).collect()
     }
 
-    /// A transaction's immediate predecessor in each of its queues.
-    pub(super) fn predecessors(&self, id: u64, keys: &[QueueKey]) -> impl Iterator<Item = u64> {
-        keys.iter().filter_map(move |key| self.0.get(key)?.range(..id).next_back().copied())
+    /// Whether a transaction before `id` is in one of these queues.
+    pub(super) fn has_predecessor(&self, id: u64, keys: &[DatabaseKey]) -> bool {
+        keys.iter().any(|key| self.0.get(key).and_then(BTreeSet::first).is_some_and(|first| *first < id))
     }
 
-    /// A transaction's immediate successor in each of its queues, even after it has left them.
-    pub(super) fn successors(&self, id: u64, keys: &[QueueKey]) -> impl Iterator<Item = u64> {
-        keys.iter().filter_map(move |key| self.0.get(key)?.range(id + 1..).next().copied())
+    /// Whether a transaction up to `newest` is queued on a key that the steps may write.
+    pub(super) fn blocks(&self, steps: &[Step], newest: u64) -> bool {
+        !self.0.is_empty() && self.has_predecessor(newest + 1, &written_keys(steps))
     }
+}
 
-    /// All transactions after `id` in one queue.
-    pub(super) fn all_after(&self, id: u64, key: &QueueKey) -> impl Iterator<Item = u64> {
-        self.0.get(key).into_iter().flat_map(move |queue| queue.range(id + 1..)).copied()
-    }
-
-    /// A connection's transactions from id `after` on.
-    pub(super) fn of_client(&self, client: ClientId, after: u64) -> impl Iterator<Item = u64> {
-        self.0.get(&QueueKey::Client(client)).into_iter().flat_map(move |queue| queue.range(after..)).copied()
-    }
+/// The keys that steps name, unless none of them can write.
+pub(super) fn written_keys(steps: &[Step]) -> Vec<DatabaseKey> {
+    let steps = if steps.iter().any(Step::may_write) { steps } else { &[] };
+    let keys = steps.iter().flat_map(|step| {
+        step.keys().into_iter().map(|key| (step.request.database, Bytes::copy_from_slice(key)))
+    });
+    keys.collect()
 }

@@ -1,192 +1,305 @@
-//! The read phase of an optimistic transaction: fetches keys from the shards' leaders into the workspace.
+//! The read phase of an optimistic transaction: gets the keys and answers that its workspace can't load from
+//! the local replicas.
+//!
+//! A first attempt asks leaders only for that. A later one asks them for all keys, because a local replica
+//! may be the reason for the conflict.
 
-use super::local_read::MISSES_MAX;
-use super::{PendingReads, Stage, local_read};
+use super::QuestionId;
+use super::local_read::{self, MISSES_MAX};
+use super::txn::{Remainder, Stage, Thread};
 use crate::coordinator::Coordinator;
+use crate::event::Event;
 use base::{DatabaseId, GroupId};
 use bytes::Bytes;
-use catalog::state::BATCHES_VERSION;
-use env::Io;
+use catalog::state::{BATCHES_VERSION, RECEIPTS_VERSION};
 use env::request::Waiter;
 use env::trace::TraceKey;
 use env::trace::record::Kind;
+use env::{Env, Io};
 use multiraft::MultiRaft;
+use resp::Protocol;
 use shard::errors::RequestError;
 use shard::op::{FetchKey, FetchLevel, Op, encode_op};
-use shard::workspace::read_set::{ReadSet, WORKSPACE_BYTES_MAX};
-use shard::workspace::{read_plan, read_set};
+use shard::workspace::Workspace;
+use shard::workspace::needs::{Needs, Question, Supplies};
+use shard::workspace::read_plan::{named_keys, violates_watch};
+use shard::workspace::read_set::{self, ReadSet, WORKSPACE_BYTES_MAX};
 use std::collections::BTreeMap;
 
 /// A query with more key bytes than this is split, to bound the message size.
 const QUERY_BYTES_MAX: usize = 1 << 20;
 
+/// The most steps whose round trips are weighed against fetching a value.
+const FETCH_SHARES_MAX: usize = 64;
+
 /// The approximate limit on the total size of a node's workspaces. Further transactions wait for others to
 /// end.
-const WORKSPACES_BYTES_MAX: u64 = 8 * WORKSPACE_BYTES_MAX;
+const WORKSPACES_BYTES_MAX: u64 = WORKSPACE_BYTES_MAX;
+
+/// The queries of one round, and their results so far.
+#[derive(Debug, Default)]
+pub(super) struct PendingReads {
+    /// `None` once a query is answered.
+    queries: Vec<Option<Query>>,
+    outstanding: usize,
+    supplies: Supplies,
+}
+
+#[derive(Debug)]
+enum Query {
+    Keys(GroupId, KeysQuery),
+    Question(Question),
+}
+
+#[derive(Debug, Default)]
+struct KeysQuery {
+    keys: Vec<(DatabaseId, Bytes, FetchLevel)>,
+    /// For each key: whether only its version is asked for, because the local follower has its value.
+    is_local: Vec<bool>,
+    bytes: usize,
+}
 
 impl Coordinator {
-    /// Starts an attempt's first fetch round, for all keys known to be needed.
-    pub(super) fn fetch_read_plan(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
+    /// Creates the workspace of an attempt, and fetches the keys that are known to need it.
+    pub(super) fn begin_reading(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
+        let Some(database) = self.occ.txns.get(&id).map(|txn| txn.database()) else { return };
+        let Some(mut layout) = self.workspace_layout(io.env, raft, database) else {
+            // The node isn't ready without the catalog.
+            return self.fail_occ(io, raft, id, RequestError::LeaderChanged);
+        };
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
-        (txn.fetched_at, txn.newest_at_fetch) = (io.env.now(), self.occ.last_id);
-        let all: Vec<_> =
-            txn.read_plan.iter().map(|((database, key), level)| (*database, key.clone(), *level)).collect();
-        self.fetch_occ_keys(io, raft, id, all);
+        // Each step would take a round trip for a value that isn't fetched.
+        let small_bytes_max =
+            layout.round_trip_bytes.saturating_mul(txn.steps.len().min(FETCH_SHARES_MAX) as u32);
+        layout.small_bytes_max = small_bytes_max;
+        txn.attempt.since = io.env.now();
+        txn.attempt.workspace = Some(Box::new(Workspace::new(layout, txn.seed)));
+        let first_key = txn.steps.first().and_then(|step| step.keys().first().copied());
+        let home = first_key.and_then(|key| raft.replica(raft.view().group_of(database, key)));
+        txn.attempt.time = home.map(|replica| replica.machine().time()).unwrap_or_default();
+        let mut needs = txn.read_plan.clone();
+        for (database, key, _) in &txn.conditions.watched {
+            needs.add_key((*database, key.clone()), FetchLevel::Version);
+        }
+        // A watched key is fetched in any case, and must come with what the commands need of it.
+        let asks_leaders = !needs.is_empty();
+        if asks_leaders || !raft.view().shards.iter().all(|group| raft.can_peek(io.env, *group)) {
+            for invocation in
+                txn.steps.iter().filter(|step| !step.keys().is_empty()).map(|step| step.request.invocation())
+            {
+                for named in named_keys(&invocation, small_bytes_max) {
+                    if asks_leaders || !raft.can_peek(io.env, raft.view().group_of(named.database, named.key))
+                    {
+                        needs.add_key((named.database, Bytes::copy_from_slice(named.key)), named.level);
+                    }
+                }
+            }
+        }
+        self.query_leaders(io, raft, id, needs, Supplies::default());
     }
 
-    /// Starts a fetch round for `keys`.
-    pub(super) fn fetch_occ_keys(
+    /// Gets what a run has lacked.
+    pub(super) fn fetch_needs(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, mut needs: Needs) {
+        let Some(txn) = self.occ.txns.get_mut(&id) else { return };
+        let mut supplies = Supplies::default();
+        // On the engine's thread, the run has tried the local replicas itself.
+        if txn.thread != Thread::Engine {
+            let (view, time) = (raft.view(), txn.attempt.time);
+            let groups: Vec<GroupId> =
+                needs.keys.keys().map(|(database, key)| view.group_of(*database, key)).collect();
+            let mut groups = groups.into_iter();
+            raft.lend_replicas(io.env, |replicas| {
+                needs.keys.retain(|(database, key), level| {
+                    let wanted = FetchKey { database: *database, key, level: whole(*level) };
+                    let found = groups.next().and_then(|group| replicas.peek(group, wanted, time));
+                    found.map(|fetched| supplies.keys.push(fetched)).is_none()
+                });
+            });
+        }
+        self.query_leaders(io, raft, id, needs, supplies);
+    }
+
+    /// Starts a round of queries.
+    fn query_leaders(
         &mut self,
         io: &mut Io,
         raft: &mut MultiRaft,
         id: u64,
-        keys: Vec<(DatabaseId, Bytes, FetchLevel)>,
+        needs: Needs,
+        supplies: Supplies,
     ) {
-        let mut by_group = BTreeMap::<GroupId, Vec<(usize, Vec<_>)>>::new();
-        let reads_locally = io.env.cluster_version() >= BATCHES_VERSION
-            && self.occ.txns.get(&id).is_some_and(|txn| txn.misses < MISSES_MAX);
-        for mut item in keys {
-            let group = raft.view().group_of(item.0, &item.1);
-            let (key, bytes_min) = ((item.0, &item.1[..]), io.env.config().local_read_bytes_min);
-            if reads_locally
-                && item.2 == FetchLevel::Value
-                && local_read::has_large(raft, group, key, bytes_min)
-            {
-                item.2 = FetchLevel::Metadata;
-                raft.subscribe_to_commits(io.env);
-            }
-            let parts = by_group.entry(group).or_default();
-            let bytes = item.1.len();
-            match parts.last_mut().filter(|(sum, _)| sum + bytes <= QUERY_BYTES_MAX) {
-                Some((sum, part)) => {
-                    *sum += bytes;
-                    part.push(item);
-                }
-                None => parts.push((bytes, vec![item])),
-            }
-        }
-        let flat = by_group
-            .into_iter()
-            .flat_map(|(group, parts)| parts.into_iter().map(move |part| (group, part.1)));
-        let (groups, parts): (Vec<GroupId>, Vec<Vec<_>>) = flat.unzip();
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         txn.round += 1;
-        txn.queries += parts.len();
-        if io.env.tracer().is_on() {
-            let keys = parts.iter().map(Vec::len).sum::<usize>() as u64;
-            io.env.trace(TraceKey::Run(id), None, Kind::Fetches, keys);
+        txn.attempt.queried_keys += needs.keys.len();
+        if io.env.tracer().is_on() && !needs.keys.is_empty() {
+            io.env.trace(TraceKey::Run(id), None, Kind::Fetches, needs.keys.len() as u64);
         }
+        let queries = queries_for(io.env, raft, needs, txn.misses < MISSES_MAX);
+        txn.attempt.queries += queries.len();
         let (round, since) = (txn.round, txn.since);
-        let mut queries = Vec::new();
-        for part in &parts {
-            let wanted = part.iter().map(|(database, key, level)| FetchKey {
-                database: *database,
-                key,
-                level: *level,
-            });
-            let mut query = Vec::new();
-            encode_op(&mut query, &Op::Fetch(wanted.collect()));
-            queries.push(Bytes::from(query));
+        for (part, query) in (0..).zip(&queries) {
+            let waiter = Waiter::Run { run: id, round, part, since };
+            match query {
+                Query::Keys(group, query) => {
+                    let wanted = query.keys.iter().map(|(database, key, level)| FetchKey {
+                        database: *database,
+                        key,
+                        level: *level,
+                    });
+                    let mut bytes = Vec::new();
+                    encode_op(&mut bytes, &Op::Fetch(wanted.collect()));
+                    raft.read(io, *group, waiter, bytes.into(), false);
+                }
+                Query::Question(Question::Shard(group, query)) => {
+                    base::mark!("command_evaluated_at_its_shard");
+                    raft.read(io, *group, waiter, query.clone(), false);
+                }
+                Query::Question(Question::Node { args, is_resp3 }) => {
+                    self.events.push_back(Event::Question {
+                        id: QuestionId { txn: id, round, part },
+                        args: args.clone(),
+                        protocol: if *is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 },
+                    })
+                }
+            }
         }
-        txn.stage = Stage::Fetching(PendingReads { results: parts.iter().map(|_| None).collect(), parts });
-        if queries.is_empty() {
-            // The arguments name no keys. The command still executes, and reports what is wrong with them.
-            return self.fill_workspace(io, raft, id);
-        }
-        for (part, (group, query)) in groups.into_iter().zip(queries).enumerate() {
-            let waiter = Waiter::Run { run: id, round, part: part as u32, since };
-            raft.read(io, group, waiter, query, false);
-        }
+        let outstanding = queries.len();
+        txn.stage = Stage::Fetching(PendingReads {
+            queries: queries.into_iter().map(Some).collect(),
+            outstanding,
+            supplies,
+        });
+        self.finish_round(io, raft, id);
     }
 
-    /// Handles a remote shard's encoded reply, or an error.
+    /// Handles an encoded reply to a query, or an error.
     pub fn handle_occ_reply(
         &mut self,
         io: &mut Io,
         raft: &mut MultiRaft,
-        id: u64,
-        round: u32,
-        part: u32,
+        question: QuestionId,
         reply: Result<Bytes, RequestError>,
     ) {
+        let QuestionId { txn: id, round, part } = question;
         let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.round == round) else { return };
         let reply = match reply {
             Ok(reply) => reply,
             // Nothing was executed, so the attempt can be repeated.
             Err(error) if error.is_retryable() => return self.retry_occ(io, raft, id),
-            Err(error) => return self.finish_occ(io, raft, id, Err(error)),
+            Err(error) => return self.fail_occ(io, raft, id, error),
         };
-        let Stage::Fetching(reads) = &txn.stage else { return };
-        let Some(items) = reads.parts.get(part as usize) else { return };
-        match read_set::decode(&reply, items) {
-            Ok(result) => self.handle_occ_values(io, raft, id, round, part, result),
-            Err(_) => self.finish_occ(io, raft, id, Err(RequestError::UnknownReply)),
+        let Stage::Fetching(reads) = &mut txn.stage else { return };
+        let Some(query) = reads.queries.get_mut(part as usize) else { return };
+        if let Some(Query::Keys(_, query)) = query {
+            return match read_set::decode(&reply, &query.keys) {
+                Ok(result) => self.handle_occ_values(io, raft, question, result),
+                Err(_) => self.fail_occ(io, raft, id, RequestError::UnknownReply),
+            };
+        }
+        if let Some(Query::Question(question)) = query.take() {
+            reads.supplies.answers.push((question, reply));
+            reads.outstanding -= 1;
+            self.finish_round(io, raft, id);
         }
     }
 
-    /// Handles the values that one query returned.
+    /// Handles the keys that one query has returned.
     pub fn handle_occ_values(
         &mut self,
         io: &mut Io,
         raft: &mut MultiRaft,
-        id: u64,
-        round: u32,
-        part: u32,
+        question: QuestionId,
         result: ReadSet,
     ) {
+        let QuestionId { txn: id, round, part } = question;
         let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.round == round) else { return };
         let Stage::Fetching(reads) = &mut txn.stage else { return };
-        let Some(slot) = reads.results.get_mut(part as usize) else { return };
-        *slot = Some(result);
-        if reads.results.iter().all(Option::is_some) {
-            self.fill_workspace(io, raft, id);
-        }
-    }
-
-    /// Once all results of the round have arrived, checks the watched versions, fills the workspace and
-    /// executes.
-    fn fill_workspace(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
-        let Some(txn) = self.occ.txns.get_mut(&id) else { return };
-        let Stage::Fetching(reads) = std::mem::replace(&mut txn.stage, Stage::Waiting) else { return };
-        let Some(workspace) = &mut txn.workspace else {
-            return self.finish_occ(io, raft, id, Err(RequestError::LeaderChanged));
+        let Some(Query::Keys(group, query)) = reads.queries.get_mut(part as usize).and_then(Option::take)
+        else {
+            return;
         };
-        let watched = txn.plan.watched.iter().cloned().collect();
-        for result in reads.results.into_iter().flatten() {
-            txn.latest = txn.latest.max(result.time);
-            for mut fetched in result.keys {
-                let name = (fetched.database, fetched.key.clone());
-                if read_plan::violates_watch(&watched, &fetched) {
-                    return self.finish_occ(io, raft, id, Ok(Vec::new()));
-                }
-                let level = txn.read_plan.get(&name).copied().unwrap_or(FetchLevel::Version);
-                if level == FetchLevel::Value
-                    && fetched.content.as_ref().is_some_and(|content| content.value.is_none())
-                {
-                    let group = raft.view().group_of(name.0, &name.1);
-                    let Some(local) = local_read::value_of(raft, group, &fetched, result.time) else {
-                        base::mark!("local_read_version_mismatch");
-                        txn.misses += 1;
-                        return self.handle_occ_conflict(io, raft, id);
-                    };
-                    fetched = local;
-                }
-                if level != FetchLevel::Version && !workspace.insert(fetched) {
+        txn.attempt.time = txn.attempt.time.max(result.time);
+        let watched = txn.conditions.watched.iter().cloned().collect();
+        for ((fetched, (.., level)), is_local) in result.keys.into_iter().zip(&query.keys).zip(query.is_local)
+        {
+            if violates_watch(&watched, &fetched) {
+                return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
+            }
+            if is_local && fetched.content.is_some() {
+                let Some(local) = local_read::value_of(raft, group, &fetched, result.time) else {
+                    base::mark!("local_read_version_mismatch");
+                    txn.misses += 1;
                     return self.handle_occ_conflict(io, raft, id);
-                }
+                };
+                reads.supplies.keys.push(local);
+            } else if *level == FetchLevel::Version {
+                txn.attempt.queried_keys -= 1;
+            } else {
+                reads.supplies.keys.push(fetched);
             }
         }
-        let bytes = workspace.bytes();
-        if bytes > WORKSPACE_BYTES_MAX {
-            return self.finish_occ(io, raft, id, Err(RequestError::Other(read_set::too_large())));
+        reads.outstanding -= 1;
+        self.finish_round(io, raft, id);
+    }
+
+    /// Once all results of the round have arrived, hands them to the run.
+    fn finish_round(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
+        let Some(txn) = self.occ.txns.get_mut(&id) else { return };
+        let Stage::Fetching(PendingReads { outstanding: 0, supplies, .. }) = &mut txn.stage else { return };
+        let supplies = std::mem::take(supplies);
+        if let Some(paused) = txn.attempt.paused.take() {
+            return self.resume_occ(io.env, id, paused, supplies);
         }
-        let others = self.occ.bytes - txn.bytes;
+        let Some(workspace) = &mut txn.attempt.workspace else { return };
+        if let Err(halt) = workspace.supply(supplies) {
+            return self.handle_occ_halt(io, raft, id, Vec::new(), halt);
+        }
+        let (bytes, others) = (workspace.bytes(), self.occ.bytes - txn.bytes);
         if others > 0 && others + bytes > WORKSPACES_BYTES_MAX {
             base::mark!("occ_waits_for_memory");
             return self.retry_occ(io, raft, id);
         }
-        self.occ.bytes = others + bytes;
-        txn.bytes = bytes;
-        self.execute_occ(io, raft, id);
+        (self.occ.bytes, txn.bytes) = (others + bytes, bytes);
+        txn.stage = Stage::Runnable;
+        self.occ.runnable.push_back(id);
     }
+}
+
+/// The queries for `needs`. If `reads_locally`, large values are taken from local followers.
+fn queries_for(env: &mut Env, raft: &mut MultiRaft, needs: Needs, reads_locally: bool) -> Vec<Query> {
+    let reads_locally = reads_locally && env.cluster_version() >= BATCHES_VERSION;
+    let mut by_group = BTreeMap::<GroupId, Vec<KeysQuery>>::new();
+    for ((database, key), level) in needs.keys {
+        let group = raft.view().group_of(database, &key);
+        let is_local = reads_locally
+            && level > FetchLevel::Metadata
+            && local_read::has_large(raft, group, (database, &key), env.config().local_read_bytes_min);
+        let level = if is_local {
+            raft.subscribe_to_commits(env);
+            FetchLevel::Metadata
+        } else if raft.is_serving(group) || env.cluster_version() < RECEIPTS_VERSION {
+            // A local leader shares any value for free, and an older release can't evaluate commands.
+            whole(level)
+        } else {
+            level
+        };
+        let queries = by_group.entry(group).or_default();
+        if queries.last().is_none_or(|last| last.bytes + key.len() > QUERY_BYTES_MAX) {
+            queries.push(KeysQuery::default());
+        }
+        if let Some(query) = queries.last_mut() {
+            query.bytes += key.len();
+            query.keys.push((database, key, level));
+            query.is_local.push(is_local);
+        }
+    }
+    let keys = by_group
+        .into_iter()
+        .flat_map(|(group, queries)| queries.into_iter().map(move |query| Query::Keys(group, query)));
+    keys.chain(needs.questions.into_iter().map(Query::Question)).collect()
+}
+
+/// The level that doesn't withhold a large value.
+fn whole(level: FetchLevel) -> FetchLevel {
+    if matches!(level, FetchLevel::SmallValue(_)) { FetchLevel::Value } else { level }
 }

@@ -1,7 +1,7 @@
 //! Retries of optimistic transactions, with random exponential backoff, and their timeouts.
 
 use super::batch::SPLIT_AFTER;
-use super::{OccOwner, OccTxn, Stage};
+use super::txn::{OccTxn, Stage, TxnKind};
 use crate::coordinator::Coordinator;
 use base::Duration;
 use env::Io;
@@ -13,6 +13,9 @@ use shard::errors::RequestError;
 /// From this retry on, a transaction backs off first.
 const IMMEDIATE_RETRIES: u32 = 3;
 
+/// A batch is split after this many retries: the smaller a read set, the rarer its conflicts.
+const BATCH_RETRIES_MAX: u32 = 4;
+
 /// The maximum backoff, in milliseconds.
 const BACKOFF_MS_MAX: u64 = 64;
 
@@ -20,66 +23,68 @@ impl Coordinator {
     /// Retries with fresh values, unless the transaction has timed out or its client is gone.
     pub(super) fn retry_occ(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
         let now = io.env.now();
-        self.occ.split_batch(id, false);
-        self.unlock_occ_keys(io.env, id);
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         base::mark!("occ_retried");
         txn.retries += 1;
         if io.env.tracer().is_on() {
             io.env.trace(TraceKey::Run(id), None, Kind::Again, txn.retries.into());
         }
-        txn.round += 1;
-        // A waiting transaction holds no values.
-        self.occ.bytes -= std::mem::take(&mut txn.bytes);
-        txn.release_values(raft);
-        if now.since(txn.since) >= io.env.config().request_timeout {
-            return self.finish_occ(io, raft, id, Err(RequestError::Contention));
+        if let Some(workspace) = &txn.attempt.workspace {
+            workspace.accessed_keys().for_each(|(key, level)| txn.read_plan.add_key(key, level));
+            txn.listed.extend(workspace.listed_databases());
         }
-        let gone = match txn.plan.owner {
-            OccOwner::Client(ticket) | OccOwner::Exec(ticket) => !io.replies.is_connected(ticket),
-            OccOwner::Blocked { .. } => false,
+        let is_over = match txn.kind {
+            TxnKind::Batch(_) => txn.retries > BATCH_RETRIES_MAX,
+            TxnKind::Alone(owner) => owner.is_gone(io),
         };
-        if gone {
-            return self.finish_occ(io, raft, id, Err(RequestError::Contention));
+        if is_over || now.since(txn.since) >= io.env.config().request_timeout {
+            return self.fail_occ(io, raft, id, RequestError::Contention);
         }
-        let Some(more) = txn.retries.checked_sub(IMMEDIATE_RETRIES) else {
-            return self.begin_occ_attempt(io, raft, id);
-        };
-        let max_ms = BACKOFF_MS_MAX.min(1 << more.min(16));
+        let backoffs = txn.retries.checked_sub(IMMEDIATE_RETRIES);
+        self.end_occ_attempt(io.env, raft, id);
+        let Some(backoffs) = backoffs else { return self.begin_occ_attempt(io, raft, id) };
+        let max_ms = BACKOFF_MS_MAX.min(1 << backoffs.min(16));
         let backoff = Duration::from_micros(1 + io.env.rng().below(max_ms * 1000));
         self.occ.backoffs.insert((now + backoff, id));
     }
 
-    /// Resumes the transactions whose backoff has ended.
-    pub fn poll_occ_backoffs(&mut self, io: &mut Io, raft: &mut MultiRaft) {
+    /// Renews the engine's budget for scripts, and resumes the transactions whose backoff has ended.
+    pub fn begin_occ_flush(&mut self, io: &mut Io, raft: &mut MultiRaft) {
+        self.occ.flush_began = (io.env.now(), self.scripts.runner.spent());
         while let Some((at, id)) = self.occ.backoffs.first().copied().filter(|(at, _)| *at <= io.env.now()) {
             self.occ.backoffs.remove(&(at, id));
             self.begin_occ_attempt(io, raft, id);
         }
     }
 
-    /// Times out transactions, and splits batches that are stuck in their read phase.
+    /// Times out transactions, and splits batches that are stuck before their commit.
     pub(crate) fn tick_occ(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         self.tick_busy_scripts(io.env);
+        self.tick_forwards(io, raft);
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);
+        self.occ.lanes.tick(now);
         let is_late = |txn: &OccTxn| match txn.stage {
+            Stage::Committing(..) => false,
+            _ if txn.is_batch() => now.since(txn.since) >= SPLIT_AFTER.min(timeout),
             Stage::Waiting if txn.is_queued_attempt() => false,
-            Stage::Waiting | Stage::Locking | Stage::Running => now.since(txn.since) >= timeout,
-            Stage::Fetching(_) => !txn.batched.is_empty() && now.since(txn.attempt_at) >= SPLIT_AFTER,
-            Stage::Batched | Stage::Committing(_) => false,
+            Stage::Waiting | Stage::Locking | Stage::Runnable | Stage::Running => {
+                now.since(txn.since) >= timeout
+            }
+            // The queries time out themselves, and name the cause.
+            Stage::Fetching(_) => false,
         };
         let late: Vec<u64> =
             self.occ.txns.iter().filter(|(_, txn)| is_late(txn)).map(|(id, _)| *id).collect();
         for id in late {
             // Ending one transaction may have started the next.
             let Some(txn) = self.occ.txns.get(&id).filter(|txn| is_late(txn)) else { continue };
-            let error = if matches!(txn.stage, Stage::Running) {
-                RequestError::ScriptTimedOut
-            } else {
-                RequestError::Contention
-            };
-            self.scripts.cancel(id);
-            self.finish_occ(io, raft, id, Err(error));
+            let is_running = matches!(txn.stage, Stage::Running);
+            self.fail_occ(
+                io,
+                raft,
+                id,
+                if is_running { RequestError::ScriptTimedOut } else { RequestError::Contention },
+            );
         }
     }
 }

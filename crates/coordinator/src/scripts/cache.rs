@@ -1,18 +1,23 @@
 //! The script cache, and the resolution of EVAL, EVALSHA and FCALL to their source. Libraries and scripts
 //! from SCRIPT LOAD are stored in the catalog; scripts from EVAL are cached by the node that ran them.
 
+use super::Scripts;
 use crate::coordinator::Coordinator;
+use crate::optimistic::OccOwner;
 use bytes::Bytes;
+use catalog::acl::permissions::Access;
 use catalog::state::scripts::ScriptStore;
-use command::{Flags as CommandFlags, Spec};
+use command::{Scope, Spec};
+use env::Env;
 use env::stats::ScriptStats;
 use multiraft::MultiRaft;
 use resp::{Protocol, Writer};
-use script::{Call, CallMode, Flags, Header, Limits, Sha};
+use script::{Flags, Header, Sha, Source};
 use shard::errors::NO_REPLICAS;
-use shard::scripting::{Script, ScriptSource, Step};
+use shard::scripting::step::{ScriptCode, Step, StepKind};
 use shard::workspace::OwnedInvocation;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 /// The limit on the number (and, with `SCRIPTS_BYTES_MAX`, the total size) of cached scripts. Beyond it the
 /// oldest are evicted, and EVALSHA replies NOSCRIPT for them.
@@ -23,9 +28,9 @@ const SCRIPTS_BYTES_MAX: usize = 16 << 20;
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
-/// The scripts that EVAL has run on this node.
+/// Sources by their hashes.
 #[derive(Debug, Default)]
-pub(super) struct ScriptCache {
+pub(super) struct SourceCache {
     scripts: BTreeMap<Sha, Bytes>,
     order: VecDeque<Sha>,
     bytes: usize,
@@ -33,7 +38,7 @@ pub(super) struct ScriptCache {
     flushes: u64,
 }
 
-impl ScriptCache {
+impl SourceCache {
     /// Clears the cache if there has been a SCRIPT FLUSH since.
     fn sync_flushes(&mut self, flushes: u64) {
         if self.flushes != flushes {
@@ -63,6 +68,31 @@ impl ScriptCache {
     }
 }
 
+impl Scripts {
+    /// The source of a forwarded script, which comes with its text if this node has asked for that.
+    pub(crate) fn forwarded_source(&mut self, sha: Sha, text: Option<Bytes>) -> Option<Source> {
+        if let Some(text) = &text {
+            self.forwarded.insert(sha, text);
+        }
+        Some(Source::with_sha(self.forwarded.scripts.get(&sha).cloned().or(text)?, sha))
+    }
+
+    /// The source of a function's library, whose text the catalog has.
+    fn library_source(&mut self, function: &str, text: &Bytes) -> Source {
+        // The cached text keeps its address from being reused.
+        if let Some(known) =
+            self.libraries.get(function).filter(|known| std::ptr::eq(&known.text()[..], &text[..]))
+        {
+            return known.clone();
+        }
+        // A library has been replaced, so its other functions are stale too.
+        if self.libraries.contains_key(function) || self.libraries.len() >= SCRIPTS_MAX {
+            self.libraries.clear();
+        }
+        self.libraries.entry(function.into()).insert_entry(Source::new(text.clone())).get().clone()
+    }
+}
+
 impl Coordinator {
     /// The numbers of scripts, functions and libraries.
     pub fn script_stats(&self, raft: &MultiRaft) -> ScriptStats {
@@ -87,40 +117,43 @@ impl Coordinator {
         self.scripts.cache.scripts.get(&sha).cloned()
     }
 
-    /// The source and flags that a script command runs, or the error for the client.
+    /// The code that a script command runs, or the error for the client.
     pub fn resolve_script(
         &mut self,
         raft: &MultiRaft,
         spec: &Spec,
         args: &[Bytes],
-    ) -> Result<(ScriptSource, Option<Flags>), String> {
-        let (source, flags) = match spec.name {
+    ) -> Result<ScriptCode, String> {
+        let flags_of = |text: &[u8]| {
+            Header::of_script(text).map(|header| header.flags).map_err(|error| format!("ERR {error}"))
+        };
+        let (source, function, flags) = match spec.name {
             "eval" | "eval_ro" => {
                 check_key_count(args, "ERR value is not an integer or out of range")?;
-                let text = args[1].clone();
-                let header = Header::of_script(&text).map_err(|error| format!("ERR {error}"))?;
-                let sha = Sha::of(&text);
+                let (flags, source) = (flags_of(&args[1])?, Source::new(args[1].clone()));
                 if let Some(catalog) = raft.catalog() {
-                    let flushes = catalog.scripts().flushes();
-                    self.scripts.cache.sync_flushes(flushes);
+                    self.scripts.cache.sync_flushes(catalog.scripts().flushes());
                 }
-                self.scripts.cache.insert(sha, &text);
-                (ScriptSource::Script(text), header.flags)
+                self.scripts.cache.insert(source.sha(), source.text());
+                (source, None, flags)
             }
             "evalsha" | "evalsha_ro" => {
                 check_key_count(args, "ERR value is not an integer or out of range")?;
-                let known = Sha::parse(&args[1]).and_then(|sha| self.script_source(raft, sha));
-                let text = known.ok_or(NO_SCRIPT)?;
-                let header = Header::of_script(&text).map_err(|error| format!("ERR {error}"))?;
-                (ScriptSource::Script(text), header.flags)
+                let sha = Sha::parse(&args[1]).ok_or(NO_SCRIPT)?;
+                let text = self.script_source(raft, sha).ok_or(NO_SCRIPT)?;
+                let flags = flags_of(&text)?;
+                (Source::with_sha(text, sha), None, flags)
             }
             _ => {
                 let name = str::from_utf8(&args[1]).unwrap_or_default();
                 let found = raft.catalog().and_then(|catalog| catalog.scripts().function(name));
                 let (library, function) = found.ok_or("ERR Function not found")?;
-                let (library, flags, name) = (library.clone(), function.flags, function.name.clone());
                 check_key_count(args, "ERR Bad number of keys provided")?;
-                (ScriptSource::Function { library, name }, Some(flags))
+                (
+                    self.scripts.library_source(&function.name, library),
+                    Some(function.name.clone()),
+                    Some(function.flags),
+                )
             }
         };
         if let Some(flags) = flags {
@@ -134,53 +167,42 @@ impl Coordinator {
                 return Err("OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'".into());
             }
         }
-        Ok((source, flags))
+        let flags = flags.unwrap_or_default();
+        let is_read_only = spec.is_readonly() || flags.has(Flags::NO_WRITES);
+        Ok(ScriptCode { source, function, is_read_only, allows_oom: flags.has(Flags::ALLOW_OOM) })
     }
 
-    /// Converts one command of a transaction to a step of a script job.
-    pub(crate) fn script_step(
+    /// Converts a command to a step of a transaction.
+    pub(crate) fn step_of(
         &mut self,
+        env: &mut Env,
         raft: &MultiRaft,
-        request: &OwnedInvocation,
-        seed: u64,
-        limits: &Limits,
+        request: OwnedInvocation,
+        owner: OccOwner,
+        user: &Option<Arc<Access>>,
     ) -> Step {
-        if request.spec.scope != command::Scope::Script {
-            return Step::Command(request.clone());
-        }
-        match self.resolve_script(raft, request.spec, &request.args) {
-            Ok((source, flags)) => {
-                let keys = key_count(&request.args).unwrap_or(0);
-                let (keys, arguments) = request.args[3..].split_at(keys);
-                let flags = flags.unwrap_or_default();
-                let call = Call {
-                    keys: keys.to_vec(),
-                    arguments: arguments.to_vec(),
-                    seed,
-                    protocol: request.protocol,
-                    limits: limits.clone(),
-                    mode: CallMode::Client,
-                };
-                Step::Script(Box::new(Script {
-                    source,
-                    call,
-                    database: request.database,
-                    read_only: request.spec.flags.has(CommandFlags::READONLY) || flags.has(Flags::NO_WRITES),
-                    allows_oom: flags.has(Flags::ALLOW_OOM),
-                }))
-            }
-            Err(error) => {
-                let mut reply = Vec::new();
-                Writer::new(&mut reply, Protocol::Resp2).error(error);
-                Step::Reply(reply)
-            }
-        }
+        let kind = match owner {
+            OccOwner::Blocked { waited, .. } => StepKind::Attempt { has_waited: waited },
+            _ if request.spec.scope != Scope::Script => StepKind::Command,
+            _ => match self.resolve_script(raft, request.spec, &request.args) {
+                Ok(code) => {
+                    return Step::script(
+                        request,
+                        code,
+                        user.clone(),
+                        env.rng().next_u64(),
+                        &self.scripts.default_limits,
+                    );
+                }
+                Err(error) => {
+                    let mut reply = Vec::new();
+                    Writer::new(&mut reply, Protocol::Resp2).error(error);
+                    StepKind::Rejected(reply.into())
+                }
+            },
+        };
+        Step { request, kind }
     }
-}
-
-/// The `numkeys` argument.
-fn key_count(args: &[Bytes]) -> Option<usize> {
-    usize::try_from(resp::number::parse_integer(&args[2])?).ok()
 }
 
 fn check_key_count(args: &[Bytes], no_number: &str) -> Result<(), String> {

@@ -33,6 +33,13 @@ pub enum BroadcastRequest {
     },
     /// Respond once the catalog is applied up to this index.
     CatalogApplied(Index),
+    /// Count the receivers that a message would have.
+    Receivers {
+        /// True for a sharded channel.
+        sharded: bool,
+        /// The channel.
+        channel: Bytes,
+    },
 }
 
 /// One node's response, or several merged.
@@ -40,7 +47,7 @@ pub enum BroadcastRequest {
 pub struct BroadcastResponse {
     /// The result of a `Names` request.
     pub names: Vec<Bytes>,
-    /// For `Counts`, one number per channel; for `Publish`, the number of recipients.
+    /// For `Counts`, one number per channel; for `Publish` and `Receivers`, the number of recipients.
     pub counts: Vec<u64>,
 }
 
@@ -82,7 +89,9 @@ impl BroadcastResponse {
         self.names.sort_unstable();
         self.names.dedup();
         match request {
-            BroadcastRequest::Publish { .. } => writer.count(self.counts.first().copied().unwrap_or(0)),
+            BroadcastRequest::Publish { .. } | BroadcastRequest::Receivers { .. } => {
+                writer.count(self.counts.first().copied().unwrap_or(0))
+            }
             BroadcastRequest::CatalogApplied(_) => writer.ok(),
             BroadcastRequest::Names { kind: Kind::Pattern, .. } => writer.count(self.names.len() as u64),
             BroadcastRequest::Names { .. } => {
@@ -159,6 +168,11 @@ impl Encode for BroadcastRequest {
                 to.u8(4);
                 to.u64(index.0);
             }
+            BroadcastRequest::Receivers { sharded, channel } => {
+                to.u8(5);
+                to.bool(*sharded);
+                to.bytes(channel);
+            }
         }
     }
 }
@@ -174,6 +188,7 @@ impl Decode for BroadcastRequest {
             2 => BroadcastRequest::Names { kind: Kind::decode(from)?, pattern: from.option()? },
             3 => BroadcastRequest::Counts { kind: Kind::decode(from)?, names: from.list()? },
             4 => BroadcastRequest::CatalogApplied(Index(from.u64()?)),
+            5 => BroadcastRequest::Receivers { sharded: from.bool()?, channel: from.bytes()? },
             _ => return Err(DecodeError::Invalid("a broadcast request")),
         })
     }

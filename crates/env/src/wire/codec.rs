@@ -3,6 +3,7 @@
 use super::broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
 use super::gather::GatherRequest;
 use super::page::{PageId, PageRequest, PageResult};
+use super::run::{RunReply, RunRequest};
 use super::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
 use super::{
     ChunkId, ForwardOp, ForwardReply, ForwardRequest, ForwardResult, Heartbeat, Leadership, PeerMessage,
@@ -177,6 +178,14 @@ impl PeerMessage {
                 request.encode(to);
                 to.bytes(report);
             }
+            PeerMessage::RunRequest(request) => {
+                to.u8(34);
+                request.encode(to);
+            }
+            PeerMessage::RunReply(reply) => {
+                to.u8(35);
+                reply.encode(to);
+            }
             _ => unreachable!("the caller writes all others"),
         }
     }
@@ -248,6 +257,8 @@ impl Decode for PeerMessage {
             31 => PeerMessage::Pong(Time::from_nanos(from.u64()?)),
             32 => PeerMessage::Gather(GatherRequest::decode(from)?),
             33 => PeerMessage::GatherReply { request: GatherRequest::decode(from)?, report: from.bytes()? },
+            34 => PeerMessage::RunRequest(RunRequest::decode(from)?),
+            35 => PeerMessage::RunReply(RunReply::decode(from)?),
             21 => PeerMessage::Gossip(gossip::Message::decode(from)?),
             _ => return Err(DecodeError::Invalid("a message between nodes")),
         })

@@ -18,7 +18,6 @@ use resp::{Frame, Protocol};
 use shard::errors::RequestError;
 use shard::op::{Args, Invocation, Op, Transaction, args_of};
 use shard::wait::WaitToken;
-use shard::workspace::read_set::FetchedKey;
 use shard::workspace::{SubTransaction, Workspace};
 
 /// Key names in log lines are truncated to this length.
@@ -146,15 +145,10 @@ impl Frontend<'_> {
     fn key_with_expiry(&self, requeue: &Requeue) -> Option<SubTransaction> {
         let Requeue { database, ref key, .. } = *requeue;
         let at = requeue.expires_at?.0.to_string();
-        let mut workspace = Workspace::new(self.coordinator.workspace_config(self.raft, database)?, 0);
-        workspace.insert(FetchedKey { database, key: key.clone(), version: 0, content: None });
-        // The shard decides whether the expiry has passed.
-        workspace.begin(UnixMillis(0)).ok()?;
-        for args in [args_of(&requeue.args), Args::from_slice(&[b"pexpireat", key, at.as_bytes()])] {
-            workspace.run(&invocation(database, args)?, false).ok()?;
-        }
-        workspace.restore_grows(false);
-        workspace.sub_transactions().into_values().next()
+        let expire = Args::from_slice(&[b"pexpireat", key, at.as_bytes()]);
+        let commands = [invocation(database, args_of(&requeue.args))?, invocation(database, expire)?];
+        let layout = self.coordinator.workspace_layout(self.env, self.raft, database)?;
+        Workspace::create_key(layout, (database, key.clone()), &commands)
     }
 
     /// Handles the reply to a requeue or, if `id` is a blocked command's, to the lookup of its expiries.

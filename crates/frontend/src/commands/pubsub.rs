@@ -34,31 +34,13 @@ impl Frontend<'_> {
     }
 
     fn pubsub_introspect(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) -> CommandResult {
-        let names = |args: &[&[u8]]| args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        let request = match (spec.short_name(), &args[1..]) {
-            ("channels", []) => BroadcastRequest::Names { kind: Kind::Channel, pattern: None },
-            ("channels", [pattern]) => BroadcastRequest::Names {
-                kind: Kind::Channel,
-                pattern: Some(Bytes::copy_from_slice(pattern)),
-            },
-            ("shardchannels", []) => BroadcastRequest::Names { kind: Kind::Sharded, pattern: None },
-            ("shardchannels", [pattern]) => BroadcastRequest::Names {
-                kind: Kind::Sharded,
-                pattern: Some(Bytes::copy_from_slice(pattern)),
-            },
-            ("numsub", channels) => BroadcastRequest::Counts { kind: Kind::Channel, names: names(channels) },
-            ("shardnumsub", channels) => {
-                BroadcastRequest::Counts { kind: Kind::Sharded, names: names(channels) }
-            }
-            ("numpat", []) => BroadcastRequest::Names { kind: Kind::Pattern, pattern: None },
-            ("help", _) => {
-                let container = command::lookup(b"pubsub").expect("PUBSUB is in the table");
-                self.reply(slot, |reply| command::introspect::help(container, reply));
-                return Ok(());
-            }
-            _ => return Err(command::Error::Arity(spec.name).text().into_owned().into()),
-        };
-        self.broadcast(slot, request);
+        if spec.short_name() == "help" {
+            let container = command::lookup(b"pubsub").expect("PUBSUB is in the table");
+            self.reply(slot, |reply| command::introspect::help(container, reply));
+            return Ok(());
+        }
+        let request = introspection_request(spec, &args[1..]);
+        self.broadcast(slot, request.ok_or_else(|| command::Error::Arity(spec.name).text().into_owned())?);
         Ok(())
     }
 
@@ -127,4 +109,17 @@ impl Frontend<'_> {
             None => reply.simple("PONG"),
         });
     }
+}
+
+/// The request for a subcommand of PUBSUB, if it takes these arguments.
+pub(crate) fn introspection_request(spec: &Spec, args: &[&[u8]]) -> Option<BroadcastRequest> {
+    let mut names: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+    Some(match (spec.short_name(), args.len()) {
+        ("channels", 0 | 1) => BroadcastRequest::Names { kind: Kind::Channel, pattern: names.pop() },
+        ("shardchannels", 0 | 1) => BroadcastRequest::Names { kind: Kind::Sharded, pattern: names.pop() },
+        ("numsub", _) => BroadcastRequest::Counts { kind: Kind::Channel, names },
+        ("shardnumsub", _) => BroadcastRequest::Counts { kind: Kind::Sharded, names },
+        ("numpat", 0) => BroadcastRequest::Names { kind: Kind::Pattern, pattern: None },
+        _ => return None,
+    })
 }

@@ -81,11 +81,7 @@ impl Frontend<'_> {
         match spec.scope {
             Scope::Script if spec.is_readonly() => false,
             Scope::Script => {
-                let flags = self
-                    .coordinator
-                    .resolve_script(self.raft, spec, args)
-                    .map(|(_, flags)| flags.unwrap_or_default());
-                flags.is_ok_and(|flags| !flags.has(script::Flags::NO_WRITES))
+                self.coordinator.resolve_script(self.raft, spec, args).is_ok_and(|code| !code.is_read_only)
             }
             _ => spec.is_write() || matches!(spec.name, "publish" | "spublish" | "pfcount"),
         }

@@ -3,7 +3,9 @@
 use crate::frontend::Frontend;
 use coordinator::event::Event;
 use coordinator::optimistic::OccOwner;
+use shard::errors::RequestError;
 use shard::op::args_of;
+use shard::scripting::step::StepResult;
 
 impl Frontend<'_> {
     /// Handles the coordinator's results, and those that handling them produces.
@@ -22,26 +24,53 @@ impl Frontend<'_> {
             Event::ShardsRead { job, result } => self.handle_scatter_parts(job, result),
             Event::Frozen { job, result: Ok(ticket) } => self.handle_barrier_held(job, ticket),
             Event::Frozen { job, result: Err(error) } => self.handle_barrier_failed(job, &error.to_resp()),
-            Event::Executed { owner: OccOwner::Client(ticket), requests, since, result } => {
-                if let [request] = &requests[..]
+            Event::Executed { owner, request, since, result } => {
+                if let (OccOwner::Client(ticket), Some(request)) = (owner, request)
                     && self.is_slow(self.env.now().since(since))
                 {
                     self.record_slow_reply(ticket, since, request.spec, &args_of(&request.args));
                 }
-                match result {
-                    Ok(replies) => self.connections.reply(ticket, replies.first().map_or(&[], Vec::as_slice)),
-                    Err(error) => self.connections.reply(ticket, &error.to_resp()),
-                }
+                self.handle_executed(owner, result);
             }
-            Event::Executed { owner: OccOwner::Exec(ticket), result, .. } => {
-                self.handle_exec_optimistic(ticket, result)
+            Event::ScriptAccesses { client, read, written } => {
+                self.track_script_accesses(client, read, written)
             }
-            Event::Executed { owner: OccOwner::Blocked { id, .. }, result, .. } => {
-                let reply = result.map(|replies| replies.into_iter().next().unwrap_or_default().into());
-                self.handle_attempt_result(id, reply);
+            Event::Question { id, args, protocol } => self.handle_script_question(id, &args, protocol),
+            Event::ScriptEffects(effects) => self.emit_script_effects(None, *effects),
+        }
+    }
+
+    fn handle_executed(&mut self, owner: OccOwner, mut result: Result<Vec<StepResult>, RequestError>) {
+        let ticket = match (owner, &mut result) {
+            (OccOwner::Client(ticket), Ok(results)) => {
+                self.connections.reply(ticket, results.first().map_or(&[], |result| &result.reply));
+                ticket
             }
-            Event::Popping { id, expiries } => self.state.blocked.set_expiries(id, expiries),
-            Event::ScriptEffects(effects) => self.emit_script_effects(*effects),
+            (OccOwner::Client(ticket), Err(error)) => {
+                return self.connections.reply(ticket, &error.to_resp());
+            }
+            (OccOwner::Exec(ticket), result) => {
+                let replies = |results: &mut Vec<StepResult>| {
+                    results.iter_mut().map(|result| std::mem::take(&mut result.reply)).collect()
+                };
+                self.handle_exec_optimistic(
+                    ticket,
+                    result.as_mut().map(replies).map_err(|error| error.clone()),
+                );
+                ticket
+            }
+            (OccOwner::Blocked { id, .. }, Ok(results)) => {
+                let StepResult { reply, expiries, .. } = results.pop().unwrap_or_default();
+                self.state.blocked.set_expiries(id, expiries);
+                return self.handle_attempt_result(id, Ok(reply.into()));
+            }
+            (OccOwner::Blocked { id, .. }, Err(error)) => {
+                return self.handle_attempt_result(id, Err(error.clone()));
+            }
+        };
+        // After the reply, as in Redis: the client may receive the messages that it published itself.
+        for result in result.into_iter().flatten() {
+            self.emit_script_effects(Some(ticket), result.effects);
         }
     }
 }

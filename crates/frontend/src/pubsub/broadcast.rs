@@ -13,6 +13,7 @@ use crate::frontend::Frontend;
 use base::{Duration, Index, NodeId, Time};
 use bytes::Bytes;
 use catalog::state::{BATCHES_VERSION, CATALOG_SYNC_VERSION};
+use coordinator::optimistic::QuestionId;
 use env::api::ClientId;
 use env::request::ReplyTicket;
 use env::wire::PeerMessage;
@@ -22,6 +23,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How long to wait for the other nodes' responses.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A script waits less, because the others in its batch wait too, and few scripts use the answer.
+const SCRIPT_RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Broadcasts in flight, and the serial numbers that order them.
 #[derive(Debug, Default)]
@@ -38,19 +42,25 @@ pub(crate) struct Broadcasts {
 
 #[derive(Debug)]
 struct PendingBroadcast {
-    ticket: ReplyTicket,
-    reply: ClientReply,
+    reply: PendingReply,
     waits_for: BTreeSet<NodeId>,
     until: Time,
 }
 
-/// The client's reply once the broadcast is complete.
+/// The reply once the broadcast is complete.
 #[derive(Debug)]
-enum ClientReply {
+enum PendingReply {
     /// Built from the merged responses.
-    Merged(Protocol, BroadcastRequest, BroadcastResponse),
-    /// The prepared reply to a catalog change.
-    CatalogChange(Bytes),
+    Merged(Asker, Protocol, BroadcastRequest, BroadcastResponse),
+    /// The prepared reply to a client's catalog change.
+    CatalogChange(ReplyTicket, Bytes),
+}
+
+/// The recipient of merged responses.
+#[derive(Clone, Copy, Debug)]
+enum Asker {
+    Client(ReplyTicket),
+    Script(QuestionId),
 }
 
 /// Answers a request from the local subscriptions, without delivering any message.
@@ -58,6 +68,10 @@ fn query_subscriptions(subscriptions: &Subscriptions, request: &BroadcastRequest
     match request {
         BroadcastRequest::Publish { .. } | BroadcastRequest::CatalogApplied(_) => {
             BroadcastResponse::default()
+        }
+        BroadcastRequest::Receivers { sharded, channel } => {
+            let counts = vec![subscriptions.recipients(*sharded, channel).len() as u64];
+            BroadcastResponse { names: Vec::new(), counts }
         }
         BroadcastRequest::Names { kind, pattern } => {
             BroadcastResponse { names: subscriptions.names(*kind, pattern.as_deref()), counts: Vec::new() }
@@ -90,7 +104,24 @@ impl Frontend<'_> {
             return;
         }
         let ticket = self.connections.ticket(slot, None);
-        self.await_peers(ticket, request.clone(), ClientReply::Merged(protocol, request, response));
+        self.await_peers(
+            request.clone(),
+            PendingReply::Merged(Asker::Client(ticket), protocol, request, response),
+        );
+    }
+
+    /// Broadcasts a script's query, and answers it when all nodes have responded.
+    pub(crate) fn broadcast_for_script(
+        &mut self,
+        id: QuestionId,
+        protocol: Protocol,
+        request: BroadcastRequest,
+    ) {
+        let response = query_subscriptions(&self.state.subscriptions, &request);
+        self.await_peers(
+            request.clone(),
+            PendingReply::Merged(Asker::Script(id), protocol, request, response),
+        );
     }
 
     /// Replies to a catalog change once all responsive nodes have applied it, so that any later command on
@@ -99,23 +130,24 @@ impl Frontend<'_> {
         if self.env.cluster_version() < CATALOG_SYNC_VERSION {
             return self.reply_to_catalog_change(ticket, &reply);
         }
-        self.await_peers(ticket, BroadcastRequest::CatalogApplied(as_of), ClientReply::CatalogChange(reply));
+        self.await_peers(BroadcastRequest::CatalogApplied(as_of), PendingReply::CatalogChange(ticket, reply));
     }
 
-    fn await_peers(&mut self, ticket: ReplyTicket, request: BroadcastRequest, reply: ClientReply) {
+    fn await_peers(&mut self, request: BroadcastRequest, reply: PendingReply) {
         let waits_for: BTreeSet<NodeId> =
             self.env.peers().iter().filter(|(_, peer)| peer.is_up()).map(|(node, _)| *node).collect();
         let is_alone = waits_for.is_empty();
         self.state.broadcasts.next += 1;
         let id = self.state.broadcasts.next;
         let until = match reply {
-            ClientReply::Merged(..) => self.env.now() + RESPONSE_TIMEOUT,
+            PendingReply::Merged(Asker::Script(_), ..) => self.env.now() + SCRIPT_RESPONSE_TIMEOUT,
+            PendingReply::Merged(..) => self.env.now() + RESPONSE_TIMEOUT,
             // The catalog change has used part of the request timeout.
-            ClientReply::CatalogChange(_) => {
+            PendingReply::CatalogChange(ticket, _) => {
                 (self.env.now() + RESPONSE_TIMEOUT).min(ticket.since() + self.env.config().request_timeout)
             }
         };
-        self.state.broadcasts.pending.insert(id, PendingBroadcast { ticket, reply, waits_for, until });
+        self.state.broadcasts.pending.insert(id, PendingBroadcast { reply, waits_for, until });
         if is_alone { self.end_broadcast(id) } else { self.send_broadcast(id, request) }
     }
 
@@ -174,7 +206,7 @@ impl Frontend<'_> {
     pub fn handle_broadcast_response(&mut self, node: NodeId, id: u64, response: BroadcastResponse) {
         let Some(pending) = self.state.broadcasts.pending.get_mut(&id) else { return };
         if pending.waits_for.remove(&node)
-            && let ClientReply::Merged(_, _, all) = &mut pending.reply
+            && let PendingReply::Merged(.., all) = &mut pending.reply
         {
             all.merge(response);
         }
@@ -206,12 +238,15 @@ impl Frontend<'_> {
     fn end_broadcast(&mut self, id: u64) {
         let Some(pending) = self.state.broadcasts.pending.remove(&id) else { return };
         match pending.reply {
-            ClientReply::Merged(protocol, request, response) => {
+            PendingReply::Merged(asker, protocol, request, response) => {
                 let mut reply = Vec::new();
                 response.reply(&request, &mut Writer::new(&mut reply, protocol));
-                self.connections.reply(pending.ticket, &reply);
+                match asker {
+                    Asker::Client(ticket) => self.connections.reply(ticket, &reply),
+                    Asker::Script(id) => self.answer_script(id, reply),
+                }
             }
-            ClientReply::CatalogChange(reply) => self.reply_to_catalog_change(pending.ticket, &reply),
+            PendingReply::CatalogChange(ticket, reply) => self.reply_to_catalog_change(ticket, &reply),
         }
     }
 

@@ -2,22 +2,29 @@
 //! and the statistics. These are emitted only after the commit. CLIENT TRACKING alone sees a script's reads
 //! before it.
 
+use crate::auth::log::Context;
 use crate::frontend::Frontend;
+use bytes::Bytes;
 use env::api::{ClientId, Level};
+use env::request::ReplyTicket;
 use script::host::LogLevel;
 use shard::error_counts::add_errors;
+use shard::op::args_of;
 use shard::scripting::call_log::CallLog;
-use shard::scripting::host::ScriptEffects;
+use shard::scripting::effects::{Published, ScriptEffects};
+use std::collections::BTreeSet;
 
 impl Frontend<'_> {
-    /// Tracks the keys that a client's scripts have read. Returns true if they must be validated again,
-    /// because they may have changed before they were tracked.
-    pub(super) fn track_script_reads(&mut self, client: ClientId, calls: &CallLog) -> bool {
-        let Some(tracker) = self.state.tracking.of(client) else { return false };
-        let broadcast = tracker.broadcast;
-        let mut keys = calls.read.clone();
-        if broadcast {
-            keys.extend(calls.written.iter().cloned());
+    /// Tracks the keys that a client's scripts have accessed.
+    pub(crate) fn track_script_accesses(
+        &mut self,
+        client: ClientId,
+        mut keys: BTreeSet<Bytes>,
+        written: BTreeSet<Bytes>,
+    ) {
+        let Some(tracker) = self.state.tracking.of(client) else { return };
+        if tracker.broadcast {
+            keys.extend(written);
         } else {
             self.trim_tracking_table();
             keys.iter().for_each(|key| self.state.tracking.mark(client, key));
@@ -29,14 +36,18 @@ impl Frontend<'_> {
                 self.invalidate(client, Some(&[key]));
             }
         }
-        !keys.is_empty() && !broadcast
     }
 
     /// Adds scripts' calls to the statistics, and sends them to MONITOR clients.
     fn report_script_calls(&mut self, calls: CallLog) {
         for (id, count) in calls.counts {
             let Some(spec) = command::by_id(id) else { continue };
-            self.connections.stats_mut().record_script_calls(spec, count.calls, count.failed, count.rejected);
+            self.connections.stats_mut().record_script_calls(
+                spec,
+                count.calls.into(),
+                count.failed.into(),
+                count.rejected.into(),
+            );
         }
         for (name, count) in calls.errors {
             add_errors(self.connections.errors_mut(), &name, count);
@@ -48,12 +59,17 @@ impl Frontend<'_> {
         }
     }
 
-    /// Emits scripts' side effects (call records, published messages, log lines) after their commit.
-    pub(crate) fn emit_script_effects(&mut self, effects: ScriptEffects) {
+    /// Emits a script's side effects after its commit. `ticket` is that of its client.
+    pub(crate) fn emit_script_effects(&mut self, ticket: Option<ReplyTicket>, effects: ScriptEffects) {
         self.report_script_calls(effects.calls);
-        for (spec, args) in effects.published {
-            let [_, channel, message] = &args[..] else { continue };
-            self.publish_to_cluster(spec.name == "spublish", channel.clone(), message.clone());
+        for (spec, args, denied) in effects.denied {
+            // If the client has left, its slot may belong to another by now.
+            if let Some(ticket) = ticket.filter(|ticket| self.connections.of(*ticket).is_some()) {
+                self.log_acl_denial(ticket.slot(), spec, &args_of(&args), denied, Context::Script);
+            }
+        }
+        for Published { is_sharded, channel, message } in effects.published {
+            self.publish_to_cluster(is_sharded, channel, message);
         }
         for (level, text) in effects.logged {
             let level = match level {

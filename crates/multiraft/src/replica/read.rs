@@ -271,6 +271,10 @@ pub(super) fn execute_read(
             Some(page) => cx.complete_done(group, read.waiter, &page),
             None => cx.complete(group, read.waiter, Outcome::Rejected(RequestError::Other(too_large()))),
         },
+        Ok(Op::Evaluate(evaluation)) => {
+            let answer = machine.evaluate(&evaluation, time, cx.shared.encodings, cx.shared.event_classes);
+            cx.complete_done(group, read.waiter, &answer);
+        }
         Ok(Op::Fetch(wanted)) => match machine.fetch(&wanted, time) {
             Some(values) => cx.complete(group, read.waiter, Outcome::Fetched(Box::new(values))),
             None => cx.complete(group, read.waiter, Outcome::Rejected(RequestError::Other(too_large()))),

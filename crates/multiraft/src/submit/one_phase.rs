@@ -7,10 +7,12 @@
 //! could reject a part is checked first; in case of doubt, 2PC is used.
 
 use crate::groups::MultiRaft;
+use crate::replica::validation::IsRead;
 use base::GroupId;
+use catalog::state::BATCHES_VERSION;
 use env::request::Waiter;
 use env::{Env, Io};
-use shard::op::decode_op;
+use shard::op::{Op, Transaction, decode_op, encode_op};
 use std::collections::BTreeMap;
 
 /// Each shard's part: an encoded, unconditional transaction.
@@ -24,6 +26,42 @@ impl MultiRaft {
         self.can_commit_parts(io.env, parts)
             && (!self.shared.needs_admission(io.env)
                 || self.admit_parts(io, parts) && self.can_commit_parts(io.env, parts))
+    }
+
+    /// The parts of an optimistic transaction without their conditions, if those are certain to hold and the
+    /// parts to be executed. `is_read` tells which keys it has read.
+    pub fn validate_for_one_phase(
+        &mut self,
+        io: &mut Io,
+        parts: &BTreeMap<GroupId, Transaction<'_>>,
+        is_read: IsRead<'_>,
+    ) -> Option<Parts> {
+        let are_current = |this: &mut Self, env: &Env| {
+            parts.iter().all(|(group, part)| {
+                let is_plain = part.listings.is_empty() && part.receipts.is_empty();
+                is_plain
+                    && this.replica_mut(*group).is_some_and(|replica| replica.is_current(env, part, is_read))
+            })
+        };
+        // A trace should show the protocol.
+        if io.env.tracer().is_on() || io.env.cluster_version() < BATCHES_VERSION || !are_current(self, io.env)
+        {
+            return None;
+        }
+        let encode = |(group, part): (&GroupId, &Transaction<'_>)| {
+            let write_set = part.write_set?;
+            let mut bytes = Vec::with_capacity(write_set.len() + 16);
+            encode_op(
+                &mut bytes,
+                &Op::Transaction(Transaction { write_set: Some(write_set), ..Transaction::default() }),
+            );
+            Some((*group, bytes))
+        };
+        let writes = parts.iter().filter_map(encode).collect();
+        // Admission may have evicted a key that was read.
+        let can_commit = self.can_commit_one_phase(io, &writes)
+            && (!self.shared.needs_admission(io.env) || are_current(self, io.env));
+        can_commit.then_some(writes)
     }
 
     fn can_commit_parts(&self, env: &Env, parts: &Parts) -> bool {

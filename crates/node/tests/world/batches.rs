@@ -137,17 +137,14 @@ fn a_pipeline_of_scripts_takes_few_rounds_and_keeps_its_order() {
     world.send(client, &sent);
     let expected: Vec<String> = (1..=600).chain([600, 601]).map(|n| format!(":{n}")).collect();
     assert_eq!(lines(&mut world, client, 602), expected);
-    assert_eq!(transactions_begun(&world, 2), 3);
-    assert_eq!(
-        world.member(2).script_runs,
-        6,
-        "each batch once to see which keys it asks for, and once with them"
-    );
+    let leader = world.leader_of("a");
+    assert_eq!(transactions_begun(&world, leader), 3);
+    assert_eq!(world.member(leader).script_runs, 0, "none has needed a worker");
 }
 
 #[test]
 fn aborted_script_does_not_affect_the_rest_of_the_batch() {
-    let _mark = base::marks::expect("script_batch_split");
+    let _mark = base::marks::expect("step_leaves_its_batch");
     let mut world = World::cluster(3);
     let (client, other) = (world.connect(1), world.connect(1));
     let greedy = "redis.call('INCRBY', KEYS[1], 100) local s = 'x' while true do s = s .. s end";

@@ -181,7 +181,8 @@ fn script_on_a_node_without_a_trusted_time_cannot_set_a_ttl() {
     world.restart(2);
     world.run_for(Duration::from_secs(10));
     let client = world.connect(2);
-    let reply = world.call_args(client, &["EVAL", LOCK, "1", &key]);
+    // Without a declared key, it isn't forwarded to a node that knows the time.
+    let reply = world.call_args(client, &["EVAL", &LOCK.replace("KEYS", "ARGV"), "0", &key]);
     assert!(reply.starts_with("-TRYAGAIN") && reply.contains("clock"), "{reply}");
     assert_eq!(world.call_args(client, &["EVAL", "return redis.call('INCR', KEYS[1])", "1", &key]), ":1\r\n");
 }

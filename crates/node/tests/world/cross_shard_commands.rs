@@ -201,16 +201,15 @@ fn changed_watched_key_aborts_an_optimistic_transaction() {
 
 #[test]
 fn oversized_cross_shard_command_is_rejected_without_effect() {
-    let mut world = shards(16);
+    // Without pieces, the limit is low enough for a test.
+    let mut world = World::with(node::Config {
+        shards: 16,
+        cluster_version_max: node::catalog::state::PIECES_VERSION - 1,
+        ..config()
+    });
     let client = world.connect(1);
-    let value = "v".repeat(24 << 20);
-    for key in ["a", "b", "c"] {
-        assert_eq!(world.call_args(client, &["SET", key, &value]), "+OK\r\n");
-    }
-    let error = world.call(client, "BITOP OR d a b c");
-    assert!(error.starts_with("-ERR not executed: ") && error.contains("scratch-bytes-max"), "{error}");
-    assert_eq!(world.call(client, "EXISTS d"), ":0\r\n");
-    assert_eq!(world.call_args(client, &["APPEND", "a", &value]), format!(":{}\r\n", 48 << 20));
+    assert_eq!(world.call(client, "SET b v"), "+OK\r\n");
+    assert_eq!(world.call(client, &format!("SETRANGE a {} v", 33 << 20)), format!(":{}\r\n", (33 << 20) + 1));
     let error = world.call(client, "RENAME a b");
     assert!(error.starts_with("-ERR not executed: ") && error.contains("write-bytes-max"), "{error}");
     assert_replies(&mut world, client, &[("EXISTS a b", ":2"), ("RENAME a {a}2", "+OK")]);

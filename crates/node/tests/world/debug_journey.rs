@@ -108,7 +108,7 @@ fn transactions_and_cross_shard_reads_are_traced() {
     assert!(of_read.contains(&"node1 - looks".to_string()), "{of_read:#?}");
     assert!(!of_read.iter().any(|step| step.ends_with("proposed")), "a read logs nothing: {of_read:#?}");
     let of_rename = steps(&trace(&mut world, client, &format!("RENAME {here} {there}")));
-    for step in ["node1 - fetches", "node1 - runs", "node1 - prepares"] {
+    for step in ["node1 - runs", "node1 - prepares"] {
         assert!(of_rename.contains(&step.to_string()), "{step} in {of_rename:#?}");
     }
 }

@@ -54,6 +54,7 @@ mod pubsub;
 /// The Redis replication stream.
 mod replication_stream;
 /// Scripts.
+mod script_placement;
 mod scripts;
 /// Connection and server commands.
 mod server_commands;

@@ -51,7 +51,8 @@ fn script_accesses_declared_and_undeclared_keys_across_shards() {
 #[test]
 fn script_that_touches_many_keys_fetches_them_in_one_round() {
     let _mark = base::marks::expect("occ_fetches_more_keys");
-    let mut world = World::cluster(3);
+    // On workers, where runs are counted.
+    let mut world = World::cluster_with(3, node::Config { inline_instructions_max: 0, ..config() });
     let client = world.connect(1);
     for number in 0..200 {
         assert_eq!(world.call(client, &format!("SET job:{number} {number}")), "+OK\r\n");
@@ -67,35 +68,23 @@ fn script_that_touches_many_keys_fetches_them_in_one_round() {
     );
 }
 
-/// Job queues depend on small scripts over lists of any length. The size limit applies to copied data, and a
-/// gateway with a replica of the shard copies nothing.
+/// Job queues depend on small scripts over lists of any length.
 #[test]
 fn script_reads_a_local_replica_without_copying() {
     let mut world = World::cluster(3);
     let leader = world.leader_of("jobs");
     let (client, elsewhere) = (world.connect(leader), world.connect(leader % 3 + 1));
-    let element = "x".repeat(1 << 20);
+    let element = "x".repeat(1 << 16);
     for _ in 0..3 {
         let args: Vec<&str> = ["RPUSH", "jobs"].into_iter().chain([&element[..]; 22]).collect();
         world.call_args(client, &args);
     }
     assert_eq!(eval(&mut world, client, "return redis.call('LLEN', KEYS[1])", &["1", "jobs"]), ":66\r\n");
     assert_eq!(world.call(client, "RPUSH jobs newest"), ":67\r\n");
-    let pops = crate::common::request(&["EVAL", "return redis.call('RPOP', KEYS[1])", "1", "jobs"]);
+    // Without a declared key, it stays at the follower.
+    let (pops, before) = (request(&["EVAL", "return redis.call('RPOP', 'jobs')", "0"]), world.peer_bytes);
     assert_eq!(world.exchange(elsewhere, &pops), "$6\r\nnewest\r\n", "no heartbeat is waited for");
-    // Force this node to fetch from the leader, like a node without a replica.
-    let third = (leader + 1) % 3 + 1;
-    world.kill(third);
-    world.member(third).config.local_read_bytes_min = u64::MAX;
-    world.restart(third);
-    world.until_ready();
-    let asks_the_leader = world.connect(third);
-    let far = eval(&mut world, asks_the_leader, "return redis.call('LLEN', KEYS[1])", &["1", "jobs"]);
-    assert!(far.starts_with("-ERR not executed: ") && far.contains("scratch-bytes-max"), "{far}");
-    assert_ne!(shard("jobs"), shard("a"));
-    let moved = world.call(client, "RENAME jobs a");
-    assert!(moved.starts_with("-ERR not executed: ") && moved.contains("write-bytes-max"), "{moved}");
-
+    assert!(world.peer_bytes - before < element.len());
     let stopped = "redis.call('DEL', KEYS[1]) local s = 'x' while true do s = s .. s end";
     let stopped = eval(&mut world, client, stopped, &["1", "jobs"]);
     assert!(stopped.contains("script-memory-bytes-max"), "{stopped}");
@@ -290,7 +279,8 @@ fn denial_in_a_script_is_not_logged_for_the_next_client_in_its_slot() {
     assert_eq!(world.call(admin, "ACL LOG RESET"), "+OK\r\n");
 
     let runs = world.member(1).script_runs;
-    world.send(client, &request(&["EVAL", script, "0"]));
+    world.send(client, &request(&["EVAL", &format!("for i = 1, 2e6 do end {script}"), "0"]));
+    world.round();
     world.inject(1, node::Input::Closed { client: client.id() });
     world.connect(1);
     world.run_for(Duration::from_millis(100));
@@ -324,7 +314,7 @@ fn script_publishes_only_on_commit() {
             "redis.call('SET', 'a', 1) return redis.call('PUBLISH', 'news', 'a')",
             &["0"]
         ),
-        ":0\r\n"
+        ":1\r\n"
     );
     world.run_until_idle();
     assert_eq!(world.take(listener), "*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$1\r\na\r\n");
@@ -515,7 +505,6 @@ fn log_contains_only_explicit_script_output_on_one_line() {
 /// Regression: a script that had waited in the queue got a fresh timeout when it reached the log.
 #[test]
 fn queued_script_keeps_its_original_deadline() {
-    let _mark = base::marks::expect("occ_queued");
     let mut world = World::single();
     let (first, second) = (world.connect(1), world.connect(1));
     let script = request(&["EVAL", "return redis.call('INCR', KEYS[1])", "1", "a"]);

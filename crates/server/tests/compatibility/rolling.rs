@@ -29,6 +29,7 @@ fn an_upgrade_loses_nothing_and_raises_the_cluster_version() {
     cluster.replace(0, Release::New, Stop::Terminate);
     cluster.replace(1, Release::New, Stop::Kill);
     assert_eq!(cluster.version(0), OLD_VERSION, "one node is still old");
+    check_blocking_pops(&cluster.nodes);
     cluster.replace(2, Release::New, Stop::Terminate);
     cluster.wait_new_version();
     cluster.finish();
@@ -216,7 +217,7 @@ impl Cluster {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// Writes a new key on each of two shards with one MSET.
+    /// Writes a new key on each of two shards with one MSET or one script.
     Transaction,
     /// In turn adds a new member to a set, writes a new string and increments a counter, in the available
     /// database.
@@ -258,6 +259,9 @@ impl History {
     fn command(&self, number: usize) -> String {
         let name = self.name(number);
         match (self.kind, number % 3) {
+            (Kind::Transaction, 0) => {
+                format!("EVAL redis.call('MSET',KEYS[1],1,ARGV[1],1) 1 {{a}}{name} {{b}}{name}")
+            }
             (Kind::Transaction, _) => format!("MSET {{a}}{name} 1 {{b}}{name} 1"),
             (Kind::Available, 0) => format!("SADD members {name}"),
             (Kind::Available, 1) => format!("SET {name} 1"),
@@ -323,6 +327,24 @@ fn connect(kind: Kind, port: u16) -> Option<Client> {
 /// The reply to a read, retried while it is rejected because of a stall.
 fn read(client: &mut Client, command: &str) -> Frame {
     wait_for(command, || Some(call(client, command)).filter(|reply| !is_rejection(reply)))
+}
+
+/// A script's push through any node reaches a client that is blocked at any other, on one shard or across two.
+fn check_blocking_pops(nodes: &[Node]) {
+    for (consumer, producer) in nodes.iter().flat_map(|one| nodes.iter().map(move |other| (one, other))) {
+        for destination in ["{a}done", "{b}done"] {
+            let (mut worker, mut client) = (consumer.client(), producer.client());
+            let blocked = std::thread::spawn(move || {
+                read(&mut worker, &format!("BLMOVE {{a}}jobs {destination} LEFT LEFT 20"))
+            });
+            wait_for("a blocked client", || {
+                (info_field(&mut consumer.client(), "blocked_clients")? == "1").then_some(())
+            });
+            read(&mut client, "EVAL redis.call('RPUSH',KEYS[1],'job') 1 {a}jobs");
+            assert_eq!(text(&blocked.join().expect("the worker gets a reply")), "job");
+            assert_eq!(text(&read(&mut client, &format!("LPOP {destination}"))), "job");
+        }
+    }
 }
 
 fn check_transactions(history: &History, client: &mut Client) {

@@ -1,9 +1,9 @@
 //! A batch, the payload of one Raft entry: a header, then each operation with its request id.
 
-use super::codec::{decode_op, encode_op, narrow};
+use super::codec::{decode_op, decode_request_id, encode_op, encode_request_id};
 use super::{BadBatch, Op, RequestId};
-use base::compact::{byte, put_varint, varint};
-use base::{SessionId, UnixMillis};
+use base::UnixMillis;
+use base::compact::byte;
 
 /// The version of the batch format that this release writes.
 const VERSION: u8 = 1;
@@ -28,6 +28,11 @@ impl BatchWriter {
         self.bytes.len()
     }
 
+    /// Reads the operations added so far, if there are any.
+    pub fn reader(&self) -> Option<BatchReader<'_>> {
+        Some(BatchReader { rest: self.bytes.get(HEADER_BYTES..)?, time: UnixMillis(0), seed: 0 })
+    }
+
     /// Adds an operation.
     pub fn push(&mut self, request_id: Option<RequestId>, op: &Op<'_>) {
         self.begin(request_id);
@@ -48,11 +53,7 @@ impl BatchWriter {
             None => self.bytes.push(0),
             Some(from) => {
                 self.bytes.push(1);
-                for number in
-                    [u64::from(from.session.node.0), from.session.incarnation, from.sequence, from.watermark]
-                {
-                    put_varint(&mut self.bytes, number);
-                }
+                encode_request_id(&mut self.bytes, from);
             }
         }
     }
@@ -109,14 +110,7 @@ impl<'a> BatchReader<'a> {
         }
         let request_id = match byte(&mut self.rest)? {
             0 => None,
-            1 => Some(RequestId {
-                session: SessionId {
-                    node: base::NodeId(narrow(varint(&mut self.rest)?)?),
-                    incarnation: varint(&mut self.rest)?,
-                },
-                sequence: varint(&mut self.rest)?,
-                watermark: varint(&mut self.rest)?,
-            }),
+            1 => Some(decode_request_id(&mut self.rest)?),
             _ => return Err(BadBatch("an operation's request id")),
         };
         let op = decode_op(&mut self.rest)?;

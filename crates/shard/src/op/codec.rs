@@ -1,12 +1,15 @@
 //! The encoding of single operations. An operation's first byte is its kind.
 
-use super::{Args, BadBatch, Evicted, FetchKey, FetchLevel, Invocation, Op, Transaction, Watched, WriteSet};
+use super::{
+    Args, BadBatch, Evaluation, Evicted, FetchKey, FetchLevel, Invocation, ListingCheck, Op, Receipt,
+    RequestId, Transaction, Watched, WriteSet,
+};
 use crate::state_machine::fences::FenceAction;
 use crate::wait::WaitToken;
 use crate::workspace::write_set::Mutation;
 use base::compact::{self, byte, put_slice, put_varint, varint};
 use base::database::ScanPosition;
-use base::{DatabaseId, SessionId, Slot};
+use base::{DatabaseId, SessionId, Slot, UnixMillis};
 use command::CommandId;
 use resp::Protocol;
 
@@ -61,7 +64,7 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
             for wanted in keys {
                 put_varint(to, wanted.database.0);
                 put_slice(to, wanted.key);
-                to.push(wanted.level as u8);
+                encode_level(to, wanted.level);
             }
         }
         Op::Scan { database, from } => {
@@ -84,7 +87,51 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
             to.push(14);
             put_slice(to, reply);
         }
+        Op::Settle(id) => {
+            to.push(15);
+            encode_request_id(to, *id);
+        }
+        Op::Evaluate(evaluation) => {
+            to.extend([16, u8::from(evaluation.has_waited) | u8::from(evaluation.in_script) << 1]);
+            put_varint(to, evaluation.time.0);
+            put_varint(to, evaluation.seed);
+            put_varint(to, evaluation.small_bytes_max.into());
+            encode_transaction(to, &evaluation.transaction);
+        }
     }
+}
+
+fn encode_level(to: &mut Vec<u8>, level: FetchLevel) {
+    match level {
+        FetchLevel::Version => to.push(0),
+        FetchLevel::Metadata => to.push(1),
+        FetchLevel::Value => to.push(2),
+        FetchLevel::SmallValue(bytes_max) => {
+            to.push(3);
+            put_varint(to, bytes_max.into());
+        }
+    }
+}
+
+fn decode_level(rest: &mut &[u8]) -> Result<FetchLevel, BadBatch> {
+    match byte(rest)? {
+        0 => Ok(FetchLevel::Version),
+        1 => Ok(FetchLevel::Metadata),
+        2 => Ok(FetchLevel::Value),
+        3 => Ok(FetchLevel::SmallValue(narrow(varint(rest)?)?)),
+        _ => Err(BadBatch("a fetch level")),
+    }
+}
+
+pub(super) fn encode_request_id(to: &mut Vec<u8>, id: RequestId) {
+    for number in [u64::from(id.session.node.0), id.session.incarnation, id.sequence, id.watermark] {
+        put_varint(to, number);
+    }
+}
+
+pub(super) fn decode_request_id(rest: &mut &[u8]) -> Result<RequestId, BadBatch> {
+    let session = SessionId { node: base::NodeId(narrow(varint(rest)?)?), incarnation: varint(rest)? };
+    Ok(RequestId { session, sequence: varint(rest)?, watermark: varint(rest)? })
 }
 
 fn encode_transaction(to: &mut Vec<u8>, transaction: &Transaction<'_>) {
@@ -95,7 +142,19 @@ fn encode_transaction(to: &mut Vec<u8>, transaction: &Transaction<'_>) {
         put_varint(to, watched.version);
     }
     let write_set = transaction.write_set.as_ref();
-    put_varint(to, transaction.commands.len() as u64 + u64::from(write_set.is_some()));
+    let parts = transaction.listings.len() + transaction.receipts.len() + transaction.commands.len();
+    put_varint(to, parts as u64 + u64::from(write_set.is_some()));
+    for listing in &transaction.listings {
+        to.push(3);
+        encode_invocation(to, &listing.command);
+        put_varint(to, listing.time.0);
+        put_varint(to, listing.digest);
+    }
+    for receipt in &transaction.receipts {
+        to.push(4);
+        encode_request_id(to, receipt.id);
+        put_slice(to, receipt.results);
+    }
     for invocation in &transaction.commands {
         encode_invocation(to, invocation);
     }
@@ -169,12 +228,7 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
             let mut keys = Vec::new();
             for _ in 0..count {
                 let (database, key) = (DatabaseId(varint(rest)?), slice(rest)?);
-                let level = match byte(rest)? {
-                    0 => FetchLevel::Version,
-                    1 => FetchLevel::Metadata,
-                    2 => FetchLevel::Value,
-                    _ => return Err(BadBatch("a fetch level")),
-                };
+                let level = decode_level(rest)?;
                 keys.push(FetchKey { database, key, level });
             }
             Ok(Op::Fetch(keys))
@@ -192,6 +246,20 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
         }
         13 => Ok(Op::Crdt(slice(rest)?)),
         14 => Ok(Op::Reject(slice(rest)?)),
+        15 => decode_request_id(rest).map(Op::Settle),
+        16 => {
+            let (flags, time, seed) = (byte(rest)?, UnixMillis(varint(rest)?), varint(rest)?);
+            let (has_waited, in_script) = (flags & 1 != 0, flags & 2 != 0);
+            let (small_bytes_max, transaction) = (narrow(varint(rest)?)?, decode_transaction(rest)?);
+            Ok(Op::Evaluate(Box::new(Evaluation {
+                time,
+                seed,
+                has_waited,
+                in_script,
+                small_bytes_max,
+                transaction,
+            })))
+        }
         _ => Err(BadBatch("an operation's kind")),
     }
 }
@@ -215,6 +283,11 @@ fn decode_transaction<'a>(rest: &mut &'a [u8]) -> Result<Transaction<'a>, BadBat
         match byte(rest)? {
             1 if transaction.write_set.is_none() => transaction.commands.push(decode_invocation(rest)?),
             2 if transaction.write_set.is_none() => transaction.write_set = Some(decode_write_set(rest)?),
+            3 => {
+                let (command, time) = (decode_command(rest)?, UnixMillis(varint(rest)?));
+                transaction.listings.push(ListingCheck { command, time, digest: varint(rest)? });
+            }
+            4 => transaction.receipts.push(Receipt { id: decode_request_id(rest)?, results: slice(rest)? }),
             _ => return Err(BadBatch("a part of a transaction")),
         }
     }
@@ -263,7 +336,7 @@ fn decode_invocation<'a>(rest: &mut &'a [u8]) -> Result<Invocation<'a>, BadBatch
     Ok(Invocation { spec, database, target, protocol, args })
 }
 
-pub(super) fn narrow(value: u64) -> Result<u32, BadBatch> {
+fn narrow(value: u64) -> Result<u32, BadBatch> {
     u32::try_from(value).map_err(|_| BadBatch("a number"))
 }
 

@@ -1,7 +1,7 @@
 use super::batch::HEADER_BYTES;
 use super::{
-    Args, BadBatch, BatchReader, BatchWriter, Evicted, FetchKey, FetchLevel, Invocation, Op, RequestId,
-    Transaction, Watched, WriteSet,
+    Args, BadBatch, BatchReader, BatchWriter, Evaluation, Evicted, FetchKey, FetchLevel, Invocation,
+    ListingCheck, Op, Receipt, RequestId, Transaction, Watched, WriteSet, decode_op, encode_op,
 };
 use crate::state_machine::fences::FenceAction;
 use crate::wait::WaitToken;
@@ -33,7 +33,10 @@ fn batch_encoding_is_stable() {
     batch.push(None, &Op::Drop(DatabaseId(200)));
     let watched = vec![Watched { database: DatabaseId(1), key: b"w", version: 300 }];
     let commands = vec![set(b"k", b"v")];
-    batch.push(None, &Op::Transaction(Transaction { watched: watched.clone(), commands, write_set: None }));
+    batch.push(
+        None,
+        &Op::Transaction(Transaction { watched: watched.clone(), commands, ..Transaction::default() }),
+    );
     let token = WaitToken { session: from.session, id: 9 };
     batch.push(None, &Op::Wakeup { token, invocation: set(b"k", b"v") });
     let evicted = Evicted { database: DatabaseId(2), key: b"cold", revision: 300 };
@@ -42,7 +45,7 @@ fn batch_encoding_is_stable() {
     let mut done = Vec::new();
     Mutation { database: DatabaseId(1), key: b"w", action: Action::Remove }.encode(&mut done);
     let write_set = Some(WriteSet::new(true, 1, &done));
-    batch.push(None, &Op::Transaction(Transaction { watched, commands: Vec::new(), write_set }));
+    batch.push(None, &Op::Transaction(Transaction { watched, write_set, ..Transaction::default() }));
     let wanted = |level| FetchKey { database: DatabaseId(2), key: b"w", level };
     batch.push(
         None,
@@ -138,4 +141,44 @@ fn varints_round_trip_and_reject_overflow() {
     let too_big = [0xff; 9].into_iter().chain([2]).collect::<Vec<u8>>();
     assert!(varint(&mut &too_big[..]).is_err());
     assert!(varint(&mut &[0x80; 11][..]).is_err());
+}
+
+#[test]
+fn encodings_of_cluster_version_11_are_stable() {
+    let id =
+        RequestId { session: SessionId { node: NodeId(3), incarnation: 300 }, sequence: 7, watermark: 5 };
+    let listings = vec![ListingCheck { command: set(b"k", b"v"), time: UnixMillis(9), digest: 300 }];
+    let receipts = vec![Receipt { id, results: b"r" }];
+    let transaction = Transaction { commands: vec![set(b"k", b"v")], ..Transaction::default() };
+    let evaluation = Evaluation {
+        time: UnixMillis(9),
+        seed: 8,
+        has_waited: false,
+        in_script: true,
+        small_bytes_max: 300,
+        transaction,
+    };
+    let command = format!("01 01 {:02x} 01 03 03736574 016b 0176", set(b"", b"").spec.id.0);
+    for (op, golden) in [
+        (Op::Settle(id), "0f 03 ac02 07 05".to_string()),
+        (
+            Op::Fetch(vec![FetchKey {
+                database: DatabaseId(2),
+                key: b"w",
+                level: FetchLevel::SmallValue(300),
+            }]),
+            "0a 01 02 0177 03 ac02".into(),
+        ),
+        (
+            Op::Transaction(Transaction { listings, receipts, ..Transaction::default() }),
+            format!("06 00 02 03 {command} 09 ac02 04 03 ac02 07 05 0172"),
+        ),
+        (Op::Evaluate(Box::new(evaluation)), format!("10 02 09 08 ac02 00 01 {command}")),
+    ] {
+        let (mut bytes, mut again) = (Vec::new(), Vec::new());
+        encode_op(&mut bytes, &op);
+        assert_eq!(hex(&bytes), golden.replace(' ', ""));
+        encode_op(&mut again, &decode_op(&mut &bytes[..]).expect("it was written here"));
+        assert_eq!(again, bytes);
+    }
 }

@@ -4,9 +4,10 @@ use crate::error_counts::{count_error, error_name};
 use base::DatabaseId;
 use bytes::Bytes;
 use command::{CommandId, Spec};
+use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The limit on the call bytes that MONITOR shows for one transaction.
+/// The limit on the call bytes that MONITOR shows for one script.
 const MONITOR_BYTES_MAX: usize = 16 << 20;
 
 /// The features that need more than call counts.
@@ -18,14 +19,14 @@ pub struct CallObservers {
     pub is_tracking: bool,
 }
 
-/// The commands that the scripts of one job have called.
+/// The commands that a script has called.
 #[derive(Debug, Default)]
 pub struct CallLog {
     /// The statistics of each command.
-    pub counts: BTreeMap<CommandId, Count>,
-    /// Counts of the errors that scripts received and didn't return, by error code.
+    pub counts: SmallVec<[(CommandId, Count); 4]>,
+    /// Counts of the errors that the script received and didn't return, by error code.
     pub errors: BTreeMap<String, u64>,
-    /// The last error that the current script received. If the script returns it, it is counted as the
+    /// The last error that the script received. If the script returns it, it is counted as the
     /// script's reply instead.
     last_error: Vec<u8>,
     /// The calls for MONITOR: database, command and arguments.
@@ -41,17 +42,25 @@ pub struct CallLog {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Count {
     /// Calls that were executed.
-    pub calls: u64,
+    pub calls: u32,
     /// Those of them that returned an error.
-    pub failed: u64,
+    pub failed: u32,
     /// Calls that were rejected before execution.
-    pub rejected: u64,
+    pub rejected: u32,
 }
 
 impl CallLog {
+    fn count_of(&mut self, spec: &Spec) -> &mut Count {
+        let at = self.counts.iter().position(|(id, _)| *id == spec.id).unwrap_or_else(|| {
+            self.counts.push((spec.id, Count::default()));
+            self.counts.len() - 1
+        });
+        &mut self.counts[at].1
+    }
+
     /// Records a command that was rejected before execution.
     pub(super) fn record_rejection(&mut self, spec: &Spec) {
-        self.counts.entry(spec.id).or_default().rejected += 1;
+        self.count_of(spec).rejected += 1;
     }
 
     /// Records a reply that a script received.
@@ -78,9 +87,9 @@ impl CallLog {
         args: &[&[u8]],
         failed: bool,
     ) {
-        let count = self.counts.entry(spec.id).or_default();
+        let count = self.count_of(spec);
         count.calls += 1;
-        count.failed += u64::from(failed);
+        count.failed += u32::from(failed);
         if observers.monitors && self.monitored_bytes <= MONITOR_BYTES_MAX {
             self.monitored_bytes += args.iter().map(|arg| size_of::<Bytes>() + arg.len()).sum::<usize>();
             let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();

@@ -1,24 +1,29 @@
 //! The script host behind `redis.call`: runs commands in a workspace, under the ACL of the calling user.
 
-use super::Script;
+use super::effects::{Published, ScriptEffects};
+use super::execute::Place;
+use super::read_ahead::ReadAhead;
+use super::step::Script;
 use crate::errors::{NO_REPLICAS, OUT_OF_MEMORY};
-use crate::limits::WRITE_BYTES_MAX;
 use crate::op::{Args, Invocation};
-use crate::scripting::call_log::{CallLog, CallObservers};
-use crate::workspace::{Halt, MissingKeys, Workspace};
+use crate::scripting::call_log::CallObservers;
+use crate::workspace::needs::{Needs, Question};
+use crate::workspace::{Halt, Workspace};
 use base::{DatabaseId, DatabaseIndex, UnixMillis};
 use bytes::Bytes;
-use catalog::acl::permissions::{Access, Denied};
+use catalog::acl::permissions::Access;
 use catalog::modes::CROSS_MODE;
 use command::{Flags, Scope, Spec};
 use resp::{Protocol, Writer};
 use script::host::LogLevel;
 use script::{DataUnavailable, Host, ReplyKind};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The number of missing keys that a script may accumulate before it is stopped to fetch them.
-pub(super) const MISSING_MAX: usize = 4096;
+/// The most that a script may publish. Its messages are held until its commit.
+const PUBLISHED_BYTES_MAX: usize = 32 << 20;
+
+/// A speculative run ends if it finds fewer than one missing key in this many calls.
+const SPECULATIVE_CALLS_PER_KEY: usize = 32;
 
 /// A script's log output beyond this is dropped.
 const LOGGED_BYTES_MAX: usize = 1 << 20;
@@ -32,8 +37,15 @@ const ARG_OVERHEAD_BYTES: usize = 32;
 /// The context shared by all scripts of one run.
 #[derive(Debug)]
 pub struct ScriptContext {
-    /// The calling user; `None` if unrestricted.
-    pub user: Option<Arc<Access>>,
+    /// The approximate execution time, by which keys expire.
+    pub time: UnixMillis,
+    /// What TIME returns to the first step, in microseconds. Each further step is one later: scripts derive
+    /// names from the time, and rely on no two calls seeing the same one.
+    pub script_micros: u64,
+    /// Whether the steps are separate requests, so that the run may end after any of them.
+    pub is_batch: bool,
+    /// A script's instruction budget on the engine's thread.
+    pub inline_instructions_max: u64,
     /// The databases by index, each with whether it has the mode that the run began in.
     pub databases: Vec<Option<(DatabaseId, bool)>>,
     /// Whether memory was full when the run began.
@@ -57,76 +69,71 @@ impl ScriptContext {
     }
 }
 
-/// The side effects of scripts outside the keyspace, delivered once their writes have committed.
-#[derive(Debug, Default)]
-pub struct ScriptEffects {
-    /// The arguments of each PUBLISH or SPUBLISH.
-    pub published: Vec<(&'static Spec, Vec<Bytes>)>,
-    published_bytes: usize,
-    /// The messages of `redis.log`.
-    pub logged: Vec<(LogLevel, Vec<u8>)>,
-    logged_bytes: usize,
-    /// The commands that the ACL denied.
-    pub denied: Vec<(&'static Spec, Vec<Bytes>, Denied)>,
-    denied_bytes: usize,
-    /// The commands that were called.
-    pub calls: CallLog,
-}
-
-impl ScriptEffects {
-    /// Whether batched scripts must be run separately: one had a command denied, or together they exceeded a
-    /// per-script limit.
-    pub fn needs_separate_runs(&self) -> bool {
-        !self.denied.is_empty()
-            || self.published_bytes > WRITE_BYTES_MAX
-            || self.logged_bytes > LOGGED_BYTES_MAX
-    }
-}
-
 /// The host of one script.
 #[derive(Debug)]
 pub(crate) struct ScriptHost {
     workspace: Box<Workspace>,
     database: DatabaseId,
+    user: Option<Arc<Access>>,
     read_only: bool,
     allows_oom: bool,
     /// Whether the script has written. From then on, full memory doesn't reject its commands.
     has_written: bool,
     context: Arc<ScriptContext>,
+    place: Place,
+    /// What TIME returns, in microseconds.
+    micros: u64,
     effects: ScriptEffects,
-    /// Keys read that aren't loaded. After the first, the script runs speculatively as if they were absent,
-    /// so that a loop over a thousand keys needs one fetch round instead of a thousand.
-    missing: BTreeSet<(DatabaseId, Bytes)>,
+    published_bytes: usize,
+    logged_bytes: usize,
+    denied_bytes: usize,
+    /// What the script has lacked. After the first guess it runs speculatively, so that a loop over a
+    /// thousand keys needs one fetch round instead of a thousand.
+    missing: Needs,
+    speculative_calls: usize,
+    /// Only in a coroutine.
+    read_ahead: Option<ReadAhead>,
     halt: Option<Halt>,
 }
 
 impl ScriptHost {
+    /// The host for the `nth` step of a run.
     pub(super) fn new(
         mut workspace: Box<Workspace>,
+        database: DatabaseId,
         script: &Script,
-        context: Arc<ScriptContext>,
-        effects: ScriptEffects,
+        context: &Arc<ScriptContext>,
+        place: &Place,
+        nth: usize,
     ) -> Self {
         workspace.in_script = true;
         Self {
             workspace,
-            database: script.database,
-            read_only: script.read_only,
-            allows_oom: script.allows_oom,
+            database,
+            user: script.user.clone(),
+            read_only: script.code.is_read_only,
+            allows_oom: script.code.allows_oom,
             has_written: false,
-            context,
-            effects,
-            missing: BTreeSet::new(),
+            context: Arc::clone(context),
+            place: place.clone(),
+            micros: context.script_micros + nth as u64,
+            effects: ScriptEffects::default(),
+            published_bytes: 0,
+            logged_bytes: 0,
+            denied_bytes: 0,
+            missing: Needs::default(),
+            speculative_calls: 0,
+            read_ahead: matches!(place, Place::Coroutine(_)).then(|| ReadAhead::new(&script.call.arguments)),
             halt: None,
         }
     }
 
-    /// Returns the workspace, the side effects, and the reason if the script's result must be discarded.
-    pub(super) fn into_parts(mut self) -> (Box<Workspace>, ScriptEffects, Option<Halt>) {
+    /// Returns the workspace, the side effects, and the reason if the script was stopped. Adds what it has
+    /// lacked to `missing`.
+    pub(super) fn into_parts(mut self, missing: &mut Needs) -> (Box<Workspace>, ScriptEffects, Option<Halt>) {
         self.workspace.in_script = false;
-        let missing_keys = (!self.missing.is_empty())
-            .then(|| Halt::Missing(MissingKeys(self.missing.into_iter().collect())));
-        (self.workspace, self.effects, missing_keys.or(self.halt))
+        missing.merge(self.missing);
+        (self.workspace, self.effects, self.halt)
     }
 
     /// The error for a command that the script may not run. Records ACL denials.
@@ -134,12 +141,11 @@ impl ScriptHost {
         if spec.flags.has(Flags::NOSCRIPT) {
             return Some("ERR This Redis command is not allowed from script".into());
         }
-        if let Some(user) = &self.context.user
+        if let Some(user) = &self.user
             && let Err(denied) = user.check(spec, args)
         {
-            if self.effects.denied_bytes <= DENIED_BYTES_MAX {
-                self.effects.denied_bytes +=
-                    args.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum::<usize>();
+            if self.denied_bytes <= DENIED_BYTES_MAX {
+                self.denied_bytes += args.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum::<usize>();
                 let owned = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
                 self.effects.denied.push((spec, owned, denied));
             }
@@ -167,16 +173,22 @@ impl ScriptHost {
     }
 
     /// Runs a command that needs no shard.
-    fn run_local(&mut self, spec: &'static Spec, args: &[&[u8]], out: &mut Writer<'_>) {
+    fn run_local(
+        &mut self,
+        spec: &'static Spec,
+        args: &[&[u8]],
+        protocol: Protocol,
+        reply: &mut Vec<u8>,
+    ) -> Result<(), Halt> {
+        let mut out = Writer::new(reply, protocol);
         match (spec.name, &args[1..]) {
             ("ping", []) => out.simple("PONG"),
             ("ping", [text]) | ("echo", [text]) => out.bulk(text),
             ("wait", _) => out.count(self.context.acked_replicas as u64),
             ("time", _) => {
-                let (UnixMillis(now), micros) = self.workspace.script_time.unwrap_or((self.workspace.now(), 0));
                 out.array(2);
-                out.text(&(now / 1000).to_string());
-                out.text(&(now % 1000 * 1000 + u64::from(micros)).to_string());
+                out.text(&(self.micros / 1_000_000).to_string());
+                out.text(&(self.micros % 1_000_000).to_string());
             }
             ("select", [index]) => match command::args::database_index(index) {
                 Ok(index) => match self.context.database(index) {
@@ -188,25 +200,45 @@ impl ScriptHost {
                 },
                 Err(error) => out.error(error.text()),
             },
-            ("publish" | "spublish", _) => {
-                self.effects.published_bytes += args.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum::<usize>();
-                if self.effects.published_bytes > WRITE_BYTES_MAX {
-                    return out.error(format_args!(
-                        "ERR a script can't publish more than write-bytes-max ({WRITE_BYTES_MAX} bytes)"
+            ("publish" | "spublish", [channel, message]) => {
+                self.published_bytes += channel.len() + message.len() + ARG_OVERHEAD_BYTES;
+                if self.published_bytes > PUBLISHED_BYTES_MAX {
+                    out.error(format_args!(
+                        "ERR a script can't publish more than {PUBLISHED_BYTES_MAX} bytes"
                     ));
+                    return Ok(());
                 }
-                let owned = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-                self.effects.published.push((spec, owned));
-                // The number of receivers is known only when the message is sent.
-                out.integer(0);
+                // The message leaves after the commit, so the count is that of the moment before.
+                let count =
+                    if self.workspace.can_ask() { self.ask_node(&args[..2], protocol)? } else { None };
+                out.raw(count.as_deref().unwrap_or(b":0\r\n"));
+                let (channel, message) = (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(message));
+                self.effects.published.push(Published {
+                    is_sharded: spec.name == "spublish",
+                    channel,
+                    message,
+                });
+            }
+            (name, _) if name == "info" || name.starts_with("pubsub|") => {
+                out.raw(&self.ask_node(args, protocol)?.ok_or(Halt::Missing(Needs::default()))?);
             }
             ("command" | "command|count", []) | ("command|count", _) => {
                 out.count(command::table::COUNT as u64);
             }
             _ => out.error(format_args!(
-                "ERR '{}' can't be called by a script: a script sees keys, and nothing of the node that runs it",
+                "ERR '{}' can't be called by a script: it concerns the node or the connection",
                 spec.name
             )),
+        }
+        Ok(())
+    }
+
+    /// The node's answer to a command, or `None` if the run can't wait for it and is speculative now.
+    fn ask_node(&mut self, args: &[&[u8]], protocol: Protocol) -> Result<Option<Bytes>, Halt> {
+        let ask = |workspace: &mut Workspace| workspace.answer(Question::to_node(args, protocol));
+        match self.place.satisfy(&mut self.workspace, &mut self.missing, |_| {}, ask) {
+            Err(Halt::Missing(_)) => Ok(None),
+            answer => answer.map(Some),
         }
     }
 
@@ -216,53 +248,44 @@ impl ScriptHost {
         spec: &'static Spec,
         args: &[&[u8]],
         protocol: Protocol,
-        out: &mut Writer<'_>,
-    ) -> Result<(), DataUnavailable> {
+        reply: &mut Vec<u8>,
+    ) -> Result<(), Halt> {
         if matches!(spec.scope, Scope::Connection | Scope::Node | Scope::Script) {
-            self.run_local(spec, args, out);
-            return Ok(());
+            return self.run_local(spec, args, protocol, reply);
         }
         let target = match spec.target(args) {
             Ok(None) => None,
             Ok(Some(index)) => match self.context.database(index) {
                 Ok(database) => Some(database).filter(|database| *database != self.database),
                 Err(why) => {
-                    out.error(why);
+                    Writer::new(reply, protocol).error(why);
                     return Ok(());
                 }
             },
             Err(error) => {
-                out.error(error.text());
+                Writer::new(reply, protocol).error(error.text());
                 return Ok(());
             }
         };
         let invocation =
             Invocation { spec, database: self.database, target, protocol, args: Args::from_slice(args) };
-        // As in Redis, a script that has written continues: its next commands may free memory.
-        let ignores_oom = self.allows_oom || self.has_written;
-        let grew = self.workspace.grows();
-        match self.workspace.run_speculative(&invocation, false) {
-            Ok((reply, MissingKeys(missing))) => {
-                out.raw(&reply);
-                self.missing.extend(missing);
-                if self.missing.len() > MISSING_MAX {
-                    return Err(DataUnavailable);
-                }
-                self.has_written |= spec.is_write();
-                if ignores_oom {
-                    self.workspace.restore_grows(grew);
-                }
-                Ok(())
-            }
-            Err(Halt::Failed(error)) if spec.scope == Scope::Cluster => {
-                out.raw(&error);
-                Ok(())
-            }
-            Err(halt) => {
-                self.halt = Some(halt);
-                Err(DataUnavailable)
-            }
+        let (grew, reply_at) = (self.workspace.grows(), reply.len());
+        let widen =
+            |needs: &mut Needs| self.read_ahead.iter_mut().for_each(|read_ahead| read_ahead.widen(needs));
+        let run = |workspace: &mut Workspace| workspace.run(&invocation, false, self.place.replicas(), reply);
+        match self.place.satisfy(&mut self.workspace, &mut self.missing, widen, run) {
+            Err(Halt::Failed(error)) if spec.scope == Scope::Cluster => reply.extend_from_slice(&error),
+            result => result?,
         }
+        // As in Redis, a script that has written continues: its next commands may free memory.
+        if self.allows_oom || self.has_written {
+            self.workspace.restore_grows(grew);
+        }
+        self.has_written |= spec.is_write();
+        if let Some(read_ahead) = &mut self.read_ahead {
+            read_ahead.record_reply(&reply[reply_at..]);
+        }
+        Ok(())
     }
 }
 
@@ -288,27 +311,44 @@ impl Host for ScriptHost {
         };
         if let Some(error) = self.rejection(spec, args) {
             out.error(error);
+            if self.context.is_batch && !self.effects.denied.is_empty() {
+                // Only the script's own gateway can log the denial.
+                self.halt = Some(Halt::TooLong);
+                return Err(DataUnavailable);
+            }
             self.effects.calls.record_rejection(spec);
             self.effects.calls.record_reply(&reply[before..]);
             return Ok(ReplyKind::Actual);
         }
         let database = self.database;
-        self.execute(spec, args, protocol, &mut out)?;
+        if let Err(halt) = self.execute(spec, args, protocol, reply) {
+            self.halt = Some(halt);
+            return Err(DataUnavailable);
+        }
         let failed = reply.get(before) == Some(&b'-');
         self.effects.calls.record_call(self.context.observers, database, spec, args, failed);
         self.effects.calls.record_reply(&reply[before..]);
-        Ok(if self.missing.is_empty() { ReplyKind::Actual } else { ReplyKind::Speculative })
+        if !self.workspace.is_spoiled() {
+            return Ok(ReplyKind::Actual);
+        }
+        // A script may poll a key that was only guessed to be absent.
+        self.speculative_calls += 1;
+        if self.speculative_calls > SPECULATIVE_CALLS_PER_KEY * (self.missing.keys.len() + 64) {
+            self.halt = Some(Halt::Missing(Needs::default()));
+            return Err(DataUnavailable);
+        }
+        Ok(ReplyKind::Speculative)
     }
 
     fn may_call(&mut self, args: &[&[u8]]) -> Option<bool> {
         let spec = command::lookup(args.first()?)?;
         let spec = command::resolve(args).unwrap_or(spec);
-        Some(self.context.user.as_ref().is_none_or(|user| user.check(spec, args).is_ok()))
+        Some(self.user.as_ref().is_none_or(|user| user.check(spec, args).is_ok()))
     }
 
     fn log(&mut self, level: LogLevel, text: &[u8]) {
-        self.effects.logged_bytes += text.len() + ARG_OVERHEAD_BYTES;
-        if self.effects.logged_bytes <= LOGGED_BYTES_MAX {
+        self.logged_bytes += text.len() + ARG_OVERHEAD_BYTES;
+        if self.logged_bytes <= LOGGED_BYTES_MAX {
             self.effects.logged.push((level, text.to_vec()));
         }
     }

@@ -2,6 +2,7 @@
 
 use super::crdt::{CrdtEvent, CrdtState};
 use super::fences::Fences;
+use super::receipts::Receipts;
 use super::{State, StateMachine};
 #[cfg(feature = "bugs")]
 use crate::bugs::Bugs;
@@ -72,6 +73,11 @@ impl StateMachine {
     #[inline]
     pub fn txns(&self) -> &TxnTable<UndoLog> {
         &self.txns
+    }
+
+    /// The results of requests that gateways have forwarded for execution.
+    pub fn receipts(&self) -> &Receipts {
+        &self.receipts
     }
 
     /// The databases whose operations are rejected.

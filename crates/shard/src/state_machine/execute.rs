@@ -2,10 +2,10 @@
 
 use super::{State, StateMachine};
 use crate::keyspace_events::record_lookups;
-use crate::op::{Evicted, Invocation, Op, Transaction, seed_of};
+use crate::op::{Evicted, Invocation, ListingCheck, Op, Transaction, seed_of};
 use crate::prefetch::{prefetch_command, prefetch_transaction};
 use crate::state_machine::crdt::{CrdtState, remove_expired};
-use crate::whole_shard::{run_alone, run_part};
+use crate::whole_shard::{part_of, run_alone, run_part};
 use crate::workspace::apply::apply_write_set;
 use base::UnixMillis;
 use base::codec::{Decode, Encode, Encoder};
@@ -77,7 +77,20 @@ impl StateMachine {
                 let blind = Transaction { watched: Vec::new(), ..transaction.clone() };
                 #[cfg(feature = "bugs")]
                 let transaction = if self.bugs.exec_ignores_watch { &blind } else { transaction };
-                run_transaction(keyspace, available, transaction, true, self.time, seed, &mut self.reply);
+                if !transaction.receipts.iter().all(|receipt| self.receipts.accepts(receipt.id)) {
+                    base::mark!("settled_request_not_executed");
+                    self.reply.push(0);
+                } else if run_transaction(
+                    keyspace,
+                    available,
+                    transaction,
+                    true,
+                    self.time,
+                    seed,
+                    &mut self.reply,
+                ) {
+                    self.receipts.commit(&transaction.receipts);
+                }
                 keyspace.hide_usage(false);
             }
             (State::Catalog(catalog), Op::Catalog(command)) => {
@@ -90,8 +103,17 @@ impl StateMachine {
                 // The index lets a gateway wait until its own catalog has applied the change.
                 to.u64(self.applied.0);
             }
+            (State::Shard(_), Op::Settle(id)) => {
+                #[cfg(feature = "bugs")]
+                if self.bugs.settle_ignores_receipts {
+                    return super::receipts::Settlement::NotExecuted
+                        .encode(&mut Encoder::new(&mut self.reply));
+                }
+                self.receipts.settle(*id).encode(&mut Encoder::new(&mut self.reply));
+            }
             (_, Op::Reject(reply)) => self.reply.extend_from_slice(reply),
-            (_, Op::Tick | Op::Fetch(_) | Op::Scan { .. } | Op::Txn(_) | Op::Fence { .. } | Op::Crdt(_)) => {}
+            (_, Op::Fetch(_) | Op::Scan { .. } | Op::Evaluate(_)) => {}
+            (_, Op::Tick | Op::Txn(_) | Op::Fence { .. } | Op::Crdt(_)) => {}
             // An operation for the other kind of group is a no-op on every replica.
             (State::Shard(_), Op::Catalog(_)) | (State::Catalog(_) | State::Blank, _) => {}
         }
@@ -144,6 +166,8 @@ pub(super) fn run_transaction(
     let unchanged = transaction.watched.iter().all(|watched| {
         let info = keyspace.database(watched.database, now).key_info(watched.key);
         info.map_or(0, |info| info.revision) == watched.version
+    }) && transaction.listings.iter().all(|ListingCheck { command, time, digest }| {
+        part_of(command, &keyspace.database(command.database, *time), 0).digest(command.spec) == *digest
     });
     to.push(u8::from(unchanged));
     if !unchanged {

@@ -2,6 +2,7 @@
 //! logs.
 
 use super::execute::run_transaction;
+use super::receipts::Receipts;
 use super::sessions::Session;
 use super::{State, StateMachine, UNDO_BYTES_MAX};
 #[cfg(feature = "bugs")]
@@ -24,6 +25,7 @@ use twophase::{Mode, Operation, Shard, TxId, TxnStatus};
 struct ShardData<'a> {
     keyspace: &'a mut Keyspace,
     sessions: &'a BTreeMap<NodeId, Session>,
+    receipts: &'a mut Receipts,
     ready_keys: &'a mut Vec<(DatabaseId, Bytes)>,
     flushed: &'a mut Vec<DatabaseId>,
     fences: &'a Fences,
@@ -46,6 +48,7 @@ impl StateMachine {
         let mut data = ShardData {
             keyspace,
             sessions: &self.sessions,
+            receipts: &mut self.receipts,
             ready_keys: &mut self.ready_keys,
             flushed: &mut self.flushed,
             fences: &self.fences,
@@ -54,7 +57,9 @@ impl StateMachine {
             #[cfg(feature = "bugs")]
             bugs: self.bugs,
         };
-        Ok(self.txns.apply(operation, &mut data))
+        let status = self.txns.apply(operation, &mut data);
+        self.receipts.resolve(&self.txns);
+        Ok(status)
     }
 
     /// Whether an operation conflicts with the locks of an unresolved transaction.
@@ -65,6 +70,7 @@ impl StateMachine {
             Op::Transaction(transaction) => {
                 transaction.commands.iter().all(|command| command.spec.key_patterns(&command.args).is_empty())
             }
+            Op::Evaluate(_) => true,
             _ => false,
         };
         !lock_set::visit_locks(op, &mut |database, key, mode| match (key, mode) {
@@ -142,7 +148,7 @@ impl Shard for ShardData<'_> {
         self.sessions.get(&session.node).is_some_and(|known| known.incarnation > session.incarnation)
     }
 
-    fn execute(&mut self, _id: TxId, operations: &Bytes) -> Result<(Bytes, UndoLog), Bytes> {
+    fn execute(&mut self, id: TxId, operations: &Bytes) -> Result<(Bytes, UndoLog), Bytes> {
         let unknown = || Bytes::from_static(b"-ERR a node of another release asked something unknown\r\n");
         let (condition, transaction) = lock_set::decode(operations).ok_or_else(unknown)?;
         if condition == CommitCondition::Reject {
@@ -152,23 +158,34 @@ impl Shard for ShardData<'_> {
         if !self.fences.is_empty() && locks.iter().any(|lock| self.fences.is_closed(lock.database)) {
             return Err(RequestError::DatabaseGone.to_resp());
         }
+        if !transaction.receipts.iter().all(|receipt| self.receipts.accepts(receipt.id)) {
+            base::mark!("settled_request_not_prepared");
+            return Err(RequestError::Contention.to_resp());
+        }
         let changed = locks.iter().filter(|lock| lock.mode == Mode::Exclusive);
         let keys = changed.filter_map(|lock| Some((lock.database, lock.key.as_deref()?)));
         prefetch_all(keys.clone().map(|(database, key)| self.keyspace.prefetch(database, key)));
         self.keyspace.begin_undoable(keys);
         self.keyspace.hide_usage(true);
         let mut outcome = Vec::new();
-        run_transaction(self.keyspace, None, &transaction, false, self.now, self.seed, &mut outcome);
+        let is_valid =
+            run_transaction(self.keyspace, None, &transaction, false, self.now, self.seed, &mut outcome);
         self.keyspace.hide_usage(false);
         let undo = self.keyspace.end_undoable();
-        let rejection: &[u8] = match condition {
+        let rejection = match condition {
+            _ if !is_valid => RequestError::Contention.to_resp(),
             // With its length prefix, as `run_transaction` writes each reply.
-            CommitCondition::AllOrNone if outcome.get(1..) == Some(b"\x04\0\0\0:0\r\n") => b":0\r\n",
-            CommitCondition::Batch if outcome.len() > BATCH_REPLIES_BYTES_MAX => b"-TRYAGAIN one by one\r\n",
-            _ => return Ok((outcome.into(), undo)),
+            CommitCondition::AllOrNone if outcome.get(1..) == Some(b"\x04\0\0\0:0\r\n") => ":0\r\n".into(),
+            CommitCondition::Batch if outcome.len() > BATCH_REPLIES_BYTES_MAX => {
+                "-TRYAGAIN one by one\r\n".into()
+            }
+            _ => {
+                self.receipts.prepare(id, &transaction.receipts);
+                return Ok((outcome.into(), undo));
+            }
         };
         self.keyspace.rollback(undo);
-        Err(Bytes::from_static(rejection))
+        Err(rejection)
     }
 
     fn commit(&mut self, undo: UndoLog) {

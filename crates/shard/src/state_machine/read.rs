@@ -6,12 +6,20 @@ use crate::keyspace_events::notify_misses;
 use crate::op::{FetchKey, FetchLevel, Invocation, Op, Transaction};
 use crate::state_machine::fences::DATABASE_GONE;
 use crate::whole_shard::run_part;
-use crate::workspace::read_set::{self, ReadSet, VERSION_CHANGING, WORKSPACE_BYTES_MAX};
+use crate::workspace::read_set::{self, FetchedKey, ReadSet, VERSION_CHANGING, WORKSPACE_BYTES_MAX};
 use base::UnixMillis;
 use base::database::{Database, Kind};
 use command::Error;
 use keyspace::Keyspace;
 use resp::Writer;
+use twophase::Mode;
+
+/// A hash with a field that expires within this time is read only at its shard's own time.
+const FIELD_EXPIRY_MARGIN_MS: u64 = 60_000;
+
+/// A shard whose time is further ahead of a transaction's is read only at its own time: the transaction's
+/// TTLs would be too short there.
+const TIME_LEAD_MS_MAX: u64 = 10;
 
 impl StateMachine {
     /// Serves a read at `now`, which the caller keeps between [`StateMachine::time`] and the time bound.
@@ -93,6 +101,37 @@ impl StateMachine {
             ));
         }
         Some(ReadSet { time: now, keys })
+    }
+
+    /// Reads a key without the guarantees of a read: this replica may be behind, and a prepared transaction's
+    /// value is returned as if it had committed. Validating the version catches both. Gives `None` where it
+    /// wouldn't, or where `now` may not be the shard's time.
+    pub fn peek(&mut self, wanted: FetchKey<'_>, now: UnixMillis) -> Option<FetchedKey> {
+        let State::Shard(keyspace) = &mut self.state else { return None };
+        let FetchKey { database, key, .. } = wanted;
+        // A field expires without a change of the version.
+        let has_expiring_field = keyspace
+            .first_field_expiry(database, key)
+            .is_some_and(|at| at < now.plus(FIELD_EXPIRY_MARGIN_MS));
+        if has_expiring_field || self.time > now.plus(TIME_LEAD_MS_MAX) {
+            return None;
+        }
+        let info = keyspace.database(database, now).key_info(key);
+        let version = info.map_or(0, |info| info.revision);
+        // Nothing is withheld from a local reader. Only a string costs a copy.
+        let level = match (wanted.level, info) {
+            (FetchLevel::SmallValue(bytes_max), Some(info))
+                if info.kind == Kind::String && info.memory_bytes > u64::from(bytes_max) =>
+            {
+                FetchLevel::Metadata
+            }
+            (FetchLevel::SmallValue(_), _) => FetchLevel::Value,
+            (level, _) => level,
+        };
+        let wanted = FetchKey { level, ..wanted };
+        let is_ambiguous = !self.txns.allows(database, Some(key), Mode::Shared)
+            && self.txns.undos().any(|undo| undo.may_restore(database, key, version));
+        (!is_ambiguous).then(|| read_set::fetch_key(&mut keyspace.database(database, now), &wanted, version))
     }
 
     /// Writes each key's version for WATCH as a little-endian number: the revision of its last change, or 0

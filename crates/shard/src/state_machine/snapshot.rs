@@ -1,6 +1,7 @@
 //! Writing a group's state as a chunked snapshot while entries continue to be applied, and loading it. The
 //! format is specified in `docs/formats/snapshot.md`.
 
+use super::receipts::Receipts;
 use super::sessions::Session;
 use super::{State, StateMachine};
 use crate::state_machine::fences::Fences;
@@ -13,9 +14,12 @@ use keyspace::Keyspace;
 use std::collections::{BTreeMap, VecDeque};
 use twophase::TxnTable;
 
-const SNAPSHOT_VERSION: u8 = 3;
+const SNAPSHOT_VERSION: u8 = 4;
 
-/// The format version without fences. A shard that has none still writes it.
+/// The format version without receipts. A shard writes the oldest version that holds its state.
+const SNAPSHOT_WITHOUT_RECEIPTS: u8 = 3;
+
+/// The format version without fences.
 const SNAPSHOT_WITHOUT_FENCES: u8 = 2;
 
 /// The format version without a transaction table.
@@ -29,7 +33,12 @@ impl StateMachine {
     pub fn begin_snapshot(&mut self) {
         let mut header = Vec::new();
         let mut to = Encoder::new(&mut header);
-        to.u8(if self.fences.is_empty() { SNAPSHOT_WITHOUT_FENCES } else { SNAPSHOT_VERSION });
+        let version = match (self.receipts.is_empty(), self.fences.is_empty()) {
+            (true, true) => SNAPSHOT_WITHOUT_FENCES,
+            (true, false) => SNAPSHOT_WITHOUT_RECEIPTS,
+            (false, _) => SNAPSHOT_VERSION,
+        };
+        to.u8(version);
         to.u64(self.applied.0);
         to.u64(self.time.0);
         to.u64(self.time_bound.0);
@@ -55,8 +64,11 @@ impl StateMachine {
                 to.u64(first);
                 to.u64(second);
                 self.txns.encode(&mut to);
-                if !self.fences.is_empty() {
+                if version > SNAPSHOT_WITHOUT_FENCES {
                     self.fences.encode(&mut to);
+                }
+                if version > SNAPSHOT_WITHOUT_RECEIPTS {
+                    self.receipts.encode(&mut to);
                 }
                 keyspace.begin_snapshot();
             }
@@ -124,7 +136,12 @@ impl StateMachine {
         }
         let has_fences = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_FENCES;
         let fences = if has_fences { Fences::decode(&mut from)? } else { Fences::default() };
-        Ok(Self { applied, time, time_bound, sessions, txns, fences, ..Self::new(state) })
+        let receipts = if version > SNAPSHOT_WITHOUT_RECEIPTS {
+            Receipts::decode(&mut from)?
+        } else {
+            Receipts::default()
+        };
+        Ok(Self { applied, time, time_bound, sessions, txns, fences, receipts, ..Self::new(state) })
     }
 
     /// Loads a further chunk.
@@ -162,6 +179,9 @@ impl StateMachine {
         }
         self.txns.encode(&mut to);
         self.fences.encode(&mut to);
+        if !self.receipts.is_empty() {
+            self.receipts.encode(&mut to);
+        }
         let state = match &self.state {
             State::Catalog(catalog) => catalog.digest(),
             State::Shard(keyspace) => keyspace.digest(),

@@ -1,48 +1,59 @@
-//! The initial read plan of an optimistic transaction: the keys that its commands name, and how much of each
-//! they need.
+//! The keys that a command names, and how much of each it needs.
 
-use super::OwnedInvocation;
-use crate::lock_set::DatabaseKey;
-use crate::op::FetchLevel;
+use crate::op::{FetchLevel, Invocation};
 use crate::workspace::read_set::{FetchedKey, VERSION_CHANGING};
 use base::DatabaseId;
 use bytes::Bytes;
 use command::spec::KeyFlags;
-use std::collections::{BTreeMap, BTreeSet};
+use smallvec::SmallVec;
+use std::collections::BTreeSet;
 
-/// Builds the read plan for `requests` and the watched keys.
-pub fn read_plan_of(
-    requests: &[OwnedInvocation],
-    watched: &[(DatabaseId, Bytes, u64)],
-) -> BTreeMap<DatabaseKey, FetchLevel> {
-    let mut plan = BTreeMap::<DatabaseKey, FetchLevel>::new();
-    for (database, key, _) in watched {
-        plan.insert((*database, key.clone()), FetchLevel::Version);
-    }
-    for request in requests {
-        let invocation = request.invocation();
-        let positions = request.spec.key_refs(&invocation.args);
-        for (nth, position) in positions.iter().enumerate() {
-            let overwritten = position.flags.has(KeyFlags::OW) || position.flags.has(KeyFlags::RM);
-            let level = if overwritten { FetchLevel::Metadata } else { FetchLevel::Value };
-            let mut add = |database| {
-                let name = (database, request.args[position.index].clone());
-                let known = plan.entry(name).or_insert(level);
-                *known = level.max(*known);
-            };
-            // COPY and MOVE name the key in the target database last.
-            match request.target {
-                Some(target) if nth + 1 == positions.len() => {
-                    add(target);
-                    if positions.len() == 1 {
-                        add(request.database);
-                    }
-                }
-                _ => add(request.database),
-            }
+/// A key that a command names.
+#[derive(Clone, Copy, Debug)]
+pub struct NamedKey<'a> {
+    /// Its database.
+    pub database: DatabaseId,
+    /// The key.
+    pub key: &'a [u8],
+    /// How much of it to fetch from another node.
+    pub level: FetchLevel,
+    /// Whether the command needs more than its type and expiry.
+    pub needs_value: bool,
+}
+
+/// The keys that a command names.
+pub type NamedKeys<'a> = SmallVec<[NamedKey<'a>; 4]>;
+
+/// Lists the keys that a command names. For a script, those are its declared keys. A value of more than
+/// `small_bytes_max` is left where it is.
+pub fn named_keys<'a>(invocation: &Invocation<'a>, small_bytes_max: u32) -> NamedKeys<'a> {
+    let Invocation { spec, database, target, args, .. } = invocation;
+    // A small value is fetched for these all the same, because a later command will probably read it.
+    let reads_metadata =
+        matches!(spec.name, "exists" | "type" | "touch" | "ttl" | "pttl" | "expiretime" | "pexpiretime")
+            || matches!(spec.name, "expire" | "pexpire" | "expireat" | "pexpireat" | "persist");
+    let positions = spec.key_refs(args);
+    let mut named = NamedKeys::new();
+    for (nth, position) in positions.iter().enumerate() {
+        let is_overwritten = position.flags.has(KeyFlags::OW) || position.flags.has(KeyFlags::RM);
+        let key = NamedKey {
+            database: *database,
+            key: args[position.index],
+            level: if is_overwritten {
+                FetchLevel::Metadata
+            } else {
+                FetchLevel::SmallValue(small_bytes_max)
+            },
+            needs_value: !is_overwritten && !reads_metadata,
+        };
+        // COPY and MOVE name the key in the target database last.
+        let target = target.filter(|_| nth + 1 == positions.len());
+        if target.is_none() || positions.len() == 1 {
+            named.push(key);
         }
+        named.extend(target.map(|database| NamedKey { database, ..key }));
     }
-    plan
+    named
 }
 
 /// Whether a fetched key is watched and has changed since.

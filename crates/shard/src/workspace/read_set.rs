@@ -16,14 +16,13 @@ pub(crate) const VERSION_CHANGING: u64 = u64::MAX;
 
 /// The most bytes that may be copied for one cross-shard command or script (`scratch-bytes-max`). Strings and
 /// values sent by other nodes count.
-pub const WORKSPACE_BYTES_MAX: u64 = 64 << 20;
+pub const WORKSPACE_BYTES_MAX: u64 = 1 << 30;
 
 /// The error for exceeding `WORKSPACE_BYTES_MAX`.
 pub fn too_large() -> Bytes {
     Bytes::from(format!(
-        "-ERR not executed: more than {WORKSPACE_BYTES_MAX} bytes of the values that it reads would have to be copied (scratch-bytes-max): \
-         strings count, and so do values of which this node has no up-to-date replica. Send it to the node that leads the shards of its keys (CLUSTER SLOTS names it); a \
-         plain command has no such limit where its keys share a {{tag}}\r\n"
+        "-ERR not executed: more than {WORKSPACE_BYTES_MAX} bytes of the values that it reads would have to be copied \
+         (scratch-bytes-max). A plain command has no such limit where its keys share a {{tag}}\r\n"
     ))
 }
 
@@ -52,6 +51,8 @@ pub struct Content {
     pub first_expiry: Option<UnixMillis>,
     /// The value; `None` if only metadata was requested.
     pub value: Option<Value>,
+    /// The size of the value, if it was too large for `FetchLevel::SmallValue`.
+    pub withheld_bytes: Option<u64>,
 }
 
 /// A fetched value.
@@ -87,9 +88,16 @@ pub(crate) fn fetch_key(db: &mut View<'_>, wanted: &FetchKey<'_>, version: u64) 
     let FetchKey { database, key, level } = *wanted;
     let content = db.kind(key).filter(|_| level != FetchLevel::Version).map(|kind| {
         db.touch(key);
-        let value = if level == FetchLevel::Value { db.share(key).map(Value::Shared) } else { None };
+        let withheld_bytes = match level {
+            FetchLevel::SmallValue(bytes_max) => {
+                db.key_info(key).map(|info| info.memory_bytes).filter(|bytes| *bytes > u64::from(bytes_max))
+            }
+            _ => None,
+        };
+        let has_value = level > FetchLevel::Metadata && withheld_bytes.is_none();
+        let value = has_value.then(|| db.share(key).map(Value::Shared)).flatten();
         let (expires_at, first_expiry) = (db.expires_at(key).flatten(), db.next_deadline(key));
-        Content { kind, expires_at, first_expiry, value }
+        Content { kind, expires_at, first_expiry, value, withheld_bytes }
     });
     FetchedKey { database, key: Bytes::copy_from_slice(key), version, content }
 }
@@ -118,7 +126,11 @@ impl ReadSet {
                     put_slice(&mut to, &shared.to_rdb());
                 }
                 Some(Value::Serialized(bytes)) => put_slice(&mut to, bytes),
-                None => {}
+                // No serialized value is empty.
+                None => content.withheld_bytes.into_iter().for_each(|bytes| {
+                    put_slice(&mut to, b"");
+                    put_varint(&mut to, bytes);
+                }),
             }
         }
         Some(to)
@@ -144,11 +156,15 @@ pub fn decode<'q>(
                 let kind = kind_of(kind - 1).ok_or(BadBatch("a type of value"))?;
                 let maybe = |number: u64| number.checked_sub(1).map(UnixMillis);
                 let (expires_at, first_expiry) = (maybe(varint(&mut rest)?), maybe(varint(&mut rest)?));
-                let value = match level {
-                    FetchLevel::Value => Some(Value::Serialized(encoded.slice_ref(slice(&mut rest)?))),
-                    FetchLevel::Metadata | FetchLevel::Version => None,
-                };
-                Some(Content { kind, expires_at, first_expiry, value })
+                let mut content =
+                    Content { kind, expires_at, first_expiry, value: None, withheld_bytes: None };
+                if *level > FetchLevel::Metadata {
+                    match slice(&mut rest)? {
+                        [] => content.withheld_bytes = Some(varint(&mut rest)?),
+                        value => content.value = Some(Value::Serialized(encoded.slice_ref(value))),
+                    }
+                }
+                Some(content)
             }
         };
         keys.push(FetchedKey { database: *database, key: key.clone(), version, content });

@@ -1,10 +1,12 @@
 //! Compares commands run in workspaces with the same commands on a single shard: replies, state and events
 //! must be equal.
 
-use super::{Halt, Layout, MissingKeys, OwnedInvocation, Workspace};
-use crate::op::{Args, BatchWriter, FetchKey, FetchLevel, Invocation, Op, Transaction, WriteSet, seed_of};
+use super::needs::{Needs, Question, Supplies};
+use super::{Halt, Layout, OwnedInvocation, Workspace};
+use crate::op::{
+    BatchWriter, FetchKey, FetchLevel, Invocation, Op, Transaction, WriteSet, decode_op, seed_of,
+};
 use crate::state_machine::{ApplyResult, State, StateMachine};
-use crate::workspace::read_plan::read_plan_of;
 use crate::workspace::read_set;
 use base::database::EventClasses;
 use base::{DatabaseId, GroupId, Rng, UnixMillis, slot_of};
@@ -27,6 +29,10 @@ struct Shards {
     now: UnixMillis,
     /// Whether fetched values are serialized, as from other nodes.
     are_remote: bool,
+    /// Whether all values count as large, so that commands travel to them.
+    are_large: bool,
+    /// The number of commands that have.
+    evaluations: usize,
     /// The names of the actions produced so far.
     actions: BTreeSet<String>,
 }
@@ -43,11 +49,28 @@ impl Shards {
         };
         let machines = (0..count).map(machine).collect();
         let (slots, now) = (SlotMap::even(1, count), UnixMillis(1_000_000));
-        Self { slots, machines, now, are_remote: false, actions: BTreeSet::new() }
+        Self {
+            slots,
+            machines,
+            now,
+            are_remote: false,
+            are_large: false,
+            evaluations: 0,
+            actions: BTreeSet::new(),
+        }
     }
 
     fn layout(&self) -> Layout {
-        Layout { hash_key: HASH_KEY, slots: self.slots.clone(), encodings: Encodings::default() }
+        Layout {
+            hash_key: HASH_KEY,
+            slots: self.slots.clone(),
+            encodings: Encodings::default(),
+            event_classes: EventClasses::EVERY,
+            write_bytes_max: 1 << 20,
+            round_trip_bytes: 0,
+            small_bytes_max: if self.are_large { 0 } else { u32::MAX },
+            can_ask: true,
+        }
     }
 
     /// Applies an operation at a shard and returns its reply.
@@ -77,42 +100,60 @@ impl Shards {
                 let written = Bytes::from(result.encode().expect("it is small"));
                 result = read_set::decode(&written, [wanted_key]).expect("it is an answer");
             }
-            for fetched in result.keys {
-                assert!(workspace.insert(fetched));
-            }
+            assert_eq!(workspace.supply(Supplies { keys: result.keys, answers: Vec::new() }), Ok(()));
         }
     }
 
-    /// Runs commands in a workspace, fetching missing keys and restarting as needed, then applies the write
-    /// sets.
-    fn run(&mut self, requests: &[OwnedInvocation], seed: u64, prefetch: bool) -> Vec<Vec<u8>> {
-        let mut workspace = Workspace::new(self.layout(), seed);
-        if prefetch {
-            let wanted: Vec<_> = read_plan_of(requests, &[])
-                .into_iter()
-                .map(|((database, key), level)| (database, key, level))
-                .collect();
-            self.fetch(&mut workspace, &wanted);
+    fn supply(&mut self, workspace: &mut Workspace, needs: Needs) {
+        let keys: Vec<_> =
+            needs.keys.into_iter().map(|((database, key), level)| (database, key, level)).collect();
+        self.fetch(workspace, &keys);
+        for question in needs.questions {
+            let Question::Shard(group, query) = &question else { panic!("{question:?}") };
+            let Ok(Op::Evaluate(evaluation)) = decode_op(&mut &query[..]) else { panic!("{question:?}") };
+            let machine = &mut self.machines[group.0 as usize - 1];
+            let answer = machine.evaluate(&evaluation, self.now, Encodings::default(), EventClasses::EVERY);
+            self.evaluations += 1;
+            assert_eq!(
+                workspace
+                    .supply(Supplies { keys: Vec::new(), answers: vec![(question.clone(), answer.into())] }),
+                Ok(())
+            );
         }
-        let replies = 'again: loop {
+    }
+
+    /// Runs commands in a workspace. When one lacks something, they continue with it if `resumes` and that
+    /// is possible, and start again otherwise.
+    fn execute(
+        &mut self,
+        requests: &[OwnedInvocation],
+        seed: u64,
+        resumes: bool,
+    ) -> (Workspace, Vec<Vec<u8>>) {
+        let mut workspace = Workspace::new(self.layout(), seed);
+        'again: for _ in 0..100 {
             workspace.begin(self.now).expect("all are values");
             let mut replies = Vec::new();
-            for request in requests {
-                match workspace.run(&request.invocation(), false) {
+            while let Some(request) = requests.get(replies.len()) {
+                match run(&mut workspace, request) {
                     Ok(reply) => replies.push(reply),
-                    Err(Halt::Missing(missing)) => {
-                        assert!(!missing.0.is_empty());
-                        for (database, key) in missing.0 {
-                            assert!(!workspace.is_loaded(database, &key, true), "it is asked for once");
-                            self.fetch(&mut workspace, &[(database, key, FetchLevel::Value)]);
+                    Err(Halt::Missing(needs)) => {
+                        self.supply(&mut workspace, needs);
+                        if !resumes || workspace.is_spoiled() {
+                            continue 'again;
                         }
-                        continue 'again;
                     }
-                    Err(Halt::Failed(error)) => panic!("{request:?}: {error:?}"),
+                    Err(halt) => panic!("{request:?}: {halt:?}"),
                 }
             }
-            break replies;
-        };
+            return (workspace, replies);
+        }
+        panic!("{requests:?} keep lacking something");
+    }
+
+    /// Executes commands, and applies their write sets.
+    fn run(&mut self, requests: &[OwnedInvocation], seed: u64, resumes: bool) -> Vec<Vec<u8>> {
+        let (workspace, replies) = self.execute(requests, seed, resumes);
         for (group, part) in workspace.sub_transactions() {
             for mutation in part.transaction().write_set.iter().flat_map(WriteSet::mutations) {
                 let action = format!("{:?}", mutation.action);
@@ -149,6 +190,11 @@ impl Shards {
     }
 }
 
+fn run(workspace: &mut Workspace, request: &OwnedInvocation) -> Result<Vec<u8>, Halt> {
+    let mut reply = Vec::new();
+    workspace.run(&request.invocation(), false, None, &mut reply).map(|()| reply)
+}
+
 fn request(args: &str, protocol: Protocol) -> OwnedInvocation {
     let args: Vec<Bytes> = args.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
     let all: Vec<&[u8]> = args.iter().map(|word| &word[..]).collect();
@@ -164,7 +210,7 @@ const WRITES: &str = "SET K V;SET K V EX 5;SET K V KEEPTTL;SET K V GET;SET K N;S
 GETEX K PX 700;APPEND K V;SETRANGE K N V;INCR K;INCRBYFLOAT K 1.5;SETBIT K N 1;BITOP XOR K K K;BITFIELD K SET u8 N N;\
 PFADD K F F;PFMERGE K K K;DEL K K;UNLINK K;EXPIRE K 3;PEXPIRE K 900;PERSIST K;RENAME K K;RENAMENX K K;COPY K K;COPY K K REPLACE;\
 COPY K K DB 1 REPLACE;MOVE K 1;LPUSH K V V;RPUSH K V V;LPUSHX K V;LINSERT K BEFORE V V;LSET K N V;LREM K 0 V;LTRIM K 0 N;LPOP K;\
-RPOP K 2;LMOVE K K LEFT RIGHT;RPOPLPUSH K K;LMPOP 2 K K LEFT COUNT 2;SADD K F F F;SREM K F;SPOP K;SPOP K 2;SMOVE K K F;\
+RPOP K 2;LMOVE K K LEFT RIGHT;RPOPLPUSH K K;LMPOP 2 K K LEFT COUNT 2;LMOVE K K RIGHT UP;SADD K F F F;SREM K F;SPOP K;SPOP K 2;SMOVE K K F;\
 SINTERSTORE K K K;SUNIONSTORE K K K;SDIFFSTORE K K K;HSET K F V F V;HSETNX K F V;HDEL K F;HINCRBY K F 3;HINCRBYFLOAT K F 1.5;\
 HPEXPIRE K 800 FIELDS 1 F;HPERSIST K FIELDS 1 F;ZADD K N F N F;ZADD K GT N F;ZINCRBY K 2.5 F;ZREM K F;ZPOPMIN K;ZPOPMAX K 2;\
 ZMPOP 2 K K MIN;ZREMRANGEBYRANK K 0 0;ZREMRANGEBYSCORE K 0 N;ZUNIONSTORE K 2 K K WEIGHTS 2 3;ZINTERSTORE K 2 K K;ZDIFFSTORE K 2 K K;\
@@ -228,7 +274,7 @@ fn workspace_over_many_shards_matches_a_single_shard() {
     for seed in 0..60 {
         let mut rng = Rng::new(seed);
         let (mut one, mut many) = (Shards::new(1), Shards::new(1 + rng.below(16) as u32));
-        many.are_remote = seed % 2 == 0;
+        (many.are_remote, many.are_large) = (seed % 3 > 0, seed % 3 > 1);
         let mut ids = vec![one.now];
         for step in 0..400 {
             let count = if rng.chance(1, 6) { 2 + rng.below(3) } else { 1 };
@@ -269,6 +315,7 @@ fn workspace_over_many_shards_matches_a_single_shard() {
             }
         }
         many.check();
+        assert_eq!(many.evaluations > 0, many.are_large);
         actions.append(&mut many.actions);
     }
     let all = "AddToString ConsumerPut ConsumerRemove Copy GroupPut GroupRemove HashAdd HashRemove HashSet HashSetExpiry ListInsert ListRemove ListReplace Notify \
@@ -306,7 +353,7 @@ fn shared_values_change_only_when_the_write_set_is_applied() {
         let mut workspace = Workspace::new(many.layout(), 1);
         many.fetch(&mut workspace, &keys);
         workspace.begin(many.now).expect("all are values");
-        assert!(workspace.run(&requests[0].invocation(), false).is_ok() && workspace.has_writes(), "{args}");
+        assert!(run(&mut workspace, &requests[0]).is_ok() && workspace.write_count() > 0, "{args}");
         assert!(all(&mut many) == before, "{args} has changed what a shard holds");
         assert_eq!(many.run(&requests, 1, true), run_on_one(&mut one, &requests, 1), "{args}");
         assert!(all(&mut many) == all(&mut one), "{args}");
@@ -320,25 +367,70 @@ fn unfetched_key_is_reported_missing_not_absent() {
     shards.run(&[request("MSET k1 1 k2 2", Protocol::Resp2)], 1, true);
     let mut workspace = Workspace::new(shards.layout(), 1);
     workspace.begin(shards.now).expect("all are values");
-    let args: Args<'_> = [&b"RENAMENX"[..], b"k1", b"k2"].into_iter().collect();
     let rename = request("RENAMENX k1 k2", Protocol::Resp2);
-    let names = |keys: &[&'static str]| {
-        let keys = keys.iter().map(|key| (SELECTED, Bytes::from_static(key.as_bytes())));
-        Err(Halt::Missing(MissingKeys(keys.collect())))
+    let missing = |keys: &[(&'static str, FetchLevel)]| {
+        let keys = keys.iter().map(|(key, level)| ((SELECTED, Bytes::from_static(key.as_bytes())), *level));
+        Err(Halt::Missing(Needs { keys: keys.collect(), ..Needs::default() }))
     };
-    assert_eq!(args.len(), rename.args.len());
-    assert_eq!(workspace.run(&rename.invocation(), false), names(&["k1"]));
+    assert_eq!(
+        run(&mut workspace, &rename),
+        missing(&[("k1", FetchLevel::SmallValue(u32::MAX)), ("k2", FetchLevel::Metadata)])
+    );
     shards.fetch(&mut workspace, &[(SELECTED, Bytes::from_static(b"k1"), FetchLevel::Value)]);
-    workspace.begin(shards.now).expect("all are values");
-    assert_eq!(workspace.run(&rename.invocation(), false), names(&["k2"]));
+    assert_eq!(run(&mut workspace, &rename), missing(&[("k2", FetchLevel::Metadata)]));
     shards.fetch(&mut workspace, &[(SELECTED, Bytes::from_static(b"k2"), FetchLevel::Metadata)]);
-    workspace.begin(shards.now).expect("all are values");
-    assert_eq!(workspace.run(&rename.invocation(), false), Ok(b":0\r\n".to_vec()));
-    assert!(!workspace.has_writes(), "k2 is there");
+    assert_eq!(run(&mut workspace, &rename), Ok(b":0\r\n".to_vec()));
+    assert_eq!(workspace.write_count(), 0, "k2 is there");
     // Metadata isn't enough to read the value.
-    workspace.begin(shards.now).expect("all are values");
-    let get = request("GET k2", Protocol::Resp2);
-    assert_eq!(workspace.run(&get.invocation(), false), names(&["k2"]));
+    assert_eq!(
+        run(&mut workspace, &request("GET k2", Protocol::Resp2)),
+        missing(&[("k2", FetchLevel::SmallValue(u32::MAX))])
+    );
+}
+
+#[test]
+fn moves_and_pops_fetch_no_large_value() {
+    let parse =
+        |commands: &str| commands.split(';').map(|args| request(args, Protocol::Resp2)).collect::<Vec<_>>();
+    let numbers = (0..3000).map(|number| format!(" {number:040}")).collect::<String>();
+    let fill = parse(&format!("RPUSH k1{numbers};RPUSH k2{numbers};SADD k3{numbers};SADD k4{numbers} x"));
+    let (mut one, mut many) = (Shards::new(1), Shards::new(16));
+    (many.are_remote, many.are_large) = (true, true);
+    assert_eq!(many.run(&fill, 1, true), run_on_one(&mut one, &fill, 1));
+    let requests = parse(
+        "RPOP k1;LPUSH k1 a;LMOVE k1 k2 LEFT RIGHT;RPOPLPUSH k2 k5;BRPOP k6 k2 k1 1;SMOVE k4 k3 x;LMOVE k1 k3 LEFT LEFT;LLEN k2",
+    );
+    let (workspace, replies) = many.execute(&requests, 1, true);
+    assert!(workspace.bytes() < 100, "{} bytes were fetched", workspace.bytes());
+    assert_eq!(replies, run_on_one(&mut one, &requests, 1));
+    many.run(&requests, 1, false);
+    for key in ["k1", "k2", "k3", "k4", "k5"] {
+        assert!(many.value(SELECTED, key.as_bytes()) == one.value(SELECTED, key.as_bytes()), "{key}");
+    }
+}
+
+#[test]
+fn listing_shows_own_writes_and_conflicts_with_a_new_key() {
+    let parse =
+        |commands: &str| commands.split(';').map(|args| request(args, Protocol::Resp2)).collect::<Vec<_>>();
+    for (listing, expected, conflicts) in [
+        ("DBSIZE", ":3\r\n", [true, true]),
+        ("KEYS a*", "*2\r\n$2\r\na2\r\n$2\r\na3\r\n", [false, true]),
+        ("SCAN 0 MATCH a* COUNT 100", "*2\r\n$1\r\n0\r\n*2\r\n$2\r\na2\r\n$2\r\na3\r\n", [false, true]),
+    ] {
+        for (newcomer, conflicts) in ["SET b2 v", "SET a4 v"].into_iter().zip(conflicts) {
+            let mut shards = Shards::new(4);
+            shards.run(&parse("MSET a1 v a2 v b1 v"), 1, true);
+            let (workspace, replies) = shards.execute(&parse(&format!("DEL a1;SET a3 v;{listing}")), 1, true);
+            assert_eq!(String::from_utf8_lossy(&replies[2]), expected);
+            shards.run(&parse(newcomer), 1, true);
+            let parts = workspace.sub_transactions();
+            let mut outcomes = parts
+                .iter()
+                .map(|(group, part)| shards.apply(*group, &Op::Transaction(part.transaction()), 1));
+            assert_eq!(outcomes.any(|outcome| outcome == [0]), conflicts, "{listing}, {newcomer}");
+        }
+    }
 }
 
 #[test]
@@ -350,7 +442,7 @@ fn concurrent_write_fails_validation() {
     shards.fetch(&mut workspace, &keys);
     workspace.begin(shards.now).expect("all are values");
     let request = request("LMOVE k1 k2 LEFT LEFT", Protocol::Resp2);
-    assert_eq!(workspace.run(&request.invocation(), false), Ok(b"$1\r\na\r\n".to_vec()));
+    assert_eq!(run(&mut workspace, &request), Ok(b"$1\r\na\r\n".to_vec()));
     let parts = workspace.sub_transactions();
     assert_eq!(parts.len(), 2, "two shards have a share each");
     let of = |key: &[u8], shards: &Shards| shards.slots.group_of_key(key);
@@ -383,7 +475,7 @@ fn key_expiring_before_apply_keeps_its_ttl() {
         workspace.begin(shards.now).expect("all are values");
         for args in requests.split(';') {
             let request = request(args, Protocol::Resp2);
-            assert!(workspace.run(&request.invocation(), false).is_ok(), "{args}");
+            assert!(run(&mut workspace, &request).is_ok(), "{args}");
         }
         shards.now = shards.now.plus(80);
         for (group, part) in workspace.sub_transactions() {
@@ -411,7 +503,7 @@ fn hash_field_ttl_survives_a_late_apply() {
         let mut workspace = Workspace::new(shards.layout(), 1);
         shards.fetch(&mut workspace, &[(SELECTED, Bytes::from("k1"), FetchLevel::Value)]);
         workspace.begin(shards.now).expect("all are values");
-        assert!(workspace.run(&parse(command).invocation(), false).is_ok(), "{command}");
+        assert!(run(&mut workspace, &parse(command)).is_ok(), "{command}");
         shards.now = shards.now.plus(80);
         for (group, part) in workspace.sub_transactions() {
             assert_eq!(shards.apply(group, &Op::Transaction(part.transaction()), 1), [1]);
@@ -420,4 +512,21 @@ fn hash_field_ttl_survives_a_late_apply() {
         assert_eq!(shards.run(&[parse("HGET k1 f")], 1, true), [left.as_bytes()], "{command}");
         shards.check();
     }
+}
+
+#[test]
+fn copied_values_are_limited() {
+    let mut workspace = Workspace::new(Shards::new(1).layout(), 1);
+    let value = Bytes::from(vec![0; 1 << 20]);
+    let mut supply = |nth: u64| {
+        let value = Some(read_set::Value::Serialized(value.clone()));
+        let (kind, key) = (base::database::Kind::String, nth.to_string().into());
+        let content =
+            read_set::Content { kind, expires_at: None, first_expiry: None, value, withheld_bytes: None };
+        let keys = vec![read_set::FetchedKey { database: SELECTED, key, version: 1, content: Some(content) }];
+        workspace.supply(Supplies { keys, answers: Vec::new() })
+    };
+    let fitting = (read_set::WORKSPACE_BYTES_MAX >> 20) - 1;
+    assert_eq!((0..fitting).try_for_each(&mut supply), Ok(()));
+    assert_eq!(supply(fitting), Err(Halt::Failed(read_set::too_large())));
 }

@@ -1,49 +1,25 @@
-//! The view through which a command accesses a workspace. It serves reads from the fetched values, tracks the
-//! keys read and missing, and records mutations in a write set per shard.
+//! The view through which a command accesses a workspace. It records mutations in the write set, and notices
+//! keys and values that aren't loaded.
 //!
-//! A key that isn't loaded appears absent, so that the command runs to its end and may reveal more missing
-//! keys. Its reply and writes are then discarded.
+//! Such a key appears absent, so that the command runs to its end and may reveal more of them. Its reply is
+//! then discarded.
 
-use super::WriteSetBuf;
-use crate::workspace::read_set::WORKSPACE_BYTES_MAX;
+use super::Layout;
+use super::keys::KeyTable;
+use super::needs::Needs;
+use super::write_log::WriteLog;
+use crate::op::FetchLevel;
 use crate::workspace::write_set::{Action, Mutation};
 use base::database::streams::{ConsumerInfo, Fields, GroupInfo, PendingEntry, Stream, StreamInfo};
 use base::database::{
     BadDump, Database, EventClass, Expiry, Hash, Hashes, KeyInfo, Kind, List, Lists, ScanPosition, Set, Sets,
     SortedSet, SortedSets, StreamId, Streams, WrongType,
 };
-use base::{DatabaseId, GroupId, UnixMillis};
+use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
 use keyspace::View;
-use routing::SlotMap;
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// A set of keys, by database.
-pub(super) type KeySet = BTreeMap<DatabaseId, BTreeSet<Box<[u8]>>>;
-
-/// Whether `keys` contains a key.
-pub(super) fn contains_key(keys: &KeySet, database: DatabaseId, key: &[u8]) -> bool {
-    keys.get(&database).is_some_and(|keys| keys.contains(key))
-}
-
-/// The reads and writes recorded while commands run.
-#[derive(Debug, Default)]
-pub(super) struct Accesses {
-    /// Keys that were read or written.
-    pub(super) touched: KeySet,
-    /// Touched keys whose needed metadata or value isn't loaded.
-    pub(super) missing: KeySet,
-    /// Keys of which only the type and expiry are loaded. Their values in the workspace are placeholders.
-    pub(super) metadata_only: KeySet,
-    /// The mutations, by shard.
-    pub(super) write_sets: BTreeMap<GroupId, WriteSetBuf>,
-    /// The size of the largest write set.
-    pub(super) write_set_bytes_max: usize,
-    /// Whether a command made an access that needs all keys of a shard.
-    pub(super) needs_whole_shard: bool,
-}
+use std::cell::{Cell, RefCell};
 
 /// Turns an expiry that is already due into a removal. So any logged expiry time was in the future when the
 /// command ran.
@@ -70,62 +46,60 @@ fn expired_as_removal(action: Action<'_>, now: UnixMillis) -> Action<'_> {
 pub(super) struct RecordingView<'a> {
     pub(super) view: View<'a>,
     pub(super) database: DatabaseId,
-    pub(super) loaded: &'a KeySet,
-    pub(super) slots: &'a SlotMap,
-    pub(super) accesses: &'a RefCell<Accesses>,
+    pub(super) layout: &'a Layout,
+    /// `None` if all keys that the command can access are loaded with their values, and marked as touched.
+    pub(super) keys: Option<&'a KeyTable>,
+    /// The keys and values that the command has accessed in vain.
+    pub(super) missing: RefCell<Needs>,
+    /// Whether it made an access that needs all keys of a shard.
+    pub(super) needs_whole_shard: Cell<bool>,
+    pub(super) writes: &'a mut WriteLog,
 }
 
 impl RecordingView<'_> {
     /// Tracks a read of a key's existence, type or expiry.
     fn track_metadata_read(&self, database: DatabaseId, key: &[u8]) {
-        let mut accesses = self.accesses.borrow_mut();
-        if !contains_key(&accesses.touched, database, key) {
-            accesses.touched.entry(database).or_default().insert(key.into());
-        }
-        if !contains_key(self.loaded, database, key) {
-            accesses.missing.entry(database).or_default().insert(key.into());
-        }
+        self.track(database, key, false);
     }
 
     /// Tracks a read or partial update of a value.
     fn track_value_read(&self, database: DatabaseId, key: &[u8]) {
-        self.track_metadata_read(database, key);
-        let mut accesses = self.accesses.borrow_mut();
-        if contains_key(&accesses.metadata_only, database, key) {
-            accesses.missing.entry(database).or_default().insert(key.into());
+        self.track(database, key, true);
+    }
+
+    #[inline]
+    fn track(&self, database: DatabaseId, key: &[u8], needs_value: bool) {
+        let Some(keys) = self.keys else { return };
+        let loaded = keys.get(database, key).inspect(|loaded| loaded.is_touched.set(true));
+        if loaded.is_none_or(|loaded| needs_value && loaded.is_placeholder.get()) {
+            self.missing.borrow_mut().add_key((database, Bytes::copy_from_slice(key)), FetchLevel::Value);
         }
     }
 
     /// Tracks an overwrite or deletion, which doesn't need the old value.
     fn track_overwrite(&self, database: DatabaseId, key: &[u8]) {
         self.track_metadata_read(database, key);
-        if let Some(metadata_only) = self.accesses.borrow_mut().metadata_only.get_mut(&database) {
-            metadata_only.remove(key);
+        if let Some(loaded) = self.keys.and_then(|keys| keys.get(database, key)) {
+            loaded.is_placeholder.set(false);
         }
     }
 
-    fn record(&self, key: &[u8], action: Action<'_>) {
+    fn record(&mut self, key: &[u8], action: Action<'_>) {
         self.record_in(self.database, key, action);
     }
 
-    fn record_in(&self, database: DatabaseId, key: &[u8], action: Action<'_>) {
+    fn record_in(&mut self, database: DatabaseId, key: &[u8], action: Action<'_>) {
         let action = expired_as_removal(action, self.view.now());
-        let group = self.slots.group_of_key(key);
-        let mut accesses = self.accesses.borrow_mut();
-        let write_set = accesses.write_sets.entry(group).or_default();
-        write_set.push(&Mutation { database, key, action });
-        let bytes = write_set.len();
-        accesses.write_set_bytes_max = accesses.write_set_bytes_max.max(bytes);
+        self.writes.push(self.layout.slots.group_of_key(key), &Mutation { database, key, action });
     }
 
     /// Serializes a key's value and expiry, for a move or copy to another shard.
-    fn serialize(&self, key: &[u8]) -> (Vec<u8>, Option<UnixMillis>) {
+    fn serialize(&mut self, key: &[u8]) -> (Vec<u8>, Option<UnixMillis>) {
         let bytes = self.view.key_info(key).map_or(0, |info| info.memory_bytes);
-        if bytes > WORKSPACE_BYTES_MAX {
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        if bytes > 2 * self.layout.write_bytes_max {
             // Report the size as an oversized write set, without serializing the value in vain.
-            let mut accesses = self.accesses.borrow_mut();
-            accesses.write_set_bytes_max =
-                accesses.write_set_bytes_max.max(usize::try_from(bytes).unwrap_or(usize::MAX));
+            self.writes.oversized_bytes = bytes;
             return (Vec::new(), None);
         }
         (self.view.value(key).unwrap_or_default(), self.view.expires_at(key).flatten())
@@ -180,7 +154,7 @@ impl Database for RecordingView<'_> {
     }
 
     fn len(&self) -> u64 {
-        self.accesses.borrow_mut().needs_whole_shard = true;
+        self.needs_whole_shard.set(true);
         self.view.len()
     }
 
@@ -189,7 +163,7 @@ impl Database for RecordingView<'_> {
     }
 
     fn pick(&self, seed: u64) -> Option<Vec<u8>> {
-        self.accesses.borrow_mut().needs_whole_shard = true;
+        self.needs_whole_shard.set(true);
         self.view.pick(seed)
     }
 
@@ -199,7 +173,7 @@ impl Database for RecordingView<'_> {
         limit: usize,
         visit: &mut dyn FnMut(&[u8], Kind),
     ) -> Option<ScanPosition> {
-        self.accesses.borrow_mut().needs_whole_shard = true;
+        self.needs_whole_shard.set(true);
         self.view.scan(from, limit, visit)
     }
 
@@ -255,11 +229,8 @@ impl Database for RecordingView<'_> {
     }
 
     fn rename(&mut self, from: &[u8], to: &[u8]) -> bool {
-        let same_shard = self.slots.group_of_key(from) == self.slots.group_of_key(to);
-        if !same_shard {
-            self.track_value_read(self.database, from);
-        }
-        self.track_metadata_read(self.database, from);
+        let same_shard = self.layout.slots.group_of_key(from) == self.layout.slots.group_of_key(to);
+        self.track_value_read(self.database, from);
         if from == to {
             return self.view.rename(from, to);
         }
@@ -274,15 +245,7 @@ impl Database for RecordingView<'_> {
                 self.record(to, Action::Put { value: &value, expires_at });
                 self.record(from, Action::Remove);
             }
-            None => {
-                let mut accesses = self.accesses.borrow_mut();
-                let metadata_only = accesses.metadata_only.entry(self.database).or_default();
-                if metadata_only.remove(from) {
-                    metadata_only.insert(to.into());
-                }
-                drop(accesses);
-                self.record(from, Action::Rename { to });
-            }
+            None => self.record(from, Action::Rename { to }),
         }
         true
     }
@@ -293,7 +256,7 @@ impl Database for RecordingView<'_> {
             return self.view.copy(from, into, to);
         }
         self.track_overwrite(into, to);
-        let cross_shard = self.slots.group_of_key(from) != self.slots.group_of_key(to);
+        let cross_shard = self.layout.slots.group_of_key(from) != self.layout.slots.group_of_key(to);
         let cross_shard = cross_shard.then(|| self.serialize(from));
         let existed = self.view.copy(from, into, to);
         match cross_shard {
@@ -330,16 +293,18 @@ impl Database for RecordingView<'_> {
     }
 
     fn clear(&mut self) {
-        self.accesses.borrow_mut().needs_whole_shard = true;
+        self.needs_whole_shard.set(true);
         self.view.clear();
     }
 
     fn notify(&mut self, class: EventClass, event: &'static str, key: &[u8]) {
-        self.record(key, Action::Notify { class, event });
+        self.notify_in(self.database, class, event, key);
     }
 
     fn notify_in(&mut self, database: DatabaseId, class: EventClass, event: &'static str, key: &[u8]) {
-        self.record_in(database, key, Action::Notify { class, event });
+        if self.layout.event_classes.has(class) {
+            self.record_in(database, key, Action::Notify { class, event });
+        }
     }
 }
 

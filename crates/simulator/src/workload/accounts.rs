@@ -1,6 +1,6 @@
-//! Transfers between two accounts, which share a slot or lie on two shards. A transfer is either a blind
-//! MULTI or a read under WATCH followed by MULTI. Other commands read both accounts at once. With cross-shard
-//! pairs, some single-key commands also increment or read the first account. Everything is recorded as
+//! Transfers between two accounts, which share a slot or lie on two shards. A transfer is a blind MULTI, a
+//! script, or a read under WATCH followed by MULTI. Other commands read both accounts at once. With
+//! cross-shard pairs, some single-key commands also increment or read the first account. Everything is recorded as
 //! operations on the pair, for the linearizability check.
 
 use super::pool::{PoolWorkload, Submission};
@@ -14,6 +14,12 @@ const WORKERS: usize = 4;
 const CALLS: usize = 100;
 /// A pair is retired at this many writes with an unknown outcome, because each doubles the checker's work.
 const UNKNOWN: usize = 7;
+
+/// Transfers its second argument, or only reads if that is 0. It doesn't declare the second account.
+const SCRIPT: &[u8] = b"local by = tonumber(ARGV[2]) \
+    local first, second = tonumber(redis.call('GET', KEYS[1]) or 0), tonumber(redis.call('GET', ARGV[1]) or 0) \
+    if by ~= 0 then redis.call('MSET', KEYS[1], first - by, ARGV[1], second + by) end \
+    return {first - by, second + by}";
 
 /// The accounts workload.
 #[derive(Debug, Default)]
@@ -64,6 +70,7 @@ enum Purpose {
     Multi(Txn),
     /// A queued command or DISCARD. Its reply is ignored.
     Queued,
+    /// EXEC, or a script.
     Exec(Txn),
     /// A single-key command on the first account.
     Single(Txn),
@@ -197,6 +204,18 @@ impl Accounts {
         }
     }
 
+    fn put_script(&mut self, worker: usize, now: u64, txn: Txn, out: &mut Submission) {
+        let [a, b] = self.keys(txn.pair);
+        let by = if let AccountAction::Transfer(by) = txn.action { by } else { 0 };
+        self.put(
+            worker,
+            now,
+            &[b"EVAL", SCRIPT, b"1", &a, &b, by.to_string().as_bytes()],
+            Purpose::Exec(txn),
+            out,
+        );
+    }
+
     fn handle_single(
         &mut self,
         step: Step,
@@ -255,8 +274,10 @@ impl PoolWorkload for Accounts {
                 out.think_time = out.rng.between(5, 600) * MILLI;
                 self.put_read(worker, now, pair, Purpose::Read(pair, None), out);
             }
-            1..=2 => self.begin(worker, now, Txn { pair, action: AccountAction::Read }, out),
-            3..=4 => self.begin(worker, now, Txn { pair, action: AccountAction::Transfer(by) }, out),
+            1 => self.put_script(worker, now, Txn { pair, action: AccountAction::Read }, out),
+            3 => self.put_script(worker, now, Txn { pair, action: AccountAction::Transfer(by) }, out),
+            2 => self.begin(worker, now, Txn { pair, action: AccountAction::Read }, out),
+            4 => self.begin(worker, now, Txn { pair, action: AccountAction::Transfer(by) }, out),
             _ => {
                 let [a, b] = self.keys(pair);
                 self.put(worker, now, &[b"WATCH", &a, &b], Purpose::Watch, out);

@@ -1,6 +1,7 @@
-//! Locks without a TTL. Every second lock is two keys on two shards, acquired with `MSETNX`; the others are
-//! one key, acquired with `SET … NX`. Both kinds are released with `DEL`. The holder reads a count and writes
-//! the next one with two separate commands. If the lock is exclusive, no count is read twice.
+//! Locks without a TTL. Every second lock is two keys on two shards, acquired with `MSETNX`. Of the others,
+//! half are one key, acquired with `SET … NX`, and half are a key of the holder's own, which a script sets if
+//! `KEYS` finds no other. All are released with `DEL`. The holder reads a count and writes the next one with
+//! two separate commands. If the lock is exclusive, no count is read twice.
 
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
@@ -11,6 +12,10 @@ const WORKERS: usize = 4;
 /// After this many failed attempts in a row, a lock counts as left behind by a worker whose command had an
 /// unknown outcome.
 const TRIES: usize = 60;
+
+/// Sets its key unless one matches its argument. No version tells it of another worker's key.
+const CLAIM: &[u8] =
+    b"if #redis.call('KEYS', ARGV[1]) > 0 then return 0 end redis.call('SET', KEYS[1], 1) return 1";
 
 /// The lock workload.
 #[derive(Debug, Default)]
@@ -50,6 +55,11 @@ fn is_double(lock: usize) -> bool {
     lock % 2 == 1
 }
 
+/// The key that a worker sets, if the lock is acquired by `CLAIM`.
+fn claim_key(lock: usize, worker: &str) -> Option<Vec<u8>> {
+    lock.is_multiple_of(4).then(|| format!("k{lock}.claim.{worker}").into_bytes())
+}
+
 impl Locks {
     fn put(&mut self, worker: usize, lock: usize, args: &[&[u8]], out: &mut Submission) {
         codec::put(&mut out.bytes, args);
@@ -86,7 +96,9 @@ impl PoolWorkload for Locks {
                 let lock = history.locks - 1;
                 let ([a, b], _) = codec::lock_keys(lock);
                 let token = worker.to_string().into_bytes();
-                if is_double(lock) {
+                if let Some((own, all)) = claim_key(lock, &worker.to_string()).zip(claim_key(lock, "*")) {
+                    self.put(worker, lock, &[b"EVAL", CLAIM, b"1", &own, &all], out);
+                } else if is_double(lock) {
                     self.put(worker, lock, &[b"MSETNX", &a, &token, &b, &token], out);
                 } else {
                     self.put(worker, lock, &[b"SET", &a, &token, b"NX"], out);
@@ -100,6 +112,7 @@ impl PoolWorkload for Locks {
             Plan::Release(lock) => {
                 let ([a, b], _) = codec::lock_keys(lock);
                 out.think_time = out.rng.between(1, 200) * MILLI;
+                let a = claim_key(lock, &worker.to_string()).unwrap_or(a);
                 let args: [&[u8]; 3] = [b"DEL", &a, &b];
                 self.put(worker, lock, if is_double(lock) { &args } else { &args[..2] }, out);
             }

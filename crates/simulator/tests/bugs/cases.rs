@@ -227,6 +227,30 @@ pub const OCC_SKIPS_VALIDATION: Case = Case {
     workloads: WorkloadSet { queues: true, cross_shard_queues: true, ..BASE_ONLY },
 };
 
+pub const RECEIPT_IGNORED: Case = Case {
+    style: Style::Mixed,
+    bug: |settings| settings.config.bugs.settle_ignores_receipts = true,
+    seeds: 40,
+    first: 1,
+    workloads: LIST_APPEND,
+};
+
+pub const STALE_REPLICA_READ: Case = Case {
+    style: Style::Mixed,
+    bug: |settings| settings.config.bugs.peeks_skip_validation = true,
+    seeds: 40,
+    first: 1,
+    workloads: CROSS_SHARD,
+};
+
+pub const PHANTOM_KEY: Case = Case {
+    style: Style::Mixed,
+    bug: |settings| settings.config.bugs.listings_skip_validation = true,
+    seeds: 40,
+    first: 1,
+    workloads: WorkloadSet { locks: true, ..BASE_ONLY },
+};
+
 pub const REJECTION_AS_ABORT: Case = Case {
     style: Style::Mixed,
     bug: |settings| settings.config.bugs.twophase.refusal_is_an_abort = true,

@@ -185,7 +185,6 @@ fn serve_jobs(setup: &str, pop: &str, push: &str) {
 
 #[test]
 fn contention_is_no_error_in_any_blocking_command() {
-    let _shared = base::marks::expect("fetch_answers_queued_attempts");
     for (setup, pop, push) in [
         ("PING", "BRPOP q0 q1 q2 q3 2", "LPUSH q#"),
         ("PING", "BLMPOP 2 4 {q}0 {q}1 {q}2 {q}3 LEFT", "LPUSH {q}#"),

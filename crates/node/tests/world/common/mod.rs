@@ -133,6 +133,8 @@ pub struct World {
     pub relinks: usize,
     /// The number of second links that nodes requested.
     pub second_links: usize,
+    /// The bytes that nodes have sent to each other.
+    pub peer_bytes: usize,
     /// The monotonic clock, shared by all nodes.
     pub now: Time,
     pub members: BTreeMap<NodeId, Member>,
@@ -237,6 +239,7 @@ impl World {
             watch: None,
             relinks: 0,
             second_links: 0,
+            peer_bytes: 0,
             now: Time::from_millis(1_000),
             members: BTreeMap::new(),
             links: BTreeSet::new(),
@@ -688,6 +691,7 @@ impl World {
                 }
             }
             Effect::Peer { to, bytes } => {
+                self.peer_bytes += bytes.len();
                 let bytes = match &mut self.chunks {
                     Some(chunks) if linked(to) => chunks.filter_frame(id, to, bytes),
                     _ => bytes,

@@ -1,0 +1,267 @@
+//! The requests of this node's clients, until they have their results. A connection's consecutive scripts
+//! form one pipeline; any other request is a pipeline of its own.
+//!
+//! A pipeline hands out one *run* of steps at a time: to the leader of their shard, to a local batch, or to a
+//! transaction of their own. The run comes back with the results of its first steps.
+//!
+//! Invariant: a step starts only after all earlier steps of its pipeline have ended, or in one transaction
+//! with them.
+
+use super::OccOwner;
+use super::batch::{LaneKey, SCRIPTS_MAX, SPLIT_AFTER};
+use super::txn::{Conditions, Origin, Remainder, Run};
+use crate::coordinator::Coordinator;
+use crate::event::Event;
+use base::{GroupId, Time};
+use env::Io;
+use env::api::ClientId;
+use multiraft::MultiRaft;
+use shard::errors::RequestError;
+use shard::scripting::step::{Step, StepResult};
+use std::collections::{BTreeMap, VecDeque};
+
+/// After a run was forwarded this often without a result, it is executed here.
+const FORWARDS_MAX: u32 = 2;
+
+/// All pipelines.
+#[derive(Debug, Default)]
+pub(super) struct Pipelines {
+    all: BTreeMap<u64, Pipeline>,
+    /// The pipelines that a connection's next script joins.
+    by_client: BTreeMap<ClientId, u64>,
+    /// Those that can hand out a run.
+    ready: Vec<u64>,
+    /// Those that wait for a transaction that runs alone, each with the newest id when it began to wait.
+    held: Vec<(u64, u64)>,
+}
+
+#[derive(Debug)]
+struct Pipeline {
+    /// One for each step without a result, including those handed out. An EXEC has one for all.
+    owners: VecDeque<OccOwner>,
+    /// The steps that aren't handed out.
+    steps: Vec<Step>,
+    /// When its first step began to wait. The timeout counts from the connection's last progress.
+    since: Time,
+    /// Set if its one request can never be batched.
+    alone: Option<Conditions>,
+    /// Whether its next step has failed in a batch.
+    is_next_alone: bool,
+    forwards: u32,
+    /// Whether its next run has had its wait for transactions that run alone.
+    has_waited: bool,
+    is_handed_out: bool,
+    /// The last transaction that has taken a run of it.
+    txn: Option<u64>,
+}
+
+impl Pipelines {
+    /// Adds a request, and returns the id of its pipeline: `id`, unless it joins one.
+    pub(super) fn push(
+        &mut self,
+        id: u64,
+        now: Time,
+        owner: OccOwner,
+        steps: Vec<Step>,
+        alone: Option<Conditions>,
+    ) -> u64 {
+        if let (OccOwner::Client(ticket), None) = (owner, &alone) {
+            let known = *self.by_client.entry(ticket.client()).or_insert(id);
+            if let Some(pipeline) = self.all.get_mut(&known) {
+                pipeline.owners.push_back(owner);
+                pipeline.steps.extend(steps);
+                return known;
+            }
+        }
+        let owners = VecDeque::from([owner]);
+        let pipeline = Pipeline {
+            owners,
+            steps,
+            since: now,
+            alone,
+            is_next_alone: false,
+            forwards: 0,
+            has_waited: false,
+            is_handed_out: false,
+            txn: None,
+        };
+        self.all.insert(id, pipeline);
+        self.ready.push(id);
+        id
+    }
+
+    pub(super) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Whether a pipeline exists and has handed out nothing.
+    pub(super) fn is_waiting(&self, id: u64) -> bool {
+        self.all.get(&id).is_some_and(|pipeline| !pipeline.is_handed_out)
+    }
+
+    /// Records that a transaction has taken a pipeline's run.
+    pub(super) fn set_txn(&mut self, origin: Origin, txn: u64) {
+        if let Origin::Pipeline(id) = origin
+            && let Some(pipeline) = self.all.get_mut(&id)
+        {
+            pipeline.txn = Some(txn);
+        }
+    }
+
+    /// The last transaction that has taken a run of a pipeline. It may have ended.
+    pub(super) fn txn_of(&self, id: u64) -> Option<u64> {
+        self.all.get(&id)?.txn
+    }
+
+    fn remove(&mut self, id: u64, client: ClientId) {
+        self.all.remove(&id);
+        if self.by_client.get(&client) == Some(&id) {
+            self.by_client.remove(&client);
+        }
+    }
+}
+
+impl Coordinator {
+    /// Hands out a run of every pipeline that is ready.
+    pub(super) fn dispatch_pipelines(&mut self, io: &mut Io, raft: &mut MultiRaft) {
+        if !self.occ.pipelines.has_ready() {
+            return;
+        }
+        let lacks_leader =
+            |group: &GroupId| raft.leader_state(*group).is_none_or(|state| state.missing_since.is_some());
+        let leaderless: Vec<GroupId> = raft.view().shards.iter().copied().filter(lacks_leader).collect();
+        for id in std::mem::take(&mut self.occ.pipelines.ready) {
+            self.dispatch_pipeline(io, raft, id, self.occ.last_id, &leaderless);
+        }
+    }
+
+    /// Lets the pipelines continue that have waited for a transaction which has now ended.
+    pub(super) fn release_held_pipelines(&mut self) {
+        let (queues, Pipelines { all, ready, held, .. }) = (&self.occ.queues, &mut self.occ.pipelines);
+        held.retain(|(id, newest)| {
+            let Some(pipeline) = all.get(id) else { return false };
+            let must_wait = queues.blocks(&pipeline.steps, *newest);
+            if !must_wait {
+                ready.push(*id);
+            }
+            must_wait
+        });
+    }
+
+    fn dispatch_pipeline(
+        &mut self,
+        io: &mut Io,
+        raft: &mut MultiRaft,
+        id: u64,
+        newest: u64,
+        leaderless: &[GroupId],
+    ) {
+        let now = io.env.now();
+        let Some(pipeline) = self.occ.pipelines.all.get_mut(&id).filter(|pipeline| !pipeline.is_handed_out)
+        else {
+            return;
+        };
+        let owner = pipeline.owners[0];
+        let count = pipeline.steps.len().min(SCRIPTS_MAX);
+        let needs_leaderless = |step: &Step| {
+            step.keys()
+                .iter()
+                .any(|key| leaderless.contains(&raft.view().group_of(step.request.database, key)))
+        };
+        // A batch has the deadline of its oldest member, and waits for the shards of all.
+        let is_alone = pipeline.alone.is_some()
+            || pipeline.is_next_alone
+            || now.since(pipeline.since) >= SPLIT_AFTER
+            || !leaderless.is_empty() && pipeline.steps[..count].iter().any(needs_leaderless);
+        if !is_alone
+            && !std::mem::replace(&mut pipeline.has_waited, true)
+            && self.occ.queues.blocks(&pipeline.steps, newest)
+        {
+            // Otherwise a stream of short scripts would abort a long one for ever.
+            base::mark!("batch_waits_for_long_transaction");
+            return self.occ.pipelines.held.push((id, newest));
+        }
+        let count = match pipeline.alone {
+            Some(_) => pipeline.steps.len(),
+            None if is_alone => 1,
+            None => count,
+        };
+        let rest = pipeline.steps.split_off(count);
+        let steps = std::mem::replace(&mut pipeline.steps, rest);
+        let run = Run { origin: Origin::Pipeline(id), since: pipeline.since, steps };
+        (pipeline.is_handed_out, pipeline.is_next_alone, pipeline.has_waited) = (true, false, false);
+        if is_alone {
+            let conditions = pipeline.alone.take().unwrap_or_default();
+            return self.start_alone(io, raft, run, owner, conditions);
+        }
+        let home = home_of(raft, &run.steps);
+        let leader = home
+            .filter(|_| pipeline.forwards < FORWARDS_MAX)
+            .and_then(|home| Some((home, Self::executor_of(io.env, raft, home)?)));
+        match leader {
+            Some((home, leader)) => {
+                pipeline.forwards += 1;
+                self.forward_run(io.env, raft, (home, leader), run, owner.is_blocked());
+            }
+            None => self.occ.lanes.push(LaneKey::of(raft, home, &run), run),
+        }
+    }
+
+    /// Takes back a run: reports its results, and goes on with the remainder.
+    pub(super) fn return_to_pipeline(
+        &mut self,
+        io: &mut Io,
+        id: u64,
+        mut steps: Vec<Step>,
+        results: Vec<StepResult>,
+        remainder: Remainder,
+    ) {
+        let Some(pipeline) = self.occ.pipelines.all.get_mut(&id) else { return };
+        let (last_owner, since) = (pipeline.owners[pipeline.owners.len() - 1], pipeline.since);
+        if let OccOwner::Exec(_) = last_owner {
+            let result = if let Remainder::Failed(error) = remainder { Err(error) } else { Ok(results) };
+            self.events.push_back(Event::Executed { owner: last_owner, request: None, since, result });
+            return self.occ.pipelines.remove(id, last_owner.client());
+        }
+        let mut outcomes: Vec<_> =
+            results.into_iter().take(steps.len()).map(|result| Ok(vec![result])).collect();
+        if let Remainder::Failed(error) = &remainder {
+            outcomes.resize_with(steps.len(), || Err(error.clone()));
+        }
+        steps.append(&mut pipeline.steps);
+        // Later steps may rely on one that is missing, or whose outcome its client will never learn.
+        let is_outage = matches!(&remainder, Remainder::Failed(error) if error.is_retryable() || error.is_unknown() || error.is_no_quorum());
+        if is_outage || last_owner.is_gone(io) {
+            outcomes.resize_with(steps.len(), || Err(RequestError::LeaderChanged));
+        }
+        if !outcomes.is_empty() {
+            (pipeline.since, pipeline.forwards) = (io.env.now(), 0);
+        }
+        let ended = steps.drain(..outcomes.len()).zip(pipeline.owners.drain(..outcomes.len()));
+        for ((step, owner), result) in ended.zip(outcomes) {
+            self.events.push_back(Event::Executed { owner, request: Some(step.request), since, result });
+        }
+        if steps.is_empty() {
+            return self.occ.pipelines.remove(id, last_owner.client());
+        }
+        (pipeline.steps, pipeline.is_handed_out) = (steps, false);
+        pipeline.is_next_alone = remainder == Remainder::Alone;
+        self.occ.pipelines.ready.push(id);
+    }
+
+    /// Ends a pipeline that has handed out nothing, as not executed.
+    pub(super) fn fail_waiting_pipeline(&mut self, io: &mut Io, id: u64) {
+        let Some(pipeline) = self.occ.pipelines.all.get_mut(&id) else { return };
+        let steps = std::mem::take(&mut pipeline.steps);
+        self.return_to_pipeline(io, id, steps, Vec::new(), Remainder::Failed(RequestError::Contention));
+    }
+}
+
+/// The shard of the first key, if that of most steps is there too. Steps on unrelated keys gain nothing from
+/// meeting others.
+fn home_of(raft: &MultiRaft, steps: &[Step]) -> Option<GroupId> {
+    let first_group = |step: &Step| Some(raft.view().group_of(step.request.database, step.keys().first()?));
+    let home = first_group(steps.first()?)?;
+    let others = steps[1..].iter().filter(|step| first_group(step) == Some(home)).count();
+    (2 * (others + 1) >= steps.len()).then_some(home)
+}

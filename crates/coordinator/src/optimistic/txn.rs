@@ -1,0 +1,406 @@
+//! One optimistic transaction: a batch of runs, or one request alone. It begins and ends here.
+
+use super::batch::LaneKey;
+use super::queue::written_keys;
+use super::read_phase::PendingReads;
+use super::receive::reply_to_run;
+use super::{OccOwner, OccTable};
+use crate::coordinator::Coordinator;
+use base::{DatabaseId, GroupId, Time, UnixMillis};
+use bytes::Bytes;
+use env::Io;
+use env::api::ClientId;
+use env::trace::TraceKey;
+use multiraft::MultiRaft;
+use shard::errors::RequestError;
+use shard::lock_set::DatabaseKey;
+use shard::op::RequestId;
+use shard::scripting::PausedRun;
+use shard::scripting::step::{Step, StepResult};
+use shard::workspace::Workspace;
+use shard::workspace::needs::Needs;
+use std::collections::BTreeSet;
+
+/// Consecutive steps of one connection.
+#[derive(Debug)]
+pub(super) struct Run {
+    pub(super) origin: Origin,
+    /// Its timeout counts from here.
+    pub(super) since: Time,
+    pub(super) steps: Vec<Step>,
+}
+
+/// Where a run's results go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// To a pipeline of this node.
+    Pipeline(u64),
+    /// To another node, and into a receipt on this shard.
+    Gateway(GroupId, RequestId),
+}
+
+/// What happens to the steps of a run that have no result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Remainder {
+    /// They are dispatched again.
+    Again,
+    /// The first of them runs alone.
+    Alone,
+    /// They fail.
+    Failed(RequestError),
+}
+
+/// The properties that only a transaction that runs alone can have.
+#[derive(Debug, Default)]
+pub(super) struct Conditions {
+    /// WATCHed keys and their versions.
+    pub(super) watched: Vec<(DatabaseId, Bytes, u64)>,
+    /// Whether the client caches what its scripts read.
+    pub(super) is_tracking: bool,
+}
+
+/// A run in a transaction.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Member {
+    pub(super) origin: Origin,
+    pub(super) since: Time,
+    /// The number of its steps.
+    pub(super) count: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct OccTxn {
+    pub(super) kind: TxnKind,
+    pub(super) members: Vec<Member>,
+    /// The steps of all members, in order.
+    pub(super) steps: Vec<Step>,
+    pub(super) conditions: Conditions,
+    pub(super) since: Time,
+    /// The seed of the commands' random choices, the same in every attempt.
+    pub(super) seed: u64,
+    pub(super) retries: u32,
+    /// The number of attempts in which a local follower lacked the leader's version.
+    pub(super) misses: u32,
+    /// The number of consecutive conflicts that followed soon after their attempt began.
+    pub(super) conflicts: u32,
+    /// The id of the commit that holds, or is acquiring, locks on its keys.
+    pub(super) lock_id: Option<u64>,
+    /// The keys that earlier attempts have accessed. The next one gets them from their leaders.
+    pub(super) read_plan: Needs,
+    /// The databases that they have listed.
+    pub(super) listed: BTreeSet<DatabaseId>,
+    pub(super) thread: Thread,
+    /// Results of earlier rounds are ignored.
+    pub(super) round: u32,
+    /// The keys in whose queues it waits, if it runs alone.
+    pub(super) queue_keys: Vec<DatabaseKey>,
+    /// The size of its workspace, as counted in `OccTable::bytes`.
+    pub(super) bytes: u64,
+    pub(super) attempt: Attempt,
+    pub(super) stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum TxnKind {
+    Batch(LaneKey),
+    Alone(OccOwner),
+}
+
+/// Where a transaction executes. It only moves down this list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Thread {
+    Engine,
+    Worker,
+    /// On a worker, pausing for what it lacks.
+    Coroutine,
+}
+
+/// The state of one attempt.
+#[derive(Debug, Default)]
+pub(super) struct Attempt {
+    /// When it began to read.
+    pub(super) since: Time,
+    /// `None` while a worker or `paused` has it.
+    pub(super) workspace: Option<Box<Workspace>>,
+    pub(super) paused: Option<PausedRun>,
+    /// The number of times that its steps have started.
+    pub(super) runs: u32,
+    /// The latest time of any shard that it has read, and then the time of its last run.
+    pub(super) time: UnixMillis,
+    /// Whether it executed with a trusted wall clock, and so may set a TTL.
+    pub(super) knows_time: bool,
+    /// The time reported to scripts, fixed at the first run. Otherwise keys named after the time would differ
+    /// in every run.
+    pub(super) script_micros: Option<u64>,
+    /// The number of queries sent to leaders, and of the keys in them.
+    pub(super) queries: usize,
+    pub(super) queried_keys: usize,
+}
+
+#[derive(Debug)]
+pub(super) enum Stage {
+    /// Queued behind another transaction, or backing off.
+    Waiting,
+    /// Waiting for locks on its keys.
+    Locking,
+    /// Waiting for keys or answers.
+    Fetching(PendingReads),
+    /// Ready to execute.
+    Runnable,
+    /// Executing on a worker.
+    Running,
+    /// The shards are validating the read set and applying the writes of the steps with these results.
+    Committing(Vec<StepResult>, Remainder),
+}
+
+impl OccTxn {
+    fn new(kind: TxnKind, runs: Vec<Run>, seed: u64) -> Self {
+        let (mut members, mut steps) = (Vec::with_capacity(runs.len()), Vec::new());
+        steps.reserve(runs.iter().map(|run| run.steps.len()).sum());
+        for Run { origin, since, steps: own } in runs {
+            members.push(Member { origin, since, count: own.len() });
+            steps.extend(own);
+        }
+        Self {
+            kind,
+            since: members.iter().map(|member| member.since).min().unwrap_or_default(),
+            members,
+            steps,
+            conditions: Conditions::default(),
+            seed,
+            retries: 0,
+            misses: 0,
+            conflicts: 0,
+            lock_id: None,
+            read_plan: Needs::default(),
+            listed: BTreeSet::new(),
+            thread: Thread::Engine,
+            round: 0,
+            queue_keys: Vec::new(),
+            bytes: 0,
+            attempt: Attempt::default(),
+            stage: Stage::Waiting,
+        }
+    }
+
+    pub(super) fn is_batch(&self) -> bool {
+        matches!(self.kind, TxnKind::Batch(_))
+    }
+
+    /// Whether this is a blocking command's attempt that hasn't started yet. The command's own timeout ends
+    /// that wait, not `request-timeout`.
+    pub(super) fn is_queued_attempt(&self) -> bool {
+        matches!((self.kind, &self.stage), (TxnKind::Alone(OccOwner::Blocked { .. }), Stage::Waiting))
+            && self.retries == 0
+    }
+
+    /// The database of its first step, or of its watched keys.
+    pub(super) fn database(&self) -> DatabaseId {
+        let watched = self.conditions.watched.iter().map(|(database, ..)| *database);
+        self.steps.iter().map(|step| step.request.database).chain(watched).next().unwrap_or_default()
+    }
+
+    /// Takes all runs out.
+    fn take_runs(&mut self) -> impl Iterator<Item = Run> + use<> {
+        let mut steps = std::mem::take(&mut self.steps).into_iter();
+        std::mem::take(&mut self.members).into_iter().map(move |Member { origin, since, count }| Run {
+            origin,
+            since,
+            steps: steps.by_ref().take(count).collect(),
+        })
+    }
+}
+
+impl OccTable {
+    /// Whether a commit must be awaited until its outcome is known: a client can't read back what a blocking
+    /// command has popped.
+    pub(crate) fn is_persistent(&self, id: u64) -> bool {
+        self.txns.get(&id).is_some_and(|txn| match txn.kind {
+            TxnKind::Batch(lane) => lane.is_blocking,
+            TxnKind::Alone(owner) => owner.is_blocked(),
+        })
+    }
+
+    /// The client of a transaction, if it runs alone.
+    pub(crate) fn client_of(&self, id: u64) -> Option<ClientId> {
+        match self.txns.get(&id)?.kind {
+            TxnKind::Batch(_) => None,
+            TxnKind::Alone(owner) => Some(owner.client()),
+        }
+    }
+}
+
+impl Coordinator {
+    /// Starts a transaction for the runs of a lane.
+    pub(super) fn start_batch(
+        &mut self,
+        io: &mut Io,
+        raft: &mut MultiRaft,
+        id: u64,
+        lane: LaneKey,
+        runs: Vec<Run>,
+    ) {
+        runs.iter().filter(|_| lane.is_blocking).for_each(|run| self.occ.pipelines.set_txn(run.origin, id));
+        self.occ.txns.insert(id, OccTxn::new(TxnKind::Batch(lane), runs, io.env.rng().next_u64()));
+        self.begin_occ_attempt(io, raft, id);
+    }
+
+    /// Starts a transaction for one request.
+    pub(super) fn start_alone(
+        &mut self,
+        io: &mut Io,
+        raft: &mut MultiRaft,
+        run: Run,
+        owner: OccOwner,
+        conditions: Conditions,
+    ) {
+        let (id, queue_keys) = (self.occ.next_id(), written_keys(&run.steps));
+        self.occ.queues.join(id, &queue_keys);
+        self.occ.pipelines.set_txn(run.origin, id);
+        if io.env.tracer().is_on() {
+            let trace_key = match owner {
+                OccOwner::Client(ticket) | OccOwner::Exec(ticket) => TraceKey::Client(ticket.client()),
+                OccOwner::Blocked { id, .. } => TraceKey::Blocked(id),
+            };
+            io.env.tracer_mut().alias(trace_key, TraceKey::Run(id));
+        }
+        let txn = OccTxn::new(TxnKind::Alone(owner), vec![run], io.env.rng().next_u64());
+        self.occ.txns.insert(id, OccTxn { conditions, queue_keys, ..txn });
+        self.begin_occ_attempt(io, raft, id);
+    }
+
+    /// Begins an attempt, if the transaction is first in all its queues.
+    pub(super) fn begin_occ_attempt(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
+        let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| matches!(txn.stage, Stage::Waiting)) else {
+            return;
+        };
+        if self.occ.queues.has_predecessor(id, &txn.queue_keys) {
+            base::mark!("occ_queued");
+            return;
+        }
+        if txn.is_queued_attempt() {
+            txn.since = io.env.now();
+        }
+        if io.env.now().since(txn.since) >= io.env.config().request_timeout {
+            // The next tick times it out.
+            return;
+        }
+        if txn.retries > 0 && self.return_settled_runs(io, raft, id) {
+            return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
+        }
+        if !self.lock_occ_keys(io.env, raft, id) {
+            self.begin_reading(io, raft, id);
+        }
+    }
+
+    /// Returns the forwarded runs that can't commit here any more, or that a new leader should execute.
+    /// Returns whether no step is left.
+    fn return_settled_runs(&mut self, io: &mut Io, raft: &MultiRaft, id: u64) -> bool {
+        let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.is_batch()) else { return false };
+        for run in txn.take_runs() {
+            if let Origin::Gateway(group, request) = run.origin
+                && !raft
+                    .replica(group)
+                    .is_some_and(|home| home.is_serving() && home.machine().receipts().accepts(request))
+            {
+                reply_to_run(io.env, group, request, &[], &Remainder::Again);
+            } else {
+                txn.members.push(Member { origin: run.origin, since: run.since, count: run.steps.len() });
+                txn.steps.extend(run.steps);
+            }
+        }
+        txn.members.is_empty()
+    }
+
+    /// Ends a transaction without results. If a batch is known not to have taken effect, its requests run
+    /// alone instead, since the cause may concern only one of them.
+    pub(super) fn fail_occ(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, error: RequestError) {
+        let Some(txn) = self.occ.txns.get_mut(&id) else { return };
+        let remainder = if txn.is_batch() && !error.is_unknown() {
+            base::mark!("script_batch_split");
+            Remainder::Alone
+        } else {
+            Remainder::Failed(error)
+        };
+        for run in txn.take_runs() {
+            self.return_run(io, run, Vec::new(), remainder.clone());
+        }
+        self.finish_occ(io, raft, id, Vec::new(), remainder);
+    }
+
+    /// Ends a transaction whose first steps have these results, and starts its successors. `remainder`
+    /// concerns the run of the next step; later runs go back to their lane.
+    pub(super) fn finish_occ(
+        &mut self,
+        io: &mut Io,
+        raft: &mut MultiRaft,
+        id: u64,
+        results: Vec<StepResult>,
+        remainder: Remainder,
+    ) {
+        self.end_occ_attempt(io.env, raft, id);
+        let Some(mut txn) = self.occ.txns.remove(&id) else { return };
+        let (mut results, mut runs) = (results.into_iter(), txn.take_runs());
+        for run in runs.by_ref() {
+            let own: Vec<StepResult> = results.by_ref().take(run.steps.len()).collect();
+            let is_complete = own.len() == run.steps.len() && txn.is_batch();
+            self.return_run(io, run, own, if is_complete { Remainder::Again } else { remainder.clone() });
+            if !is_complete {
+                break;
+            }
+        }
+        if let TxnKind::Batch(lane) = txn.kind {
+            self.occ.lanes.push_front(lane, runs.collect());
+            self.occ.lanes.release(lane, id);
+        }
+        self.leave_queues(io, raft, id, &txn.queue_keys);
+    }
+
+    /// Lets those continue that wait for transaction `id` on these keys.
+    pub(super) fn leave_queues(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, keys: &[DatabaseKey]) {
+        if keys.is_empty() {
+            return;
+        }
+        for next in self.occ.queues.leave(id, keys) {
+            self.begin_occ_attempt(io, raft, next);
+        }
+        self.release_held_pipelines();
+    }
+
+    /// Releases the locks, the worker and the values of a transaction's attempt.
+    pub(super) fn end_occ_attempt(&mut self, env: &env::Env, raft: &mut MultiRaft, id: u64) {
+        self.unlock_occ_keys(env, id);
+        let Some(txn) = self.occ.txns.get_mut(&id) else { return };
+        self.scripts.abandon(id, matches!(txn.stage, Stage::Running));
+        (txn.stage, txn.round) = (Stage::Waiting, txn.round + 1);
+        self.occ.bytes -= std::mem::take(&mut txn.bytes);
+        if let Some(workspace) = std::mem::take(&mut txn.attempt).workspace {
+            release(*workspace, raft);
+        }
+    }
+
+    /// Gives a run back to where it came from.
+    pub(super) fn return_run(
+        &mut self,
+        io: &mut Io,
+        run: Run,
+        results: Vec<StepResult>,
+        remainder: Remainder,
+    ) {
+        match run.origin {
+            Origin::Pipeline(id) => self.return_to_pipeline(io, id, run.steps, results, remainder),
+            Origin::Gateway(group, id) => reply_to_run(io.env, group, id, &results, &remainder),
+        }
+    }
+}
+
+/// Returns a workspace's shared values to the local replicas, which lazily free those that they have dropped
+/// in the meantime.
+pub(super) fn release(workspace: Workspace, raft: &mut MultiRaft) {
+    for (group, value) in workspace.into_shared() {
+        let replica = raft.replica_mut(group);
+        if let Some(keyspace) = replica.and_then(|replica| replica.machine_mut().keyspace_mut()) {
+            keyspace.release_shared(value);
+        }
+    }
+}

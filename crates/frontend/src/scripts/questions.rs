@@ -1,0 +1,47 @@
+//! Answers the commands about this node or the cluster's subscribers that scripts call: INFO, PUBSUB, and the
+//! number of receivers for a PUBLISH.
+
+use crate::commands::pubsub::introspection_request;
+use crate::frontend::Frontend;
+use bytes::Bytes;
+use coordinator::optimistic::QuestionId;
+use env::Io;
+use env::wire::broadcast::BroadcastRequest;
+use resp::{Protocol, Writer};
+use shard::op::args_of;
+use status::info::info;
+
+impl Frontend<'_> {
+    /// Answers a script's question, at once or after the other nodes have.
+    pub(crate) fn handle_script_question(&mut self, id: QuestionId, owned: &[Bytes], protocol: Protocol) {
+        let (args, mut answer) = (args_of(owned), Vec::new());
+        let mut writer = Writer::new(&mut answer, protocol);
+        let sharded = command::args::is(args[0], "spublish");
+        if sharded || command::args::is(args[0], "publish") {
+            let request = BroadcastRequest::Receivers { sharded, channel: owned[1].clone() };
+            return self.broadcast_for_script(id, protocol, request);
+        }
+        match command::resolve(&args) {
+            Ok(spec) if spec.name == "info" => {
+                let status = self.inspector().status(self.env.now());
+                writer.verbatim(*b"txt", info(&status, self.env.config(), &args[1..]).as_bytes());
+            }
+            Ok(spec) => match introspection_request(spec, &args[2..]) {
+                Some(request) => return self.broadcast_for_script(id, protocol, request),
+                None => writer.error(command::Error::Arity(spec.name)),
+            },
+            Err(error) => writer.error(error),
+        }
+        self.answer_script(id, answer);
+    }
+
+    /// Hands the answer to the script's transaction.
+    pub(crate) fn answer_script(&mut self, id: QuestionId, answer: Vec<u8>) {
+        self.coordinator.handle_occ_reply(
+            &mut Io::new(self.env, self.connections),
+            self.raft,
+            id,
+            Ok(answer.into()),
+        );
+    }
+}

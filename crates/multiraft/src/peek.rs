@@ -1,0 +1,72 @@
+//! Lets optimistic transactions read the local replicas directly, leaders and followers alike, without a
+//! lease or a lock. What they see may be stale, so they must validate it.
+
+use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::replica::Replica;
+use base::{GroupId, UnixMillis};
+use env::Env;
+use shard::op::FetchKey;
+use shard::workspace::needs::Replicas;
+use shard::workspace::read_set::FetchedKey;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+/// The conditions under which this node peeks at the moment.
+#[derive(Clone, Copy, Debug)]
+struct Policy {
+    /// The wall time, if it is trusted. Without it, only a leader can say which keys have expired.
+    wall: Option<UnixMillis>,
+    reads_followers: bool,
+}
+
+/// The replicas while a script runs. Lua's callbacks can't borrow, so they are moved here and back.
+#[derive(Debug)]
+struct LentReplicas {
+    slots: RefCell<Vec<ReplicaSlot>>,
+    policy: Policy,
+    has_read_follower: Cell<bool>,
+}
+
+impl Policy {
+    fn of(env: &Env) -> Self {
+        Self { wall: env.known_wall(), reads_followers: env.config().local_read_bytes_min != u64::MAX }
+    }
+
+    /// Whether a replica's state is one that some entry has left, and may be read.
+    fn allows(self, replica: &Replica) -> bool {
+        let is_whole = !replica.is_loading() && !replica.is_applying() && !replica.is_rewinding();
+        self.wall.is_some() && is_whole && (self.reads_followers || replica.is_serving())
+    }
+}
+
+impl Replicas for LentReplicas {
+    fn peek(&self, group: GroupId, wanted: FetchKey<'_>, now: UnixMillis) -> Option<FetchedKey> {
+        let mut slots = self.slots.borrow_mut();
+        let replica =
+            slots.get_mut(group.0 as usize)?.active_mut().filter(|replica| self.policy.allows(replica))?;
+        self.has_read_follower.set(self.has_read_follower.get() || !replica.is_serving());
+        replica.machine.set_clock(self.policy.wall?);
+        replica.machine.peek(wanted, now)
+    }
+}
+
+impl MultiRaft {
+    /// Whether the local replica of a shard can be read.
+    pub fn can_peek(&self, env: &Env, group: GroupId) -> bool {
+        self.replica(group).is_some_and(|replica| Policy::of(env).allows(replica))
+    }
+
+    /// Lends the local replicas to `read`, which must not keep them.
+    pub fn lend_replicas<T>(&mut self, env: &mut Env, read: impl FnOnce(Rc<dyn Replicas>) -> T) -> T {
+        let slots = RefCell::new(std::mem::take(&mut self.replicas));
+        let lent =
+            Rc::new(LentReplicas { slots, policy: Policy::of(env), has_read_follower: Cell::new(false) });
+        let result = read(lent.clone());
+        self.replicas = lent.slots.take();
+        if lent.has_read_follower.get() {
+            // A follower that is a heartbeat behind would fail the next transaction's validation.
+            self.shared.subscribe_to_commits(env);
+        }
+        result
+    }
+}

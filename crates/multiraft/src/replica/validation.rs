@@ -1,0 +1,66 @@
+//! Validates a read set at the leader before it is proposed, for a one-phase commit.
+
+use super::Replica;
+use base::database::Database;
+use base::{DatabaseId, Payload};
+use env::Env;
+use shard::lock_set::visit_locks;
+use shard::op::{BatchReader, Op, Transaction, Watched};
+use twophase::Mode;
+
+/// Tells whether a transaction has read a key.
+pub(crate) type IsRead<'a> = &'a dyn Fn(DatabaseId, &[u8]) -> bool;
+
+impl Replica {
+    /// Whether the watched keys of `part` would be found unchanged if it were proposed now, and this replica
+    /// alone decides that.
+    pub(crate) fn is_current(&mut self, env: &Env, part: &Transaction<'_>, is_read: IsRead<'_>) -> bool {
+        if !self.is_serving() || !self.raft.commits_alone(0) || self.is_applying() || self.may_change(is_read)
+        {
+            return false;
+        }
+        if !self.txns.lock_free || !self.machine.fences().is_empty() {
+            let op = Op::Transaction(part.clone());
+            if self.blocks_write(&op) || self.machine.is_fenced(&op) {
+                return false;
+            }
+        }
+        let time = self.time(env).max(self.machine.time());
+        let Some(keyspace) = self.machine.keyspace_mut() else { return false };
+        part.watched.iter().all(|Watched { database, key, version }| {
+            keyspace.database(*database, time).key_info(key).map_or(0, |info| info.revision) == *version
+        })
+    }
+
+    /// Whether an operation that isn't applied yet may change a key that was read.
+    fn may_change(&self, is_read: IsRead<'_>) -> bool {
+        let has_change = |mut batch: BatchReader<'_>| loop {
+            match batch.next() {
+                Ok(Some((_, op))) if !changes(&op, is_read) => {}
+                Ok(None) => break false,
+                Ok(Some(_)) | Err(_) => break true,
+            }
+        };
+        let is_changing = |index| match self.raft.log().get(index).map(|entry| &entry.payload) {
+            Some(Payload::Command(batch)) => BatchReader::new(batch).map_or(true, has_change),
+            _ => true,
+        };
+        self.inflight.iter().any(|proposed| is_changing(proposed.index))
+            || self.batch.reader().is_some_and(has_change)
+    }
+}
+
+/// Whether an operation may change a key that was read. In doubt, true.
+fn changes(op: &Op<'_>, is_read: IsRead<'_>) -> bool {
+    match op {
+        Op::Command(_) | Op::Wakeup { .. } | Op::Transaction(_) => {
+            !visit_locks(op, &mut |database, key, mode| {
+                mode == Mode::Shared || key.is_some_and(|key| !is_read(database, key))
+            })
+        }
+        Op::Expire(keys) => keys.iter().any(|(database, key)| is_read(*database, key)),
+        Op::Evict(keys) => keys.iter().any(|evicted| is_read(evicted.database, evicted.key)),
+        Op::Tick | Op::Reject(_) => false,
+        _ => true,
+    }
+}

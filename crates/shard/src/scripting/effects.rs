@@ -1,0 +1,90 @@
+//! The side effects of a script outside the keyspace. Its gateway delivers them once its writes have
+//! committed.
+
+use super::call_log::{CallLog, Count};
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use bytes::Bytes;
+use catalog::acl::permissions::Denied;
+use command::{CommandId, Spec};
+use script::host::LogLevel;
+
+/// The side effects of one script.
+#[derive(Debug, Default)]
+pub struct ScriptEffects {
+    /// The messages of PUBLISH and SPUBLISH.
+    pub published: Vec<Published>,
+    /// The messages of `redis.log`.
+    pub logged: Vec<(LogLevel, Vec<u8>)>,
+    /// The commands that the ACL denied.
+    pub denied: Vec<(&'static Spec, Vec<Bytes>, Denied)>,
+    /// The commands that were called.
+    pub calls: CallLog,
+}
+
+/// A published message.
+#[derive(Debug)]
+pub struct Published {
+    /// Whether it was SPUBLISH.
+    pub is_sharded: bool,
+    /// The channel.
+    pub channel: Bytes,
+    /// The payload.
+    pub message: Bytes,
+}
+
+/// Denials, and the calls for MONITOR and tracking, aren't encoded: a script that has any runs at its
+/// gateway.
+impl Encode for ScriptEffects {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u32(self.published.len() as u32);
+        for Published { is_sharded, channel, message } in &self.published {
+            to.bool(*is_sharded);
+            to.bytes(channel);
+            to.bytes(message);
+        }
+        to.u32(self.logged.len() as u32);
+        for (level, text) in &self.logged {
+            to.u8(*level as u8);
+            to.bytes(text);
+        }
+        to.u16(self.calls.counts.len() as u16);
+        for (id, count) in &self.calls.counts {
+            to.u16(id.0);
+            [count.calls, count.failed, count.rejected].into_iter().for_each(|number| to.u32(number));
+        }
+        to.u32(self.calls.errors.len() as u32);
+        for (name, count) in &self.calls.errors {
+            to.str(name);
+            to.u64(*count);
+        }
+    }
+}
+
+impl Decode for ScriptEffects {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let mut effects = Self::default();
+        for _ in 0..from.u32()? {
+            effects.published.push(Published {
+                is_sharded: from.bool()?,
+                channel: from.bytes()?,
+                message: from.bytes()?,
+            });
+        }
+        for _ in 0..from.u32()? {
+            let level =
+                LogLevel::from_number(from.u8()?.into()).ok_or(DecodeError::Invalid("a log level"))?;
+            effects.logged.push((level, from.bytes()?.to_vec()));
+        }
+        for _ in 0..from.u16()? {
+            let id = CommandId(from.u16()?);
+            effects
+                .calls
+                .counts
+                .push((id, Count { calls: from.u32()?, failed: from.u32()?, rejected: from.u32()? }));
+        }
+        for _ in 0..from.u32()? {
+            effects.calls.errors.insert(from.string()?, from.u64()?);
+        }
+        Ok(effects)
+    }
+}

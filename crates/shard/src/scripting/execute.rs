@@ -1,0 +1,243 @@
+//! Runs a transaction's steps in order on its workspace.
+//!
+//! Invariant: the write set holds exactly the mutations of the steps that have a result.
+
+use super::ScriptRunner;
+use super::host::{ScriptContext, ScriptHost};
+use super::step::{Script, Step, StepKind, StepResult};
+use crate::nil::is_nil;
+use crate::op::Invocation;
+use crate::state_machine::push_args;
+use crate::workspace::needs::{Needs, Replicas, Supplies};
+use crate::workspace::{Halt, OwnedInvocation, Workspace};
+use bytes::Bytes;
+use coroutine::Yielder;
+use script::{Limits, Outcome, StopReason};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// A script's memory limit on the engine's thread, which also bounds the operators that no hook can interrupt.
+const INLINE_MEMORY_BYTES_MAX: usize = 4 << 20;
+
+/// A batch takes no further step once it has spent this many instructions.
+pub const BATCH_INSTRUCTIONS_MAX: u64 = 4_000_000;
+
+/// Or once its replies and writes are this large.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// A speculative run ends once it has found this many missing keys.
+const MISSING_MAX: usize = 1 << 20;
+
+/// Where steps run, which determines how they get the keys that aren't loaded.
+#[derive(Clone, Debug)]
+pub enum Place {
+    /// On the engine's thread, with a small budget. They load keys from these replicas, and guess the others.
+    Engine(Rc<dyn Replicas>),
+    /// On a worker. They guess.
+    Worker,
+    /// In a coroutine. They pause.
+    Coroutine(Rc<Yielder<Supplies, Needs>>),
+}
+
+/// The outcome of a run.
+#[derive(Debug, Default)]
+pub struct Execution {
+    /// The results of the first steps.
+    pub results: Vec<StepResult>,
+    /// The reason why the next step has none. Without one, all steps have run, or a batch is full.
+    pub halt: Option<Halt>,
+}
+
+impl ScriptRunner {
+    /// Begins a run and executes `steps`. After one has missed keys, the rest run speculatively, so that
+    /// their missing keys are fetched in the same round.
+    pub fn execute(
+        &mut self,
+        mut workspace: Box<Workspace>,
+        steps: &mut [Step],
+        context: &Arc<ScriptContext>,
+        place: &Place,
+        killed: &Arc<AtomicBool>,
+    ) -> (Box<Workspace>, Execution) {
+        let mut execution = Execution { results: Vec::with_capacity(steps.len()), halt: None };
+        if let Err(halt) = workspace.begin(context.time) {
+            return (workspace, Execution { halt: Some(halt), ..execution });
+        }
+        let mut limits = Limits { killed: Arc::clone(killed), ..Limits::default() };
+        if matches!(place, Place::Engine(_)) {
+            (limits.instructions, limits.memory_bytes) =
+                (context.inline_instructions_max, INLINE_MEMORY_BYTES_MAX);
+        }
+        let (mut missing, mut writes, mut reply_bytes, spent_before) = (Needs::default(), 0, 0, self.spent);
+        for (nth, Step { request, kind }) in steps.iter_mut().enumerate() {
+            let is_full = self.spent - spent_before > BATCH_INSTRUCTIONS_MAX
+                || reply_bytes + workspace.write_bytes() > BATCH_BYTES_MAX;
+            if context.is_batch && is_full {
+                break;
+            }
+            let result = match kind {
+                // Ordinary commands don't check the flag themselves.
+                _ if killed.load(Ordering::Relaxed) => Err(failed(StopReason::Killed)),
+                StepKind::Rejected(reply) => {
+                    Ok(StepResult { reply: reply.to_vec(), ..StepResult::default() })
+                }
+                StepKind::Command => run_step(&mut workspace, request, None, place, &mut missing),
+                StepKind::Attempt { has_waited } => {
+                    run_step(&mut workspace, request, Some(*has_waited), place, &mut missing)
+                }
+                StepKind::Script(script) => {
+                    script.call.limits = limits.clone();
+                    let host = ScriptHost::new(workspace, request.database, script, context, place, nth);
+                    let result;
+                    (workspace, result) = self.run_script(script, host, place, &mut missing);
+                    result
+                }
+            };
+            match result {
+                Ok(_) if workspace.is_spoiled() => execution.halt = Some(Halt::Missing(Needs::default())),
+                Ok(mut result) => {
+                    // A woken command that finds nothing must not write: XREADGROUP records when its consumer
+                    // was last seen, and would wake itself.
+                    let is_woken = matches!(kind, StepKind::Attempt { has_waited: true });
+                    let is_discarded = is_woken && result.is_empty && workspace.write_count() > writes;
+                    result.has_written = workspace.write_count() > writes && !is_discarded;
+                    reply_bytes += result.reply.len();
+                    execution.results.push(result);
+                    if is_discarded {
+                        break;
+                    }
+                    writes = workspace.write_count();
+                }
+                Err(halt) => {
+                    // Whatever else happens after a guess may be due to it.
+                    let is_real = !workspace.is_spoiled()
+                        || halt == Halt::Conflict
+                        || halt == failed(StopReason::Killed);
+                    execution.halt = Some(if is_real || missing.is_empty() {
+                        halt
+                    } else {
+                        Halt::Missing(Needs::default())
+                    });
+                    break;
+                }
+            }
+        }
+        if let Some(Halt::Missing(needs)) = &mut execution.halt {
+            *needs = missing;
+        }
+        workspace.truncate_writes(writes);
+        (workspace, execution)
+    }
+
+    /// The instructions that its scripts have spent so far.
+    pub fn spent(&self) -> u64 {
+        self.spent
+    }
+
+    fn run_script(
+        &mut self,
+        script: &Script,
+        host: ScriptHost,
+        place: &Place,
+        missing: &mut Needs,
+    ) -> (Box<Workspace>, Result<StepResult, Halt>) {
+        let (outcome, host) = match &script.code.function {
+            None => self.interpreter.eval(&script.code.source, &script.call, host),
+            Some(name) => self.interpreter.fcall(&script.code.source, name, &script.call, host),
+        };
+        self.spent += self.interpreter.spent();
+        let (workspace, mut effects, halt) = host.into_parts(missing);
+        let result = match (outcome, halt) {
+            (Outcome::Stopped(StopReason::Killed), _) => Err(failed(StopReason::Killed)),
+            (_, Some(halt)) => Err(halt),
+            (Outcome::Replied(reply), None) => {
+                effects.calls.record_end(&reply);
+                Ok(StepResult { reply, effects, ..StepResult::default() })
+            }
+            (Outcome::Stopped(_), None) if matches!(place, Place::Engine(_)) => Err(Halt::TooLong),
+            (Outcome::Stopped(why), None) => Err(failed(why)),
+        };
+        (workspace, result)
+    }
+}
+
+/// Runs an ordinary command, or an attempt of a blocking one if `has_waited` is given.
+fn run_step(
+    workspace: &mut Workspace,
+    request: &OwnedInvocation,
+    has_waited: Option<bool>,
+    place: &Place,
+    missing: &mut Needs,
+) -> Result<StepResult, Halt> {
+    let (invocation, mut result) = (request.invocation(), StepResult::default());
+    let run = |workspace: &mut Workspace| {
+        workspace.run(&invocation, has_waited == Some(true), place.replicas(), &mut result.reply)
+    };
+    place.satisfy(workspace, missing, |_| {}, run)?;
+    if has_waited.is_some() {
+        finish_attempt(workspace, &invocation, &mut result);
+    }
+    Ok(result)
+}
+
+fn finish_attempt(workspace: &mut Workspace, invocation: &Invocation<'_>, result: &mut StepResult) {
+    result.is_empty = is_nil(&result.reply);
+    if result.is_empty {
+        push_args(workspace.blocking_args(invocation).unwrap_or_default(), &mut result.reply);
+    } else {
+        result.expiries = workspace.expiries(invocation);
+    }
+}
+
+impl Place {
+    /// The local replicas, on the engine's thread.
+    pub(super) fn replicas(&self) -> Option<&dyn Replicas> {
+        match self {
+            Place::Engine(replicas) => Some(&**replicas),
+            Place::Worker | Place::Coroutine(_) => None,
+        }
+    }
+
+    /// Repeats `run` until it lacks nothing. A coroutine pauses for its needs, to which `widen` may add.
+    /// Elsewhere they are added to `missing`, and keys are guessed.
+    pub(super) fn satisfy<T>(
+        &self,
+        workspace: &mut Workspace,
+        missing: &mut Needs,
+        mut widen: impl FnMut(&mut Needs),
+        mut run: impl FnMut(&mut Workspace) -> Result<T, Halt>,
+    ) -> Result<T, Halt> {
+        loop {
+            let mut needs = match run(workspace) {
+                Err(Halt::Missing(needs)) => needs,
+                other => return other,
+            };
+            if let Place::Coroutine(yielder) = self
+                && !workspace.is_spoiled()
+            {
+                widen(&mut needs);
+                workspace.supply(yielder.pause(needs).ok_or_else(|| failed(StopReason::Killed))?)?;
+                if workspace.is_spoiled() {
+                    return Err(Halt::Missing(Needs::default()));
+                }
+                continue;
+            }
+            let can_guess =
+                !needs.keys.is_empty() && needs.questions.is_empty() && missing.keys.len() < MISSING_MAX;
+            // An evaluation that builds on a guess would be asked for in vain.
+            if workspace.is_spoiled() && needs.has_evaluations() {
+                needs.questions.clear();
+            }
+            workspace.guess(&needs);
+            missing.merge(needs);
+            if !can_guess {
+                return Err(Halt::Missing(Needs::default()));
+            }
+        }
+    }
+}
+
+fn failed(why: StopReason) -> Halt {
+    Halt::Failed(Bytes::from(format!("-{}\r\n", script::interpreter::stop_message(why))))
+}

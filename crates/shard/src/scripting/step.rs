@@ -1,0 +1,212 @@
+//! The steps of an optimistic transaction and their results, and the encoding in which they travel between a
+//! gateway and the leader that executes them (`docs/formats/wire.md`).
+
+use super::effects::ScriptEffects;
+use crate::op::{Op, decode_op, encode_invocation};
+use crate::workspace::OwnedInvocation;
+use base::UnixMillis;
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use bytes::Bytes;
+use catalog::acl::permissions::Access;
+use command::Scope;
+use script::{Call, CallMode, Limits, Sha, Source};
+use std::sync::Arc;
+
+/// One command or script of a transaction.
+#[derive(Clone, Debug)]
+pub struct Step {
+    /// The client's command.
+    pub request: OwnedInvocation,
+    /// How it is run.
+    pub kind: StepKind,
+}
+
+/// How a step is run.
+#[derive(Clone, Debug)]
+pub enum StepKind {
+    /// As an ordinary command.
+    Command,
+    /// As an attempt of a blocking command.
+    Attempt {
+        /// Whether the command has already blocked.
+        has_waited: bool,
+    },
+    /// As a script or function.
+    Script(Box<Script>),
+    /// Not at all: this error reply is already known.
+    Rejected(Bytes),
+}
+
+/// A call of a script or function.
+#[derive(Clone, Debug)]
+pub struct Script {
+    /// Its code.
+    pub code: ScriptCode,
+    /// Its keys and arguments.
+    pub call: Call,
+    /// The calling user; `None` if unrestricted.
+    pub user: Option<Arc<Access>>,
+}
+
+/// The code to run, and what it may do.
+#[derive(Clone, Debug)]
+pub struct ScriptCode {
+    /// The script, or the function's library.
+    pub source: Source,
+    /// The function's name.
+    pub function: Option<String>,
+    /// Whether writes are forbidden.
+    pub is_read_only: bool,
+    /// Whether it may write while memory is full.
+    pub allows_oom: bool,
+}
+
+/// The result of a step that has run to its end.
+#[derive(Debug, Default)]
+pub struct StepResult {
+    /// The reply. If an attempt has found nothing, the arguments to block with follow it.
+    pub reply: Vec<u8>,
+    /// What a script has done besides writing.
+    pub effects: ScriptEffects,
+    /// For an attempt: the expiry times of its keys, which a requeue restores.
+    pub expiries: Vec<(Bytes, UnixMillis)>,
+    /// Whether it has added to the write set.
+    pub has_written: bool,
+    /// Whether it is an attempt that has found nothing.
+    pub(super) is_empty: bool,
+}
+
+impl Step {
+    /// A step for EVAL, FCALL or one of their kin, whose number of keys is valid. `limits` are replaced when
+    /// it runs.
+    pub fn script(
+        request: OwnedInvocation,
+        code: ScriptCode,
+        user: Option<Arc<Access>>,
+        seed: u64,
+        limits: &Limits,
+    ) -> Self {
+        let rest = &request.args[3..];
+        let count =
+            resp::number::parse_integer(&request.args[2]).and_then(|count| usize::try_from(count).ok());
+        let (keys, arguments) = rest.split_at(count.unwrap_or(0).min(rest.len()));
+        let call = Call {
+            keys: keys.to_vec(),
+            arguments: arguments.to_vec(),
+            seed,
+            protocol: request.protocol,
+            limits: limits.clone(),
+            mode: CallMode::Client,
+        };
+        Self { request, kind: StepKind::Script(Box::new(Script { code, call, user })) }
+    }
+
+    /// The script, if it is one.
+    pub fn as_script(&self) -> Option<&Script> {
+        match &self.kind {
+            StepKind::Script(script) => Some(script),
+            _ => None,
+        }
+    }
+
+    /// The keys that it names.
+    pub fn keys(&self) -> smallvec::SmallVec<[&[u8]; 4]> {
+        match &self.kind {
+            StepKind::Script(script) => script.call.keys.iter().map(|key| &key[..]).collect(),
+            StepKind::Rejected(_) => Default::default(),
+            _ => self.request.spec.keys(&self.request.invocation().args).into_iter().collect(),
+        }
+    }
+
+    /// Whether it can change anything.
+    pub fn may_write(&self) -> bool {
+        self.as_script().map_or(self.request.spec.is_write(), |script| !script.code.is_read_only)
+    }
+
+    /// Encodes it for another node. A script is named by its hash, and its text follows only if
+    /// `with_source`.
+    pub fn encode(&self, with_source: bool, to: &mut Encoder<'_>) {
+        let (mut invocation, mut encoded) = (self.request.invocation(), Vec::new());
+        if self.as_script().is_some() {
+            invocation.args[1] = b"";
+        }
+        encode_invocation(&mut encoded, &invocation);
+        to.bytes(&encoded);
+        match &self.kind {
+            StepKind::Command => to.u8(1),
+            StepKind::Attempt { has_waited } => {
+                to.u8(2);
+                to.bool(*has_waited);
+            }
+            StepKind::Script(script) => {
+                let ScriptCode { source, function, is_read_only, allows_oom } = &script.code;
+                to.u8(3);
+                to.bytes(&source.sha().0);
+                to.option(with_source.then(|| source.text()));
+                to.str(function.as_deref().unwrap_or_default());
+                to.bool(*is_read_only);
+                to.bool(*allows_oom);
+            }
+            StepKind::Rejected(reply) => {
+                to.u8(4);
+                to.bytes(reply);
+            }
+        }
+    }
+
+    /// Decodes a step, or gives `None` if `source_of` knows no source for the hash and text of a script.
+    /// `script` completes the step of a script.
+    pub fn decode(
+        from: &mut Decoder,
+        source_of: impl FnOnce(Sha, Option<Bytes>) -> Option<Source>,
+        script: impl FnOnce(OwnedInvocation, ScriptCode) -> Self,
+    ) -> Result<Option<Self>, DecodeError> {
+        let encoded = from.bytes()?;
+        let Ok(Op::Command(invocation)) = decode_op(&mut &encoded[..]) else {
+            return Err(DecodeError::Invalid("a step's command"));
+        };
+        let request = OwnedInvocation::of(&invocation);
+        let kind = match (from.u8()?, request.spec.scope) {
+            (1, Scope::Keys) => StepKind::Command,
+            (2, Scope::Keys) => StepKind::Attempt { has_waited: from.bool()? },
+            (3, Scope::Script) => {
+                let sha =
+                    from.bytes()?[..].try_into().map_err(|_| DecodeError::Invalid("a script's hash"))?;
+                let source = source_of(Sha(sha), from.option()?);
+                let function = Some(from.string()?).filter(|name| !name.is_empty());
+                let (is_read_only, allows_oom) = (from.bool()?, from.bool()?);
+                return Ok(source.map(|source| {
+                    script(request, ScriptCode { source, function, is_read_only, allows_oom })
+                }));
+            }
+            (4, _) => StepKind::Rejected(from.bytes()?),
+            _ => return Err(DecodeError::Invalid("a kind of step")),
+        };
+        Ok(Some(Self { request, kind }))
+    }
+}
+
+impl Encode for StepResult {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.bytes(&self.reply);
+        self.effects.encode(to);
+        to.u32(self.expiries.len() as u32);
+        for (key, at) in &self.expiries {
+            to.bytes(key);
+            to.u64(at.0);
+        }
+    }
+}
+
+impl Decode for StepResult {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let (reply, effects) = (from.bytes()?.to_vec(), ScriptEffects::decode(from)?);
+        let expiries = (0..from.u32()?).map(|_| Ok((from.bytes()?, UnixMillis(from.u64()?))));
+        Ok(Self {
+            reply,
+            effects,
+            expiries: expiries.collect::<Result<_, DecodeError>>()?,
+            ..Self::default()
+        })
+    }
+}

@@ -1,0 +1,228 @@
+//! Receipts: the results of requests that a gateway has forwarded for execution at this shard's leader
+//! (`docs/decisions/0031-scripts-at-the-leader.md`).
+//!
+//! A request's receipt is part of the transaction that executes it. A gateway that gets no reply *settles*
+//! the request: the shard returns its results, or promises never to accept it.
+//!
+//! Invariant: a request id is used at most once, either by a committed transaction or by that promise.
+
+use crate::op::{Receipt, RequestId};
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{NodeId, SessionId};
+use bytes::Bytes;
+use keyspace::UndoLog;
+use std::collections::BTreeMap;
+use twophase::{TxId, TxnStatus, TxnTable};
+
+/// The reply to `Op::Settle`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Settlement {
+    /// The request was never executed, and never will be.
+    NotExecuted,
+    /// It was executed, with these results.
+    Executed(Bytes),
+    /// A transaction that executes it is prepared, and its outcome isn't known yet.
+    Prepared,
+}
+
+/// A shard's receipts.
+#[derive(Debug, Default)]
+pub struct Receipts {
+    gateways: BTreeMap<NodeId, Gateway>,
+    /// The receipts of prepared transactions, by session and sequence, each with its watermark and results.
+    prepared: BTreeMap<(SessionId, u64), (TxId, u64, Bytes)>,
+}
+
+/// The used request ids of one gateway's current incarnation.
+#[derive(Debug, Default)]
+struct Gateway {
+    incarnation: u64,
+    /// The gateway no longer waits for a request below this sequence, so none is accepted.
+    watermark: u64,
+    /// The results by sequence; `None` for a request that was settled as not executed.
+    used: BTreeMap<u64, Option<Bytes>>,
+}
+
+impl Receipts {
+    /// Whether no receipt was ever recorded.
+    pub(super) fn is_empty(&self) -> bool {
+        self.gateways.is_empty() && self.prepared.is_empty()
+    }
+
+    /// Whether a transaction may still execute this request.
+    pub fn accepts(&self, id: RequestId) -> bool {
+        let is_used = |gateway: &Gateway| {
+            gateway.incarnation > id.session.incarnation
+                || gateway.incarnation == id.session.incarnation
+                    && (id.sequence < gateway.watermark || gateway.used.contains_key(&id.sequence))
+        };
+        !self.gateways.get(&id.session.node).is_some_and(is_used)
+            && !self.prepared.contains_key(&(id.session, id.sequence))
+    }
+
+    /// Records the receipts of a transaction that has taken effect.
+    pub(super) fn commit(&mut self, receipts: &[Receipt<'_>]) {
+        for receipt in receipts {
+            self.record(receipt.id, Some(Bytes::copy_from_slice(receipt.results)));
+        }
+    }
+
+    /// Records the receipts of a transaction that is being prepared.
+    pub(super) fn prepare(&mut self, txn: TxId, receipts: &[Receipt<'_>]) {
+        for Receipt { id, results } in receipts {
+            self.prepared
+                .insert((id.session, id.sequence), (txn, id.watermark, Bytes::copy_from_slice(results)));
+        }
+    }
+
+    /// Commits or drops the receipts of transactions that are no longer prepared.
+    pub(super) fn resolve(&mut self, txns: &TxnTable<UndoLog>) {
+        let resolved: Vec<_> =
+            self.prepared.extract_if(.., |_, (txn, ..)| txns.prepared(*txn).is_none()).collect();
+        for ((session, sequence), (txn, watermark, results)) in resolved {
+            if matches!(txns.status(txn), TxnStatus::Committed(_)) {
+                self.record(RequestId { session, sequence, watermark }, Some(results));
+            }
+        }
+    }
+
+    /// Decides the fate of a request, unless a prepared transaction will.
+    pub(super) fn settle(&mut self, id: RequestId) -> Settlement {
+        if self.prepared.contains_key(&(id.session, id.sequence)) {
+            return Settlement::Prepared;
+        }
+        if self.accepts(id) {
+            self.record(id, None);
+        }
+        // The gateway no longer waits for the reply if its watermark or its incarnation has moved on.
+        let results = self.gateways.get(&id.session.node).and_then(|gateway| gateway.used.get(&id.sequence));
+        results.cloned().flatten().map_or(Settlement::NotExecuted, Settlement::Executed)
+    }
+
+    fn record(&mut self, id: RequestId, results: Option<Bytes>) {
+        let gateway = self.gateways.entry(id.session.node).or_default();
+        if id.session.incarnation > gateway.incarnation {
+            *gateway = Gateway { incarnation: id.session.incarnation, ..Gateway::default() };
+        }
+        if id.session.incarnation == gateway.incarnation {
+            gateway.watermark = gateway.watermark.max(id.watermark);
+            gateway.used.insert(id.sequence, results);
+            while let Some(first) =
+                gateway.used.first_entry().filter(|first| *first.key() < gateway.watermark)
+            {
+                first.remove();
+            }
+        }
+    }
+}
+
+impl Encode for Receipts {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u32(self.gateways.len() as u32);
+        for (node, gateway) in &self.gateways {
+            to.u32(node.0);
+            to.u64(gateway.incarnation);
+            to.u64(gateway.watermark);
+            to.u32(gateway.used.len() as u32);
+            for (sequence, results) in &gateway.used {
+                to.u64(*sequence);
+                to.option(results.as_ref());
+            }
+        }
+        to.u32(self.prepared.len() as u32);
+        for ((session, sequence), (txn, watermark, results)) in &self.prepared {
+            RequestId { session: *session, sequence: *sequence, watermark: *watermark }.encode(to);
+            txn.encode(to);
+            to.bytes(results);
+        }
+    }
+}
+
+impl Decode for Receipts {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        // Copied so that the results don't keep the large chunk alive.
+        let copy = |results: Bytes| Bytes::copy_from_slice(&results);
+        let mut receipts = Self::default();
+        for _ in 0..from.u32()? {
+            let gateway = receipts.gateways.entry(NodeId(from.u32()?)).or_default();
+            (gateway.incarnation, gateway.watermark) = (from.u64()?, from.u64()?);
+            for _ in 0..from.u32()? {
+                gateway.used.insert(from.u64()?, from.option()?.map(copy));
+            }
+        }
+        for _ in 0..from.u32()? {
+            let (id, txn) = (RequestId::decode(from)?, TxId::decode(from)?);
+            receipts.prepared.insert((id.session, id.sequence), (txn, id.watermark, copy(from.bytes()?)));
+        }
+        Ok(receipts)
+    }
+}
+
+impl Encode for Settlement {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        match self {
+            Settlement::NotExecuted => to.u8(0),
+            Settlement::Executed(results) => {
+                to.u8(1);
+                to.bytes(results);
+            }
+            Settlement::Prepared => to.u8(2),
+        }
+    }
+}
+
+impl Decode for Settlement {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        match from.u8()? {
+            0 => Ok(Settlement::NotExecuted),
+            1 => Ok(Settlement::Executed(from.bytes()?)),
+            2 => Ok(Settlement::Prepared),
+            _ => Err(DecodeError::Invalid("a settlement")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Receipts, Settlement};
+    use crate::op::{Receipt, RequestId};
+    use base::codec::{Decode, Encode};
+    use base::{NodeId, SessionId};
+    use twophase::{Timestamp, TxId};
+
+    fn id(incarnation: u64, sequence: u64, watermark: u64) -> RequestId {
+        RequestId { session: SessionId { node: NodeId(2), incarnation }, sequence, watermark }
+    }
+
+    #[test]
+    fn an_id_is_used_once() {
+        let mut receipts = Receipts::default();
+        receipts.commit(&[Receipt { id: id(3, 5, 4), results: b"five" }]);
+        assert_eq!(receipts.settle(id(3, 5, 4)), Settlement::Executed("five".into()));
+        assert!(receipts.accepts(id(3, 4, 4)), "requests may commit in any order");
+        assert_eq!(receipts.settle(id(3, 4, 4)), Settlement::NotExecuted);
+        for used in [id(3, 3, 3), id(3, 4, 4), id(3, 5, 4), id(2, 9, 9)] {
+            assert!(!receipts.accepts(used), "{used:?}");
+        }
+        assert!(receipts.accepts(id(3, 6, 4)) && receipts.accepts(id(4, 1, 1)));
+    }
+
+    #[test]
+    fn snapshot_section_is_stable() {
+        let mut receipts = Receipts::default();
+        receipts.commit(&[
+            Receipt { id: id(3, 4, 4), results: b"old" },
+            Receipt { id: id(3, 5, 5), results: b"a" },
+        ]);
+        let txn = TxId { timestamp: Timestamp(7), session: id(3, 0, 0).session, sequence: 8 };
+        receipts.prepare(txn, &[Receipt { id: id(3, 6, 5), results: b"b" }]);
+        let hex: String = receipts.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
+        let golden = "01000000 02000000 0300000000000000 0500000000000000 01000000 0500000000000000 01 01000000 61 \
+                      01000000 02000000 0300000000000000 0600000000000000 0500000000000000 \
+                      0700000000000000 02000000 0300000000000000 0800000000000000 01000000 62";
+        assert_eq!(hex, golden.replace(' ', ""));
+        let mut loaded = Receipts::from_bytes(receipts.to_bytes()).expect("it was written here");
+        assert_eq!(loaded.settle(id(3, 6, 5)), Settlement::Prepared);
+        assert_eq!(loaded.settle(id(3, 5, 5)), Settlement::Executed("a".into()));
+    }
+}

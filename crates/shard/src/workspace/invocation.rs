@@ -1,0 +1,37 @@
+//! `OwnedInvocation`: a command that outlives its client's input buffer.
+
+use crate::op::Invocation;
+use base::DatabaseId;
+use bytes::Bytes;
+
+/// An `Invocation` that owns its arguments.
+#[derive(Clone, Debug)]
+pub struct OwnedInvocation {
+    /// Its entry in the command table.
+    pub spec: &'static command::Spec,
+    /// The database that the client selected.
+    pub database: DatabaseId,
+    /// The other database, for COPY and MOVE.
+    pub target: Option<DatabaseId>,
+    /// The protocol version of the reply.
+    pub protocol: resp::Protocol,
+    /// The command's name and arguments.
+    pub args: Vec<Bytes>,
+}
+
+impl OwnedInvocation {
+    /// Copies an invocation. Its arguments share one buffer.
+    pub fn of(invocation: &Invocation<'_>) -> Self {
+        let Invocation { spec, database, target, protocol, args } = invocation;
+        let mut buffer = Bytes::from(args.concat());
+        let args = args.iter().map(|arg| buffer.split_to(arg.len())).collect();
+        Self { spec, database: *database, target: *target, protocol: *protocol, args }
+    }
+
+    /// Borrows it as an invocation.
+    pub fn invocation(&self) -> Invocation<'_> {
+        let Self { spec, database, target, protocol, args } = self;
+        let args = args.iter().map(|arg| &arg[..]).collect();
+        Invocation { spec, database: *database, target: *target, protocol: *protocol, args }
+    }
+}

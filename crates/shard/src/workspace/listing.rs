@@ -1,0 +1,167 @@
+//! KEYS, SCAN and DBSIZE in a workspace. Each shard's leader runs its part, and the result is adjusted for
+//! the keys that the transaction has created or deleted.
+//!
+//! Versions can't show that a key has appeared. So at the commit each shard runs its part again, under a
+//! shared lock on the database, and compares a digest of the result.
+
+use super::needs::{Needs, Question};
+use super::{Halt, OwnedInvocation, Workspace, needs_whole_shard};
+use crate::errors::RequestError;
+use crate::op::{Evaluation, Invocation, Op, Transaction, args_of, encode_op};
+use crate::whole_shard::Part;
+use base::codec::Decode;
+use base::database::{Database, Kind, ScanPosition};
+use base::{DatabaseId, GroupId, Slot, UnixMillis};
+use command::scatter::{self, Cursor, Scan};
+use resp::Writer;
+
+/// After this many SCANs, a run is taken to walk the whole database, and gets larger pages: each costs a
+/// round trip.
+const SMALL_PAGES_MAX: u64 = 8;
+
+/// The minimum COUNT of those pages.
+const LARGE_PAGE_KEYS: usize = 1000;
+
+/// A part that a shard has returned, with what the commit validates.
+type Listed = (Part, (GroupId, (OwnedInvocation, UnixMillis, u64)));
+
+impl Workspace {
+    /// Runs a command that concerns all keys of a database.
+    pub(super) fn run_listing(&mut self, invocation: &Invocation<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
+        let Invocation { spec, database, protocol, ref args, .. } = *invocation;
+        let mut reply = Writer::new(out, protocol);
+        match spec.name {
+            _ if !self.layout.can_ask => return Err(needs_whole_shard(spec)),
+            "dbsize" => {
+                let stored: u64 = self.list_all(invocation)?.iter().map(|part| part.count).sum();
+                let (created, deleted) = (self.created_keys(database).len(), self.deleted_count(database));
+                reply.count((stored + created as u64).saturating_sub(deleted as u64));
+            }
+            "keys" => {
+                let parts = self.list_all(invocation)?;
+                let keys = self.adjust(database, parts, true, |key, _| {
+                    command::glob::matches_all(args[1]) || command::glob::matches(args[1], key)
+                });
+                scatter::reply_keys(&mut reply, &keys);
+            }
+            "scan" => match Scan::parse(args) {
+                Ok(scan) => {
+                    let (parts, next) = self.scan_shards(invocation, &scan)?;
+                    // A key may come on any page, so the new ones come on the last.
+                    let keys =
+                        self.adjust(database, parts, next.is_none(), |key, kind| scan.matches(key, kind));
+                    scatter::reply_page(&mut reply, next, &keys);
+                }
+                Err(error) => reply.error(error),
+            },
+            _ => return Err(needs_whole_shard(spec)),
+        }
+        Ok(())
+    }
+
+    /// Every shard's part.
+    fn list_all(&mut self, invocation: &Invocation<'_>) -> Result<Vec<Part>, Halt> {
+        let (mut listed, mut needs) = (Vec::new(), Needs::default());
+        for group in self.layout.slots.groups() {
+            match self.list(group, invocation) {
+                Ok(part) => listed.push(part),
+                Err(Halt::Missing(more)) => needs.merge(more),
+                Err(halt) => return Err(halt),
+            }
+        }
+        if needs.is_empty() { Ok(self.record_listings(listed)) } else { Err(Halt::Missing(needs)) }
+    }
+
+    /// The parts that make up one page of SCAN, and where the next one starts.
+    fn scan_shards(
+        &mut self,
+        invocation: &Invocation<'_>,
+        scan: &Scan<'_>,
+    ) -> Result<(Vec<Part>, Option<ScanPosition>), Halt> {
+        let count =
+            if self.run.scans < SMALL_PAGES_MAX { scan.count } else { scan.count.max(LARGE_PAGE_KEYS) };
+        let (mut listed, mut found, mut at) = (Vec::new(), 0, scan.cursor.position());
+        let next = loop {
+            let group = self.layout.slots.group_of(at.slot);
+            let (cursor, count_text) = (Cursor::of(at).0.to_string(), count.to_string());
+            let mut args = args_of(&invocation.args);
+            args[1] = cursor.as_bytes();
+            args.extend([b"count", count_text.as_bytes()]);
+            let (part, check) = self.list(group, &Invocation { args, ..invocation.clone() })?;
+            let next_in_shard = part.next;
+            found += part.keys.len();
+            listed.push((part, check));
+            let last_slot = self.layout.slots.ranges_of(group).last().map(|range| range.last.number());
+            let next_shard =
+                last_slot.and_then(|last| Slot::new(last + 1)).map(|slot| ScanPosition { slot, hash: 0 });
+            match (next_in_shard, next_shard) {
+                (None, Some(next)) if found < count => at = next,
+                _ => break next_in_shard.or(next_shard),
+            }
+        };
+        self.run.scans += 1;
+        Ok((self.record_listings(listed), next))
+    }
+
+    fn list(&self, group: GroupId, command: &Invocation<'_>) -> Result<Listed, Halt> {
+        let transaction = Transaction { commands: vec![command.clone()], ..Transaction::default() };
+        // The shard uses its own time, so that the question is the same in every run.
+        let evaluation = Evaluation {
+            time: UnixMillis(0),
+            seed: 0,
+            has_waited: false,
+            in_script: true,
+            small_bytes_max: 0,
+            transaction,
+        };
+        let mut query = Vec::new();
+        encode_op(&mut query, &Op::Evaluate(Box::new(evaluation)));
+        let answer = self.answer(Question::Shard(group, query.into()))?;
+        let decoded = answer
+            .first_chunk::<8>()
+            .and_then(|time| Some((*time, Part::from_bytes(answer.slice(8..)).ok()?)));
+        let (time, part) = decoded.ok_or_else(|| Halt::Failed(RequestError::UnknownReply.to_resp()))?;
+        let check =
+            (OwnedInvocation::of(command), UnixMillis(u64::from_le_bytes(time)), part.digest(command.spec));
+        Ok((part, (group, check)))
+    }
+
+    fn record_listings(&mut self, listed: Vec<Listed>) -> Vec<Part> {
+        let (parts, checks): (Vec<_>, Vec<_>) = listed.into_iter().unzip();
+        self.run.listings.extend(checks);
+        parts
+    }
+
+    /// The keys of the parts that still match, followed by the created ones if `with_created`.
+    fn adjust(
+        &mut self,
+        database: DatabaseId,
+        parts: Vec<Part>,
+        with_created: bool,
+        matches: impl Fn(&[u8], Kind) -> bool,
+    ) -> Vec<Vec<u8>> {
+        let created = if with_created { self.created_keys(database) } else { Vec::new() };
+        let db = self.run.keyspace.database(database, self.run.now);
+        let is_listed = |key: &[u8]| db.kind(key).is_some_and(|kind| matches(key, kind));
+        let stored = parts.into_iter().flat_map(|part| part.keys).map(|key| key.to_vec());
+        let stored = stored.filter(|key| {
+            let loaded = self.keys.get(database, key).filter(|loaded| loaded.is_touched.get());
+            loaded.is_none_or(|loaded| loaded.fetched.content.is_some() && is_listed(key))
+        });
+        stored.chain(created.into_iter().filter(|key| is_listed(key))).collect()
+    }
+
+    fn created_keys(&mut self, database: DatabaseId) -> Vec<Vec<u8>> {
+        let db = self.run.keyspace.database(database, self.run.now);
+        let absent =
+            self.keys.of(database).map(|loaded| &loaded.fetched).filter(|fetched| fetched.content.is_none());
+        absent.filter(|fetched| db.kind(&fetched.key).is_some()).map(|fetched| fetched.key.to_vec()).collect()
+    }
+
+    fn deleted_count(&mut self, database: DatabaseId) -> usize {
+        let db = self.run.keyspace.database(database, self.run.now);
+        let present =
+            self.keys.of(database).map(|loaded| &loaded.fetched).filter(|fetched| fetched.content.is_some());
+        present.filter(|fetched| db.kind(&fetched.key).is_none()).count()
+    }
+}

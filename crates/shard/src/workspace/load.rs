@@ -1,0 +1,175 @@
+//! Brings keys into a workspace: from this node's replicas, from supplies, or as guesses.
+//!
+//! Invariant: a run sees each key in one version, and never sees a key expired that its shard has reported
+//! alive.
+
+use super::keys::LoadedKey;
+use super::needs::{Needs, Replicas, Supplies};
+use super::read_plan::NamedKey;
+use super::read_set::{self, Content, FetchedKey, VERSION_CHANGING, WORKSPACE_BYTES_MAX};
+use super::{Halt, Run, Workspace};
+use crate::errors::RequestError;
+use crate::op::{FetchKey, FetchLevel};
+use base::UnixMillis;
+use base::database::Kind;
+use bytes::Bytes;
+use keyspace::View;
+use keyspace::rdb::{self, Value};
+
+impl Workspace {
+    /// Begins a run on the loaded keys at `time`. The time is lowered if necessary, so that nothing loaded
+    /// has expired.
+    pub fn begin(&mut self, time: UnixMillis) -> Result<(), Halt> {
+        let fetched: Vec<FetchedKey> = self.keys.drain().collect();
+        let first = fetched.iter().filter_map(|fetched| fetched.content.as_ref()?.first_expiry).min();
+        let now = first.map_or(time, |first| time.min(UnixMillis(first.0.saturating_sub(1))));
+        self.run = Run::new(&self.layout, now);
+        for fetched in fetched {
+            self.store(&fetched)?;
+            self.keys.insert(LoadedKey::new(fetched));
+        }
+        Ok(())
+    }
+
+    /// Adds what a command has needed. The run can continue with that command, unless it is spoiled now.
+    pub fn supply(&mut self, supplies: Supplies) -> Result<(), Halt> {
+        self.answers.extend(supplies.answers);
+        supplies.keys.into_iter().try_for_each(|fetched| self.insert(fetched, false))
+    }
+
+    /// Spoils the run, and assumes that the needed keys are absent. Commands can then continue, and reveal
+    /// which further keys they need.
+    pub(crate) fn guess(&mut self, needs: &Needs) {
+        self.spoil();
+        for (database, key) in needs.keys.keys() {
+            match self.keys.get(*database, key) {
+                Some(loaded) => loaded.is_placeholder.set(false),
+                None => {
+                    let absent =
+                        FetchedKey { database: *database, key: key.clone(), version: 0, content: None };
+                    self.keys.insert(LoadedKey { is_guess: true, ..LoadedKey::new(absent) });
+                }
+            }
+        }
+    }
+
+    /// Loads a command's keys as far as it needs them, except for values that their shards withhold. Returns
+    /// whether none of them is a placeholder.
+    pub(super) fn load_named(
+        &mut self,
+        named: &[NamedKey<'_>],
+        replicas: Option<&dyn Replicas>,
+    ) -> Result<bool, Halt> {
+        let (mut needs, mut has_values) = (Needs::default(), true);
+        for &NamedKey { database, key, level, needs_value } in named {
+            if let Some(loaded) = self.keys.get(database, key) {
+                loaded.is_touched.set(true);
+                if !loaded.is_placeholder.get() || !needs_value || loaded.withheld_bytes.is_some() {
+                    has_values &= !loaded.is_placeholder.get();
+                    continue;
+                }
+            }
+            // A local value costs at most a copy, so there is no reason to withhold it.
+            let wanted =
+                FetchKey { database, key, level: if needs_value { FetchLevel::Value } else { level } };
+            match self.peek(wanted, replicas) {
+                Some(fetched) => {
+                    has_values &= fetched.content.as_ref().is_none_or(|content| content.value.is_some());
+                    self.insert(fetched, true)?;
+                }
+                None => needs.add_key((database, Bytes::copy_from_slice(key)), level),
+            }
+        }
+        if needs.is_empty() { Ok(has_values) } else { Err(Halt::Missing(needs)) }
+    }
+
+    /// Loads keys from the local replicas, and returns those that remain.
+    pub(super) fn load_missing(
+        &mut self,
+        mut needs: Needs,
+        replicas: Option<&dyn Replicas>,
+    ) -> Result<Needs, Halt> {
+        for ((database, key), level) in std::mem::take(&mut needs.keys) {
+            match self.peek(FetchKey { database, key: &key, level }, replicas) {
+                Some(fetched) => self.insert(fetched, true)?,
+                None => needs.add_key((database, key), level),
+            }
+        }
+        Ok(needs)
+    }
+
+    fn peek(&self, wanted: FetchKey<'_>, replicas: Option<&dyn Replicas>) -> Option<FetchedKey> {
+        replicas?.peek(self.layout.slots.group_of_key(wanted.key), wanted, self.run.now)
+    }
+
+    /// Adds a key, or the value of one that was loaded without it.
+    fn insert(&mut self, fetched: FetchedKey, is_touched: bool) -> Result<(), Halt> {
+        if fetched.version == VERSION_CHANGING {
+            return Err(Halt::Conflict);
+        }
+        let content = fetched.content.as_ref();
+        let (mut is_touched, mut is_current) = (is_touched, true);
+        if let Some(known) = self.keys.get(fetched.database, &fetched.key).filter(|known| !known.is_guess) {
+            if known.fetched.version != fetched.version {
+                return Err(Halt::Conflict);
+            }
+            if known.fetched.content.as_ref().is_none_or(|content| content.value.is_some()) {
+                return Ok(());
+            }
+            is_touched |= known.is_touched.get();
+            is_current = known.is_placeholder.get() && !known.has_diverged;
+        }
+        let has_expired =
+            content.and_then(|content| content.first_expiry).is_some_and(|at| at <= self.run.now);
+        self.run.is_spoiled |= has_expired || !is_current;
+        let value = content.and_then(|content| content.value.as_ref());
+        self.bytes += fetched.key.len() as u64 + value.map_or(0, read_set::Value::copied_bytes);
+        if self.bytes > WORKSPACE_BYTES_MAX {
+            return Err(Halt::Failed(read_set::too_large()));
+        }
+        // A serialized value is costly to decode, and the next run will do that.
+        if !self.run.is_spoiled || !matches!(value, Some(read_set::Value::Serialized(_))) {
+            self.store(&fetched)?;
+        }
+        let loaded = LoadedKey::new(fetched);
+        loaded.is_touched.set(is_touched);
+        self.keys.insert(loaded);
+        Ok(())
+    }
+
+    /// Puts a key into the keyspace, if it exists.
+    pub(super) fn store(&mut self, fetched: &FetchedKey) -> Result<(), Halt> {
+        let Some(content) = &fetched.content else { return Ok(()) };
+        let mut db = self.run.keyspace.database(fetched.database, self.run.now);
+        // Only a shard of another release could send a value that can't be decoded.
+        put(&mut db, &fetched.key, content).ok_or_else(|| Halt::Failed(RequestError::UnknownReply.to_resp()))
+    }
+}
+
+fn put(db: &mut View<'_>, key: &[u8], content: &Content) -> Option<()> {
+    let value = match &content.value {
+        Some(read_set::Value::Shared(shared)) => {
+            db.put_shared(key, shared.clone(), content.expires_at);
+            return Some(());
+        }
+        Some(read_set::Value::Serialized(bytes)) => rdb::read_typed(&mut &bytes[..]).ok()?,
+        None => placeholder(content.kind),
+    };
+    db.put_value(key, value, content.expires_at).ok()
+}
+
+/// An arbitrary value of this type, for a key whose value wasn't fetched.
+fn placeholder(kind: Kind) -> Value {
+    let element = || vec![b"?".to_vec()];
+    match kind {
+        Kind::String => Value::String(b"?".to_vec()),
+        Kind::List => Value::List(element()),
+        Kind::Set => Value::Set(element()),
+        Kind::Hash => {
+            let (field, value) = (b"?".to_vec(), b"?".to_vec());
+            Value::Hash(vec![rdb::HashField { field, value, expires_at: None }])
+        }
+        Kind::SortedSet => Value::SortedSet(vec![(b"?".to_vec(), 0.0)]),
+        Kind::Stream => Value::Stream(rdb::StreamValue::default()),
+    }
+}

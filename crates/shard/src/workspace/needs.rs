@@ -1,0 +1,82 @@
+//! What a workspace lacks to run a command, and how it gets that: at once from this node's replicas, or later
+//! as supplies.
+
+use crate::lock_set::DatabaseKey;
+use crate::op::{FetchKey, FetchLevel};
+use crate::workspace::read_set::FetchedKey;
+use base::{GroupId, UnixMillis};
+use bytes::Bytes;
+use resp::Protocol;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// This node's replicas, while a workspace runs on the engine's thread.
+pub trait Replicas: std::fmt::Debug {
+    /// A key as the local replica of `group` has it, if there is one that can tell. The replica may be
+    /// behind, so the key's version must be validated.
+    fn peek(&self, group: GroupId, wanted: FetchKey<'_>, now: UnixMillis) -> Option<FetchedKey>;
+}
+
+/// The keys and answers without which there is no result.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Needs {
+    /// The keys, and how much of each.
+    pub keys: BTreeMap<DatabaseKey, FetchLevel>,
+    /// The questions.
+    pub questions: BTreeSet<Question>,
+}
+
+/// Something that a workspace can't compute from keys. It includes everything that its answer depends on,
+/// apart from the state of the one asked, so an answer also serves the next run of the same attempt.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Question {
+    /// An encoded `Op::Evaluate`, for a shard's leader.
+    Shard(GroupId, Bytes),
+    /// A command about the node or its subscribers, answered in RESP. For PUBLISH, it lacks the message.
+    Node {
+        /// The command's name and arguments.
+        args: Vec<Bytes>,
+        /// Whether the answer is in RESP3.
+        is_resp3: bool,
+    },
+}
+
+/// The response to `Needs`.
+#[derive(Debug, Default)]
+pub struct Supplies {
+    /// The keys.
+    pub keys: Vec<FetchedKey>,
+    /// The questions with their answers.
+    pub answers: Vec<(Question, Bytes)>,
+}
+
+impl Needs {
+    /// Whether nothing is needed.
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.questions.is_empty()
+    }
+
+    /// Whether a shard must evaluate a command. Its reply can't be guessed.
+    pub fn has_evaluations(&self) -> bool {
+        self.questions.iter().any(|question| matches!(question, Question::Shard(..)))
+    }
+
+    /// Adds a key, or raises its level.
+    pub fn add_key(&mut self, key: DatabaseKey, level: FetchLevel) {
+        let known = self.keys.entry(key).or_insert(level);
+        *known = level.max(*known);
+    }
+
+    /// Adds other needs.
+    pub fn merge(&mut self, other: Needs) {
+        other.keys.into_iter().for_each(|(key, level)| self.add_key(key, level));
+        self.questions.extend(other.questions);
+    }
+}
+
+impl Question {
+    /// A question to the node.
+    pub(crate) fn to_node(args: &[&[u8]], protocol: Protocol) -> Self {
+        let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+        Question::Node { args, is_resp3: protocol == Protocol::Resp3 }
+    }
+}

@@ -1,0 +1,290 @@
+//! Runs commands on large values of which this node has no replica. The command travels, not the value: the
+//! shard's leader evaluates it, and returns its reply and its mutations, which take effect only with the
+//! transaction's commit.
+//!
+//! Pops from several keys, and moves between shards, are first reduced to commands on one key each. Any other
+//! command over several shards fetches the value, and so do many commands on one value, once their round
+//! trips have cost as much as that would.
+
+use super::evaluate::Evaluated;
+use super::keys::LoadedKey;
+use super::needs::{Needs, Question};
+use super::read_plan::{NamedKey, named_keys};
+use super::read_set::{FetchedKey, WORKSPACE_BYTES_MAX};
+use super::write_log::SubTransaction;
+use super::write_set::{Action, Mutation};
+use super::{Halt, Workspace};
+use crate::op::{Args, Evaluation, FetchLevel, Invocation, Op, encode_op};
+use base::GroupId;
+use base::database::{Database, Kind};
+use command::args::is;
+use resp::{Frame, Writer};
+
+/// A command whose shard has evaluated it, or which needs no evaluation.
+enum Prepared<'a> {
+    Local(Invocation<'a>),
+    Remote(GroupId, Evaluated),
+}
+
+impl Workspace {
+    /// Whether a command needs a value that its shard has withheld.
+    pub(super) fn is_withheld(&self, key: &NamedKey<'_>) -> bool {
+        key.needs_value && self.withheld_bytes(key).is_some()
+    }
+
+    fn withheld_bytes(&self, key: &NamedKey<'_>) -> Option<u64> {
+        self.keys.get(key.database, key.key).filter(|loaded| loaded.is_placeholder.get())?.withheld_bytes
+    }
+
+    /// Runs a command that needs a withheld value.
+    pub(super) fn run_remotely(
+        &mut self,
+        invocation: &Invocation<'_>,
+        named: &[NamedKey<'_>],
+        has_waited: bool,
+        seed: u64,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Halt> {
+        let is_worth_fetching = |key: &NamedKey<'_>| {
+            let spent = self.keys.get(key.database, key.key).map_or(0, |loaded| loaded.evaluation_cost);
+            let budget = spent + u64::from(self.layout.small_bytes_max);
+            key.needs_value
+                && self.withheld_bytes(key).is_some_and(|bytes| bytes <= budget.min(WORKSPACE_BYTES_MAX / 2))
+        };
+        let mut wanted: Vec<&NamedKey<'_>> = named.iter().filter(|key| is_worth_fetching(key)).collect();
+        if wanted.is_empty() && self.layout.can_ask {
+            if self.is_one_shard(named) && invocation.spec.key_patterns(&invocation.args).is_empty() {
+                let prepared = self.prepare(invocation.clone(), has_waited, seed)?;
+                return self.finish(prepared, has_waited, seed, out);
+            }
+            match invocation.spec.name {
+                "blpop" | "brpop" | "bzpopmin" | "bzpopmax" | "lmpop" | "blmpop" | "zmpop" | "bzmpop" => {
+                    let pop = self.narrow_pop(invocation, named);
+                    let prepared = self.prepare(pop, has_waited, seed)?;
+                    return self.finish(prepared, has_waited, seed, out);
+                }
+                "lmove" | "blmove" | "rpoplpush" | "brpoplpush" | "smove" => {
+                    return self.run_move(invocation, has_waited, seed, out);
+                }
+                _ => {}
+            }
+        }
+        if wanted.is_empty() {
+            wanted = named.iter().filter(|key| self.is_withheld(key)).collect();
+        }
+        Err(Halt::Missing(self.needs_for_values(&wanted)))
+    }
+
+    /// What must be fetched to have the values of these keys. A value that evaluations have produced can only
+    /// be computed again, from all values that they have read.
+    fn needs_for_values(&mut self, wanted: &[&NamedKey<'_>]) -> Needs {
+        let mut needs = Needs::default();
+        let has_diverged = wanted
+            .iter()
+            .any(|key| self.keys.get(key.database, key.key).is_some_and(|loaded| loaded.has_diverged));
+        let is_wanted = |loaded: &&LoadedKey| {
+            let FetchedKey { database, key, content, .. } = &loaded.fetched;
+            let is_named = wanted.iter().any(|named| named.database == *database && named.key == key);
+            content.as_ref().is_some_and(|content| content.withheld_bytes.is_some())
+                && (is_named || has_diverged && loaded.has_diverged)
+        };
+        for loaded in self.keys.iter().filter(is_wanted) {
+            needs.add_key((loaded.fetched.database, loaded.fetched.key.clone()), FetchLevel::Value);
+        }
+        self.run.is_spoiled |= has_diverged;
+        needs
+    }
+
+    /// Reduces a pop from several keys to one from the first that exists.
+    fn narrow_pop<'a>(&mut self, invocation: &Invocation<'a>, named: &[NamedKey<'_>]) -> Invocation<'a> {
+        let db = self.run.keyspace.database(invocation.database, self.run.now);
+        let nth = named.iter().position(|key| db.kind(key.key).is_some()).unwrap_or(0);
+        let first = invocation.spec.key_refs(&invocation.args)[0].index;
+        let mut args = Args::from_slice(&invocation.args[..first]);
+        if invocation.spec.name.ends_with("mpop") {
+            args[first - 1] = b"1";
+        }
+        args.push(invocation.args[first + nth]);
+        args.extend_from_slice(&invocation.args[first + named.len()..]);
+        Invocation { args, ..invocation.clone() }
+    }
+
+    /// Runs LMOVE, SMOVE or one of their kin as a read, a removal and an insertion.
+    fn run_move(
+        &mut self,
+        invocation: &Invocation<'_>,
+        has_waited: bool,
+        seed: u64,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Halt> {
+        let Invocation { spec, database, protocol, ref args, .. } = *invocation;
+        let (source, destination) = (args[1], args[2]);
+        // Without keys, the command checks its arguments and gives the reply for an absent source.
+        let (mut unmoved, mut empty) = (Vec::new(), keyspace::Keyspace::new(self.layout.hash_key));
+        let (db, reply) = (&mut empty.database(database, self.run.now), Writer::new(&mut unmoved, protocol));
+        let in_script = self.in_script;
+        let _ = command::run(
+            spec,
+            &mut command::Context { db, database, target: None, args, reply, seed, has_waited, in_script },
+        );
+        let db = self.run.keyspace.database(database, self.run.now);
+        let kind = if spec.name == "smove" { Kind::Set } else { Kind::List };
+        if unmoved.first() == Some(&b'-') || db.kind(source).is_none() {
+            out.extend_from_slice(&unmoved);
+            return Ok(());
+        }
+        if [source, destination].iter().any(|key| db.kind(key).is_some_and(|found| found != kind)) {
+            Writer::new(out, protocol).error(command::Error::WrongType);
+            return Ok(());
+        }
+        let pick = |at: usize, left: &'static [u8], right: &'static [u8], default_is_left: bool| {
+            let is_left = if spec.name.ends_with("lmove") { is(args[at], "left") } else { default_is_left };
+            if is_left { left } else { right }
+        };
+        let read: [&[u8]; 3] = match kind {
+            Kind::Set => [b"sismember", source, args[3]],
+            _ => [b"lindex", source, pick(3, b"0", b"-1", false)],
+        };
+        let mut reply = Vec::new();
+        let read = self.prepare(part_of(invocation, &read), false, seed)?;
+        self.finish(read, false, seed, &mut reply)?;
+        let (removal, push, element): (Vec<&[u8]>, &[u8], _) = match Frame::parse(&reply) {
+            Ok(Some((Frame::Integer(1), _))) => (vec![b"srem", source, args[3]], b"sadd", args[3].to_vec()),
+            Ok(Some((Frame::Bulk(element), _))) => (
+                vec![pick(3, b"lpop", b"rpop", false), source],
+                pick(4, b"lpush", b"rpush", true),
+                element.to_vec(),
+            ),
+            _ => {
+                out.extend_from_slice(&reply);
+                return Ok(());
+            }
+        };
+        // Neither half may take effect before both are known.
+        let insertion = self.prepare(part_of(invocation, &[push, destination, &element]), false, seed);
+        let halves = match (insertion, self.prepare(part_of(invocation, &removal), false, seed)) {
+            (Err(Halt::Missing(mut needs)), Err(Halt::Missing(more))) => {
+                needs.merge(more);
+                return Err(Halt::Missing(needs));
+            }
+            (insertion, removal) => [insertion?, removal?],
+        };
+        halves.into_iter().try_for_each(|half| self.finish(half, false, seed, &mut Vec::new()))?;
+        out.extend_from_slice(&reply);
+        Ok(())
+    }
+
+    /// Has a command on one shard evaluated there, if it needs a withheld value. Changes no key.
+    fn prepare<'a>(
+        &mut self,
+        invocation: Invocation<'a>,
+        has_waited: bool,
+        seed: u64,
+    ) -> Result<Prepared<'a>, Halt> {
+        let named = named_keys(&invocation, 0);
+        if !named.iter().any(|key| self.is_withheld(key)) {
+            return Ok(Prepared::Local(invocation));
+        }
+        let group = self.layout.slots.group_of_key(named[0].key);
+        let context = self.context_of(group, &named);
+        let mut transaction = context.transaction();
+        let Invocation { spec, database, target, protocol, .. } = invocation;
+        transaction.commands.push(Invocation {
+            spec,
+            database,
+            target,
+            protocol,
+            args: Args::from_slice(&invocation.args),
+        });
+        let evaluation = Evaluation {
+            time: self.run.now,
+            seed,
+            has_waited,
+            in_script: self.in_script,
+            small_bytes_max: self.layout.small_bytes_max,
+            transaction,
+        };
+        let mut query = Vec::new();
+        encode_op(&mut query, &Op::Evaluate(Box::new(evaluation)));
+        let cost = query.len() as u64 + u64::from(self.layout.round_trip_bytes);
+        let evaluated = Evaluated::decode(&self.answer(Question::Shard(group, query.into()))?, &named)?;
+        for key in &named {
+            if let Some(loaded) = self.keys.get_mut(key.database, key.key) {
+                loaded.evaluation_cost += cost;
+            }
+        }
+        Ok(Prepared::Remote(group, evaluated))
+    }
+
+    /// The earlier mutations that a command depends on, and the versions of the keys involved.
+    fn context_of(&self, group: GroupId, named: &[NamedKey<'_>]) -> SubTransaction {
+        let of_shard = self.run.writes.iter().filter(|(of, _)| *of == group);
+        let mutations: Vec<_> = of_shard
+            .filter_map(|(_, bytes)| Some((Mutation::decode(&mut &bytes[..]).ok()?, bytes)))
+            .collect();
+        // A value may have come from another key.
+        let has_moves = mutations
+            .iter()
+            .any(|(mutation, _)| matches!(mutation.action, Action::Rename { .. } | Action::Copy { .. }));
+        let mut context = SubTransaction::default();
+        let mut keys: Vec<_> = named.iter().map(|key| (key.database, key.key)).collect();
+        for (mutation, bytes) in &mutations {
+            let is_named =
+                named.iter().any(|key| (key.database, key.key) == (mutation.database, mutation.key));
+            if (is_named || has_moves) && !matches!(mutation.action, Action::Notify { .. }) {
+                context.push(bytes);
+                keys.extend(mutation.written_keys().chain([(mutation.database, mutation.key)]));
+            }
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        let fetched =
+            keys.into_iter().filter_map(|(database, key)| Some(&self.keys.get(database, key)?.fetched));
+        context.watched =
+            fetched.map(|fetched| (fetched.database, fetched.key.clone(), fetched.version)).collect();
+        context
+    }
+
+    /// Lets a prepared command take effect in the workspace, and appends its reply.
+    fn finish(
+        &mut self,
+        prepared: Prepared<'_>,
+        has_waited: bool,
+        seed: u64,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Halt> {
+        let (group, evaluated) = match prepared {
+            Prepared::Local(invocation) => {
+                return self.execute(&invocation, has_waited, seed, false, None, out).map(drop);
+            }
+            Prepared::Remote(group, evaluated) => (group, evaluated),
+        };
+        out.extend_from_slice(&evaluated.reply);
+        let writes_before = self.run.writes.count();
+        evaluated.mutations().for_each(|mutation| self.run.writes.push(group, &mutation));
+        if self.run.writes.count() == writes_before {
+            return Ok(());
+        }
+        for after in &evaluated.keys {
+            self.run.keyspace.database(after.database, self.run.now).remove(&after.key);
+            self.store(after)?;
+            let Some(loaded) = self.keys.get_mut(after.database, &after.key) else { continue };
+            loaded.is_placeholder.set(after.content.as_ref().is_some_and(|content| content.value.is_none()));
+            loaded.withheld_bytes = after.content.as_ref().and_then(|content| content.withheld_bytes);
+            loaded.has_diverged = true;
+        }
+        Ok(())
+    }
+}
+
+/// Another command in the same database.
+fn part_of<'a>(whole: &Invocation<'_>, args: &[&'a [u8]]) -> Invocation<'a> {
+    let spec = command::lookup(args[0]).expect("the command is in the table");
+    Invocation {
+        spec,
+        database: whole.database,
+        target: None,
+        protocol: whole.protocol,
+        args: Args::from_slice(args),
+    }
+}

@@ -130,10 +130,11 @@ impl<H: Host + 'static> Interpreter<H> {
         Self::with_meter(Meter::new(false))
     }
 
-    /// An interpreter for a thread that must not stall, whose caller repeats a stopped run elsewhere. It stops
-    /// some runs that [`Interpreter::new`] would finish:
+    /// An interpreter for a thread that must not stall, whose caller repeats a stopped run elsewhere. It
+    /// stops some runs that [`Interpreter::new`] would finish:
     ///
-    /// - It estimates the work of operators on long strings, which instructions don't measure.
+    /// - It estimates the work of operators on very long strings, which are charged only in part.
+    /// - Compiling costs ten times as much.
     /// - Garbage counts against the memory limit, because it is collected only between runs.
     /// - It converts no deeply nested values, so that 2 MiB of stack suffice instead of 16.
     pub fn for_short_runs() -> Self {
@@ -394,7 +395,7 @@ impl<H: Host + 'static> Interpreter<H> {
         Ok(sandbox)
     }
 
-    /// Resets the per-run state. Discards the Lua state if the run modified it, or if it holds too much memory.
+    /// Resets the per-run state. Discards the Lua state if the run left it modified or large.
     fn clean_up(&mut self) {
         *self.run_state.loading.borrow_mut() = None;
         *self.run_state.stashed_error.borrow_mut() = None;

@@ -55,6 +55,10 @@ pub(crate) const COPIED_BYTES_PER_INSTRUCTION: usize = 64;
 /// The deepest value that a short run converts. The conversions recurse on the native stack.
 const SHORT_RUN_DEPTH_MAX: usize = 32;
 
+/// The cost of compiling a byte of source in a short run. It is high because compiling can't be interrupted,
+/// and takes quadratic time on some expressions.
+const SHORT_RUN_SOURCE_BYTE_COST: u64 = 10;
+
 /// The longest input that [`Meter::allocating`] converts before it checks the memory limit.
 const UNCHECKED_INPUT_BYTES_MAX: usize = 16 << 10;
 
@@ -171,22 +175,31 @@ impl Meter {
         }
     }
 
-    /// Checks that the budget covers compiling a source, at an instruction a byte. It is checked for cached
-    /// code too, and leaves the budget whole, so that the cache never decides where a run stops.
+    /// The cost of compiling a source of this length.
+    pub fn compile_cost(&self, bytes: usize) -> u64 {
+        bytes as u64 * if self.short_runs { SHORT_RUN_SOURCE_BYTE_COST } else { 1 }
+    }
+
+    /// Checks that the budget covers compiling a source. It is checked for cached code too, and leaves the
+    /// budget whole, so that the cache never decides where a run stops.
     pub fn check_source(&self, bytes: usize) -> Result<(), StopReason> {
-        if bytes as u64 > self.instructions.get() { Err(self.stop(StopReason::Instructions)) } else { Ok(()) }
+        if self.compile_cost(bytes) > self.instructions.get() {
+            Err(self.stop(StopReason::Instructions))
+        } else {
+            Ok(())
+        }
     }
 
     /// Records that the source is being compiled.
     pub fn note_compiling(&self, bytes: usize) {
-        self.compiling.set(bytes as u64);
+        self.compiling.set(self.compile_cost(bytes));
     }
 
     /// Charges for one interval of the instruction hook.
     pub fn charge_interval(&self, lua: &Lua) -> Result<(), StopReason> {
         if self.short_runs {
-            // An operator counts as one instruction, however long its strings are. None that the run made is
-            // longer than the heap's growth, so that serves as an estimate, with a budget of its own.
+            // An operator is charged one interval at most (see `lua_user.h`). No string that the run made is
+            // longer than the heap's growth, so that serves as an estimate of the rest, with its own budget.
             let grown = lua.used_memory().saturating_sub(self.heap_base_bytes.get());
             self.operators.set(self.operators.get() + (grown / BYTES_PER_INSTRUCTION) as u64);
             if self.operators.get() > self.instructions.get() {
@@ -213,8 +226,8 @@ impl Meter {
     }
 
     /// Runs `convert`, which builds Lua values in proportion to `input_bytes` and runs no Lua code. Under a
-    /// memory limit, `mlua` makes a protected call for every allocation, which costs more than the allocation.
-    /// So for a short input the limit is lifted, and checked afterwards.
+    /// memory limit, `mlua` makes a protected call for every allocation, which is slow. So
+    /// for a short input the limit is lifted, and checked afterwards.
     pub fn allocating<T>(
         &self,
         lua: &Lua,

@@ -1,5 +1,5 @@
-//! Conversion of a command's RESP reply to a Lua value, by the rules that Redis documents for RESP2 and RESP3.
-//! The reply is read in place, without an intermediate copy.
+//! Conversion of a command's RESP reply to a Lua value, by the rules that Redis documents for RESP2 and
+//! RESP3. The reply is read in place, without an intermediate copy.
 
 use crate::error::{ScriptError, error_reply, error_table, stop};
 use crate::limits::Meter;

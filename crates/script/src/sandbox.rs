@@ -1,9 +1,9 @@
 //! A script's read-only globals.
 //!
 //! Lua 5.1 has no read-only tables, so scripts see each library through an empty proxy table. The globals
-//! are a proxy too: one for all scripts, whose backing table has the current `KEYS` and `ARGV`, and one for all
-//! functions. After each run, [`Sandbox::reset`] checks that the proxies are still empty. If they aren't, the
-//! state is discarded.
+//! are a proxy too: one for all scripts, whose backing table has the current `KEYS` and `ARGV`, and one for
+//! all functions. After each run, [`Sandbox::reset`] checks that the proxies are still empty. If they aren't,
+//! the state is discarded.
 //!
 //! A script must never get a reference to a shared backing table: all runs on a state share them, whoever
 //! their users are.

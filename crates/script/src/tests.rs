@@ -434,6 +434,15 @@ fn invalid_library_reports_the_reason() {
     assert!(endless.contains("memory"), "{endless}");
 }
 
+/// Stock Lua skips the byte in which these keys differ. They would all collide, and come in another order.
+#[test]
+fn every_byte_of_a_string_is_hashed_as_in_redis() {
+    let script = "local t, order = {}, '' for i = 1, 9 do t[('x'):rep(180) .. i .. ('y'):rep(179)] = i end \
+                  for _, i in pairs(t) do order = order .. i end return order";
+    // The reply of redis-server 8.8.0.
+    assert_eq!(reply_of(script), r"$9\r\n962178453\r\n");
+}
+
 #[test]
 fn log_messages_reach_the_host() {
     let script = b"redis.log(redis.LOG_WARNING, 'one', 2, 'three')";

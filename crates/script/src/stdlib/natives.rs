@@ -228,7 +228,7 @@ pub(crate) fn before_compiling(lua: &Lua, meter: &Rc<Meter>) -> mlua::Result<Fun
     metered(lua, meter, "loadstring", |args| {
         let bytes = args.text(1)?.as_bytes().len();
         args.check(bytes <= SOURCE_BYTES_MAX, 1, "too long to be compiled")?;
-        args.charge(VALUE_COST + bytes as u64)?;
+        args.charge(VALUE_COST + args.meter.compile_cost(bytes))?;
         args.charge_bytes(args.string_bytes())
     })
 }

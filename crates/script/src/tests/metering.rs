@@ -135,6 +135,21 @@ fn library_functions_are_charged_for_the_size_of_their_input() {
 }
 
 #[test]
+fn operators_are_charged_for_the_length_of_their_strings() {
+    for work in ["s .. 'x'", "s < s", "s <= s", "s + 1", "math.floor(s)"] {
+        let run = |length: u32| {
+            let limits = Limits { instructions: 50_000, ..Limits::default() };
+            eval_with(
+                limits,
+                &format!("local s = ('0'):rep({length}) for _ = 1, 1000 do local _ = {work} end return 1"),
+            )
+        };
+        assert_eq!(run(100), Outcome::Replied(b":1\r\n".to_vec()), "{work}");
+        assert_eq!(run(16_000), Outcome::Stopped(StopReason::Instructions), "{work}");
+    }
+}
+
+#[test]
 fn copies_outside_the_heap_of_lua_are_held_to_the_memory_limit() {
     let many = "local s = string.rep('a', 1000000) local t = {} for i = 1, 20 do t[i] = s end";
     for work in [

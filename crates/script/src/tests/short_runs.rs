@@ -64,6 +64,12 @@ fn a_source_that_the_budget_does_not_cover_is_not_compiled() {
     let stopped = Outcome::Stopped(StopReason::Instructions);
     assert_eq!(interpreter.eval(&huge, &small_call(), StringHost::default()).0, stopped);
     assert_eq!(interpreter.fcall(&huge, "f", &small_call(), StringHost::default()).0, stopped);
+
+    let mut short = Interpreter::for_short_runs();
+    let of_length = |bytes| format!("return 1 --{}", "x".repeat(bytes));
+    assert_eq!(run(&mut short, &of_length(90_000)), replied(":1\r\n"));
+    assert_eq!(run(&mut short, &of_length(110_000)), stopped);
+    assert_eq!(run(&mut short, "loadstring(('x'):rep(110000))"), stopped);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //!
 //! Entry points: `commit_parts`, `commit_two_phase` and `commit_under_locks`. `batch` combines transactions
 //! beforehand, `messages` drives the protocol, and `local_apply_wait` may hold back the result. `freeze`
-//! takes locks without a commit.
+//! takes locks without a commit, and `upload` sends large parts ahead.
 
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
@@ -33,6 +33,7 @@ pub(crate) mod batch;
 mod freeze;
 mod local_apply_wait;
 mod messages;
+mod upload;
 
 /// The commits that this node coordinates.
 #[derive(Debug)]
@@ -42,6 +43,8 @@ pub(crate) struct Commits {
     config: CoordinatorConfig,
     effects: Outbox<Effect>,
     pending: BTreeMap<u64, Commit>,
+    /// The pending commits that have uploaded parts.
+    large: BTreeMap<u64, upload::LargeCommit>,
     apply_waits: Vec<ApplyWait>,
     last_id: u64,
     /// Shards that haven't yet reported their low watermark.
@@ -129,6 +132,7 @@ impl Commits {
             config,
             effects: Outbox::new(),
             pending: BTreeMap::new(),
+            large: BTreeMap::new(),
             apply_waits: Vec::new(),
             last_id: 0,
             awaiting_handshake: BTreeSet::new(),
@@ -261,7 +265,7 @@ impl Coordinator {
         owner: CommitOwner,
         since: Time,
         kind: CommitKind,
-        parts: BTreeMap<GroupId, Part>,
+        mut parts: BTreeMap<GroupId, Part>,
     ) -> u64 {
         // A flush also waits for the local apply. Otherwise a client that enables tracking right after
         // FLUSHALL would have its fresh cache invalidated.
@@ -277,6 +281,9 @@ impl Coordinator {
         }
         if let Some(commit) = self.commits.pending.get_mut(&ticket) {
             (commit.awaits_apply, commit.read_only) = (awaits_apply, read_only);
+        }
+        if self.upload_large_parts(io, raft, ticket, (kind, persistent), &mut parts) {
+            return ticket;
         }
         let deadline = since + io.env.config().request_timeout;
         match (self.commit_rejection(io.env, raft, parts.keys().copied(), since), kind) {
@@ -340,6 +347,9 @@ impl Coordinator {
         group: GroupId,
         outcome: Result<Bytes, RequestError>,
     ) {
+        if outcome.is_ok() && self.prepare_uploaded_parts(io, id) {
+            return;
+        }
         let Some(commit) = self.commits.pending.get_mut(&id) else { return };
         let result = match outcome {
             Ok(outcome) => {
@@ -351,7 +361,8 @@ impl Coordinator {
             }
             // The parts of a one-phase commit can't be rejected. Only the disk can be late, and it may still
             // persist them all.
-            Err(_) if commit.direct_parts > 1 || matches!(commit.owner, CommitOwner::Batch { .. }) => {
+            Err(_) if commit.direct_parts > 1 => Err(RequestError::Unknown),
+            Err(_) if commit.direct_parts == 1 && matches!(commit.owner, CommitOwner::Batch { .. }) => {
                 Err(RequestError::Unknown)
             }
             Err(error) => Err(error),
@@ -361,6 +372,7 @@ impl Coordinator {
 
     fn finish_commit(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, result: CommitResult) {
         let Some(commit) = self.commits.pending.remove(&id) else { return };
+        self.discard_uploaded_parts(raft, id);
         self.notify_commit_owner(io, raft, id, commit.owner, result);
     }
 

@@ -194,7 +194,7 @@ impl Coordinator {
             slots: raft.view().slots_of(database),
             encodings: raft.encodings(),
             event_classes: raft.event_classes(),
-            write_bytes_max: shard::limits::WRITE_BYTES_MAX,
+            write_bytes_max: env.write_bytes_max(),
             round_trip_bytes: env.config().round_trip_bytes,
             small_bytes_max: env.config().round_trip_bytes,
             can_ask: env.cluster_version() >= RECEIPTS_VERSION,

@@ -299,6 +299,8 @@ pub struct Config {
     pub log_cache_bytes: u64,
     /// The approximate size limit of one append message. It always carries at least one entry, however large.
     pub append_bytes_max: usize,
+    /// The size of the pieces into which a large operation is split. At least 1.
+    pub piece_bytes: usize,
     /// The approximate size of a snapshot chunk.
     pub snapshot_chunk_bytes: usize,
     /// Scripts and cross-shard commands read values of at least this size from the local replica instead of
@@ -426,6 +428,7 @@ impl Default for Config {
             log_segments_max: 4,
             log_cache_bytes: 4 << 20,
             append_bytes_max: 1 << 20,
+            piece_bytes: 256 << 10,
             snapshot_chunk_bytes: 256 << 10,
             local_read_bytes_min: 2 << 10,
             round_trip_bytes: 64 << 10,

@@ -25,6 +25,7 @@ pub mod environment;
 pub mod events;
 pub mod histogram;
 mod io;
+mod limits;
 pub mod linger;
 pub mod peer;
 pub mod request;

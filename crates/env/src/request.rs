@@ -172,6 +172,24 @@ pub enum Waiter {
         /// The request's id within the forwarding session.
         id: u64,
     },
+    /// A piece of a large write.
+    Piece {
+        /// The upload job.
+        job: u64,
+        /// The position of the piece's upload in that job.
+        position: u32,
+        /// The offset of the piece's end.
+        end: u64,
+    },
+    /// The execution of a large write whose pieces have all arrived.
+    Upload {
+        /// The upload job.
+        job: u64,
+        /// Its client, if it has exactly one.
+        client: Option<ClientId>,
+        /// When its timeout begins.
+        since: Time,
+    },
     /// The result is discarded.
     None,
 }
@@ -193,6 +211,7 @@ impl Waiter {
             | Waiter::Page { since, .. }
             | Waiter::Commit { since, .. }
             | Waiter::Settle { since, .. }
+            | Waiter::Upload { since, .. }
             | Waiter::Run { since, .. } => Some(since),
             Waiter::Join(_)
             | Waiter::CatalogSync(_)
@@ -201,6 +220,7 @@ impl Waiter {
             | Waiter::Forwarded { .. }
             | Waiter::Participant(_)
             | Waiter::Fence { .. }
+            | Waiter::Piece { .. }
             | Waiter::None => None,
         }
     }
@@ -209,7 +229,7 @@ impl Waiter {
     pub fn author(&self) -> Option<ClientId> {
         match *self {
             Waiter::Blocked { client, .. } => Some(client),
-            Waiter::Commit { client, .. } => client,
+            Waiter::Commit { client, .. } | Waiter::Upload { client, .. } => client,
             _ => self.client(),
         }
     }

@@ -67,6 +67,8 @@ impl TraceKey {
             | Waiter::StartupBarrier
             | Waiter::Requeue(_)
             | Waiter::Fence { .. }
+            | Waiter::Piece { .. }
+            | Waiter::Upload { .. }
             | Waiter::None => return None,
         })
     }

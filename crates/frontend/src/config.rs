@@ -23,7 +23,7 @@ use env::api::{Config, OutputLimit};
 use env::wire::REPLY_BYTES_MAX;
 use resp::Writer;
 use resp::request::BULK_BYTES_MAX;
-use shard::limits::WRITE_BYTES_MAX;
+use shard::limits::write_bytes_max;
 use shard::workspace::read_set::WORKSPACE_BYTES_MAX;
 use status::format::split_address;
 
@@ -295,7 +295,7 @@ const PARAMETERS: [Parameter; 45] = [
     ),
     fixed("transaction-commands-max", |_, _| COMMANDS_MAX.to_string()),
     fixed("watched-keys-max", |_, _| WATCHED_MAX.to_string()),
-    fixed("write-bytes-max", |_, _| WRITE_BYTES_MAX.to_string()),
+    fixed("write-bytes-max", |_, catalog| write_bytes_max(catalog.version()).to_string()),
 ];
 
 /// A class of clients, as `client-output-buffer-limit` names it.

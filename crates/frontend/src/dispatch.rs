@@ -22,7 +22,6 @@ use env::trace::TraceKey;
 use env::trace::record::Kind;
 use multiraft::replica::Replica;
 use shard::errors::NO_REPLICAS;
-use shard::limits::WRITE_BYTES_MAX;
 use shard::op;
 use shard::op::{Args, Invocation, Op, encode_invocation};
 use shard::workspace::OwnedInvocation;
@@ -326,11 +325,11 @@ impl Frontend<'_> {
         }
         if spec.is_write() {
             let bytes: usize = args.iter().map(|arg| arg.len()).sum();
-            if bytes > WRITE_BYTES_MAX {
+            let bytes_max = self.env.write_bytes_max();
+            if bytes > bytes_max {
                 let name = spec.name;
                 return Err(Cow::Owned(format!(
-                    "ERR '{name}' was not executed: its {bytes} bytes exceed write-bytes-max ({WRITE_BYTES_MAX}), the most \
-                     that one log entry takes. Split the value"
+                    "ERR '{name}' was not executed: its {bytes} bytes exceed write-bytes-max ({bytes_max}). Split it"
                 )));
             }
         }

@@ -19,7 +19,6 @@ use env::Io;
 use env::request::ReplyTicket;
 use resp::{Protocol, Writer};
 use shard::errors::OUT_OF_MEMORY;
-use shard::limits::WRITE_BYTES_MAX;
 use smallvec::SmallVec;
 
 mod exec;
@@ -176,14 +175,15 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(slot) else { return };
         let Some(queued) = &mut client.transaction.commands else { return };
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
+        let bytes_max = self.env.write_bytes_max();
         let error = if full {
             Some(OUT_OF_MEMORY.to_string())
         } else if spec.flags.has(command::Flags::NO_MULTI) {
             Some("ERR Command not allowed inside a transaction".to_string())
-        } else if queued.commands.len() >= COMMANDS_MAX || queued.bytes + bytes > WRITE_BYTES_MAX {
+        } else if queued.commands.len() >= COMMANDS_MAX || queued.bytes + bytes > bytes_max {
             Some(format!(
                 "ERR the transaction has become too large: the limits are {COMMANDS_MAX} commands (transaction-commands-max) and \
-                 {WRITE_BYTES_MAX} bytes (write-bytes-max). Split it"
+                 {bytes_max} bytes (write-bytes-max). Split it"
             ))
         } else {
             None

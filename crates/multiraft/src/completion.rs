@@ -30,6 +30,10 @@ impl MultiRaft {
             (Waiter::Fence { .. }, Outcome::NotLeader(_)) => {}
             // Another leader may execute it, and no later command has been sent, so forward it.
             (_, Outcome::NotLeader(Some(request))) => self.forward(io.env, group, waiter, request),
+            (Waiter::Piece { job, position, end }, outcome) => {
+                self.handle_piece_outcome(io, group, (job, position, end), outcome)
+            }
+            (Waiter::Upload { job, .. }, outcome) => self.handle_upload_outcome(io, group, job, outcome),
             (Waiter::StartupBarrier, outcome) => self.handle_startup_index(outcome),
             (_, outcome) => return Some(outcome),
         }

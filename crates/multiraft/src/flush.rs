@@ -61,6 +61,7 @@ impl MultiRaft {
     pub fn is_idle(&self) -> bool {
         self.shared.dirty.is_empty()
             && self.dirty_forwarders.is_empty()
+            && !self.uploads.is_due()
             && self.shared.completions.is_empty()
             && self.shared.wakeups.is_empty()
             && self.shared.txn_messages.is_empty()

@@ -49,6 +49,9 @@ const RESEND_AFTER: Duration = Duration::from_millis(700);
 /// write behind it.
 const PERSISTENCE_MAX: Duration = Duration::from_secs(60);
 
+/// The timeout of sent requests while their leader is sending a long frame.
+const LONG_REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The send window: at most this many request bytes, or one request, are in flight to a leader. A link is
 /// FIFO, so a backlog that takes longer than an election timeout would make healthy nodes consider each other
 /// dead.
@@ -278,6 +281,9 @@ impl Forwarder {
     /// write that was sent may have been executed, so its outcome is unknown.
     pub(crate) fn expire(&mut self, cx: &mut Context, leaderless: bool) {
         let timeout = cx.env.config().request_timeout;
+        // A long frame from the leader may be the reply, or be ahead of it on the link.
+        let long_frame_at = self.target.and_then(|node| cx.env.peers().get(&node)?.long_frame_at());
+        let is_receiving = long_frame_at.is_some_and(|at| cx.env.now().since(at) <= RESEND_AFTER);
         let expired: Vec<u64> = self
             .pending
             .iter()
@@ -289,6 +295,8 @@ impl Forwarder {
                         .leader_since
                         .is_some_and(|(_, at)| cx.env.now().since(at.max(pending.since)) >= PERSISTENCE_MAX);
                 }
+                let may_be_arriving = is_receiving && pending.sent_at.is_some();
+                let timeout = if may_be_arriving { timeout.max(LONG_REPLY_TIMEOUT) } else { timeout };
                 cx.env.now().since(pending.since) >= timeout || (leaderless && unsent)
             })
             .map(|pending| pending.id)
@@ -315,6 +323,13 @@ impl Forwarder {
     /// overtakes them.
     pub(crate) fn is_empty(&self) -> bool {
         self.pending.is_empty()
+    }
+
+    /// Whether a command of this client awaits a reply or a retry.
+    pub(crate) fn has_request_of(&self, client: ClientId) -> bool {
+        let pending = self.pending.iter().map(|pending| pending.waiter);
+        let retries = self.lock_retries.iter().map(|(_, retry)| retry.waiter);
+        pending.chain(retries).any(|waiter| waiter.client() == Some(client))
     }
 
     /// The number of pending requests.

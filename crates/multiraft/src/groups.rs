@@ -14,6 +14,7 @@ use crate::replica::Replica;
 use crate::shared::Shared;
 use crate::startup::LoadingReplica;
 use crate::startup::barrier::StartupBarrier;
+use crate::submit::UploadJobs;
 use base::{GroupId, Time};
 use catalog::member::PeerAddress;
 use catalog::state::Timing;
@@ -44,6 +45,8 @@ pub struct MultiRaft {
     pub(crate) forwarders: Vec<Forwarder>,
     /// The forwarding sessions that must be flushed.
     pub(crate) dirty_forwarders: BTreeSet<GroupId>,
+    /// The large writes in progress.
+    pub(crate) uploads: UploadJobs,
     /// Cached catalog data.
     pub(crate) view: CatalogView,
     /// Whether the shards led here remove expired keys (DEBUG SET-ACTIVE-EXPIRE).
@@ -110,6 +113,7 @@ impl MultiRaft {
             timers: Vec::new(),
             forwarders: Vec::new(),
             dirty_forwarders: BTreeSet::new(),
+            uploads: UploadJobs::default(),
             view: CatalogView::unknown(),
             active_expire: true,
             replicas_min: 0,

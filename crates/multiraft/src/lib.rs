@@ -23,7 +23,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `submit` | chooses between the local leader and forwarding |
+//! | `submit` | chooses between the local leader and forwarding, and splits large writes |
 //! | `forward` | carries requests to the leader, in order and deduplicated |
 //! | `memory` | enforces memory and disk limits, and evicts keys |
 //! | [`replica`] | batches, proposes and applies; serves reads, locks and blocking commands |
@@ -68,4 +68,4 @@ mod tick;
 pub use groups::MultiRaft;
 pub use memory::Memory;
 pub use peers::leaders::LeaderHint;
-pub use submit::{LeaseRead, Parts};
+pub use submit::{LeaseRead, Parts, UploadedParts};

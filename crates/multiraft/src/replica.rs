@@ -8,7 +8,7 @@
 //!
 //! A write passes `admission` and `locks`, joins the batch here, and is executed in `apply`. `read` serves
 //! reads, `participant` cross-shard transactions, and `wait_queue` and `wakeup` blocking commands. `expiry`
-//! and `membership` make the leader's own proposals.
+//! and `membership` make the leader's own proposals, and `upload` checks large writes.
 
 use crate::forward::receiver::SessionState;
 use crate::observers::slow_ops::record_slow_batch;
@@ -44,9 +44,12 @@ mod locks;
 mod membership;
 mod participant;
 mod read;
+mod upload;
 pub(crate) mod validation;
 mod wait_queue;
 pub mod wakeup;
+
+pub(crate) use admission::growth_of;
 
 /// A batch is proposed before the next flush once it is this large.
 const BATCH_BYTES: usize = 1 << 20;

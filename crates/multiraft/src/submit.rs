@@ -1,8 +1,9 @@
 //! The entry points for reads and writes. A request goes to the local replica if that leads, and otherwise to
-//! the group's forwarding session. `lease_read` is the fast path for reads, and `one_phase` writes to several
-//! groups at once.
+//! the group's forwarding session. `lease_read` is the fast path for reads, `one_phase` writes to several
+//! groups at once, and `upload` splits large writes.
 //!
-//! Invariant: requests to one group stay in the order of their submission.
+//! Invariant: requests to one group stay in the order of their submission, except that later ones overtake a
+//! large write. Its client is suspended meanwhile; any other waiter must itself hold back what has to follow.
 
 use crate::forward::Forwarder;
 use crate::groups::{MultiRaft, ReplicaSlot};
@@ -16,8 +17,11 @@ use shard::nil::NIL_REPLY;
 use shard::op::{Invocation, Op, encode_op};
 
 mod one_phase;
+mod upload;
 
 pub use one_phase::Parts;
+pub(crate) use upload::UploadJobs;
+pub use upload::UploadedParts;
 
 /// Permission to read a shard's local state now, under its leader's lease.
 #[derive(Debug)]
@@ -34,6 +38,9 @@ impl MultiRaft {
             "operations without a request id are never forwarded",
             !matches!(op, Op::Crdt(_) | Op::Txn(_))
         );
+        if self.upload_if_large(io, group, waiter, op, false) {
+            return;
+        }
         self.preserve_order(io, group);
         self.free_memory_for(io, group, op);
         if let Some(replica) = local_leader(&mut self.replicas, &self.forwarders, group) {
@@ -66,6 +73,9 @@ impl MultiRaft {
     /// Writes through the forwarder even if this node leads: only a write with a sequence number can be
     /// resolved after leadership is lost.
     pub fn write_persistently(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, op: &Op<'_>) {
+        if self.upload_if_large(io, group, waiter, op, true) {
+            return;
+        }
         let mut bytes = Vec::new();
         encode_op(&mut bytes, op);
         self.preserve_order(io, group);

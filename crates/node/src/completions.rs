@@ -65,6 +65,7 @@ impl Node {
                 reply,
             ),
             Waiter::Settle { sequence, .. } => self.coordinator.handle_settlement(io, group, sequence, reply),
+            Waiter::Piece { .. } | Waiter::Upload { .. } => {}
             Waiter::Forwarded { .. } | Waiter::StartupBarrier | Waiter::Participant(_) | Waiter::None => {}
         }
     }

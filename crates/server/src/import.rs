@@ -25,6 +25,7 @@ mod follow;
 /// Files, pipes and gzip.
 mod input;
 /// Copies running servers.
+mod limit;
 mod live;
 /// Rewrites commands for `--db` and `--into`.
 mod remap;

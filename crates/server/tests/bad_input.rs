@@ -95,18 +95,16 @@ fn misbehave(client: &mut Client) {
     assert!(message.starts_with("EXECABORT "), "{message}");
     assert_eq!(client.call(&["GET", "count:0"]), common::bulk("1000"));
     let large = "x".repeat(1 << 20);
-    let message = error(&transaction(client, 40, |nth| request(&["SET", &format!("large:{nth}"), &large])));
-    assert!(message.starts_with("EXECABORT "), "{message}");
-    assert_eq!(client.call(&["EXISTS", "large:0"]), Frame::Integer(0));
+    let replies = transaction(client, 40, |nth| request(&["SET", &format!("large:{nth}"), &large]));
+    assert_eq!(replies, Frame::Array(vec![ok(); 40]));
 
-    let too_long = "x".repeat(33 << 20);
-    for args in [["SET", "long", &too_long], ["SET", &too_long, "v"]] {
-        let message = error(&client.call(&args));
-        assert!(message.contains("write-bytes-max"), "{message}");
+    let long = "x".repeat(33 << 20);
+    for args in [["SET", "long", &long], ["SET", &long, "v"]] {
+        assert_eq!(client.call(&args), ok());
     }
     assert_eq!(client.call(&["SET", &large, "under a long key"]), ok());
     assert_eq!(client.call(&["GET", &large]), common::bulk("under a long key"));
-    assert_eq!(client.call(&["EXISTS", "long"]), Frame::Integer(0));
+    assert_eq!(client.call(&["STRLEN", "long"]), Frame::Integer(33 << 20));
 
     let names: Vec<String> = (0..1_000_000).map(|nth| format!("watched:{nth}")).collect();
     let mut watch = vec!["WATCH"];

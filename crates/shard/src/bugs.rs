@@ -10,6 +10,8 @@ pub struct Bugs {
     pub forward_runs_twice: bool,
     /// A snapshot claims to cover one entry more than it does.
     pub snapshot_drops_entry: bool,
+    /// A snapshot leaves out the pieces of large operations.
+    pub snapshot_omits_uploads: bool,
     /// A node with a skewed clock leads and expires keys by it.
     pub trusts_any_clock: bool,
     /// An element popped for a client that has disconnected is not requeued.

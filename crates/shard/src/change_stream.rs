@@ -5,7 +5,9 @@
 //! Any other, including any newly added to the command table, is sent as the values of its keys (RESTORE).
 //! That is always correct, but costs the size of the values.
 
-use crate::op::{BatchReader, Invocation, Op, Transaction};
+use crate::lock_set::DatabaseKey;
+use crate::op::upload::UploadOp;
+use crate::op::{BatchReader, Invocation, Op, Transaction, decode_op};
 use crate::state_machine::{ApplyResult, StateMachine};
 use crate::workspace::write_set::{Action, Mutation};
 use base::database::{Database, Expiry, SortedSets};
@@ -134,11 +136,31 @@ impl<'a> Propagator<'a> {
         if changed.is_empty() && ready_keys.is_empty() {
             return None;
         }
+        if let Op::Upload(UploadOp::Execute(_)) = op {
+            let uploaded = machine.uploads().last_executed()?;
+            return Self::effect_of(
+                &decode_op(&mut &uploaded[..]).ok()?,
+                machine,
+                changed,
+                &ready_keys,
+                outcome,
+            );
+        }
+        Self::effect_of(&op, machine, changed, &ready_keys, outcome)
+    }
+
+    fn effect_of(
+        op: &Op<'_>,
+        machine: &mut StateMachine,
+        changed: &[ChangedKey],
+        ready_keys: &[DatabaseKey],
+        outcome: &ApplyResult<'_>,
+    ) -> Option<Propagation> {
         let now = machine.time;
         let keyspace = machine.keyspace_mut()?;
         let has_flushed = changed.contains(&ChangedKey::All);
         let is_changed = |key: &[u8]| changed.iter().any(|changed| changed.name() == Some(key));
-        let keys: Vec<(DatabaseId, &[u8])> = match (&op, outcome) {
+        let keys: Vec<(DatabaseId, &[u8])> = match (op, outcome) {
             (Op::Command(invocation) | Op::Wakeup { invocation, .. }, ApplyResult::Done(reply)) => {
                 return Some(propagate(keyspace, &[(invocation, reply)], &[], changed, now));
             }

@@ -1,4 +1,19 @@
 //! Limits on what a shard accepts.
 
-/// A larger write is rejected: it would be a single log entry, and a single message to every replica.
+use catalog::state::PIECES_VERSION;
+
+/// The most that a write may take if it must be a single log entry: in an available database, whose deltas
+/// travel whole, and below [`PIECES_VERSION`].
 pub const WRITE_BYTES_MAX: usize = 32 << 20;
+
+/// The most that a write may take if it is split into pieces. Redis's default limit for one command.
+pub const SPLIT_WRITE_BYTES_MAX: usize = 1 << 30;
+
+/// The most that an upload may take. Its encoding, with the locks of a transaction, exceeds the write's data.
+pub const UPLOAD_BYTES_MAX: usize = u32::MAX as usize;
+
+/// `write-bytes-max` at a cluster version.
+#[inline]
+pub fn write_bytes_max(cluster_version: u32) -> usize {
+    if cluster_version >= PIECES_VERSION { SPLIT_WRITE_BYTES_MAX } else { WRITE_BYTES_MAX }
+}

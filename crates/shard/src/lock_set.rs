@@ -63,6 +63,8 @@ pub fn visit_locks<'a>(
         }),
         Op::Scan { database, .. } => visit(*database, None, Mode::Shared),
         Op::Drop(database) | Op::Fence { database, .. } => visit(*database, None, Mode::Exclusive),
+        // An `Execute` needs the locks of the operation that it stands for, which only the shard knows.
+        Op::Upload(_) => true,
         // Expiry and eviction check locks key by key when they are applied.
         Op::Catalog(_)
         | Op::Expire(_)

@@ -19,6 +19,7 @@ mod batch;
 mod codec;
 #[cfg(test)]
 mod tests;
+pub mod upload;
 
 pub use batch::{BatchReader, BatchWriter, seed_of};
 pub(crate) use codec::slice;
@@ -86,6 +87,8 @@ pub enum Op<'a> {
     Settle(RequestId),
     /// Evaluates one command of an optimistic transaction. A query, never logged.
     Evaluate(Box<Evaluation<'a>>),
+    /// A step of a large operation that is split over several entries.
+    Upload(upload::UploadOp<'a>),
 }
 
 impl<'a> Op<'a> {

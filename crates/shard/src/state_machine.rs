@@ -38,6 +38,7 @@ mod sessions;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+pub mod uploads;
 
 pub use read::push_args;
 
@@ -64,6 +65,8 @@ pub struct StateMachine {
     txns: TxnTable<UndoLog>,
     /// The databases whose operations are rejected.
     fences: Fences,
+    /// The pieces of large operations.
+    uploads: uploads::Uploads,
     /// The CRDT state of available databases. Only in the local group.
     available: Option<Box<CrdtState>>,
     /// Keys changed by resolved cross-shard transactions, which may wake blocked clients.
@@ -128,6 +131,7 @@ impl StateMachine {
             time_bound: UnixMillis(0),
             txns: TxnTable::default(),
             fences: Fences::default(),
+            uploads: uploads::Uploads::default(),
             available: None,
             ready_keys: Vec::new(),
             flushed: Vec::new(),
@@ -158,6 +162,7 @@ impl StateMachine {
         let mut batch = BatchReader::new(batch)?;
         self.time = self.time.max(batch.time);
         self.time_bound = self.time_bound.max(self.time.plus(TIME_BOUND_AHEAD_MS));
+        let uploaded = self.uploads.begin_entry(self.time);
         let (mut position, mut prefetched) = (0, 0usize);
         loop {
             if position >= prefetched
@@ -166,7 +171,8 @@ impl StateMachine {
                 let available = self.available.as_deref().map(|available| &available.store);
                 prefetched = position.saturating_add(prefetch_entry(keyspace, available, batch.rest()));
             }
-            let Some((request_id, op)) = batch.next()? else { break };
+            let Some((request_id, mut op)) = batch.next()? else { break };
+            let upload = self.uploads.resolve(&mut op, &uploaded)?;
             if let Op::Txn(operation) = op {
                 let seed = seed_of(batch.seed, position as u64);
                 let status = self.apply_txn_op(operation, seed)?;
@@ -203,6 +209,9 @@ impl StateMachine {
                 Admission::Run => {
                     self.reply.clear();
                     self.run(&op, seed_of(batch.seed, position as u64));
+                    if let Some(id) = upload {
+                        self.uploads.mark_executed(id);
+                    }
                     self.changes += u64::from(self.keyspace_mut().is_some_and(Keyspace::take_dirty));
                     if let Some(from) = request_id {
                         self.cache_reply(from);
@@ -221,6 +230,7 @@ impl StateMachine {
         if let Some(available) = &mut self.available {
             available.end_batch();
         }
+        self.end_uploads();
         Ok(())
     }
 

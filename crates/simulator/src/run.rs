@@ -114,6 +114,8 @@ pub fn settings(seed: u64) -> Settings {
         log_segments_max: 1,
         log_cache_bytes: rng.between(1, 8) << 10,
         append_bytes_max: *rng.pick(&[1, 300, 4_000, 1 << 20]).unwrap_or(&1),
+        // Small enough that most transactions and some plain commands are split.
+        piece_bytes: if seed % 4 == 3 { 8 << (seed / 4 % 3) } else { Config::default().piece_bytes },
         snapshot_chunk_bytes: 1 << 10,
         local_read_bytes_min: if seed.is_multiple_of(3) { u64::MAX } else { 0 },
         // Small, so that commands travel to short lists, and short scripts move to a worker.

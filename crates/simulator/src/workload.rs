@@ -83,6 +83,9 @@ pub enum ClientEffect {
 /// The longest allowed wait for a reply: the 5 s request timeout, plus clock drift and the round trip.
 pub const REPLY_MAX: u64 = 6_000 * MILLI;
 
+/// The same where writes are split into pieces: those don't time out while they make progress.
+pub const SPLIT_REPLY_MAX: u64 = 30_000 * MILLI;
+
 const MILLI: u64 = 1_000_000;
 /// The number of key families in use at a time.
 const FAMILIES: usize = 5;
@@ -94,6 +97,8 @@ const FAMILY_UNKNOWN: usize = 7;
 /// All clients.
 #[derive(Debug)]
 pub struct Workload {
+    /// The longest allowed wait for a reply.
+    pub reply_max: u64,
     clients: Vec<Client<Purpose>>,
     /// Each base client's SCAN in progress.
     scans: Vec<Option<ScanState>>,
@@ -125,6 +130,7 @@ impl Workload {
     pub fn new(mut rng: Rng, clients: usize, hosts: usize, set: WorkloadSet) -> Self {
         let mut workload = Self {
             clients: (0..clients).map(|client| Client::new(rng.fork(), client % hosts)).collect(),
+            reply_max: REPLY_MAX,
             scans: (0..clients).map(|_| None).collect(),
             pools: Vec::new(),
             generator: Generator::new(rng.fork()),
@@ -163,7 +169,7 @@ impl Workload {
     ) -> Option<(&'a mut Pool, Context<'a>)> {
         let pool = self.pools.iter_mut().find(|pool| pool.contains(client))?;
         let Self { history, violations, .. } = self;
-        Some((pool, Context { now, history, violations, effects: out }))
+        Some((pool, Context { now, reply_max: self.reply_max, history, violations, effects: out }))
     }
 
     /// Starts all clients within the first second.
@@ -303,10 +309,10 @@ impl Workload {
             return;
         }
         if let (Some(oldest), Some(since)) = (this.pending.front(), this.waits_since()) {
-            if this.timeout == REPLY_MAX && now - since < REPLY_MAX {
-                return self.set_timer(client, since + REPLY_MAX, out);
+            if this.timeout == self.reply_max && now - since < self.reply_max {
+                return self.set_timer(client, since + self.reply_max, out);
             }
-            if now - since >= REPLY_MAX && stalled < since {
+            if now - since >= self.reply_max && stalled < since {
                 let text =
                     format!("no reply to {:?}, awaited for {} ms", oldest.purpose, (now - since) / MILLI);
                 self.report(now, client, &text);
@@ -373,7 +379,7 @@ impl Workload {
         }
         let this = &mut self.clients[client];
         let short = self.final_reads.is_none() && this.rng.chance(1, 10);
-        this.timeout = if short { this.rng.between(100, 3_000) * MILLI } else { REPLY_MAX };
+        this.timeout = if short { this.rng.between(100, 3_000) * MILLI } else { self.reply_max };
         let at = now + this.timeout;
         out.push(ClientEffect::Send { client, bytes });
         self.set_timer(client, at, out);

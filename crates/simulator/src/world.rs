@@ -192,6 +192,9 @@ impl<P: Program> World<P> {
         let mut hosts_rng = rng.fork();
         let links = Links::new(settings.hosts, settings.lossy, &mut rng.fork());
         let mut workload = Workload::new(rng.fork(), settings.clients, settings.hosts, settings.workloads);
+        if settings.config.piece_bytes < node::Config::default().piece_bytes {
+            workload.reply_max = crate::workload::SPLIT_REPLY_MAX;
+        }
         workload.history.pubsub.is_lossy = settings.lossy;
         let mut world = Self {
             now: 0,

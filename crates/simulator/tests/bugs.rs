@@ -115,6 +115,11 @@ fn snapshot_dropping_an_entry_is_detected() {
 }
 
 #[test]
+fn snapshot_without_uploads_is_detected() {
+    UPLOADS_NOT_IN_SNAPSHOT.assert_detected();
+}
+
+#[test]
 fn retried_forward_applied_twice_is_detected() {
     FORWARDED_TWICE.assert_detected();
 }

@@ -23,6 +23,7 @@ fn world(seed: u64) -> Settings {
     settings.config.shards = 1;
     settings.config.lease_reads = true;
     settings.config.log_bytes_max = 3 << 10;
+    settings.config.piece_bytes = node::Config::default().piece_bytes;
     settings
 }
 

@@ -46,7 +46,7 @@ impl Coordinator {
         }
         #[cfg(feature = "bugs")]
         plant_bugs(&io.env.config().bugs, &mut parts);
-        let bytes_max = shard::limits::WRITE_BYTES_MAX;
+        let bytes_max = io.env.write_bytes_max();
         if let Some(bytes) = parts.values().map(SubTransaction::write_bytes).find(|bytes| *bytes > bytes_max)
         {
             return self.fail_occ(io, raft, id, RequestError::Other(write_set_too_large(bytes, bytes_max)));

@@ -189,7 +189,8 @@ impl<'a> Inspector<'a> {
                 .keyspace()
                 .map_or(0, |keyspace| keyspace.database_ids().into_iter().map(|id| keyspace.len(id)).sum()),
             evicted: own.evicted(),
-            memory_bytes: own.machine().keyspace().map_or(0, |keyspace| keyspace.memory_bytes()),
+            memory_bytes: own.machine().keyspace().map_or(0, |keyspace| keyspace.memory_bytes())
+                + own.machine().uploads().memory_bytes(),
             log_bytes: own.log_bytes(),
         });
         status

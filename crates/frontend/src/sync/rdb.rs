@@ -28,6 +28,7 @@ use keyspace::rdb::{VERSION, VERSION_FIELD_EXPIRY, VERSION_REDIS_7_0};
 use multiraft::replica::Replica;
 use remote_snapshot::SnapshotSource;
 use shard::state_machine::crdt::CRDT_CHUNK;
+use shard::state_machine::uploads::UPLOAD_CHUNK;
 use stalls::Stall;
 use std::collections::BTreeMap;
 use storage::{DiskRequest, SnapshotId};
@@ -205,8 +206,9 @@ impl Export {
     /// Converts a chunk of a snapshot, and leaves the result in the writer.
     fn convert(&mut self, chunk: &[u8], now: UnixMillis) -> Result<(), String> {
         // The keys of available databases are in ordinary chunks too; these chunks hold only their CRDT
-        // metadata.
-        let Some(writer) = self.writer.as_mut().filter(|_| chunk.first() != Some(&CRDT_CHUNK)) else {
+        // metadata, or writes that haven't been executed.
+        let has_keys = !matches!(chunk.first(), Some(&(CRDT_CHUNK | UPLOAD_CHUNK)));
+        let Some(writer) = self.writer.as_mut().filter(|_| has_keys) else {
             return Ok(());
         };
         let mut failure = None;

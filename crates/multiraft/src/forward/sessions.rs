@@ -36,8 +36,9 @@ impl MultiRaft {
         self.dirty_forwarders.insert(group);
     }
 
-    /// Sends the queued forwarded requests of groups whose leader is known.
+    /// Sends the queued forwarded requests of groups whose leader is known, with the pieces that are due.
     pub fn flush_forwarders(&mut self, io: &mut Io) {
+        self.flush_uploads(io);
         for group in std::mem::take(&mut self.dirty_forwarders) {
             let index = group.0 as usize;
             let leader = self.leader_of(io.env, group);
@@ -105,6 +106,7 @@ impl MultiRaft {
                 self.dirty_forwarders.insert(group);
             }
         }
+        self.tick_uploads(io);
     }
 
     /// Turns the forwarded attempt of blocked command `id` into one that finds nothing.

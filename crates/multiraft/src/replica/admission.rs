@@ -12,6 +12,7 @@ use env::Env;
 use resp::request::BULK_BYTES_MAX;
 use shard::errors::RequestError;
 use shard::lock_set::DatabaseKey;
+use shard::op::upload::{Piece, UploadOp};
 use shard::op::{Invocation, Op};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,16 +75,16 @@ impl Replica {
 
     /// Reserves memory for an operation about to be proposed, or returns the error that rejects it.
     pub(crate) fn admit(&mut self, cx: &mut Context, op: &Op<'_>) -> Result<(), RequestError> {
-        // The shard's time is stalled and will jump when it resumes. A relative TTL set now would be
-        // shortened by that jump.
-        if cx.env.clock_skewed()
-            && !self.id().is_local()
-            && op.commands().iter().any(Invocation::has_relative_ttl)
-        {
+        if let Op::Upload(UploadOp::Execute(id)) = op {
+            return self.admit_uploaded(cx, *id);
+        }
+        if self.lacks_time_for(cx.env, op) {
             return Err(RequestError::UnknownTime);
         }
         let Some(bytes) = growth_of(op) else { return Ok(()) };
-        if cx.shared.memory.is_full() {
+        // Like any other write, a large one is checked against `maxmemory` once, and may then exceed it.
+        let is_reserved = matches!(op, Op::Upload(UploadOp::Piece(Piece { offset: 1.., .. })));
+        if cx.shared.memory.is_full() && !is_reserved {
             return Err(RequestError::OutOfMemory);
         }
         if cx.shared.must_check_capacity(cx.env) {
@@ -93,6 +94,12 @@ impl Replica {
         self.admission.batch.growth += bytes;
         cx.shared.memory.pending_growth += bytes;
         Ok(())
+    }
+
+    /// Whether the operation sets a relative TTL while the shard's time is stalled. The TTL would be
+    /// shortened by the jump with which the time resumes.
+    pub(super) fn lacks_time_for(&self, env: &Env, op: &Op<'_>) -> bool {
+        env.clock_skewed() && !self.id().is_local() && op.commands().iter().any(Invocation::has_relative_ttl)
     }
 
     /// The bytes of padding that SETBIT or SETRANGE adds when it writes past the end of a string.
@@ -163,8 +170,11 @@ impl Replica {
 }
 
 /// The estimated bytes that an operation adds; `None` if it adds no data. An element that is handed to a
-/// blocked command only moves.
-fn growth_of(op: &Op<'_>) -> Option<u64> {
+/// blocked command only moves. The first piece of an upload reserves the memory for all.
+pub(crate) fn growth_of(op: &Op<'_>) -> Option<u64> {
+    if let Op::Upload(UploadOp::Piece(piece)) = op {
+        return piece.grows.then_some(if piece.offset == 0 { piece.total_bytes as u64 } else { 0 });
+    }
     let may_grow = |invocation: &Invocation<'_>| invocation.spec.flags.has(Flags::DENYOOM);
     let effects = if let Op::Transaction(transaction) = op { transaction.write_set } else { None };
     let grows = op.commands().iter().any(may_grow) || effects.is_some_and(|effects| effects.grows);

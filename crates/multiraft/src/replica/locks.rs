@@ -15,6 +15,7 @@ use env::request::{Outcome, Request, Waiter};
 use env::trace::record::Kind;
 use shard::errors::RequestError;
 use shard::lock_set;
+use shard::op::upload::UploadOp;
 use shard::op::{Invocation, Op, decode_op};
 use std::collections::VecDeque;
 use twophase::participant::Input;
@@ -51,10 +52,25 @@ impl Replica {
             return true;
         }
         let (participant, table) = (&self.txns.participant, self.machine.txns());
-        lock_set::visit_locks(op, &mut |database, key, mode| match mode {
+        self.visit_write_locks(op, &mut |database, key, mode| match mode {
             Mode::Exclusive => participant.allows_write(table, database, key),
             Mode::Shared => participant.allows_queued_read(table, database, key),
         })
+    }
+
+    /// Like `lock_set::visit_locks`, but sees the operation that an upload holds. One that isn't here can't
+    /// be checked, and counts as needing every lock.
+    fn visit_write_locks(
+        &self,
+        op: &Op<'_>,
+        visit: &mut impl FnMut(DatabaseId, Option<&[u8]>, Mode) -> bool,
+    ) -> bool {
+        match op {
+            Op::Upload(UploadOp::Execute(id)) => {
+                self.machine.uploads().operation(*id).is_some_and(|op| lock_set::visit_locks(&op, visit))
+            }
+            op => lock_set::visit_locks(op, visit),
+        }
     }
 
     /// Whether the locks allow the leader to expire or evict a key.
@@ -171,7 +187,7 @@ impl Replica {
     pub(crate) fn report_stalled(&mut self, env: &Env, op: &[u8]) {
         let Ok(op) = decode_op(&mut &op[..]) else { return };
         let mut locks = Vec::new();
-        lock_set::visit_locks(&op, &mut |database, key, mode| {
+        self.visit_write_locks(&op, &mut |database, key, mode| {
             locks.push(Lock { database, key: key.map(Bytes::copy_from_slice), mode });
             locks.len() < STALLED_LOCKS_MAX
         });
@@ -197,11 +213,11 @@ impl Replica {
         }
         let (participant, table) = (&self.txns.participant, self.machine.txns());
         let mut oldest: Option<Time> = None;
-        lock_set::visit_locks(&op, &mut |database, key, mode| {
+        let is_known = self.visit_write_locks(&op, &mut |database, key, mode| {
             let since = participant.held_since(table, database, key, mode);
             oldest = [oldest, since].into_iter().flatten().min();
             true
         });
-        Some(oldest.is_none_or(|since| now.since(since) < YOUNG_LOCK_AGE))
+        Some(is_known && oldest.is_none_or(|since| now.since(since) < YOUNG_LOCK_AGE))
     }
 }

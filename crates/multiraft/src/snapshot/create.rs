@@ -58,9 +58,11 @@ impl Replica {
         let busy = feeds_follower && self.log_bytes < (log_bytes_max * 8).max(self.snapshots.bytes * 2);
         // A log that is long only because of uncommitted entries gives a new snapshot nothing to cover.
         let has_advanced = self.machine.applied() > self.raft.snapshot_index();
+        // Snapshots during an upload would write its pieces again and again, and free little.
+        let is_uploading = self.log_bytes < 2 * self.machine.uploads().memory_bytes();
         let wanted = self.snapshots.is_corrupt
             || (has_advanced && self.snapshots.is_requested)
-            || (has_advanced && !busy && (long || (pinned && self.log_bytes > 0)));
+            || (has_advanced && !busy && !is_uploading && (long || (pinned && self.log_bytes > 0)));
         let due = wanted && cx.env.now() >= cx.shared.snapshot_retry_at && self.can_begin_snapshot();
         if due {
             self.discard_partial(cx.env);

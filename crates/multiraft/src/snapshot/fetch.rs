@@ -24,6 +24,10 @@ const CHUNK_TIMEOUT_MAX: Duration = Duration::from_secs(8);
 /// The fetch fails if no chunk arrives for this long.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The timeouts are suspended for at most this long while the source is sending a long frame. A chunk holds
+/// an element of a collection whole, however large.
+const LONG_CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The shorter timeout when the node that offered the snapshot is unreachable and all others say they don't
 /// have it. The group may have lost its leader and need this replica to continue from another snapshot.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -183,7 +187,7 @@ impl ChunkFetcher {
         let is_lost =
             |node, since| env.peers().get(&node).is_none_or(|peer| !peer.is_up() || peer.up_since() > since);
         let late = |pending: &PendingChunk| {
-            now.since(pending.sent_at) > pending.timeout
+            (now.since(pending.sent_at) > pending.timeout && !pending.may_be_arriving(env))
                 || pending.source.is_some_and(|node| is_lost(node, pending.sent_at))
         };
         let numbers: Vec<u32> =
@@ -208,8 +212,17 @@ impl ChunkFetcher {
         let denies = |source: &NodeId| pending.denied.contains(source);
         let is_orphan = self.sender.is_some_and(|sender| !env.is_connected(sender));
         let mut others = self.sources.iter().filter(|source| env.is_connected(**source)).peekable();
-        waited > FETCH_TIMEOUT
+        (waited > FETCH_TIMEOUT && !pending.may_be_arriving(env))
             || self.sources.iter().all(denies)
             || (is_orphan && waited > ORPHAN_TIMEOUT && others.peek().is_some() && others.all(denies))
+    }
+}
+
+impl PendingChunk {
+    /// Whether its source is in the middle of a long frame.
+    fn may_be_arriving(&self, env: &Env) -> bool {
+        let long_frame_at = self.source.and_then(|node| env.peers().get(&node)?.long_frame_at());
+        long_frame_at.is_some_and(|at| env.now().since(at) <= CHUNK_TIMEOUT)
+            && env.now().since(self.since) < LONG_CHUNK_TIMEOUT
     }
 }

@@ -37,6 +37,8 @@ mod engines;
 mod events;
 /// SIHAI GATHER and DEBUG DROP.
 mod gather;
+/// Writes that are split over several log entries.
+mod large_writes;
 /// Time bounds under faults, in virtual time.
 mod latency;
 /// `ALLSHARDS` functions.

@@ -7,7 +7,7 @@ use super::report::{Counts, Progress, skipped_line, unreadable};
 use super::sender::{Batch, BatchResult, Existing, SenderPool, Target};
 use super::source::END_MARK_BYTES;
 use super::state::{Fingerprint, State};
-use super::{DbMapping, restore};
+use super::{DbMapping, limit, restore};
 use crate::clock;
 use crate::human::{grouped, quoted};
 use node::rdb::file::{Checkpoint, Item, Key, Reader};
@@ -21,8 +21,6 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// A batch is sent when it has this many keys, or this many source bytes.
 const BATCH_KEYS: usize = 512;
 const BATCH_BYTES: u64 = 256 << 10;
-/// A longer element doesn't fit into one command.
-const ELEMENT_BYTES_MAX: usize = 31 << 20;
 /// How often progress is saved.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 /// The number of skipped items that are reported individually.
@@ -221,14 +219,18 @@ impl<'a> Run<'a> {
                     return Ok(());
                 }
                 let longest = restore::longest_element(&key.value);
-                if longest > ELEMENT_BYTES_MAX {
+                let longest_max = match longest > limit::ELEMENT_BYTES_SAFE {
+                    true => limit::element_bytes_max(self.pool.is_some().then_some(self.target), database)?,
+                    false => limit::ELEMENT_BYTES_SAFE,
+                };
+                if longest > longest_max {
                     self.count_unreadable(&key.key);
                     self.report_skipped(&format!(
                         "NOT taken: {} of database {}, for one of its elements has {} bytes, and a node takes {} at once",
                         quoted(&key.key),
                         key.database,
                         grouped(longest as u64),
-                        grouped(ELEMENT_BYTES_MAX as u64)
+                        grouped(longest_max as u64)
                     ));
                     return Ok(());
                 }

@@ -1,5 +1,6 @@
 //! The encoding of single operations. An operation's first byte is its kind.
 
+use super::upload::UploadOp;
 use super::{
     Args, BadBatch, Evaluation, Evicted, FetchKey, FetchLevel, Invocation, ListingCheck, Op, Receipt,
     RequestId, Transaction, Watched, WriteSet,
@@ -87,6 +88,7 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
             to.push(14);
             put_slice(to, reply);
         }
+        Op::Upload(upload) => upload.encode(to),
         Op::Settle(id) => {
             to.push(15);
             encode_request_id(to, *id);
@@ -260,6 +262,7 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
                 transaction,
             })))
         }
+        kind @ 18..=20 => UploadOp::decode(kind, rest).map(Op::Upload),
         _ => Err(BadBatch("an operation's kind")),
     }
 }

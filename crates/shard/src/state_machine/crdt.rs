@@ -354,10 +354,10 @@ impl StateMachine {
         self.available.as_ref().is_some_and(|available| available.store.is_committing_repair())
     }
 
-    /// The memory used by the group's data, including the CRDT metadata.
+    /// The memory used by the group's data, including the CRDT metadata and uploads.
     pub fn memory_bytes(&self) -> u64 {
         let available = self.available.as_ref().map_or(0, |available| available.store.stats().memory_bytes);
-        self.keyspace().map_or(0, Keyspace::memory_bytes) + available
+        self.keyspace().map_or(0, Keyspace::memory_bytes) + available + self.uploads.memory_bytes()
     }
 
     /// The earliest expiry time.

@@ -111,6 +111,7 @@ impl StateMachine {
                 }
                 self.receipts.settle(*id).encode(&mut Encoder::new(&mut self.reply));
             }
+            (_, Op::Upload(upload)) => self.run_upload_op(upload),
             (_, Op::Reject(reply)) => self.reply.extend_from_slice(reply),
             (_, Op::Fetch(_) | Op::Scan { .. } | Op::Evaluate(_)) => {}
             (_, Op::Tick | Op::Txn(_) | Op::Fence { .. } | Op::Crdt(_)) => {}

@@ -42,8 +42,11 @@ impl StateMachine {
         operation: &[u8],
         seed: u64,
     ) -> Result<Option<TxnStatus>, BadBatch> {
-        let operation = Operation::from_bytes(Bytes::copy_from_slice(operation))
+        let mut operation = Operation::from_bytes(Bytes::copy_from_slice(operation))
             .map_err(|_| BadBatch("an operation of a transaction over several shards"))?;
+        if let Operation::Prepare(prepare) = &mut operation {
+            self.uploads.resolve_prepare(prepare);
+        }
         let State::Shard(keyspace) = &mut self.state else { return Ok(None) };
         let mut data = ShardData {
             keyspace,

@@ -3,6 +3,7 @@
 
 use super::receipts::Receipts;
 use super::sessions::Session;
+use super::uploads::{UPLOAD_CHUNK, Uploads};
 use super::{State, StateMachine};
 use crate::state_machine::fences::Fences;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
@@ -16,7 +17,7 @@ use twophase::TxnTable;
 
 const SNAPSHOT_VERSION: u8 = 4;
 
-/// The format version without receipts. A shard writes the oldest version that holds its state.
+/// The format version without receipts and uploads. A shard writes the oldest version that holds its state.
 const SNAPSHOT_WITHOUT_RECEIPTS: u8 = 3;
 
 /// The format version without fences.
@@ -33,10 +34,13 @@ impl StateMachine {
     pub fn begin_snapshot(&mut self) {
         let mut header = Vec::new();
         let mut to = Encoder::new(&mut header);
-        let version = match (self.receipts.is_empty(), self.fences.is_empty()) {
-            (true, true) => SNAPSHOT_WITHOUT_FENCES,
-            (true, false) => SNAPSHOT_WITHOUT_RECEIPTS,
-            (false, _) => SNAPSHOT_VERSION,
+        let has_uploads = !self.uploads.is_empty();
+        #[cfg(feature = "bugs")]
+        let has_uploads = has_uploads && !self.bugs.snapshot_omits_uploads;
+        let version = match (has_uploads || !self.receipts.is_empty(), self.fences.is_empty()) {
+            (true, _) => SNAPSHOT_VERSION,
+            (false, false) => SNAPSHOT_WITHOUT_RECEIPTS,
+            (false, true) => SNAPSHOT_WITHOUT_FENCES,
         };
         to.u8(version);
         to.u64(self.applied.0);
@@ -69,6 +73,7 @@ impl StateMachine {
                 }
                 if version > SNAPSHOT_WITHOUT_RECEIPTS {
                     self.receipts.encode(&mut to);
+                    self.uploads.begin_snapshot(&mut to);
                 }
                 keyspace.begin_snapshot();
             }
@@ -83,8 +88,8 @@ impl StateMachine {
     /// The next chunk, of about `bytes` bytes; `None` when the snapshot is complete. The first chunk is the
     /// header.
     pub fn next_chunk(&mut self, bytes: usize) -> Option<Vec<u8>> {
-        if let Some(header) = self.snapshot_header.take() {
-            return Some(header);
+        if let Some(chunk) = self.snapshot_header.take().or_else(|| self.uploads.next_chunk(bytes)) {
+            return Some(chunk);
         }
         match &mut self.state {
             State::Catalog(_) | State::Blank => None,
@@ -97,6 +102,7 @@ impl StateMachine {
     /// Abandons the snapshot in progress.
     pub fn abandon_snapshot(&mut self) {
         self.snapshot_header = None;
+        self.uploads.abandon_snapshot();
         if let State::Shard(keyspace) = &mut self.state {
             keyspace.abandon_snapshot();
         }
@@ -136,18 +142,19 @@ impl StateMachine {
         }
         let has_fences = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_FENCES;
         let fences = if has_fences { Fences::decode(&mut from)? } else { Fences::default() };
-        let receipts = if version > SNAPSHOT_WITHOUT_RECEIPTS {
-            Receipts::decode(&mut from)?
+        let (receipts, uploads) = if matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_RECEIPTS {
+            (Receipts::decode(&mut from)?, Uploads::decode(&mut from)?)
         } else {
-            Receipts::default()
+            (Receipts::default(), Uploads::default())
         };
-        Ok(Self { applied, time, time_bound, sessions, txns, fences, receipts, ..Self::new(state) })
+        Ok(Self { applied, time, time_bound, sessions, txns, fences, receipts, uploads, ..Self::new(state) })
     }
 
     /// Loads a further chunk.
     pub fn load_chunk(&mut self, chunk: &[u8]) -> Result<(), DecodeError> {
         match &mut self.state {
             State::Catalog(_) | State::Blank => Err(DecodeError::Invalid("a second chunk of the catalog")),
+            State::Shard(_) if chunk.first() == Some(&UPLOAD_CHUNK) => self.uploads.load_chunk(&chunk[1..]),
             State::Shard(keyspace) => {
                 match &mut self.available {
                     Some(available) => available.load(keyspace, chunk)?,
@@ -187,6 +194,6 @@ impl StateMachine {
             State::Shard(keyspace) => keyspace.digest(),
             State::Blank => 0,
         };
-        fnv1a(state, &header)
+        self.uploads.digest(fnv1a(state, &header))
     }
 }

@@ -2,7 +2,7 @@
 //! Its `PoolWorkload` chooses the commands, interprets the replies and records them in the history.
 
 use super::client::{Client, Pending};
-use super::{ClientEffect, MILLI, REPLY_MAX};
+use super::{ClientEffect, MILLI};
 use crate::checkers::Violation;
 use crate::history::History;
 use base::Rng;
@@ -95,6 +95,8 @@ pub struct Submission {
 pub struct Context<'a> {
     /// The current time.
     pub now: u64,
+    /// The longest allowed wait for a reply.
+    pub reply_max: u64,
     /// The record of all operations.
     pub history: &'a mut History,
     /// The violations detected.
@@ -339,7 +341,7 @@ impl Pool {
             host: this.client.host,
             bytes: Vec::new(),
             commands: Vec::new(),
-            reply_max: REPLY_MAX,
+            reply_max: cx.reply_max,
             block_time: 0,
             blocks: false,
             timeout: None,

@@ -78,11 +78,25 @@ impl Case {
         correct.config.shards = if several { 2 } else { 1 };
         correct.config.lease_reads = true;
         correct.config.append_bytes_max = 1;
+        // Writes are split only if the case asks for it, and then in both runs.
+        correct.config.piece_bytes = node::Config::default().piece_bytes;
         let mut buggy = correct.clone();
         (self.bug)(&mut buggy);
+        correct.config.piece_bytes = buggy.config.piece_bytes;
         (buggy, correct)
     }
 }
+
+pub const UPLOADS_NOT_IN_SNAPSHOT: Case = Case {
+    style: Style::Restarts,
+    bug: |settings| {
+        settings.config.bugs.snapshot_omits_uploads = true;
+        settings.config.piece_bytes = 8;
+    },
+    seeds: 40,
+    first: 3,
+    workloads: BASE_ONLY,
+};
 
 pub const FORGOTTEN_VOTE: Case = Case {
     style: Style::Restarts,
@@ -314,6 +328,7 @@ pub const ALL: &[(&str, Case)] = &[
     ("acknowledged-before-fsync", ACKNOWLEDGED_BEFORE_FSYNC),
     ("voted-before-fsync", VOTED_BEFORE_FSYNC),
     ("dropped-entry", DROPPED_ENTRY),
+    ("uploads-not-in-snapshot", UPLOADS_NOT_IN_SNAPSHOT),
     ("forwarded-twice", FORWARDED_TWICE),
     ("wiped-keeps-node-id", WIPED_KEEPS_NODE_ID),
     ("corrupt-tail", CORRUPT_TAIL),

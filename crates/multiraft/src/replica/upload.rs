@@ -1,0 +1,64 @@
+//! The leader's side of uploads. To the leader, pieces are ordinary writes. An operation or a Prepare that
+//! refers to an upload is checked as what it stands for: its gateway sends it only after all pieces were
+//! applied, so the leader's state has them.
+
+use super::Replica;
+use crate::shared::Context;
+use shard::errors::RequestError;
+use shard::lock_set;
+use shard::op::upload::UploadId;
+use shard::op::{Op, decode_op};
+use shard::state_machine::uploads::UPLOAD_LOST;
+use twophase::{Locks, Operation, Prepare};
+
+impl Replica {
+    /// Admission control for an uploaded operation. Its first piece has reserved the memory for its
+    /// arguments.
+    pub(super) fn admit_uploaded(&mut self, cx: &Context, id: UploadId) -> Result<(), RequestError> {
+        let Some(content) = self.machine.uploads().content(id).cloned() else { return Ok(()) };
+        let Ok(op) = decode_op(&mut &content[..]) else { return Ok(()) };
+        if self.lacks_time_for(cx.env, &op) {
+            return Err(RequestError::UnknownTime);
+        }
+        match self.gap_bytes(&op) {
+            0 => Ok(()),
+            gap => self.check_capacity(cx, &op, gap),
+        }
+    }
+
+    /// Gives a Prepare that refers to an upload the locks of the uploaded part, which the participant needs
+    /// for admission; or else turns it into a rejection.
+    pub(super) fn add_uploaded_locks(&self, cx: &Context, prepare: &mut Prepare) {
+        let Some(id) = UploadId::of_part(&prepare.operations) else { return };
+        let Some(part) = self.machine.uploads().part(id) else {
+            prepare.operations = lock_set::rejection(UPLOAD_LOST);
+            return;
+        };
+        let needs_time = |(_, transaction)| self.lacks_time_for(cx.env, &Op::Transaction(transaction));
+        if cx.env.clock_skewed() && lock_set::decode(&part.operations).is_some_and(needs_time) {
+            prepare.operations = lock_set::rejection(&RequestError::UnknownTime.to_resp());
+        } else {
+            prepare.locks = part.locks;
+        }
+    }
+
+    /// Proposes an entry if that would drop an abandoned upload. An idle shard would keep it forever.
+    pub(crate) fn drop_abandoned_uploads(&mut self, cx: &mut Context) {
+        if self.machine.uploads().has_abandoned(self.time(cx.env))
+            && self.may_evict(cx.env)
+            && !cx.env.disk().is_full()
+        {
+            self.propose_tick(cx);
+        }
+    }
+}
+
+/// Removes what `add_uploaded_locks` has added, before the operation is logged.
+pub(super) fn without_uploaded_locks(mut operation: Operation) -> Operation {
+    if let Operation::Prepare(prepare) = &mut operation
+        && UploadId::of_part(&prepare.operations).is_some()
+    {
+        prepare.locks = Locks::default();
+    }
+    operation
+}

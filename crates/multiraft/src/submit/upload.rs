@@ -1,0 +1,402 @@
+//! The gateway's side of large writes (`docs/decisions/0034-large-operations.md`).
+//!
+//! A large operation is *uploaded*: its encoding goes to the shard in pieces, each an ordinary write with its
+//! own timeout. A last, small write then executes it. The large parts of a cross-shard transaction are
+//! uploaded likewise, before two-phase commit begins. `sender` keeps track of one upload.
+//!
+//! Invariants: nothing takes effect before the last write, so a failure until then is never `UNKNOWN`. Only a
+//! few pieces are in flight, so that other writes don't queue behind a large one.
+
+use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::replica::growth_of;
+use base::{Duration, GroupId, Time};
+use bytes::Bytes;
+use catalog::state::databases::is_available;
+use env::request::{Outcome, Waiter};
+use env::{Env, Io};
+use sender::Sender;
+use shard::errors::RequestError;
+use shard::limits::{UPLOAD_BYTES_MAX, WRITE_BYTES_MAX};
+use shard::lock_set;
+use shard::op::upload::{OpSize, UploadId, UploadOp, encode_part_header};
+use shard::op::{Op, encode_op};
+use shard::state_machine::uploads::UPLOAD_LOST;
+use std::collections::BTreeMap;
+use twophase::Part;
+
+mod sender;
+
+/// The pieces in flight to a leader on another node. They must leave room in the forwarding window.
+const FORWARDED_PIECES_MAX: usize = 3;
+
+/// The pieces in flight to a leader on this node.
+const LOCAL_PIECES_MAX: usize = 8;
+
+/// The pieces in flight to all groups, which may end up in one disk write. Each group may always have one.
+const PIECES_MAX: usize = 16;
+
+/// The rate at which a slow machine executes an upload. The timeout of its last step is extended by that.
+const EXECUTED_BYTES_PER_MS: usize = 128 << 10;
+
+/// The longest such extension. A transaction's deadline must stay within `watermark_lag`.
+const EXECUTION_TIME_MAX: Duration = Duration::from_secs(4);
+
+/// The large writes of this node.
+#[derive(Debug, Default)]
+pub(crate) struct UploadJobs {
+    jobs: BTreeMap<u64, Job>,
+    windows: BTreeMap<GroupId, Window>,
+    /// The uploads to drop from their shards.
+    discards: Vec<(GroupId, UploadId)>,
+    /// Numbers both jobs and uploads.
+    last_number: u64,
+    /// Counts the pieces sent, so that uploads take turns.
+    turns: u64,
+    /// Whether `flush_uploads` may have work.
+    is_due: bool,
+}
+
+/// One large write.
+#[derive(Debug)]
+struct Job {
+    waiter: Waiter,
+    purpose: Purpose,
+    /// One upload for each shard.
+    senders: Vec<Sender>,
+    since: Time,
+    /// Whether all uploads were complete, and the next step has begun.
+    is_uploaded: bool,
+}
+
+/// What follows a job's uploads.
+#[derive(Clone, Copy, Debug)]
+enum Purpose {
+    /// The operation is executed, and the waiter gets its outcome.
+    Execute { persistent: bool },
+    /// The waiter is notified, and commits the parts.
+    Prepare,
+}
+
+/// The pieces on their way to one group.
+#[derive(Clone, Copy, Debug, Default)]
+struct Window {
+    in_flight: usize,
+    /// When an upload to the group last grew. Uploads that wait for their turn meanwhile don't time out.
+    progress_at: Time,
+}
+
+/// The uploaded parts of a transaction. The shards keep them until [`MultiRaft::discard_parts`].
+#[derive(Debug)]
+pub struct UploadedParts {
+    job: u64,
+    /// The time that the shards may need to execute them, beyond the request timeout.
+    pub execution_time: Duration,
+}
+
+impl UploadJobs {
+    /// Whether another round of the flush is needed.
+    pub(crate) fn is_due(&self) -> bool {
+        self.is_due
+    }
+
+    fn next_id(&mut self, env: &Env) -> UploadId {
+        self.last_number += 1;
+        UploadId { session: env.session(), number: self.last_number }
+    }
+
+    fn window(&self, group: GroupId) -> Window {
+        self.windows.get(&group).copied().unwrap_or_default()
+    }
+
+    /// Removes a job, and schedules the removal of its uploads.
+    fn discard(&mut self, id: u64) -> Option<Job> {
+        let job = self.jobs.remove(&id)?;
+        let begun = job.senders.iter().filter(|sender| sender.has_begun());
+        self.discards.extend(begun.map(|sender| (sender.group, sender.id)));
+        self.is_due = true;
+        Some(job)
+    }
+}
+
+impl MultiRaft {
+    /// Takes a write over if it is too large for one log entry. Returns false if it must be submitted whole.
+    #[inline]
+    pub(super) fn upload_if_large(
+        &mut self,
+        io: &mut Io,
+        group: GroupId,
+        waiter: Waiter,
+        op: &Op<'_>,
+        persistent: bool,
+    ) -> bool {
+        let size = OpSize::of(op);
+        io.env.unsplit_bytes_max().is_some_and(|max| size.encoded_bytes() > max)
+            && self.upload_op(io, group, waiter, op, size, persistent)
+    }
+
+    #[cold]
+    fn upload_op(
+        &mut self,
+        io: &mut Io,
+        group: GroupId,
+        waiter: Waiter,
+        op: &Op<'_>,
+        size: OpSize,
+        persistent: bool,
+    ) -> bool {
+        // The attempt of a blocking command holds only keys, and must stay where it can be cancelled.
+        if matches!(waiter, Waiter::Blocked { .. }) {
+            return false;
+        }
+        if group == self.view.local_group && !lock_set::visit_locks(op, &mut |id, _, _| !is_available(id)) {
+            let is_too_large = size.data_bytes > WRITE_BYTES_MAX;
+            if is_too_large {
+                let rejection = Outcome::Rejected(too_large_for_available(size.data_bytes));
+                self.shared.context(io).complete(group, waiter, rejection);
+            }
+            return is_too_large;
+        }
+        if let Waiter::Client(ticket) | Waiter::Exec(ticket) = waiter {
+            io.replies.suspend(ticket);
+        }
+        let mut encoded = Vec::with_capacity(size.encoded_bytes() + size.overhead_bytes);
+        encode_op(&mut encoded, op);
+        let (id, grows) = (self.uploads.next_id(io.env), growth_of(op).is_some());
+        let sender = Sender::new(group, id, Bytes::new(), encoded.into(), grows);
+        let persistent = persistent || matches!(waiter, Waiter::Requeue(_));
+        self.begin_job(io, waiter, Purpose::Execute { persistent }, vec![sender]);
+        true
+    }
+
+    /// Uploads those parts of a transaction that are larger than `bytes_max`, and replaces them with
+    /// references. `waiter` gets an empty reply once the transaction can be prepared. `None` if no part is
+    /// that large.
+    pub fn upload_parts(
+        &mut self,
+        io: &mut Io,
+        waiter: Waiter,
+        parts: &mut BTreeMap<GroupId, Part>,
+        bytes_max: usize,
+    ) -> Option<UploadedParts> {
+        let mut senders = Vec::new();
+        for (group, part) in parts.iter_mut().filter(|(_, part)| part_bytes(part) > bytes_max) {
+            let id = self.uploads.next_id(io.env);
+            let part = std::mem::replace(part, id.to_part());
+            let grows = lock_set::decode(&part.operations)
+                .is_some_and(|(_, transaction)| growth_of(&Op::Transaction(transaction)).is_some());
+            senders.push(Sender::new(*group, id, encode_part_header(&part), part.operations, grows));
+        }
+        if senders.is_empty() {
+            return None;
+        }
+        let execution_time = execution_time(&senders);
+        Some(UploadedParts { job: self.begin_job(io, waiter, Purpose::Prepare, senders), execution_time })
+    }
+
+    /// Drops a transaction's uploads when it has ended. A Prepare that still arrives is rejected.
+    pub fn discard_parts(&mut self, parts: UploadedParts) {
+        self.uploads.discard(parts.job);
+    }
+
+    fn begin_job(&mut self, io: &mut Io, waiter: Waiter, purpose: Purpose, senders: Vec<Sender>) -> u64 {
+        base::mark!("a_large_write_is_uploaded");
+        let id = self.uploads.next_id(io.env).number;
+        let oversized = senders.iter().find(|sender| sender.total_bytes() > UPLOAD_BYTES_MAX);
+        let oversized = oversized.map(|sender| (sender.group, sender.total_bytes()));
+        self.uploads
+            .jobs
+            .insert(id, Job { waiter, purpose, senders, since: io.env.now(), is_uploaded: false });
+        self.uploads.is_due = true;
+        if let Some((group, bytes)) = oversized {
+            self.fail_job(io, id, group, too_large_to_upload(bytes));
+        }
+        id
+    }
+
+    /// Submits the writes that are due: discards, the last steps of complete jobs, and pieces.
+    #[inline]
+    pub(crate) fn flush_uploads(&mut self, io: &mut Io) {
+        if !std::mem::take(&mut self.uploads.is_due) {
+            return;
+        }
+        for (group, id) in std::mem::take(&mut self.uploads.discards) {
+            self.write(io, group, Waiter::None, &Op::Upload(UploadOp::Discard(id)));
+        }
+        let is_complete = |job: &Job| !job.is_uploaded && job.senders.iter().all(Sender::is_complete);
+        let complete = self.uploads.jobs.iter().filter(|(_, job)| is_complete(job));
+        for id in complete.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.finish_uploading(io, id);
+        }
+        while let Some((job, position)) = self.next_sender() {
+            self.send_piece(io, job, position);
+        }
+    }
+
+    /// The job and the position of the upload whose turn it is, among those with room in their window.
+    fn next_sender(&self) -> Option<(u64, usize)> {
+        let in_flight: usize = self.uploads.windows.values().map(|window| window.in_flight).sum();
+        let has_room = |group| {
+            let is_local = self.replica(group).is_some_and(|replica| replica.is_serving());
+            let max =
+                if is_local && !self.is_forwarding(group) { LOCAL_PIECES_MAX } else { FORWARDED_PIECES_MAX };
+            let own = self.uploads.window(group).in_flight;
+            own == 0 || (own < max && in_flight < PIECES_MAX)
+        };
+        let jobs = self.uploads.jobs.iter().filter(|(_, job)| !job.is_uploaded);
+        jobs.flat_map(|(id, job)| job.senders.iter().enumerate().map(move |(at, sender)| (*id, at, sender)))
+            .filter(|(_, _, sender)| sender.has_piece() && has_room(sender.group))
+            .min_by_key(|(_, _, sender)| sender.turn())
+            .map(|(id, position, _)| (id, position))
+    }
+
+    fn send_piece(&mut self, io: &mut Io, job: u64, position: usize) {
+        let uploads = &mut self.uploads;
+        let sender = &mut uploads.jobs.get_mut(&job).expect("the job was just chosen").senders[position];
+        uploads.turns += 1;
+        let piece = sender.take_piece(io.env, uploads.turns);
+        let group = sender.group;
+        uploads.windows.entry(group).or_default().in_flight += 1;
+        let waiter = Waiter::Piece { job, position: position as u32, end: piece.end() as u64 };
+        self.write(io, group, waiter, &Op::Upload(UploadOp::Piece(piece.borrow())));
+    }
+
+    /// Takes the step that follows a job's uploads.
+    fn finish_uploading(&mut self, io: &mut Io, id: u64) {
+        let Some(job) = self.uploads.jobs.get_mut(&id) else { return };
+        let (group, upload, waiter) = (job.senders[0].group, job.senders[0].id, job.waiter);
+        let Purpose::Execute { persistent } = job.purpose else {
+            job.is_uploaded = true;
+            job.senders.iter_mut().for_each(Sender::release);
+            return self.shared.context(io).complete(group, waiter, Outcome::Done(Bytes::new()));
+        };
+        // An earlier command of the connection that is resent or retried must not come after this one.
+        if waiter.client().is_some_and(|client| self.forwarders[group.0 as usize].has_request_of(client)) {
+            base::mark!("upload_waits_for_earlier_command");
+            return;
+        }
+        job.is_uploaded = true;
+        let since = io.env.now() + execution_time(&job.senders);
+        let waiter = Waiter::Upload { job: id, client: waiter.author(), since };
+        let op = Op::Upload(UploadOp::Execute(upload));
+        if persistent {
+            self.write_persistently(io, group, waiter, &op)
+        } else {
+            self.write(io, group, waiter, &op)
+        }
+    }
+
+    /// Handles the outcome of the piece that ends at `end`. Submits nothing, because the requests that a
+    /// former leader hands back must be forwarded first.
+    pub(crate) fn handle_piece_outcome(
+        &mut self,
+        io: &mut Io,
+        group: GroupId,
+        (job, position, end): (u64, u32, u64),
+        outcome: Outcome,
+    ) {
+        self.uploads.is_due = true;
+        let window = self.uploads.windows.entry(group).or_default();
+        window.in_flight -= 1;
+        let Some(sender) = self.uploads.jobs.get_mut(&job).map(|job| &mut job.senders[position as usize])
+        else {
+            return;
+        };
+        let received = match outcome {
+            Outcome::Done(reply) => <[u8; 8]>::try_from(&reply[..]).ok().map(u64::from_le_bytes),
+            Outcome::Rejected(error) if !error.is_retryable() && !error.is_no_quorum() => {
+                return self.fail_job(io, job, group, error);
+            }
+            _ => None,
+        };
+        if sender.handle_reply(end as usize, received.map(|bytes| bytes as usize)) {
+            window.progress_at = io.env.now();
+        }
+    }
+
+    /// Passes the outcome of an uploaded operation to its waiter.
+    pub(crate) fn handle_upload_outcome(&mut self, io: &mut Io, group: GroupId, id: u64, outcome: Outcome) {
+        let outcome = match outcome {
+            Outcome::Done(reply) if reply == UPLOAD_LOST => Outcome::Rejected(RequestError::Other(reply)),
+            outcome => outcome,
+        };
+        // Its execution has removed the upload.
+        let is_executed = matches!(outcome, Outcome::Done(_));
+        let job = if is_executed { self.uploads.jobs.remove(&id) } else { self.uploads.discard(id) };
+        let Some(Job { waiter, senders, .. }) = job else { return };
+        if let Waiter::Client(ticket) | Waiter::Exec(ticket) = waiter
+            && io
+                .env
+                .config()
+                .slow_log_threshold
+                .is_some_and(|slow| io.env.now().since(ticket.since()) >= slow)
+        {
+            self.shared.slow_ops.push((ticket, senders[0].body().clone(), Vec::new()));
+        }
+        self.shared.context(io).complete(group, waiter, outcome);
+    }
+
+    /// Resumes the uploads that have lost a piece, and fails those that make no progress.
+    pub(crate) fn tick_uploads(&mut self, io: &mut Io) {
+        for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
+            replica.drop_abandoned_uploads(&mut self.shared.context(io));
+        }
+        for job in self.uploads.jobs.values_mut().filter(|job| !job.is_uploaded) {
+            job.senders.iter_mut().for_each(|sender| sender.tick(io.env.now()));
+            self.uploads.is_due = true;
+        }
+        let jobs = self.uploads.jobs.iter().filter(|(_, job)| !job.is_uploaded && !io.env.just_resumed());
+        let failed: Vec<_> =
+            jobs.filter_map(|(id, job)| Some((*id, self.failure_of(io.env, job)?))).collect();
+        for (id, (group, error)) in failed {
+            self.fail_job(io, id, group, error);
+        }
+    }
+
+    /// Without a majority, a job fails at once like any other write, unless a shard has taken some of it: a
+    /// brief outage shouldn't waste that.
+    fn failure_of(&self, env: &Env, job: &Job) -> Option<(GroupId, RequestError)> {
+        let has_progressed = job.senders.iter().any(Sender::has_progressed);
+        job.senders.iter().filter(|sender| !sender.has_arrived()).find_map(|&Sender { group, .. }| {
+            let progress_at = job.since.max(self.uploads.window(group).progress_at);
+            let is_late = env.now().since(progress_at) >= env.config().request_timeout;
+            if self.lacks_majority(env, group) && (is_late || !has_progressed) {
+                Some((group, RequestError::NoQuorum(group)))
+            } else {
+                is_late.then_some((group, RequestError::TimedOut))
+            }
+        })
+    }
+
+    fn fail_job(&mut self, io: &mut Io, id: u64, group: GroupId, error: RequestError) {
+        if let Some(job) = self.uploads.discard(id) {
+            base::mark!("an_upload_fails");
+            self.shared.context(io).complete(group, job.waiter, Outcome::Rejected(error));
+        }
+    }
+}
+
+/// About the size of a part in a Prepare.
+fn part_bytes(part: &Part) -> usize {
+    let locks = part.locks.iter().map(|lock| lock.key.as_ref().map_or(0, Bytes::len));
+    let checks = part.checks.iter().map(|check| check.key.len());
+    part.operations.len() + locks.chain(checks).map(|key| key + 16).sum::<usize>()
+}
+
+fn execution_time(senders: &[Sender]) -> Duration {
+    let bytes: usize = senders.iter().map(Sender::total_bytes).sum();
+    Duration::from_millis((bytes / EXECUTED_BYTES_PER_MS) as u64).min(EXECUTION_TIME_MAX)
+}
+
+fn too_large_for_available(bytes: usize) -> RequestError {
+    RequestError::Other(Bytes::from(format!(
+        "-ERR not executed: it writes {bytes} bytes, and write-bytes-max is {WRITE_BYTES_MAX} in an available \
+         database. Split it, or use a consistent or a local database\r\n"
+    )))
+}
+
+fn too_large_to_upload(bytes: usize) -> RequestError {
+    RequestError::Other(Bytes::from(format!(
+        "-ERR not executed: with the keys that it reads or watches, it takes {bytes} bytes of one shard's log, \
+         which exceeds write-bytes-max. Split it\r\n"
+    )))
+}

@@ -37,7 +37,8 @@ pub const CLUSTER_VERSION: u32 = RECEIPTS_VERSION;
 /// on large values are evaluated where the values are.
 pub const RECEIPTS_VERSION: u32 = 11;
 
-/// From this version on a push hands its element to a blocked client in the same entry.
+/// From this version on a push wakes as many blocked consumers as it has elements for, and their
+/// registrations are renewed by a digest.
 pub const HANDOVER_VERSION: u32 = 11;
 
 /// From this version on a large operation is split over several log entries.

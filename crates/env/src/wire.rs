@@ -15,6 +15,7 @@ use page::{PageId, PageRequest, PageResult};
 use run::{RunReply, RunRequest};
 use shard::wait::WaitRequest;
 use snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
+use wait::WaitMessage;
 
 pub mod broadcast;
 mod codec;
@@ -24,6 +25,7 @@ pub mod run;
 pub mod snapshot_lease;
 #[cfg(test)]
 mod tests;
+pub mod wait;
 
 /// The longest reply that one node forwards to another: `reply-bytes-max`.
 pub const REPLY_BYTES_MAX: usize = 1 << 30;
@@ -68,7 +70,16 @@ pub enum PeerMessage {
         /// The asking replica.
         replica: ReplicaId,
     },
-    /// Registers a blocked command with a group's leader. The gateway repeats it periodically.
+    /// Registers and renews a gateway's blocked commands with a group's leader.
+    Waits {
+        /// The group.
+        group: GroupId,
+        /// The gateway's session.
+        session: SessionId,
+        /// The message.
+        message: WaitMessage,
+    },
+    /// Registers a blocked command below `HANDOVER_VERSION`. The gateway repeats it periodically.
     Wait {
         /// The group.
         group: GroupId,

@@ -1,10 +1,12 @@
 //! The gateway's side of blocking commands (BLPOP, BLMOVE, BZPOPMIN, XREAD BLOCK …).
 //!
 //! `block` first attempts the command like any other. If the reply is nil, the client stays blocked here and
-//! is registered in the wait queues of its keys' leaders. Each wake-up from a leader (`handle_wakeup`) starts
-//! another attempt, which has its own request id and is executed at most once. This goes on until an attempt
-//! returns data (`handle_attempt_result`) or the command times out. Registrations are refreshed periodically,
-//! so a new or restarted leader soon has them.
+//! is registered in the wait queues of its keys' leaders (`registration`). Each wake-up from a leader
+//! (`handle_wakeup`) starts another attempt, which has its own request id and is executed at most once. This
+//! goes on until an attempt returns data (`handle_attempt_result`) or the command times out.
+//!
+//! If other clients of this node wait for the same key, a new pop most likely has to queue behind them. It
+//! then begins with a *probe*: a query that asks the leader just that, and needs no log entry.
 //!
 //! A client can't read back an element that an attempt has popped. So an attempt in flight is awaited until
 //! its outcome is known, even past the command's timeout, and an attempt that wasn't executed because of
@@ -13,28 +15,31 @@
 
 use crate::connection::Connections;
 use crate::frontend::Frontend;
-use base::{DatabaseId, DatabaseIndex, Duration, GroupId, NodeId, Time, UnixMillis};
+use base::{DatabaseId, DatabaseIndex, Duration, GroupId, Time, UnixMillis};
 use bytes::Bytes;
 use command::Spec;
-use command::spec::Keys;
 use coordinator::optimistic::{OccOwner, Plan};
 use env::Io;
 use env::api::ClientId;
 use env::request::{ReplyTicket, Waiter};
 use env::trace::TraceKey;
 use env::trace::record::Kind;
-use multiraft::replica::wakeup::wait_conditions;
+use registration::GroupWaits;
 use requeue::Requeue;
 use resp::Protocol;
 use shard::errors::RequestError;
 use shard::nil::{NIL_REPLY, is_nil};
 use shard::op::{Invocation, Op, args_of};
-use shard::wait::{WaitRequest, WaitToken};
+use shard::wait::{WaitToken, awaited_keys};
 use shard::workspace::OwnedInvocation;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use waiting::Waiting;
 
+mod legacy;
+mod registration;
 mod requeue;
 mod tick;
+mod waiting;
 
 /// The blocked commands of this node's clients.
 #[derive(Debug, Default)]
@@ -45,18 +50,20 @@ pub(crate) struct BlockedClients {
     requeues: BTreeMap<u64, Requeue>,
     /// The commands that timed out most recently, for wake-ups that were already in flight.
     timed_out: VecDeque<(u64, BlockedCommand)>,
-    /// The leader of each group at the last tick.
-    leaders: Vec<Option<NodeId>>,
+    /// The commands that each tick visits: those with an attempt in flight, or without a registration.
+    busy: BTreeSet<u64>,
+    waiting: Waiting,
+    groups: BTreeMap<GroupId, GroupWaits>,
     next: u64,
 }
 
 #[derive(Debug)]
 struct BlockedCommand {
     ticket: ReplyTicket,
-    /// The groups of the awaited keys, each with the leader at which the command is registered.
-    groups: BTreeMap<GroupId, Option<NodeId>>,
-    /// When the registrations are next refreshed.
-    refresh_at: Time,
+    /// The distinct groups of the awaited keys.
+    groups: Vec<GroupId>,
+    /// Whether it is registered with those groups.
+    registered: bool,
     /// The keys span several shards, so every attempt is an optimistic transaction.
     cross_shard: bool,
     spec: &'static Spec,
@@ -71,6 +78,8 @@ struct BlockedCommand {
     deadline: Option<Time>,
     /// The start of the attempt in flight, if there is one.
     attempt_since: Option<Time>,
+    /// The attempt in flight is a probe.
+    probing: bool,
     /// The database of the last attempt: SWAPDB may have changed `database` since.
     attempt_database: DatabaseId,
     /// The optimistic transaction of the last attempt, if the command is cross-shard.
@@ -106,15 +115,6 @@ impl BlockedCommand {
         matches!(self.spec.name, "blpop" | "brpop" | "blmpop" | "bzpopmin" | "bzpopmax" | "bzmpop")
     }
 
-    /// The wait-queue registration for one group, with the keys that belong to it.
-    fn registration(&self, is_of_group: impl Fn(&[u8]) -> bool) -> WaitRequest {
-        let args = args_of(&self.args);
-        let keys = if self.cross_shard { awaited_keys(self.spec, &args) } else { self.spec.keys(&args) };
-        let keys = keys.iter().zip(wait_conditions(self.spec, &args)).filter(|(key, _)| is_of_group(key));
-        let keys = keys.map(|(key, sought)| ((self.database, Bytes::copy_from_slice(key)), sought));
-        WaitRequest { keys: keys.collect(), since: self.since, exclusive: self.spec.is_write() }
-    }
-
     /// The nil reply for a timeout.
     fn timeout_reply(&self) -> Bytes {
         Bytes::from_static(match self.protocol {
@@ -126,20 +126,11 @@ impl BlockedCommand {
     }
 }
 
-/// The keys that a cross-shard command waits for: its sources, not its destination.
-fn awaited_keys<'a>(spec: &Spec, args: &[&'a [u8]]) -> Keys<'a> {
-    let mut keys = spec.keys(args);
-    if matches!(spec.name, "blmove" | "brpoplpush") {
-        keys.truncate(1);
-    }
-    keys
-}
-
 impl BlockedClients {
     /// The number of blocked clients. A command in its first attempt isn't counted: it has no queue position
     /// yet and may be overtaken.
     pub(crate) fn waiting(&self) -> usize {
-        self.commands.values().filter(|command| command.waited && !command.abandoned).count()
+        self.waiting.count()
     }
 
     /// True if this client has a blocked command.
@@ -150,14 +141,7 @@ impl BlockedClients {
     /// The number of keys with blocked clients, and of those among them with a client that also wakes when
     /// the key is deleted.
     pub(crate) fn keys(&self) -> [u64; 2] {
-        let mut keys = BTreeMap::new();
-        for command in self.commands.values().filter(|command| !command.abandoned) {
-            let args = args_of(&command.args);
-            for key in awaited_keys(command.spec, &args) {
-                *keys.entry((command.database, key)).or_insert(false) |= command.spec.name == "xreadgroup";
-            }
-        }
-        [keys.len() as u64, keys.values().filter(|wakes_on_delete| **wakes_on_delete).count() as u64]
+        self.waiting.key_counts()
     }
 
     /// The command in which a client is blocked.
@@ -169,11 +153,14 @@ impl BlockedClients {
     /// True if elements may have been popped that are neither delivered nor requeued yet. They would be lost
     /// if the process ended.
     pub(crate) fn has_writes_in_flight(&self) -> bool {
+        let mut busy = self.busy.iter().filter_map(|id| self.commands.get(id));
         !self.requeues.is_empty()
-            || self
-                .commands
-                .values()
-                .any(|command| command.attempt_since.is_some() && command.spec.is_write())
+            || busy.any(|command| command.attempt_since.is_some() && command.spec.is_write())
+    }
+
+    fn remove(&mut self, id: u64) -> Option<BlockedCommand> {
+        self.busy.remove(&id);
+        self.commands.remove(&id)
     }
 
     /// Records the optimistic transaction of a command's current attempt.
@@ -220,9 +207,13 @@ impl Frontend<'_> {
         let final_reply = client.is_input_closed().then(Bytes::new);
         self.state.blocked.next += 1;
         let id = self.state.blocked.next;
+        let mut groups = groups.to_vec();
+        groups.sort_unstable();
+        groups.dedup();
         let command = BlockedCommand {
             ticket,
-            groups: groups.iter().map(|group| (*group, None)).collect(),
+            groups,
+            registered: false,
             cross_shard,
             spec: invocation.spec,
             args: invocation.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
@@ -231,9 +222,9 @@ impl Frontend<'_> {
             protocol: invocation.protocol,
             since: self.env.wall(),
             began: now,
-            refresh_at: now,
             deadline: timeout_ms.map(|millis| now + Duration::from_millis(millis)),
             attempt_since: None,
+            probing: false,
             attempt_database: invocation.database,
             run: None,
             expiries: Vec::new(),
@@ -248,7 +239,29 @@ impl Frontend<'_> {
         }
         self.state.blocked.by_client.insert(ticket.client(), id);
         self.state.blocked.commands.insert(id, command);
-        self.attempt_blocked(id, false);
+        if cross_shard || !self.probe_blocked(id, invocation) {
+            self.attempt_blocked(id, false);
+        }
+        true
+    }
+
+    /// Sends a probe for a new single-shard command, if it is likely to queue. Returns whether it did.
+    fn probe_blocked(&mut self, id: u64, invocation: &Invocation<'_>) -> bool {
+        let (now, blocked) = (self.env.now(), &mut self.state.blocked);
+        let is_awaited = |key: &[u8]| blocked.waiting.has_key(invocation.database, key);
+        if !invocation.spec.is_write()
+            || legacy::is_needed(self.env)
+            || !awaited_keys(invocation.spec, &invocation.args).into_iter().any(is_awaited)
+        {
+            return false;
+        }
+        let Some(command) = blocked.commands.get_mut(&id) else { return false };
+        let Some(group) = command.groups.first().copied() else { return false };
+        (command.attempt_since, command.probing) = (Some(now), true);
+        blocked.busy.insert(id);
+        let waiter = Waiter::Blocked { id, client: command.ticket.client(), since: now, writes: false };
+        let token = WaitToken { session: self.env.session(), id };
+        self.read(group, waiter, &Op::Wakeup { token, invocation: invocation.clone() });
         true
     }
 
@@ -277,16 +290,18 @@ impl Frontend<'_> {
     }
 
     fn attempt_blocked(&mut self, id: u64, woken: bool) {
-        let now = self.env.now();
         let token = WaitToken { session: self.env.session(), id };
         let is_stopping = self.raft.is_stopping();
         let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
+        self.state.blocked.busy.insert(id);
+        // The time that a probe has taken counts towards the request timeout.
+        let since = command.attempt_since.take().unwrap_or(self.env.now());
         if is_stopping && command.spec.is_write() {
             // The process may exit before the reply is sent.
             return;
         }
         (command.attempt_since, command.attempt_database, command.expiries) =
-            (Some(now), command.database, Vec::new());
+            (Some(since), command.database, Vec::new());
         command.wakeup_pending = false;
         command.woken = woken;
         let (spec, database, protocol, waited) =
@@ -311,10 +326,10 @@ impl Frontend<'_> {
             );
             return self.state.blocked.set_run(id, run);
         }
-        let Some(group) = command.groups.keys().next().copied() else { return };
+        let Some(group) = command.groups.first().copied() else { return };
         let (args, pops) = (args_of(&owned), command.pops());
         let invocation = Invocation { spec, database, target: None, protocol, args };
-        let waiter = Waiter::Blocked { id, client, since: now, writes: spec.is_write() };
+        let waiter = Waiter::Blocked { id, client, since, writes: spec.is_write() };
         if !spec.is_write() {
             let op = if waited { Op::Wakeup { token, invocation } } else { Op::Command(invocation) };
             return self.read(group, waiter, &op);
@@ -341,11 +356,18 @@ impl Frontend<'_> {
     pub fn handle_attempt_result(&mut self, id: u64, reply: Result<Bytes, RequestError>) {
         let now = self.env.now();
         let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
+        if std::mem::take(&mut command.probing) && !reply.as_ref().is_ok_and(|reply| is_nil(reply)) {
+            let is_gone = command.client_is_gone(self.connections);
+            return if is_gone { self.finish_blocked(id, b"") } else { self.attempt_blocked(id, false) };
+        }
         let since = command.attempt_since.take().unwrap_or(now);
         match reply {
             Ok(reply) if is_nil(&reply) => {
                 if !std::mem::replace(&mut command.waited, true) {
                     take_resolved_args(command, reply);
+                    if !command.abandoned {
+                        self.state.blocked.waiting.insert(id, command);
+                    }
                 }
                 self.report_empty_attempt(id);
                 if self.env.tracer().is_on() {
@@ -409,7 +431,7 @@ impl Frontend<'_> {
         let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
         if std::mem::take(&mut command.wakeup_pending) {
             // A command that isn't registered anywhere must queue behind the existing waiters.
-            let woken = command.groups.values().any(Option::is_some);
+            let woken = command.registered;
             self.attempt_blocked(id, woken);
         } else {
             self.register_blocked(id);
@@ -439,7 +461,14 @@ impl Frontend<'_> {
             };
             self.deregister_blocked(id);
             let Some(command) = self.state.blocked.commands.get_mut(&id) else { continue };
+            let waiting = &mut self.state.blocked.waiting;
+            if command.waited {
+                waiting.remove(id, command);
+            }
             command.database = database;
+            if command.waited {
+                waiting.insert(id, command);
+            }
             if command.attempt_since.is_some() {
                 command.wakeup_pending = true;
             } else {
@@ -461,46 +490,10 @@ impl Frontend<'_> {
         }
     }
 
-    /// Registers a command at the leaders of its keys, or refreshes its registrations.
-    fn register_blocked(&mut self, id: u64) {
-        let refresh_at = self.env.now() + self.state.blocked.refresh_interval();
-        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
-        command.refresh_at = refresh_at;
-        for group in command.groups.keys().copied().collect::<Vec<GroupId>>() {
-            self.register_at_leader(id, group);
-        }
-    }
-
-    fn register_at_leader(&mut self, id: u64, group: GroupId) {
-        let token = WaitToken { session: self.env.session(), id };
-        let Some(command) = self.state.blocked.commands.get(&id) else { return };
-        let waiting = command.registration(|key| self.raft.view().group_of(command.database, key) == group);
-        let Some(leader) = self.raft.leader_of(self.env, group) else { return };
-        self.raft.register_wait(&mut Io::new(self.env, self.connections), leader, group, token, waiting);
-        if let Some(command) = self.state.blocked.commands.get_mut(&id) {
-            command.groups.insert(group, Some(leader));
-        }
-    }
-
-    /// Tells the leaders that a woken cross-shard attempt returned nil, so that they wake their next waiters.
-    /// They can't see this in their logs.
-    fn report_empty_attempt(&mut self, id: u64) {
-        let token = WaitToken { session: self.env.session(), id };
-        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
-        if !command.cross_shard || !command.spec.is_write() || !std::mem::take(&mut command.woken) {
-            return;
-        }
-        let registered: Vec<(GroupId, NodeId)> =
-            command.groups.iter().filter_map(|(group, registered)| Some((*group, (*registered)?))).collect();
-        for (group, leader) in registered {
-            self.raft.report_wait_retried(&mut Io::new(self.env, self.connections), leader, group, token);
-        }
-    }
-
     /// Ends a blocked command with a reply, which is empty if the client has gone.
     fn finish_blocked(&mut self, id: u64, reply: &[u8]) {
         self.reply_to_blocked(id, reply);
-        self.state.blocked.commands.remove(&id);
+        self.state.blocked.remove(id);
     }
 
     fn reply_to_blocked(&mut self, id: u64, reply: &[u8]) {
@@ -509,26 +502,14 @@ impl Frontend<'_> {
             return;
         };
         let ticket = command.ticket;
+        if command.waited {
+            self.state.blocked.waiting.remove(id, command);
+        }
         self.state.blocked.by_client.remove(&ticket.client());
         self.connections.reply(ticket, reply);
         if reply.is_empty() && self.connections.of(ticket).is_some() {
             // The client may still be reading, and would mistake the next reply for this command's.
             self.close_after_reply(ticket.slot());
-        }
-    }
-
-    /// Removes a command from the wait queues of the leaders at which it is registered.
-    fn deregister_blocked(&mut self, id: u64) {
-        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
-        let token = WaitToken { session: self.env.session(), id };
-        command.refresh_at = self.env.now();
-        let registered: Vec<(GroupId, NodeId)> = command
-            .groups
-            .iter_mut()
-            .filter_map(|(group, registered)| Some((*group, registered.take()?)))
-            .collect();
-        for (group, leader) in registered {
-            self.raft.cancel_wait(&mut Io::new(self.env, self.connections), leader, group, token);
         }
     }
 

@@ -56,7 +56,10 @@ impl MultiRaft {
                 io.env.send(from, &PeerMessage::Removed { group, replica });
             }
             PeerMessage::Wait { group, session, id, waiting } if session.node == from => {
-                self.register_wait(io, io.env.me(), group, WaitToken { session, id }, waiting)
+                self.register_wait(io, io.env.me(), group, WaitToken { session, id }, waiting, None)
+            }
+            PeerMessage::Waits { group, session, message } if session.node == from => {
+                self.handle_wait_message(io, group, session, message)
             }
             PeerMessage::CancelWait { group, session, id } if session.node == from => {
                 self.cancel_wait(io, io.env.me(), group, WaitToken { session, id })

@@ -44,6 +44,7 @@ impl MultiRaft {
         self.preserve_order(io, group);
         self.free_memory_for(io, group, op);
         if let Some(replica) = local_leader(&mut self.replicas, &self.forwarders, group) {
+            replica.record_attempt(&mut self.shared.context(io), op);
             if io.env.disk().is_full() {
                 self.shared.context(io).complete(
                     group,

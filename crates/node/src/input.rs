@@ -7,6 +7,7 @@ use bytes::Bytes;
 use env::Io;
 use env::api::{Input, Level};
 use env::wire::PeerMessage;
+use env::wire::wait::WaitMessage;
 use multiraft::disk::DiskEvent;
 use storage::DiskCompletion;
 
@@ -91,6 +92,11 @@ impl Node {
     fn handle_peer_message(&mut self, from: NodeId, message: PeerMessage) {
         let io = &mut Io::new(&mut self.env, &mut self.connections);
         match message {
+            PeerMessage::Waits { group, session, message: WaitMessage::Lost }
+                if session == io.env.session() =>
+            {
+                self.frontend().handle_waits_lost(from, group)
+            }
             PeerMessage::Raft { .. }
             | PeerMessage::Heartbeat(_)
             | PeerMessage::Majority(_)
@@ -105,6 +111,7 @@ impl Node {
             | PeerMessage::Removed { .. }
             | PeerMessage::CheckMembership { .. }
             | PeerMessage::Wait { .. }
+            | PeerMessage::Waits { .. }
             | PeerMessage::CancelWait { .. }
             | PeerMessage::WaitRetried { .. }
             | PeerMessage::WantCommitNotify => self.raft.handle_group_message(io, from, message),

@@ -18,6 +18,8 @@ pub struct Bugs {
     pub skips_requeue: bool,
     /// A woken blocking command pops twice and returns only the second element.
     pub wakeups_run_twice: bool,
+    /// The elements claimed by a woken consumer stay claimed when its gateway cancels it.
+    pub claims_leak: bool,
     /// EXEC takes effect even if a watched key has changed.
     pub exec_ignores_watch: bool,
     /// The changes of an aborted cross-shard transaction are not undone.

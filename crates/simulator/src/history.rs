@@ -225,7 +225,7 @@ pub struct DbSize {
 }
 
 /// The number of queues.
-pub const QUEUES: usize = 3;
+pub const QUEUES: usize = 5;
 /// The queue with one producer and one consumer, whose FIFO order is checked.
 pub const ORDERED: QueueIndex = 0;
 

@@ -179,6 +179,11 @@ fn wakeup_executed_twice_is_detected() {
 }
 
 #[test]
+fn consumer_that_is_never_woken_is_detected() {
+    CLAIMS_LEAK.assert_detected();
+}
+
+#[test]
 fn exec_ignoring_watch_is_detected() {
     EXEC_IGNORES_WATCH.assert_detected();
 }

@@ -5,6 +5,7 @@ use super::gather::GatherRequest;
 use super::page::{PageId, PageRequest, PageResult};
 use super::run::{RunReply, RunRequest};
 use super::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
+use super::wait::{self, WaitMessage};
 use super::{
     ChunkId, ForwardOp, ForwardReply, ForwardRequest, ForwardResult, Heartbeat, Leadership, PeerMessage,
     TxnMessage,
@@ -12,12 +13,8 @@ use super::{
 use crate::peer::Health;
 use crate::trace::propagation::SpanId;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::database::StreamId;
-use base::{DatabaseId, GroupId, Index, NodeId, ReplicaId, SessionId, Term, Time, UnixMillis};
-use bytes::Bytes;
+use base::{GroupId, Index, NodeId, ReplicaId, SessionId, Term, Time};
 use catalog::member::{Addresses, PeerAddress};
-use command::blocking::WaitCondition;
-use shard::wait::WaitRequest;
 
 impl Encode for PeerMessage {
     fn encode(&self, to: &mut Encoder<'_>) {
@@ -63,14 +60,13 @@ impl Encode for PeerMessage {
                 to.u32(group.0);
                 encode_session(*session, to);
                 to.u64(*id);
-                to.u64(waiting.since.0);
-                to.u8(u8::from(waiting.exclusive));
-                to.u32(waiting.keys.len() as u32);
-                for ((database, key), condition) in &waiting.keys {
-                    to.u64(database.0);
-                    to.bytes(key);
-                    encode_condition(condition, to);
-                }
+                wait::encode_request(waiting, to);
+            }
+            PeerMessage::Waits { group, session, message } => {
+                to.u8(36);
+                to.u32(group.0);
+                encode_session(*session, to);
+                message.encode(to);
             }
             PeerMessage::CancelWait { group, session, id }
             | PeerMessage::WaitRetried { group, session, id } => {
@@ -209,7 +205,12 @@ impl Decode for PeerMessage {
                 group: GroupId(from.u32()?),
                 session: decode_session(from)?,
                 id: from.u64()?,
-                waiting: decode_wait_request(from)?,
+                waiting: wait::decode_request(from)?,
+            },
+            36 => PeerMessage::Waits {
+                group: GroupId(from.u32()?),
+                session: decode_session(from)?,
+                message: WaitMessage::decode(from)?,
             },
             10 => PeerMessage::CancelWait {
                 group: GroupId(from.u32()?),
@@ -399,45 +400,4 @@ fn encode_session(session: SessionId, to: &mut Encoder<'_>) {
 
 fn decode_session(from: &mut Decoder) -> Result<SessionId, DecodeError> {
     Ok(SessionId { node: NodeId(from.u32()?), incarnation: from.u64()? })
-}
-
-fn encode_condition(condition: &WaitCondition, to: &mut Encoder<'_>) {
-    match condition {
-        WaitCondition::KeyExists => to.u8(0),
-        WaitCondition::EntryAfter(id) => {
-            to.u8(1);
-            to.u64(id.ms);
-            to.u64(id.sequence);
-        }
-        WaitCondition::Undelivered(group) => {
-            to.u8(2);
-            to.bytes(group);
-        }
-    }
-}
-
-fn decode_condition(from: &mut Decoder) -> Result<WaitCondition, DecodeError> {
-    match from.u8()? {
-        0 => Ok(WaitCondition::KeyExists),
-        1 => Ok(WaitCondition::EntryAfter(StreamId { ms: from.u64()?, sequence: from.u64()? })),
-        2 => Ok(WaitCondition::Undelivered(from.bytes()?.to_vec())),
-        _ => Err(DecodeError::Invalid("what a command waits for")),
-    }
-}
-
-fn decode_wait_request(from: &mut Decoder) -> Result<WaitRequest, DecodeError> {
-    let since = UnixMillis(from.u64()?);
-    let exclusive = match from.u8()? {
-        0 => false,
-        1 => true,
-        _ => return Err(DecodeError::Invalid("how a command waits")),
-    };
-    let mut keys = Vec::new();
-    for _ in 0..from.u32()? {
-        let database = DatabaseId(from.u64()?);
-        // Copied so that the key doesn't keep the whole frame alive.
-        let key = Bytes::copy_from_slice(&from.bytes()?);
-        keys.push(((database, key), decode_condition(from)?));
-    }
-    Ok(WaitRequest { keys, since, exclusive })
 }

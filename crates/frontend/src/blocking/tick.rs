@@ -1,31 +1,18 @@
-//! Periodic work for blocking commands: timeouts, registration refreshes, and attempts whose shard has no
+//! Periodic work for blocking commands: timeouts, retries, and attempts whose shard has no
 //! quorum.
 
-use super::{BlockedClients, BlockedCommand, awaited_keys};
+use super::BlockedCommand;
 use crate::frontend::Frontend;
-use base::{Duration, GroupId, Time};
+use base::{Duration, Time};
 use bytes::Bytes;
 use env::Io;
 use shard::errors::RequestError;
 use shard::op::args_of;
-
-/// How often a blocked command's registrations are refreshed.
-const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
-
-/// With more blocked commands than this, refreshes would dominate the node's work, so they are sent only
-/// twice per expiry period of a registration (3 s).
-const MANY_BLOCKED: usize = 128;
-
-const REFRESH_INTERVAL_MANY: Duration = Duration::from_millis(1_500);
+use shard::wait::awaited_keys;
+use std::collections::BTreeSet;
 
 /// The number of timed-out commands that are remembered.
 const TIMED_OUT_MAX: usize = 4096;
-
-impl BlockedClients {
-    pub(super) fn refresh_interval(&self) -> Duration {
-        if self.commands.len() > MANY_BLOCKED { REFRESH_INTERVAL_MANY } else { REFRESH_INTERVAL }
-    }
-}
 
 impl BlockedCommand {
     /// A command that has never seen its keys empty gets at least `request-timeout`, since nil could be a
@@ -50,15 +37,13 @@ impl Frontend<'_> {
     /// Times out, retries and re-registers blocked commands, and resends requeues.
     pub(crate) fn tick_blocked(&mut self) {
         self.send_requeues();
+        self.tick_registrations();
         if self.state.blocked.commands.is_empty() {
             return self.state.blocked.timed_out.clear();
         }
         let (now, limit) = (self.env.now(), self.env.config().request_timeout);
-        let is_due = |command: &BlockedCommand| {
-            command.attempt_since.is_some() || command.refresh_at <= now || command.has_timed_out(now, limit)
-        };
-        let due = self.state.blocked.commands.iter().filter(|(_, command)| is_due(command));
-        for id in due.map(|(id, _)| *id).collect::<Vec<u64>>() {
+        let busy = self.state.blocked.busy.iter().copied();
+        for id in busy.chain(self.state.blocked.waiting.overdue(now)).collect::<BTreeSet<u64>>() {
             let Some(command) = self.state.blocked.commands.get(&id) else { continue };
             if command.attempt_since.is_some() {
                 self.tick_attempt(id);
@@ -70,40 +55,13 @@ impl Frontend<'_> {
                 self.attempt_blocked(id, false);
             }
         }
-        self.register_at_new_leaders();
-    }
-
-    fn register_at_new_leaders(&mut self) {
-        let leaders: Vec<_> = (0..self.raft.group_count())
-            .map(|at| self.raft.leader_of(self.env, GroupId(at as u32)))
-            .collect();
-        if leaders == self.state.blocked.leaders {
-            return;
-        }
-        let idle = self
-            .state
-            .blocked
-            .commands
-            .iter()
-            .filter(|(_, command)| command.waited && command.attempt_since.is_none());
-        let unregistered = idle.flat_map(|(id, command)| {
-            let groups = command
-                .groups
-                .iter()
-                .filter(|(group, registered)| leaders.get(group.0 as usize) != Some(registered));
-            groups.map(|(group, _)| (*id, *group))
-        });
-        for (id, group) in unregistered.collect::<Vec<_>>() {
-            self.register_at_leader(id, group);
-        }
-        self.state.blocked.leaders = leaders;
     }
 
     fn tick_attempt(&mut self, id: u64) {
         let (now, limit) = (self.env.now(), self.env.config().request_timeout);
-        let Some(command) = self.state.blocked.commands.get(&id).filter(|command| !command.abandoned) else {
-            return;
-        };
+        let command = self.state.blocked.commands.get(&id);
+        // A probe changes nothing, and times out like any read.
+        let Some(command) = command.filter(|command| !command.abandoned && !command.probing) else { return };
         let is_unwanted = command.has_timed_out(now, limit)
             || command.final_reply.as_ref().is_some_and(|reply| !reply.is_empty())
             || command.client_is_gone(self.connections);
@@ -140,8 +98,8 @@ impl Frontend<'_> {
         self.reply_to_blocked(id, &RequestError::Unknown.to_resp());
         let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
         (command.abandoned, command.final_reply) = (true, Some(Bytes::new()));
-        for group in command.groups.keys().copied().collect::<Vec<GroupId>>() {
-            self.raft.cancel_attempt(group, id);
+        for group in &command.groups {
+            self.raft.cancel_attempt(*group, id);
         }
     }
 
@@ -151,9 +109,7 @@ impl Frontend<'_> {
             return;
         };
         self.reply_to_blocked(id, &nil);
-        if let Some(command) =
-            self.state.blocked.commands.remove(&id).filter(|command| command.spec.is_write())
-        {
+        if let Some(command) = self.state.blocked.remove(id).filter(|command| command.spec.is_write()) {
             if self.state.blocked.timed_out.len() == TIMED_OUT_MAX {
                 self.state.blocked.timed_out.pop_front();
             }

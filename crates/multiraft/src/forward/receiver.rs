@@ -275,6 +275,7 @@ impl Replica {
             return None;
         }
         let op = decode_op(&mut &op[..]).ok()?;
+        self.record_attempt(cx, &op);
         if matches!(&op, Op::Command(invocation) if self.must_queue(invocation)) {
             // The command blocks at its gateway until it is woken.
             return Some(Outcome::Done(Bytes::from_static(NIL_REPLY)));

@@ -2,6 +2,7 @@
 
 use super::Replica;
 use super::read::{PlacedRead, execute_read};
+use super::wakeup::Executed;
 use crate::key_changes::record_changes;
 use crate::shared::Context;
 use base::{Core, Entry, Index, Payload};
@@ -11,7 +12,6 @@ use keyspace::Keyspace;
 use raft::Input;
 use shard::change_stream::Propagator;
 use shard::change_stream::applied::AppliedChange;
-use shard::nil::is_nil;
 use shard::state_machine::ApplyResult;
 use std::collections::VecDeque;
 
@@ -113,7 +113,7 @@ impl Replica {
         let mut reads = reads.into_iter().peekable();
         let has_waiters = !self.wait_queue.is_empty();
         let txns = &mut self.txns;
-        let mut empty_replies = Vec::new();
+        let mut results = Vec::new();
         let mut propagator = if cx.shared.is_streaming { Propagator::new(batch) } else { None };
         let applied = self.machine.apply(index, batch, |machine, pos, from, outcome| {
             let waiter = waiters.get(pos).copied().unwrap_or(Waiter::None);
@@ -131,8 +131,8 @@ impl Replica {
             if cx.env.tracer().is_on() {
                 cx.env.trace_for(&waiter, group, Kind::Applied, 0);
             }
-            if has_waiters && matches!(outcome, ApplyResult::Done(reply) if is_nil(reply)) {
-                empty_replies.push(pos);
+            if has_waiters {
+                results.push(Executed::of(&outcome));
             }
             match outcome {
                 ApplyResult::Done(reply) => cx.complete_done(group, waiter, reply),
@@ -169,12 +169,9 @@ impl Replica {
                  nothing is lost"
             ));
         }
-        let (changed, emptied) = self.machine.take_ready();
+        let ready = self.machine.take_ready();
         if has_waiters {
-            let mut ready = self.ready_keys(batch, &empty_replies);
-            ready.keys.extend(changed);
-            ready.databases.extend(emptied);
-            self.wake_ready(cx, ready);
+            self.wake_after_batch(cx, batch, &results, ready);
         }
         if self.machine.keyspace_mut().is_some_and(Keyspace::take_snapshot_aborted) {
             self.abort_snapshot(cx.env);

@@ -2,6 +2,7 @@
 //! one, or at a position in the log if it must follow its client's earlier commands.
 
 use super::Replica;
+use super::wakeup::ATTEMPT_REPLY;
 use crate::shared::{Context, DeferredRead};
 use base::{GroupId, NodeId, UnixMillis};
 use bytes::Bytes;
@@ -85,6 +86,11 @@ impl Replica {
     /// Submits a read that can't be answered at once. If `ordered`, it executes after the writes in flight,
     /// because some may be its own session's. A read that races with a pop always does.
     pub(crate) fn read(&mut self, cx: &mut Context, waiter: Waiter, query: Bytes, ordered: bool) {
+        if !self.wait_queue.is_empty()
+            && let Some(reply) = self.answer_probe(cx, &query)
+        {
+            return cx.complete(self.group, waiter, Outcome::Done(Bytes::from_static(reply)));
+        }
         self.submit_read(cx, Read { waiter, query, deferrals_left: DEFERRALS_MAX }, ordered);
     }
 
@@ -254,6 +260,10 @@ pub(super) fn execute_read(
             let (mut reply, seed) = (Vec::new(), cx.env.rng().next_u64());
             machine.read(&invocation, time, seed, &mut reply);
             cx.complete_done(group, read.waiter, &reply);
+        }
+        // A probe that found no waiter when it arrived.
+        Ok(Op::Wakeup { invocation, .. }) if invocation.spec.is_write() => {
+            cx.complete_done(group, read.waiter, ATTEMPT_REPLY);
         }
         Ok(Op::Wakeup { invocation, .. }) => {
             let (mut reply, seed) = (Vec::new(), cx.env.rng().next_u64());

@@ -1,75 +1,104 @@
-//! The leader's side of blocking commands: after a batch is applied, wakes the commands that wait for the
-//! keys it changed.
+//! The leader's side of blocking commands: takes their registrations, decides whether a new one must queue,
+//! and after a batch is applied wakes those that wait for the keys it changed.
 
 use super::Replica;
-use super::wait_queue::WakeScope;
 use crate::groups::{MultiRaft, ReplicaSlot};
 use crate::shared::Context;
 use base::database::{Database, Kind};
-use base::{DatabaseId, GroupId, NodeId};
+use base::{DatabaseId, GroupId, NodeId, SessionId};
 use bytes::Bytes;
-use command::Spec;
 use command::blocking::WaitCondition;
 use command::spec::Group;
 use env::Io;
 use env::wire::PeerMessage;
-use shard::StateMachine;
+use env::wire::wait::WaitMessage;
 use shard::lock_set::DatabaseKey;
-use shard::op::{BatchReader, Invocation, Op, WriteSet};
-use shard::wait::{WaitRequest, WaitToken};
+use shard::nil::{NIL_REPLY, is_nil};
+use shard::op::{BatchReader, Invocation, Op, WriteSet, decode_op};
+use shard::state_machine::ApplyResult;
+use shard::wait::{Demand, WaitDigest, WaitRequest, WaitToken, available, awaited_keys, wait_conditions};
 use std::collections::BTreeSet;
 
-/// The effects of a batch that matter to blocked commands.
-#[derive(Debug, Default)]
-pub(crate) struct ReadyKeys {
-    pub(crate) keys: BTreeSet<DatabaseKey>,
-    /// Databases in which any key may have changed.
-    pub(crate) databases: BTreeSet<DatabaseId>,
-    attempts: Vec<(WaitToken, bool)>,
+/// A new consumer may go before woken ones if the key has this many elements beyond all that they and the
+/// operations in flight may take. Otherwise workers that once had to wait would queue behind each other for
+/// as long as there are jobs.
+const BACKLOG_MIN: u64 = 64;
+
+/// The reply to a probe whose command needn't queue.
+pub(super) const ATTEMPT_REPLY: &[u8] = b"+ATTEMPT\r\n";
+
+/// An applied operation's result, as far as it matters to blocked commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Executed {
+    /// It wasn't executed by this entry.
+    No,
+    /// It has found nothing.
+    Nil,
+    /// It has any other reply.
+    Yes,
 }
 
-impl ReadyKeys {
-    /// Adds the keys that a command may have changed.
-    fn add(&mut self, invocation: &Invocation<'_>) {
-        if invocation.spec.scope == command::Scope::Cluster {
-            self.databases.insert(invocation.database);
-        } else {
-            self.keys.extend(keys_of(invocation));
+impl Executed {
+    pub(super) fn of(result: &ApplyResult<'_>) -> Self {
+        match result {
+            ApplyResult::Done(reply) if is_nil(reply) => Executed::Nil,
+            ApplyResult::Done(_) => Executed::Yes,
+            _ => Executed::No,
         }
     }
 }
 
 impl Replica {
-    /// Registers a blocked command, or renews its registration.
-    pub(crate) fn register_waiter(&mut self, cx: &mut Context, token: WaitToken, request: WaitRequest) {
+    /// Registers a blocked command, or repeats its registration.
+    fn register_waiter(
+        &mut self,
+        cx: &mut Context,
+        token: WaitToken,
+        request: WaitRequest,
+        demand: Option<Demand>,
+    ) {
         if !self.is_serving() {
             return;
         }
-        let keys = request.key_names();
-        let scope = if request.exclusive { WakeScope::Consumers(None) } else { WakeScope::Reader(token) };
-        if self.wait_queue.register(token, request, cx.env.now()) {
-            // Data may have arrived between its first attempt and this registration.
-            self.wake_keys(cx, keys, scope);
+        // Data may have arrived between its first attempt and this registration.
+        let is_ready_reader = !request.exclusive
+            && request.keys.iter().any(|((database, key), condition)| {
+                view(&mut self.machine, *database).is_some_and(|db| condition.is_met(&db, key))
+            });
+        let Some(keys) = self.wait_queue.register(token, request, demand, cx.env.now()) else { return };
+        if is_ready_reader {
+            send_wakeup(cx, token);
         }
+        self.wake_consumers(cx, keys);
     }
 
-    /// Removes a blocked command, and wakes the next consumers of its keys.
-    pub(crate) fn release_waiter(&mut self, cx: &mut Context, token: WaitToken) {
-        let keys = self.wait_queue.release(token);
-        self.wake_keys(cx, keys, WakeScope::Consumers(None));
+    /// Removes blocked commands, and wakes the next consumers for the elements that they had claimed.
+    fn release_waiters(&mut self, cx: &mut Context, tokens: impl IntoIterator<Item = WaitToken>) {
+        let mut keys = BTreeSet::new();
+        for token in tokens {
+            #[cfg(feature = "bugs")]
+            if self.machine.bugs().claims_leak {
+                self.wait_queue.leak_claim(token);
+            }
+            keys.extend(self.wait_queue.release(token));
+        }
+        self.wake_consumers(cx, keys);
     }
 
-    /// A cross-shard attempt found nothing, here or elsewhere: wakes the next consumers.
-    pub(crate) fn handle_failed_attempt(&mut self, cx: &mut Context, token: WaitToken) {
-        let (keys, after) = self.wait_queue.finish_attempt(token, false);
-        self.wake_keys(cx, keys, WakeScope::Consumers(after));
+    /// Renews a session's registrations. If they differ from its gateway's, a message was lost: they are
+    /// dropped, and the result is false.
+    fn renew_waiters(&mut self, cx: &mut Context, session: SessionId, digest: WaitDigest) -> bool {
+        if !self.is_serving() || self.wait_queue.renew(session, digest, cx.env.now()) {
+            return true;
+        }
+        base::mark!("wait_digests_differ");
+        self.release_waiters(cx, self.wait_queue.of_session(session));
+        false
     }
 
     /// Removes the blocked commands of a node whose link broke. It will register them again.
     pub(crate) fn release_waiters_of(&mut self, cx: &mut Context, node: NodeId) {
-        for token in self.wait_queue.of_node(node) {
-            self.release_waiter(cx, token);
-        }
+        self.release_waiters(cx, self.wait_queue.of_node(node));
     }
 
     /// Removes expired registrations, and resends wake-ups that may have been lost.
@@ -77,178 +106,216 @@ impl Replica {
         if self.wait_queue.is_empty() {
             return;
         }
-        for token in self.wait_queue.expired(cx.env.now()) {
-            self.release_waiter(cx, token);
-        }
+        let expired = self.wait_queue.expired(cx.env.now());
+        self.release_waiters(cx, expired);
         for token in self.wait_queue.stale_wakeups(cx.env.now()) {
-            self.send_wakeup(cx, token);
+            send_wakeup(cx, token);
+            self.wake_successors(cx, token);
         }
+    }
+
+    /// Called before an operation joins the batch. After a woken consumer's attempt, the next consumers can't
+    /// overtake it any more.
+    #[inline]
+    pub(crate) fn record_attempt(&mut self, cx: &mut Context, op: &Op<'_>) {
+        if let Op::Wakeup { token, .. } = op {
+            self.wake_successors(cx, *token);
+        }
+    }
+
+    fn wake_successors(&mut self, cx: &mut Context, token: WaitToken) {
+        let key = self.wait_queue.end_transit(token);
+        self.wake_consumers(cx, key);
     }
 
     /// Whether a blocking pop must queue behind consumers that already wait for its keys. It doesn't if a key
     /// has the wrong type: the client must get that error.
     pub(crate) fn must_queue(&mut self, invocation: &Invocation<'_>) -> bool {
+        let Invocation { spec, database, ref args, .. } = *invocation;
         if self.wait_queue.is_empty()
-            || !invocation.spec.is_write()
-            || command::blocking::timeout_ms(invocation.spec, &invocation.args).is_none()
+            || !spec.is_write()
+            || command::blocking::timeout_ms(spec, args).is_none()
         {
             return false;
         }
-        let keys = keys_of(invocation);
-        let condition = wait_conditions(invocation.spec, &invocation.args);
-        let wanted = match invocation.spec.group {
+        let wanted = match spec.group {
             Group::List => Kind::List,
             Group::SortedSet => Kind::SortedSet,
             _ => Kind::Stream,
         };
-        keys.iter().zip(condition).any(|(key, condition)| self.wait_queue.has_consumer(key, &condition))
-            && keys.iter().all(|key| kind_of(&mut self.machine, key).is_none_or(|kind| kind == wanted))
+        let in_flight = self.inflight.iter().map(|entry| entry.waiters.len()).sum::<usize>();
+        let spare = BACKLOG_MIN + (in_flight + self.batch_waiters.len()) as u64;
+        let Some(db) = view(&mut self.machine, database) else { return false };
+        let is_contended = |(key, condition): (&[u8], WaitCondition)| {
+            self.wait_queue
+                .is_contended((database, key), &condition, spare, || available(&db, key, &condition))
+        };
+        awaited_keys(spec, args).into_iter().zip(wait_conditions(spec, args)).any(is_contended)
+            && spec.keys(args).iter().all(|key| db.kind(key).is_none_or(|kind| kind == wanted))
+    }
+
+    /// The reply to `query` if it is a probe: a blocking pop that only asks whether it must queue. Without a
+    /// lease this replica may be deposed, and the attempt will find that out.
+    pub(super) fn answer_probe(&mut self, cx: &Context, mut query: &[u8]) -> Option<&'static [u8]> {
+        let Ok(Op::Wakeup { invocation, .. }) = decode_op(&mut query) else { return None };
+        invocation.spec.is_write().then(|| {
+            let leads = self.is_serving() && self.raft.lease_read(cx.env.now()).is_ok();
+            if leads && self.must_queue(&invocation) { NIL_REPLY } else { ATTEMPT_REPLY }
+        })
     }
 
     /// Whether a woken consumer goes before this read. The result is also stored in `must_yield`.
     #[inline]
     pub(crate) fn yields_to_waiter(&self, invocation: &Invocation<'_>, must_yield: &mut bool) -> bool {
-        *must_yield = self.wait_queue.has_woken() && self.races_with_pop(&Op::Command(invocation.clone()));
+        *must_yield = self.wait_queue.has_woken() && self.reads_woken_key(invocation);
         *must_yield
     }
 
     /// Whether a query would see an element that a woken consumer is about to pop. In Redis no client can, so
     /// the query is ordered after the pop.
     pub(crate) fn races_with_pop(&self, query: &Op<'_>) -> bool {
-        if !self.wait_queue.has_woken() {
-            return false;
-        }
         match query {
-            Op::Command(invocation) => {
-                keys_of(invocation).iter().any(|key| self.wait_queue.has_woken_on(key))
-            }
+            Op::Command(invocation) => self.reads_woken_key(invocation),
             // The popped element may be moved to a watched key.
-            Op::Transaction(transaction) => !transaction.watched.is_empty(),
+            Op::Transaction(transaction) => self.wait_queue.has_woken() && !transaction.watched.is_empty(),
             _ => false,
         }
     }
 
-    /// Extracts the changed keys and the attempts of woken commands from an applied batch. `empty_replies`
-    /// are the positions of the operations that found nothing.
-    pub(crate) fn ready_keys(&self, batch: &[u8], empty_replies: &[usize]) -> ReadyKeys {
-        let mut ready = ReadyKeys::default();
-        let Ok(mut reader) = BatchReader::new(batch) else { return ready };
-        let mut pos = 0;
-        while let Ok(Some((_, op))) = reader.next() {
-            let served = !empty_replies.contains(&pos);
-            match op {
-                Op::Command(invocation) if invocation.spec.is_write() && served => ready.add(&invocation),
-                Op::Wakeup { token, invocation } => {
-                    if served {
-                        ready.keys.extend(keys_of(&invocation));
-                    }
-                    ready.attempts.push((token, served));
-                }
-                Op::Transaction(transaction) => {
-                    let writes = transaction.commands.iter().filter(|invocation| invocation.spec.is_write());
-                    writes.for_each(|invocation| ready.add(invocation));
-                    for mutation in transaction.write_set.iter().flat_map(WriteSet::mutations) {
-                        for (database, key) in mutation.written_keys() {
-                            ready.keys.insert((database, Bytes::copy_from_slice(key)));
-                        }
-                    }
-                }
-                Op::Expire(keys) => {
-                    let keys =
-                        keys.into_iter().map(|(database, key)| (database, Bytes::copy_from_slice(key)));
-                    ready.keys.extend(keys);
-                }
-                Op::Evict(keys) => {
-                    let keys =
-                        keys.iter().map(|evicted| (evicted.database, Bytes::copy_from_slice(evicted.key)));
-                    ready.keys.extend(keys);
-                }
-                Op::Drop(database) => {
-                    ready.databases.insert(database);
-                }
-                _ => {}
+    fn reads_woken_key(&self, invocation: &Invocation<'_>) -> bool {
+        let mut is_woken = false;
+        visit_keys(invocation, |database, key| is_woken |= self.wait_queue.has_woken_on(database, key));
+        is_woken
+    }
+
+    /// Completes the attempts in an applied batch, and wakes the waiters of the keys that it has changed.
+    /// `results` are those of its operations. `keys` and `databases` have changed besides.
+    pub(super) fn wake_after_batch(
+        &mut self,
+        cx: &mut Context,
+        batch: &[u8],
+        results: &[Executed],
+        (keys, mut databases): (Vec<DatabaseKey>, Vec<DatabaseId>),
+    ) {
+        let mut changed: BTreeSet<DatabaseKey> = keys.into_iter().collect();
+        let mut attempts = Vec::new();
+        let Ok(mut reader) = BatchReader::new(batch) else { return };
+        for result in results {
+            let Ok(Some((_, op))) = reader.next() else { break };
+            if let (Op::Wakeup { token, .. }, Executed::Nil | Executed::Yes) = (&op, result) {
+                attempts.push((*token, *result == Executed::Yes));
             }
-            pos += 1;
+            if *result != Executed::Nil {
+                visit_written(&op, &mut databases, |database, key| {
+                    if self.wait_queue.has_waiters_on(database, key) {
+                        changed.insert((database, Bytes::copy_from_slice(key)));
+                    }
+                });
+            }
         }
-        ready
+        // Nobody is woken before all claims are settled, and every waiter is back at its position.
+        let mut keys = BTreeSet::new();
+        for (token, served) in attempts {
+            keys.extend(self.wait_queue.finish_attempt(token, served, cx.env.now()));
+        }
+        changed.extend(databases.into_iter().flat_map(|database| self.wait_queue.keys_in(database)));
+        for key in changed {
+            let Some(db) = view(&mut self.machine, key.0) else { return };
+            for token in self.wait_queue.record_change(&key, |condition| condition.is_met(&db, &key.1)) {
+                send_wakeup(cx, token);
+            }
+            keys.insert(key);
+        }
+        self.wake_consumers(cx, keys);
     }
 
-    /// Completes the batch's attempts, and wakes the waiters of its changed keys.
-    pub(crate) fn wake_ready(&mut self, cx: &mut Context, ready: ReadyKeys) {
-        for (token, served) in ready.attempts {
-            let (keys, after) = self.wait_queue.finish_attempt(token, served);
-            self.wake_keys(cx, keys, WakeScope::Consumers(after));
-        }
-        let mut keys = ready.keys;
-        keys.extend(ready.databases.into_iter().flat_map(|database| self.wait_queue.keys_in(database)));
-        self.wake_keys(cx, keys, WakeScope::All);
-    }
-
-    fn wake_keys(&mut self, cx: &mut Context, keys: impl IntoIterator<Item = DatabaseKey>, scope: WakeScope) {
+    fn wake_consumers(&mut self, cx: &mut Context, keys: impl IntoIterator<Item = DatabaseKey>) {
         for key in keys {
-            if !self.wait_queue.has_waiters_on(&key) {
-                continue;
+            let Some(db) = view(&mut self.machine, key.0) else { return };
+            let elements = |condition: &WaitCondition| available(&db, &key.1, condition);
+            for token in self.wait_queue.wake_consumers(&key, elements, cx.env.now()) {
+                send_wakeup(cx, token);
             }
-            let time = self.machine.time();
-            let Some(keyspace) = self.machine.keyspace_mut() else { return };
-            let view = keyspace.database(key.0, time);
-            let is_ready = |condition: &WaitCondition| condition.is_met(&view, &key.1);
-            for token in self.wait_queue.wake(&key, is_ready, scope, cx.env.now()) {
-                self.send_wakeup(cx, token);
-            }
-        }
-    }
-
-    fn send_wakeup(&self, cx: &mut Context, token: WaitToken) {
-        if token.session == cx.env.session() {
-            cx.shared.wakeups.push(token.id);
-        } else {
-            cx.env.send(token.session.node, &PeerMessage::Wakeup { session: token.session, id: token.id });
         }
     }
 }
 
 impl MultiRaft {
-    /// Registers a blocked command with the replica on `leader`, which may be this node.
+    /// Registers a blocked command with the replica on `leader`, which may be this node. Without `demand`, in
+    /// the way of clusters below `HANDOVER_VERSION`.
     pub fn register_wait(
         &mut self,
         io: &mut Io,
         leader: NodeId,
         group: GroupId,
         token: WaitToken,
-        waiting: WaitRequest,
+        request: WaitRequest,
+        demand: Option<Demand>,
     ) {
         let WaitToken { session, id } = token;
-        if leader != io.env.me() {
-            io.env.send(leader, &PeerMessage::Wait { group, session, id, waiting });
-        } else if let Some(replica) =
-            self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut)
-        {
-            replica.register_waiter(&mut self.shared.context(io), token, waiting);
+        if leader == io.env.me() {
+            self.with_replica(io, group, |replica, cx| replica.register_waiter(cx, token, request, demand));
+        } else if let Some(demand) = demand {
+            let message = WaitMessage::Register { id, request, demand };
+            io.env.send(leader, &PeerMessage::Waits { group, session, message });
+        } else {
+            io.env.send(leader, &PeerMessage::Wait { group, session, id, waiting: request });
         }
+    }
+
+    /// Renews this node's registrations with a leader. Returns false if that is this node, and has lost them.
+    /// Another node says so with `WaitMessage::Lost`.
+    pub fn renew_waits(&mut self, io: &mut Io, leader: NodeId, group: GroupId, digest: WaitDigest) -> bool {
+        let session = io.env.session();
+        if leader != io.env.me() {
+            io.env.send(leader, &PeerMessage::Waits { group, session, message: WaitMessage::Renew(digest) });
+            return true;
+        }
+        self.with_replica(io, group, |replica, cx| replica.renew_waiters(cx, session, digest)) != Some(false)
+    }
+
+    /// Handles a gateway's message about its blocked commands.
+    pub(crate) fn handle_wait_message(
+        &mut self,
+        io: &mut Io,
+        group: GroupId,
+        session: SessionId,
+        message: WaitMessage,
+    ) {
+        self.with_replica(io, group, |replica, cx| match message {
+            WaitMessage::Register { id, request, demand } => {
+                replica.register_waiter(cx, WaitToken { session, id }, request, Some(demand));
+            }
+            WaitMessage::Renew(digest) => {
+                if !replica.renew_waiters(cx, session, digest) {
+                    let lost = PeerMessage::Waits { group, session, message: WaitMessage::Lost };
+                    cx.env.send(session.node, &lost);
+                }
+            }
+            WaitMessage::Lost => {}
+        });
     }
 
     /// Withdraws a registration.
     pub fn cancel_wait(&mut self, io: &mut Io, leader: NodeId, group: GroupId, token: WaitToken) {
         let WaitToken { session, id } = token;
-        if leader != io.env.me() {
+        if leader == io.env.me() {
+            self.with_replica(io, group, |replica, cx| replica.release_waiters(cx, [token]));
+        } else {
             io.env.send(leader, &PeerMessage::CancelWait { group, session, id });
-        } else if let Some(replica) =
-            self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut)
-        {
-            replica.release_waiter(&mut self.shared.context(io), token);
         }
     }
 
-    /// Reports that a woken cross-shard command has found nothing.
+    /// Reports that a woken cross-shard command has found nothing, so that the next consumers are woken.
     pub fn report_wait_retried(&mut self, io: &mut Io, leader: NodeId, group: GroupId, token: WaitToken) {
         let WaitToken { session, id } = token;
-        if leader != io.env.me() {
+        if leader == io.env.me() {
+            self.with_replica(io, group, |replica, cx| {
+                let keys = replica.wait_queue.finish_attempt(token, false, cx.env.now());
+                replica.wake_consumers(cx, keys);
+            });
+        } else {
             io.env.send(leader, &PeerMessage::WaitRetried { group, session, id });
-        } else if let Some(replica) =
-            self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut)
-        {
-            replica.handle_failed_attempt(&mut self.shared.context(io), token);
         }
     }
 
@@ -256,26 +323,62 @@ impl MultiRaft {
     pub fn take_wakeups(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.shared.wakeups)
     }
+
+    fn with_replica<T>(
+        &mut self,
+        io: &mut Io,
+        group: GroupId,
+        act: impl FnOnce(&mut Replica, &mut Context) -> T,
+    ) -> Option<T> {
+        let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut)?;
+        Some(act(replica, &mut self.shared.context(io)))
+    }
 }
 
-/// The type of a key's value, if it exists.
-fn kind_of(machine: &mut StateMachine, (database, key): &DatabaseKey) -> Option<Kind> {
+fn send_wakeup(cx: &mut Context, token: WaitToken) {
+    if token.session == cx.env.session() {
+        cx.shared.wakeups.push(token.id);
+    } else {
+        cx.env.send(token.session.node, &PeerMessage::Wakeup { session: token.session, id: token.id });
+    }
+}
+
+/// A database of the shard, as of its last applied entry.
+fn view(machine: &mut shard::StateMachine, database: DatabaseId) -> Option<impl Database> {
     let time = machine.time();
-    machine.keyspace_mut()?.database(*database, time).kind(key)
+    Some(machine.keyspace_mut()?.database(database, time))
 }
 
-/// A command's wait condition for each of its keys, in order, padded endlessly.
-pub fn wait_conditions(spec: &Spec, args: &[&[u8]]) -> impl Iterator<Item = WaitCondition> + use<> {
-    command::blocking::wait_conditions(spec, args)
-        .into_iter()
-        .chain(std::iter::repeat(WaitCondition::KeyExists))
+/// Visits the keys that an operation may have changed. A database in which any key may have changed is added
+/// to `databases`.
+fn visit_written(op: &Op<'_>, databases: &mut Vec<DatabaseId>, mut visit: impl FnMut(DatabaseId, &[u8])) {
+    for command in op.commands().iter().filter(|command| command.spec.is_write()) {
+        if command.spec.scope == command::Scope::Cluster {
+            databases.push(command.database);
+        } else {
+            visit_keys(command, &mut visit);
+        }
+    }
+    match op {
+        Op::Wakeup { invocation, .. } => visit_keys(invocation, visit),
+        Op::Transaction(transaction) => {
+            for mutation in transaction.write_set.iter().flat_map(WriteSet::mutations) {
+                for (database, key) in mutation.written_keys() {
+                    visit(database, key);
+                }
+            }
+        }
+        Op::Expire(keys) => keys.iter().for_each(|(database, key)| visit(*database, key)),
+        Op::Evict(keys) => keys.iter().for_each(|evicted| visit(evicted.database, evicted.key)),
+        Op::Drop(database) => databases.push(*database),
+        _ => {}
+    }
 }
 
-/// A command's keys, in its database and in its target database if it has one.
-fn keys_of(invocation: &Invocation<'_>) -> Vec<DatabaseKey> {
-    let keys = invocation.spec.keys(&invocation.args);
-    let databases = std::iter::once(invocation.database).chain(invocation.target);
-    databases
-        .flat_map(|database| keys.iter().map(move |key| (database, Bytes::copy_from_slice(key))))
-        .collect()
+/// Visits a command's keys, in its database and in its target database if it has one.
+fn visit_keys(invocation: &Invocation<'_>, mut visit: impl FnMut(DatabaseId, &[u8])) {
+    for key in invocation.spec.keys(&invocation.args) {
+        visit(invocation.database, key);
+        invocation.target.into_iter().for_each(|target| visit(target, key));
+    }
 }

@@ -6,6 +6,8 @@ use base::Duration;
 use node::Config;
 use node::api::Level;
 
+/// The cost of waiting and of waking.
+mod costs;
 /// Job queues under contention and faults.
 mod queues;
 

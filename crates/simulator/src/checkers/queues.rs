@@ -6,6 +6,8 @@
 //! element pushed before the pop's latest possible effect. BLMOVE excuses nothing, because its pop and push
 //! are atomic. Nor does a disconnect in a healthy cluster, where the element is requeued. A reply that a node
 //! sent before it could see the disconnect counts as a pop.
+//!
+//! In a healthy cluster, no element stays in its queue while a client waits for it.
 
 use super::Violation;
 use crate::history::{History, ORDERED, Operation, Outcome, QUEUES, QueueAction, QueueIndex, Reply};
@@ -17,6 +19,9 @@ const UNKNOWN_WINDOW: u64 = 12_000_000_000;
 
 /// The longest that a requeue takes in a healthy cluster.
 const REQUEUE_MAX: u64 = 1_000_000_000;
+
+/// The longest that a healthy cluster may take to wake a waiting client and serve it.
+const WAKEUP_MAX: u64 = 1_500_000_000;
 
 type Call = Operation<QueueAction>;
 
@@ -67,6 +72,7 @@ impl Checker<'_> {
             }
         }
         self.check_order()?;
+        self.check_wakeups()?;
         self.check_no_loss()
     }
 
@@ -118,6 +124,47 @@ impl Checker<'_> {
             highest = highest.max(Some(element));
         }
         Ok(())
+    }
+
+    /// No client waits for long on a queue that has an element. Links that drop frames never heal, and the
+    /// retries that they cause have no bound.
+    fn check_wakeups(&self) -> Result<(), String> {
+        let Some(healthy) = self.history.healthy_since.filter(|_| !self.history.pubsub.is_lossy) else {
+            return Ok(());
+        };
+        let long_waits = self.calls.iter().enumerate();
+        let long_waits = long_waits.filter(|(_, call)| call.returned > call.called.max(healthy) + WAKEUP_MAX);
+        let long_waits: Vec<(usize, &Call)> = long_waits.collect();
+        for (element, queue, until) in self.stays() {
+            let push = &self.calls[element];
+            if push.action != QueueAction::Push(queue) || !matches!(push.outcome, Outcome::Done(_)) {
+                continue;
+            }
+            let is_neglected = |call: &Call| {
+                takes_from(&call.action, queue)
+                    && call.returned.min(until) > call.called.max(push.returned).max(healthy) + WAKEUP_MAX
+            };
+            if let Some((number, call)) = long_waits.iter().find(|(_, call)| is_neglected(call)) {
+                return Err(format!("{} wasn't woken for element {element}", describe(*number, call)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Each element that a pop or a final read returned, with its queue and the time of that reply.
+    fn stays(&self) -> Vec<(usize, QueueIndex, u64)> {
+        let mut stays = Vec::new();
+        for call in self.calls {
+            let Outcome::Done(Reply::Values(values)) = &call.outcome else { continue };
+            let (queue, names) = match (&call.action, &values[..]) {
+                (QueueAction::Remaining(queue), names) => (Some(*queue), names),
+                (_, [Some(key), names @ ..]) => (codec::queue_of(key), names),
+                _ => continue,
+            };
+            let elements = names.iter().flatten().map(|name| self.pushed_element(name, u64::MAX, ""));
+            stays.extend(elements.filter_map(|element| Some((element.ok()?, queue?, call.returned))));
+        }
+        stays
     }
 
     /// True if a pop with an unknown outcome may have held `element` between its push and `time`.

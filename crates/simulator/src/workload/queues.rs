@@ -1,6 +1,6 @@
 //! Queues with blocking pops. One queue has one producer and one consumer, and its order is checked. Two more
-//! are shared by a producer, two consumers and a mover. Some blocked clients disconnect, mostly just as an
-//! element arrives.
+//! are shared by a producer, two consumers and a mover. The last two get rare bursts, for which several
+//! consumers wait. Some blocked clients disconnect, mostly just as an element arrives.
 
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec, finish, operation};
@@ -13,6 +13,11 @@ const ORDERED_CONSUMER: usize = 2;
 const MOVER: usize = 5;
 /// The workers that may disconnect while blocked.
 const FLAKY: std::ops::RangeInclusive<usize> = 3..=MOVER;
+const BURST_PRODUCER: usize = 6;
+const BURST_CONSUMERS: std::ops::RangeInclusive<usize> = 7..=11;
+
+/// The queues that get bursts.
+const BURSTY: [QueueIndex; 2] = [3, 4];
 
 /// The two shared queues.
 const SHARED: [QueueIndex; 2] = [1, 2];
@@ -37,6 +42,21 @@ impl Queues {
         out.commands.push(element);
     }
 
+    /// Pushes a few elements, or more than a leader needs to let new consumers overtake woken ones.
+    fn push_burst(&self, now: u64, history: &mut History, out: &mut Submission) {
+        out.think_time = out.rng.between(500, 2_500) * MILLI;
+        let count = if out.rng.chance(1, 10) { 80 } else { out.rng.between(2, 7) };
+        let (queue, is_mixed) = (out.rng.below(2) as usize, count < 80 && out.rng.chance(1, 2));
+        for nth in 0..count as usize {
+            let queue = if is_mixed { (queue + nth) % 2 } else { queue };
+            self.push(BURST_PRODUCER, BURSTY[queue], now, history, out);
+        }
+        if out.rng.chance(1, 2) {
+            let who = out.rng.between(*BURST_CONSUMERS.start() as u64, *BURST_CONSUMERS.end() as u64);
+            out.disconnect = Some((who as usize, out.rng.between(100, 8_000) * MILLI / 1_000));
+        }
+    }
+
     fn block(
         &self,
         worker: usize,
@@ -46,6 +66,9 @@ impl Queues {
         out: &mut Submission,
     ) {
         let mut seconds = *out.rng.pick(&["0.05", "0.4", "1", "1.5", "2", "0"]).unwrap_or(&"1");
+        if BURST_CONSUMERS.contains(&worker) {
+            seconds = "3";
+        }
         let flaky = FLAKY.contains(&worker);
         if seconds == "0" && !flaky {
             seconds = "1";
@@ -91,7 +114,7 @@ impl Queues {
 
 impl PoolWorkload for Queues {
     fn workers(&self) -> usize {
-        MOVER + 1
+        BURST_CONSUMERS.end() + 1
     }
 
     fn next(&mut self, worker: usize, now: u64, history: &mut History, out: &mut Submission) {
@@ -109,6 +132,12 @@ impl PoolWorkload for Queues {
             ORDERED_CONSUMER => {
                 out.think_time = out.rng.below(20) * MILLI;
                 self.block(worker, QueueAction::Pop { queues: vec![ORDERED], left: true }, now, history, out);
+            }
+            BURST_PRODUCER => self.push_burst(now, history, out),
+            _ if BURST_CONSUMERS.contains(&worker) => {
+                out.think_time = out.rng.below(20) * MILLI;
+                let queues = [&BURSTY[..1], &BURSTY[1..], &BURSTY[..]][worker % 3].to_vec();
+                self.block(worker, QueueAction::Pop { queues, left: true }, now, history, out);
             }
             MOVER => {
                 out.think_time = out.rng.below(200) * MILLI;

@@ -189,7 +189,7 @@ pub const NOT_REQUEUED: Case = Case {
     style: Style::Mixed,
     bug: |settings| settings.config.bugs.skips_requeue = true,
     seeds: 20,
-    first: 4,
+    first: 5,
     workloads: WorkloadSet { queues: true, ..BASE_ONLY },
 };
 
@@ -199,6 +199,14 @@ pub const WAKEUP_RUNS_TWICE: Case = Case {
     seeds: 5,
     first: 1,
     workloads: WorkloadSet { queues: true, ..BASE_ONLY },
+};
+
+pub const CLAIMS_LEAK: Case = Case {
+    style: Style::Mixed,
+    bug: |settings| settings.config.bugs.claims_leak = true,
+    seeds: 20,
+    first: 1,
+    workloads: WorkloadSet { queues: true, cross_shard_queues: true, ..BASE_ONLY },
 };
 
 pub const EXEC_IGNORES_WATCH: Case = Case {
@@ -335,6 +343,7 @@ pub const ALL: &[(&str, Case)] = &[
     ("any-clock", ANY_CLOCK),
     ("not-requeued", NOT_REQUEUED),
     ("wakeup-runs-twice", WAKEUP_RUNS_TWICE),
+    ("claims-leak", CLAIMS_LEAK),
     ("exec-ignores-watch", EXEC_IGNORES_WATCH),
     ("abort-not-undone", ABORT_NOT_UNDONE),
     ("locks-ignored", LOCKS_IGNORED),

@@ -127,6 +127,8 @@ pub struct ReplicaSample {
 pub struct World {
     /// The tap on snapshot chunk messages, if any.
     pub chunks: Option<ChunkTap>,
+    /// If set, collects the messages that nodes send to each other.
+    pub messages: Option<Vec<PeerMessage>>,
     /// A node and group to watch, and a sample of that replica after each change.
     pub watch: Option<(NodeId, GroupId, Vec<ReplicaSample>)>,
     /// The number of links that were replaced because they were silent.
@@ -236,6 +238,7 @@ impl World {
     pub fn new(config: Config) -> Self {
         let mut world = Self {
             chunks: None,
+            messages: None,
             watch: None,
             relinks: 0,
             second_links: 0,
@@ -692,6 +695,10 @@ impl World {
             }
             Effect::Peer { to, bytes } => {
                 self.peer_bytes += bytes.len();
+                if let Some(messages) = &mut self.messages {
+                    let mut frame = Decoder::new(bytes.clone());
+                    messages.extend(std::iter::from_fn(|| PeerMessage::decode(&mut frame).ok()));
+                }
                 let bytes = match &mut self.chunks {
                     Some(chunks) if linked(to) => chunks.filter_frame(id, to, bytes),
                     _ => bytes,

@@ -109,3 +109,16 @@ fn single_producer_order_holds_unless_requeued() {
     away.push(pop(ORDERED, 40 * S, Outcome::Unknown));
     assert_passes(&history(away, &[]));
 }
+
+#[test]
+fn client_that_waits_beside_an_element_is_detected() {
+    let waits = |queue, from: u64| {
+        let action = QueueAction::Pop { queues: vec![queue], left: true };
+        call(action, from * S, (from + 3) * S, Outcome::Done(Reply::Nil))
+    };
+    assert_violation(&history(vec![push(1, 201 * S), waits(1, 200)], &["0"]), "wasn't woken");
+    assert_violation(&history(vec![push(1, 0), waits(1, 200), got(1, 201 * S, "0")], &[]), "wasn't woken");
+    assert_passes(&history(vec![push(1, 0), waits(1, 200), got(1, 200 * S, "0")], &[]));
+    assert_passes(&history(vec![push(1, 202 * S), waits(1, 200)], &["0"]));
+    assert_passes(&history(vec![push(1, 0), waits(2, 200), waits(1, 98)], &["0"]));
+}

@@ -1,0 +1,162 @@
+//! The registrations of this node's blocked commands in the wait queues of their keys' leaders.
+//!
+//! A command is registered once, and again with each new leader. After that it costs nothing: one digest per
+//! group renews all registrations, and shows the leader if a message was lost.
+
+use super::{BlockedCommand, legacy};
+use crate::frontend::Frontend;
+use base::{Duration, GroupId, NodeId, Time};
+use bytes::Bytes;
+use env::Io;
+use shard::op::args_of;
+use shard::wait::{Demand, WaitDigest, WaitRequest, WaitToken, awaited_keys, wait_conditions};
+use std::collections::BTreeSet;
+
+/// How often the registrations with a group are renewed.
+pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The first renewal with a new leader comes this early, since it drops what arrives before it serves.
+const FIRST_RENEWAL_AFTER: Duration = Duration::from_millis(100);
+
+/// The commands that are registered with one group.
+#[derive(Debug, Default)]
+pub(super) struct GroupWaits {
+    /// The leader that they were sent to.
+    leader: Option<NodeId>,
+    /// Whether they were sent in the way of older clusters.
+    is_legacy: bool,
+    ids: BTreeSet<u64>,
+    digest: WaitDigest,
+    renew_at: Time,
+}
+
+impl Frontend<'_> {
+    /// Registers a command at the leaders of its keys, unless it is registered.
+    pub(super) fn register_blocked(&mut self, id: u64) {
+        self.state.blocked.busy.remove(&id);
+        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
+        if std::mem::replace(&mut command.registered, true) {
+            return;
+        }
+        for group in command.groups.clone() {
+            self.follow_leader(group);
+            let waits = self.state.blocked.groups.entry(group).or_default();
+            waits.ids.insert(id);
+            waits.digest.toggle(id);
+            self.send_registration(id, group);
+        }
+    }
+
+    /// Removes a command from the wait queues of its keys' leaders.
+    pub(super) fn deregister_blocked(&mut self, id: u64) {
+        let token = WaitToken { session: self.env.session(), id };
+        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
+        if !std::mem::take(&mut command.registered) {
+            return;
+        }
+        for group in &command.groups {
+            let Some(waits) = self.state.blocked.groups.get_mut(group) else { continue };
+            waits.ids.remove(&id);
+            waits.digest.toggle(id);
+            if let Some(leader) = waits.leader {
+                self.raft.cancel_wait(&mut Io::new(self.env, self.connections), leader, *group, token);
+            }
+        }
+    }
+
+    /// Tells the leaders that a woken cross-shard attempt returned nil, so that they wake their next waiters.
+    /// They can't see this in their logs.
+    pub(super) fn report_empty_attempt(&mut self, id: u64) {
+        let token = WaitToken { session: self.env.session(), id };
+        let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
+        if !command.cross_shard || !command.spec.is_write() || !std::mem::take(&mut command.woken) {
+            return;
+        }
+        for group in command.groups.iter().filter(|_| command.registered) {
+            if let Some(leader) = self.state.blocked.groups.get(group).and_then(|waits| waits.leader) {
+                let io = &mut Io::new(self.env, self.connections);
+                self.raft.report_wait_retried(io, leader, *group, token);
+            }
+        }
+    }
+
+    /// Registers with new leaders, and renews the registrations that are due.
+    pub(super) fn tick_registrations(&mut self) {
+        let now = self.env.now();
+        for group in self.state.blocked.groups.keys().copied().collect::<Vec<GroupId>>() {
+            self.follow_leader(group);
+            let waits = self.state.blocked.groups.entry(group).or_default();
+            if waits.renew_at > now {
+                continue;
+            }
+            let GroupWaits { leader, is_legacy, digest, .. } = *waits;
+            waits.renew_at =
+                now + if is_legacy { legacy::renewal_interval(waits.ids.len()) } else { RENEWAL_INTERVAL };
+            // The digest of an empty set is still sent, once: a cancellation may have been lost.
+            if waits.ids.is_empty() {
+                self.state.blocked.groups.remove(&group);
+            }
+            let Some(leader) = leader else { continue };
+            let io = &mut Io::new(self.env, self.connections);
+            if is_legacy || !self.raft.renew_waits(io, leader, group, digest) {
+                self.repeat_registrations(group);
+            }
+        }
+    }
+
+    /// Handles a leader's report that it has dropped this node's registrations.
+    pub fn handle_waits_lost(&mut self, from: NodeId, group: GroupId) {
+        if self.state.blocked.groups.get(&group).is_some_and(|waits| waits.leader == Some(from)) {
+            self.repeat_registrations(group);
+        }
+    }
+
+    /// Registers a group's commands again if its leader or the protocol has changed.
+    fn follow_leader(&mut self, group: GroupId) {
+        let current = (self.raft.leader_of(self.env, group), legacy::is_needed(self.env));
+        let waits = self.state.blocked.groups.entry(group).or_default();
+        if (waits.leader, waits.is_legacy) != current {
+            (waits.leader, waits.is_legacy) = current;
+            waits.renew_at = self.env.now() + FIRST_RENEWAL_AFTER;
+            self.repeat_registrations(group);
+        }
+    }
+
+    fn repeat_registrations(&mut self, group: GroupId) {
+        let ids = self.state.blocked.groups.get(&group).map(|waits| waits.ids.clone());
+        for id in ids.unwrap_or_default() {
+            self.send_registration(id, group);
+        }
+    }
+
+    fn send_registration(&mut self, id: u64, group: GroupId) {
+        let blocked = &self.state.blocked;
+        let (Some(command), Some(&GroupWaits { leader: Some(leader), is_legacy, .. })) =
+            (blocked.commands.get(&id), blocked.groups.get(&group))
+        else {
+            return;
+        };
+        let is_of_group = |key: &[u8]| self.raft.view().group_of(command.database, key) == group;
+        let (mut request, demand) = command.registration(is_of_group);
+        if is_legacy {
+            legacy::add_destination(&mut request, &demand);
+        }
+        let token = WaitToken { session: self.env.session(), id };
+        let io = &mut Io::new(self.env, self.connections);
+        self.raft.register_wait(io, leader, group, token, request, (!is_legacy).then_some(demand));
+    }
+}
+
+impl BlockedCommand {
+    /// The registration for one group, with the keys that belong to it.
+    fn registration(&self, is_of_group: impl Fn(&[u8]) -> bool) -> (WaitRequest, Demand) {
+        let args = args_of(&self.args);
+        let keys = awaited_keys(self.spec, &args).into_iter().zip(wait_conditions(self.spec, &args));
+        let keys = keys.filter(|(key, _)| is_of_group(key));
+        let keys = keys.map(|(key, condition)| ((self.database, Bytes::copy_from_slice(key)), condition));
+        let mut demand =
+            Demand { cross_shard: self.cross_shard, ..Demand::of(self.spec, self.database, &args) };
+        demand.destination.take_if(|(_, key)| !is_of_group(key));
+        (WaitRequest { keys: keys.collect(), since: self.since, exclusive: self.spec.is_write() }, demand)
+    }
+}

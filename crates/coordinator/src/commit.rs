@@ -33,6 +33,7 @@ pub(crate) mod batch;
 mod freeze;
 mod local_apply_wait;
 mod messages;
+pub mod pipeline;
 mod upload;
 
 /// The commits that this node coordinates.
@@ -111,7 +112,9 @@ pub enum CommitOwner {
         /// How their replies are combined.
         merge: Merge,
     },
-    /// Several `Exec` or `Command` owners, committed as one transaction.
+    /// A connection's consecutive commands.
+    Pipeline(Box<pipeline::Pipeline>),
+    /// Several `Exec`, `Command` or `Pipeline` owners, committed as one transaction.
     Batch {
         /// The transactions, in order; at least one.
         members: Vec<BatchedTxn>,
@@ -335,6 +338,7 @@ impl Coordinator {
             CommitOwner::Exec(ticket) | CommitOwner::Command { ticket, .. } => Some(ticket.client()),
             CommitOwner::Occ(txn, _) | CommitOwner::KeyLocks(txn) => self.occ.client_of(*txn),
             CommitOwner::Export { client, .. } => Some(*client),
+            CommitOwner::Pipeline(pipeline) => pipeline.first_ticket().map(|ticket| ticket.client()),
         }
     }
 
@@ -361,8 +365,7 @@ impl Coordinator {
             }
             // The parts of a one-phase commit can't be rejected. Only the disk can be late, and it may still
             // persist them all.
-            Err(_) if commit.direct_parts > 1 => Err(RequestError::Unknown),
-            Err(_) if commit.direct_parts == 1 && matches!(commit.owner, CommitOwner::Batch { .. }) => {
+            Err(_) if commit.direct_parts > 1 => {
                 Err(RequestError::Unknown)
             }
             Err(error) => Err(error),
@@ -400,7 +403,7 @@ impl Coordinator {
                 job,
                 result: result.and_then(|parts| parts.map(|_| id).ok_or(RequestError::ShardsBusy)),
             },
-            CommitOwner::Exec(_) | CommitOwner::Command { .. } => {
+            CommitOwner::Exec(_) | CommitOwner::Command { .. } | CommitOwner::Pipeline(_) => {
                 Event::Committed(Committed::single(owner, result))
             }
         };

@@ -343,8 +343,8 @@ pub struct Config {
     pub protected_mode: bool,
     /// How many entries ACL LOG keeps.
     pub acl_log_length_max: usize,
-    /// Whether every command waits for the one before it on its connection.
-    pub pipeline_order_strict: bool,
+    /// The order in which a connection's pipelined commands take effect.
+    pub pipeline_order: PipelineOrder,
     /// The version in `sihai version` and INFO.
     pub version: &'static str,
     /// Injected bugs, with which the simulator proves that it would detect them.
@@ -361,6 +361,38 @@ pub struct OutputLimit {
     pub soft_bytes: usize,
     /// How long the soft limit may be exceeded.
     pub soft_time: Duration,
+}
+
+/// The values of `pipeline-order`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PipelineOrder {
+    /// Commands take effect in order, and those sent together share their rounds.
+    Connection,
+    /// Commands take effect in order only within a shard, and a failure doesn't stop the later ones.
+    Shard,
+    /// Every command waits for the one before it.
+    Strict,
+}
+
+impl PipelineOrder {
+    /// The value as CONFIG GET shows it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Connection => "connection",
+            Self::Shard => "shard",
+            Self::Strict => "strict",
+        }
+    }
+}
+
+impl std::str::FromStr for PipelineOrder {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut all = [Self::Connection, Self::Shard, Self::Strict].into_iter();
+        all.find(|order| order.name().eq_ignore_ascii_case(text))
+            .ok_or_else(|| "argument(s) must be one of the following: connection, shard, strict".to_string())
+    }
 }
 
 /// The output buffer limits of all client classes.
@@ -448,7 +480,7 @@ impl Default for Config {
             clients_os_max: u32::MAX as usize,
             protected_mode: true,
             acl_log_length_max: 128,
-            pipeline_order_strict: false,
+            pipeline_order: PipelineOrder::Connection,
             version: env!("CARGO_PKG_VERSION"),
             #[cfg(feature = "bugs")]
             bugs: Bugs::default(),

@@ -19,7 +19,7 @@ use catalog::state::setting;
 use catalog::{Catalog, settings};
 use command::families::hyperloglog::SPARSE_BYTES_MAX;
 use coordinator::map_reduce::RESULTS_BYTES_MAX;
-use env::api::{Config, OutputLimit};
+use env::api::{Config, OutputLimit, PipelineOrder};
 use env::wire::REPLY_BYTES_MAX;
 use resp::Writer;
 use resp::request::BULK_BYTES_MAX;
@@ -65,7 +65,7 @@ pub(crate) enum ConfigChange {
     /// `request-timeout`, of this node.
     RequestTimeout(Duration),
     /// `pipeline-order`, of this node.
-    PipelineOrderStrict(bool),
+    PipelineOrder(PipelineOrder),
     /// `protected-mode`, of this node.
     ProtectedMode(bool),
     /// `acllog-max-len`, of this node.
@@ -116,7 +116,7 @@ impl ConfigChange {
             Self::TrackingKeysMax(count) => config.tracking_keys_max = count,
             Self::BusyThreshold(threshold) => config.busy_threshold = threshold,
             Self::RequestTimeout(timeout) => config.request_timeout = timeout,
-            Self::PipelineOrderStrict(strict) => config.pipeline_order_strict = strict,
+            Self::PipelineOrder(order) => config.pipeline_order = order,
             Self::ProtectedMode(on) => config.protected_mode = on,
             Self::AclLogLength(count) => config.acl_log_length_max = count,
             Self::Password(_) | Self::Events(_) | Self::Cluster { .. } => {}
@@ -228,11 +228,7 @@ const PARAMETERS: [Parameter; 45] = [
             Ok(ConfigChange::Events(classes))
         },
     ),
-    settable("pipeline-order", pipeline_order, |value| match value.to_ascii_lowercase().as_str() {
-        "shard" => Ok(ConfigChange::PipelineOrderStrict(false)),
-        "strict" => Ok(ConfigChange::PipelineOrderStrict(true)),
-        _ => Err("argument(s) must be one of the following: shard, strict".to_string()),
-    }),
+    settable("pipeline-order", pipeline_order, |value| value.parse().map(ConfigChange::PipelineOrder)),
     fixed("port", |config, _| split_address(&config.addresses.client).1.to_string()),
     settable(
         "protected-mode",
@@ -349,7 +345,7 @@ fn parse_output_limits(value: &str) -> Result<Vec<(OutputClass, OutputLimit)>, S
 
 /// Whether pipelined commands are ordered per shard, or across all shards.
 fn pipeline_order(config: &Config, _: &Catalog) -> String {
-    if config.pipeline_order_strict { "strict" } else { "shard" }.to_string()
+    config.pipeline_order.name().to_string()
 }
 
 /// Shows the password's digest; the password itself isn't stored.

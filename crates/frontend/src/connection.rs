@@ -13,6 +13,7 @@ use command::Spec;
 use env::ReplySink;
 use env::api::ClientId;
 use env::request::ReplyTicket;
+use failure::Failure;
 use resp::Protocol;
 use resp::request::Reader;
 use shard::error_counts::count_error;
@@ -22,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 pub(crate) mod eviction;
+mod failure;
 pub(crate) mod info;
 mod input;
 mod multipart;
@@ -102,6 +104,13 @@ pub(crate) struct Client {
     pub(crate) suspended: bool,
     /// The batch that orders all pending commands, if their shards don't. The next command joins it or waits.
     pub(crate) batch: Option<Batch>,
+    /// More input follows the command being dispatched.
+    pub(crate) has_more: bool,
+    /// Its last pipeline had commands that `Batch::Alone` and `Batch::Local` can't take.
+    pub(crate) prefers_pipeline: bool,
+    /// The sequence number of its last write.
+    last_write: u64,
+    failure: Option<Box<Failure>>,
     /// Backpressure: reading has stopped because of too many pending commands, too many pending bytes, or too
     /// much output.
     throttled: bool,
@@ -151,13 +160,21 @@ pub(crate) struct Client {
     dirty: bool,
 }
 
-/// The batch in which a connection's cross-shard commands are in flight together.
+/// The batch in which a connection's commands are in flight together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Batch {
     /// The transaction batch with this id.
     Transactions(u64),
     /// The connection's script queue, which runs them in order.
     Scripts,
+    /// One transaction, or a single command.
+    Pipeline,
+    /// Reads, each on one shard.
+    Reads,
+    /// Commands on shards that have no other member, and so commit in the order of this node's WAL.
+    Alone,
+    /// Commands on the local group.
+    Local,
 }
 
 /// The reply state of the command being dispatched.
@@ -225,6 +242,10 @@ impl Client {
             input_closed: false,
             suspended: false,
             batch: None,
+            has_more: false,
+            prefers_pipeline: false,
+            last_write: 0,
+            failure: None,
             throttled: false,
             pending_bytes: 0,
             input: Vec::new(),
@@ -460,6 +481,9 @@ impl Connections {
             let before = client.output.len();
             write(&mut client.output);
             record_reply(&mut client.reply_state, &client.output[before..]);
+            if client.failure.is_none() {
+                client.failure = Failure::of_immediate(&client.output[before..], client.first);
+            }
             count_error(&mut self.errors, &client.output[before..]);
             if client.reply_mode != ReplyMode::On {
                 client.output.truncate(before);
@@ -469,6 +493,9 @@ impl Connections {
             self.spare.clear();
             write(&mut self.spare);
             record_reply(&mut client.reply_state, &self.spare);
+            if client.failure.is_none() {
+                client.failure = Failure::of_immediate(&self.spare, client.first + client.queue.len() as u64);
+            }
             count_error(&mut self.errors, &self.spare);
             if client.reply_mode != ReplyMode::On {
                 self.spare.clear();
@@ -484,6 +511,10 @@ impl Connections {
             return;
         }
         let at = (ticket.sequence() - client.first) as usize;
+        let failed = reply.first() == Some(&b'-');
+        let other = failed.then(|| client.record_error(ticket.sequence(), reply)).flatten();
+        let other = other.map(|error| error.to_resp());
+        let reply = other.as_deref().unwrap_or(reply);
         let Some(entry) = client.queue.get_mut(at) else { return };
         let ReplySlot::Pending { spec, group, muted, pushes, tracked, continues } = entry else { return };
         let (spec, group, tracked, continues, pushes) =
@@ -492,7 +523,6 @@ impl Connections {
         // A blocking command's wait doesn't count as latency.
         let waited = spec.flags.has(command::Flags::BLOCKING);
         let took = if waited { base::Duration::ZERO } else { now.since(ticket.since()) };
-        let failed = reply.first() == Some(&b'-');
         self.stats.record_call(spec, took, failed, || clock.read(now));
         count_error(&mut self.errors, reply);
         let reply = if *muted { b"" } else { reply };

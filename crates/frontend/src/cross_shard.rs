@@ -76,10 +76,14 @@ impl Frontend<'_> {
         );
     }
 
-    /// Replies to a client's EXEC or cross-shard command.
+    /// Replies to a client's EXEC, pipeline or cross-shard command.
     fn reply_to_commit(&mut self, owner: CommitOwner, replies: Result<Option<Replies<'_>>, &RequestError>) {
         match (owner, replies) {
             (CommitOwner::Exec(ticket), replies) => self.finish_exec(ticket, replies),
+            // A pipeline has no version checks that could fail.
+            (CommitOwner::Pipeline(pipeline), replies) => {
+                self.finish_pipeline(*pipeline, replies.and_then(|all| all.ok_or(&RequestError::ShardsBusy)))
+            }
             (
                 CommitOwner::Command { ticket, spec, protocol, groups, merge: strategy },
                 Ok(Some(mut replies)),
@@ -98,7 +102,7 @@ impl Frontend<'_> {
                 self.connections.reply(ticket, &error.to_resp())
             }
             _ => {
-                unreachable!("only EXEC and command owners get a direct reply")
+                unreachable!("only EXEC, pipeline and command owners get a direct reply")
             }
         }
     }

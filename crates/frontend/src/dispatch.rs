@@ -3,6 +3,7 @@
 
 use crate::connection::{Batch, ReplyState};
 use crate::diagnostics::gather::GATHER;
+use crate::dispatch::order::Path;
 use crate::dispatch::route::Route;
 use crate::frontend::Frontend;
 use crate::multi::is_immediate;
@@ -28,13 +29,16 @@ use shard::workspace::OwnedInvocation;
 use std::borrow::Cow;
 use std::sync::Arc;
 
+mod order;
+mod pipeline;
 pub(crate) mod route;
 
 impl Frontend<'_> {
     /// Dispatches a command and records its statistics. Returns false if it must wait and be parsed again.
-    pub(crate) fn process_command(&mut self, slot: u32, args: &[&[u8]]) -> bool {
+    /// `has_more`: more input follows it.
+    pub(crate) fn process_command(&mut self, slot: u32, args: &[&[u8]], has_more: bool) -> bool {
         if let Some(client) = self.connections.get(slot) {
-            client.reply_state = ReplyState::Unanswered;
+            (client.reply_state, client.has_more) = (ReplyState::Unanswered, has_more);
         }
         let taken = self.dispatch_command(slot, args);
         if taken {
@@ -108,7 +112,13 @@ impl Frontend<'_> {
         let is_queued = client.transaction.in_multi() && !is_immediate(spec, args);
         if client.pending() == 0 {
             client.batch = None;
-        } else if !is_queued && self.must_wait_for_pipeline(slot, spec, args) {
+        }
+        let (index, has_failed) = (client.database, client.failure().is_some());
+        let routed =
+            (spec.scope == Scope::Keys && !is_queued).then(|| self.route_with_slot(index, spec, args));
+        let route = routed.as_ref().map(|(route, _)| route);
+        let path = if is_queued { Path::Direct } else { self.choose_path(slot, spec, args, route) };
+        if path == Path::Wait {
             self.connections.suspend_if(slot, true);
             return false;
         }
@@ -126,23 +136,7 @@ impl Frontend<'_> {
             self.env.counters_mut().commands -= 1;
             return false;
         }
-        if spec.is_write() && self.raft.lacks_replicas() {
-            if let Some(client) = self.connections.get(slot) {
-                client.transaction.abort();
-            }
-            self.reply_error(slot, NO_REPLICAS);
-            self.record_rejected(slot, spec);
-            return true;
-        }
-        if self.violates_subscribe_mode(slot, spec) {
-            let name = spec.name;
-            self.reply_error(
-                slot,
-                format_args!(
-                    "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed \
-                     in this context"
-                ),
-            );
+        if self.reject_by_state(slot, spec) || (has_failed && self.reject_behind_failure(slot, spec)) {
             self.record_rejected(slot, spec);
             return true;
         }
@@ -166,14 +160,47 @@ impl Frontend<'_> {
         if spec.scope != Scope::Keys {
             self.audit(slot, spec, args);
         }
+        if let Some((route, key_slot)) = &routed {
+            self.count_accesses(index, *key_slot, spec, args);
+            match path {
+                Path::Collect => self.collect_keyed(slot, spec, args, route),
+                _ => self.dispatch_keyed(slot, spec, args, route),
+            }
+            return true;
+        }
         match spec.scope {
+            _ if path == Path::Collect => self.collect_message(slot, spec, args),
             _ if spec.group == Group::Transactions => self.transaction_command(slot, spec, args),
-            Scope::Keys => self.dispatch_keyed(slot, spec, args),
+            Scope::Keys => unreachable!("it has a route"),
             Scope::Script => self.dispatch_script(slot, spec, args),
             Scope::Cluster => self.scatter(slot, spec, args),
             Scope::Connection | Scope::Node => self.run_node_command(slot, spec, args),
         }
         true
+    }
+
+    /// Rejects a command that the node's or the connection's state rules out. Returns whether it did.
+    #[inline]
+    fn reject_by_state(&mut self, slot: u32, spec: &Spec) -> bool {
+        if spec.is_write() && self.raft.lacks_replicas() {
+            if let Some(client) = self.connections.get(slot) {
+                client.transaction.abort();
+            }
+            self.reply_error(slot, NO_REPLICAS);
+            return true;
+        }
+        if self.violates_subscribe_mode(slot, spec) {
+            let name = spec.name;
+            self.reply_error(
+                slot,
+                format_args!(
+                    "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed \
+                     in this context"
+                ),
+            );
+            return true;
+        }
+        false
     }
 
     /// Keeps the current reply (a rejection, or QUEUED) from being counted as a call.
@@ -183,12 +210,10 @@ impl Frontend<'_> {
         }
     }
 
-    fn dispatch_keyed(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) {
-        let Some(client) = self.connections.get(slot) else { return };
-        let index = client.database;
-        let group = match self.route_and_count(index, spec, args) {
-            Route::One(group) => group,
-            Route::Split(split) => return self.dispatch_split(slot, spec, args, &split),
+    fn dispatch_keyed(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]], route: &Route<'_>) {
+        let group = match route {
+            Route::One(group) => *group,
+            Route::Split(split) => return self.dispatch_split(slot, spec, args, split),
             Route::Optimistic => return self.dispatch_optimistic(slot, spec, args),
         };
         let Some(invocation) = self.invocation(slot, spec, args) else { return };
@@ -342,7 +367,12 @@ impl Frontend<'_> {
     }
 
     fn submit_read(&mut self, slot: u32, group: GroupId, invocation: &Invocation<'_>) {
-        let ordered = self.connections.get(slot).is_some_and(|client| client.has_pending_at(group));
+        let ordered = self.connections.get(slot).is_some_and(|client| {
+            // Behind writes to other shards, a read must see all that was dispatched before them.
+            client.has_pending_at(group)
+                || (client.batch == Some(Batch::Alone)
+                    && !self.raft.replica(group).is_some_and(Replica::is_idle))
+        });
         let mut yields = false;
         if !ordered
             && let Some(read) =

@@ -27,6 +27,7 @@ use crate::wait::Waits;
 use available::Replicator;
 use base::{GroupId, Outbox, Time, UnixMillis};
 use coordinator::Coordinator;
+use coordinator::commit::pipeline::Pipeline;
 use env::api::Effect;
 use env::request::Waiter;
 use env::{Env, Io};
@@ -44,6 +45,7 @@ pub struct FrontendState {
     pub(crate) acl_log: AccessLog,
     pub(crate) catalog_syncs: CatalogSyncs,
     pub(crate) catalog_changes: CatalogChanges,
+    pub(crate) pipeline: Pipeline,
     pub(crate) scatter: ScatterJobs,
     pub(crate) script_loads: ScriptLoads,
     pub(crate) blocked: BlockedClients,
@@ -86,6 +88,7 @@ impl FrontendState {
             acl_log: AccessLog::default(),
             catalog_syncs: CatalogSyncs::default(),
             catalog_changes: CatalogChanges::default(),
+            pipeline: Pipeline::default(),
             scatter: ScatterJobs::default(),
             script_loads: ScriptLoads::default(),
             blocked: BlockedClients::default(),

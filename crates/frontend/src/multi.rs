@@ -25,8 +25,9 @@ mod exec;
 mod plan;
 mod watch;
 
-/// The most commands that a transaction can queue.
-pub(crate) const COMMANDS_MAX: usize = 100_000;
+/// The most commands that a transaction can queue. Its size is the real limit: this one only keeps commands
+/// of less than 16 bytes, which take far more than that in memory, from evading it.
+pub(crate) const COMMANDS_MAX: usize = WRITE_BYTES_MAX / 16;
 
 /// The most keys that a client watches at once.
 pub(crate) const WATCHED_MAX: usize = 100_000;
@@ -182,8 +183,8 @@ impl Frontend<'_> {
             Some("ERR Command not allowed inside a transaction".to_string())
         } else if queued.commands.len() >= COMMANDS_MAX || queued.bytes + bytes > bytes_max {
             Some(format!(
-                "ERR the transaction has become too large: the limits are {COMMANDS_MAX} commands (transaction-commands-max) and \
-                 {bytes_max} bytes (write-bytes-max). Split it"
+                "ERR the transaction has become too large: the limits are {bytes_max} bytes (write-bytes-max) and \
+                 {COMMANDS_MAX} commands (transaction-commands-max). Split it"
             ))
         } else {
             None

@@ -25,6 +25,7 @@ impl MultiRaft {
 
     /// Flushes the replicas that were touched, until none is left.
     pub fn flush_groups(&mut self, io: &mut Io) {
+        self.persist_linked(io);
         while !self.shared.dirty.is_empty() {
             let mut dirty = std::mem::take(&mut self.shared.dirty);
             dirty.sort_unstable();
@@ -33,6 +34,7 @@ impl MultiRaft {
                 if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
                     replica.flush(&mut self.shared.context(io));
                 }
+                self.persist_linked(io);
                 self.update_timer(io.env, group.0 as usize);
             }
             dirty.clear();
@@ -41,6 +43,7 @@ impl MultiRaft {
                 break;
             }
         }
+        self.shared.link.end_flush();
     }
 
     /// Retries the reads that have let a woken client go first.

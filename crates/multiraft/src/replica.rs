@@ -40,6 +40,7 @@ use wait_queue::WaitQueue;
 mod admission;
 mod apply;
 mod expiry;
+pub(crate) mod linked;
 mod locks;
 mod membership;
 mod participant;
@@ -330,6 +331,7 @@ impl Replica {
                     self.sync_through = index;
                 }
                 cx.env.counters_mut().proposals += 1;
+                self.record_proposal(cx);
                 let term = self.raft.term();
                 let since = cx.env.now();
                 if cx.env.tracer().is_on() {

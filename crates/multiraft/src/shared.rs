@@ -7,6 +7,7 @@ use crate::key_changes::KeyChange;
 use crate::memory::Memory;
 use crate::observers::commit_notify::CommitSubscribers;
 use crate::peers::leaders::LeaderHint;
+use crate::replica::linked::BatchLink;
 use base::database::EventClasses;
 use base::{GroupId, NodeId, SessionId, Time};
 use bytes::Bytes;
@@ -34,6 +35,8 @@ pub(crate) struct Shared {
     pub(crate) has_requeued: bool,
     /// Groups that must be flushed.
     pub(crate) dirty: Vec<GroupId>,
+    /// Whether the shards' open batches must reach the disk together.
+    pub(crate) link: BatchLink,
     /// Peers that have subscribed to immediate commit notifications.
     pub(crate) commit_notify: CommitSubscribers,
     /// Keyspace events of local leaders, waiting to be published.

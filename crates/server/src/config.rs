@@ -17,7 +17,7 @@ pub use values::{Memory, Port, Size, Time, YesNo};
 
 use crate::handshake::Secret;
 use crate::host::ENGINES_MAX;
-use node::api::Addresses;
+use node::api::{Addresses, PipelineOrder};
 use node::catalog::acl::password::PasswordDigest;
 use node::catalog::seeds::Seeds;
 use std::fmt;
@@ -251,7 +251,8 @@ fn node_config(
         lease_reads = tuning.lease_reads.map(|choice| choice.0);
         clock_drift_permille = tuning.clock_drift_permille;
         clock_skew_max = tuning.clock_skew_max.map(|time| time.0);
-        pipeline_order_strict = tuning.pipeline_order_strict.map(|choice| choice.0);
+        pipeline_order = tuning.pipeline_order_strict.filter(|choice| choice.0).map(|_| PipelineOrder::Strict);
+        pipeline_order = tuning.pipeline_order;
         clients_max = tuning.clients_max;
         idle_timeout = tuning.client_idle_timeout.map(|time| time.0);
         client_output_bytes_max = tuning.client_output_bytes_max.map(|size| size.0 as usize);

@@ -34,6 +34,10 @@ pub struct Bugs {
     pub peeks_skip_validation: bool,
     /// The results of KEYS, SCAN and DBSIZE in a script aren't validated.
     pub listings_skip_validation: bool,
+    /// Pipelined commands on different shards run concurrently.
+    pub pipelines_skip_order: bool,
+    /// The commands behind a failed one in a pipeline are executed.
+    pub pipelines_ignore_failures: bool,
     /// Bugs in two-phase commit.
     pub twophase: twophase::bugs::Bugs,
     /// Bugs in the CRDTs of available databases.

@@ -106,22 +106,26 @@ fn visit_command<'a>(
     named && (spec.key_patterns(args).is_empty() || visit(*database, None, Mode::Shared))
 }
 
-/// The locks of a transaction's part.
-pub(crate) fn locks_of(transaction: &Transaction<'_>) -> Locks {
+/// The locks that a transaction's part names, sorted and without duplicates.
+pub(crate) fn named_locks<'a>(transaction: &Transaction<'a>) -> Vec<(DatabaseId, Option<&'a [u8]>, Mode)> {
     let mut named = Vec::with_capacity(transaction.commands.len());
     visit_transaction(transaction, &mut |database, key, mode| {
         named.push((database, key, mode));
         true
     });
-    // Deduplicate before copying: a long transaction often repeats its keys.
     named.sort_unstable();
     named.dedup();
+    named
+}
+
+/// The locks of a transaction's part.
+fn locks_of(transaction: &Transaction<'_>) -> Locks {
     let copied = |(database, key, mode): (_, Option<&[u8]>, _)| Lock {
         database,
         key: key.map(Bytes::copy_from_slice),
         mode,
     };
-    Locks::new(named.into_iter().map(copied))
+    Locks::new(named_locks(transaction).into_iter().map(copied))
 }
 
 /// Builds a shard's part of a read-write transaction.

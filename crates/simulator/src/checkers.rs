@@ -28,6 +28,8 @@ pub mod linearizability;
 pub mod locks;
 /// Terms, commit indexes and applied indexes never decrease.
 pub mod logs;
+/// A pipeline takes effect in order, and stops at a failure.
+pub mod pipelines;
 /// Pub/sub messages arrive at most once and in order, and no invalidation is lost.
 pub mod pubsub;
 /// Each queue element is popped exactly once.
@@ -82,6 +84,7 @@ pub fn check_history(history: &History) -> Vec<Violation> {
         available::check,
         pubsub::check,
         gathers::check,
+        pipelines::check,
     ];
     all.iter().flat_map(|check| check(history)).collect()
 }

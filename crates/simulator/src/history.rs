@@ -12,6 +12,8 @@ use std::fmt;
 pub mod gathers;
 /// Job queues.
 pub mod jobs;
+/// Pipelines across shards.
+pub mod pipelines;
 
 /// The number of keys in a family.
 pub const FAMILY_KEYS: usize = 3;
@@ -448,6 +450,8 @@ pub struct History {
     pub pubsub: PubSubHistory,
     /// The replies to SIHAI GATHER, in the order of their arrival.
     pub gathers: Vec<gathers::Gather>,
+    /// The pipelines across shards.
+    pub pipelines: pipelines::Pipelines,
     /// The time since which all faults and their after-effects are over.
     pub healthy_since: Option<u64>,
     /// The number of commands sent.

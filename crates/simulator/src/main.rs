@@ -76,6 +76,8 @@ enum Only {
     Queues,
     /// Consoles that poll with SIHAI GATHER.
     Gathers,
+    /// Pipelines across shards.
+    Pipelines,
 }
 
 impl Cli {
@@ -91,6 +93,10 @@ impl Cli {
                 WorkloadSet { list_append: true, cross_shard_accounts: true, ..WorkloadSet::default() }
             }
             Some(Only::Gathers) => WorkloadSet { gathers: true, ..WorkloadSet::default() },
+            Some(Only::Pipelines) => {
+                settings.config.pipeline_order = node::api::PipelineOrder::Connection;
+                WorkloadSet { pipelines: true, ..WorkloadSet::default() }
+            }
             Some(Only::Queues) => WorkloadSet {
                 queues: true,
                 cross_shard_queues: settings.workloads.cross_shard_queues,

@@ -8,6 +8,7 @@ use crate::workload::{Workload, WorkloadSet};
 use crate::world::{Bugs, MILLI, Program, SECOND, Settings, World};
 use base::Rng;
 use node::api::Config;
+use node::api::PipelineOrder;
 use std::fmt;
 use std::ops::AddAssign;
 
@@ -122,7 +123,11 @@ pub fn settings(seed: u64) -> Settings {
         round_trip_bytes: if seed % 4 < 2 { 16 } else { 64 << 10 },
         inline_instructions_max: if seed % 5 == 2 { 700 } else { 1_000_000 },
         lease_reads: rng.chance(5, 6),
-        pipeline_order_strict: rng.chance(1, 5),
+        pipeline_order: match rng.chance(1, 5) {
+            true if seed.is_multiple_of(2) => PipelineOrder::Strict,
+            true => PipelineOrder::Shard,
+            false => PipelineOrder::Connection,
+        },
         // Short, or no incarnation would be retired before the run ends.
         delta_lifetime_max: base::Duration::from_secs(1 + seed % 5),
         version: "simulated",
@@ -133,7 +138,7 @@ pub fn settings(seed: u64) -> Settings {
         hosts: 5,
         engines: if seed % 7 == 5 { [(3, 0), (4, seed as usize % 2)].into() } else { [].into() },
         clients: rng.between(6, 10) as usize,
-        workloads: workloads(seed),
+        workloads: workloads(seed, config.pipeline_order),
         mirrors: if rng.chance(1, 4) { 2 } else { 1 },
         lossy: rng.chance(1, 4),
         config,
@@ -145,8 +150,8 @@ pub fn settings(seed: u64) -> Settings {
     }
 }
 
-/// Derives the optional workloads from the seed, independently of all other settings.
-fn workloads(seed: u64) -> WorkloadSet {
+/// Derives the optional workloads from the seed, independently of the other random settings.
+fn workloads(seed: u64, order: PipelineOrder) -> WorkloadSet {
     let mut rng = Rng::new(seed ^ 0x7a27_5000);
     WorkloadSet {
         queues: rng.chance(1, 2),
@@ -161,6 +166,7 @@ fn workloads(seed: u64) -> WorkloadSet {
         batches: rng.chance(1, 2),
         jobs: rng.chance(1, 4),
         gathers: rng.chance(1, 2),
+        pipelines: rng.chance(1, 2) && order != PipelineOrder::Shard,
     }
 }
 

@@ -24,6 +24,8 @@ pub mod leases;
 pub mod list_append;
 /// Locks without a TTL.
 pub mod locks;
+/// Pipelines across shards.
+pub mod pipelines;
 /// The client pool that runs an optional workload.
 pub mod pool;
 /// Queues with blocking pops.
@@ -63,6 +65,8 @@ pub enum ClientEffect {
         client: usize,
         /// The bytes.
         bytes: Vec<u8>,
+        /// Whether they may arrive in two segments.
+        may_split: bool,
     },
     /// Closes the client's connection.
     Disconnect {
@@ -381,7 +385,7 @@ impl Workload {
         let short = self.final_reads.is_none() && this.rng.chance(1, 10);
         this.timeout = if short { this.rng.between(100, 3_000) * MILLI } else { self.reply_max };
         let at = now + this.timeout;
-        out.push(ClientEffect::Send { client, bytes });
+        out.push(ClientEffect::Send { client, bytes, may_split: true });
         self.set_timer(client, at, out);
     }
 
@@ -573,6 +577,7 @@ impl Workload {
                         + history.ttl_keys.len()
                         + 2 * pairs
                         + history.lists
+                        + if history.pipelines.sent.is_empty() { 0 } else { pipelines::KEYS.len() }
                         + 3 * history.locks
                         + if history.jobs.calls.is_empty() { 0 } else { jobs::QUEUES };
                     let keys_max = (others + FAMILY_KEYS * history.families.len() + 4 + QUEUES) as i64;

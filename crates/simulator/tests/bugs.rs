@@ -202,3 +202,13 @@ fn missed_invalidation_is_detected() {
 fn old_report_passed_off_as_fresh_is_detected() {
     STALE_REPORT.assert_detected();
 }
+
+#[test]
+fn reordered_pipeline_is_detected() {
+    PIPELINE_REORDERED.assert_detected();
+}
+
+#[test]
+fn pipeline_continued_after_a_failure_is_detected() {
+    PIPELINE_CONTINUED.assert_detected();
+}

@@ -318,7 +318,7 @@ fn locks_stay_exclusive_across_partitions_pauses_and_failovers() {
 /// A single node commits cross-shard transactions in one phase, which never happens with five hosts.
 #[test]
 fn single_node_transactions_stay_atomic_under_disk_faults() {
-    let _mark = base::marks::expect("a_transaction_commits_in_one_phase");
+    let _marks = ["a_transaction_commits_in_one_phase", "linked_batches_persisted"].map(base::marks::expect);
     let plan = repeated(|number| {
         let first = match number % 4 {
             0 => Fault::HungDisk(0),
@@ -335,9 +335,12 @@ fn single_node_transactions_stay_atomic_under_disk_faults() {
             accounts: true,
             cross_shard_accounts: true,
             list_append: true,
+            pipelines: true,
             ..WorkloadSet::default()
         };
-        Settings { hosts: 1, engines: [].into(), ..two_shards(seed, workloads) }
+        let mut settings = Settings { hosts: 1, engines: [].into(), ..two_shards(seed, workloads) };
+        settings.config.pipeline_order = node::api::PipelineOrder::Connection;
+        settings
     };
     assert_safe([1, 2].map(alone), &plan);
 }

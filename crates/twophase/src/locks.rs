@@ -3,10 +3,18 @@
 //! others, "Granularity of Locks", 1975).
 
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use base::DatabaseId;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use bytes::Bytes;
+
+/// A set of at least this many key locks is searched in place. Indexing each key would cost more than the
+/// write that it guards.
+const UNINDEXED_LOCKS_MIN: usize = 8;
+
+/// The most such sets in a table, since every lookup searches them all.
+const UNINDEXED_SETS_MAX: usize = 8;
 
 /// A lock mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,12 +38,14 @@ pub struct Lock {
 
 /// A sorted set of locks. Each key or database appears once, in the strongest mode requested.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Locks(Vec<Lock>);
+pub struct Locks(Arc<Vec<Lock>>);
 
 /// Locks indexed by key and database, with their owners. Insertion doesn't check for conflicts; callers do.
 #[derive(Clone, Debug)]
 pub struct LockTable<O> {
     databases: BTreeMap<DatabaseId, DatabaseLocks<O>>,
+    /// Large sets of key locks, which aren't in `databases`.
+    unindexed: Vec<(O, Locks)>,
 }
 
 #[derive(Clone, Debug)]
@@ -67,7 +77,7 @@ impl Locks {
             }
             same
         });
-        Self(locks)
+        Self(Arc::new(locks))
     }
 
     /// The locks, in order.
@@ -96,16 +106,26 @@ impl Locks {
         self.iter().any(|one| others.iter().any(|other| conflict(one, other)))
     }
 
+    /// True if one of these locks, which must all be on keys, conflicts with the given one.
+    fn blocks(&self, database: DatabaseId, key: Option<&[u8]>, mode: Mode) -> bool {
+        if key.is_none() {
+            return self.iter().any(|lock| lock.database == database && lock.mode.conflicts(mode));
+        }
+        let found =
+            self.0.binary_search_by(|lock| (lock.database, lock.key.as_deref()).cmp(&(database, key)));
+        found.is_ok_and(|pos| self.0[pos].mode.conflicts(mode))
+    }
+
     /// Only the exclusive locks.
     #[cfg(feature = "bugs")]
     pub(crate) fn exclusive_only(&self) -> Self {
-        Self(self.0.iter().filter(|lock| lock.mode == Mode::Exclusive).cloned().collect())
+        Self::new(self.iter().filter(|lock| lock.mode == Mode::Exclusive).cloned())
     }
 }
 
 impl<O> Default for LockTable<O> {
     fn default() -> Self {
-        Self { databases: BTreeMap::new() }
+        Self { databases: BTreeMap::new(), unindexed: Vec::new() }
     }
 }
 
@@ -119,11 +139,17 @@ impl<O: Ord + Copy> LockTable<O> {
     /// True if no lock is held. This is every command's fast path.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.databases.is_empty()
+        self.databases.is_empty() && self.unindexed.is_empty()
     }
 
     /// Records that `owner` holds `locks`.
     pub fn insert(&mut self, owner: O, locks: &Locks) {
+        if locks.len() >= UNINDEXED_LOCKS_MIN
+            && self.unindexed.len() < UNINDEXED_SETS_MAX
+            && locks.iter().all(|lock| lock.key.is_some())
+        {
+            return self.unindexed.push((owner, locks.clone()));
+        }
         for lock in locks.iter() {
             let database = self.databases.entry(lock.database).or_default();
             match &lock.key {
@@ -139,6 +165,10 @@ impl<O: Ord + Copy> LockTable<O> {
 
     /// Releases `locks`, which must be all the locks of `owner`.
     pub fn remove(&mut self, owner: O, locks: &Locks) {
+        if let Some(pos) = self.unindexed.iter().position(|(holder, _)| *holder == owner) {
+            self.unindexed.swap_remove(pos);
+            return;
+        }
         for lock in locks.iter() {
             let Some(database) = self.databases.get_mut(&lock.database) else { continue };
             match &lock.key {
@@ -164,6 +194,7 @@ impl<O: Ord + Copy> LockTable<O> {
     /// Releases all locks.
     pub fn clear(&mut self) {
         self.databases.clear();
+        self.unindexed.clear();
     }
 
     /// The greatest owner that passes `filter` and conflicts with `locks`. For transaction ids, that is the
@@ -206,13 +237,6 @@ impl<O: Ord + Copy> LockTable<O> {
         self.holders(database, key, mode)
     }
 
-    /// The exclusively locked keys of a database.
-    pub fn exclusive_keys(&self, database: DatabaseId) -> impl Iterator<Item = &[u8]> {
-        let keys = self.databases.get(&database).into_iter().flat_map(|database| &database.keys);
-        let changing = keys.filter(|(_, holders)| holders.iter().any(|(_, mode)| *mode == Mode::Exclusive));
-        changing.map(|(key, _)| &key[..])
-    }
-
     fn is_held(
         &self,
         database: DatabaseId,
@@ -229,13 +253,15 @@ impl<O: Ord + Copy> LockTable<O> {
         key: Option<&'a [u8]>,
         mode: Mode,
     ) -> impl Iterator<Item = O> + 'a {
+        let unindexed = self.unindexed.iter().filter(move |(_, locks)| locks.blocks(database, key, mode));
         let database = self.databases.get(&database);
         let whole = database.map(|database| &database.whole);
         // A database lock also conflicts with intention locks.
         let intentions = database.filter(|_| key.is_none()).map(|database| &database.intentions);
         let of_database = whole.into_iter().chain(intentions).flatten().map(|(owner, held)| (*owner, *held));
         let of_key = database.and_then(|database| database.keys.get(key?)).into_iter().flatten().copied();
-        of_database.chain(of_key).filter(move |(_, held)| held.conflicts(mode)).map(|(owner, _)| owner)
+        let indexed = of_database.chain(of_key).filter(move |(_, held)| held.conflicts(mode));
+        indexed.map(|(owner, _)| owner).chain(unindexed.map(|(owner, _)| *owner))
     }
 }
 
@@ -280,7 +306,7 @@ impl Decode for Locks {
         if !locks.windows(2).all(ordered) {
             return Err(DecodeError::Invalid("locks out of order"));
         }
-        Ok(Self(locks))
+        Ok(Self(Arc::new(locks)))
     }
 }
 

@@ -5,19 +5,22 @@
 //!
 //! Invariant: no transaction fails because of another. Only unconditional transactions that depend on the
 //! same quorums are batched, and a batch that is rejected or stalls is split once it is certain not to have
-//! been executed.
+//! been executed. The exception is pipelines that need more than `PIPELINE_QUORUMS_MAX` quorums.
 
+use super::pipeline::{Pipeline, error_behind, stops_pipeline};
 use super::{CommitKind, CommitOwner, CommitResult};
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
 use crate::split::Split;
 use base::{Duration, GroupId, Time};
+use bytes::Bytes;
 use catalog::state::BATCHES_VERSION;
 use command::{Scope, Spec};
 use env::linger::Linger;
 use env::request::{ReplyTicket, Waiter};
 use env::{Env, Io};
 use multiraft::{MultiRaft, Parts};
+use shard::errors::RequestError;
 use shard::lock_set::{CommitCondition, write_part};
 use shard::op::{Invocation, Op, Transaction, begin_transaction, decode_op, encode_invocation};
 use smallvec::SmallVec;
@@ -34,6 +37,10 @@ const LINGER_MAX: Duration = Duration::from_millis(10);
 
 /// A batch in flight for this long is cancelled and split, unless it turns out to have committed.
 const SPLIT_AFTER: Duration = Duration::from_millis(100);
+
+/// Pipelines that need more quorums than this share batches whichever they need. In a large cluster, hardly
+/// two would need the same.
+const PIPELINE_QUORUMS_MAX: usize = 2;
 
 /// The quorums that a transaction needs, sorted. Each is identified by the first group with that set of voter
 /// nodes.
@@ -63,24 +70,29 @@ struct OpenBatch {
     members: Vec<BatchedTxn>,
 }
 
-/// One client transaction or cross-shard command in a batch.
+/// A member of a batch.
 #[derive(Debug)]
 pub struct BatchedTxn {
     owner: CommitOwner,
     since: Time,
-    /// In shard order.
-    parts: Vec<ShardPart>,
-    /// The commands of all parts, in log encoding.
-    commands: Vec<u8>,
+    /// In shard order. Empty if the owner is a pipeline, which holds its commands itself.
+    commands: Commands,
 }
 
-/// One shard's part of a `BatchedTxn`.
+/// Commands in log encoding, with their shards.
+#[derive(Debug, Default)]
+pub(super) struct Commands {
+    parts: Vec<ShardPart>,
+    pub(super) bytes: Vec<u8>,
+}
+
+/// Consecutive commands for one shard.
 #[derive(Debug)]
 struct ShardPart {
     group: GroupId,
     /// The number of commands.
     count: usize,
-    /// Their range in `BatchedTxn::commands`.
+    /// Their range in `Commands::bytes`.
     bytes: Range<usize>,
 }
 
@@ -105,7 +117,7 @@ impl Coordinator {
             return self.commit_two_phase(io, raft, owner, since, CommitCondition::Always, parts);
         };
         let mut member = BatchedTxn::new(owner, since, parts.len(), 2 * bytes);
-        parts.iter().for_each(|(group, part)| member.add(*group, &part.commands));
+        parts.iter().for_each(|(group, part)| member.commands.add(*group, &part.commands));
         self.commits.batches.add(io.env.now(), quorums, member);
     }
 
@@ -131,8 +143,24 @@ impl Coordinator {
             return None;
         };
         let mut member = BatchedTxn::new(owner, since, split.groups().count(), 2 * bytes);
-        split.parts(invocation).for_each(|(group, part)| member.add(group, &[part]));
+        split.parts(invocation).for_each(|(group, part)| member.commands.add(group, &[part]));
         Some(self.commits.batches.add(io.env.now(), quorums, member))
+    }
+
+    /// Commits a connection's consecutive commands as one transaction, in a batch if they span shards.
+    pub fn commit_pipeline(&mut self, io: &mut Io, raft: &mut MultiRaft, pipeline: Pipeline) {
+        let (since, bytes) = (pipeline.since(), pipeline.commands.bytes.len());
+        let spans_shards = pipeline.only_shard().is_none();
+        let member = BatchedTxn::of_pipeline(pipeline, since);
+        let quorums =
+            spans_shards.then(|| self.quorums_for_batch(io.env, raft, member.groups(), bytes, since));
+        let Some(mut quorums) = quorums.flatten() else {
+            return self.commit_next(io, raft, VecDeque::from([member]), since);
+        };
+        if quorums.len() > PIPELINE_QUORUMS_MAX {
+            quorums.clear();
+        }
+        self.commits.batches.add(io.env.now(), quorums, member);
     }
 
     /// Whether a cross-shard command that arrived at `since` would join batch `number` if it were dispatched
@@ -213,12 +241,23 @@ impl Coordinator {
     ) -> u64 {
         let since = members.iter().map(|member| member.since).min().unwrap_or(io.env.now());
         let parts = parts_of(&members);
+        if let [BatchedTxn { owner: CommitOwner::Pipeline(pipeline), .. }] = &members[..]
+            && let Some(group) = pipeline.only_shard()
+        {
+            let client = pipeline.first_ticket().map(|ticket| ticket.client());
+            let id = self.begin_commit(io.env, CommitOwner::Batch { members, queued }, 1);
+            submit_part(io, raft, group, Waiter::Commit { id, client, since }, &parts[&group]);
+            return id;
+        }
         if raft.can_commit_one_phase(io, &parts) {
             let id = self.begin_commit(io.env, CommitOwner::Batch { members, queued }, parts.len());
             raft.commit_one_phase(io, Waiter::Commit { id, client: None, since }, &parts);
             return id;
         }
-        let condition = if members.len() > 1 { CommitCondition::Batch } else { CommitCondition::Always };
+        let is_divisible = members.len() > 1
+            || (io.env.cluster_version() >= BATCHES_VERSION
+                && members[0].pipeline().is_some_and(|pipeline| pipeline.len() > 1));
+        let condition = if is_divisible { CommitCondition::Batch } else { CommitCondition::Always };
         let parts = parts.iter().map(|(group, part)| match decode_op(&mut &part[..]) {
             Ok(Op::Transaction(part)) => (*group, write_part(condition, part)),
             _ => unreachable!("the parts were written here"),
@@ -255,7 +294,7 @@ impl Coordinator {
         io: &mut Io,
         raft: &mut MultiRaft,
         id: u64,
-        members: Vec<BatchedTxn>,
+        mut members: Vec<BatchedTxn>,
         mut queued: VecDeque<BatchedTxn>,
         result: CommitResult,
     ) {
@@ -264,19 +303,60 @@ impl Coordinator {
         if must_split {
             return self.split_txn_batch(io, raft, members);
         }
-        let since = if result.is_ok() { io.env.now() } else { members[0].since };
-        self.events.push_back(Event::Committed(Committed::batch(members, result)));
+        let is_stopped = result.as_ref().is_err_and(|error| stops_pipeline(&error.to_resp()));
+        let since = if is_stopped { members[0].since } else { io.env.now() };
+        match result {
+            Err(error) if members.len() == 1 => self.fail_member(members.remove(0), error, &mut queued),
+            result => self.events.push_back(Event::Committed(Committed::batch(members, result))),
+        }
+        self.commit_next(io, raft, queued, since);
+    }
+
+    /// Commits the first of one connection's transactions, which the others follow. As for any pipelined
+    /// command, the timeout counts from the connection's last progress, at `since`.
+    fn commit_next(
+        &mut self,
+        io: &mut Io,
+        raft: &mut MultiRaft,
+        mut queued: VecDeque<BatchedTxn>,
+        since: Time,
+    ) {
         while let Some(mut next) = queued.pop_front() {
-            // As for any pipelined command, the timeout counts from the connection's last progress.
             next.since = next.since.max(since);
+            if next.commands().parts.is_empty() {
+                // A piece of a pipeline that only publishes.
+                let done = Committed::batch(vec![next], Ok(Some(BTreeMap::new())));
+                self.events.push_back(Event::Committed(done));
+                continue;
+            }
             // Checked here, or thousands of immediate rejections would each recurse into this function.
             match self.commit_rejection(io.env, raft, next.groups(), next.since) {
-                Some(error) => self.notify_commit_owner(io, raft, id, next.owner, Err(error)),
+                Some(error) => self.fail_member(next, error, &mut queued),
                 None => {
                     self.begin_batch_commit(io, raft, vec![next], queued);
                     return;
                 }
             }
+        }
+    }
+
+    /// Handles the error of a member that was committed alone. Pieces of a pipeline may get another try.
+    fn fail_member(&mut self, member: BatchedTxn, error: RequestError, queued: &mut VecDeque<BatchedTxn>) {
+        let mut fail = |member, error| {
+            self.events.push_back(Event::Committed(Committed::batch(vec![member], Err(error))));
+        };
+        let BatchedTxn { owner: CommitOwner::Pipeline(pipeline), since, .. } = member else {
+            return fail(member, error);
+        };
+        let (failed, pieces) = pipeline.divide(&error);
+        for piece in pieces.into_iter().rev() {
+            queued.push_front(BatchedTxn::of_pipeline(piece, since));
+        }
+        let Some(failed) = failed else { return };
+        let reply = error.to_resp();
+        fail(BatchedTxn::of_pipeline(failed, since), error);
+        if stops_pipeline(&reply) {
+            queued.drain(..).for_each(|later| fail(later, error_behind(&reply)));
         }
     }
 
@@ -341,7 +421,7 @@ impl Batches {
             self.open.len() - 1
         });
         let open = &mut self.open[pos];
-        open.bytes += member.commands.len();
+        open.bytes += member.commands().bytes.len();
         open.members.push(member);
         open.number
     }
@@ -349,29 +429,79 @@ impl Batches {
 
 impl BatchedTxn {
     fn new(owner: CommitOwner, since: Time, shards: usize, bytes: usize) -> Self {
-        Self { owner, since, parts: Vec::with_capacity(shards), commands: Vec::with_capacity(bytes) }
+        let mut commands = Commands::default();
+        commands.reserve(shards, bytes);
+        Self { owner, since, commands }
     }
 
-    /// Appends the next shard's commands.
-    fn add(&mut self, group: GroupId, commands: &[Invocation<'_>]) {
-        let start = self.commands.len();
-        commands.iter().for_each(|invocation| encode_invocation(&mut self.commands, invocation));
-        self.parts.push(ShardPart { group, count: commands.len(), bytes: start..self.commands.len() });
+    fn of_pipeline(pipeline: Pipeline, since: Time) -> Self {
+        Self { owner: CommitOwner::Pipeline(Box::new(pipeline)), since, commands: Commands::default() }
     }
 
     /// Splits into the owner, and the number of replies that each shard has for it.
     pub(crate) fn into_owner(self) -> (CommitOwner, impl Iterator<Item = (GroupId, usize)>) {
-        (self.owner, self.parts.into_iter().map(|part| (part.group, part.count)))
+        let of_pipeline = self.pipeline().map(|pipeline| pipeline.shards.clone()).unwrap_or_default();
+        let own = self.commands.parts.into_iter().map(|part| (part.group, part.count));
+        (self.owner, own.chain(of_pipeline))
     }
 
+    fn pipeline(&self) -> Option<&Pipeline> {
+        if let CommitOwner::Pipeline(pipeline) = &self.owner { Some(pipeline) } else { None }
+    }
+
+    fn commands(&self) -> &Commands {
+        self.pipeline().map_or(&self.commands, |pipeline| &pipeline.commands)
+    }
+
+    /// Its shards, each once.
     fn groups(&self) -> impl Iterator<Item = GroupId> {
-        self.parts.iter().map(|part| part.group)
+        let of_pipeline = self.pipeline().into_iter().flat_map(|pipeline| &pipeline.shards);
+        self.commands.parts.iter().map(|part| part.group).chain(of_pipeline.map(|(group, _)| *group))
+    }
+}
+
+impl Commands {
+    /// Makes room for more parts and bytes.
+    pub(super) fn reserve(&mut self, parts: usize, bytes: usize) {
+        self.parts.reserve(parts);
+        self.bytes.reserve(bytes);
+    }
+
+    /// Appends a part.
+    pub(super) fn add(&mut self, group: GroupId, commands: &[Invocation<'_>]) {
+        let start = self.bytes.len();
+        commands.iter().for_each(|invocation| encode_invocation(&mut self.bytes, invocation));
+        self.parts.push(ShardPart { group, count: commands.len(), bytes: start..self.bytes.len() });
+    }
+
+    /// Appends a part with one encoded command.
+    pub(super) fn add_encoded(&mut self, group: GroupId, command: &[u8]) {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(command);
+        self.parts.push(ShardPart { group, count: 1, bytes: start..self.bytes.len() });
+    }
+
+    /// Each part's shard and encoded commands.
+    pub(super) fn parts(&self) -> impl Iterator<Item = (GroupId, &[u8])> {
+        self.parts.iter().map(|part| (part.group, &self.bytes[part.bytes.clone()]))
+    }
+}
+
+/// Submits an encoded transaction to its only shard, as an ordinary write or read.
+fn submit_part(io: &mut Io, raft: &mut MultiRaft, group: GroupId, waiter: Waiter, part: &[u8]) {
+    let op = decode_op(&mut &part[..]).expect("the part was written here");
+    if op.commands().iter().any(|command| command.spec.is_write()) {
+        raft.write(io, group, waiter, &op);
+    } else {
+        raft.read(io, group, waiter, Bytes::copy_from_slice(part), false);
     }
 }
 
 /// Concatenates the members' commands into one encoded transaction per shard.
 fn parts_of(members: &[BatchedTxn]) -> Parts {
-    let all_parts = || members.iter().flat_map(|member| member.parts.iter().map(move |part| (member, part)));
+    let all_parts = || {
+        members.iter().map(BatchedTxn::commands).flat_map(|all| all.parts.iter().map(move |part| (all, part)))
+    };
     // Indexed by group.
     let mut sizes = vec![(0, 0); all_parts().map(|(_, part)| part.group.0 as usize + 1).max().unwrap_or(0)];
     for (_, part) in all_parts() {
@@ -380,8 +510,8 @@ fn parts_of(members: &[BatchedTxn]) -> Parts {
     }
     let begin = |(count, bytes)| if count == 0 { Vec::new() } else { begin_transaction(count, bytes) };
     let mut parts: Vec<Vec<u8>> = sizes.into_iter().map(begin).collect();
-    for (member, part) in all_parts() {
-        parts[part.group.0 as usize].extend_from_slice(&member.commands[part.bytes.clone()]);
+    for (commands, part) in all_parts() {
+        parts[part.group.0 as usize].extend_from_slice(&commands.bytes[part.bytes.clone()]);
     }
     (0..).map(GroupId).zip(parts).filter(|(_, part)| !part.is_empty()).collect()
 }

@@ -10,6 +10,7 @@
 use super::OccOwner;
 use super::batch::{LaneKey, SCRIPTS_MAX, SPLIT_AFTER};
 use super::txn::{Conditions, Origin, Remainder, Run};
+use crate::commit::pipeline::{error_behind, stops_pipeline};
 use crate::coordinator::Coordinator;
 use crate::event::Event;
 use base::{GroupId, Time};
@@ -230,8 +231,12 @@ impl Coordinator {
         }
         steps.append(&mut pipeline.steps);
         // Later steps may rely on one that is missing, or whose outcome its client will never learn.
-        let is_outage = matches!(&remainder, Remainder::Failed(error) if error.is_retryable() || error.is_unknown() || error.is_no_quorum());
-        if is_outage || last_owner.is_gone(io) {
+        if let Remainder::Failed(error) = &remainder
+            && let reply = error.to_resp()
+            && stops_pipeline(&reply)
+        {
+            outcomes.resize_with(steps.len(), || Err(error_behind(&reply)));
+        } else if last_owner.is_gone(io) {
             outcomes.resize_with(steps.len(), || Err(RequestError::LeaderChanged));
         }
         if !outcomes.is_empty() {

@@ -60,7 +60,7 @@ fn config_get_gives_every_parameter_that_matches_once() {
         ("maxclients", "10000"),
         ("port", "7000"),
         ("request-timeout", "4500"),
-        ("pipeline-order", "shard"),
+        ("pipeline-order", "connection"),
         ("protected-mode", "yes"),
         ("proto-max-bulk-len", "536870912"),
         ("shards", "16"),
@@ -100,7 +100,7 @@ fn config_set_changes_the_node_or_the_catalog() {
         }
     }
     assert_eq!((config.clients_max, config.request_timeout), (7, Duration::from_millis(250)));
-    assert!(config.pipeline_order_strict && !config.protected_mode);
+    assert!(config.pipeline_order == env::api::PipelineOrder::Strict && !config.protected_mode);
     assert_eq!(catalog.password(), Some(PasswordDigest::of(b"secret")));
     // The output of CONFIG GET can be passed to CONFIG SET.
     let shown = super::get(&["requirepass"], &config, &catalog).remove(0).1;
@@ -185,7 +185,7 @@ fn config_set_errors_match_redis() {
     assert_eq!(set(&["protected-mode", "on"]), failed("protected-mode", "argument must be 'yes' or 'no'"));
     assert_eq!(
         set(&["pipeline-order", "x"]),
-        failed("pipeline-order", "argument(s) must be one of the following: shard, strict")
+        failed("pipeline-order", "argument(s) must be one of the following: connection, shard, strict")
     );
     assert_eq!(
         set(&["appendfsync", "no"]),

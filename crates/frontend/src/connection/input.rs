@@ -83,10 +83,15 @@ impl Frontend<'_> {
 
     /// Runs the commands at the front of `data`, and returns the number of bytes consumed.
     fn parse_commands(&mut self, slot: u32, data: &[u8]) -> usize {
-        let Some(client) = self.connections.get(slot) else { return data.len() };
-        if client.closing {
+        let consumed = self.dispatch_commands(slot, data);
+        self.submit_pipeline(slot);
+        consumed
+    }
+
+    fn dispatch_commands(&mut self, slot: u32, data: &[u8]) -> usize {
+        let Some(client) = self.connections.get(slot).filter(|client| !client.closing) else {
             return data.len();
-        }
+        };
         let mut reader = std::mem::take(&mut client.reader);
         let mut authenticated = client.authenticated;
         let mut at = 0;
@@ -104,7 +109,7 @@ impl Frontend<'_> {
             ) {
                 Ok(Progress::Command { consumed }) => {
                     let args: Args<'_> = reader.args(&data[at..]).collect();
-                    let taken = self.process_command(slot, &args);
+                    let taken = self.process_command(slot, &args, at + consumed < data.len());
                     drop(args);
                     if !taken {
                         // The command must wait, and will be parsed again.
@@ -115,6 +120,7 @@ impl Frontend<'_> {
                     let bytes_limit = self.env.config().client_pending_bytes_max;
                     let output_limit = self.env.config().client_output_bytes_max / 8;
                     let Some(client) = self.connections.get(slot) else { return data.len() };
+                    client.consume_failure(consumed);
                     if client.closing {
                         at = data.len();
                         break;
@@ -136,7 +142,13 @@ impl Frontend<'_> {
                         break;
                     }
                 }
-                Ok(Progress::Empty { consumed }) => at += consumed,
+                Ok(Progress::Empty { consumed }) => {
+                    at += consumed;
+                    self.connections
+                        .get(slot)
+                        .into_iter()
+                        .for_each(|client| client.consume_failure(consumed));
+                }
                 Ok(Progress::Incomplete { .. }) => break,
                 Err(error) => {
                     self.connections.reply_now(slot, |out| {

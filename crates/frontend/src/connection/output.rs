@@ -28,6 +28,7 @@ impl Connections {
         for slot in std::mem::take(&mut self.dirty) {
             let Some(client) = self.slots[slot as usize].as_deref_mut() else { continue };
             client.dirty = false;
+            client.bound_failure();
             let limit = match (client.is_replica, client.subscribed) {
                 (true, _) => &limits.replica,
                 (false, true) => &limits.pubsub,

@@ -2,11 +2,12 @@
 
 use crate::connection::Batch;
 use crate::frontend::Frontend;
-use base::{DatabaseIndex, GroupId};
+use base::{DatabaseIndex, GroupId, Slot};
 use command::spec::Group;
 use command::{Scope, Spec};
 use coordinator::optimistic::batch::SCRIPTS_MAX;
 use coordinator::split::Split;
+use env::api::PipelineOrder;
 
 /// Where a command goes.
 #[derive(Debug)]
@@ -20,24 +21,35 @@ pub(crate) enum Route<'a> {
 }
 
 impl Frontend<'_> {
-    /// Routes a command that is about to be executed, and counts its key accesses.
+    /// Like `route`, and also returns the slot of the only key, if there is one.
     #[inline]
-    pub(super) fn route_and_count<'a>(
-        &mut self,
+    pub(super) fn route_with_slot<'a>(
+        &self,
         index: DatabaseIndex,
         spec: &Spec,
         args: &[&'a [u8]],
-    ) -> Route<'a> {
+    ) -> (Route<'a>, Option<Slot>) {
         if let Some(own) = self.raft.local_group_at(index) {
-            return Route::One(own);
+            return (Route::One(own), None);
         }
-        let Some(key) = spec.only_key(args) else {
-            self.record_key_accesses(index, spec, args);
-            return self.route(index, spec, args);
-        };
+        let Some(key) = spec.only_key(args) else { return (self.route(index, spec, args), None) };
         let slot = base::slot::slot_of(key);
-        self.state.history.record_access(slot);
-        Route::One(self.raft.view().slots.group_of(slot))
+        (Route::One(self.raft.view().slots.group_of(slot)), Some(slot))
+    }
+
+    /// Counts the key accesses of a command that is about to be executed.
+    #[inline]
+    pub(super) fn count_accesses(
+        &mut self,
+        index: DatabaseIndex,
+        slot: Option<Slot>,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) {
+        match slot {
+            Some(slot) => self.state.history.record_access(slot),
+            None => self.record_key_accesses(index, spec, args),
+        }
     }
 
     /// Routes a command by its keys.
@@ -55,7 +67,7 @@ impl Frontend<'_> {
     }
 
     /// True if a command must wait until its connection's pending commands are answered. Called only if there
-    /// are some.
+    /// are some, and for a command with keys only if `pipeline-order` isn't `connection`.
     #[inline]
     pub(super) fn must_wait_for_pipeline(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> bool {
         let Some(client) = self.connections.get(slot) else { return false };
@@ -64,7 +76,7 @@ impl Frontend<'_> {
         // The previous message has waited for all other commands, and a node's messages stay in order.
         let continues_publishing = is_publish(client.current) && is_publish(spec) && !client.subscribed;
         match spec.scope {
-            _ if self.env.config().pipeline_order_strict => true,
+            _ if self.env.config().pipeline_order == PipelineOrder::Strict => true,
             _ if is_pipeline_barrier(spec) => !continues_publishing,
             Scope::Script if batch == Some(Batch::Scripts) && pending < SCRIPTS_MAX => {
                 !(self.knows_script(spec, args[1]) && self.can_batch_script(slot, spec, args))
@@ -77,7 +89,8 @@ impl Frontend<'_> {
             {
                 !matches!(batch, Some(Batch::Transactions(batch)) if self.coordinator.joins_batch(self.env, self.raft, batch, since, spec, args))
             }
-            Scope::Keys | Scope::Connection | Scope::Node => batch.is_some(),
+            Scope::Connection => matches!(batch, Some(Batch::Scripts | Batch::Transactions(_))),
+            Scope::Keys | Scope::Node => batch.is_some(),
         }
     }
 
@@ -108,13 +121,14 @@ impl Frontend<'_> {
     }
 }
 
-fn is_publish(spec: &Spec) -> bool {
+/// True for PUBLISH and SPUBLISH.
+pub(super) fn is_publish(spec: &Spec) -> bool {
     spec.group == Group::PubSub && spec.name.ends_with("publish")
 }
 
 /// True if a command must wait until all earlier commands of its connection are answered, because it
 /// changes state that they depend on, or reports their effects.
-fn is_pipeline_barrier(spec: &Spec) -> bool {
+pub(super) fn is_pipeline_barrier(spec: &Spec) -> bool {
     matches!(
         spec.name,
         "swapdb"

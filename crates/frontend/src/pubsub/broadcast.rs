@@ -124,6 +124,17 @@ impl Frontend<'_> {
         );
     }
 
+    /// Like `broadcast`, for a command that already has its ticket.
+    pub(crate) fn broadcast_for(
+        &mut self,
+        ticket: ReplyTicket,
+        protocol: Protocol,
+        request: BroadcastRequest,
+    ) {
+        let response = self.execute_broadcast(&request);
+        self.await_peers(ticket, request.clone(), ClientReply::Merged(protocol, request, response));
+    }
+
     /// Replies to a catalog change once all responsive nodes have applied it, so that any later command on
     /// those nodes sees it.
     pub(crate) fn reply_when_catalog_applied(&mut self, ticket: ReplyTicket, as_of: Index, reply: Bytes) {

@@ -187,7 +187,8 @@ impl Replica {
                 if !is_retry {
                     state.last_read = id;
                 }
-                let ordered = self.has_pending_writes(cx.env, session);
+                // The applied state of a busy key may never be free of locks, but a position in the log is.
+                let ordered = self.has_pending_writes(cx.env, session) || self.blocks_query(&query, false);
                 self.read(cx, waiter, query, ordered);
             }
         }
@@ -332,7 +333,8 @@ impl Replica {
             ForwardOp::Read { after, is_retry, query } => {
                 let in_order = *after <= frontier && (*is_retry || *after >= state.last);
                 let ordered = self.has_pending_writes(env, request.session)
-                    || self.last_placed_read(request.session.node).is_some();
+                    || self.last_placed_read(request.session.node).is_some()
+                    || self.blocks_query(query, false);
                 in_order.then(|| self.lock_wait(env.now(), query, false, ordered && !self.is_idle()))?
             }
         }

@@ -104,7 +104,11 @@ impl Replica {
 
     /// The bytes of padding that SETBIT or SETRANGE adds when it writes past the end of a string.
     pub(crate) fn gap_bytes(&mut self, op: &Op<'_>) -> u64 {
-        let Op::Command(Invocation { spec, database, args, .. }) = op else { return 0 };
+        // The largest, not the sum: a pipeline usually extends one string many times.
+        op.commands().iter().map(|command| self.gap_bytes_of(command)).max().unwrap_or(0)
+    }
+
+    fn gap_bytes_of(&mut self, Invocation { spec, database, args, .. }: &Invocation<'_>) -> u64 {
         let units_per_byte = match spec.name {
             "setbit" => 8,
             "setrange" if !args[3].is_empty() => 1,

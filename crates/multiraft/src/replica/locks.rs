@@ -94,7 +94,7 @@ impl Replica {
 
     /// Whether an encoded query must wait for a lock. If `ordered`, it is checked as executing after all
     /// current proposals; otherwise against the applied state.
-    pub(super) fn blocks_query(&self, query: &[u8], ordered: bool) -> bool {
+    pub(crate) fn blocks_query(&self, query: &[u8], ordered: bool) -> bool {
         if self.txns.lock_free {
             return false;
         }

@@ -160,7 +160,15 @@ impl Replica {
         let span = if cx.env.tracer().is_on() { SpanId::of_request(&request.body) } else { None };
         let key = span.map(|span_id| TraceKey::Span(self.group, span_id));
         let events_before = key.map(|key| cx.env.tracer().event_count(key));
+        // The result of a freeze is one byte. Its locks must pass straight to its successor.
+        let ends_commands = matches!(request.body, RequestBody::Resolve { id, .. }
+            if matches!(self.machine.txns().status(id), TxnStatus::Prepared(result) if result.len() > 1));
         self.step_participant(cx, Input::Request(request));
+        if ends_commands {
+            // Single-shard commands go before the next Prepare, or a stream of pipelines would starve them.
+            self.unpark(cx);
+            self.resume_sessions(cx);
+        }
         if let Some(key) = key
             && events_before == Some(cx.env.tracer().event_count(key))
         {

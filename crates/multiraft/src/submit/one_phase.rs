@@ -96,5 +96,6 @@ impl MultiRaft {
                 .expect("the caller has just checked the replica");
             replica.write_and_persist(&mut self.shared.context(io), waiter, part);
         }
+        self.persist_linked(io);
     }
 }

@@ -394,7 +394,8 @@ fn idle_half_closed_client_is_disconnected_immediately() {
 #[test]
 fn write_deferred_by_a_full_log_keeps_its_order() {
     let _marks = ["forwarding_session_rewound", "requeued_requests_forwarded_first"].map(base::marks::expect);
-    let mut world = World::single();
+    // Only this order sends a command to a shard whose log is full while an earlier one is pending there.
+    let mut world = World::with(Config { pipeline_order: node::api::PipelineOrder::Shard, ..config() });
     world.member(1).disk_hangs = true;
     let long = |bytes: usize| "x".repeat(bytes);
     let others: Vec<_> = (0..8).map(|_| world.connect(1)).collect();

@@ -404,13 +404,13 @@ fn a_long_pipeline_may_take_longer_than_one_command() {
     let client = world.connect(1);
     assert_eq!(world.call(client, "MSET a 0 b 0"), "+OK\r\n");
     // Large enough that each command is a transaction of its own.
-    let long = "x".repeat(200 << 10);
+    let long = "x".repeat(1 << 20);
     let pipeline: Vec<u8> =
-        (0..20).flat_map(|number| request(&["MSET", "a", &number.to_string(), "b", &long])).collect();
+        (0..12).flat_map(|number| request(&["MSET", "a", &number.to_string(), "b", &long])).collect();
     let (began, mut reply) = (world.now, String::new());
     world.member(1).disk_budget = Some(0);
     world.send(client, &pipeline);
-    while reply.len() < 20 * 5 {
+    while reply.len() < 12 * 5 {
         // Each disk write takes 60 ms.
         world.run_for(Duration::from_millis(60));
         world.member(1).disk_budget = Some(1);
@@ -418,7 +418,7 @@ fn a_long_pipeline_may_take_longer_than_one_command() {
         reply.push_str(&world.take(client));
         assert!(world.now.since(began) < Duration::from_secs(10), "{reply}");
     }
-    assert_eq!(reply, "+OK\r\n".repeat(20));
+    assert_eq!(reply, "+OK\r\n".repeat(12));
     let took = world.now.since(began);
     assert!(took > Duration::from_millis(600), "the pipeline takes longer than one command may: {took:?}");
 }

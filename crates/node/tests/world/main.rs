@@ -51,6 +51,8 @@ mod migration;
 mod monitoring;
 /// One-phase commit on a single node.
 mod one_phase;
+/// The order of pipelined commands.
+mod pipelines;
 /// Pub/sub.
 mod pubsub;
 /// The Redis replication stream.

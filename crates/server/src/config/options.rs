@@ -3,6 +3,7 @@
 
 use super::values::{Memory, Port, Size, Time, YesNo, number};
 use clap::{Args, ValueEnum};
+use node::api::PipelineOrder;
 use std::path::PathBuf;
 
 /// All settings of `sihai serve`; unset ones take their defaults.
@@ -109,7 +110,10 @@ pub struct Tuning {
     /// 500ms].
     #[arg(long, value_name = "TIME", env = "SIHAI_CLOCK_SKEW_MAX")]
     pub clock_skew_max: Option<Time>,
-    /// Whether every command of a connection waits for the previous one [default: no].
+    /// The order in which pipelined commands take effect [default: connection].
+    #[arg(long, value_name = "connection|shard|strict", env = "SIHAI_PIPELINE_ORDER")]
+    pub pipeline_order: Option<PipelineOrder>,
+    /// With yes, the same as --pipeline-order strict, unless that is given [default: no].
     #[arg(long, value_name = "yes|no", env = "SIHAI_PIPELINE_ORDER_STRICT")]
     pub pipeline_order_strict: Option<YesNo>,
     /// How many clients may be connected [default: 10000].
@@ -205,6 +209,7 @@ impl Options {
                 lease_reads: first!(tuning.lease_reads),
                 clock_drift_permille: first!(tuning.clock_drift_permille),
                 clock_skew_max: first!(tuning.clock_skew_max),
+                pipeline_order: first!(tuning.pipeline_order),
                 pipeline_order_strict: first!(tuning.pipeline_order_strict),
                 clients_max: first!(tuning.clients_max),
                 client_idle_timeout: first!(tuning.client_idle_timeout),

@@ -157,16 +157,16 @@ impl Shard for ShardData<'_> {
         if condition == CommitCondition::Reject {
             return Err(operations.slice(1..));
         }
-        let locks = lock_set::locks_of(&transaction);
-        if !self.fences.is_empty() && locks.iter().any(|lock| self.fences.is_closed(lock.database)) {
+        let locks = lock_set::named_locks(&transaction);
+        if !self.fences.is_empty() && locks.iter().any(|(database, ..)| self.fences.is_closed(*database)) {
             return Err(RequestError::DatabaseGone.to_resp());
         }
         if !transaction.receipts.iter().all(|receipt| self.receipts.accepts(receipt.id)) {
             base::mark!("settled_request_not_prepared");
             return Err(RequestError::Contention.to_resp());
         }
-        let changed = locks.iter().filter(|lock| lock.mode == Mode::Exclusive);
-        let keys = changed.filter_map(|lock| Some((lock.database, lock.key.as_deref()?)));
+        let changed = locks.iter().filter(|(.., mode)| *mode == Mode::Exclusive);
+        let keys = changed.filter_map(|(database, key, _)| Some((*database, (*key)?)));
         prefetch_all(keys.clone().map(|(database, key)| self.keyspace.prefetch(database, key)));
         self.keyspace.begin_undoable(keys);
         self.keyspace.hide_usage(true);

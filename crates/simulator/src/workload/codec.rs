@@ -95,7 +95,12 @@ pub enum KeyKind {
 /// Classifies a key by its name.
 pub fn classify(key: &[u8]) -> KeyKind {
     let is_queue = queue_of(key).is_some() || key.starts_with(super::jobs::KEY_PREFIX.as_bytes());
-    if key == COUNTER || key == FRAGMENTS || key.starts_with(b"lease.") || is_queue {
+    if key == COUNTER
+        || key == FRAGMENTS
+        || key.starts_with(b"lease.")
+        || key.starts_with(b"order.")
+        || is_queue
+    {
         return KeyKind::Shared;
     }
     let number = |digits: &[u8]| std::str::from_utf8(digits).ok().and_then(|text| text.parse().ok());

@@ -73,6 +73,8 @@ pub struct Submission {
     pub host: usize,
     /// The encoded commands.
     pub bytes: Vec<u8>,
+    /// Whether they may arrive in two segments.
+    pub may_split: bool,
     /// The ids of the commands.
     pub commands: Vec<usize>,
     /// The longest allowed wait for a reply.
@@ -340,6 +342,7 @@ impl Pool {
             rng: this.client.rng.fork(),
             host: this.client.host,
             bytes: Vec::new(),
+            may_split: true,
             commands: Vec::new(),
             reply_max: cx.reply_max,
             block_time: 0,
@@ -364,7 +367,11 @@ impl Pool {
         (this.think_time, this.blocks) = (out.think_time, out.blocks);
         this.client.timeout = out.timeout.unwrap_or(this.reply_max);
         let at = cx.now + this.client.timeout;
-        cx.effects.push(ClientEffect::Send { client: self.first + worker, bytes: out.bytes });
+        cx.effects.push(ClientEffect::Send {
+            client: self.first + worker,
+            bytes: out.bytes,
+            may_split: out.may_split,
+        });
         self.set_timer(worker, at, cx.effects);
         if let Some((other, later)) = out.disconnect
             && !self.workers[other].client.pending.is_empty()

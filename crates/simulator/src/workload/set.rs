@@ -1,7 +1,9 @@
 //! The selection of optional workloads.
 
 use super::pool::PoolWorkload;
-use super::{accounts, available, batches, gathers, jobs, leases, list_append, locks, queues, subscribers};
+use super::{
+    accounts, available, batches, gathers, jobs, leases, list_append, locks, pipelines, queues, subscribers,
+};
 
 /// The workloads that run in addition to the base clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,12 +32,14 @@ pub struct WorkloadSet {
     pub jobs: bool,
     /// Consoles that poll with SIHAI GATHER.
     pub gathers: bool,
+    /// Pipelines across shards, and readers that check their order. Not for `pipeline-order shard`.
+    pub pipelines: bool,
 }
 
 impl WorkloadSet {
     /// The selected workloads, for a cluster of `hosts` hosts.
     pub(super) fn workloads(self, hosts: usize) -> impl Iterator<Item = Box<dyn PoolWorkload>> {
-        let kinds: [(bool, Box<dyn PoolWorkload>); 11] = [
+        let kinds: [(bool, Box<dyn PoolWorkload>); 12] = [
             (self.queues, Box::new(queues::Queues { cross_shard: self.cross_shard_queues })),
             (self.accounts, Box::new(accounts::Accounts::default())),
             (self.cross_shard_accounts, Box::new(accounts::Accounts::cross_shard())),
@@ -47,6 +51,7 @@ impl WorkloadSet {
             (self.available && self.batches, Box::new(batches::Batches::default())),
             (self.jobs, Box::new(jobs::Jobs { hosts })),
             (self.gathers, Box::new(gathers::Gathers::default())),
+            (self.pipelines, Box::new(pipelines::Pipelines::default())),
         ];
         kinds.into_iter().filter_map(|(enabled, kind)| enabled.then_some(kind))
     }

@@ -43,7 +43,7 @@ impl<P: Program> World<P> {
             for effect in std::mem::take(&mut self.client_effects) {
                 match effect {
                     ClientEffect::Connect { client, host } => self.connect(client, host),
-                    ClientEffect::Send { client, bytes } => self.send(client, bytes),
+                    ClientEffect::Send { client, bytes, may_split } => self.send(client, bytes, may_split),
                     ClientEffect::Disconnect { client } => self.disconnect(client),
                     ClientEffect::Timer { client, at, token } => {
                         self.queue.schedule(at, Event::ClientTimer { client, token })
@@ -112,12 +112,12 @@ impl<P: Program> World<P> {
         }
     }
 
-    fn send(&mut self, client: usize, bytes: Vec<u8>) {
+    fn send(&mut self, client: usize, bytes: Vec<u8>, may_split: bool) {
         let Some(connection) = self.connections.current[client] else { return };
         self.trace_client(connection, "sends to", &bytes);
         let mut bytes = Bytes::from(bytes);
         // Occasionally split the bytes into two segments.
-        if bytes.len() > 1 && self.rngs.network.chance(1, 8) {
+        if may_split && bytes.len() > 1 && self.rngs.network.chance(1, 8) {
             let cut = self.rngs.network.between(1, bytes.len() as u64) as usize;
             let first = bytes.split_to(cut);
             let at = self.arrival(connection, 0);

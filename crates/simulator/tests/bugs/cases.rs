@@ -8,7 +8,8 @@ use simulator::workload::WorkloadSet;
 use simulator::world::Settings;
 
 /// The checkers of safety properties. Other violations, such as a run that is too small, don't prove a bug.
-const SAFETY_CHECKERS: [&str; 18] = [
+const SAFETY_CHECKERS: [&str; 19] = [
+    "pipelines",
     "gathers",
     "available",
     "pubsub",
@@ -47,6 +48,7 @@ pub const BASE_ONLY: WorkloadSet = WorkloadSet {
     subscribers: false,
     jobs: false,
     gathers: false,
+    pipelines: false,
 };
 
 /// With cross-shard account transfers.
@@ -74,7 +76,11 @@ impl Case {
         // Few shards, so that each is hit by many faults. Each entry is replicated in its own message.
         let several = self.workloads.cross_shard_accounts
             || self.workloads.list_append
-            || self.workloads.cross_shard_queues;
+            || self.workloads.cross_shard_queues
+            || self.workloads.pipelines;
+        if self.workloads.pipelines {
+            correct.config.pipeline_order = node::api::PipelineOrder::Connection;
+        }
         correct.config.shards = if several { 2 } else { 1 };
         correct.config.lease_reads = true;
         correct.config.append_bytes_max = 1;
@@ -327,6 +333,17 @@ pub const STALE_REPORT: Case = Case {
     workloads: WorkloadSet { gathers: true, ..BASE_ONLY },
 };
 
+pub const PIPELINE_REORDERED: Case = Case {
+    style: Style::FallingLeaders,
+    bug: |settings| settings.config.bugs.pipelines_skip_order = true,
+    seeds: 20,
+    first: 1,
+    workloads: WorkloadSet { pipelines: true, ..BASE_ONLY },
+};
+
+pub const PIPELINE_CONTINUED: Case =
+    Case { bug: |settings| settings.config.bugs.pipelines_ignore_failures = true, ..PIPELINE_REORDERED };
+
 /// Every case, by name.
 #[allow(dead_code, reason = "only the example lists the cases")]
 pub const ALL: &[(&str, Case)] = &[
@@ -357,4 +374,6 @@ pub const ALL: &[(&str, Case)] = &[
     ("resurrected-deletion", RESURRECTED_DELETION),
     ("missed-invalidation", MISSED_INVALIDATION),
     ("stale-report", STALE_REPORT),
+    ("pipeline-reordered", PIPELINE_REORDERED),
+    ("pipeline-continued", PIPELINE_CONTINUED),
 ];

@@ -82,3 +82,30 @@ fn duplicate_lock_keeps_the_stronger_mode() {
     let once = locks(&[("a", Mode::Shared), ("b", Mode::Shared), ("a", Mode::Exclusive)]);
     assert_eq!(once, locks(&[("b", Mode::Shared), ("a", Mode::Exclusive)]));
 }
+
+#[test]
+fn large_sets_conflict_like_small_ones() {
+    let set_of = |owner: usize| {
+        let mode = |nth| if nth % 2 == 0 { Mode::Shared } else { Mode::Exclusive };
+        let lock =
+            |nth| Lock { database: DB, key: Some([owner as u8, nth].to_vec().into()), mode: mode(nth) };
+        Locks::new((0..UNINDEXED_LOCKS_MIN as u8).map(lock))
+    };
+    let (mut table, owners) = (LockTable::default(), 0..UNINDEXED_SETS_MAX + 2);
+    owners.clone().for_each(|owner| table.insert(owner, &set_of(owner)));
+    for owner in owners {
+        let blocks = |table: &LockTable<usize>, database, key: Option<&[u8]>, mode| {
+            table.conflicting_owners(database, key, mode).any(|holder| holder == owner)
+        };
+        let [shared, exclusive, free] = [0, 1, 99].map(|nth| [owner as u8, nth]);
+        assert!(blocks(&table, DB, Some(&shared), Mode::Exclusive));
+        assert!(!blocks(&table, DB, Some(&shared), Mode::Shared));
+        assert!(blocks(&table, DB, Some(&exclusive), Mode::Shared));
+        assert!(!blocks(&table, DB, Some(&free), Mode::Exclusive));
+        assert!(blocks(&table, DB, None, Mode::Shared));
+        assert!(!blocks(&table, DatabaseId(2), None, Mode::Exclusive));
+        table.remove(owner, &set_of(owner));
+        assert!(!blocks(&table, DB, Some(&exclusive), Mode::Shared));
+    }
+    assert!(table.is_empty());
+}

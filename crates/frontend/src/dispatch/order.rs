@@ -1,0 +1,171 @@
+//! Pipeline order: decides whether a command is dispatched at once, is collected with its neighbours into one
+//! transaction, or waits for its connection's pending commands (`docs/decisions/0033-pipeline-order.md`).
+//!
+//! Invariant: with `pipeline-order connection`, the data commands that a connection has in flight are all in
+//! one `Batch`, which orders them. Any other waits until they are answered, and is rejected if one failed.
+
+use super::route::{Route, is_pipeline_barrier, is_publish};
+use crate::connection::Batch;
+use crate::frontend::Frontend;
+use base::GroupId;
+use command::{Flags, Scope, Spec};
+use coordinator::commit::pipeline::BYTES_MAX;
+use coordinator::split::Split;
+use env::api::PipelineOrder;
+use shard::lock_set::CommitCondition;
+
+/// How a command proceeds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Path {
+    /// It is parsed again once the pending commands are answered.
+    Wait,
+    /// It is dispatched by itself.
+    Direct,
+    /// It joins the pipeline that is being collected.
+    Collect,
+}
+
+impl Frontend<'_> {
+    /// Chooses the path of a command outside MULTI. `route` is that of a command with keys.
+    #[inline]
+    pub(super) fn choose_path(
+        &mut self,
+        slot: u32,
+        spec: &Spec,
+        args: &[&[u8]],
+        route: Option<&Route<'_>>,
+    ) -> Path {
+        let is_ordered = self.env.config().pipeline_order == PipelineOrder::Connection;
+        #[cfg(feature = "bugs")]
+        let is_ordered = is_ordered && !self.env.config().bugs.pipelines_skip_order;
+        if let Some(route) = route.filter(|_| is_ordered) {
+            return self.choose_keyed_path(slot, spec, args, route);
+        }
+        let Some(client) = self.connections.get(slot) else { return Path::Direct };
+        // A command that this one dispatches (DEBUG JOURNEY) goes by itself.
+        client.has_more = false;
+        if client.pending() == 0 {
+            return Path::Direct;
+        }
+        if is_ordered && is_publish(spec) && !client.subscribed {
+            let open = &self.state.pipeline;
+            client.prefers_pipeline |= matches!(client.batch, Some(Batch::Alone | Batch::Local));
+            return match client.batch {
+                // A node's messages stay in order.
+                None => Path::Direct,
+                Some(_) if !open.is_empty() && !open.is_full() && is_small(args) => Path::Collect,
+                Some(_) => Path::Wait,
+            };
+        }
+        if self.must_wait_for_pipeline(slot, spec, args) { Path::Wait } else { Path::Direct }
+    }
+
+    #[inline]
+    fn choose_keyed_path(&mut self, slot: u32, spec: &Spec, args: &[&[u8]], route: &Route<'_>) -> Path {
+        let Some(client) = self.connections.get(slot) else { return Path::Direct };
+        let (current, has_more, has_pending) = (client.batch, client.has_more, client.pending() > 0);
+        let collects = has_more && client.prefers_pipeline && current.is_none();
+        let is_plain = is_small(args)
+            && !(spec.flags.has(Flags::BLOCKING) && command::blocking::timeout_ms(spec, args).is_some());
+        if !self.state.pipeline.is_empty() {
+            let joins = is_plain && self.joins_pipeline(slot, spec, route);
+            return if joins { Path::Collect } else { Path::Wait };
+        }
+        let batch = match *route {
+            Route::One(_) if !is_plain || (collects && spec.is_write()) => Batch::Pipeline,
+            Route::One(group) if group == self.raft.view().local_group => Batch::Local,
+            Route::One(_) if !spec.is_write() && current != Some(Batch::Alone) => Batch::Reads,
+            // With several engines, the next command might be on another's shard, and would have to wait.
+            Route::One(group) if self.env.peers().is_empty() && self.raft.commits_alone(group) => {
+                Batch::Alone
+            }
+            _ => Batch::Pipeline,
+        };
+        let opens = batch == Batch::Pipeline && has_more && is_plain && spec.is_write();
+        let path = match current {
+            None if opens && self.joins_pipeline(slot, spec, route) => Path::Collect,
+            None if has_pending && !matches!(route, Route::One(_)) => Path::Wait,
+            None => Path::Direct,
+            Some(current) if current == batch && batch != Batch::Pipeline => Path::Direct,
+            Some(_) => Path::Wait,
+        };
+        if path == Path::Direct && current == Some(Batch::Alone) {
+            self.raft.link_batches();
+        }
+        let Some(client) = self.connections.get(slot) else { return path };
+        if path == Path::Wait {
+            client.prefers_pipeline |= current == Some(Batch::Alone) && matches!(route, Route::Split(_));
+            return path;
+        }
+        client.batch = Some(batch);
+        if spec.is_write() {
+            client.record_write();
+        }
+        path
+    }
+
+    /// Whether a small command that doesn't block can join the pipeline that is being collected, or open one.
+    fn joins_pipeline(&mut self, slot: u32, spec: &Spec, route: &Route<'_>) -> bool {
+        let Some(id) = self.connections.get(slot).map(|client| client.id) else { return false };
+        let (open, local) = (&self.state.pipeline, self.raft.view().local_group);
+        // The local group takes no part in cross-shard transactions. And NOLOOP must know the author of a
+        // change, which those don't record.
+        let is_confined = open.only_shard() == Some(local)
+            || self.state.tracking.of(id).is_some_and(|tracker| tracker.no_loop);
+        // The commands before one that waits for an election needn't wait, or fail with it.
+        let has_leader =
+            |group: GroupId| self.raft.leader_state(group).is_some_and(|hint| hint.missing_since.is_none());
+        // A transaction hides the access times that OBJECT reports.
+        !open.is_full()
+            && !spec.name.starts_with("object")
+            && match route {
+                Route::One(group) if is_confined || *group == local => {
+                    open.is_empty() || open.only_shard() == Some(*group)
+                }
+                Route::One(group) => has_leader(*group),
+                Route::Split(split) => {
+                    !is_confined
+                        && Split::condition(spec) == CommitCondition::Always
+                        && split.groups().all(has_leader)
+                }
+                Route::Optimistic => false,
+            }
+    }
+
+    /// Rejects a command that is behind a failed one in its pipeline. Returns whether it did.
+    #[cold]
+    pub(super) fn reject_behind_failure(&mut self, slot: u32, spec: &Spec) -> bool {
+        #[cfg(feature = "bugs")]
+        if self.env.config().bugs.pipelines_ignore_failures {
+            return false;
+        }
+        if self.env.config().pipeline_order == PipelineOrder::Shard || !depends_on_earlier(spec) {
+            return false;
+        }
+        let Some(client) = self.connections.get(slot) else { return false };
+        let Some(error) = client.failure().map(|error| error.to_resp()) else { return false };
+        base::mark!("command_behind_failure_rejected");
+        if spec.name == "exec" {
+            client.transaction.discard();
+        } else {
+            client.transaction.abort();
+        }
+        self.connections.reply_now(slot, |out| out.extend_from_slice(&error));
+        true
+    }
+}
+
+/// Whether a command is small enough to share a transaction or a log entry with others.
+#[inline]
+fn is_small(args: &[&[u8]]) -> bool {
+    args.iter().map(|arg| arg.len()).sum::<usize>() <= BYTES_MAX
+}
+
+/// Whether a command reads or changes anything that other clients see. The others, such as SELECT and MULTI,
+/// are executed behind a failure too: commands that arrive later rely on the connection's state.
+fn depends_on_earlier(spec: &Spec) -> bool {
+    matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster)
+        || (is_pipeline_barrier(spec)
+            && !matches!(spec.name, "watch" | "info" | "sihai|status" | "sihai|gather")
+            && !spec.name.ends_with("subscribe"))
+}

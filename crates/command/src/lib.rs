@@ -21,6 +21,8 @@ pub mod blocking;
 pub mod categories;
 /// Generates the per-command tables of `docs/compatibility.md`.
 pub mod compatibility;
+/// Copies of the elements that a command stores.
+mod copies;
 /// Command errors, with Redis's messages.
 pub mod error;
 /// The execution context, and `run`.

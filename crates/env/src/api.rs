@@ -73,8 +73,8 @@ pub enum Input {
     Located(PeerAddress),
     /// The IP address that the cluster has for this node doesn't belong to this machine.
     AddressLost,
-    /// A frame arrived from an authenticated member. An empty one signals that a long frame is being
-    /// received.
+    /// A frame arrived from an authenticated member. An empty one signals that the member is alive but busy:
+    /// its engine is stalled, or a long frame is in transit in either direction.
     Peer {
         /// The sender.
         from: NodeId,
@@ -185,6 +185,8 @@ pub enum Effect {
     /// A long-running job, to be run with a `ScriptRunner` off the thread that steps this node and returned
     /// by [`Input::ScriptJobDone`].
     ScriptJob(Box<ScriptJob>),
+    /// Return the allocator's free memory to the operating system (MEMORY PURGE).
+    PurgeMemory,
     /// A log message for the operator.
     Log(Level, String),
     /// All leaderships are transferred and all writes are durable: the process may exit.

@@ -11,6 +11,8 @@ use bytes::Bytes;
 use catalog::memory::KEY_OVERHEAD_BYTES;
 use std::collections::VecDeque;
 
+pub mod flow;
+
 /// A peer frame is sent once it reaches this size, so it holds at most one message that is longer.
 const FRAME_BYTES: usize = 4 << 20;
 const _: () = assert!(REPLY_BYTES_MAX + 2 * FRAME_BYTES < PEER_FRAME_BYTES_MAX);
@@ -27,10 +29,13 @@ const RTT_SMOOTHING: u32 = 4;
 pub struct Peer {
     up: bool,
     last_activity: Time,
+    /// How long this node has itself been stalled since then.
+    stalled_for: Duration,
     last_received: Time,
     up_since: Time,
     down_since: Time,
     health: Health,
+    heartbeat_at: Time,
     long_frame_at: Option<Time>,
     clock_ahead_ms: Option<i64>,
     /// The offsets seen in its last heartbeats. A delayed heartbeat makes its clock look behind, so the
@@ -57,10 +62,12 @@ impl Peer {
         Self {
             up: false,
             last_activity: now,
+            stalled_for: Duration::ZERO,
             last_received: now,
             up_since: now,
             down_since: now,
             health: Health::default(),
+            heartbeat_at: now,
             long_frame_at: None,
             version: 0,
             clock_ahead_ms: None,
@@ -79,6 +86,7 @@ impl Peer {
     /// Marks the link as up.
     pub fn connect(&mut self, now: Time) {
         (self.up, self.up_since, self.last_activity) = (true, now, now);
+        self.stalled_for = Duration::ZERO;
     }
 
     /// Marks the link as down and drops its unsent messages.
@@ -96,22 +104,29 @@ impl Peer {
         self.down_since = now;
     }
 
-    /// Records that bytes have arrived; with `is_partial`, only a part of a long frame.
+    /// Records that bytes have arrived; with `is_partial`, only a keepalive or a part of a long frame.
     pub fn record_activity(&mut self, now: Time, is_partial: bool) {
-        (self.last_activity, self.last_received) = (now, now);
+        (self.last_activity, self.last_received, self.stalled_for) = (now, now, Duration::ZERO);
         if is_partial {
             self.long_frame_at = Some(now);
         }
     }
 
+    /// Discounts from its silence a period in which this node read no input.
+    pub fn discount_stall(&mut self, stall: Duration) {
+        self.stalled_for += stall;
+    }
+
     /// Records what a heartbeat reports. A constrained peer sends its health right after it.
     pub fn record_heartbeat(
         &mut self,
+        now: Time,
         version: u32,
         can_lead: bool,
         removed: bool,
         active_peers: Vec<NodeId>,
     ) {
+        self.heartbeat_at = now;
         (self.version, self.can_lead, self.removed) = (version, can_lead, removed);
         (self.active_peers, self.health) = (active_peers, Health::default());
     }
@@ -156,7 +171,7 @@ impl Peer {
     }
 
     fn is_silent_for(&self, now: Time, time: Duration) -> bool {
-        self.up && now.since(self.last_activity) > time
+        self.up && now.since(self.last_activity) > time + self.stalled_for
     }
 
     /// Whether to request a second link now: true once for each silence longer than `after`.
@@ -211,7 +226,13 @@ impl Peer {
         self.last_activity
     }
 
-    /// When a part of a long frame was last received.
+    /// When its last node heartbeat was received.
+    #[inline]
+    pub fn heartbeat_at(&self) -> Time {
+        self.heartbeat_at
+    }
+
+    /// When a keepalive or a part of a long frame was last received.
     #[inline]
     pub fn long_frame_at(&self) -> Option<Time> {
         self.long_frame_at
@@ -320,6 +341,10 @@ impl Env {
     /// Updates `partitioned`: members that an active peer reaches, but that have been silent here for longer
     /// than a reconnect takes. Their clients can't use the groups that this node leads.
     pub fn detect_partitions(&mut self) {
+        // After a stall, a peer seems silent until its input is read.
+        if self.just_resumed() {
+            return;
+        }
         let lost = |peer: &Peer| self.now.since(peer.last_received) > self.silence_timeout() * 3 / 2;
         let lost = self.peers.iter().filter(|(_, peer)| lost(peer)).map(|(node, _)| *node);
         let is_alive =

@@ -14,6 +14,7 @@ use group_commit::GroupCommit;
 use std::collections::BTreeMap;
 use storage::{DiskRequest, Durability, Op, SnapshotId, Token};
 
+mod backlog;
 pub(crate) mod group_commit;
 pub mod sync_policy;
 

@@ -32,6 +32,9 @@ pub(crate) mod pause;
 mod prefetch;
 pub(crate) mod reply;
 
+/// A larger buffer for queued replies isn't kept for the next one.
+const SPARE_BYTES_MAX: usize = 1 << 20;
+
 /// A queued reply. Small ones are stored inline, without an allocation.
 type ReplyBuf = SmallVec<[u8; 24]>;
 
@@ -501,6 +504,9 @@ impl Connections {
                 self.spare.clear();
             }
             client.push_ready(&self.spare, false);
+            if self.spare.capacity() > SPARE_BYTES_MAX {
+                self.spare = Vec::new();
+            }
         }
     }
 

@@ -27,6 +27,9 @@ use std::hash::Hasher;
 /// How many entries of flushed and dropped databases are freed with every change.
 const FREED_PER_CHANGE: usize = 32;
 
+/// `Keyspace::reclaim` counts a small table or collection as this many entries.
+const RECLAIMED_PER_STEP: usize = 256;
+
 const OTHER_VALUE: BadChunk = BadChunk("inconsistent parts of one key");
 
 /// The state of one shard.
@@ -294,7 +297,9 @@ impl Keyspace {
     /// Lazily frees about `limit` entries, in addition to those that every write frees. Returns whether any
     /// are left. Call it when idle.
     pub fn reclaim(&mut self, limit: usize) -> bool {
-        self.lazy_free.free_some(limit)
+        // A call frees parts of one table or collection only.
+        (0..limit.div_ceil(RECLAIMED_PER_STEP))
+            .all(|_| self.lazy_free.free_some(limit.min(RECLAIMED_PER_STEP)))
     }
 
     /// Releases a value from `View::share`. If its key has changed since, the unshared data is freed lazily.

@@ -1,6 +1,7 @@
 //! Keyspace tests and their helpers. The submodules include comparisons with plain maps.
 
 mod assemble;
+mod bulk;
 mod changed;
 mod collections;
 mod eviction;

@@ -16,6 +16,10 @@ mod node;
 #[cfg(test)]
 pub(crate) use node::visited;
 
+/// From this many elements on, a write builds nodes instead of inserting one by one. Small in tests, so that
+/// they often do.
+pub(crate) const BULK_MIN: usize = if cfg!(test) { 4 } else { 64 };
+
 /// An element of a tree.
 pub(crate) trait Element: Clone + Debug {
     /// A prefix of the sort order, cached for every child so that a search rarely descends to compare. Keys
@@ -48,6 +52,11 @@ impl<T: Element> Default for Tree<T> {
 }
 
 impl<T: Element> Tree<T> {
+    /// A tree of these elements in their order, built in linear time.
+    pub(crate) fn from_ordered(elements: impl ExactSizeIterator<Item = T>) -> Self {
+        Self { root: Child::root_of(elements) }
+    }
+
     /// The number of elements.
     #[inline]
     pub(crate) fn len(&self) -> usize {

@@ -52,9 +52,8 @@ const PERSISTENCE_MAX: Duration = Duration::from_secs(60);
 /// The timeout of sent requests while their leader is sending a long frame.
 const LONG_REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The send window: at most this many request bytes, or one request, are in flight to a leader. A link is
-/// FIFO, so a backlog that takes longer than an election timeout would make healthy nodes consider each other
-/// dead.
+/// The send window: at most this many request bytes, or one request, are in flight to a leader. All groups
+/// share one link, and this bounds its backlog.
 const WINDOW_BYTES: usize = 1 << 20;
 
 /// On the wire, a request id carries [`PendingRequest::attempt`] above this many bits.

@@ -15,6 +15,7 @@ use crate::shared::Shared;
 use crate::startup::LoadingReplica;
 use crate::startup::barrier::StartupBarrier;
 use crate::submit::UploadJobs;
+use crate::tick::Ticks;
 use base::{GroupId, Time};
 use catalog::member::PeerAddress;
 use catalog::state::Timing;
@@ -78,6 +79,7 @@ pub struct MultiRaft {
     /// The index of the replica that began a snapshot last.
     pub(crate) last_snapshotted: usize,
     pub(crate) next_heartbeat: Time,
+    pub(crate) ticks: Ticks,
     /// When the round-trip times are measured next.
     pub(crate) next_ping: Time,
     /// When a graceful shutdown began.
@@ -132,6 +134,7 @@ impl MultiRaft {
             next_replace_check: now,
             last_snapshotted: 0,
             next_heartbeat: now,
+            ticks: Ticks::default(),
             next_ping: now,
             stopping: None,
             stopped: false,

@@ -1,11 +1,11 @@
 //! Periodic work of the groups: timeouts, snapshots, membership and leadership.
 
 use crate::groups::MultiRaft;
-use base::{Duration, GroupId};
+use base::{Duration, GroupId, Time};
 use env::Io;
 
-/// The number of deleted entries that a replica frees lazily per tick, besides those that each write frees.
-const RECLAIMED_PER_TICK: usize = 5_000;
+mod delays;
+mod reclaim;
 
 /// The interval at which a replacement for a lost replica is requested.
 const REPLACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -14,9 +14,19 @@ const REPLACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// just returned isn't loaded at once.
 const LINK_UPTIME_MIN: Duration = Duration::from_millis(500);
 
+/// The state that one tick leaves for the next.
+#[derive(Debug, Default)]
+pub(crate) struct Ticks {
+    last_at: Option<Time>,
+    /// Outlasts the large write that set it: new segments and snapshots follow one.
+    disk_busy_until: Time,
+    idle_logs: reclaim::IdleLogs,
+}
+
 impl MultiRaft {
     /// Periodic work of the links, the replicas and the forwarding sessions.
     pub fn tick(&mut self, io: &mut Io) {
+        self.discount_delays(io.env);
         if io.env.now() >= self.next_replace_check {
             self.next_replace_check = io.env.now() + REPLACE_RETRY_INTERVAL;
             self.request_lost_replicas(io);
@@ -25,6 +35,7 @@ impl MultiRaft {
         self.tick_snapshots(io);
         self.time_out_requests(io);
         self.tick_replicas(io);
+        self.tick_reclaim(io.env.now());
         self.update_timers(io.env);
         self.tick_forwarders(io);
         self.shared.tick_commit_subscriptions(io.env);
@@ -43,9 +54,6 @@ impl MultiRaft {
             replica.tick_install(&mut self.shared.context(io), wanted);
             replica.trim_log_cache(io.env.config());
             replica.tick_wait_queue(&mut self.shared.context(io));
-            if let Some(keyspace) = replica.machine.keyspace_mut() {
-                keyspace.reclaim(RECLAIMED_PER_TICK);
-            }
             // A node with a full disk that finds no successor goes on leading.
             let transfers = (stopping || io.env.disk().lacks_space())
                 && replica.transfer_to_any(&mut self.shared.context(io));

@@ -28,6 +28,7 @@ pub use env::api::{Config, Effect, Input};
 // Drivers and checkers depend on this crate alone.
 pub use available::digest::AvailableDigest;
 pub use crdt::CrdtStats;
+pub use env::peer::flow;
 pub use env::{api, wire};
 pub use keyspace::rdb;
 pub use multiraft::groups::Probe;

@@ -137,6 +137,11 @@ impl Disk {
         true
     }
 
+    /// Changes the times from which the in-flight writes count towards [`Disk::is_hung`].
+    pub(crate) fn restart_timers(&mut self, since: impl Fn(Time) -> Time) {
+        self.writes.iter_mut().for_each(|write| write.since = since(write.since));
+    }
+
     /// True if the oldest write has been in flight for at least `timeout`.
     pub(crate) fn is_hung(&self, now: Time, timeout: Duration) -> bool {
         self.writes.front().is_some_and(|write| now.since(write.since) >= timeout)

@@ -15,6 +15,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use base::{ConfigChange, Duration, Entry, Index, Membership, Payload, ReplicaId, Rng, Term, Time};
 
+mod delays;
+
 fn change_of(entry: &Entry) -> Option<&ConfigChange> {
     if let Payload::Config(change) = &entry.payload { Some(change) } else { None }
 }

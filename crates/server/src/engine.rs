@@ -250,6 +250,7 @@ impl<C: NodeCore> Engine<C> {
             self.step(now, Input::WallClock(wall));
         }
         self.flush_wanted.set(false);
+        self.links.keepalive.record_flush(now);
         self.core.borrow_mut().flush(now, &mut self.out.borrow_mut());
         let mut effects = self.out.replace(self.spare.take());
         for effect in effects.drain() {
@@ -304,6 +305,7 @@ impl<C: NodeCore> Engine<C> {
                 });
             }
             Effect::ScriptJob(work) => (self.workers)(work),
+            Effect::PurgeMemory => crate::allocator::purge(),
             Effect::Log(level, text) => match level {
                 Level::Info => tracing::info!("{text}"),
                 Level::Warn => tracing::warn!("{text}"),

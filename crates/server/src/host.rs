@@ -55,6 +55,8 @@ pub fn run(settings: &Settings) -> Result<(), String> {
     for (_, _, settings) in &engines {
         settings.dirs.iter().for_each(|dir| permissions::restrict_existing(dir));
     }
+    crate::allocator::spawn_purger()
+        .map_err(|error| format!("the thread that returns memory can't be started: {error}"))?;
     let host = Host {
         started,
         client_capacity,

@@ -28,6 +28,8 @@ pub(crate) const HANDSHAKES_MAX: usize = 64;
 const REJECT_LINGER: Duration = Duration::from_millis(500);
 /// How long a join request waits for the node's reply. The joiner tries elsewhere much earlier.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// A connection lets other tasks run after reading this much.
+const TURN_BYTES: u64 = 2 << 20;
 /// How long accepting pauses when the system has no more file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 /// Log lines about rejected peers per [`LOG_WINDOW`], so that a flood can't fill the disk.
@@ -140,9 +142,14 @@ impl PeerAcceptor {
     }
 
     async fn forward_frames(&self, stream: &mut TcpStream, node: NodeId) -> String {
-        let (mut read, _write) = stream.split();
+        let (mut read, mut write) = stream.split();
         let mut frames = FrameReader::new(frame::BYTES_MAX);
+        let (mut is_first, mut turn_end) = (true, TURN_BYTES);
         loop {
+            if frames.bytes_read() >= turn_end {
+                turn_end = frames.bytes_read() + TURN_BYTES;
+                tokio::task::yield_now().await;
+            }
             match frames.fill(&mut read).await {
                 Ok(true) => {}
                 Ok(false) => return "it was closed".to_string(),
@@ -152,12 +159,19 @@ impl PeerAcceptor {
             self.links.record_received(node, now);
             loop {
                 match frames.next_frame() {
+                    // A dialer that doesn't offer fragments would close the link at this byte.
+                    Ok(Some(bytes)) if is_first && bytes.is_empty() => {
+                        if let Err(error) = write.write_u8(frame::FRAGMENTS_ACCEPTED).await {
+                            return error.to_string();
+                        }
+                    }
                     Ok(Some(bytes)) => self.sink.input(now, Input::Peer { from: node, bytes }),
                     Ok(None) => {
                         if frames.has_large_partial_frame() {
                             // An empty message tells the node that a peer in the middle of a large frame is
                             // alive.
                             self.sink.input(now, Input::Peer { from: node, bytes: Bytes::new() });
+                            self.links.acknowledge_long_frame(node, now);
                         }
                         break;
                     }
@@ -166,6 +180,7 @@ impl PeerAcceptor {
                         return error.to_string();
                     }
                 }
+                is_first = false;
             }
         }
     }

@@ -14,6 +14,8 @@
 /// CPU affinity on two-core machines.
 #[cfg(target_os = "linux")]
 mod affinity;
+/// Returning free memory to the operating system.
+mod allocator;
 /// Creating or joining a cluster.
 mod bootstrap;
 /// `sihai check`: verifies a stopped node's files.

@@ -8,18 +8,21 @@
 //! So a second connection is dialed, and replaces the first only if the peer is still silent once it is
 //! established.
 //!
+//! Heartbeats wait neither for large messages (`send_queue`) nor for a stalled engine (`keepalive`).
+//!
 //! No message is read before both ends have proved that they know the cluster secret. Without a secret, only
 //! loopback addresses are dialed.
 
 use crate::clock;
-use crate::engine::{InputSink, poll_write_queue, write_queue};
+use crate::engine::InputSink;
 use crate::frame;
 use crate::handshake::{self, Claim, DialRequest, HandshakeError, Identity, Secret};
-use crate::outgoing::Outgoing;
 use crate::random;
 use base::{Duration, NodeId, Rng, Time};
 use bytes::Bytes;
+use keepalive::{KEEPALIVE_INTERVAL, Keepalive};
 use node::api::{Input, PeerAddress};
+use send_queue::{SendQueue, Written};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -27,17 +30,18 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
-use tokio::io::{AsyncRead, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
-/// With this many bytes queued for one node, further messages are dropped, and the protocols above recover.
-/// One message may exceed the limit, since a reply to a client can be longer.
-const OUTGOING_BYTES_MAX: usize = 64 << 20;
+mod keepalive;
+mod send_queue;
+
 /// How long connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a name lookup may take. Resolvers commonly ask their next server after five seconds.
@@ -65,23 +69,36 @@ pub struct Links {
     pub(crate) is_alone: Cell<bool>,
     /// The latest claim of another cluster on this node's address.
     pub(crate) claim: watch::Sender<Option<Claim>>,
+    /// Speaks for the engine while it is stalled.
+    pub(crate) keepalive: Arc<Keepalive>,
+}
+
+/// The socket and the queue of a link that is up. The keepalive thread takes the lock only while the engine
+/// is stalled.
+#[derive(Default)]
+struct Output(Mutex<Option<(OwnedWriteHalf, SendQueue)>>);
+
+impl Output {
+    fn lock(&self) -> MutexGuard<'_, Option<(OwnedWriteHalf, SendQueue)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// The outbound connection to one node.
 struct Link {
     node: NodeId,
     address: String,
-    queue: RefCell<Outgoing>,
-    /// `Some` while the link is up.
-    socket: RefCell<Option<OwnedWriteHalf>>,
+    output: Arc<Output>,
     dirty: Cell<bool>,
-    /// The last write found the socket full.
+    /// The last write has left a backlog, which the link's task writes.
     full: Cell<bool>,
     broken: Cell<bool>,
     /// Messages were dropped since the link came up.
     dropped: Cell<bool>,
     /// When data was last received from the node.
     last_received: Cell<Time>,
+    /// When the node was last sent a keepalive for a long frame of its own.
+    acknowledged_at: Cell<Time>,
     /// Requests a second connection.
     second_wanted: Notify,
     /// The node has reported that it receives nothing on this link.
@@ -107,6 +124,7 @@ impl Links {
             address: Rc::default(),
             is_alone: Cell::new(false),
             claim: watch::Sender::new(None),
+            keepalive: Arc::default(),
         }
     }
 
@@ -120,7 +138,7 @@ impl Links {
                 if let Some(task) = link.task.take() {
                     task.abort();
                 }
-                if link.socket.take().is_some() {
+                if link.output.lock().take().is_some() {
                     down.push(*node);
                 }
             }
@@ -140,25 +158,38 @@ impl Links {
                 link
             });
         }
+        self.keepalive.set_outputs(links.values().map(|link| Arc::downgrade(&link.output)).collect());
         down
     }
 
     /// Queues one frame until the end of the round; drops it if there is no link.
     pub fn send(&self, to: NodeId, body: Bytes) {
         let links = self.outgoing.borrow();
-        let Some(link) = links.get(&to).filter(|link| link.socket.borrow().is_some()) else { return };
-        let mut queue = link.queue.borrow_mut();
-        if queue.bytes() >= OUTGOING_BYTES_MAX {
-            if !link.dropped.replace(true) {
-                tracing::warn!(
-                    "node {to} reads too slowly: {} MiB wait for it, and messages are dropped",
-                    queue.bytes() >> 20
-                );
-            }
-            return;
+        let Some(link) = links.get(&to) else { return };
+        let mut output = link.output.lock();
+        let Some((_, queue)) = &mut *output else { return };
+        if !queue.push(body) && !link.dropped.replace(true) {
+            tracing::warn!(
+                "node {to} reads too slowly: {} MiB wait for it, and messages are dropped",
+                queue.bytes() >> 20
+            );
         }
-        queue.push(Bytes::copy_from_slice(&frame::header(&body)));
-        queue.push(body);
+        self.mark_dirty(link);
+    }
+
+    /// Tells a node that its long frame is arriving, so that it neither suspects this node nor resends.
+    pub(crate) fn acknowledge_long_frame(&self, from: NodeId, now: Time) {
+        if let Some(link) = self.outgoing.borrow().get(&from)
+            && now.since(link.acknowledged_at.get()) >= KEEPALIVE_INTERVAL
+            && let Some((_, queue)) = &mut *link.output.lock()
+        {
+            link.acknowledged_at.set(now);
+            queue.push_keepalive();
+            self.mark_dirty(link);
+        }
+    }
+
+    fn mark_dirty(&self, link: &Rc<Link>) {
         if !link.dirty.replace(true) {
             self.dirty.borrow_mut().push(link.clone());
         }
@@ -221,7 +252,7 @@ impl Links {
 
     /// Whether there is a link to every member.
     pub(crate) fn are_all_up(&self) -> bool {
-        self.outgoing.borrow().values().all(|link| link.socket.borrow().is_some())
+        self.outgoing.borrow().values().all(|link| link.output.lock().is_some())
     }
 
     /// This node's identity.
@@ -240,13 +271,13 @@ impl Link {
         Self {
             node,
             address,
-            queue: RefCell::default(),
-            socket: RefCell::default(),
+            output: Arc::default(),
             dirty: Cell::new(false),
             full: Cell::new(false),
             broken: Cell::new(false),
             dropped: Cell::new(false),
             last_received: Cell::default(),
+            acknowledged_at: Cell::default(),
             second_wanted: Notify::new(),
             peer_reports_silence: Cell::new(false),
             replaced: Cell::new(None),
@@ -257,16 +288,21 @@ impl Link {
     }
 
     fn write_now(&self, scratch: &mut Vec<u8>) {
-        let socket = self.socket.borrow();
-        let Some(socket) = socket.as_ref().filter(|_| !self.full.get() && !self.broken.get()) else { return };
-        let mut queue = self.queue.borrow_mut();
-        if write_queue(&mut queue, scratch, socket).is_err() {
-            self.broken.set(true);
+        if self.full.get() || self.broken.get() {
+            return;
         }
-        if !queue.is_empty() {
-            self.full.set(true);
-            self.wake();
+        let mut output = self.output.lock();
+        let Some((socket, queue)) = &mut *output else { return };
+        let written = queue.write(scratch, |slices| match slices {
+            [one] => socket.try_write(one),
+            several => socket.try_write_vectored(several),
+        });
+        match written {
+            Ok(Written::All) => return,
+            Ok(Written::SocketFull | Written::Part) => self.full.set(true),
+            Err(_) => self.broken.set(true),
         }
+        self.wake();
     }
 
     fn wake(&self) {
@@ -282,20 +318,24 @@ impl Link {
         sink: &Rc<dyn InputSink>,
         dialer: &mut Dialer,
     ) -> Result<TcpStream, io::Error> {
+        // Nothing can overtake what the kernel has queued. The option only affects latency.
+        #[cfg(target_os = "linux")]
+        let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(send_queue::FRAGMENT_BYTES as u32);
         let (read, write) = stream.into_split();
-        self.queue.borrow_mut().clear();
-        self.full.set(false);
+        let mut queue = SendQueue::default();
+        // An empty first frame offers fragments.
+        queue.push_keepalive();
+        self.full.set(true);
         self.broken.set(false);
         self.dropped.set(false);
-        *self.socket.borrow_mut() = Some(write);
+        *self.output.lock() = Some((write, queue));
         sink.input(clock::now(), Input::PeerUp { node: self.node });
         self.peer_reports_silence.set(false);
         let ended = tokio::select! {
             why = self.pump(read) => Err(why),
             second = dialer.dial_second(self) => Ok(second),
         };
-        self.socket.take();
-        self.queue.borrow_mut().clear();
+        self.output.lock().take();
         sink.input(clock::now(), Input::PeerDown { node: self.node });
         ended
     }
@@ -303,41 +343,56 @@ impl Link {
     /// Writes the backlog and watches for EOF until the link breaks. Returns the cause.
     async fn pump(&self, mut read: OwnedReadHalf) -> io::Error {
         let mut scratch = Vec::new();
-        poll_fn(|context| {
-            if self.broken.get() {
-                return Poll::Ready(io::Error::other("this node closed it"));
+        loop {
+            if let Err(why) = poll_fn(|context| self.poll_pump(&mut read, &mut scratch, context)).await {
+                return why;
             }
-            if self.full.get() {
-                let mut socket = self.socket.borrow_mut();
-                let Some(socket) = socket.as_mut() else {
-                    return Poll::Ready(io::Error::other("this node closed it"));
-                };
-                let mut queue = self.queue.borrow_mut();
-                if let Err(error) = poll_write_queue(&mut queue, &mut scratch, socket, context) {
-                    return Poll::Ready(error);
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Ready with `Ok` if more can be written after other tasks have had their turn.
+    fn poll_pump(
+        &self,
+        read: &mut OwnedReadHalf,
+        scratch: &mut Vec<u8>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        let mut output = self.output.lock();
+        let Some((socket, queue)) = output.as_mut().filter(|_| !self.broken.get()) else {
+            return Poll::Ready(Err(io::Error::other("this node closed it")));
+        };
+        while poll_acceptance(read, context)?.is_ready() {
+            queue.allow_fragments();
+        }
+        if self.full.get() {
+            let written = queue.write(scratch, |slices| {
+                match Pin::new(&mut *socket).poll_write_vectored(context, slices) {
+                    Poll::Ready(written) => written,
+                    Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
                 }
-                self.full.set(!queue.is_empty());
+            })?;
+            match written {
+                Written::All => self.full.set(false),
+                Written::SocketFull => {}
+                Written::Part => return Poll::Ready(Ok(())),
             }
-            if let Poll::Ready(end) = poll_end(&mut read, context) {
-                return Poll::Ready(end);
-            }
-            *self.waker.borrow_mut() = Some(context.waker().clone());
-            Poll::Pending
-        })
-        .await
+        }
+        *self.waker.borrow_mut() = Some(context.waker().clone());
+        Poll::Pending
     }
 }
 
-/// The peer sends nothing on an outbound connection, so any read result ends the link.
-fn poll_end(read: &mut OwnedReadHalf, context: &mut Context<'_>) -> Poll<io::Error> {
+/// On an outbound connection the peer only says that it accepts fragments. Any other result ends the link.
+fn poll_acceptance(read: &mut OwnedReadHalf, context: &mut Context<'_>) -> Poll<io::Result<()>> {
     let mut byte = [0; 1];
     let mut buffer = ReadBuf::new(&mut byte);
-    match Pin::new(read).poll_read(context, &mut buffer) {
-        Poll::Pending => Poll::Pending,
-        Poll::Ready(Err(error)) => Poll::Ready(error),
-        Poll::Ready(Ok(())) if buffer.filled().is_empty() => Poll::Ready(io::Error::other("it was closed")),
-        Poll::Ready(Ok(())) => Poll::Ready(io::Error::other("the peer sent unexpected data")),
-    }
+    std::task::ready!(Pin::new(read).poll_read(context, &mut buffer))?;
+    Poll::Ready(match buffer.filled() {
+        [frame::FRAGMENTS_ACCEPTED] => Ok(()),
+        [] => Err(io::Error::other("it was closed")),
+        _ => Err(io::Error::other("the peer sent unexpected data")),
+    })
 }
 
 /// The task that maintains one link.

@@ -85,6 +85,10 @@ pub(crate) async fn run(
     })
     .map_err(|error| format!("the threads for scripts can't be started: {error}"))?;
     let links = Rc::new(Links::new(identity, settings.secret.clone()));
+    links
+        .keepalive
+        .spawn()
+        .map_err(|error| format!("the thread for keepalives can't be started: {error}"))?;
     let node = Node::new(settings.node.clone(), recovery, peers, clock::now(), clock::wall());
     #[cfg(target_os = "linux")]
     let disk_thread = handle.thread_id;

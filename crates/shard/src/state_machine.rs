@@ -50,6 +50,9 @@ pub(crate) const TIME_BOUND_AHEAD_MS: u64 = 250;
 /// A snapshot is delayed while the undo logs of prepared transactions would take more than this.
 const UNDO_BYTES_MAX: u64 = 8 << 20;
 
+/// A larger reply buffer isn't kept for the next operation.
+const REPLY_BUFFER_BYTES_MAX: usize = 1 << 20;
+
 /// A group's state as of its last applied entry.
 #[derive(Debug)]
 pub struct StateMachine {
@@ -221,7 +224,9 @@ impl StateMachine {
                     }
                     let reply = std::mem::take(&mut self.reply);
                     report(self, position, request_id, ApplyResult::Done(&reply));
-                    self.reply = reply;
+                    if reply.capacity() <= REPLY_BUFFER_BYTES_MAX {
+                        self.reply = reply;
+                    }
                 }
                 Admission::Skip(outcome) => report(self, position, request_id, outcome),
             }

@@ -1,6 +1,7 @@
 //! The list interface: ordered elements, addressed by index.
 
 use super::{Direction, WrongType};
+use alloc::vec::Vec;
 
 /// A read-only view of a list. It has at least one element, since removing the last one deletes the key.
 pub trait List {
@@ -12,6 +13,10 @@ pub trait List {
     }
     /// The element at `index`, counted from 0; in logarithmic time.
     fn get(&self, index: usize) -> Option<&[u8]>;
+    /// All elements, in order.
+    fn elements(&self) -> Vec<&[u8]> {
+        (0..self.len()).filter_map(|index| self.get(index)).collect()
+    }
     /// Visits elements and their indexes from `from` in `direction` until `visit` returns false. Visits
     /// nothing if `from` is out of range.
     fn walk(&self, from: usize, direction: Direction, visit: &mut dyn FnMut(usize, &[u8]) -> bool);

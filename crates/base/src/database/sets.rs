@@ -1,6 +1,18 @@
 //! The set interface. Members are ordered by a keyed hash, identically on all replicas.
 
 use super::WrongType;
+use alloc::vec::Vec;
+
+/// An operation on several sets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SetOperation {
+    /// The members of any set.
+    Union,
+    /// The members of all sets.
+    Intersection,
+    /// The members of the first set and of no other.
+    Difference,
+}
 
 /// A read-only view of a set. It has at least one member.
 pub trait Set {
@@ -16,6 +28,10 @@ pub trait Set {
     fn get(&self, index: usize) -> Option<&[u8]>;
     /// Visits the members in the set's order until `visit` returns false.
     fn walk(&self, visit: &mut dyn FnMut(&[u8]) -> bool);
+    /// All members, in the set's order.
+    fn members(&self) -> Vec<&[u8]> {
+        (0..self.len()).filter_map(|index| self.get(index)).collect()
+    }
     /// Visits about `limit` members from `cursor` (0 to begin), or all members of a small set. Returns the
     /// next cursor, or `None` at the end. A member that exists throughout a scan is visited at least once,
     /// despite concurrent writes and whichever replica serves each call.
@@ -29,6 +45,17 @@ pub trait Sets {
 
     /// Adds members. A missing key counts as an empty set. Returns the number of new members.
     fn set_add(&mut self, key: &[u8], members: &[&[u8]]) -> Result<usize, WrongType>;
+    /// Removes `target`, stores the result of an operation there, and returns the result's size and whether
+    /// `target` existed. Missing sources count as empty. `None` if nothing was done, because this database
+    /// has no faster way than [`Sets::set_add`] or a source isn't a set.
+    fn set_store(
+        &mut self,
+        _target: &[u8],
+        _operation: SetOperation,
+        _sources: &[&[u8]],
+    ) -> Option<(usize, bool)> {
+        None
+    }
     /// Removes members, and the key with the last one. Returns the number removed.
     fn set_remove(&mut self, key: &[u8], members: &[&[u8]]) -> Result<usize, WrongType>;
 }

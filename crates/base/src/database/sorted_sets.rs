@@ -1,6 +1,7 @@
 //! Sorted sets: distinct members, ordered by score and then by their bytes. A score is any double but NaN.
 
 use super::{Direction, WrongType};
+use alloc::vec::Vec;
 
 /// A read-only view of a sorted set. It has at least one member.
 pub trait SortedSet {
@@ -23,6 +24,10 @@ pub trait SortedSet {
     fn count_below_lex(&self, bound: &[u8], inclusive: bool) -> usize;
     /// Visits members and scores from `rank` in `direction` until `visit` returns false.
     fn walk(&self, rank: usize, direction: Direction, visit: &mut dyn FnMut(&[u8], f64) -> bool);
+    /// All members with their scores, in order.
+    fn members(&self) -> Vec<(&[u8], f64)> {
+        (0..self.len()).filter_map(|rank| self.at(rank)).collect()
+    }
     /// Visits members and scores from `cursor`, with the guarantee of [`Set::scan`](super::Set::scan).
     fn scan(&self, cursor: u64, limit: usize, visit: &mut dyn FnMut(&[u8], f64)) -> Option<u64>;
 }

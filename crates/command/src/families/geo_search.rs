@@ -324,10 +324,10 @@ fn search(c: &mut Context<'_>, variant: Variant) -> Result<(), Error> {
         return Ok(());
     };
     let members: Vec<_> = found
-        .into_iter()
+        .iter()
         .map(|found| {
             let score = if request.store_distance { found.distance_m / request.unit_m } else { found.score };
-            (found.member, normalize_zero(score))
+            (&found.member[..], normalize_zero(score))
         })
         .collect();
     store(c, c.args[target], &members, if variant.is_search() { "geosearchstore" } else { "georadiusstore" })

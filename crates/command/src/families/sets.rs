@@ -5,18 +5,22 @@
 //! return the same member.
 
 use crate::args::{at_least, is};
+use crate::copies::Copies;
 use crate::error::Error;
 use crate::execute::{Context, check_length};
 use crate::families::sampling::{Sample, SampleRequest};
 use crate::families::scans::{ElementScan, reply_page};
 use crate::spec::{self, Flags as F, Group, KeyFlags as K, KeySpec, Scope, Spec};
+use base::database::sets::SetOperation;
 use base::database::{Database, EventClass, Set, WrongType};
 use resp::Writer;
 use resp::number::parse_integer;
-use std::collections::BTreeSet;
 
 /// Sets of at most this many integers are returned in numeric order.
 const INTSET_ENTRIES_MAX: usize = 512;
+
+/// A database may combine sets itself if they have this many members in all. Fewer are cheaper to copy.
+const COMBINED_IN_PLACE_MIN: usize = 256;
 
 const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
@@ -95,7 +99,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "O(N*M) for N members in the smallest of M sets",
             "Answers what is in all of several sets.",
         )
-        .handler(|c| combine(c, intersection)),
+        .handler(|c| combine(c, SetOperation::Intersection)),
     set(555, "sintercard", -3)
         .flags(&[F::READONLY, F::MOVABLEKEYS])
         .keys_at(&[spec::counted(1, 1, &[K::RO, K::ACCESS])])
@@ -111,23 +115,23 @@ pub(crate) const SPECS: &[Spec] = &[
             "O(N*M) for N members in the smallest of M sets",
             "Stores what is in all of several sets.",
         )
-        .handler(|c| store(c, intersection, "sinterstore")),
+        .handler(|c| store(c, SetOperation::Intersection, "sinterstore")),
     combining(557, "sunion")
         .docs("1.0.0", "O(N*log(N)) for N members in all sets", "Answers what is in any of several sets.")
-        .handler(|c| combine(c, union)),
+        .handler(|c| combine(c, SetOperation::Union)),
     storing(558, "sunionstore", TARGET_AND_SOURCES)
         .docs("1.0.0", "O(N*log(N)) for N members in all sets", "Stores what is in any of several sets.")
-        .handler(|c| store(c, union, "sunionstore")),
+        .handler(|c| store(c, SetOperation::Union, "sunionstore")),
     combining(559, "sdiff")
         .docs(
             "1.0.0",
             "O(N*M) for N members in the first of M sets",
             "Answers what is in the first set only.",
         )
-        .handler(|c| combine(c, difference)),
+        .handler(|c| combine(c, SetOperation::Difference)),
     storing(560, "sdiffstore", TARGET_AND_SOURCES)
         .docs("1.0.0", "O(N*M) for N members in the first of M sets", "Stores what is in the first set only.")
-        .handler(|c| store(c, difference, "sdiffstore")),
+        .handler(|c| store(c, SetOperation::Difference, "sdiffstore")),
     set(561, "sscan", -3)
         .flags(&[F::READONLY])
         .keys_at(spec::KEY_READ)
@@ -281,9 +285,16 @@ fn smove(c: &mut Context<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// A set operation, limited to the given number of result members. Missing keys count as empty sets.
-type SetOp = for<'a> fn(&[Option<&'a dyn Set>], usize) -> Vec<&'a [u8]>;
+/// The result of a set operation. Missing keys count as empty sets.
+fn result<'a>(operation: SetOperation, sets: &[Option<&'a dyn Set>]) -> Vec<&'a [u8]> {
+    match operation {
+        SetOperation::Union => union(sets),
+        SetOperation::Intersection => intersection(sets, usize::MAX),
+        SetOperation::Difference => difference(sets),
+    }
+}
 
+/// The first `limit` members of the intersection.
 fn intersection<'a>(sets: &[Option<&'a dyn Set>], limit: usize) -> Vec<&'a [u8]> {
     let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<_>>>() else { return Vec::new() };
     sets.sort_by_key(|set| set.len());
@@ -291,17 +302,24 @@ fn intersection<'a>(sets: &[Option<&'a dyn Set>], limit: usize) -> Vec<&'a [u8]>
     select(*smallest, limit, |member| others.iter().all(|set| set.contains(member)))
 }
 
-fn union<'a>(sets: &[Option<&'a dyn Set>], limit: usize) -> Vec<&'a [u8]> {
-    let mut distinct = BTreeSet::new();
-    for set in sets.iter().flatten() {
-        distinct.extend((0..set.len()).filter_map(|index| set.get(index)));
+fn union<'a>(sets: &[Option<&'a dyn Set>]) -> Vec<&'a [u8]> {
+    let mut distinct = Vec::new();
+    let mut compact_at = 0;
+    for (index, set) in sets.iter().enumerate() {
+        distinct.extend(set.map(Set::members).unwrap_or_default());
+        // Not only at the end, so that memory follows the result even if a key is given many times.
+        if distinct.len() > compact_at || index + 1 == sets.len() {
+            distinct.sort();
+            distinct.dedup();
+            compact_at = 2 * distinct.len();
+        }
     }
-    distinct.into_iter().take(limit).collect()
+    distinct
 }
 
-fn difference<'a>(sets: &[Option<&'a dyn Set>], limit: usize) -> Vec<&'a [u8]> {
+fn difference<'a>(sets: &[Option<&'a dyn Set>]) -> Vec<&'a [u8]> {
     let Some((Some(first), others)) = sets.split_first() else { return Vec::new() };
-    select(*first, limit, |member| !others.iter().flatten().any(|set| set.contains(member)))
+    select(*first, usize::MAX, |member| !others.iter().flatten().any(|set| set.contains(member)))
 }
 
 /// The first `limit` members that satisfy `keep`.
@@ -323,8 +341,8 @@ fn sets_at<'a>(db: &'a dyn Database, keys: &[&[u8]]) -> Result<Vec<Option<&'a dy
 }
 
 /// Replies with the result of a set operation.
-fn combine(c: &mut Context<'_>, op: SetOp) -> Result<(), Error> {
-    let members = op(&sets_at(c.db, &c.args[1..])?, usize::MAX);
+fn combine(c: &mut Context<'_>, operation: SetOperation) -> Result<(), Error> {
+    let members = result(operation, &sets_at(c.db, &c.args[1..])?);
     c.reply.set(members.len());
     let walk = |visit: &mut dyn FnMut(&[u8]) -> bool| {
         members.iter().all(|member| visit(member));
@@ -336,21 +354,39 @@ fn combine(c: &mut Context<'_>, op: SetOp) -> Result<(), Error> {
 }
 
 /// Overwrites the first key with the result of a set operation.
-fn store(c: &mut Context<'_>, op: SetOp, event: &'static str) -> Result<(), Error> {
-    let target = c.args[1];
-    let members = op(&sets_at(c.db, &c.args[2..])?, usize::MAX);
-    // The target may be one of the sources.
-    let members: Vec<Vec<u8>> = members.into_iter().map(<[u8]>::to_vec).collect();
-    let members: Vec<&[u8]> = members.iter().map(|member| &member[..]).collect();
-    let replaced = c.db.remove(target);
-    if !members.is_empty() {
-        c.db.set_add(target, &members)?;
+fn store(c: &mut Context<'_>, operation: SetOperation, event: &'static str) -> Result<(), Error> {
+    let (target, sources) = (c.args[1], &c.args[2..]);
+    let sets = sets_at(c.db, sources)?;
+    let (count, replaced) =
+        if sets.iter().flatten().map(|set| set.len()).sum::<usize>() < COMBINED_IN_PLACE_MIN {
+            let members = result(operation, &sets).into_iter().collect();
+            replace(c.db, target, &members)?
+        } else {
+            match c.db.set_store(target, operation, sources) {
+                Some(stored) => stored,
+                None => {
+                    let members = result(operation, &sets_at(c.db, sources)?).into_iter().collect();
+                    replace(c.db, target, &members)?
+                }
+            }
+        };
+    if count > 0 {
         c.db.notify(EventClass::Set, event, target);
     } else if replaced {
         c.db.notify(EventClass::Generic, "del", target);
     }
-    c.reply.count(members.len() as u64);
+    c.reply.count(count as u64);
     Ok(())
+}
+
+/// Overwrites `target` with distinct members. Returns their number, and whether the key existed.
+fn replace(db: &mut dyn Database, target: &[u8], members: &Copies) -> Result<(usize, bool), WrongType> {
+    let members: Vec<&[u8]> = members.iter().collect();
+    let replaced = db.remove(target);
+    if !members.is_empty() {
+        db.set_add(target, &members)?;
+    }
+    Ok((members.len(), replaced))
 }
 
 fn sintercard(c: &mut Context<'_>) -> Result<(), Error> {

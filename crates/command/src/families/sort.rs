@@ -5,6 +5,7 @@
 //! command to a single shard only if all keys that the patterns can name lie there.
 
 use crate::args::{float, integer, is};
+use crate::copies::Copies;
 use crate::error::Error;
 use crate::execute::{Context, check_length};
 use crate::spec::{self, Begin, Categories, Flags as F, Group, KeyFlags as K, KeySpec, Keys, Scope, Spec};
@@ -185,6 +186,15 @@ impl<'a> Source<'a> {
         }
     }
 
+    fn elements(self) -> Vec<&'a [u8]> {
+        match self {
+            Source::Missing => Vec::new(),
+            Source::List(list) => list.elements(),
+            Source::Set(set) => set.members(),
+            Source::SortedSet(set) => set.members().into_iter().map(|(member, _)| member).collect(),
+        }
+    }
+
     fn get(self, index: usize) -> Option<&'a [u8]> {
         match self {
             Source::Missing => None,
@@ -253,7 +263,7 @@ fn results<'a>(
         let index = |at: usize| if backward { length - 1 - at } else { at };
         return Ok(window.filter_map(|at| source.get(index(at))).collect());
     }
-    let mut elements: Vec<&[u8]> = (0..length).filter_map(|at| source.get(at)).collect();
+    let mut elements = source.elements();
     if is_unordered {
         sort_by_bytes(db, &mut elements, None, options.descending);
     } else if options.alpha {
@@ -283,12 +293,12 @@ fn run(c: &mut Context<'_>, may_store: bool) -> Result<(), Error> {
         }
         Some(target) => {
             let mut bytes = 0;
-            let mut values = Vec::new();
+            let mut values = Copies::default();
             for value in found {
                 let value = value.unwrap_or_default();
                 bytes += value.len();
                 check_length(bytes)?;
-                values.push(value.to_vec());
+                values.push(value);
             }
             store(c, c.args[target], &values)
         }
@@ -296,8 +306,8 @@ fn run(c: &mut Context<'_>, may_store: bool) -> Result<(), Error> {
 }
 
 /// Overwrites `target` with a list of `values`, or deletes it if there are none.
-fn store(c: &mut Context<'_>, target: &[u8], values: &[Vec<u8>]) -> Result<(), Error> {
-    let values: Vec<&[u8]> = values.iter().map(|value| &value[..]).collect();
+fn store(c: &mut Context<'_>, target: &[u8], values: &Copies) -> Result<(), Error> {
+    let values: Vec<&[u8]> = values.iter().collect();
     let replaced = c.db.remove(target);
     if !values.is_empty() {
         c.db.list_insert(target, 0, &values)?;

@@ -2,13 +2,14 @@
 //! each member.
 
 use crate::args::{float, integer, is};
+use crate::copies::Copies;
 use crate::error::Error;
 use crate::execute::Context;
 use crate::families::sorted_ranges::store;
-use crate::families::sorted_sets::{Scored, normalize_zero, reply_member, reply_members, sorted_set};
+use crate::families::sorted_sets::{normalize_zero, reply_member, reply_members, sorted_set};
 use crate::spec::{self, Flags as F, KeyFlags as K, KeySpec, Spec};
 use base::database::{Database, Direction, Kind, Set, SortedSet};
-use std::collections::BTreeMap;
+use twox_hash::XxHash3_64;
 
 /// The argument at `index` is the number of keys that follow.
 const fn counted(index: usize) -> KeySpec {
@@ -98,6 +99,9 @@ fn normalize_score(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { normalize_zero(score) }
 }
 
+/// Members of the inputs, with scores.
+type Scored<'a> = Vec<(&'a [u8], f64)>;
+
 /// An input: a set, a sorted set, or a missing key.
 #[derive(Clone, Copy)]
 enum Members<'a> {
@@ -127,6 +131,14 @@ impl<'a> Members<'a> {
             Members::None => None,
             Members::Plain(set) => set.contains(member).then_some(1.0),
             Members::Sorted(set) => set.score(member),
+        }
+    }
+
+    fn all(self) -> Scored<'a> {
+        match self {
+            Members::None => Vec::new(),
+            Members::Plain(set) => set.members().into_iter().map(|member| (member, 1.0)).collect(),
+            Members::Sorted(set) => set.members(),
         }
     }
 
@@ -207,13 +219,13 @@ fn options(args: &[&[u8]], operation: Operation, sets: usize, storing: bool) -> 
 
 /// Parses `args`, starting at numkeys, and computes the result in sorted-set order. Also returns whether
 /// WITHSCORES was given.
-fn result(
-    db: &dyn Database,
+fn result<'a>(
+    db: &'a dyn Database,
     args: &[&[u8]],
     operation: Operation,
     storing: bool,
     command: &'static str,
-) -> Result<(Scored, bool), Error> {
+) -> Result<(Scored<'a>, bool), Error> {
     let (keys, rest) = keys(args, command)?;
     let sets = sets(db, keys)?;
     let options = options(rest, operation, sets.len(), storing)?;
@@ -236,47 +248,49 @@ fn result(
     Ok((members, options.with_scores))
 }
 
-fn union(sources: &[Source<'_>], aggregate: Aggregate) -> Scored {
-    let mut all: BTreeMap<Vec<u8>, f64> = BTreeMap::new();
-    for source in sources {
-        source.members.walk(&mut |member, score| {
-            let score = normalize_score(source.weight * score);
-            match all.get_mut(member) {
-                Some(sum) => *sum = aggregate.of(*sum, score),
-                None => {
-                    all.insert(member.to_vec(), score);
+fn union<'a>(sources: &[Source<'a>], aggregate: Aggregate) -> Scored<'a> {
+    // Sorting brings the scores of a member together. Hashes spare most comparisons of bytes.
+    let mut all: Vec<((u64, &[u8]), f64)> = Vec::new();
+    let mut compact_at = 0;
+    for (index, source) in sources.iter().enumerate() {
+        all.extend(source.members.all().into_iter().map(|(member, score)| {
+            ((XxHash3_64::oneshot(member), member), normalize_score(source.weight * score))
+        }));
+        // Not only at the end, so that memory follows the result even if a key is given many times.
+        if all.len() > compact_at || index + 1 == sources.len() {
+            // Stable, so that scores are aggregated in the order of their sources.
+            all.sort_by_key(|(member, _)| *member);
+            all.dedup_by(|(later, score), (member, sum)| {
+                let is_same = later == member;
+                if is_same {
+                    *sum = aggregate.of(*sum, *score);
                 }
-            }
-            true
-        });
+                is_same
+            });
+            compact_at = 2 * all.len();
+        }
     }
-    all.into_iter().collect()
+    all.into_iter().map(|((_, member), score)| (member, score)).collect()
 }
 
-fn intersection(sources: &[Source<'_>], aggregate: Aggregate) -> Scored {
+fn intersection<'a>(sources: &[Source<'a>], aggregate: Aggregate) -> Scored<'a> {
     let [smallest, others @ ..] = sources else { return Vec::new() };
-    let mut all = Vec::new();
-    smallest.members.walk(&mut |member, score| {
-        let mut sum = normalize_score(smallest.weight * score);
+    let mut all = smallest.members.all();
+    all.retain_mut(|(member, sum)| {
+        *sum = normalize_score(smallest.weight * *sum);
         for other in others {
-            let Some(score) = other.members.score(member) else { return true };
-            sum = normalize_zero(aggregate.of(sum, other.weight * score));
+            let Some(score) = other.members.score(member) else { return false };
+            *sum = normalize_zero(aggregate.of(*sum, other.weight * score));
         }
-        all.push((member.to_vec(), sum));
         true
     });
     all
 }
 
-fn difference(sources: &[Source<'_>]) -> Scored {
+fn difference<'a>(sources: &[Source<'a>]) -> Scored<'a> {
     let [first, others @ ..] = sources else { return Vec::new() };
-    let mut all = Vec::new();
-    first.members.walk(&mut |member, score| {
-        if others.iter().all(|other| other.members.score(member).is_none()) {
-            all.push((member.to_vec(), score));
-        }
-        true
-    });
+    let mut all = first.members.all();
+    all.retain(|(member, _)| others.iter().all(|other| other.members.score(member).is_none()));
     all
 }
 
@@ -291,6 +305,8 @@ fn reply(c: &mut Context<'_>, operation: Operation, command: &'static str) -> Re
 
 fn put(c: &mut Context<'_>, operation: Operation, command: &'static str) -> Result<(), Error> {
     let (members, _) = result(c.db, &c.args[2..], operation, true, command)?;
+    let copies: Copies = members.iter().map(|(member, _)| *member).collect();
+    let members: Scored<'_> = copies.iter().zip(members.iter().map(|(_, score)| *score)).collect();
     store(c, c.args[1], &members, command)
 }
 

@@ -4,6 +4,7 @@
 //! traversed.
 
 use crate::args::{integer, is};
+use crate::copies::Copies;
 use crate::error::Error;
 use crate::execute::Context;
 use crate::families::sorted_sets::{getter, reader, reply_member, reply_members, sorted_set};
@@ -281,26 +282,26 @@ fn range(c: &mut Context<'_>, by: Option<By>, direction: Direction) -> Result<()
 
 fn zrangestore(c: &mut Context<'_>) -> Result<(), Error> {
     let request = Request::parse(&c.args[3..], None, Direction::Forward, true)?;
-    let mut members = Vec::new();
+    let (mut members, mut scores) = (Copies::default(), Vec::new());
     if let Some(set) = c.db.sorted_set(c.args[2])? {
         visit(set, request.plan(set), request.direction, &mut |member, score| {
-            members.push((member.to_vec(), score));
+            members.push(member);
+            scores.push(score);
         });
     }
-    store(c, c.args[1], &members, "zrangestore")
+    store(c, c.args[1], &members.iter().zip(scores).collect::<Vec<_>>(), "zrangestore")
 }
 
 /// Overwrites `key` with `members` and replies with their number. An empty result deletes the key.
 pub(crate) fn store(
     c: &mut Context<'_>,
     key: &[u8],
-    members: &[(Vec<u8>, f64)],
+    members: &[(&[u8], f64)],
     event: &'static str,
 ) -> Result<(), Error> {
     let existed = c.db.remove(key);
     if !members.is_empty() {
-        let members: Vec<_> = members.iter().map(|(member, score)| (&member[..], *score)).collect();
-        c.db.sorted_set_put(key, &members)?;
+        c.db.sorted_set_put(key, members)?;
         c.db.notify(EventClass::SortedSet, event, key);
     } else if existed {
         c.db.notify(EventClass::Generic, "del", key);

@@ -18,6 +18,9 @@ pub(crate) const fn sorted_set(id: u16, name: &'static str, arity: i32) -> Spec 
 /// Members with their scores.
 pub(crate) type Scored = Vec<(Vec<u8>, f64)>;
 
+/// From this many members on, ZADD writes them all at once. Small in tests, so that they often do.
+const ADDED_AT_ONCE_MIN: usize = if cfg!(test) { 2 } else { 64 };
+
 /// A fast read of one sorted set.
 pub(crate) const fn getter(id: u16, name: &'static str, arity: i32) -> Spec {
     sorted_set(id, name, arity).flags(&[F::READONLY, F::FAST]).keys_at(spec::KEY_READ)
@@ -205,6 +208,9 @@ fn zincrby(c: &mut Context<'_>) -> Result<(), Error> {
 /// Adds or updates members according to `options`, and writes the reply.
 pub(crate) fn add(c: &mut Context<'_>, options: AddOptions, members: &[(&[u8], f64)]) -> Result<(), Error> {
     let key = c.args[1];
+    if members.len() >= ADDED_AT_ONCE_MIN && add_at_once(c, options, members)? {
+        return Ok(());
+    }
     let (mut new, mut updated, mut last) = (0, 0, None);
     for (member, number) in members {
         let before = c.db.sorted_set(key)?.and_then(|set| set.score(member));
@@ -233,6 +239,33 @@ pub(crate) fn add(c: &mut Context<'_>, options: AddOptions, members: &[(&[u8], f
         (false, _) => c.reply.integer(if options.ch { new + updated } else { new }),
     }
     Ok(())
+}
+
+/// Does the work of [`add`] in one write, which a database can do in bulk. Returns false, and does nothing,
+/// if the outcome for a member would depend on its old score.
+fn add_at_once(c: &mut Context<'_>, options: AddOptions, members: &[(&[u8], f64)]) -> Result<bool, Error> {
+    let AddOptions { nx, xx, gt, lt, ch, increment } = options;
+    if nx || xx || gt || lt || ch || increment || c.db.is_crdt() {
+        return Ok(false);
+    }
+    let (key, set) = (c.args[1], c.db.sorted_set(c.args[1])?);
+    let before = |member| set.and_then(|set| set.score(member));
+    // A negative zero, which RESTORE can store, equals zero and so stays.
+    let keeps_sign = |&(member, score): &(_, f64)| {
+        score == 0.0 && before(member).map(f64::to_bits) == Some((-0.0f64).to_bits())
+    };
+    if members.iter().any(keeps_sign) {
+        return Ok(false);
+    }
+    let changes = members.iter().skip_while(|(member, score)| before(member) == Some(*score));
+    let changes: Vec<_> = changes.map(|(member, score)| (*member, normalize_zero(*score))).collect();
+    let mut new = 0;
+    if !changes.is_empty() {
+        new = c.db.sorted_set_put(key, &changes)?;
+        c.db.notify(EventClass::SortedSet, "zadd", key);
+    }
+    c.reply.count(new as u64);
+    Ok(true)
 }
 
 fn zrem(c: &mut Context<'_>) -> Result<(), Error> {

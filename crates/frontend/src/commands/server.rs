@@ -143,8 +143,10 @@ impl Frontend<'_> {
             "malloc-stats" => {
                 self.reply(slot, |reply| reply.text("Stats not supported for the current allocator"));
             }
-            // The allocator returns unused memory by itself.
-            "purge" => return self.reply_ok(slot),
+            "purge" => {
+                self.raft.purge_memory(self.env);
+                return self.reply_ok(slot);
+            }
             other => {
                 return Err(format!(
                     "ERR 'memory|{}' isn't answered by this release",

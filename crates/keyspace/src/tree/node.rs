@@ -75,6 +75,15 @@ impl<T: Element> Child<T> {
         }
     }
 
+    /// The root of a tree of these elements, built level by level.
+    pub(super) fn root_of(elements: impl ExactSizeIterator<Item = T>) -> Option<Self> {
+        let mut level = group(elements, Self::LEAF_MAX, Self::leaf);
+        while level.len() > 1 {
+            level = group(level.into_iter(), INNER_MAX, Self::inner);
+        }
+        level.pop()
+    }
+
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.len
@@ -410,6 +419,17 @@ impl<T: Element> Child<T> {
         base::invariant!("a node knows how many bytes its elements take", bytes == self.bytes);
         base::invariant!("a node knows its first key", first == self.first);
     }
+}
+
+/// Distributes items evenly over the fewest nodes, so that each of several is at least half full.
+fn group<E, N>(mut items: impl ExactSizeIterator<Item = E>, max: usize, node: fn(Vec<E>) -> N) -> Vec<N> {
+    let nodes = (1..=items.len().div_ceil(max)).rev().map(|nodes_left| {
+        let count = items.len().div_ceil(nodes_left);
+        let mut members = Vec::with_capacity(count);
+        members.extend(items.by_ref().take(count));
+        node(members)
+    });
+    nodes.collect()
 }
 
 /// The number of items with a smaller key, or with an equal key and `is_before`.

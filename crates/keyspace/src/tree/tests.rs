@@ -30,6 +30,14 @@ fn of(elements: impl IntoIterator<Item = u32>) -> Tree<u32> {
     tree
 }
 
+#[test]
+fn a_tree_of_any_size_is_built_in_bulk() {
+    let full = (node::LEAF_ELEMENTS_MAX * node::INNER_MAX) as u32;
+    for count in (0..200).chain(full - 1..full + 2).chain([full * node::INNER_MAX as u32 + 1]) {
+        assert_matches_model(&Tree::from_ordered(0..count), &Vec::from_iter(0..count));
+    }
+}
+
 #[derive(Clone, Debug)]
 enum Step {
     Insert(usize, u16, u32),

@@ -10,13 +10,15 @@ use crate::encodings::Encodings;
 use crate::packed::FieldRow;
 use crate::position::MemberOrder;
 use crate::rdb::{HashField, Value};
-use crate::tree::{Element, Tree, slot_bytes};
+use crate::tree::{BULK_MIN, Element, Tree, slot_bytes};
 use crate::view::View;
 use base::UnixMillis;
 use base::database::hashes::Indexed;
 use base::database::{Database, Expiry, Hash, Hashes, WrongType};
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
+
+const DUPLICATE: BadChunk = BadChunk("a duplicate field");
 
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
@@ -108,11 +110,14 @@ impl HashTree {
         self.deadlines.remove(rank);
     }
 
+    fn field(&self, FieldRow { name, value, until }: FieldRow<'_>) -> Field {
+        Field { hash: self.fields.hash(name), name: Blob::new(name), value: Blob::new(value), until }
+    }
+
     /// Sets a field. Returns its old deadline, if it existed.
     fn put(&mut self, row: FieldRow<'_>) -> Option<Option<UnixMillis>> {
-        let FieldRow { name, value, until } = row;
-        let hash = self.fields.hash(name);
-        let field = Field { hash, name: Blob::new(name), value: Blob::new(value), until };
+        let field = self.field(row);
+        let Field { hash, until, .. } = field;
         let before = self.fields.put(field).map(|old| old.until);
         if before.flatten() != until {
             self.remove_deadline(before.flatten(), hash);
@@ -189,6 +194,27 @@ impl HashValue {
             }
         }
         self.promote(order).put(row)
+    }
+
+    /// Sets fields without deadlines in a hash that has none. Returns the number of new fields.
+    fn put_all<'a>(
+        &mut self,
+        fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+        order: MemberOrder,
+    ) -> usize {
+        let before = self.count();
+        let mut rows = fields.map(|(name, value)| FieldRow { name, value, until: None });
+        // The packed form keeps the order of insertion.
+        while matches!(self, Form::Packed(_))
+            && let Some(row) = rows.next()
+        {
+            self.put(row, order);
+        }
+        if let Form::Tree(hash) = self {
+            let rest = rows.map(|row| hash.field(row)).collect();
+            hash.fields.put_all(rest);
+        }
+        self.count() - before
     }
 
     /// Removes a field. Returns whether it was live at `now`.
@@ -320,9 +346,13 @@ impl TreeForm for HashTree {
 
     fn load_part(of: &mut HashValue, part: Value, order: MemberOrder) -> Result<(), BadChunk> {
         let Value::Hash(fields) = part else { return Err(OTHER_TYPE) };
+        if of.field_expiry().first.is_none() && fields.iter().all(|field| field.expires_at.is_none()) {
+            let new = of.put_all(fields.iter().map(|field| (&field.field[..], &field.value[..])), order);
+            return if new < fields.len() { Err(DUPLICATE) } else { Ok(()) };
+        }
         for HashField { field, value, expires_at } in &fields {
             if of.find(field).is_some() {
-                return Err(BadChunk("a duplicate field"));
+                return Err(DUPLICATE);
             }
             of.put(FieldRow { name: field, value, until: *expires_at }, order);
         }
@@ -404,6 +434,12 @@ impl Hashes for View<'_> {
     ) -> Result<usize, WrongType> {
         let now = self.now();
         let set = self.edit(key, true, |hash: &mut HashValue, order, _| {
+            if fields.len() >= BULK_MIN
+                && !matches!(expiry, Expiry::At(_))
+                && hash.field_expiry().first.is_none()
+            {
+                return (hash.put_all(fields.iter().copied(), order), true);
+            }
             let mut new = 0;
             for (field, value) in fields {
                 let until = match expiry {

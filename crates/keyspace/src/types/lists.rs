@@ -7,7 +7,7 @@ use crate::chunk::BadChunk;
 use crate::encodings::Encodings;
 use crate::position::MemberOrder;
 use crate::rdb::Value;
-use crate::tree::{Element, Tree, slot_bytes};
+use crate::tree::{BULK_MIN, Element, Tree, slot_bytes};
 use crate::view::View;
 use base::database::{Direction, List, Lists, WrongType};
 use siphasher::sip::SipHasher13;
@@ -49,8 +49,7 @@ impl ListValue {
             return;
         }
         let list = self.promote(order);
-        let mut part = Tree::default();
-        elements.iter().for_each(|element| part.push(Blob::new(element)));
+        let part = Tree::from_ordered(elements.iter().map(|element| Blob::new(element)));
         let tail = list.split_off(rank);
         list.append(part);
         list.append(tail);
@@ -166,6 +165,10 @@ impl List for ListValue {
         self.get(index)
     }
 
+    fn elements(&self) -> Vec<&[u8]> {
+        self.rows().collect()
+    }
+
     fn walk(&self, from: usize, direction: Direction, visit: &mut dyn FnMut(usize, &[u8]) -> bool) {
         let _ = match (direction, self) {
             (Direction::Forward, _) => {
@@ -192,7 +195,11 @@ impl Lists for View<'_> {
     fn list_insert(&mut self, key: &[u8], at: usize, elements: &[&[u8]]) -> Result<usize, WrongType> {
         let inserted = self.edit(key, true, |list: &mut ListValue, order, _| {
             assert!(at <= list.count(), "the insertion index is within the list");
-            list.insert(at, elements, order);
+            if elements.len() >= BULK_MIN {
+                list.insert_all(at, elements, order);
+            } else {
+                list.insert(at, elements, order);
+            }
             (list.count(), !elements.is_empty())
         })?;
         Ok(inserted.unwrap_or(0))

@@ -5,6 +5,7 @@
 use crate::position::MemberOrder;
 use crate::prefetch::PREFETCH_BATCH_MAX;
 use crate::tree::{Element, Tree};
+use std::cmp::Ordering;
 
 /// A scan of up to this many elements returns all of them at once, whatever its COUNT. Redis does so for
 /// listpacks, and applications rely on it.
@@ -20,9 +21,18 @@ const PREFETCH_LEN_MIN: usize = 8192;
 /// For longer names, hashing twice costs more than the cache miss.
 const PREFETCH_NAME_BYTES_MAX: usize = 256;
 
+/// A pass over a collection is cheaper than searches for one in this many of its elements.
+const PASS_RATIO: usize = 8;
+
 /// An element with a name, whose key is the hash of that name.
 pub(crate) trait Named: Element<Key = u64> {
     fn name(&self) -> &[u8];
+
+    /// The order of elements in a tree.
+    #[inline]
+    fn compare(&self, other: &Self) -> Ordering {
+        self.key().cmp(&other.key()).then_with(|| self.name().cmp(other.name()))
+    }
 }
 
 /// Elements by name.
@@ -78,6 +88,58 @@ impl<T: Named> Members<T> {
                 None
             }
         }
+    }
+
+    /// Whether one pass over all elements is cheaper than this many searches.
+    pub(crate) fn prefers_pass(&self, searches: usize) -> bool {
+        searches * PASS_RATIO >= self.tree.len()
+    }
+
+    /// Like `put` for each of `elements` in turn.
+    pub(crate) fn put_all(&mut self, mut elements: Vec<T>) {
+        // The sort is stable, so the last element of a name wins. It merges sorted runs in linear time.
+        elements.sort_by(T::compare);
+        elements.dedup_by(|later, kept| {
+            let is_same = later.compare(kept).is_eq();
+            if is_same {
+                std::mem::swap(later, kept);
+            }
+            is_same
+        });
+        if self.tree.last().zip(elements.first()).is_none_or(|(last, first)| last.compare(first).is_lt()) {
+            self.tree.append(Tree::from_ordered(elements.into_iter()));
+        } else if self.prefers_pass(elements.len()) {
+            self.tree = Tree::from_ordered(self.merged_with(elements).into_iter());
+        } else {
+            elements.into_iter().for_each(|element| drop(self.put(element)));
+        }
+    }
+
+    /// All elements and the sorted `new` ones, which replace those of their names.
+    fn merged_with(&self, new: Vec<T>) -> Vec<T> {
+        let mut merged = Vec::with_capacity(self.tree.len() + new.len());
+        let mut old = self.tree.iter().peekable();
+        for element in new {
+            while let Some(before) = old.next_if(|old| old.compare(&element).is_lt()) {
+                merged.push(before.clone());
+            }
+            old.next_if(|old| old.compare(&element).is_eq());
+            merged.push(element);
+        }
+        merged.extend(old.cloned());
+        merged
+    }
+
+    /// Keeps those of the sorted `candidates` whose names are here or, without `is_wanted`, aren't.
+    pub(crate) fn filter(&self, candidates: &mut Vec<&T>, is_wanted: bool) {
+        if !self.prefers_pass(candidates.len()) {
+            return candidates.retain(|one| self.locate(one.key(), one.name()).is_ok() == is_wanted);
+        }
+        let mut own = self.tree.iter().peekable();
+        candidates.retain(|one| {
+            while own.next_if(|own| own.compare(one).is_lt()).is_some() {}
+            own.peek().is_some_and(|own| own.compare(one).is_eq()) == is_wanted
+        });
     }
 
     /// Adds an element. Returns false if one with its name exists.

@@ -8,9 +8,10 @@ use crate::chunk::BadChunk;
 use crate::encodings::Encodings;
 use crate::position::MemberOrder;
 use crate::rdb::{self, Value};
-use crate::tree::{Element, slot_bytes};
+use crate::tree::{BULK_MIN, Element, slot_bytes};
 use crate::view::View;
-use base::database::{Set, Sets, WrongType};
+use base::database::sets::SetOperation;
+use base::database::{Database, Set, Sets, WrongType};
 use siphasher::sip::SipHasher13;
 
 #[derive(Clone, Debug)]
@@ -48,6 +49,34 @@ impl SetTree {
     fn member(&self, bytes: &[u8]) -> Member {
         Member { hash: self.0.hash(bytes), bytes: Blob::new(bytes) }
     }
+
+    /// Merges sets in the order of their hashes. The result shares their long members, and a union also the
+    /// nodes of the largest set that the others leave alone.
+    fn combine(operation: SetOperation, mut sets: Vec<Self>, order: MemberOrder) -> Self {
+        if operation != SetOperation::Difference {
+            sets.sort_by_key(Self::len);
+        }
+        if operation == SetOperation::Union {
+            let mut union = sets.pop().unwrap_or_else(|| Self::empty(order));
+            let mut pending = Vec::new();
+            for set in &sets {
+                pending.extend(set.0.tree().iter().cloned());
+                // Not only at the end, so that memory follows the result even if a key is given many times.
+                if pending.len() >= union.len() {
+                    union.0.put_all(std::mem::take(&mut pending));
+                }
+            }
+            union.0.put_all(pending);
+            return union;
+        }
+        let mut result = Self::empty(order);
+        if let Some((first, others)) = sets.split_first() {
+            let mut kept: Vec<&Member> = first.0.tree().iter().collect();
+            others.iter().for_each(|set| set.0.filter(&mut kept, operation == SetOperation::Intersection));
+            result.0.put_all(kept.into_iter().cloned().collect());
+        }
+        result
+    }
 }
 
 impl SetValue {
@@ -62,6 +91,22 @@ impl SetValue {
         let set = self.promote(order);
         let member = set.member(member);
         set.0.add(member)
+    }
+
+    /// Adds members, and returns the number of new ones.
+    fn add_all(&mut self, members: &[impl AsRef<[u8]>], order: MemberOrder) -> usize {
+        let before = self.count();
+        for (at, member) in members.iter().enumerate() {
+            if let Form::Tree(set) = self
+                && members.len() - at >= BULK_MIN
+            {
+                let rest = members[at..].iter().map(|member| set.member(member.as_ref())).collect();
+                set.0.put_all(rest);
+                break;
+            }
+            self.add(member.as_ref(), order);
+        }
+        self.count() - before
     }
 
     fn remove(&mut self, member: &[u8]) -> bool {
@@ -150,10 +195,8 @@ impl TreeForm for SetTree {
 
     fn load_part(of: &mut SetValue, part: Value, order: MemberOrder) -> Result<(), BadChunk> {
         let Value::Set(members) = part else { return Err(OTHER_TYPE) };
-        for member in members {
-            if !of.add(&member, order) {
-                return Err(BadChunk("a duplicate member"));
-            }
+        if of.add_all(&members, order) < members.len() {
+            return Err(BadChunk("a duplicate member"));
         }
         Ok(())
     }
@@ -179,6 +222,10 @@ impl Set for SetValue {
         let _ = self.rows().all(visit);
     }
 
+    fn members(&self) -> Vec<&[u8]> {
+        self.rows().collect()
+    }
+
     fn scan(&self, cursor: u64, limit: usize, visit: &mut dyn FnMut(&[u8])) -> Option<u64> {
         match self {
             // Return everything in one step and ignore the cursor, which may date from the tree form.
@@ -198,10 +245,29 @@ impl Sets for View<'_> {
 
     fn set_add(&mut self, key: &[u8], members: &[&[u8]]) -> Result<usize, WrongType> {
         let added = self.edit(key, true, |set: &mut SetValue, order, _| {
-            let new = members.iter().filter(|member| set.add(member, order)).count();
+            let new = set.add_all(members, order);
             (new, new > 0)
         })?;
         Ok(added.unwrap_or(0))
+    }
+
+    fn set_store(
+        &mut self,
+        target: &[u8],
+        operation: SetOperation,
+        sources: &[&[u8]],
+    ) -> Option<(usize, bool)> {
+        let order = self.keyspace().placement.members();
+        let tree_of = |key: &&[u8]| {
+            let mut set = self.typed::<SetValue>(key).ok()?.cloned().unwrap_or_default();
+            Some(set.promote(order).clone())
+        };
+        let result = SetTree::combine(operation, sources.iter().map(tree_of).collect::<Option<_>>()?, order);
+        let count = result.len();
+        let existed = self.remove(target);
+        let (position, mut change) = self.change(target);
+        change.put_collection(position, target, Form::Tree(Box::new(result)).into_collection(), None);
+        Some((count, existed))
     }
 
     fn set_remove(&mut self, key: &[u8], members: &[&[u8]]) -> Result<usize, WrongType> {

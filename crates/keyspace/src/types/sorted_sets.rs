@@ -11,7 +11,7 @@ use crate::packed::ScoredRow;
 use crate::position::MemberOrder;
 use crate::prefetch::PREFETCH_BATCH_MAX;
 use crate::rdb::Value;
-use crate::tree::{Element, Tree, slot_bytes};
+use crate::tree::{BULK_MIN, Element, Tree, slot_bytes};
 use crate::view::View;
 use base::database::{Direction, SortedSet, SortedSets, WrongType};
 use siphasher::sip::SipHasher13;
@@ -112,6 +112,26 @@ impl SortedSetTree {
         before
     }
 
+    /// Like `put` for each member in turn, but rebuilds both indexes.
+    fn put_all(&mut self, members: &[(impl AsRef<[u8]>, f64)]) {
+        let new = members.iter().map(|(member, score)| {
+            let member = member.as_ref();
+            Scored { hash: self.scored.hash(member), score: *score, member: Blob::new(member) }
+        });
+        let new: Vec<Scored> = new.collect();
+        let rank = |scored: &Scored| Ranked { score: scored.score, member: scored.member.clone() };
+        // The input is often in the order of scores already, which makes the sort linear.
+        let mut ranked: Vec<Ranked> = self.ranked.iter().cloned().chain(new.iter().map(rank)).collect();
+        self.scored.put_all(new);
+        if self.scored.tree().len() < ranked.len() {
+            // Some scores were replaced.
+            ranked.clear();
+            ranked.extend(self.scored.tree().iter().map(rank));
+        }
+        ranked.sort_by(|a, b| a.key().cmp(&b.key()).then_with(|| a.member.bytes().cmp(b.member.bytes())));
+        self.ranked = Tree::from_ordered(ranked.into_iter());
+    }
+
     fn remove(&mut self, member: &[u8]) -> bool {
         let Some(removed) = self.scored.remove(member) else { return false };
         // Priority queues pop the lowest member, which needs no search, and will pop the next ones soon.
@@ -165,6 +185,24 @@ impl SortedSetValue {
             return before;
         }
         self.promote(order).put(member, score)
+    }
+
+    /// Sets members' scores. Returns the number of new members, and whether anything has changed.
+    fn put_all(&mut self, members: &[(impl AsRef<[u8]>, f64)], order: MemberOrder) -> (usize, bool) {
+        let (before, mut changed) = (self.count(), false);
+        for (at, (member, score)) in members.iter().enumerate() {
+            // A rebuild can't tell whether it changes anything, so it waits until something has.
+            if let Form::Tree(set) = self
+                && changed
+                && members.len() - at >= BULK_MIN
+                && set.scored.prefers_pass(members.len() - at)
+            {
+                set.put_all(&members[at..]);
+                break;
+            }
+            changed |= self.put(member.as_ref(), *score, order).map(f64::to_bits) != Some(score.to_bits());
+        }
+        (self.count() - before, changed)
     }
 
     fn remove(&mut self, member: &[u8]) -> bool {
@@ -253,13 +291,11 @@ impl TreeForm for SortedSetTree {
 
     fn load_part(of: &mut SortedSetValue, part: Value, order: MemberOrder) -> Result<(), BadChunk> {
         let Value::SortedSet(members) = part else { return Err(OTHER_TYPE) };
-        for (member, score) in members {
-            if score.is_nan() {
-                return Err(BadChunk("a score that is not a number"));
-            }
-            if of.put(&member, score, order).is_some() {
-                return Err(BadChunk("a duplicate member"));
-            }
+        if members.iter().any(|(_, score)| score.is_nan()) {
+            return Err(BadChunk("a score that is not a number"));
+        }
+        if of.put_all(&members, order).0 < members.len() {
+            return Err(BadChunk("a duplicate member"));
         }
         Ok(())
     }
@@ -316,6 +352,10 @@ impl SortedSet for SortedSetValue {
         };
     }
 
+    fn members(&self) -> Vec<(&[u8], f64)> {
+        self.rows().map(|row| (row.member, row.score)).collect()
+    }
+
     fn scan(&self, cursor: u64, limit: usize, visit: &mut dyn FnMut(&[u8], f64)) -> Option<u64> {
         match self {
             // Return everything in one step and ignore the cursor, which may date from the tree form.
@@ -335,15 +375,7 @@ impl SortedSets for View<'_> {
 
     fn sorted_set_put(&mut self, key: &[u8], members: &[(&[u8], f64)]) -> Result<usize, WrongType> {
         assert!(members.iter().all(|(_, score)| !score.is_nan()), "a score is a number");
-        let put = self.edit(key, true, |set: &mut SortedSetValue, order, _| {
-            let (mut new, mut changed) = (0, false);
-            for &(member, score) in members {
-                let before = set.put(member, score, order);
-                new += usize::from(before.is_none());
-                changed |= before.map(f64::to_bits) != Some(score.to_bits());
-            }
-            (new, changed)
-        })?;
+        let put = self.edit(key, true, |set: &mut SortedSetValue, order, _| set.put_all(members, order))?;
         Ok(put.unwrap_or(0))
     }
 

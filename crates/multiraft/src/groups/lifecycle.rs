@@ -21,8 +21,8 @@ use shard::op::Op;
 use shard::state_machine::State;
 use storage::Op as DiskOp;
 
-/// At most this many bytes of entries, or one message, are in flight to a follower. All groups share one FIFO
-/// link, on which heartbeats wait behind earlier data; the forwarder's `WINDOW_BYTES` has the same purpose.
+/// At most this many bytes of entries, or one message, are in flight to a follower. All groups share one
+/// link, and this bounds its backlog; the forwarder's `WINDOW_BYTES` has the same purpose.
 const INFLIGHT_BYTES_MAX: usize = 2 << 20;
 
 /// Logged when the local group is damaged.

@@ -70,8 +70,9 @@ impl MultiRaft {
 
     pub(super) fn handle_heartbeat(&mut self, env: &mut Env, from: NodeId, heartbeat: Heartbeat) {
         let Heartbeat { wall_ms, version, can_lead, leads, removed, active_peers } = heartbeat;
+        let now = env.now();
         if let Some(peer) = env.peers_mut().get_mut(&from) {
-            peer.record_heartbeat(version, can_lead, removed, active_peers);
+            peer.record_heartbeat(now, version, can_lead, removed, active_peers);
         }
         self.handle_clock_sample(env, from, wall_ms);
         for lead in leads {

@@ -49,17 +49,19 @@ impl MultiRaft {
         }
     }
 
-    /// Records that bytes came from a peer; with `is_partial`, only a part of a long frame. Returns false for
-    /// an unknown peer.
+    /// Records that bytes came from a peer; with `is_partial`, only a keepalive or a part of a long frame.
+    /// Returns false for an unknown peer.
     pub fn record_peer_activity(&mut self, env: &mut Env, from: NodeId, is_partial: bool) -> bool {
-        let now = env.now();
+        let (now, interval) = (env.now(), env.config().heartbeat_interval);
         let Some(peer) = env.peers_mut().get_mut(&from) else { return false };
         peer.record_activity(now, is_partial);
-        if is_partial {
+        // While the peer's heartbeats get through, each of its groups must speak for itself.
+        if is_partial && now.since(peer.heartbeat_at()) > interval * 3 / 2 {
             for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
                 if replica.raft.leader().is_some_and(|leader| leader.node == from) {
                     replica.raft.hint_leader_alive(now);
                 }
+                replica.raft.hint_follower_alive(now, from);
             }
         }
         true

@@ -29,6 +29,8 @@ mod cross_shard_transactions;
 mod databases;
 /// DEBUG JOURNEY.
 mod debug_journey;
+/// Stalled engines and long disk writes.
+mod delays;
 /// Counterexamples to earlier designs.
 mod design_regressions;
 /// Nodes that host only some shards.

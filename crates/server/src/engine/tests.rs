@@ -5,10 +5,12 @@ use crate::client::{self, ClientCounts};
 use crate::handshake::{Identity, Secret};
 use crate::peers::Links;
 use crate::{clock, inbound};
+use base::codec::Encode;
 use base::{Core, Duration, NodeId, Outbox, Time};
 use bytes::Bytes;
 use node::api::{ClientId, Effect, Input, PeerAddress};
 use node::status::Status;
+use node::wire::PeerMessage;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -336,6 +338,48 @@ fn peer_frames_arrive_complete_and_in_order() {
         two.emit(vec![Effect::Peer { to: NodeId(1), bytes: Bytes::from_static(b"lost") }]);
         two.engine.flushed().await;
         assert_eq!(one.recording.borrow().peer_bytes, 0);
+    });
+}
+
+#[test]
+fn a_stalled_engine_is_kept_alive_but_a_hung_one_is_not() {
+    run(async {
+        let (one, two) = (Fixture::new(1, "", 2).await, Fixture::new(2, "", 2).await);
+        one.emit(vec![Effect::SetPeers(vec![two.peer_address(2)])]);
+        one.wait_input("up 2").await;
+        one.emit(vec![Effect::Peer { to: NodeId(2), bytes: Bytes::from_static(b"hello") }]);
+        two.wait_input("frame 1 5").await;
+        assert_eq!(two.recording.borrow().inputs, ["frame 1 5"], "the offer of fragments isn't an input");
+        let (keepalive, flushed) = (&one.engine.links().keepalive, clock::now());
+        keepalive.record_flush(flushed);
+        let is_due =
+            [25, 1_000, 10_000].map(|ms| keepalive.send_if_stalled(flushed + Duration::from_millis(ms)));
+        assert_eq!(is_due, [false, true, false]);
+        two.wait_input("frame 1 0").await;
+    });
+}
+
+#[test]
+fn a_heartbeat_overtakes_a_large_frame_whose_receiver_sends_keepalives() {
+    run(async {
+        let (one, two) = (Fixture::new(1, "", 2).await, Fixture::new(2, "", 2).await);
+        one.emit(vec![Effect::SetPeers(vec![two.peer_address(2)])]);
+        two.emit(vec![Effect::SetPeers(vec![one.peer_address(1)])]);
+        one.wait_input("up 2").await;
+        two.wait_input("up 1").await;
+        let send = |bytes| one.emit(vec![Effect::Peer { to: NodeId(2), bytes }]);
+        send(Bytes::from_static(b"hello"));
+        two.wait_input("frame 1 5").await;
+        // Node 2 has accepted fragments before it sends this.
+        two.emit(vec![Effect::Peer { to: NodeId(1), bytes: Bytes::from_static(b"hello") }]);
+        one.wait_input("frame 2 5").await;
+        send(vec![0; 32 << 20].into());
+        one.engine.flushed().await;
+        send(PeerMessage::Ping(Time::ZERO).to_bytes());
+        two.wait("both", |recording| recording.peer_bytes == 5 + (32 << 20) + 9).await;
+        let position = |input| two.recording.borrow().inputs.iter().position(|had| had == input);
+        assert!(position("frame 1 9") < position("frame 1 33554432"));
+        one.wait_input("frame 2 0").await;
     });
 }
 

@@ -369,6 +369,7 @@ impl<P: Program> World<P> {
                     self.inject(host, Input::ScriptJobDone(work));
                 }
                 Effect::Log(level, text) => self.log_node_line(host, level, &text),
+                Effect::PurgeMemory => {}
                 Effect::Stopped => return self.handle_stopped(host),
                 Effect::Fatal(why) => return self.handle_fatal(host, &why),
             }

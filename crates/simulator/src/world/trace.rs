@@ -144,6 +144,7 @@ impl Trace {
             }
             Effect::Migrate { job, bytes, .. } => self.with(56, *job, bytes),
             Effect::Stopped => self.word(53),
+            Effect::PurgeMemory => {}
             Effect::Fatal(why) => self.with(54, 0, why.as_bytes()),
         }
     }

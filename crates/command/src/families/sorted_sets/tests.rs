@@ -161,3 +161,12 @@ fn wrong_type_is_rejected_and_unchanged() {
     model.assert_replies(&[("GET s", "$1 1"), ("EXISTS d", ":0")]);
     assert_eq!(model.take_events(), ["set s"]);
 }
+
+#[test]
+fn zadd_of_many_members_notifies_only_if_a_score_changes() {
+    let mut model = model();
+    model.assert_replies(&[("ZADD z 1 a 2 b 3 c", ":0")]);
+    assert!(events(&model).is_empty());
+    model.assert_replies(&[("ZADD z 1 a 5 b 2 b", ":0"), ("ZADD z -0 d -0 e", ":2"), ("ZSCORE z e", "$1 0")]);
+    assert_eq!(events(&model), ["zadd", "zadd"]);
+}

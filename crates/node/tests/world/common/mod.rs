@@ -736,6 +736,7 @@ impl World {
                 member.inbox.push(Input::ScriptJobDone(work));
             }
             Effect::Log(level, text) => member.logs.push((level, text)),
+            Effect::PurgeMemory => {}
             Effect::Stopped => member.stopped = true,
             Effect::Fatal(why) if why.starts_with("this node was removed") => {
                 member.exit_reason = Some(why);

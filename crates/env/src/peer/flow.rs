@@ -1,0 +1,81 @@
+//! The flows of a link. The messages of one flow arrive in order. On a congested link the driver lets the
+//! flows take turns, so that a large message delays only its own.
+//!
+//! No protocol's safety depends on the order of messages, and the simulator's lossy links check that. Order
+//! within a flow only avoids retries.
+
+use crate::wire::{PeerMessage, TxnMessage};
+use base::GroupId;
+use base::codec::{Decode, Decoder};
+use bytes::Bytes;
+use raft::Body;
+
+/// A class of messages that keep their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Flow {
+    /// The heartbeats of the node and of all groups. They go before everything else.
+    Heartbeats,
+    /// The other Raft messages of one group.
+    Raft(GroupId),
+    /// The requests to one group, and the replies to forwarded ones.
+    Requests(GroupId),
+    /// Snapshot chunks.
+    Snapshots,
+    /// Forwarded scripts, the replies to transactions, and cross-shard reads.
+    Transactions,
+    /// Pub/sub, gossip and the rest.
+    Other,
+}
+
+impl Flow {
+    fn of(message: &PeerMessage) -> Self {
+        match message {
+            // A heartbeat's commit index is at most the follower's match index, so it may overtake appends.
+            PeerMessage::Raft { group, message } => match message.body {
+                Body::Heartbeat { .. } | Body::HeartbeatReply { .. } => Flow::Heartbeats,
+                _ => Flow::Raft(*group),
+            },
+            PeerMessage::Heartbeat(_)
+            | PeerMessage::Majority(_)
+            | PeerMessage::Health(_)
+            | PeerMessage::Ping(_)
+            | PeerMessage::Pong(_) => Flow::Heartbeats,
+            PeerMessage::Request(request) => Flow::Requests(request.group),
+            PeerMessage::Reply(reply) => Flow::Requests(reply.group),
+            PeerMessage::Txn(TxnMessage::Request { to: group, .. })
+            | PeerMessage::Wait { group, .. }
+            | PeerMessage::Waits { group, .. }
+            | PeerMessage::CancelWait { group, .. }
+            | PeerMessage::WaitRetried { group, .. }
+            | PeerMessage::TraceStart { group, .. }
+            | PeerMessage::TraceEvents { group, .. } => Flow::Requests(*group),
+            PeerMessage::ChunkRequest(_) | PeerMessage::Chunk { .. } => Flow::Snapshots,
+            // A leader drops a run that a later one has overtaken, whatever their groups.
+            PeerMessage::RunRequest(_)
+            | PeerMessage::RunReply(_)
+            | PeerMessage::Txn(TxnMessage::Reply { .. })
+            | PeerMessage::PageRequest(_)
+            | PeerMessage::PageReply { .. } => Flow::Transactions,
+            _ => Flow::Other,
+        }
+    }
+}
+
+/// Splits a frame into runs of messages of one flow, without copying. Each run is a valid frame.
+pub fn split_by_flow(frame: &Bytes) -> Vec<(Flow, Bytes)> {
+    let mut runs: Vec<(Flow, Bytes)> = Vec::new();
+    let mut decoder = Decoder::new(frame.clone());
+    let mut start = 0;
+    while start < frame.len() {
+        let (flow, end) = match PeerMessage::decode(&mut decoder) {
+            Ok(message) => (Flow::of(&message), frame.len() - decoder.remaining()),
+            Err(_) => (Flow::Other, frame.len()),
+        };
+        match runs.last_mut() {
+            Some((last, run)) if *last == flow => *run = frame.slice(start - run.len()..end),
+            _ => runs.push((flow, frame.slice(start..end))),
+        }
+        start = end;
+    }
+    runs
+}

@@ -1,0 +1,31 @@
+//! Keeps this node's own delays from starting elections: a stall of the engine, and a long disk write.
+
+use crate::groups::{MultiRaft, ReplicaSlot};
+use base::Duration;
+use env::Env;
+
+/// A longer gap between two ticks is a stall. This much of it still counts, so that even a node that stalls
+/// all the time detects a dead leader.
+const TICK_GAP_MAX: Duration = Duration::from_millis(50);
+
+impl MultiRaft {
+    /// Must run before the replicas check their timers. A tick is the first work of a flush after a stall.
+    pub(super) fn discount_delays(&mut self, env: &mut Env) {
+        let now = env.now();
+        let gap = self.ticks.last_at.replace(now).map_or(Duration::ZERO, |last| now.since(last));
+        let stall = gap.saturating_sub(TICK_GAP_MAX);
+        if !stall.is_zero() {
+            env.peers_mut().values_mut().for_each(|peer| peer.discount_stall(stall));
+        }
+        self.ticks.disk_busy_until =
+            self.ticks.disk_busy_until.max(env.disk().busy_until().unwrap_or_default());
+        for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
+            if !stall.is_zero() {
+                replica.raft.discount_stall(now, stall);
+            }
+            if now < self.ticks.disk_busy_until {
+                replica.raft.hint_disk_busy(now);
+            }
+        }
+    }
+}

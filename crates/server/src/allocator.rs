@@ -1,0 +1,32 @@
+//! Returns free memory to the operating system.
+//!
+//! mimalloc releases free pages only during later allocations, so a node that falls idle after a FLUSHALL
+//! would keep them. Its Rust crate has no safe call to release them, but mimalloc does so before it reports
+//! that an allocation has failed. `.ci/long bulk` checks that it still does.
+
+use base::Duration;
+
+/// How often the thread of [`spawn_purger`] runs.
+const PURGE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// More than any address space holds.
+const IMPOSSIBLE_BYTES: usize = isize::MAX as usize / 2;
+
+/// Releases the free pages of the process, and those that the allocator caches for the calling thread.
+pub(crate) fn purge() {
+    let mut impossible = Vec::<u8>::new();
+    let _ = impossible.try_reserve_exact(IMPOSSIBLE_BYTES);
+    // The compiler may remove an allocation that isn't used.
+    std::hint::black_box(impossible);
+}
+
+/// Starts a thread that purges periodically, until the process ends.
+pub(crate) fn spawn_purger() -> std::io::Result<()> {
+    let thread = std::thread::Builder::new().name("purge".into()).spawn(|| {
+        loop {
+            std::thread::sleep(PURGE_INTERVAL);
+            purge();
+        }
+    });
+    thread.map(drop)
+}

@@ -365,9 +365,7 @@ impl Coordinator {
             }
             // The parts of a one-phase commit can't be rejected. Only the disk can be late, and it may still
             // persist them all.
-            Err(_) if commit.direct_parts > 1 => {
-                Err(RequestError::Unknown)
-            }
+            Err(_) if commit.direct_parts > 1 => Err(RequestError::Unknown),
             Err(error) => Err(error),
         };
         self.finish_commit(io, raft, id, result);

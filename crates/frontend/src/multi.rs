@@ -25,9 +25,9 @@ mod exec;
 mod plan;
 mod watch;
 
-/// The most commands that a transaction can queue. Its size is the real limit: this one only keeps commands
-/// of less than 16 bytes, which take far more than that in memory, from evading it.
-pub(crate) const COMMANDS_MAX: usize = WRITE_BYTES_MAX / 16;
+/// The most commands that a transaction can queue. It keeps short commands, which take far more memory than
+/// their arguments, from evading the limit on a transaction's size.
+pub(crate) const COMMANDS_MAX: usize = 2 << 20;
 
 /// The most keys that a client watches at once.
 pub(crate) const WATCHED_MAX: usize = 100_000;

@@ -243,7 +243,6 @@ impl core::error::Error for SlotMapError {}
 mod tests {
     use super::{SlotMap, SlotMapError, SlotRange};
     use alloc::format;
-    use alloc::sync::Arc;
     use alloc::vec;
     use alloc::vec::Vec;
     use base::codec::{Decode, DecodeError, Encode};

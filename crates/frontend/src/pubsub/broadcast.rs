@@ -132,7 +132,10 @@ impl Frontend<'_> {
         request: BroadcastRequest,
     ) {
         let response = self.execute_broadcast(&request);
-        self.await_peers(ticket, request.clone(), ClientReply::Merged(protocol, request, response));
+        self.await_peers(
+            request.clone(),
+            PendingReply::Merged(Asker::Client(ticket), protocol, request, response),
+        );
     }
 
     /// Replies to a catalog change once all responsive nodes have applied it, so that any later command on

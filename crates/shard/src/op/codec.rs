@@ -339,7 +339,7 @@ fn decode_invocation<'a>(rest: &mut &'a [u8]) -> Result<Invocation<'a>, BadBatch
     Ok(Invocation { spec, database, target, protocol, args })
 }
 
-fn narrow(value: u64) -> Result<u32, BadBatch> {
+pub(super) fn narrow(value: u64) -> Result<u32, BadBatch> {
     u32::try_from(value).map_err(|_| BadBatch("a number"))
 }
 

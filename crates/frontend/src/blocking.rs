@@ -320,8 +320,7 @@ impl Frontend<'_> {
                     watched: Vec::new(),
                     user: None,
                     is_tracking: false,
-                    // XREADGROUP writes even if it finds nothing, and that must be discarded.
-                    can_batch: spec.name != "xreadgroup",
+                    can_batch: true,
                 },
             );
             return self.state.blocked.set_run(id, run);

@@ -135,7 +135,7 @@ impl Node {
             PeerMessage::RunRequest(request) if request.id.session.node == from => {
                 self.frontend().handle_run_request(request)
             }
-            PeerMessage::RunReply(reply) => self.coordinator.handle_run_reply(io, &mut self.raft, reply),
+            PeerMessage::RunReply(reply) => self.coordinator.queue_run_reply(reply),
 
             PeerMessage::Gossip(message) => {
                 self.available.handle_gossip(&self.env, &mut self.raft, from, message)

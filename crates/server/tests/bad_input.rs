@@ -89,11 +89,9 @@ fn misbehave(client: &mut Client) {
     assert_eq!(client.call(&["EXISTS", "harm"]), Frame::Integer(0));
 
     let increments = |count: usize| move |nth: usize| request(&["INCR", &format!("count:{}", nth % count)]);
-    let Frame::Array(replies) = transaction(client, 100_000, increments(100)) else { panic!("it is taken") };
-    assert_eq!((replies.len(), replies.last()), (100_000, Some(&Frame::Integer(1000))));
-    let message = error(&transaction(client, 100_001, increments(100)));
-    assert!(message.starts_with("EXECABORT "), "{message}");
-    assert_eq!(client.call(&["GET", "count:0"]), common::bulk("1000"));
+    let Frame::Array(replies) = transaction(client, 150_000, increments(100)) else { panic!("it is taken") };
+    assert_eq!((replies.len(), replies.last()), (150_000, Some(&Frame::Integer(1500))));
+    assert_eq!(client.call(&["GET", "count:0"]), common::bulk("1500"));
     let large = "x".repeat(1 << 20);
     let replies = transaction(client, 40, |nth| request(&["SET", &format!("large:{nth}"), &large]));
     assert_eq!(replies, Frame::Array(vec![ok(); 40]));

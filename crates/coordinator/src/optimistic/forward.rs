@@ -38,6 +38,8 @@ const PERSISTENCE_MAX: Duration = Duration::from_secs(600);
 pub(super) struct Forwards {
     all: BTreeMap<(GroupId, u64), Forward>,
     last_sequence: u64,
+    /// The replies that have arrived since the last flush.
+    replies: Vec<RunReply>,
 }
 
 #[derive(Debug)]
@@ -116,8 +118,19 @@ impl Coordinator {
         forwards.all.insert((group, forwards.last_sequence), forward);
     }
 
-    /// Handles the reply to a forwarded run.
-    pub fn handle_run_reply(&mut self, io: &mut Io, raft: &mut MultiRaft, reply: RunReply) {
+    /// Keeps the reply to a forwarded run until the flush. A client whose disconnection is among the same
+    /// inputs then counts as gone, and what was popped for it is requeued.
+    pub fn queue_run_reply(&mut self, reply: RunReply) {
+        self.occ.forwards.replies.push(reply);
+    }
+
+    pub(super) fn handle_run_replies(&mut self, io: &mut Io, raft: &mut MultiRaft) {
+        for reply in std::mem::take(&mut self.occ.forwards.replies) {
+            self.handle_run_reply(io, raft, reply);
+        }
+    }
+
+    fn handle_run_reply(&mut self, io: &mut Io, raft: &mut MultiRaft, reply: RunReply) {
         let key = (reply.group, reply.sequence);
         let Some(forward) = self.occ.forwards.all.get(&key).filter(|_| reply.session == io.env.session())
         else {

@@ -48,9 +48,10 @@ impl Coordinator {
         self.occ.backoffs.insert((now + backoff, id));
     }
 
-    /// Renews the engine's budget for scripts, and resumes the transactions whose backoff has ended.
+    /// Renews the engine's budget for scripts, and resumes what has waited for a reply or a backoff.
     pub fn begin_occ_flush(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         self.occ.flush_began = (io.env.now(), self.scripts.runner.spent());
+        self.handle_run_replies(io, raft);
         while let Some((at, id)) = self.occ.backoffs.first().copied().filter(|(at, _)| *at <= io.env.now()) {
             self.occ.backoffs.remove(&(at, id));
             self.begin_occ_attempt(io, raft, id);

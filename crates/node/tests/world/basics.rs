@@ -398,13 +398,14 @@ fn write_deferred_by_a_full_log_keeps_its_order() {
     let mut world = World::with(Config { pipeline_order: node::api::PipelineOrder::Shard, ..config() });
     world.member(1).disk_hangs = true;
     let long = |bytes: usize| "x".repeat(bytes);
-    let others: Vec<_> = (0..8).map(|_| world.connect(1)).collect();
+    let others: Vec<_> = (0..55).map(|_| world.connect(1)).collect();
+    // Larger values would be uploaded in pieces.
     for client in &others {
-        world.send(*client, &request(&["SET", "{t}other", &long(7_900_000)]));
+        world.send(*client, &request(&["SET", "{t}other", &long(1_200_000)]));
     }
     world.run_until_idle();
     let client = world.connect(1);
-    let mut pipeline = request(&["SET", "{t}k", &long(4_000_000)]);
+    let mut pipeline = request(&["SET", "{t}k", &long(1_200_000)]);
     pipeline.extend(request(&["SET", "{t}k", "new"]));
     pipeline.extend(request(&["GET", "{t}k"]));
     world.send(client, &pipeline);

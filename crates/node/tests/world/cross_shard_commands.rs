@@ -492,7 +492,9 @@ fn single_shard_write_is_not_starved_by_cross_shard_reads() {
 fn optimistic_command_is_not_starved_by_constant_writes() {
     let _marks = ["occ_locks_keys", "fetch_bypasses_waiting_session"].map(base::marks::expect);
     for (command, expected) in [("BITOP XOR d", ":1\r\n"), ("LCS", "$1\r\nv\r\n")] {
-        let mut world = World::cluster(3);
+        // In this order, one connection has a write in flight at every moment.
+        let mut world =
+            World::cluster_with(3, Config { pipeline_order: node::api::PipelineOrder::Shard, ..config() });
         world.run_for(Duration::from_secs(2));
         let (one, other) = (world.key_led_by(2), world.key_led_by(3));
         let (client, writer) = (world.connect(1), world.connect(1));

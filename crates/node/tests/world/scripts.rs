@@ -281,7 +281,8 @@ fn denial_in_a_script_is_not_logged_for_the_next_client_in_its_slot() {
     let runs = world.member(1).script_runs;
     world.send(client, &request(&["EVAL", &format!("for i = 1, 2e6 do end {script}"), "0"]));
     world.round();
-    world.inject(1, node::Input::Closed { client: client.id() });
+    // The client leaves before the worker's result arrives.
+    world.inject_first(1, node::Input::Closed { client: client.id() });
     world.connect(1);
     world.run_for(Duration::from_millis(100));
     assert!(world.member(1).script_runs > runs);

@@ -465,6 +465,11 @@ impl World {
         self.member(node).inbox.push(input);
     }
 
+    /// Like `inject`, but ahead of the inputs that wait.
+    pub fn inject_first(&mut self, node: u32, input: Input) {
+        self.member(node).inbox.insert(0, input);
+    }
+
     // Clients.
 
     /// Connects a client from the loopback address.

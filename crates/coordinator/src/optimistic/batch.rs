@@ -22,11 +22,12 @@ pub const SCRIPTS_MAX: usize = 256;
 const STEPS_MAX: usize = 1024;
 
 /// A batch that hasn't reached its commit after this long is split: one of its requests may need a shard that
-/// doesn't respond.
+/// doesn't respond. The next batch of its lane doesn't wait longer for it.
 pub(super) const SPLIT_AFTER: Duration = Duration::from_secs(1);
 
-/// The next batch of a lane doesn't wait longer than this for the one in flight.
-const WAIT_MAX: Duration = Duration::from_millis(200);
+/// The next batch waits only this long while some shard has no leader. At other times a slow batch is likely
+/// to commit, and the next would only conflict with it.
+const OUTAGE_WAIT_MAX: Duration = Duration::from_millis(200);
 
 /// Identifies a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,15 +88,24 @@ impl Lanes {
     }
 
     /// Frees the lanes whose batch is slow.
-    pub(super) fn tick(&mut self, now: Time) {
+    pub(super) fn tick(&mut self, now: Time, raft: &MultiRaft) {
+        let is_outage = !self.all.is_empty() && leaderless_shards(raft).next().is_some();
+        let wait_max = if is_outage { OUTAGE_WAIT_MAX } else { SPLIT_AFTER };
         for lane in self.all.values_mut() {
-            self.is_due |= lane.in_flight.take_if(|(_, since)| now.since(*since) >= WAIT_MAX).is_some();
+            self.is_due |= lane.in_flight.take_if(|(_, since)| now.since(*since) >= wait_max).is_some();
         }
     }
 
     pub(super) fn is_due(&self) -> bool {
         self.is_due
     }
+}
+
+/// The shards that have no leader, as far as this node knows.
+pub(super) fn leaderless_shards(raft: &MultiRaft) -> impl Iterator<Item = GroupId> {
+    let lacks_leader =
+        |group: &GroupId| raft.leader_state(*group).is_none_or(|state| state.missing_since.is_some());
+    raft.view().shards.iter().copied().filter(lacks_leader)
 }
 
 impl Coordinator {

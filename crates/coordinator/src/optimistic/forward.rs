@@ -24,9 +24,6 @@ use shard::scripting::step::Step;
 use shard::state_machine::receipts::Settlement;
 use std::collections::BTreeMap;
 
-/// A run without a reply is settled after this long.
-const SETTLE_AFTER: Duration = Duration::from_millis(700);
-
 /// A leader that has been replaced gets this long to finish.
 const HANDOVER_WAIT: Duration = Duration::from_millis(50);
 
@@ -216,7 +213,8 @@ impl Coordinator {
                     RequestError::TimedOut
                 };
                 self.return_run(io, run, Vec::new(), Remainder::Failed(error));
-            } else if is_replaced || waited >= SETTLE_AFTER.min(timeout / 4) {
+            } else if is_replaced || waited >= timeout / 3 {
+                // A message may be lost. Settling sooner would abort the batches of a leader that is only slow.
                 self.settle(io, raft, key);
             }
         }

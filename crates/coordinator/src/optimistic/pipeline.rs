@@ -8,7 +8,7 @@
 //! with them.
 
 use super::OccOwner;
-use super::batch::{LaneKey, SCRIPTS_MAX, SPLIT_AFTER};
+use super::batch::{LaneKey, SCRIPTS_MAX, leaderless_shards};
 use super::txn::{Conditions, Origin, Remainder, Run};
 use crate::commit::pipeline::{error_behind, stops_pipeline};
 use crate::coordinator::Coordinator;
@@ -128,9 +128,7 @@ impl Coordinator {
         if !self.occ.pipelines.has_ready() {
             return;
         }
-        let lacks_leader =
-            |group: &GroupId| raft.leader_state(*group).is_none_or(|state| state.missing_since.is_some());
-        let leaderless: Vec<GroupId> = raft.view().shards.iter().copied().filter(lacks_leader).collect();
+        let leaderless: Vec<GroupId> = leaderless_shards(raft).collect();
         for id in std::mem::take(&mut self.occ.pipelines.ready) {
             self.dispatch_pipeline(io, raft, id, self.occ.last_id, &leaderless);
         }
@@ -169,10 +167,14 @@ impl Coordinator {
                 .iter()
                 .any(|key| leaderless.contains(&raft.view().group_of(step.request.database, key)))
         };
+        if owner.is_blocked() && pipeline.has_waited {
+            // The command's own timeout covers the wait for other transactions.
+            pipeline.since = now;
+        }
         // A batch has the deadline of its oldest member, and waits for the shards of all.
         let is_alone = pipeline.alone.is_some()
             || pipeline.is_next_alone
-            || now.since(pipeline.since) >= SPLIT_AFTER
+            || now.since(pipeline.since) >= io.env.config().request_timeout / 2
             || !leaderless.is_empty() && pipeline.steps[..count].iter().any(needs_leaderless);
         if !is_alone
             && !std::mem::replace(&mut pipeline.has_waited, true)

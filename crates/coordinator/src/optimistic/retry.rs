@@ -63,10 +63,10 @@ impl Coordinator {
         self.tick_busy_scripts(io.env);
         self.tick_forwards(io, raft);
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);
-        self.occ.lanes.tick(now);
+        self.occ.lanes.tick(now, raft);
         let is_late = |txn: &OccTxn| match txn.stage {
             Stage::Committing(..) => false,
-            _ if txn.is_batch() => now.since(txn.since) >= SPLIT_AFTER.min(timeout),
+            _ if txn.is_batch() => now.since(txn.began) >= SPLIT_AFTER || now.since(txn.since) >= timeout,
             Stage::Waiting if txn.is_queued_attempt() => false,
             Stage::Waiting | Stage::Locking | Stage::Runnable | Stage::Running => {
                 now.since(txn.since) >= timeout

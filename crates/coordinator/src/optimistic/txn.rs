@@ -8,9 +8,9 @@ use super::{OccOwner, OccTable};
 use crate::coordinator::Coordinator;
 use base::{DatabaseId, GroupId, Time, UnixMillis};
 use bytes::Bytes;
-use env::Io;
 use env::api::ClientId;
 use env::trace::TraceKey;
+use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::lock_set::DatabaseKey;
@@ -75,7 +75,10 @@ pub(super) struct OccTxn {
     /// The steps of all members, in order.
     pub(super) steps: Vec<Step>,
     pub(super) conditions: Conditions,
+    /// When its oldest member began to wait.
     pub(super) since: Time,
+    /// When it was created.
+    pub(super) began: Time,
     /// The seed of the commands' random choices, the same in every attempt.
     pub(super) seed: u64,
     pub(super) retries: u32,
@@ -154,7 +157,7 @@ pub(super) enum Stage {
 }
 
 impl OccTxn {
-    fn new(kind: TxnKind, runs: Vec<Run>, seed: u64) -> Self {
+    fn new(kind: TxnKind, runs: Vec<Run>, env: &mut Env) -> Self {
         let (mut members, mut steps) = (Vec::with_capacity(runs.len()), Vec::new());
         steps.reserve(runs.iter().map(|run| run.steps.len()).sum());
         for Run { origin, since, steps: own } in runs {
@@ -164,10 +167,11 @@ impl OccTxn {
         Self {
             kind,
             since: members.iter().map(|member| member.since).min().unwrap_or_default(),
+            began: env.now(),
             members,
             steps,
             conditions: Conditions::default(),
-            seed,
+            seed: env.rng().next_u64(),
             retries: 0,
             misses: 0,
             conflicts: 0,
@@ -241,7 +245,7 @@ impl Coordinator {
         runs: Vec<Run>,
     ) {
         runs.iter().filter(|_| lane.is_blocking).for_each(|run| self.occ.pipelines.set_txn(run.origin, id));
-        self.occ.txns.insert(id, OccTxn::new(TxnKind::Batch(lane), runs, io.env.rng().next_u64()));
+        self.occ.txns.insert(id, OccTxn::new(TxnKind::Batch(lane), runs, io.env));
         self.begin_occ_attempt(io, raft, id);
     }
 
@@ -264,7 +268,7 @@ impl Coordinator {
             };
             io.env.tracer_mut().alias(trace_key, TraceKey::Run(id));
         }
-        let txn = OccTxn::new(TxnKind::Alone(owner), vec![run], io.env.rng().next_u64());
+        let txn = OccTxn::new(TxnKind::Alone(owner), vec![run], io.env);
         self.occ.txns.insert(id, OccTxn { conditions, queue_keys, ..txn });
         self.begin_occ_attempt(io, raft, id);
     }
@@ -368,7 +372,7 @@ impl Coordinator {
     }
 
     /// Releases the locks, the worker and the values of a transaction's attempt.
-    pub(super) fn end_occ_attempt(&mut self, env: &env::Env, raft: &mut MultiRaft, id: u64) {
+    pub(super) fn end_occ_attempt(&mut self, env: &Env, raft: &mut MultiRaft, id: u64) {
         self.unlock_occ_keys(env, id);
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         self.scripts.abandon(id, matches!(txn.stage, Stage::Running));

@@ -12,6 +12,8 @@ pub mod batches;
 pub mod client;
 /// Key names, command encoding and reply decoding.
 pub mod codec;
+/// What clients ask of the simulation.
+mod effect;
 /// Consoles that poll with SIHAI GATHER.
 pub mod gathers;
 /// Generates random string commands.
@@ -35,6 +37,7 @@ mod set;
 /// Pub/sub and client-side caching.
 pub mod subscribers;
 
+pub use effect::ClientEffect;
 pub use set::WorkloadSet;
 
 use crate::checkers::{Violation, durability};
@@ -48,41 +51,6 @@ use codec::{COUNTER, FRAGMENTS, KeyKind};
 use generator::{Generator, Kind};
 use node::resp::Frame;
 use pool::{Context, Pool};
-
-/// An action that a client asks the simulation to perform.
-#[derive(Debug)]
-pub enum ClientEffect {
-    /// Opens a connection.
-    Connect {
-        /// The client.
-        client: usize,
-        /// The host to connect to.
-        host: usize,
-    },
-    /// Sends bytes on the client's connection.
-    Send {
-        /// The client.
-        client: usize,
-        /// The bytes.
-        bytes: Vec<u8>,
-        /// Whether they may arrive in two segments.
-        may_split: bool,
-    },
-    /// Closes the client's connection.
-    Disconnect {
-        /// The client.
-        client: usize,
-    },
-    /// Schedules a call of [`Workload::handle_timer`].
-    Timer {
-        /// The client.
-        client: usize,
-        /// The time.
-        at: u64,
-        /// Identifies the timer.
-        token: u64,
-    },
-}
 
 /// The longest allowed wait for a reply: the 5 s request timeout, plus clock drift and the round trip.
 pub const REPLY_MAX: u64 = 6_000 * MILLI;

@@ -329,7 +329,7 @@ fn read(client: &mut Client, command: &str) -> Frame {
     wait_for(command, || Some(call(client, command)).filter(|reply| !is_rejection(reply)))
 }
 
-/// A script's push through any node reaches a client that is blocked at any other, on one shard or across two.
+/// A script's push through any node reaches a client blocked at any other, on one shard or across two.
 fn check_blocking_pops(nodes: &[Node]) {
     for (consumer, producer) in nodes.iter().flat_map(|one| nodes.iter().map(move |other| (one, other))) {
         for destination in ["{a}done", "{b}done"] {

@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A script's memory limit on the engine's thread, which also bounds the operators that no hook can interrupt.
+/// A script's memory limit on the engine's thread. It also bounds the operators that no hook can interrupt.
 const INLINE_MEMORY_BYTES_MAX: usize = 4 << 20;
 
 /// A batch takes no further step once it has spent this many instructions.

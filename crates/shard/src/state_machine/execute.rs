@@ -70,29 +70,7 @@ impl StateMachine {
                     available.store.drop_database(*database);
                 }
             }
-            (State::Shard(keyspace), Op::Transaction(transaction)) => {
-                prefetch_transaction(keyspace, transaction);
-                keyspace.hide_usage(true);
-                #[cfg(feature = "bugs")]
-                let blind = Transaction { watched: Vec::new(), ..transaction.clone() };
-                #[cfg(feature = "bugs")]
-                let transaction = if self.bugs.exec_ignores_watch { &blind } else { transaction };
-                if !transaction.receipts.iter().all(|receipt| self.receipts.accepts(receipt.id)) {
-                    base::mark!("settled_request_not_executed");
-                    self.reply.push(0);
-                } else if run_transaction(
-                    keyspace,
-                    available,
-                    transaction,
-                    true,
-                    self.time,
-                    seed,
-                    &mut self.reply,
-                ) {
-                    self.receipts.commit(&transaction.receipts);
-                }
-                keyspace.hide_usage(false);
-            }
+            (State::Shard(_), Op::Transaction(transaction)) => self.run_transaction_op(transaction, seed),
             (State::Catalog(catalog), Op::Catalog(command)) => {
                 let outcome = match CatalogCommand::from_bytes(Bytes::copy_from_slice(command)) {
                     Ok(command) => catalog.apply(command),
@@ -118,6 +96,26 @@ impl StateMachine {
             // An operation for the other kind of group is a no-op on every replica.
             (State::Shard(_), Op::Catalog(_)) | (State::Catalog(_) | State::Blank, _) => {}
         }
+    }
+
+    /// Executes a single-shard transaction, unless one of its requests was settled as not executed.
+    fn run_transaction_op(&mut self, transaction: &Transaction<'_>, seed: u64) {
+        let State::Shard(keyspace) = &mut self.state else { return };
+        if !transaction.receipts.iter().all(|receipt| self.receipts.accepts(receipt.id)) {
+            base::mark!("settled_request_not_executed");
+            return self.reply.push(0);
+        }
+        #[cfg(feature = "bugs")]
+        let blind = Transaction { watched: Vec::new(), ..transaction.clone() };
+        #[cfg(feature = "bugs")]
+        let transaction = if self.bugs.exec_ignores_watch { &blind } else { transaction };
+        prefetch_transaction(keyspace, transaction);
+        keyspace.hide_usage(true);
+        let available = self.available.as_deref_mut();
+        if run_transaction(keyspace, available, transaction, true, self.time, seed, &mut self.reply) {
+            self.receipts.commit(&transaction.receipts);
+        }
+        keyspace.hide_usage(false);
     }
 }
 

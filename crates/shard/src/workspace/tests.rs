@@ -418,17 +418,17 @@ fn listing_shows_own_writes_and_conflicts_with_a_new_key() {
         ("KEYS a*", "*2\r\n$2\r\na2\r\n$2\r\na3\r\n", [false, true]),
         ("SCAN 0 MATCH a* COUNT 100", "*2\r\n$1\r\n0\r\n*2\r\n$2\r\na2\r\n$2\r\na3\r\n", [false, true]),
     ] {
-        for (newcomer, conflicts) in ["SET b2 v", "SET a4 v"].into_iter().zip(conflicts) {
+        for (new_key, conflicts) in ["SET b2 v", "SET a4 v"].into_iter().zip(conflicts) {
             let mut shards = Shards::new(4);
             shards.run(&parse("MSET a1 v a2 v b1 v"), 1, true);
             let (workspace, replies) = shards.execute(&parse(&format!("DEL a1;SET a3 v;{listing}")), 1, true);
             assert_eq!(String::from_utf8_lossy(&replies[2]), expected);
-            shards.run(&parse(newcomer), 1, true);
+            shards.run(&parse(new_key), 1, true);
             let parts = workspace.sub_transactions();
             let mut outcomes = parts
                 .iter()
                 .map(|(group, part)| shards.apply(*group, &Op::Transaction(part.transaction()), 1));
-            assert_eq!(outcomes.any(|outcome| outcome == [0]), conflicts, "{listing}, {newcomer}");
+            assert_eq!(outcomes.any(|outcome| outcome == [0]), conflicts, "{listing}, {new_key}");
         }
     }
 }

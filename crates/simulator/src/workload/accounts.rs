@@ -1,7 +1,7 @@
 //! Transfers between two accounts, which share a slot or lie on two shards. A transfer is a blind MULTI, a
 //! script, or a read under WATCH followed by MULTI. Other commands read both accounts at once. With
-//! cross-shard pairs, some single-key commands also increment or read the first account. Everything is recorded as
-//! operations on the pair, for the linearizability check.
+//! cross-shard pairs, some single-key commands also increment or read the first account. Everything is
+//! recorded as operations on the pair, for the linearizability check.
 
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};

@@ -29,6 +29,10 @@ use std::collections::BTreeMap;
 /// A query with more key bytes than this is split, to bound the message size.
 const QUERY_BYTES_MAX: usize = 1 << 20;
 
+/// In a first attempt, the timeout starts again after a reply of this size, as it does with each piece of an
+/// upload. `scratch-bytes-max` bounds how often.
+const LARGE_REPLY_BYTES: usize = 1 << 20;
+
 /// The most steps whose round trips are weighed against fetching a value.
 const FETCH_SHARES_MAX: usize = 64;
 
@@ -191,6 +195,9 @@ impl Coordinator {
         let Stage::Fetching(reads) = &mut txn.stage else { return };
         let Some(query) = reads.queries.get_mut(part as usize) else { return };
         if let Some(Query::Keys(_, query)) = query {
+            if reply.len() >= LARGE_REPLY_BYTES && txn.retries == 0 {
+                txn.since = io.env.now();
+            }
             return match read_set::decode(&reply, &query.keys) {
                 Ok(result) => self.handle_occ_values(io, raft, question, result),
                 Err(_) => self.fail_occ(io, raft, id, RequestError::UnknownReply),

@@ -179,6 +179,29 @@ fn request_outlasts_its_timeout_while_a_long_reply_arrives() {
 }
 
 #[test]
+fn rename_outlasts_its_timeout_while_its_value_arrives() {
+    let mut world = World::cluster(5);
+    world.run_for(Duration::from_secs(10));
+    let ([key, other], value) = (keys_on_two_shards(&world), value_of(4_000));
+    let (group, leader) = (world.shard_of(&key).0, world.leader_of(&key));
+    let lacks_replica = |node: &u32| world.status(*node).groups[group.0 as usize].local.is_none();
+    let client = world.connect((1..=5).find(lacks_replica).expect("there are three replicas"));
+    assert_eq!(world.call_args(client, &["SET", &key, &value]), "+OK\r\n");
+    world.member(leader).paused = true;
+    // A transaction runs at its gateway.
+    world.exchange(client, format!("MULTI\r\nRENAME {key} {other}\r\nEXEC\r\n").as_bytes());
+    for _ in 0..60 {
+        for node in (1..=5).filter(|node| *node != leader) {
+            world.inject(node, Input::Peer { from: NodeId(leader), bytes: bytes::Bytes::new() });
+        }
+        world.run_for(Duration::from_millis(100));
+    }
+    world.member(leader).paused = false;
+    assert_eq!(reply(&mut world, client), "*1\r\n+OK\r\n");
+    assert!(world.call(client, &format!("GET {other}")) == bulk(&value));
+}
+
+#[test]
 fn upload_continues_at_the_next_leader() {
     let (mut world, value) = (world_of(3), value_of(100));
     let [one, other] = keys_on_two_shards(&world);

@@ -101,7 +101,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "multi",
-        "Takes up to 32 MiB of commands (`write-bytes-max`). A whole-database command (`DBSIZE`, \
+        "Takes up to 1 GiB of commands (`write-bytes-max`). A whole-database command (`DBSIZE`, \
          `KEYS`, `FLUSHDB`) can't share a transaction with one that combines keys of several shards \
          (`RENAME`, `LMOVE`).",
     ),

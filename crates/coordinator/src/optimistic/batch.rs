@@ -9,10 +9,12 @@
 
 use super::txn::Run;
 use crate::coordinator::Coordinator;
-use base::{DatabaseId, Duration, GroupId, Time};
+use base::{DatabaseId, Duration, GroupId, Slot, Time, slot_of};
 use env::Io;
 use multiraft::MultiRaft;
-use shard::scripting::step::StepKind;
+use shard::op::args_of;
+use shard::scripting::step::{Step, StepKind};
+use shard::wait::awaited_keys;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The maximum number of one connection's scripts that are dispatched before the first is answered.
@@ -37,6 +39,8 @@ pub(super) struct LaneKey {
     home: Option<GroupId>,
     /// Whether it is for attempts of blocking commands, whose commits have no timeout.
     pub(super) is_blocking: bool,
+    /// The slot of those attempts' queue. A batch for several busy queues would hardly ever pass validation.
+    queue: Option<Slot>,
 }
 
 /// The lanes that are in use.
@@ -62,8 +66,17 @@ impl LaneKey {
         let has_others =
             |home: &GroupId| raft.replica(*home).is_none_or(|replica| replica.raft().progress().count() > 1);
         let is_blocking = matches!(first.kind, StepKind::Attempt { .. });
-        Self { database: first.request.database, home: home.filter(has_others), is_blocking }
+        let home = home.filter(has_others);
+        let queue = home.and_then(|_| queue_of(first)).map(slot_of);
+        Self { database: first.request.database, home, is_blocking, queue }
     }
+}
+
+/// The key at which a blocking command's attempt meets others: the least that it waits for, since workers
+/// name the same queues in different orders.
+pub(super) fn queue_of(step: &Step) -> Option<&[u8]> {
+    let StepKind::Attempt { .. } = step.kind else { return None };
+    awaited_keys(step.request.spec, &args_of(&step.request.args)).into_iter().min()
 }
 
 impl Lanes {

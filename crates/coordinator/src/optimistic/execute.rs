@@ -40,6 +40,9 @@ impl Coordinator {
     /// Runs a transaction's steps from the first.
     pub(super) fn execute_occ(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
         raft.free_memory(io);
+        if self.return_orphaned_attempts(io, id) {
+            return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
+        }
         let Some(context) = self.begin_run(io.env, raft, id) else { return };
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         let Some(workspace) = txn.attempt.workspace.take() else { return };
@@ -207,8 +210,9 @@ impl Coordinator {
     fn fetch_in_time(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, needs: Needs) {
         let Some(txn) = self.occ.txns.get(&id) else { return };
         if io.env.now().since(txn.since) >= io.env.config().request_timeout {
-            let error =
-                if txn.retries == 0 { RequestError::ScriptTimedOut } else { RequestError::Contention };
+            // On the engine's thread a script is short, so the time was spent waiting for shards.
+            let is_long_script = txn.retries == 0 && txn.thread != Thread::Engine;
+            let error = if is_long_script { RequestError::ScriptTimedOut } else { RequestError::Contention };
             return self.fail_occ(io, raft, id, error);
         }
         if !needs.is_empty() {

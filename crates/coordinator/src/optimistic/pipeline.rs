@@ -8,7 +8,7 @@
 //! with them.
 
 use super::OccOwner;
-use super::batch::{LaneKey, SCRIPTS_MAX, leaderless_shards};
+use super::batch::{LaneKey, SCRIPTS_MAX, leaderless_shards, queue_of};
 use super::txn::{Conditions, Origin, Remainder, Run};
 use crate::commit::pipeline::{error_behind, stops_pipeline};
 use crate::coordinator::Coordinator;
@@ -267,6 +267,9 @@ impl Coordinator {
 /// The shard of the first key, if that of most steps is there too. Steps on unrelated keys gain nothing from
 /// meeting others.
 fn home_of(raft: &MultiRaft, steps: &[Step]) -> Option<GroupId> {
+    if let Some(queue) = steps.first().and_then(queue_of) {
+        return Some(raft.view().group_of(steps[0].request.database, queue));
+    }
     let first_group = |step: &Step| Some(raft.view().group_of(step.request.database, step.keys().first()?));
     let home = first_group(steps.first()?)?;
     let others = steps[1..].iter().filter(|step| first_group(step) == Some(home)).count();

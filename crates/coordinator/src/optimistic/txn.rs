@@ -204,6 +204,26 @@ impl OccTxn {
         self.steps.iter().map(|step| step.request.database).chain(watched).next().unwrap_or_default()
     }
 
+    /// Returns forwarded runs to their gateways unexecuted, chosen by their shard, id and time of arrival.
+    /// Returns whether no step is left.
+    fn return_forwarded(
+        &mut self,
+        env: &mut Env,
+        must_return: impl Fn(&Env, GroupId, RequestId, Time) -> bool,
+    ) -> bool {
+        for run in self.take_runs() {
+            if let Origin::Gateway(group, request) = run.origin
+                && must_return(env, group, request, run.since)
+            {
+                reply_to_run(env, group, request, &[], &Remainder::Again);
+            } else {
+                self.members.push(Member { origin: run.origin, since: run.since, count: run.steps.len() });
+                self.steps.extend(run.steps);
+            }
+        }
+        self.members.is_empty()
+    }
+
     /// Takes all runs out.
     fn take_runs(&mut self) -> impl Iterator<Item = Run> + use<> {
         let mut steps = std::mem::take(&mut self.steps).into_iter();
@@ -301,19 +321,30 @@ impl Coordinator {
     /// Returns whether no step is left.
     fn return_settled_runs(&mut self, io: &mut Io, raft: &MultiRaft, id: u64) -> bool {
         let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.is_batch()) else { return false };
-        for run in txn.take_runs() {
-            if let Origin::Gateway(group, request) = run.origin
-                && !raft
-                    .replica(group)
-                    .is_some_and(|home| home.is_serving() && home.machine().receipts().accepts(request))
-            {
-                reply_to_run(io.env, group, request, &[], &Remainder::Again);
-            } else {
-                txn.members.push(Member { origin: run.origin, since: run.since, count: run.steps.len() });
-                txn.steps.extend(run.steps);
+        txn.return_forwarded(io.env, |_, group, request, _| {
+            !raft
+                .replica(group)
+                .is_some_and(|home| home.is_serving() && home.machine().receipts().accepts(request))
+        })
+    }
+
+    /// Returns the attempts of blocking commands whose gateway may have crashed since it sent them: what they
+    /// popped would be lost. Returns whether no step is left.
+    pub(super) fn return_orphaned_attempts(&mut self, io: &mut Io, id: u64) -> bool {
+        let is_due = |txn: &&mut OccTxn| matches!((txn.kind, &txn.stage), (TxnKind::Batch(lane), Stage::Runnable) if lane.is_blocking);
+        let Some(txn) = self.occ.txns.get_mut(&id).filter(is_due) else { return false };
+        txn.return_forwarded(io.env, |env, _, request, received| {
+            let silence_max = env.config().heartbeat_interval * 3 / 2;
+            let is_alive = env.peers().get(&request.session.node).is_some_and(|gateway| {
+                gateway.is_up()
+                    && gateway.up_since() <= received
+                    && env.now().since(gateway.last_received()) <= silence_max
+            });
+            if !is_alive {
+                base::mark!("orphaned_attempt_returned");
             }
-        }
-        txn.members.is_empty()
+            !is_alive
+        })
     }
 
     /// Ends a transaction without results. If a batch is known not to have taken effect, its requests run

@@ -180,7 +180,8 @@ fn request_outlasts_its_timeout_while_a_long_reply_arrives() {
 
 #[test]
 fn rename_outlasts_its_timeout_while_its_value_arrives() {
-    let mut world = World::cluster(5);
+    // The first query asks for the whole value.
+    let mut world = World::cluster_with(5, Config { round_trip_bytes: u32::MAX, ..config() });
     world.run_for(Duration::from_secs(10));
     let ([key, other], value) = (keys_on_two_shards(&world), value_of(4_000));
     let (group, leader) = (world.shard_of(&key).0, world.leader_of(&key));

@@ -34,6 +34,29 @@ fn worker_runs(world: &mut World, nodes: u32) -> usize {
 }
 
 #[test]
+fn leader_pops_nothing_for_a_gateway_that_has_crashed() {
+    let _mark = base::marks::expect("orphaned_attempt_returned");
+    let mut world = World::cluster(3);
+    world.run_for(Duration::from_secs(10));
+    let leader = world.leader_of("a");
+    let (gateway, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let mut keys = (0..100).map(|nth| format!("b{nth}"));
+    let other = keys.find(|key| world.leader_of(key) == third).expect("every node leads a shard");
+    let producer = world.connect(leader);
+    assert_eq!(world.call(producer, "RPUSH a one two"), ":2\r\n");
+    // The first attempt is held up in its commit, and the second waits behind it.
+    world.member(third).paused = true;
+    for _ in 0..2 {
+        let worker = world.connect(gateway);
+        assert_eq!(world.exchange(worker, format!("BLPOP {other} a 0\r\n").as_bytes()), "");
+    }
+    world.crash(gateway);
+    world.member(third).paused = false;
+    world.run_for(Duration::from_secs(5));
+    assert_eq!(world.call(producer, "LLEN a"), ":1\r\n");
+}
+
+#[test]
 fn scripts_through_all_nodes_meet_at_one_and_never_conflict() {
     let _forwarded = base::marks::expect("run_forwarded");
     let mut world = World::cluster(3);

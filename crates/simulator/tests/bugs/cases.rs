@@ -259,7 +259,7 @@ pub const RECEIPT_IGNORED: Case = Case {
     style: Style::Mixed,
     bug: |settings| settings.config.bugs.settle_ignores_receipts = true,
     seeds: 40,
-    first: 1,
+    first: 3,
     workloads: LIST_APPEND,
 };
 
@@ -313,7 +313,7 @@ pub const RESURRECTED_DELETION: Case = Case {
     style: Style::Mixed,
     bug: |settings| settings.config.bugs.crdt.removals_leave_context = true,
     seeds: 20,
-    first: 1,
+    first: 2,
     workloads: WorkloadSet { available: true, ..BASE_ONLY },
 };
 

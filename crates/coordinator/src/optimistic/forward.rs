@@ -214,7 +214,7 @@ impl Coordinator {
                 };
                 self.return_run(io, run, Vec::new(), Remainder::Failed(error));
             } else if is_replaced || waited >= timeout / 3 {
-                // A message may be lost. Settling sooner would abort the batches of a leader that is only slow.
+                // A message may be lost. Settling sooner would abort a merely slow leader's batches.
                 self.settle(io, raft, key);
             }
         }

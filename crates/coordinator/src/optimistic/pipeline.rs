@@ -265,7 +265,7 @@ impl Coordinator {
 }
 
 /// The shard of the first key, if that of most steps is there too. Steps on unrelated keys gain nothing from
-/// meeting others.
+/// meeting others. For a blocking command's attempt, it is the shard of its queue.
 fn home_of(raft: &MultiRaft, steps: &[Step]) -> Option<GroupId> {
     if let Some(queue) = steps.first().and_then(queue_of) {
         return Some(raft.view().group_of(steps[0].request.database, queue));

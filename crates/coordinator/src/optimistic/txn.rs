@@ -331,8 +331,11 @@ impl Coordinator {
     /// Returns the attempts of blocking commands whose gateway may have crashed since it sent them: what they
     /// popped would be lost. Returns whether no step is left.
     pub(super) fn return_orphaned_attempts(&mut self, io: &mut Io, id: u64) -> bool {
-        let is_due = |txn: &&mut OccTxn| matches!((txn.kind, &txn.stage), (TxnKind::Batch(lane), Stage::Runnable) if lane.is_blocking);
-        let Some(txn) = self.occ.txns.get_mut(&id).filter(is_due) else { return false };
+        let Some(txn) = self.occ.txns.get_mut(&id) else { return false };
+        let (TxnKind::Batch(LaneKey { is_blocking: true, .. }), Stage::Runnable) = (txn.kind, &txn.stage)
+        else {
+            return false;
+        };
         txn.return_forwarded(io.env, |env, _, request, received| {
             let silence_max = env.config().heartbeat_interval * 3 / 2;
             let is_alive = env.peers().get(&request.session.node).is_some_and(|gateway| {

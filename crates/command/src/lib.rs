@@ -50,6 +50,8 @@ pub mod spec;
 pub mod table;
 /// Trigonometric functions that give identical results on every machine.
 mod trigonometry;
+/// Estimates of how much data a command walks over.
+pub mod work;
 
 pub use error::Error;
 pub use execute::{Context, Execute, run};

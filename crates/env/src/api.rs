@@ -3,7 +3,8 @@
 //! A node is sans-IO. Two drivers exist: `server` (real sockets, disks and clocks) and `simulator` (a seeded
 //! simulation).
 
-use base::{Duration, NodeId, UnixMillis};
+use crate::request::Waiter;
+use base::{Duration, GroupId, Index, NodeId, UnixMillis};
 use bytes::Bytes;
 pub use catalog::member::{Addresses, JoinRequest, PeerAddress};
 use catalog::seeds::Seeds;
@@ -11,11 +12,32 @@ use catalog::state::{CLUSTER_VERSION, InitialCluster, Timing};
 #[cfg(feature = "bugs")]
 pub use shard::bugs::Bugs;
 use shard::scripting::ScriptJob;
+use shard::state_machine::fork::Fork;
 use storage::{DiskCompletion, DiskRequest};
 
 /// Identifies a client connection. The driver never reuses an id within one incarnation of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u64);
+
+/// A shard's operation that would take too long on the thread that steps its node.
+#[derive(Debug)]
+pub struct LongOperation {
+    /// The shard.
+    pub group: GroupId,
+    /// What waits for it.
+    pub kind: LongOperationKind,
+    /// The operation and its keys.
+    pub fork: Box<Fork>,
+}
+
+/// What waits for a [`LongOperation`].
+#[derive(Clone, Copy, Debug)]
+pub enum LongOperationKind {
+    /// A read, with the recipient of its reply.
+    Read(Waiter),
+    /// The first operation of the entry with this index.
+    Write(Index),
+}
 
 /// An event that the driver feeds to a node.
 #[derive(Debug)]
@@ -93,6 +115,8 @@ pub enum Input {
     Disk(DiskCompletion),
     /// The job of an [`Effect::ScriptJob`] has finished.
     ScriptJobDone(Box<ScriptJob>),
+    /// An [`Effect::LongOperation`] has run.
+    LongOperationDone(Box<LongOperation>),
     /// A reading of the wall clock, taken together with `now`. Given at the start, then at least once a
     /// second, and whenever the clock is seen to have jumped.
     WallClock(UnixMillis),
@@ -185,6 +209,9 @@ pub enum Effect {
     /// A long-running job, to be run with a `ScriptRunner` off the thread that steps this node and returned
     /// by [`Input::ScriptJobDone`].
     ScriptJob(Box<ScriptJob>),
+    /// An operation whose fork is to be run off the thread that steps this node. It must be returned by
+    /// [`Input::LongOperationDone`], since its shard may wait for it.
+    LongOperation(Box<LongOperation>),
     /// Return the allocator's free memory to the operating system (MEMORY PURGE).
     PurgeMemory,
     /// A log message for the operator.
@@ -313,6 +340,8 @@ pub struct Config {
     pub round_trip_bytes: u32,
     /// A script that needs more instructions moves from the engine's thread to a worker.
     pub inline_instructions_max: u64,
+    /// An operation of a shard that has more work runs on another thread.
+    pub inline_work_bytes_max: u64,
     /// A client of any class with more pending output than this is disconnected. Reading from it pauses at a
     /// fraction of it.
     pub client_output_bytes_max: usize,
@@ -468,6 +497,7 @@ impl Default for Config {
             round_trip_bytes: 64 << 10,
             // A few milliseconds, or some thousand commands.
             inline_instructions_max: 1_000_000,
+            inline_work_bytes_max: shard::limits::INLINE_WORK_BYTES_MAX,
             client_output_bytes_max: 256 << 20,
             output_limits: OutputLimits::default(),
             idle_timeout: Duration::ZERO,

@@ -399,7 +399,7 @@ impl Frontend<'_> {
             ordered,
         );
         // Later commands must not overtake a read that waits for a ReadIndex round or yields to a woken
-        // client.
+        // client. Behind a long one, they would pile up.
         let round = self.raft.replica(group).is_some_and(Replica::has_quorum_reads);
         if let Some(client) = self.connections.get(slot).filter(|_| round || yields) {
             client.suspended = client.pending() > 0;

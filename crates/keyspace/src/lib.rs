@@ -46,6 +46,8 @@ mod chunk;
 mod deadlines;
 /// Size limits for the replies of OBJECT ENCODING.
 mod encodings;
+/// Copies of a few keys, for operations on another thread.
+mod fork;
 /// Incremental freeing of deleted data.
 mod lazy_free;
 /// One database, and its primitive writes.

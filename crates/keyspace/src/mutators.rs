@@ -504,8 +504,7 @@ impl Change<'_> {
         before == Prior::Live
     }
 
-    /// Restores the old value and revision of `key` in a rollback. Emits no events, because the change was
-    /// never visible.
+    /// Gives `key` a record with its own revision, in a rollback or from a fork. Emits no events.
     pub(crate) fn restore(
         &mut self,
         position: Position,

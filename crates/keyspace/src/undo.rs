@@ -170,10 +170,8 @@ impl Keyspace {
             self.free_store(filled);
         }
         for UndoEntry { database, key, value } in undo.keys.into_iter().rev() {
-            let position = self.placement.of(&key);
             let value = value.and_then(|old| self.decode_old_value(&key, old));
-            let index = self.store_or_new(database);
-            self.change(index, UnixMillis(0)).restore(position, &key, value);
+            self.put_stored(database, &key, value);
             changed.push((database, key));
         }
         changed
@@ -223,12 +221,8 @@ impl Keyspace {
     }
 
     fn undo_entry(&self, database: DatabaseId, key: &[u8]) -> UndoEntry {
-        let position = self.placement.of(key);
-        let store = self.store(database).map(|index| &self.stores[index]);
-        let value = store.and_then(|store| {
-            let record = &store.table.get(position, key)?.record;
-            Some(OldValue::InMemory(record.clone(), store.table.collection(record).cloned()))
-        });
+        let value = self.clone_stored(database, key);
+        let value = value.map(|(record, collection)| OldValue::InMemory(record, collection));
         UndoEntry { database, key: Box::from(key), value }
     }
 

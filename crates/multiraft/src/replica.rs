@@ -8,7 +8,8 @@
 //!
 //! A write passes `admission` and `locks`, joins the batch here, and is executed in `apply`. `read` serves
 //! reads, `participant` cross-shard transactions, and `wait_queue` and `wakeup` blocking commands. `expiry`
-//! and `membership` make the leader's own proposals, and `upload` checks large writes.
+//! and `membership` make the leader's own proposals, `upload` checks large writes, and `long_operations`
+//! moves slow ones off the engine's thread.
 
 use crate::forward::receiver::SessionState;
 use crate::observers::slow_ops::record_slow_batch;
@@ -42,6 +43,7 @@ mod apply;
 mod expiry;
 pub(crate) mod linked;
 mod locks;
+mod long_operations;
 mod membership;
 mod participant;
 mod read;
@@ -92,8 +94,8 @@ pub struct Replica {
     /// The memory effects of pending operations.
     pub(crate) admission: Admission,
     inflight: VecDeque<Inflight>,
-    /// Committed entries, the first of which takes several flushes to apply.
-    unapplied: VecDeque<Entry>,
+    /// Committed entries, the first of which takes several flushes to apply, or waits for its fork.
+    pub(crate) unapplied: VecDeque<Entry>,
     reads: BTreeMap<Index, Vec<Read>>,
     quorum_reads: BTreeMap<u64, Read>,
     last_read_id: u64,
@@ -250,6 +252,7 @@ impl Replica {
     /// Adds an operation to the open batch. The caller has checked that this replica is serving.
     #[inline]
     pub(crate) fn write(&mut self, cx: &mut Context, waiter: Waiter, op: &Op<'_>) {
+        self.end_batch_before(cx, op);
         self.batch.push(None, op);
         self.batch_needs_sync |= self.id().is_local() && !sync_policy::may_skip_sync(op);
         self.add_waiter(cx, waiter);
@@ -263,6 +266,7 @@ impl Replica {
         from: Option<RequestId>,
         op: &[u8],
     ) {
+        self.end_batch_before_encoded(cx, op);
         self.batch.push_encoded(from, op);
         self.batch_needs_sync = true;
         self.add_waiter(cx, waiter);
@@ -572,6 +576,10 @@ impl Replica {
 
     /// Times out the waiters of in-flight proposals. The proposals may still be executed.
     pub(crate) fn time_out(&mut self, cx: &mut Context, is_late: impl Fn(Waiter, Time) -> bool) {
+        // A long write is committed, and its result will come.
+        if self.is_applying() {
+            return;
+        }
         // Skip the scan while entries commit promptly.
         if self.inflight.front().is_none_or(|first| cx.env.now().since(first.since) < TIMEOUT_SCAN_AFTER) {
             return;

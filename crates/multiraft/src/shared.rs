@@ -61,6 +61,8 @@ pub(crate) struct Shared {
     /// Reads whose log position has been applied, but which first yield to other clients to be served at that
     /// position.
     pub(crate) deferred_reads: Vec<(GroupId, DeferredRead)>,
+    /// The reads that run on another thread.
+    pub(crate) long_reads: Vec<(GroupId, Waiter)>,
     /// Two-phase commit messages waiting to be delivered.
     pub(crate) txn_messages: VecDeque<TxnMessage>,
     /// Changes applied by local replicas, collected while `is_streaming`.

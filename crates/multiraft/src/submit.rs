@@ -102,7 +102,8 @@ impl MultiRaft {
     }
 
     /// The fast path for reads. Succeeds if the local replica leads, holds a lease, and nothing blocks the
-    /// read. Sets `yields` if the read must let a woken client go first.
+    /// read. Sets `yields` if the read must let a woken client go first, or is long: its client's next commands
+    /// should then wait for it.
     #[inline]
     pub fn lease_read(
         &mut self,
@@ -113,6 +114,10 @@ impl MultiRaft {
     ) -> Option<LeaseRead> {
         let replica = local_leader(&mut self.replicas, &self.forwarders, group)?;
         if replica.blocks_read(invocation) || replica.yields_to_waiter(invocation, yields) {
+            return None;
+        }
+        if replica.machine.is_long_command(invocation, io.env.config().inline_work_bytes_max) {
+            *yields = true;
             return None;
         }
         replica.read_time(&mut self.shared.context(io)).map(|time| LeaseRead { group, time })

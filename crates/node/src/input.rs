@@ -23,6 +23,9 @@ impl Node {
             Input::ReadClosed { client } => self.frontend().handle_input_closed(client),
             Input::Closed { client } => self.frontend().handle_client_closed(client),
             Input::ScriptJobDone(job) => self.frontend().handle_script_job(*job),
+            Input::LongOperationDone(operation) => self
+                .raft
+                .handle_long_operation(&mut Io::new(&mut self.env, &mut self.connections), *operation),
             Input::Migrated { job, outcome } => self.frontend().handle_migration_transfer(job, outcome),
 
             Input::Peer { from, bytes } => self.handle_peer_frame(from, bytes),

@@ -111,13 +111,15 @@ impl Raft {
         Ok(self.append(Payload::Command(payload)))
     }
 
+    /// True if proposals totalling `bytes` will be accepted now.
+    pub fn accepts(&self, bytes: usize) -> bool {
+        self.may_propose().is_ok() && bytes <= self.uncommitted_capacity()
+    }
+
     /// True if proposals totalling `bytes` will be accepted now and their commit depends only on the local
     /// disk: there is no other member, and none can be added before they are durable.
     pub fn commits_alone(&self, bytes: usize) -> bool {
-        self.may_propose().is_ok()
-            && self.progress.len() == 1
-            && self.pending_change <= self.applied
-            && bytes <= self.uncommitted_capacity()
+        self.accepts(bytes) && self.progress.len() == 1 && self.pending_change <= self.applied
     }
 
     fn uncommitted_capacity(&self) -> usize {

@@ -305,6 +305,13 @@ impl<C: NodeCore> Engine<C> {
                 });
             }
             Effect::ScriptJob(work) => (self.workers)(work),
+            Effect::LongOperation(operation) => {
+                let engine = self.clone();
+                tokio::task::spawn_local(async move {
+                    let operation = crate::long_operations::run(operation).await;
+                    engine.step(clock::now(), Input::LongOperationDone(operation));
+                });
+            }
             Effect::PurgeMemory => crate::allocator::purge(),
             Effect::Log(level, text) => match level {
                 Level::Info => tracing::info!("{text}"),

@@ -60,6 +60,8 @@ pub mod join;
 pub mod loading;
 /// Log setup and the startup banner.
 pub mod logging;
+/// The threads for the shards' long operations.
+mod long_operations;
 /// Memory, CPU and disk measurements.
 pub mod machine;
 /// The output queue of a socket.

@@ -34,6 +34,8 @@ pub struct Bugs {
     pub peeks_skip_validation: bool,
     /// The results of KEYS, SCAN and DBSIZE in a script aren't validated.
     pub listings_skip_validation: bool,
+    /// The reply to a long write is sent, but its fork isn't joined.
+    pub forks_are_not_joined: bool,
     /// Pipelined commands on different shards run concurrently.
     pub pipelines_skip_order: bool,
     /// The commands behind a failed one in a pipeline are executed.

@@ -17,3 +17,6 @@ pub const UPLOAD_BYTES_MAX: usize = u32::MAX as usize;
 pub fn write_bytes_max(cluster_version: u32) -> usize {
     if cluster_version >= PIECES_VERSION { SPLIT_WRITE_BYTES_MAX } else { WRITE_BYTES_MAX }
 }
+
+/// A command with more work than this, as `command::work` measures it, doesn't run on the engine's thread.
+pub const INLINE_WORK_BYTES_MAX: u64 = 1 << 20;

@@ -162,6 +162,12 @@ fn encode(condition: CommitCondition, transaction: Transaction<'_>) -> Bytes {
     bytes.into()
 }
 
+/// The encoded `Op::Transaction` in a part's operations, unless the part is a rejection.
+pub(crate) fn transaction_of(operations: &Bytes) -> Option<Bytes> {
+    (CommitCondition::from_code(*operations.first()?)? != CommitCondition::Reject)
+        .then(|| operations.slice(1..))
+}
+
 /// Decodes a part's operations.
 pub fn decode(operations: &[u8]) -> Option<(CommitCondition, Transaction<'_>)> {
     let (code, mut rest) = operations.split_first()?;

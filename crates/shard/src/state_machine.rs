@@ -6,7 +6,8 @@
 //!
 //! [`StateMachine::apply`] passes each operation through `sessions` (deduplication), [`fences`] and the locks
 //! of `participant` (two-phase commit), and then to `execute`. Available databases go through `crdt`. `read`
-//! serves queries, and `snapshot` writes and loads the state.
+//! serves queries, [`fork`] moves long operations to another thread, and `snapshot` writes and loads the
+//! state.
 
 #[cfg(feature = "bugs")]
 use crate::bugs::Bugs;
@@ -31,6 +32,7 @@ mod access;
 pub mod crdt;
 mod execute;
 pub mod fences;
+pub mod fork;
 mod participant;
 mod read;
 pub mod receipts;
@@ -85,6 +87,8 @@ pub struct StateMachine {
     changes: u64,
     /// The reply of the current operation; a reused buffer.
     reply: Vec<u8>,
+    /// The first operation of the next entry, if it has run on another thread.
+    fork: Option<Box<fork::Fork>>,
     /// Whether a read is being served between two operations of one entry.
     in_entry: bool,
     /// The first chunk of the snapshot in progress, until it is taken.
@@ -142,6 +146,7 @@ impl StateMachine {
             receipts: Receipts::default(),
             changes: 0,
             reply: Vec::new(),
+            fork: None,
             in_entry: false,
             snapshot_header: None,
             #[cfg(feature = "bugs")]
@@ -175,10 +180,11 @@ impl StateMachine {
                 prefetched = position.saturating_add(prefetch_entry(keyspace, available, batch.rest()));
             }
             let Some((request_id, mut op)) = batch.next()? else { break };
+            let fork = self.fork.take();
             let upload = self.uploads.resolve(&mut op, &uploaded)?;
             if let Op::Txn(operation) = op {
                 let seed = seed_of(batch.seed, position as u64);
-                let status = self.apply_txn_op(operation, seed)?;
+                let status = self.apply_txn_op(operation, seed, fork)?;
                 report(self, position, request_id, ApplyResult::Txn(status));
                 position += 1;
                 continue;
@@ -211,7 +217,7 @@ impl StateMachine {
                 }
                 Admission::Run => {
                     self.reply.clear();
-                    self.run(&op, seed_of(batch.seed, position as u64));
+                    self.run(&op, seed_of(batch.seed, position as u64), fork);
                     if let Some(id) = upload {
                         self.uploads.mark_executed(id);
                     }

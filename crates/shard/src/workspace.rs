@@ -10,13 +10,14 @@
 //!
 //! A workspace knows nothing of nodes, clients or rounds, and can be sent to another thread.
 
+use crate::limits::INLINE_WORK_BYTES_MAX;
 use crate::lock_set::DatabaseKey;
 use crate::op::{FetchLevel, Invocation, seed_of};
 use base::database::{Database, EventClasses};
 use base::{DatabaseId, GroupId, UnixMillis};
 use bytes::Bytes;
 use catalog::modes;
-use command::{Error, Flags, Scope};
+use command::{Error, Flags, Scope, work};
 use keys::KeyTable;
 use keyspace::{Encodings, Keyspace, SharedValue};
 use needs::{Needs, Question, Replicas};
@@ -47,9 +48,6 @@ pub(crate) mod write_set;
 
 pub use invocation::OwnedInvocation;
 pub use write_log::SubTransaction;
-
-/// A command that walks over values of more than this total size doesn't run on the engine's thread.
-const INLINE_WALK_BYTES_MAX: u64 = 1 << 20;
 
 /// Loaded keys, and the record of the commands that ran on them.
 #[derive(Debug)]
@@ -305,17 +303,14 @@ impl Workspace {
 
     /// Whether a command's work grows with its values, and they are large.
     fn walks_far(&mut self, invocation: &Invocation<'_>, named: &[NamedKey<'_>]) -> bool {
-        let name = invocation.spec.name;
-        let walks = ["sunion", "sinter", "sdiff", "zunion", "zinter", "zdiff", "sort"]
-            .iter()
-            .any(|family| name.starts_with(family))
-            || matches!(name, "smembers" | "hgetall" | "hkeys" | "hvals" | "dump" | "bitop" | "lcs")
-            || matches!(name, "rename" | "renamenx" | "copy") && !self.is_one_shard(named);
-        let Run { keyspace, now, .. } = &mut self.run;
-        let size = |key: &NamedKey<'_>| keyspace.database(key.database, *now).key_info(key.key);
-        walks
-            && named.iter().filter_map(size).map(|info| info.memory_bytes).sum::<u64>()
-                > INLINE_WALK_BYTES_MAX
+        let Invocation { spec, database, ref args, .. } = *invocation;
+        let moves = matches!(spec.name, "rename" | "renamenx" | "copy") && !self.is_one_shard(named);
+        if !moves && !work::may_walk(spec) {
+            return false;
+        }
+        let db = self.run.keyspace.database(database, self.run.now);
+        let moved = moves.then(|| db.key_info(args[1])).flatten().map_or(0, |info| info.memory_bytes);
+        moved + work::walked_bytes(spec, args, &db) > INLINE_WORK_BYTES_MAX
     }
 
     fn is_one_shard(&self, named: &[NamedKey<'_>]) -> bool {

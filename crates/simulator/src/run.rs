@@ -122,6 +122,12 @@ pub fn settings(seed: u64) -> Settings {
         // Small, so that commands travel to short lists, and short scripts move to a worker.
         round_trip_bytes: if seed % 4 < 2 { 16 } else { 64 << 10 },
         inline_instructions_max: if seed % 5 == 2 { 700 } else { 1_000_000 },
+        // Small, so that all operations are forked, or those on collections.
+        inline_work_bytes_max: match seed % 11 {
+            9 => 48,
+            10 => 0,
+            _ => Config::default().inline_work_bytes_max,
+        },
         lease_reads: rng.chance(5, 6),
         pipeline_order: match rng.chance(1, 5) {
             true if seed.is_multiple_of(2) => PipelineOrder::Strict,

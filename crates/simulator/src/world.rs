@@ -37,7 +37,7 @@ use bytes::Bytes;
 use connections::Connections;
 use hosts::Host;
 use links::Links;
-use node::api::{Config, JoinReply, JoinRequest};
+use node::api::{Config, Input, JoinReply, JoinRequest, LongOperation};
 use queue::Queue;
 use std::collections::{BTreeMap, VecDeque};
 use trace::Trace;
@@ -114,6 +114,8 @@ enum Event {
     JoinReply { host: usize, token: u64, reply: JoinReply },
     /// A disk completes a batch.
     DiskDone { host: usize, incarnation: u64, batch: u64 },
+    /// A long operation has run.
+    LongOperationDone { host: usize, incarnation: u64, operation: Box<LongOperation> },
     /// A process reads its wall clock.
     WallClock { host: usize, incarnation: u64 },
     /// Two hosts try to connect.
@@ -295,6 +297,11 @@ impl<P: Program> World<P> {
             }
             Event::JoinReply { host, token, reply } => self.handle_join_reply(host, token, reply),
             Event::DiskDone { host, incarnation, batch } => self.handle_disk_done(host, incarnation, batch),
+            Event::LongOperationDone { host, incarnation, operation } => {
+                if self.process(host, incarnation).is_some() {
+                    self.inject(host, Input::LongOperationDone(operation));
+                }
+            }
             Event::WallClock { host, incarnation } => self.read_wall_clock(host, incarnation),
             Event::Dial { pair } => self.handle_dial(pair),
             Event::LinkUp { pair, connection, side } => self.handle_link_up(pair, connection, side),

@@ -85,6 +85,11 @@ fn key_missed_by_a_scripts_listing_is_detected() {
 }
 
 #[test]
+fn lost_long_write_is_detected() {
+    FORK_NOT_JOINED.assert_detected();
+}
+
+#[test]
 fn vote_forgotten_on_restart_is_detected() {
     FORGOTTEN_VOTE.assert_detected();
 }

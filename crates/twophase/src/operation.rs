@@ -103,6 +103,13 @@ impl Encode for Operation {
     }
 }
 
+impl Operation {
+    /// Whether an encoded operation is a Prepare.
+    pub fn is_prepare(encoded: &[u8]) -> bool {
+        encoded.first() == Some(&1)
+    }
+}
+
 impl Decode for Operation {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         Ok(match from.u8()? {

@@ -16,7 +16,7 @@ use shard::state_machine::ApplyResult;
 use std::collections::VecDeque;
 
 impl Replica {
-    /// Whether committed entries remain to be applied in the next flush.
+    /// Whether committed entries remain to be applied: in the next flush, or after a long write.
     #[inline]
     pub fn is_applying(&self) -> bool {
         !self.unapplied.is_empty()
@@ -43,7 +43,7 @@ impl Replica {
         // are gone, so the commit index is persisted below.
         let has_config_change = entries.iter().any(|entry| matches!(entry.payload, Payload::Config(_)));
         while let Some(entry) = entries.pop_front() {
-            if !self.machine.prepare_apply(&entry) {
+            if !self.machine.prepare_apply(&entry) || self.start_long_write(cx, &entry) {
                 entries.push_front(entry);
                 self.unapplied = entries;
                 break;

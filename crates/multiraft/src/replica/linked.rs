@@ -13,7 +13,7 @@ use shard::limits::WRITE_BYTES_MAX;
 
 /// Raft must have room for a full batch and the largest operation that could still join it, or it might
 /// reject one of the linked batches.
-const HEADROOM_BYTES: usize = WRITE_BYTES_MAX + 2 * BATCH_BYTES;
+pub(super) const HEADROOM_BYTES: usize = WRITE_BYTES_MAX + 2 * BATCH_BYTES;
 
 /// Whether the shards' open batches must reach the disk together.
 #[derive(Debug, Default)]

@@ -2,6 +2,7 @@
 //! one, or at a position in the log if it must follow its client's earlier commands.
 
 use super::Replica;
+use super::long_operations::start_long_read;
 use super::wakeup::ATTEMPT_REPLY;
 use crate::shared::{Context, DeferredRead};
 use base::{GroupId, NodeId, UnixMillis};
@@ -60,7 +61,7 @@ impl Replica {
     /// proposal, so that no client sees a key expired and then alive. `None` if an entry must be applied
     /// first, such as one that raises the bound.
     pub(super) fn shard_time(&mut self, cx: &mut Context) -> Option<UnixMillis> {
-        if self.is_rewinding() || self.machine.is_committing_repair() {
+        if self.is_rewinding() || self.is_applying() {
             return None;
         }
         let wall = self.time(cx.env);
@@ -256,10 +257,20 @@ pub(super) fn execute_read(
     cx.shared.record_slow(cx.env, group, read.waiter, &read.query, &[(cx.env.now(), Kind::Read, 0)]);
     machine.set_clock(cx.env.wall());
     match decode_op(&mut &read.query[..]) {
-        Ok(Op::Command(invocation)) => {
+        Ok(op @ (Op::Command(_) | Op::Transaction(_))) => {
             let (mut reply, seed) = (Vec::new(), cx.env.rng().next_u64());
-            machine.read(&invocation, time, seed, &mut reply);
-            cx.complete_done(group, read.waiter, &reply);
+            let bytes_max = cx.env.config().inline_work_bytes_max;
+            if let Some(fork) = machine.fork_read(&op, &read.query, time, seed, bytes_max) {
+                start_long_read(cx, group, read.waiter, fork);
+            } else {
+                match &op {
+                    Op::Transaction(transaction) => {
+                        machine.read_transaction(transaction, time, seed, &mut reply)
+                    }
+                    command => machine.read(&command.commands()[0], time, seed, &mut reply),
+                }
+                cx.complete_done(group, read.waiter, &reply);
+            }
         }
         // A probe that found no waiter when it arrived.
         Ok(Op::Wakeup { invocation, .. }) if invocation.spec.is_write() => {
@@ -269,11 +280,6 @@ pub(super) fn execute_read(
             let (mut reply, seed) = (Vec::new(), cx.env.rng().next_u64());
             machine.read_blocking(&invocation, true, time, seed, &mut reply);
             cx.complete_done(group, read.waiter, &reply);
-        }
-        Ok(Op::Transaction(transaction)) => {
-            let (mut outcome, seed) = (Vec::new(), cx.env.rng().next_u64());
-            machine.read_transaction(&transaction, time, seed, &mut outcome);
-            cx.complete_done(group, read.waiter, &outcome);
         }
         // An empty catalog operation queries the applied index.
         Ok(Op::Catalog(b"")) => cx.complete_done(group, read.waiter, &machine.applied().0.to_le_bytes()),

@@ -214,6 +214,7 @@ impl Replica {
             // Drop the old state before any of the new one is in memory. The old log is gone from disk too;
             // Raft still has it, but appends nothing until it learns that the snapshot is installed.
             self.machine = StateMachine::new(State::Blank);
+            self.unapplied.clear();
             let load = SnapshotLoader::begin(env, self.group, self.raft.id(), install.record.clone());
             install.stage = Stage::Loading(Box::new(load));
             return true;

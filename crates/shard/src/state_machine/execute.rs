@@ -1,5 +1,6 @@
 //! Executes one operation that has passed deduplication, fences and locks.
 
+use super::fork::Fork;
 use super::{State, StateMachine};
 use crate::keyspace_events::record_lookups;
 use crate::op::{Evicted, Invocation, ListingCheck, Op, Transaction, seed_of};
@@ -18,18 +19,21 @@ use keyspace::Keyspace;
 use resp::Writer;
 
 impl StateMachine {
-    /// Executes an operation, and appends its reply to `self.reply`.
-    pub(super) fn run(&mut self, op: &Op<'_>, seed: u64) {
+    /// Executes an operation, and appends its reply to `self.reply`. With a `fork`, it has already run there.
+    pub(super) fn run(&mut self, op: &Op<'_>, seed: u64, fork: Option<Box<Fork>>) {
         if let Op::Fence { database, number, action } = op {
             let keys = self.apply_fence(*database, *number, *action);
             return self.reply.extend_from_slice(&keys.to_le_bytes());
         }
         let available = self.available.as_deref_mut();
         match (&mut self.state, op) {
-            (State::Shard(keyspace), Op::Command(invocation)) => {
+            (State::Shard(keyspace), Op::Command(invocation)) => match fork {
+                Some(fork) => fork.join(keyspace, &mut self.reply),
                 // The reply carries any error; a failed command has changed nothing.
-                let _ = run_command(keyspace, available, invocation, false, self.time, seed, &mut self.reply);
-            }
+                None => {
+                    _ = run_command(keyspace, available, invocation, false, self.time, seed, &mut self.reply)
+                }
+            },
             (State::Shard(keyspace), Op::Wakeup { invocation, .. }) => {
                 #[cfg(feature = "bugs")]
                 if self.bugs.wakeups_run_twice {
@@ -70,7 +74,9 @@ impl StateMachine {
                     available.store.drop_database(*database);
                 }
             }
-            (State::Shard(_), Op::Transaction(transaction)) => self.run_transaction_op(transaction, seed),
+            (State::Shard(_), Op::Transaction(transaction)) => {
+                self.run_transaction_op(transaction, seed, fork)
+            }
             (State::Catalog(catalog), Op::Catalog(command)) => {
                 let outcome = match CatalogCommand::from_bytes(Bytes::copy_from_slice(command)) {
                     Ok(command) => catalog.apply(command),
@@ -99,7 +105,7 @@ impl StateMachine {
     }
 
     /// Executes a single-shard transaction, unless one of its requests was settled as not executed.
-    fn run_transaction_op(&mut self, transaction: &Transaction<'_>, seed: u64) {
+    fn run_transaction_op(&mut self, transaction: &Transaction<'_>, seed: u64, fork: Option<Box<Fork>>) {
         let State::Shard(keyspace) = &mut self.state else { return };
         if !transaction.receipts.iter().all(|receipt| self.receipts.accepts(receipt.id)) {
             base::mark!("settled_request_not_executed");
@@ -112,7 +118,11 @@ impl StateMachine {
         prefetch_transaction(keyspace, transaction);
         keyspace.hide_usage(true);
         let available = self.available.as_deref_mut();
-        if run_transaction(keyspace, available, transaction, true, self.time, seed, &mut self.reply) {
+        let took_effect = match fork {
+            Some(fork) => fork.join_transaction(keyspace, &mut self.reply),
+            None => run_transaction(keyspace, available, transaction, true, self.time, seed, &mut self.reply),
+        };
+        if took_effect {
             self.receipts.commit(&transaction.receipts);
         }
         keyspace.hide_usage(false);

@@ -2,6 +2,7 @@
 //! logs.
 
 use super::execute::run_transaction;
+use super::fork::Fork;
 use super::receipts::Receipts;
 use super::sessions::Session;
 use super::{State, StateMachine, UNDO_BYTES_MAX};
@@ -31,6 +32,8 @@ struct ShardData<'a> {
     fences: &'a Fences,
     now: UnixMillis,
     seed: u64,
+    /// The Prepare's transaction, if it has run on another thread.
+    fork: Option<Box<Fork>>,
     #[cfg(feature = "bugs")]
     bugs: Bugs,
 }
@@ -41,6 +44,7 @@ impl StateMachine {
         &mut self,
         operation: &[u8],
         seed: u64,
+        fork: Option<Box<Fork>>,
     ) -> Result<Option<TxnStatus>, BadBatch> {
         let mut operation = Operation::from_bytes(Bytes::copy_from_slice(operation))
             .map_err(|_| BadBatch("an operation of a transaction over several shards"))?;
@@ -57,6 +61,7 @@ impl StateMachine {
             fences: &self.fences,
             now: self.time,
             seed,
+            fork,
             #[cfg(feature = "bugs")]
             bugs: self.bugs,
         };
@@ -171,8 +176,12 @@ impl Shard for ShardData<'_> {
         self.keyspace.begin_undoable(keys);
         self.keyspace.hide_usage(true);
         let mut outcome = Vec::new();
-        let is_valid =
-            run_transaction(self.keyspace, None, &transaction, false, self.now, self.seed, &mut outcome);
+        let is_valid = match self.fork.take() {
+            Some(fork) => fork.join_transaction(self.keyspace, &mut outcome),
+            None => {
+                run_transaction(self.keyspace, None, &transaction, false, self.now, self.seed, &mut outcome)
+            }
+        };
         self.keyspace.hide_usage(false);
         let undo = self.keyspace.end_undoable();
         let rejection = match condition {

@@ -6,7 +6,9 @@ use super::disk::SimDisk;
 use super::{AvailableDigest, Event, MILLI, Probe, Program, SECOND, Settings, World};
 use crate::checkers::Violation;
 use base::{GroupId, Index, NodeId, Outbox, ReplicaId, Rng};
-use node::api::{Addresses, ClientId, Config, Effect, Input, Level, MigrateOutcome, PeerAddress};
+use node::api::{
+    Addresses, ClientId, Config, Effect, Input, Level, LongOperation, MigrateOutcome, PeerAddress,
+};
 use std::collections::{BTreeMap, VecDeque};
 use storage::{DiskCompletion, DiskRequest, OpenError, Options, Recovery, Store};
 
@@ -212,6 +214,12 @@ impl<P: Program> World<P> {
         let config = Config {
             addresses: this.addresses.clone(),
             seed: this.rng.next_u64(),
+            // One host never forks, so that the replicas' digests compare both ways.
+            inline_work_bytes_max: if host == 1 {
+                u64::MAX
+            } else {
+                self.settings.config.inline_work_bytes_max
+            },
             ..self.settings.config.clone()
         };
         let (now, wall) = (this.clock.monotonic(self.now), this.clock.wall(self.now));
@@ -368,12 +376,23 @@ impl<P: Program> World<P> {
                     work.run(&mut self.interpreter);
                     self.inject(host, Input::ScriptJobDone(work));
                 }
+                Effect::LongOperation(operation) => self.start_long_operation(host, operation),
                 Effect::Log(level, text) => self.log_node_line(host, level, &text),
                 Effect::PurgeMemory => {}
                 Effect::Stopped => return self.handle_stopped(host),
                 Effect::Fatal(why) => return self.handle_fatal(host, &why),
             }
         }
+    }
+
+    /// Most take a moment, and a few long enough for an election or a snapshot to fall between.
+    fn start_long_operation(&mut self, host: usize, mut operation: Box<LongOperation>) {
+        let Some(process) = &self.hosts[host].process else { return };
+        let rng = &mut self.rngs.driver;
+        let takes_max = if rng.chance(1, 2_000) { 400 * MILLI } else { MILLI / 2 };
+        let (done, incarnation) = (self.now + rng.below(takes_max), process.incarnation);
+        operation.fork.run();
+        self.queue.schedule(done, Event::LongOperationDone { host, incarnation, operation });
     }
 
     fn log_node_line(&mut self, host: usize, level: Level, text: &str) {
@@ -556,7 +575,7 @@ fn source_of(input: &Input) -> (u8, u64) {
         | Input::Peer { from: node, .. }
         | Input::Removed { by: node } => (1, node.0.into()),
         Input::Join { ticket, .. } => (2, *ticket),
-        Input::Disk(_) | Input::ScriptJobDone(_) => (3, 0),
+        Input::Disk(_) | Input::ScriptJobDone(_) | Input::LongOperationDone(_) => (3, 0),
         Input::WallClock(_)
         | Input::SystemStats(_)
         | Input::Shutdown

@@ -73,6 +73,7 @@ impl Trace {
             Input::Join { ticket, request } => self.with(8, *ticket, &request.nonce.to_le_bytes()),
             Input::Disk(completion) => self.completion(completion),
             Input::ScriptJobDone(work) => self.with(14, work.trace_id().0, &work.trace_id().1.to_le_bytes()),
+            Input::LongOperationDone(operation) => self.two(15, operation.group.0.into()),
             Input::WallClock(UnixMillis(millis)) => self.two(10, *millis),
             Input::SystemStats(machine) => self.two(11, machine.disk_free_bytes),
             Input::Shutdown => self.word(12),
@@ -118,6 +119,7 @@ impl Trace {
                 JoinReply::Accepted { node, .. } => self.with(47, *ticket, &node.0.to_le_bytes()),
                 JoinReply::Rejected(why) => self.with(48, *ticket, why.as_bytes()),
             },
+            Effect::LongOperation(operation) => self.two(57, operation.group.0.into()),
             Effect::ScriptJob(work) => self.with(56, work.trace_id().0, &work.trace_id().1.to_le_bytes()),
             Effect::Disk(DiskRequest::Write { token, ops, .. }) => {
                 self.with(49, token.0, &ops.len().to_le_bytes());

@@ -279,6 +279,14 @@ pub const PHANTOM_KEY: Case = Case {
     workloads: WorkloadSet { locks: true, ..BASE_ONLY },
 };
 
+pub const FORK_NOT_JOINED: Case = Case {
+    style: Style::Mixed,
+    bug: |settings| settings.config.bugs.forks_are_not_joined = true,
+    seeds: 22,
+    first: 9,
+    workloads: LIST_APPEND,
+};
+
 pub const REJECTION_AS_ABORT: Case = Case {
     style: Style::Mixed,
     bug: |settings| settings.config.bugs.twophase.refusal_is_an_abort = true,

@@ -82,6 +82,8 @@ pub struct Member {
     pub migrations: Vec<Migration>,
     /// The number of script jobs that it has run.
     pub script_runs: usize,
+    /// If set, long operations wait here instead of returning to the node.
+    pub held_operations: Option<Vec<Input>>,
     store: Option<Store<MemoryDisk>>,
     pub config: Config,
     inbox: Vec<Input>,
@@ -303,6 +305,7 @@ impl World {
             exit_reason: None,
             migrations: Vec::new(),
             script_runs: 0,
+            held_operations: None,
             store: None,
             config,
             inbox: Vec::new(),
@@ -739,6 +742,11 @@ impl World {
                 member.script_runs += 1;
                 work.run(&mut member.interpreter);
                 member.inbox.push(Input::ScriptJobDone(work));
+            }
+            Effect::LongOperation(mut operation) => {
+                operation.fork.run();
+                let done = Input::LongOperationDone(operation);
+                member.held_operations.as_mut().unwrap_or(&mut member.inbox).push(done);
             }
             Effect::Log(level, text) => member.logs.push((level, text)),
             Effect::PurgeMemory => {}

@@ -1,0 +1,90 @@
+//! Hands long operations to another thread, so that the node's other shards go on
+//! (`docs/decisions/0036-long-operations.md`).
+//!
+//! A long read sees its keys as they were when it was forked, and holds nothing up. A long write pauses its
+//! shard: the entry and all later ones stay unapplied until the fork has run.
+//!
+//! Invariant: a paused shard serves no read. Its entry may be one part of a one-phase commit or of a pipeline
+//! whose other parts are visible already.
+
+use super::Replica;
+use super::linked::HEADROOM_BYTES;
+use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::shared::Context;
+use base::{Entry, GroupId};
+use env::Io;
+use env::api::{Effect, LongOperation, LongOperationKind};
+use env::request::{Outcome, Waiter};
+use shard::op::{Op, decode_op};
+use shard::state_machine::fork::Fork;
+
+impl Replica {
+    /// Proposes the open batch if `op` is long, since only an entry's first operation can be forked.
+    #[inline]
+    pub(super) fn end_batch_before(&mut self, cx: &mut Context, op: &Op<'_>) {
+        // A rejected batch is forwarded, and `op` would overtake it.
+        if !self.batch.is_empty()
+            && self.machine.is_long_write(op, cx.env.config().inline_work_bytes_max)
+            && self.raft.accepts(HEADROOM_BYTES)
+        {
+            base::mark!("long_write_begins_an_entry");
+            self.propose(cx);
+        }
+    }
+
+    /// Like `end_batch_before`, for an encoded operation.
+    pub(super) fn end_batch_before_encoded(&mut self, cx: &mut Context, mut op: &[u8]) {
+        if !self.batch.is_empty()
+            && let Ok(op) = decode_op(&mut op)
+        {
+            self.end_batch_before(cx, &op);
+        }
+    }
+
+    /// Starts the long write that begins `entry`, if there is one. Returns whether the entry must wait.
+    #[inline]
+    pub(super) fn start_long_write(&mut self, cx: &mut Context, entry: &Entry) -> bool {
+        let Some(fork) = self.machine.fork_entry(entry, cx.env.config().inline_work_bytes_max) else {
+            return false;
+        };
+        base::mark!("long_write_forked");
+        let kind = LongOperationKind::Write(entry.index);
+        cx.env.emit(Effect::LongOperation(Box::new(LongOperation { group: self.group, kind, fork })));
+        true
+    }
+}
+
+/// Starts a long read, unless it is running already: a gateway resends what takes long.
+pub(super) fn start_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, fork: Box<Fork>) {
+    if matches!(waiter, Waiter::Forwarded { .. }) && cx.shared.long_reads.contains(&(group, waiter)) {
+        return;
+    }
+    base::mark!("long_read_forked");
+    cx.shared.long_reads.push((group, waiter));
+    let kind = LongOperationKind::Read(waiter);
+    cx.env.emit(Effect::LongOperation(Box::new(LongOperation { group, kind, fork })));
+}
+
+impl MultiRaft {
+    /// Handles a long operation that has run.
+    pub fn handle_long_operation(&mut self, io: &mut Io, LongOperation { group, kind, fork }: LongOperation) {
+        let cx = &mut self.shared.context(io);
+        match kind {
+            LongOperationKind::Read(waiter) => {
+                cx.shared.long_reads.retain(|read| *read != (group, waiter));
+                cx.complete(group, waiter, Outcome::Done(fork.into_reply()));
+            }
+            LongOperationKind::Write(index) => {
+                // A snapshot may have replaced the state meanwhile.
+                let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut);
+                let is_next = |entry: &Entry| entry.index == index;
+                if let Some(replica) =
+                    replica.filter(|replica| replica.unapplied.front().is_some_and(is_next))
+                {
+                    replica.machine.set_fork(fork);
+                    replica.resume_apply(cx);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Long operations, such as a union of large sets. They run on a fork of their keys, on another thread, so
+//! that they don't stall the node's other shards (`docs/decisions/0036-long-operations.md`).
+//!
+//! A read just returns its reply. A write must be the first operation of its entry. It runs before that entry
+//! is applied, and `apply` then joins its fork instead of executing it.
+//!
+//! Invariant: the state and the replies don't depend on whether an operation was forked.
+
+use super::execute::{run_command, run_transaction};
+use super::{State, StateMachine};
+use crate::keyspace_events::{notify_misses, record_lookups};
+use crate::lock_set::visit_locks;
+use crate::op::upload::UploadOp;
+use crate::op::{BatchReader, Invocation, Op, WriteSet, decode_op, encode_op, seed_of};
+use crate::workspace::write_set::Action;
+use base::codec::Decode;
+use base::{DatabaseId, Entry, Payload, UnixMillis};
+use bytes::Bytes;
+use command::{Flags, work};
+use keyspace::Keyspace;
+use twophase::{Mode, Operation};
+
+/// An element that an operation carries counts as this many bytes of work.
+const ELEMENT_BYTES: u64 = 16;
+
+/// A command or transaction with the keys that it accesses.
+#[derive(Debug)]
+pub struct Fork {
+    /// The encoded `Op::Command` or `Op::Transaction`.
+    op: Bytes,
+    keyspace: Keyspace,
+    time: UnixMillis,
+    seed: u64,
+    is_write: bool,
+    /// The operation's output, once it has run.
+    output: Vec<u8>,
+}
+
+impl Fork {
+    /// Executes the operation. This is the part that takes long.
+    pub fn run(&mut self) {
+        let Self { op, keyspace, time, seed, is_write, output } = self;
+        match decode_op(&mut &op[..]) {
+            // The reply carries any error.
+            Ok(Op::Command(command)) => {
+                _ = run_command(keyspace, None, &command, false, *time, *seed, output)
+            }
+            Ok(Op::Transaction(transaction)) => {
+                keyspace.hide_usage(*is_write);
+                run_transaction(keyspace, None, &transaction, true, *time, *seed, output);
+            }
+            _ => unreachable!("only commands and transactions are forked"),
+        }
+        // Freeing takes long too.
+        if *is_write {
+            while keyspace.reclaim(1 << 16) {}
+        } else {
+            *keyspace = Keyspace::new(keyspace.hash_key());
+        }
+    }
+
+    /// The reply to a read that has run.
+    pub fn into_reply(self) -> Bytes {
+        self.output.into()
+    }
+
+    /// Gives the shard the effects of a write that has run, and appends its output to `to`.
+    pub(super) fn join(self, shard: &mut Keyspace, to: &mut Vec<u8>) {
+        let op = decode_op(&mut &self.op[..]).expect("it was decoded when it was forked");
+        shard.join(self.keyspace, keys_of(&op, |mode| mode == Mode::Exclusive).unwrap_or_default());
+        to.extend_from_slice(&self.output);
+    }
+
+    /// Like `join`, for a transaction. Returns whether it took effect, as `run_transaction` does.
+    pub(super) fn join_transaction(self, shard: &mut Keyspace, to: &mut Vec<u8>) -> bool {
+        let took_effect = self.output.first() == Some(&1);
+        self.join(shard, to);
+        took_effect
+    }
+}
+
+impl StateMachine {
+    /// Whether a command has more than `bytes_max` of work in the present state.
+    #[inline]
+    pub fn is_long_command(&mut self, command: &Invocation<'_>, bytes_max: u64) -> bool {
+        let Invocation { spec, database, ref args, .. } = *command;
+        let State::Shard(keyspace) = &mut self.state else { return false };
+        // A command on many keys gains nothing, since each of them is forked and joined.
+        let elements = || (args.len() + 2).saturating_sub(2 * spec.keys(args).len()) as u64;
+        if (args.len() as u64 + 2) * ELEMENT_BYTES > bytes_max && elements() * ELEMENT_BYTES > bytes_max {
+            return true;
+        }
+        if work::may_walk(spec) {
+            return work::walked_bytes(spec, args, &keyspace.database(database, self.time)) > bytes_max;
+        }
+        args.get(3).is_some_and(|dump| dump.len() as u64 > bytes_max && spec.name.starts_with("restore"))
+    }
+
+    /// Whether a write would be forked if it began the next entry.
+    #[inline]
+    pub fn is_long_write(&mut self, op: &Op<'_>, bytes_max: u64) -> bool {
+        self.long_write(op, bytes_max).is_some()
+    }
+
+    /// The fork that should run before `entry` is applied, if there is one.
+    #[inline]
+    pub fn fork_entry(&mut self, entry: &Entry, bytes_max: u64) -> Option<Box<Fork>> {
+        let (Payload::Command(batch), None) = (&entry.payload, &self.fork) else { return None };
+        let mut batch = BatchReader::new(batch).ok()?;
+        let (time, seed) = (self.time.max(batch.time), seed_of(batch.seed, 0));
+        let op = self.long_write(&batch.next().ok()??.1, bytes_max)?;
+        self.fork_op(op, time, seed, Some(entry.index.0))
+    }
+
+    /// Keeps the fork of the next entry, which has run, until that entry is applied.
+    pub fn set_fork(&mut self, fork: Box<Fork>) {
+        #[cfg(feature = "bugs")]
+        let fork = match self.bugs.forks_are_not_joined {
+            true => {
+                self.fork_op(fork.op.clone(), fork.time, fork.seed, Some(self.applied.0 + 1)).map_or_else(
+                    || unreachable!("it was forked before"),
+                    |unchanged| Box::new(Fork { output: fork.output, ..*unchanged }),
+                )
+            }
+            false => fork,
+        };
+        self.fork = Some(fork);
+    }
+
+    /// The fork that serves a long read at `now`, like [`StateMachine::read`]. `op` is the decoded `query`.
+    #[inline]
+    pub fn fork_read(
+        &mut self,
+        op: &Op<'_>,
+        query: &Bytes,
+        now: UnixMillis,
+        seed: u64,
+        bytes_max: u64,
+    ) -> Option<Box<Fork>> {
+        // WATCH and the blocking reads need more than their keys.
+        let is_plain = |command: &Invocation<'_>| {
+            command.spec.execute.is_some() && !command.spec.flags.has(Flags::BLOCKING)
+        };
+        if !self.is_long(op, bytes_max) || !op.commands().iter().all(is_plain) {
+            return None;
+        }
+        let fork = self.fork_op(query.clone(), now, seed, None)?;
+        let keyspace = self.keyspace_mut()?;
+        for Invocation { spec, database, args, .. } in op.commands() {
+            record_lookups(&mut keyspace.database(*database, now), spec, args);
+        }
+        notify_misses(keyspace, op.commands(), now);
+        Some(fork)
+    }
+
+    /// The encoded command or transaction that a write executes, if that is long.
+    #[inline]
+    fn long_write(&mut self, op: &Op<'_>, bytes_max: u64) -> Option<Bytes> {
+        let encoded = match op {
+            // The CRDT state of available databases can't be forked.
+            _ if self.available.is_some() => return None,
+            Op::Upload(UploadOp::Execute(id)) => self.uploads.content(*id)?.clone(),
+            Op::Txn(operation) if Operation::is_prepare(operation) => {
+                let operation = Operation::from_bytes(Bytes::copy_from_slice(operation));
+                let Ok(Operation::Prepare(mut prepare)) = operation else { return None };
+                self.uploads.resolve_prepare(&mut prepare);
+                crate::lock_set::transaction_of(&prepare.operations)?
+            }
+            op if self.is_long(op, bytes_max) => {
+                let mut encoded = Vec::new();
+                encode_op(&mut encoded, op);
+                return Some(encoded.into());
+            }
+            _ => return None,
+        };
+        let is_long = self.is_long(&decode_op(&mut &encoded[..]).ok()?, bytes_max);
+        is_long.then_some(encoded)
+    }
+
+    #[inline]
+    fn is_long(&mut self, op: &Op<'_>, bytes_max: u64) -> bool {
+        op.commands().iter().any(|command| self.is_long_command(command, bytes_max))
+            || matches!(op, Op::Transaction(transaction)
+                if transaction.write_set.is_some_and(|writes| has_more_work(&writes, bytes_max)))
+    }
+
+    /// Forks an operation, unless it accesses keys that it doesn't name. A write has a `revision`.
+    fn fork_op(&self, op: Bytes, time: UnixMillis, seed: u64, revision: Option<u64>) -> Option<Box<Fork>> {
+        let shard = self.keyspace()?;
+        let keys = keys_of(&decode_op(&mut &op[..]).ok()?, |_| true)?;
+        let keyspace = shard.fork(keys, revision.unwrap_or(shard.revision()));
+        Some(Box::new(Fork { op, keyspace, time, seed, is_write: revision.is_some(), output: Vec::new() }))
+    }
+}
+
+/// Whether a write set has more than `bytes_max` of work. Strings don't count: they are only copied.
+fn has_more_work(writes: &WriteSet<'_>, bytes_max: u64) -> bool {
+    let work = |action: Action<'_>| match action {
+        Action::Put { value, .. } => value.len() as u64,
+        Action::ListInsert { elements, .. }
+        | Action::SetAdd { members: elements }
+        | Action::SetRemove { members: elements }
+        | Action::HashRemove { fields: elements }
+        | Action::SortedSetRemove { members: elements } => elements.len() as u64 * ELEMENT_BYTES,
+        Action::HashSet { fields, .. } => fields.len() as u64 * ELEMENT_BYTES,
+        Action::SortedSetPut { members } => members.len() as u64 * ELEMENT_BYTES,
+        _ => 0,
+    };
+    writes.len() as u64 * ELEMENT_BYTES > bytes_max
+        && writes.mutations().map(|mutation| work(mutation.action)).sum::<u64>() > bytes_max
+}
+
+/// The distinct keys that an operation locks in a wanted mode. `None` if it locks a whole database.
+fn keys_of<'a>(op: &Op<'a>, is_wanted: impl Fn(Mode) -> bool) -> Option<Vec<(DatabaseId, &'a [u8])>> {
+    let mut keys = Vec::new();
+    let names_all = visit_locks(op, &mut |database, key, mode| {
+        keys.extend(key.filter(|_| is_wanted(mode)).map(|key| (database, key)));
+        key.is_some()
+    });
+    keys.sort_unstable();
+    keys.dedup();
+    names_all.then_some(keys)
+}

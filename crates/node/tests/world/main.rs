@@ -44,6 +44,7 @@ mod large_writes;
 /// Time bounds under faults, in virtual time.
 mod latency;
 /// `ALLSHARDS` functions.
+mod long_operations;
 mod map_reduce;
 /// `maxmemory`.
 mod memory;

@@ -256,7 +256,7 @@ impl Coordinator {
             }
             TxnStatus::Forgotten(watermark) => {
                 self.clock.catch_up(now, watermark);
-                self.handle_forgotten(ticket, from, out);
+                self.handle_forgotten(now, ticket, from, out);
             }
         }
     }
@@ -293,13 +293,19 @@ impl Coordinator {
 
     /// Handles `Forgotten`: either resolved everywhere, or never prepared on that shard. If another shard's
     /// log shows it as prepared after this point, it is the latter.
-    fn handle_forgotten(&mut self, ticket: u64, from: GroupId, out: &mut Outbox<Effect>) {
+    fn handle_forgotten(&mut self, now: Time, ticket: u64, from: GroupId, out: &mut Outbox<Effect>) {
         let Some(transaction) = self.transactions.get_mut(&ticket) else { return };
         if !transaction.forgotten.insert(from) {
             return;
         }
         transaction.round += 1;
         if transaction.forgotten.len() == transaction.participants.len() {
+            // Shards keep a persistent commit until it is confirmed. So one that has only just begun was never
+            // prepared: its timestamp is below watermarks that a wrong clock has raised.
+            if transaction.id.is_persistent() && now < transaction.abort_at {
+                base::mark!("persistent_transaction_began_below_watermarks");
+                return self.finish_abort(now, ticket, None, AbortReason::Requested, out);
+            }
             return self.finish(ticket, Outcome::Unknown, out);
         }
         let transaction = &self.transactions[&ticket];

@@ -87,3 +87,24 @@ fn a_transaction_that_one_shard_never_got_is_known_not_to_be_executed() {
     world.drain_and_check();
     assert_eq!(world.outcome(ticket), Some(&Outcome::TryAgain));
 }
+
+/// A clock that was a day ahead has raised the watermarks, and an idle coordinator hasn't heard of it.
+#[test]
+fn transaction_that_begins_below_the_watermarks_is_retried() {
+    let mut world = World::new(1, 2, 2);
+    let parts =
+        |id| BTreeMap::from([1, 2].map(|n| (shard(n), vec![Action::Append(key(&format!("k{n}")), id)])));
+    world.run(ms(500));
+    world.wall_at_start += 86_400_000;
+    [1, 2].into_iter().for_each(|n| world.lose_leader(shard(n), false));
+    world.kill_coordinator(NodeId(2));
+    world.start_coordinator(NodeId(2));
+    world.run(ms(500));
+    world.wall_at_start -= 86_400_000;
+    world.begin(2, parts(1));
+    world.run(ms(20_000));
+    let _mark = base::marks::expect("persistent_transaction_began_below_watermarks");
+    let ticket = world.begin_persistent(1, parts(2));
+    world.run(ms(1_000));
+    assert!(matches!(world.outcome(ticket), Some(Outcome::Done(_))), "{:?}", world.outcome(ticket));
+}

@@ -83,6 +83,9 @@ pub(crate) struct Forwarder {
     /// When such a backoff was last ended early.
     resumed_at: Option<Time>,
     not_before: Time,
+    /// When the local replica was last seen held up by a long write. So was its leader, and the timeouts of
+    /// sent requests count from then.
+    held_up_at: Time,
     /// How often the unanswered requests have been rewound for resending.
     rewinds: u64,
     /// For clients with resent commands: the value of `rewinds` when the request behind their latest accepted
@@ -137,6 +140,7 @@ impl Forwarder {
             after_gap: false,
             resumed_at: None,
             not_before: Time::ZERO,
+            held_up_at: Time::ZERO,
             rewinds: 0,
             accepted_rewind: BTreeMap::new(),
         }
@@ -296,7 +300,12 @@ impl Forwarder {
                 }
                 let may_be_arriving = is_receiving && pending.sent_at.is_some();
                 let timeout = if may_be_arriving { timeout.max(LONG_REPLY_TIMEOUT) } else { timeout };
-                cx.env.now().since(pending.since) >= timeout || (leaderless && unsent)
+                let since = if pending.sent_at.is_some() {
+                    pending.since.max(self.held_up_at)
+                } else {
+                    pending.since
+                };
+                cx.env.now().since(since) >= timeout || (leaderless && unsent)
             })
             .map(|pending| pending.id)
             .collect();

@@ -96,6 +96,8 @@ pub struct Replica {
     inflight: VecDeque<Inflight>,
     /// Committed entries, the first of which takes several flushes to apply, or waits for its fork.
     pub(crate) unapplied: VecDeque<Entry>,
+    /// When the fork of the last long write was started.
+    forked_at: Time,
     reads: BTreeMap<Index, Vec<Read>>,
     quorum_reads: BTreeMap<u64, Read>,
     last_read_id: u64,
@@ -155,6 +157,7 @@ impl Replica {
             admission: Admission::default(),
             inflight: VecDeque::new(),
             unapplied: VecDeque::new(),
+            forked_at: Time::ZERO,
             reads: BTreeMap::new(),
             quorum_reads: BTreeMap::new(),
             last_read_id: 0,

@@ -101,6 +101,9 @@ impl MultiRaft {
                 None => _ = hint.missing_since.get_or_insert(now),
             }
             if !self.forwarders[index].is_empty() {
+                if self.replica(group).is_some_and(|replica| replica.is_held_up(now)) {
+                    self.forwarders[index].held_up_at = now;
+                }
                 let no_quorum = self.lacks_majority(io.env, group);
                 self.forwarders[index].expire(&mut self.shared.context(io), no_quorum);
                 self.dirty_forwarders.insert(group);

@@ -11,14 +11,22 @@ use super::Replica;
 use super::linked::HEADROOM_BYTES;
 use crate::groups::{MultiRaft, ReplicaSlot};
 use crate::shared::Context;
-use base::{Entry, GroupId};
+use base::{Duration, Entry, GroupId, Time};
 use env::Io;
 use env::api::{Effect, LongOperation, LongOperationKind};
 use env::request::{Outcome, Waiter};
 use shard::op::{Op, decode_op};
 use shard::state_machine::fork::Fork;
 
+/// A shorter pause fits into `request-timeout`.
+const HELD_UP_AFTER: Duration = Duration::from_secs(1);
+
 impl Replica {
+    /// Whether a long write has paused this shard for so long that timeouts should allow for it.
+    pub(crate) fn is_held_up(&self, now: Time) -> bool {
+        self.is_applying() && now.since(self.forked_at) >= HELD_UP_AFTER
+    }
+
     /// Proposes the open batch if `op` is long, since only an entry's first operation can be forked.
     #[inline]
     pub(super) fn end_batch_before(&mut self, cx: &mut Context, op: &Op<'_>) {
@@ -48,6 +56,7 @@ impl Replica {
             return false;
         };
         base::mark!("long_write_forked");
+        self.forked_at = cx.env.now();
         let kind = LongOperationKind::Write(entry.index);
         cx.env.emit(Effect::LongOperation(Box::new(LongOperation { group: self.group, kind, fork })));
         true

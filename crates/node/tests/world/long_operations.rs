@@ -61,6 +61,22 @@ fn long_write_pauses_only_its_own_shard() {
 }
 
 #[test]
+fn follower_waits_for_a_long_write_beyond_the_request_timeout() {
+    let mut world = World::cluster_with(3, small_limit());
+    let leader = world.leader_of("a");
+    let follower = leader % 3 + 1;
+    let client = world.connect(follower);
+    fill(&mut world, client);
+    [leader, follower].into_iter().for_each(|node| hold(&mut world, node));
+    let union = send(&mut world, follower, &["SUNIONSTORE {a}all {a}low {a}high"]);
+    for node in [follower, leader] {
+        world.run_for(Duration::from_secs(if node == follower { 8 } else { 2 }));
+        assert_eq!(release(&mut world, node), 1);
+    }
+    assert_eq!(receive(&mut world, union), ":3000\r\n");
+}
+
+#[test]
 fn long_write_sees_the_writes_that_arrived_just_before_it() {
     let _mark = marks::expect("long_write_begins_an_entry");
     let mut world = World::with(small_limit());

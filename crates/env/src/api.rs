@@ -24,13 +24,13 @@ pub struct ClientId(pub u64);
 pub struct LongOperation {
     /// The shard.
     pub group: GroupId,
-    /// What waits for it.
+    /// The recipient of its result.
     pub kind: LongOperationKind,
     /// The operation and its keys.
     pub fork: Box<Fork>,
 }
 
-/// What waits for a [`LongOperation`].
+/// The recipient of a [`LongOperation`]'s result.
 #[derive(Clone, Copy, Debug)]
 pub enum LongOperationKind {
     /// A read, with the recipient of its reply.

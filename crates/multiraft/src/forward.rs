@@ -59,6 +59,11 @@ const WINDOW_BYTES: usize = 1 << 20;
 /// On the wire, a request id carries [`PendingRequest::attempt`] above this many bits.
 const ID_BITS: u32 = 56;
 
+/// The id that all attempts of a request share.
+pub(crate) fn without_attempt(wire_id: u64) -> u64 {
+    wire_id & ((1 << ID_BITS) - 1)
+}
+
 /// This node's forwarded requests to one group.
 #[derive(Debug)]
 pub(crate) struct Forwarder {
@@ -427,7 +432,7 @@ impl Forwarder {
     }
 
     fn apply_outcome(&mut self, cx: &mut Context, from: NodeId, wire_id: u64, outcome: Outcome) {
-        let id = wire_id & ((1 << ID_BITS) - 1);
+        let id = without_attempt(wire_id);
         let Ok(pos) = self.pending.binary_search_by_key(&id, |pending| pending.id) else { return };
         if matches!(outcome, Outcome::Done(_)) && !self.accept_reply(pos, (wire_id >> ID_BITS) as u8) {
             base::mark!("stale_attempt_reply_ignored");

@@ -19,7 +19,7 @@ use env::wire::{ForwardReply, ForwardResult, PeerMessage, REPLY_BYTES_MAX, TxnMe
 use env::{Env, Io, ReplySink};
 use shard::change_stream::applied::AppliedChange;
 use shard::workspace::read_set;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Settings that all replicas read, and the queues in which they leave their results.
 #[derive(Debug, Default)]
@@ -61,8 +61,8 @@ pub(crate) struct Shared {
     /// Reads whose log position has been applied, but which first yield to other clients to be served at that
     /// position.
     pub(crate) deferred_reads: Vec<(GroupId, DeferredRead)>,
-    /// The reads that run on another thread.
-    pub(crate) long_reads: Vec<(GroupId, Waiter)>,
+    /// The forwarded reads that run on another thread, by group, session and request id.
+    pub(crate) long_reads: BTreeSet<(GroupId, SessionId, u64)>,
     /// Two-phase commit messages waiting to be delivered.
     pub(crate) txn_messages: VecDeque<TxnMessage>,
     /// Changes applied by local replicas, collected while `is_streaming`.

@@ -102,8 +102,8 @@ impl MultiRaft {
     }
 
     /// The fast path for reads. Succeeds if the local replica leads, holds a lease, and nothing blocks the
-    /// read. Sets `yields` if the read must let a woken client go first, or is long: its client's next commands
-    /// should then wait for it.
+    /// read. Sets `yields` if the read must let a woken client go first, or is long: its client's next
+    /// commands should then wait for it.
     #[inline]
     pub fn lease_read(
         &mut self,

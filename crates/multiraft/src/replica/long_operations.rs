@@ -9,6 +9,7 @@
 
 use super::Replica;
 use super::linked::HEADROOM_BYTES;
+use crate::forward::without_attempt;
 use crate::groups::{MultiRaft, ReplicaSlot};
 use crate::shared::Context;
 use base::{Duration, Entry, GroupId, Time};
@@ -65,11 +66,12 @@ impl Replica {
 
 /// Starts a long read, unless it is running already: a gateway resends what takes long.
 pub(super) fn start_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, fork: Box<Fork>) {
-    if matches!(waiter, Waiter::Forwarded { .. }) && cx.shared.long_reads.contains(&(group, waiter)) {
+    if let Waiter::Forwarded { session, id } = waiter
+        && !cx.shared.long_reads.insert((group, session, without_attempt(id)))
+    {
         return;
     }
     base::mark!("long_read_forked");
-    cx.shared.long_reads.push((group, waiter));
     let kind = LongOperationKind::Read(waiter);
     cx.env.emit(Effect::LongOperation(Box::new(LongOperation { group, kind, fork })));
 }
@@ -80,7 +82,9 @@ impl MultiRaft {
         let cx = &mut self.shared.context(io);
         match kind {
             LongOperationKind::Read(waiter) => {
-                cx.shared.long_reads.retain(|read| *read != (group, waiter));
+                if let Waiter::Forwarded { session, id } = waiter {
+                    cx.shared.long_reads.remove(&(group, session, without_attempt(id)));
+                }
                 cx.complete(group, waiter, Outcome::Done(fork.into_reply()));
             }
             LongOperationKind::Write(index) => {

@@ -43,8 +43,9 @@ mod gather;
 mod large_writes;
 /// Time bounds under faults, in virtual time.
 mod latency;
-/// `ALLSHARDS` functions.
+/// Operations on forks of their keys.
 mod long_operations;
+/// `ALLSHARDS` functions.
 mod map_reduce;
 /// `maxmemory`.
 mod memory;

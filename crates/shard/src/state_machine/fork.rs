@@ -115,15 +115,10 @@ impl StateMachine {
     /// Keeps the fork of the next entry, which has run, until that entry is applied.
     pub fn set_fork(&mut self, fork: Box<Fork>) {
         #[cfg(feature = "bugs")]
-        let fork = match self.bugs.forks_are_not_joined {
-            true => {
-                self.fork_op(fork.op.clone(), fork.time, fork.seed, Some(self.applied.0 + 1)).map_or_else(
-                    || unreachable!("it was forked before"),
-                    |unchanged| Box::new(Fork { output: fork.output, ..*unchanged }),
-                )
-            }
-            false => fork,
-        };
+        if self.bugs.forks_are_not_joined {
+            self.fork = self.fork_op(fork.op, fork.time, fork.seed, Some(self.applied.0 + 1));
+            return self.fork.iter_mut().for_each(|unchanged| unchanged.output.clone_from(&fork.output));
+        }
         self.fork = Some(fork);
     }
 
@@ -206,8 +201,10 @@ fn has_more_work(writes: &WriteSet<'_>, bytes_max: u64) -> bool {
         Action::SortedSetPut { members } => members.len() as u64 * ELEMENT_BYTES,
         _ => 0,
     };
+    // Like a command, a write set counts as at least one element, so that a limit of zero forks them all.
     writes.len() as u64 * ELEMENT_BYTES > bytes_max
-        && writes.mutations().map(|mutation| work(mutation.action)).sum::<u64>() > bytes_max
+        && writes.mutations().map(|mutation| work(mutation.action)).sum::<u64>().max(ELEMENT_BYTES)
+            > bytes_max
 }
 
 /// The distinct keys that an operation locks in a wanted mode. `None` if it locks a whole database.

@@ -300,8 +300,8 @@ impl Coordinator {
         }
         transaction.round += 1;
         if transaction.forgotten.len() == transaction.participants.len() {
-            // Shards keep a persistent commit until it is confirmed. So one that has only just begun was never
-            // prepared: its timestamp is below watermarks that a wrong clock has raised.
+            // Shards keep a persistent commit until it is confirmed. So one that has only just begun was
+            // never prepared: its timestamp is below watermarks that a wrong clock has raised.
             if transaction.id.is_persistent() && now < transaction.abort_at {
                 base::mark!("persistent_transaction_began_below_watermarks");
                 return self.finish_abort(now, ticket, None, AbortReason::Requested, out);

@@ -5,7 +5,7 @@
 //! Only liveness depends on the locks. Versions are validated as usual, so locks that time out because the
 //! transaction or its node was slow do no harm.
 
-use super::txn::Stage;
+use super::txn::{Stage, Thread};
 use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
 use base::{Duration, GroupId};
@@ -20,8 +20,9 @@ use twophase::{Lock, Locks, Mode, Part};
 /// A transaction locks its keys after this many consecutive conflicts.
 const CONFLICTS_MAX: u32 = 2;
 
-/// A slower attempt doesn't count towards locking: forwarding sessions wait only for young locks, so other
-/// clients' pipelined writes would get `TRYAGAIN`.
+/// A slower attempt on a worker doesn't count towards locking: forwarding sessions wait only for young locks,
+/// so other clients' pipelined writes would get `TRYAGAIN`. One on the engine's thread always counts. It is
+/// slow only because it has waited, mostly for the locks of others.
 const ATTEMPT_TIME_MAX: Duration = Duration::from_millis(50);
 
 /// How long the transaction waits for its locks.
@@ -39,7 +40,7 @@ impl Coordinator {
                 .is_some_and(|workspace| workspace.listed_databases().next().is_some());
             txn.conflicts = match io.env.now().since(txn.attempt.since) {
                 _ if has_listed => CONFLICTS_MAX,
-                took if took <= ATTEMPT_TIME_MAX => txn.conflicts + 1,
+                took if txn.thread == Thread::Engine || took <= ATTEMPT_TIME_MAX => txn.conflicts + 1,
                 _ => 0,
             };
         }

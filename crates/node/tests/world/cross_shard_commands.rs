@@ -512,6 +512,27 @@ fn optimistic_command_is_not_starved_by_constant_writes() {
     }
 }
 
+/// Regression: attempts that took over 50 ms never led to locks, however little they computed.
+#[test]
+fn optimistic_command_is_not_starved_in_a_slow_cluster() {
+    let mut world =
+        World::cluster_with(3, Config { pipeline_order: node::api::PipelineOrder::Shard, ..config() });
+    world.run_for(Duration::from_secs(2));
+    let (one, other) = (world.key_led_by(2), world.key_led_by(3));
+    let (client, writer) = (world.connect(1), world.connect(1));
+    assert_eq!(world.call(writer, &format!("MSET {one} v {other} v")), "+OK\r\n");
+    world.send(client, format!("BITOP XOR d {one} {other}\r\n").as_bytes());
+    let mut received = String::new();
+    for _ in 0..200 {
+        world.now = world.now + Duration::from_millis(20);
+        world.send(writer, &request(&["SET", &one, "v"]));
+        world.round();
+        received += &world.take(client);
+    }
+    assert_eq!(received, ":1\r\n");
+    assert_eq!(world.exchange(writer, b""), "+OK\r\n".repeat(200));
+}
+
 #[test]
 fn swapdb_applies_on_all_nodes_before_the_reply() {
     let mut world = World::cluster(3);

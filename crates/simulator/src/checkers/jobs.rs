@@ -3,13 +3,17 @@
 //!
 //! Neither `UNKNOWN` nor a worker's disconnect excuses a loss, because the node keeps resolving the pop and
 //! requeues the job. Only the end of that node's process does, for one job per pop whose result no worker
-//! received.
+//! received. Such a pop may already be on its way to the leader, so it can take a job that is pushed just
+//! after the crash.
 
 use super::Violation;
 use crate::history::History;
 use crate::history::jobs::{Call, Jobs, Kind, Status};
 use crate::workload::jobs::QUEUES;
 use std::collections::BTreeSet;
+
+/// How long a pop may outlive its gateway: its transit, and the silence after which a leader returns it.
+const POP_OUTLIVES_CRASH: u64 = 100_000_000;
 
 /// Checks the job queues.
 pub fn check(history: &History) -> Vec<Violation> {
@@ -59,12 +63,11 @@ fn check_no_loss(jobs: &Jobs, found: &BTreeSet<usize>) -> Result<(), String> {
     let mut excuses: Vec<u64> =
         jobs.calls.iter().filter(is_unknown).filter_map(end_of).map(|(_, at)| *at).collect();
     excuses.sort_unstable();
-    // A lost job needs a process that ended after its push, so the latest job is matched with the latest
-    // crash.
+    // A lost job needs a pop that was alive at its push, so the latest job is matched with the latest crash.
     for (job, push) in jobs.calls.iter().enumerate().rev() {
         let is_missing =
             push.kind == Kind::Push && matches!(push.status, Status::Done(_)) && !found.contains(&job);
-        if is_missing && excuses.pop().is_none_or(|ended| ended < push.called) {
+        if is_missing && excuses.pop().is_none_or(|ended| ended + POP_OUTLIVES_CRASH < push.called) {
             return Err(format!(
                 "job {job}, pushed at {} ms, reached no worker and is in no queue",
                 push.called / 1_000_000
@@ -78,8 +81,11 @@ fn check_no_loss(jobs: &Jobs, found: &BTreeSet<usize>) -> Result<(), String> {
 mod tests {
     use super::*;
 
+    /// The unit of the tests' times.
+    const STEP: u64 = POP_OUTLIVES_CRASH / 2;
+
     fn call(kind: Kind, called: u64, status: Status) -> Call {
-        Call { kind, host: 0, called, status }
+        Call { kind, host: 0, called: called * STEP, status }
     }
 
     /// The violations if job 0 is pushed at time 10, these pops follow, and the cluster is healthy from
@@ -89,8 +95,9 @@ mod tests {
         calls.extend(pops.iter().map(|(at, status)| call(Kind::Pop, *at, status.clone())));
         let rest = |queue| Status::Done(if queue == 0 { left.to_vec() } else { Vec::new() });
         calls.extend((0..QUEUES).map(|queue| call(Kind::Remaining(queue), 200, rest(queue))));
-        let jobs = Jobs { calls, undelivered: Vec::new(), crashes: downs.to_vec() };
-        check(&History { jobs, healthy_since: Some(100), ..History::default() })
+        let crashes = downs.iter().map(|(host, at)| (*host, at * STEP)).collect();
+        let jobs = Jobs { calls, undelivered: Vec::new(), crashes };
+        check(&History { jobs, healthy_since: Some(100 * STEP), ..History::default() })
             .into_iter()
             .map(|found| found.text)
             .collect()
@@ -109,6 +116,7 @@ mod tests {
         for status in [Status::Unknown, Status::RepliedUnknown] {
             let pops = [(5, status)];
             assert_eq!(violations_of(&pops, &[], &[(0, 20)]), "");
+            assert_eq!(violations_of(&pops, &[], &[(0, 8)]), "", "the pop was in flight");
             for downs in [&[][..], &[(1, 20)], &[(0, 3)], &[(0, 7), (0, 20)]] {
                 assert!(violations_of(&pops, &[], downs).contains("reached no worker"), "{downs:?}");
             }

@@ -126,6 +126,19 @@ mod prepared {
         other
     }
 
+    /// Regression: it was aborted here, so replicas diverged from those of 0.1.0, where it holds its locks.
+    #[test]
+    fn logged_read_of_a_changed_key_is_prepared() {
+        let mut machine = shard();
+        let watched = vec![crate::op::Watched { database: DatabaseId(1), key: b"key", version: 77 }];
+        let twophase::Part { locks, checks, operations } =
+            crate::lock_set::read_part(Transaction { watched, ..Transaction::default() });
+        let read = Prepare { id: id(), participants: both(), locks, checks, operations };
+        let status = apply(&mut machine, &Operation::Prepare(read));
+        assert_eq!(status, Some(TxnStatus::Prepared(Bytes::from_static(&[0]))));
+        assert!(machine.is_locked(&Op::Command(command(&[b"set", b"key", b"v"]))));
+    }
+
     #[test]
     fn prepared_transactions_survive_a_snapshot() {
         for decision in [Decision::Commit, Decision::Abort] {

@@ -115,6 +115,9 @@ impl Coordinator {
             (Some(txn), RunState::Ended(workspace, execution)) => {
                 txn.attempt.workspace = Some(workspace);
                 txn.stage = Stage::Runnable;
+                if !txn.is_run_timed() && execution.halt.is_none() {
+                    txn.since = io.env.now();
+                }
                 self.handle_execution(io, raft, id, execution);
             }
             (Some(txn), RunState::Paused(paused, needs)) => {
@@ -211,7 +214,7 @@ impl Coordinator {
         let Some(txn) = self.occ.txns.get(&id) else { return };
         if io.env.now().since(txn.since) >= io.env.config().request_timeout {
             // On the engine's thread a script is short, so the time was spent waiting for shards.
-            let is_long_script = txn.retries == 0 && txn.thread != Thread::Engine;
+            let is_long_script = txn.retries == 0 && txn.thread != Thread::Engine && txn.has_script();
             let error = if is_long_script { RequestError::ScriptTimedOut } else { RequestError::Contention };
             return self.fail_occ(io, raft, id, error);
         }

@@ -68,6 +68,7 @@ impl Coordinator {
             Stage::Committing(..) => false,
             _ if txn.is_batch() => now.since(txn.began) >= SPLIT_AFTER || now.since(txn.since) >= timeout,
             Stage::Waiting if txn.is_queued_attempt() => false,
+            Stage::Running if !txn.is_run_timed() => false,
             Stage::Waiting | Stage::Locking | Stage::Runnable | Stage::Running => {
                 now.since(txn.since) >= timeout
             }
@@ -79,7 +80,7 @@ impl Coordinator {
         for id in late {
             // Ending one transaction may have started the next.
             let Some(txn) = self.occ.txns.get(&id).filter(|txn| is_late(txn)) else { continue };
-            let is_running = matches!(txn.stage, Stage::Running);
+            let is_running = matches!(txn.stage, Stage::Running) && txn.has_script();
             self.fail_occ(
                 io,
                 raft,

@@ -198,6 +198,16 @@ impl OccTxn {
             && self.retries == 0
     }
 
+    /// Whether the time that it spends on a worker counts towards its timeout. Commands always end, however
+    /// large their values, so their first attempt takes as long as it needs.
+    pub(super) fn is_run_timed(&self) -> bool {
+        self.retries > 0 || self.has_script()
+    }
+
+    pub(super) fn has_script(&self) -> bool {
+        self.steps.iter().any(|step| step.as_script().is_some())
+    }
+
     /// The database of its first step, or of its watched keys.
     pub(super) fn database(&self) -> DatabaseId {
         let watched = self.conditions.watched.iter().map(|(database, ..)| *database);

@@ -202,6 +202,26 @@ fn rename_outlasts_its_timeout_while_its_value_arrives() {
     assert!(world.call(client, &format!("GET {other}")) == bulk(&value));
 }
 
+/// Regression: on a busy machine, RENAME of 512 MiB was ended like a script that runs for too long.
+#[test]
+fn rename_outlasts_its_timeout_on_a_slow_worker() {
+    let mut world = world_of(1);
+    let ([key, other], value) = (keys_on_two_shards(&world), "v".repeat(20 << 20));
+    let client = world.connect(1);
+    world.exchange(client, &request(&["SET", &key, &value]));
+    world.run_for(Duration::from_secs(1));
+    world.take(client);
+    world.member(1).held_operations = Some(Vec::new());
+    assert_eq!(world.exchange(client, &request(&["RENAME", &key, &other])), "");
+    world.run_for(Duration::from_secs(8));
+    assert_eq!((world.member(1).script_runs, world.take(client)), (1, String::new()));
+    for done in world.member(1).held_operations.take().expect("they were held") {
+        world.inject(1, done);
+    }
+    assert_eq!(reply(&mut world, client), "+OK\r\n");
+    assert_eq!(world.call(client, &format!("STRLEN {other}")), format!(":{}\r\n", value.len()));
+}
+
 #[test]
 fn upload_continues_at_the_next_leader() {
     let (mut world, value) = (world_of(3), value_of(100));

@@ -82,7 +82,7 @@ pub struct Member {
     pub migrations: Vec<Migration>,
     /// The number of script jobs that it has run.
     pub script_runs: usize,
-    /// If set, long operations wait here instead of returning to the node.
+    /// If set, long operations and runs on workers wait here instead of returning to the node.
     pub held_operations: Option<Vec<Input>>,
     store: Option<Store<MemoryDisk>>,
     pub config: Config,
@@ -741,7 +741,7 @@ impl World {
             Effect::ScriptJob(mut work) => {
                 member.script_runs += 1;
                 work.run(&mut member.interpreter);
-                member.inbox.push(Input::ScriptJobDone(work));
+                member.held_operations.as_mut().unwrap_or(&mut member.inbox).push(Input::ScriptJobDone(work));
             }
             Effect::LongOperation(mut operation) => {
                 operation.fork.run();

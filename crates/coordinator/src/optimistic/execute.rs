@@ -204,7 +204,10 @@ impl Coordinator {
             }
         };
         if let Some(txn) = self.occ.txns.get_mut(&id) {
-            txn.thread = thread;
+            // Decoding a large value may have taken long.
+            if std::mem::replace(&mut txn.thread, thread) != thread && !txn.is_run_timed() {
+                txn.since = io.env.now();
+            }
         }
         self.fetch_in_time(io, raft, id, needs);
     }

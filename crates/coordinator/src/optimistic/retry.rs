@@ -68,7 +68,7 @@ impl Coordinator {
             Stage::Committing(..) => false,
             _ if txn.is_batch() => now.since(txn.began) >= SPLIT_AFTER || now.since(txn.since) >= timeout,
             Stage::Waiting if txn.is_queued_attempt() => false,
-            Stage::Running if !txn.is_run_timed() => false,
+            Stage::Runnable | Stage::Running if !txn.is_run_timed() => false,
             Stage::Waiting | Stage::Locking | Stage::Runnable | Stage::Running => {
                 now.since(txn.since) >= timeout
             }

@@ -2,7 +2,8 @@
 //! and its nodes run beside newer ones. `0.1.0/` holds recordings from its binary, and is never rewritten.
 //!
 //! `SIHAI` names another binary to test. The ignored tests need 0.1.0 itself, in `OLD_SIHAI`:
-//! `.ci/long upgrade` runs those of `rolling`, and those of `recording` made the files in `0.1.0/`.
+//! `.ci/long upgrade` runs those of `rolling` and `replay`, and those of `recording` made the files in
+//! `0.1.0/`.
 
 #[path = "../common/mod.rs"]
 mod common;
@@ -17,6 +18,8 @@ mod errors;
 mod names;
 /// How the files in `0.1.0/` were made.
 mod recording;
+/// One log, applied by both releases.
+mod replay;
 /// Rolling upgrades and rollbacks under load.
 mod rolling;
 

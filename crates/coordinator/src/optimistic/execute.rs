@@ -48,6 +48,7 @@ impl Coordinator {
         let Some(workspace) = txn.attempt.workspace.take() else { return };
         if txn.thread != Thread::Engine {
             txn.stage = Stage::Running;
+            txn.attempt.worker_since.get_or_insert(io.env.now());
             let (steps, pauses) = (txn.steps.clone(), txn.thread == Thread::Coroutine);
             return self.scripts.submit(
                 io.env,
@@ -216,9 +217,7 @@ impl Coordinator {
     fn fetch_in_time(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, needs: Needs) {
         let Some(txn) = self.occ.txns.get(&id) else { return };
         if io.env.now().since(txn.since) >= io.env.config().request_timeout {
-            // On the engine's thread a script is short, so the time was spent waiting for shards.
-            let is_long_script = txn.retries == 0 && txn.thread != Thread::Engine && txn.has_script();
-            let error = if is_long_script { RequestError::ScriptTimedOut } else { RequestError::Contention };
+            let error = txn.timeout_error(io.env);
             return self.fail_occ(io, raft, id, error);
         }
         if !needs.is_empty() {

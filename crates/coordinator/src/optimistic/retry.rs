@@ -80,13 +80,8 @@ impl Coordinator {
         for id in late {
             // Ending one transaction may have started the next.
             let Some(txn) = self.occ.txns.get(&id).filter(|txn| is_late(txn)) else { continue };
-            let is_running = matches!(txn.stage, Stage::Running) && txn.has_script();
-            self.fail_occ(
-                io,
-                raft,
-                id,
-                if is_running { RequestError::ScriptTimedOut } else { RequestError::Contention },
-            );
+            let error = txn.timeout_error(io.env);
+            self.fail_occ(io, raft, id, error);
         }
     }
 }

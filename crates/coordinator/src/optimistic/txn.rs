@@ -123,6 +123,8 @@ pub(super) enum Thread {
 pub(super) struct Attempt {
     /// When it began to read.
     pub(super) since: Time,
+    /// When it first went to a worker.
+    pub(super) worker_since: Option<Time>,
     /// `None` while a worker or `paused` has it.
     pub(super) workspace: Option<Box<Workspace>>,
     pub(super) paused: Option<PausedRun>,
@@ -204,7 +206,18 @@ impl OccTxn {
         self.retries > 0 || self.has_script()
     }
 
-    pub(super) fn has_script(&self) -> bool {
+    /// The error for its timeout. A script is blamed only if it has had most of the time: after a long wait
+    /// for a shard, or a stall of this node, the same request may well succeed.
+    pub(super) fn timeout_error(&self, env: &Env) -> RequestError {
+        let is_long = |since| env.now().since(since) >= env.config().request_timeout / 2;
+        if self.has_script() && self.attempt.worker_since.is_some_and(is_long) && !env.just_resumed() {
+            RequestError::ScriptTimedOut
+        } else {
+            RequestError::Contention
+        }
+    }
+
+    fn has_script(&self) -> bool {
         self.steps.iter().any(|step| step.as_script().is_some())
     }
 

@@ -208,6 +208,24 @@ fn counting_script_is_not_starved_by_new_keys() {
 }
 
 #[test]
+fn script_is_blamed_for_a_timeout_only_if_it_has_had_the_time() {
+    for (is_stalled, error) in [(false, "-ERR the script was ended"), (true, "-TRYAGAIN")] {
+        let mut world = World::with(Config { inline_instructions_max: 1, ..config() });
+        let client = world.connect(1);
+        world.member(1).held_operations = Some(Vec::new());
+        world.send(client, &request(&["EVAL", INCR, "1", "a"]));
+        world.run_for(Duration::from_millis(100));
+        if is_stalled {
+            world.now = world.now + Duration::from_secs(6);
+        } else {
+            world.run_for(Duration::from_secs(6));
+        }
+        let reply = receive(&mut world, client);
+        assert!(reply.starts_with(error), "{reply}");
+    }
+}
+
+#[test]
 fn older_cluster_runs_scripts_at_their_gateway() {
     let mut world =
         five_nodes(Config { cluster_version_max: RECEIPTS_VERSION - 1, round_trip_bytes: 1, ..config() });

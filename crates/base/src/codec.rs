@@ -2,6 +2,8 @@
 //! 32-bit length prefix. The decoder checks every length against the remaining input, and returns slices of
 //! the input rather than copies.
 
+use crate::Slot;
+use crate::database::ScanPosition;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -226,6 +228,32 @@ impl Encode for u64 {
 impl Decode for u64 {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         from.u64()
+    }
+}
+
+impl Encode for alloc::string::String {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.str(self);
+    }
+}
+
+impl Decode for alloc::string::String {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        from.string()
+    }
+}
+
+impl Encode for ScanPosition {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u16(self.slot.number());
+        to.u64(self.hash);
+    }
+}
+
+impl Decode for ScanPosition {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let slot = Slot::new(from.u16()?).ok_or(DecodeError::Invalid("a slot"))?;
+        Ok(Self { slot, hash: from.u64()? })
     }
 }
 

@@ -52,6 +52,13 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// The type with this name, in any case.
+    pub fn named(name: &[u8]) -> Option<Self> {
+        [Kind::String, Kind::List, Kind::Set, Kind::Hash, Kind::SortedSet, Kind::Stream]
+            .into_iter()
+            .find(|kind| name.eq_ignore_ascii_case(kind.name().as_bytes()))
+    }
+
     /// The reply of TYPE.
     pub const fn name(self) -> &'static str {
         match self {

@@ -2,11 +2,12 @@
 //! version, and a variant's tag is never reused.
 
 use crate::acl::rules::Rule;
+use crate::jobs::JobChange;
 use crate::member::{Addresses, JoinRequest};
 use crate::state::databases::{Holder, Mode};
 use crate::state::scripts::{LibraryRecord, RestorePolicy};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, DatabaseIndex, GroupId, Index, NodeId, ReplicaId};
+use base::{DatabaseId, DatabaseIndex, GroupId, Index, JobId, NodeId, ReplicaId};
 use bytes::Bytes;
 
 /// The version that is written.
@@ -138,6 +139,8 @@ pub enum CatalogCommand {
         /// The new version.
         version: u32,
     },
+    /// Starts, steers or ends a job.
+    Job(JobChange),
 }
 
 /// A change to one setting.
@@ -178,6 +181,8 @@ pub enum CatalogOutcome {
         /// shows the result later.
         complete: bool,
     },
+    /// The job stops once all its shards have logged a fence. The catalog shows that later.
+    JobStopping(JobId),
 }
 
 /// Decodes the meta group's reply: the outcome and its log index.
@@ -212,6 +217,7 @@ impl CatalogCommand {
             CatalogCommand::ChangeMode { .. } => 18,
             CatalogCommand::Fenced { .. } => 19,
             CatalogCommand::RaiseVersion { .. } => 20,
+            CatalogCommand::Job(_) => 22,
         }
     }
 }
@@ -277,6 +283,7 @@ impl Encode for CatalogCommand {
                 to.u64(*keys);
             }
             CatalogCommand::RaiseVersion { version } => to.u32(*version),
+            CatalogCommand::Job(change) => change.encode(to),
         }
     }
 }
@@ -324,6 +331,7 @@ impl Decode for CatalogCommand {
                 keys: from.u64()?,
             },
             20 => CatalogCommand::RaiseVersion { version: from.u32()? },
+            22 => CatalogCommand::Job(JobChange::decode(from)?),
             _ => return Err(DecodeError::Invalid("a catalog command's kind")),
         })
     }
@@ -371,6 +379,10 @@ impl Encode for CatalogOutcome {
                 to.u64(id.0);
                 to.bool(*complete);
             }
+            CatalogOutcome::JobStopping(job) => {
+                to.u8(7);
+                to.u64(job.0);
+            }
         }
     }
 }
@@ -389,6 +401,7 @@ impl Decode for CatalogOutcome {
                 id: DatabaseId(from.u64()?),
                 complete: from.bool()?,
             },
+            7 => CatalogOutcome::JobStopping(JobId(from.u64()?)),
             _ => return Err(DecodeError::Invalid("a catalog outcome's kind")),
         })
     }

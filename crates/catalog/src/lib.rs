@@ -1,4 +1,4 @@
-//! Cluster metadata: members, replica placement, databases, settings, ACL users and scripts.
+//! Cluster metadata: members, replica placement, databases, settings, ACL users, scripts and jobs.
 //!
 //! The [`Catalog`] is the state machine of the meta group (Raft group 0), of which every node has a replica.
 //! It changes only in [`Catalog::apply`], a pure function of the state and the command, so all replicas
@@ -15,12 +15,14 @@
 //!
 //! - [`acl`]: users, their rules, and the permission check.
 //! - [`settings`]: the cluster-wide parameters of CONFIG. [`memory`] has the limits among them.
+//! - [`jobs`]: the definition, state and result of a job.
 //! - [`modes`]: the commands that an available database rejects.
 #![forbid(unsafe_code)]
 
 pub mod acl;
 pub mod command;
 pub mod digest;
+pub mod jobs;
 pub mod member;
 pub mod memory;
 pub mod modes;

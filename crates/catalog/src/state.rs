@@ -1,6 +1,6 @@
 //! The catalog: the state of the meta group. It holds the members and their addresses, the placement of
-//! replicas, the databases, users, scripts and cluster-wide settings. Every node has a replica, so even an
-//! isolated node knows them.
+//! replicas, the databases, users, scripts, jobs and cluster-wide settings. Every node has a replica, so even
+//! an isolated node knows them.
 //!
 //! `Catalog::apply` is a pure function of the state and the command, so all replicas reach the same state.
 //! The placement is the *desired* state; each group's leader changes its Raft membership to match.
@@ -15,6 +15,7 @@ use base::codec::Encode;
 use base::{DatabaseId, DatabaseIndex, Duration, GroupId, NodeId, ReplicaId, invariant};
 use bytes::Bytes;
 use databases::{DATABASES, DatabaseRecord};
+use jobs::JobTable;
 use placement::engines::Hosts;
 use placement::{Placement, VOTERS};
 use routing::SlotMap;
@@ -25,13 +26,17 @@ use std::fmt;
 mod apply;
 pub(crate) mod codec;
 pub mod databases;
+pub mod jobs;
 pub mod placement;
 pub mod scripts;
 #[cfg(test)]
 mod tests;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = RECEIPTS_VERSION;
+pub const CLUSTER_VERSION: u32 = JOBS_VERSION;
+
+/// From this version on there are jobs.
+pub const JOBS_VERSION: u32 = 12;
 
 /// From this version on scripts are forwarded to a shard's leader, their commits carry receipts, and commands
 /// on large values are evaluated where the values are.
@@ -93,6 +98,7 @@ pub struct Catalog {
     users: BTreeMap<Bytes, User>,
     users_epoch: u64,
     scripts: ScriptStore,
+    jobs: JobTable,
 }
 
 /// A current or former member.
@@ -189,6 +195,7 @@ impl Catalog {
             users: initial_users(),
             users_epoch: 0,
             scripts: ScriptStore::default(),
+            jobs: JobTable::default(),
         };
         catalog.place();
         catalog

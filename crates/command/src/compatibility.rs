@@ -37,6 +37,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
          move slots or nodes are rejected: placement is automatic. `COUNTKEYSINSLOT` and `GETKEYSINSLOT` \
          scan all keys of an available or local database.",
     ),
+    (
+        "clusterscan",
+        "From Valkey 9.1. Any node continues any cursor. It can't be part of a transaction or a script.",
+    ),
     ("command", "`COMMAND DOCS` has no `arguments` and no `history`."),
     (
         "config",
@@ -64,7 +68,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("failover", "Rejected: failover is automatic."),
     (
         "fcall_ro",
-        "With `ALLSHARDS` in place of the key count, it runs on every shard: see [functions](functions.md).",
+        "With `ALLSHARDS` in place of the key count, it runs on every shard: see [functions](jobs.md#functions-over-all-shards).",
     ),
     ("flushall", "Empties all databases that have the selected database's mode."),
     (
@@ -81,6 +85,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "Has the sections and fields that apply here, plus `Transactions` and `Sihai`. Reads by scripts and \
          by commands that combine several shards aren't counted in `keyspace_hits` and `keyspace_misses`.",
     ),
+    ("job", "Not in Redis: see [jobs](jobs.md)."),
     ("lastsave", "Returns the current time: acknowledged writes are already on disk."),
     (
         "latency",
@@ -125,6 +130,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("restore", "Takes dumps of Redis up to 8.8 and of Valkey up to 9.1, except arrays and module values."),
     ("role", "Always `master`: every node takes writes."),
     ("save", "Only resets `rdb_changes_since_last_save`: acknowledged writes are already on disk."),
+    ("scan", "Adds `SLOTS from to`: see [commands](commands.md#scan-slots)."),
     (
         "script",
         "`LOAD` and `FLUSH` are cluster-wide and persistent. `KILL` stops this node's scripts, even after \

@@ -31,6 +31,8 @@ pub mod geo_search;
 pub mod hashes;
 /// HyperLogLog.
 pub mod hyperloglog;
+/// Jobs.
+pub mod jobs;
 /// LCS.
 pub mod lcs;
 /// Lists.
@@ -98,6 +100,7 @@ pub(crate) const FAMILIES: &[&[Spec]] = &[
     admin::SPECS,
     acl::SPECS,
     scripting::SPECS,
+    jobs::SPECS,
 ];
 
 /// The number of commands in each family.

@@ -8,10 +8,12 @@
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::glob;
-use crate::spec::{Categories, Flags as F, Group, Scope, Spec};
+use crate::spec::{Categories, Flags as F, Group, KeyFlags, Scope, Spec, at};
 use base::database::{Database, Kind, ScanPosition};
 use base::{Rng, Slot};
 use resp::Writer;
+
+pub mod slots;
 
 const ALL_SUCCEED: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
 
@@ -54,6 +56,16 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs("1.0.0", "O(N) for N keys altogether", "Deletes all keys of all databases.")
         .tips(ALL_SUCCEED)
         .handler(flush),
+    Spec::new(198, "clusterscan", -2, Group::Cluster, Scope::Node)
+        .flags(&[F::READONLY, F::NOSCRIPT, F::NO_MULTI])
+        .category(Categories::KEYSPACE)
+        .keys_at(&[at(1, 0, 1, &[KeyFlags::NOT_KEY])])
+        .docs(
+            "9.1.0",
+            "O(1) a call, O(N) for a whole walk over N keys",
+            "Iterates over the keys of the cluster, or of one slot.",
+        )
+        .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"]),
 ];
 
 /// The low hash bits that a cursor omits, which leaves it 53 bits. Many clients store it as a signed integer

@@ -253,11 +253,11 @@ impl Coordinator {
         raft: &mut MultiRaft,
         owner: CommitOwner,
         since: Time,
-        lock_id: u64,
+        (lock_id, condition): (u64, CommitCondition),
         parts: BTreeMap<GroupId, Transaction<'_>>,
     ) {
         let kind = CommitKind::TakeOver { lock_id, writes: parts.values().any(has_writes) };
-        self.begin_two_phase(io, raft, owner, since, kind, write_parts(CommitCondition::Always, parts));
+        self.begin_two_phase(io, raft, owner, since, kind, write_parts(condition, parts));
     }
 
     /// Returns the commit's id. The commit may already have finished.
@@ -445,6 +445,7 @@ pub fn replies_of(result: &CommitResult) -> Result<Option<Replies<'_>>, &Request
 /// Whether a part writes anything.
 fn has_writes(transaction: &Transaction<'_>) -> bool {
     transaction.write_set.is_some()
+        || transaction.checkpoint.is_some()
         || transaction.commands.iter().any(|invocation| invocation.spec.is_write())
 }
 

@@ -2,6 +2,7 @@
 
 use crate::commit::Commits;
 use crate::event::Event;
+use crate::jobs::JobRunner;
 use crate::map_reduce::MapReduce;
 use crate::optimistic::OccTable;
 use crate::scripts::Scripts;
@@ -19,6 +20,8 @@ pub struct Coordinator {
     pub(crate) occ: OccTable,
     /// ALLSHARDS calls and pages in progress.
     pub(crate) map_reduce: MapReduce,
+    /// This node's part in the jobs.
+    pub(crate) jobs: JobRunner,
     /// The script cache and running scripts.
     pub(crate) scripts: Scripts,
     /// Results for the front end, in order.
@@ -43,6 +46,7 @@ impl Coordinator {
             commits: Commits::new(config),
             occ: OccTable::default(),
             map_reduce: MapReduce::default(),
+            jobs: JobRunner::default(),
             scripts: Scripts::default(),
             events: VecDeque::new(),
         };
@@ -62,6 +66,7 @@ impl Coordinator {
         self.tick_occ(io, raft);
         self.tick_txn_batches(io.env);
         self.tick_map_reduce(io, raft);
+        self.wake_jobs();
     }
 
     /// Whether nothing is left to flush or to deliver.
@@ -70,11 +75,12 @@ impl Coordinator {
             && !self.map_reduce.has_local_results()
             && self.events.is_empty()
             && !self.has_occ_work()
+            && !self.jobs.is_awake()
     }
 
     /// When the coordinator must next be flushed.
     pub fn deadline(&self) -> Option<Time> {
-        [self.occ.deadline(), self.commits.deadline()].into_iter().flatten().min()
+        [self.occ.deadline(), self.commits.deadline(), self.jobs.deadline()].into_iter().flatten().min()
     }
 
     /// Checks the invariants of the 2PC coordinator.

@@ -63,7 +63,7 @@ pub enum Event {
         /// The protocol version of the reply.
         protocol: Protocol,
     },
-    /// A map or merge function has ended, so its messages and log lines may be emitted.
+    /// A function outside a client's transaction has ended, so its messages and log lines may be emitted.
     ScriptEffects(Box<ScriptEffects>),
 }
 

@@ -1,4 +1,4 @@
-//! Work that spans shards: transactions, scripts and map-reduce calls, on the node that the client talks to.
+//! Work that spans shards: transactions, scripts, map-reduce calls and jobs.
 //!
 //! [`Coordinator`] reaches shards only through `multiraft`, and drives the `twophase` protocol. It keeps
 //! nothing on disk: if its node dies, the participants resolve its transactions among themselves.
@@ -28,6 +28,7 @@
 //! | [`event`] | reports results to the front end |
 //! | [`merge`] | merges the shards' parts of KEYS, SCAN, DBSIZE and RANDOMKEY |
 //! | [`map_reduce`] | runs a function at all shards, and merges the results |
+//! | `jobs` | processes the pages of jobs, on the shards that this node leads |
 //! | `coordinator` | holds the state of all these |
 
 #![forbid(unsafe_code)]
@@ -35,6 +36,7 @@
 pub mod commit;
 mod coordinator;
 pub mod event;
+mod jobs;
 pub mod map_reduce;
 pub mod merge;
 pub mod optimistic;

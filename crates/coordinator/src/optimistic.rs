@@ -17,6 +17,7 @@
 //! | `execute` | runs the commands, on the engine's thread or on a worker |
 //! | `commit_phase` | validates and writes |
 //! | `retry`, `lock_fallback` | handle conflicts and timeouts |
+//! | `page` | runs a page of a job as such a transaction |
 //! | `blocking` | withdraws attempts of blocking commands |
 
 use crate::coordinator::Coordinator;
@@ -44,6 +45,7 @@ mod execute;
 mod forward;
 mod local_read;
 mod lock_fallback;
+mod page;
 mod pipeline;
 mod queue;
 mod read_phase;
@@ -106,6 +108,8 @@ pub(crate) struct OccTable {
     received: BTreeMap<base::NodeId, (u64, u64)>,
     lanes: Lanes,
     txns: BTreeMap<u64, OccTxn>,
+    /// Those that are pages of jobs.
+    pages: BTreeSet<u64>,
     /// The total size of their workspaces.
     bytes: u64,
     last_id: u64,

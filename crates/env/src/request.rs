@@ -145,6 +145,13 @@ pub enum Waiter {
         /// The number of the closing that requested the fence.
         number: u64,
     },
+    /// The jobs on this node, which continue once the entry is applied.
+    Jobs,
+    /// The computation of a job's result, which needs the shard's partial results.
+    JobResult {
+        /// The computation.
+        id: u64,
+    },
     /// The group's 2PC participant, with the token of its proposal.
     Participant(u64),
     /// One fetch of an optimistic transaction.
@@ -220,6 +227,8 @@ impl Waiter {
             | Waiter::Forwarded { .. }
             | Waiter::Participant(_)
             | Waiter::Fence { .. }
+            | Waiter::Jobs
+            | Waiter::JobResult { .. }
             | Waiter::Piece { .. }
             | Waiter::None => None,
         }

@@ -67,6 +67,8 @@ impl TraceKey {
             | Waiter::StartupBarrier
             | Waiter::Requeue(_)
             | Waiter::Fence { .. }
+            | Waiter::Jobs
+            | Waiter::JobResult { .. }
             | Waiter::Piece { .. }
             | Waiter::Upload { .. }
             | Waiter::None => return None,

@@ -91,6 +91,9 @@ impl Frontend<'_> {
                 }
                 return;
             }
+            Ok(Ok((CatalogOutcome::JobStopping(job), as_of))) => {
+                return self.await_job_stop(ticket, job, as_of);
+            }
             Ok(Ok((outcome, as_of))) => {
                 let request =
                     self.state.catalog_changes.requests.iter().find(|(request, ..)| *request == ticket);

@@ -48,8 +48,8 @@ impl Frontend<'_> {
         self.read(GroupId::META, Waiter::CatalogSync(id), &Op::Catalog(b""));
     }
 
-    /// True if a command names an unknown script or database, and must wait for a catalog read barrier. It is
-    /// then parsed again.
+    /// True if a command names a job, or an unknown script or database, and must wait for a catalog read
+    /// barrier. It is then parsed again.
     pub(crate) fn must_sync_catalog(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) -> bool {
         let Some(client) = self.connections.get(slot) else { return false };
         let id = client.id;
@@ -63,7 +63,8 @@ impl Frontend<'_> {
             let named: Vec<(&Spec, Bytes)> = named.map(|(spec, args)| (*spec, args[1].clone())).collect();
             named.iter().all(|(spec, name)| self.knows_script(spec, name))
         } else {
-            true
+            // A job's state changes by itself, so only the meta group's leader knows it.
+            !spec.name.starts_with("job|") || matches!(spec.name, "job|start" | "job|help")
         };
         if knows {
             // A finished barrier must not be reused: the next unknown name may be newer.

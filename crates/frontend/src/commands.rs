@@ -37,6 +37,7 @@ impl Frontend<'_> {
             "acl" => self.acl_command(slot, spec, args),
             "client" => self.client_command(slot, spec, args),
             "cluster" => self.cluster_command(slot, args),
+            "clusterscan" => self.cluster_scan(slot, args),
             "sihai" => self.sihai_command(slot, spec, args),
             "monitor" => {
                 self.begin_monitoring(slot);
@@ -44,6 +45,7 @@ impl Frontend<'_> {
             }
             "script" => self.script_command(slot, spec, args),
             "function" => self.function_command(slot, spec, args),
+            "job" => self.job_command(slot, spec, args),
             "slowlog" => self.slowlog_command(slot, spec, args),
             "latency" => self.latency_command(slot, spec, args),
             "database" => self.database_command(slot, spec, args),
@@ -65,7 +67,7 @@ impl Frontend<'_> {
     }
 
     /// Replies to a container command's HELP subcommand.
-    fn reply_help(&mut self, slot: u32, container: &str) -> CommandResult {
+    pub(crate) fn reply_help(&mut self, slot: u32, container: &str) -> CommandResult {
         let spec = command::lookup(container.as_bytes()).ok_or("ERR there is no such command")?;
         self.reply(slot, |reply| command::introspect::help(spec, reply));
         Ok(())

@@ -148,8 +148,7 @@ impl Frontend<'_> {
             self.skip_command_stats(slot);
             return true;
         }
-        let may_need_sync =
-            spec.scope == Scope::Script || matches!(spec.group, Group::Transactions | Group::Connection);
+        let may_need_sync = matches!(spec.group, Group::Scripting | Group::Transactions | Group::Connection);
         if may_need_sync && self.must_sync_catalog(slot, spec, args) {
             self.env.counters_mut().commands -= 1;
             return false;

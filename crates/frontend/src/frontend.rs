@@ -15,6 +15,7 @@ use crate::diagnostics::inspector::{Inspector, StatsBaseline};
 use crate::diagnostics::monitor::Monitors;
 use crate::diagnostics::sleep::Sleepers;
 use crate::diagnostics::slowlog::SlowLog;
+use crate::jobs::JobWaiters;
 use crate::migrate::Migrations;
 use crate::pubsub::Subscriptions;
 use crate::pubsub::broadcast::Broadcasts;
@@ -50,6 +51,7 @@ pub struct FrontendState {
     pub(crate) script_loads: ScriptLoads,
     pub(crate) blocked: BlockedClients,
     pub(crate) waits: Waits,
+    pub(crate) job_waiters: JobWaiters,
     pub(crate) subscriptions: Subscriptions,
     pub(crate) broadcasts: Broadcasts,
     pub(crate) tracking: TrackingTable,
@@ -93,6 +95,7 @@ impl FrontendState {
             script_loads: ScriptLoads::default(),
             blocked: BlockedClients::default(),
             waits: Waits::default(),
+            job_waiters: JobWaiters::default(),
             subscriptions: Subscriptions::default(),
             broadcasts: Broadcasts::default(),
             tracking: TrackingTable::default(),
@@ -150,6 +153,7 @@ impl<'a> Frontend<'a> {
         self.close_idle_clients();
         self.evict_clients();
         self.tick_sync_waits();
+        self.tick_job_waiters();
         self.tick_tracking();
         self.tick_blocked();
         self.tick_script_loads();
@@ -175,6 +179,7 @@ impl<'a> Frontend<'a> {
             self.finish_traces();
         }
         self.poll_drop_waiters();
+        self.poll_job_waiters();
     }
 
     /// Hands the clients' output to the driver.

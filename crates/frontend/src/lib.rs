@@ -31,6 +31,7 @@
 //! 5. `commands`: handlers of the commands that run on no shard. They use:
 //!    - `catalog_change` and `config`: changes of the catalog, and the parameters of CONFIG.
 //!    - `wait`: WAIT and WAITAOF.
+//!    - `jobs`: JOB.
 //!    - `migrate`: MIGRATE.
 //! 6. Output that answers no command:
 //!    - `pubsub`: messages and keyspace events.
@@ -52,6 +53,7 @@ mod cross_shard;
 mod diagnostics;
 mod dispatch;
 mod frontend;
+mod jobs;
 mod migrate;
 mod multi;
 mod pubsub;

@@ -14,6 +14,7 @@ use base::{DatabaseId, DatabaseIndex, GroupId};
 use bytes::Bytes;
 use catalog::acl::permissions::Denied;
 use command::Spec;
+use command::scatter::slots::{SLOTS_NOT_ATOMIC, has_slots_option};
 use coordinator::split::Merge;
 use env::Io;
 use env::request::ReplyTicket;
@@ -181,6 +182,8 @@ impl Frontend<'_> {
             Some(OUT_OF_MEMORY.to_string())
         } else if spec.flags.has(command::Flags::NO_MULTI) {
             Some("ERR Command not allowed inside a transaction".to_string())
+        } else if spec.name == "scan" && has_slots_option(args) {
+            Some(SLOTS_NOT_ATOMIC.to_string())
         } else if queued.commands.len() >= COMMANDS_MAX || queued.bytes + bytes > bytes_max {
             Some(format!(
                 "ERR the transaction has become too large: the limits are {bytes_max} bytes (write-bytes-max) and \

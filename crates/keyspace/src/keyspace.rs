@@ -123,6 +123,11 @@ impl Keyspace {
         }
     }
 
+    /// The position of a key in the scan order, whether or not it exists.
+    pub fn position_of(&self, key: &[u8]) -> base::database::ScanPosition {
+        self.placement.of(key).to_scan()
+    }
+
     /// The number of keys in a database, including expired keys that aren't removed yet.
     pub fn len(&self, id: DatabaseId) -> u64 {
         self.store(id).map_or(0, |index| self.stores[index].table.len())

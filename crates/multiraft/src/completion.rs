@@ -27,7 +27,7 @@ impl MultiRaft {
             }
             // The new leader proposes the fence from its own catalog; one forwarded from here might arrive
             // too late.
-            (Waiter::Fence { .. }, Outcome::NotLeader(_)) => {}
+            (Waiter::Fence { .. } | Waiter::Jobs, Outcome::NotLeader(_)) => {}
             // Another leader may execute it, and no later command has been sent, so forward it.
             (_, Outcome::NotLeader(Some(request))) => self.forward(io.env, group, waiter, request),
             (Waiter::Piece { job, position, end }, outcome) => {

@@ -65,6 +65,10 @@ impl Node {
                 reply,
             ),
             Waiter::Settle { sequence, .. } => self.coordinator.handle_settlement(io, group, sequence, reply),
+            Waiter::Jobs => self.coordinator.wake_jobs(),
+            Waiter::JobResult { id } => {
+                self.coordinator.handle_accumulator(io, &mut self.raft, id, group, reply)
+            }
             Waiter::Piece { .. } | Waiter::Upload { .. } => {}
             Waiter::Forwarded { .. } | Waiter::StartupBarrier | Waiter::Participant(_) | Waiter::None => {}
         }

@@ -69,6 +69,7 @@ impl Node {
         self.frontend().resume_clients();
         let io = &mut Io::new(&mut self.env, &mut self.connections);
         self.coordinator.flush_txn_batches(io, &mut self.raft);
+        self.coordinator.flush_jobs(io, &mut self.raft);
         self.coordinator.flush_occ(io, &mut self.raft);
         self.frontend().handle_coordinator_events();
     }
@@ -77,6 +78,7 @@ impl Node {
     pub(crate) fn refresh_catalog(&mut self) {
         let Some(change) = self.raft.refresh_view(&mut self.env) else { return };
         self.coordinator.register_shards(&change.new_shards);
+        self.coordinator.wake_jobs();
         self.drops.request_cleanup();
         self.tick_database_drops();
         self.frontend().refresh_users();

@@ -1,7 +1,9 @@
 //! The reply encoder. `Writer` uses the client's protocol version and downgrades RESP3 types to RESP2 as
 //! Redis does, so a handler needs only one code path.
 
+use crate::Frame;
 use crate::number::{push_double, push_integer};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::{self, Display, Write};
 
@@ -198,6 +200,35 @@ impl<'a> Writer<'a> {
     /// Replies already encoded in this protocol version, such as those from another node or a cache.
     pub fn raw(&mut self, replies: &[u8]) {
         self.to.extend_from_slice(replies);
+    }
+
+    /// A parsed value, in this writer's protocol.
+    pub fn frame(&mut self, frame: &Frame) {
+        match frame {
+            Frame::Simple(text) => self.simple(&String::from_utf8_lossy(text)),
+            Frame::Error(text) => self.error(String::from_utf8_lossy(text)),
+            Frame::Integer(number) => self.integer(*number),
+            Frame::Bulk(bytes) => self.bulk(bytes),
+            Frame::Null => self.null(),
+            Frame::NullArray => self.null_array(),
+            Frame::Array(all) => self.array(all.len()),
+            Frame::Map(pairs) => self.map(pairs.len()),
+            Frame::Set(all) => self.set(all.len()),
+            Frame::Push(all) => self.push(all.len()),
+            Frame::Double(number) => self.double(*number),
+            Frame::Bool(value) => self.bool(*value),
+            Frame::BigNumber(digits) => self.big_number(&String::from_utf8_lossy(digits)),
+            Frame::Verbatim { format, text } => self.verbatim(*format, text),
+        }
+        match frame {
+            Frame::Array(all) | Frame::Set(all) | Frame::Push(all) => {
+                all.iter().for_each(|element| self.frame(element))
+            }
+            Frame::Map(pairs) => {
+                pairs.iter().flat_map(|(key, value)| [key, value]).for_each(|part| self.frame(part))
+            }
+            _ => {}
+        }
     }
 
     #[inline(always)]

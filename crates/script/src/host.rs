@@ -3,7 +3,10 @@
 
 use resp::Protocol;
 
-/// Serves `redis.call`, `redis.pcall`, `redis.acl_check_cmd` and `redis.log`.
+/// The error for `redis.emit` in any other function than the one that processes a job's pages.
+pub const NOT_IN_A_JOB: &str = "ERR redis.emit can only be called by the function of a job (JOB START)";
+
+/// Serves `redis.call`, `redis.pcall`, `redis.emit`, `redis.acl_check_cmd` and `redis.log`.
 pub trait Host {
     /// Executes a command (`args`, starting with its name) and appends its reply in `protocol` to `reply`. A
     /// command's error is a reply too.
@@ -20,6 +23,11 @@ pub trait Host {
         protocol: Protocol,
         reply: &mut Vec<u8>,
     ) -> Result<ReplyKind, DataUnavailable>;
+
+    /// Queues a write for `redis.emit`, or returns the error that rejects it.
+    fn emit(&mut self, _args: &[&[u8]]) -> Result<(), String> {
+        Err(NOT_IN_A_JOB.into())
+    }
 
     /// Whether the script's user may run this command, or `None` if the command is unknown.
     fn may_call(&mut self, args: &[&[u8]]) -> Option<bool>;

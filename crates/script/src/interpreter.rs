@@ -12,6 +12,7 @@ use crate::library::Library;
 use crate::limits::{
     BYTES_PER_INSTRUCTION, COMPILED_MAX, LOAD_INSTRUCTIONS_MAX, Limits, Meter, SOURCE_BYTES_MAX, StopReason,
 };
+use crate::partial::PARTIAL_TAG;
 use crate::redis::{Loading, RunState, rand48_state};
 use crate::sandbox::Sandbox;
 use crate::sha::Sha;
@@ -53,12 +54,11 @@ pub enum CallMode {
     /// The map step before a [`CallMode::Merge`]: the function gets keys and may return any value, which is
     /// passed on unchanged. The output starts with [`PARTIAL_TAG`], or is an error reply.
     Partial,
+    /// A fold: the function gets the list of non-nil partial results and returns another.
+    Combine(Vec<Bytes>),
     /// The reduce step: the function gets the list of non-nil partial results and returns a reply.
     Merge(Vec<Bytes>),
 }
-
-/// The first byte of a partial result. No RESP reply starts with it.
-pub const PARTIAL_TAG: u8 = 0;
 
 /// The outcome of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -186,7 +186,7 @@ impl<H: Host + 'static> Interpreter<H> {
             };
             let arguments = this.list(lua, &call.arguments)?;
             let first = match &call.mode {
-                CallMode::Merge(parts) => this.unpack_partials(lua, parts)?,
+                CallMode::Combine(parts) | CallMode::Merge(parts) => this.unpack_partials(lua, parts)?,
                 CallMode::Client | CallMode::Partial => this.list(lua, &call.keys)?,
             };
             let returned = sandbox.run_function(&callback, first, arguments)?;
@@ -328,7 +328,7 @@ impl<H: Host + 'static> Interpreter<H> {
         // No more Lua code runs, and tables are read faster without a limit.
         lua.set_memory_limit(0)?;
         let (mut reply, protocol) = (Vec::new(), call.protocol);
-        if ok && call.mode == CallMode::Partial {
+        if ok && matches!(call.mode, CallMode::Partial | CallMode::Combine(_)) {
             reply.push(PARTIAL_TAG);
             msgpack::pack_value(&self.meter, &value, &mut reply)?;
         } else if ok {

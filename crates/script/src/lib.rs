@@ -36,6 +36,8 @@ pub mod library;
 pub mod limits;
 /// Number parsing and formatting, as in Lua and C.
 mod numbers;
+/// Partial results, which pass from one function to another.
+pub mod partial;
 /// The `redis` table.
 mod redis;
 /// Conversion of a command's reply to a Lua value.

@@ -2,7 +2,7 @@
 
 use crate::arguments::{Arguments, add, metered};
 use crate::error::{ScriptError, error_reply, error_table, raise, stop};
-use crate::host::{DataUnavailable, Host, LogLevel, ReplyKind};
+use crate::host::{DataUnavailable, Host, LogLevel, NOT_IN_A_JOB, ReplyKind};
 use crate::library::{Function, read_registration};
 use crate::limits::{COMMAND_COST, Meter, StopReason, VALUE_COST};
 use crate::replies;
@@ -91,6 +91,8 @@ pub(crate) fn table<H: Host + 'static>(
     add(lua, &redis, meter, "setresp", move |args| set_protocol(args, &shared))?;
     let shared = Rc::clone(run_state);
     add(lua, &redis, meter, "acl_check_cmd", move |args| may_call(args, &shared))?;
+    let shared = Rc::clone(run_state);
+    add(lua, &redis, meter, "emit", move |args| emit(args, &shared))?;
     add(lua, &redis, meter, "sha1hex", sha1hex)?;
     add(lua, &redis, meter, "error_reply", |args| reply_table(args, true))?;
     add(lua, &redis, meter, "status_reply", |args| reply_table(args, false))?;
@@ -196,6 +198,14 @@ fn call<H: Host>(args: &Arguments<'_>, run_state: &RunState<H>, raises: bool) ->
         run_state.reply.replace(reply);
     }
     value
+}
+
+fn emit<H: Host>(args: &Arguments<'_>, run_state: &RunState<H>) -> mlua::Result<()> {
+    args.charge(COMMAND_COST)?;
+    let queued =
+        with_command(args, |command| run_state.host.borrow_mut().as_mut().map(|host| host.emit(command)))?;
+    let queued = queued.unwrap_or_else(|| Err(NOT_IN_A_JOB.into()));
+    queued.map_err(|error| ScriptError::Reply(error.into_bytes()).into())
 }
 
 fn reply_error(reason: &str) -> Error {

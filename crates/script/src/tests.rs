@@ -1,8 +1,8 @@
 //! Tests of the script API, of the sandbox and its limits, and of isolation between runs.
 
 use crate::host::LogLevel;
-use crate::interpreter::PARTIAL_TAG;
 use crate::limits::{Limits, SPECULATIVE_INSTRUCTIONS_MAX, StopReason};
+use crate::partial::PARTIAL_TAG;
 use crate::{Call, CallMode, DataUnavailable, Host, Interpreter, Outcome, ReplyKind, Sha, Source};
 use bytes::Bytes;
 use resp::{Protocol, Writer};

@@ -8,6 +8,7 @@ pub use node_args::NodeArgs;
 use crate::config::{Options, environment};
 use crate::export::arguments::Export;
 use crate::import::arguments::Import;
+use crate::job::arguments::Job;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use std::path::PathBuf;
 
@@ -52,6 +53,9 @@ pub enum Command {
     /// Creates, lists, describes and drops databases, and sets their consistency modes.
     #[command(after_help = DATABASE_EXAMPLES)]
     Database(Database),
+    /// Runs a Lua function on every key of a database, exactly once, and steers such jobs.
+    #[command(subcommand)]
+    Job(Job),
     /// Verifies the files of a node that isn't running, and changes nothing.
     Check(Check),
     #[expect(missing_docs, reason = "a comment here would replace the help text of the arguments")]

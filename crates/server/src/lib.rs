@@ -54,6 +54,8 @@ pub mod human;
 pub mod import;
 /// Inbound connections on the peer port.
 pub mod inbound;
+/// `sihai job`.
+pub mod job;
 /// The join protocol.
 pub mod join;
 /// LOADING replies before the node has started.

@@ -4,7 +4,7 @@
 use server::cli::{Cli, Command, manual};
 use server::config::{Options, Settings};
 use server::status::Health;
-use server::{check, database, demo, export, host, human, import, logging, status};
+use server::{check, database, demo, export, host, human, import, job, logging, status};
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -36,6 +36,10 @@ fn main() -> ExitCode {
             ended => finish(ended.map(|_| true)),
         },
         Command::Export(arguments) => match export::export(&arguments) {
+            Ok(false) => ExitCode::from(WITH_EXCEPTIONS),
+            ended => finish(ended),
+        },
+        Command::Job(command) => match job::run(&command) {
             Ok(false) => ExitCode::from(WITH_EXCEPTIONS),
             ended => finish(ended),
         },

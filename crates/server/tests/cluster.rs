@@ -4,6 +4,8 @@ mod common;
 #[cfg(target_os = "linux")]
 #[path = "cluster/demo.rs"]
 mod demo;
+#[path = "cluster/jobs.rs"]
+mod jobs;
 
 use common::timing::Timing;
 use common::{Dir, Node, Ports, bulk, cluster, ok, run, wait_for, wait_voters};

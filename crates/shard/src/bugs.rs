@@ -40,6 +40,12 @@ pub struct Bugs {
     pub pipelines_skip_order: bool,
     /// The commands behind a failed one in a pipeline are executed.
     pub pipelines_ignore_failures: bool,
+    /// A job's cursor is logged in an entry of its own, after the page's writes.
+    pub cursor_in_own_entry: bool,
+    /// A job's page leaves out the keys that a prepared transaction has deleted.
+    pub pages_miss_undecided_keys: bool,
+    /// PAUSE and CANCEL are answered without waiting for the shards' fences.
+    pub job_stop_skips_fences: bool,
     /// Bugs in two-phase commit.
     pub twophase: twophase::bugs::Bugs,
     /// Bugs in the CRDTs of available databases.

@@ -104,6 +104,11 @@ impl RequestError {
         self.has_code("NOQUORUM")
     }
 
+    /// Whether the cause lies in the state of the cluster and not in the request, so that it will pass.
+    pub fn is_transient(&self) -> bool {
+        self.is_retryable() || self.is_unknown() || self.is_no_quorum() || *self == DatabaseGone
+    }
+
     /// Whether a memory limit was in the way.
     pub fn is_out_of_memory(&self) -> bool {
         self.has_code("OOM")

@@ -24,6 +24,8 @@ pub enum CommitCondition {
     /// Like [`CommitCondition::Always`], for a batch of transactions: rejected if the replies exceed
     /// `BATCH_REPLIES_BYTES_MAX`.
     Batch,
+    /// If a command replies with an error, the transaction aborts (the commands that a job has emitted).
+    NoErrors,
 }
 
 /// A shard's replies are stored by all its replicas and sent as one message, which must not grow with the
@@ -37,11 +39,12 @@ impl CommitCondition {
             CommitCondition::AllOrNone => 2,
             CommitCondition::Reject => 3,
             CommitCondition::Batch => 4,
+            CommitCondition::NoErrors => 5,
         }
     }
 
     fn from_code(code: u8) -> Option<Self> {
-        [CommitCondition::Always, CommitCondition::AllOrNone, CommitCondition::Reject, CommitCondition::Batch]
+        [Self::Always, Self::AllOrNone, Self::Reject, Self::Batch, Self::NoErrors]
             .into_iter()
             .find(|condition| condition.code() == code)
     }
@@ -73,6 +76,8 @@ pub fn visit_locks<'a>(
         | Op::Txn(_)
         | Op::Crdt(_)
         | Op::Reject(_)
+        | Op::Jobs(_)
+        | Op::Accumulator(_)
         | Op::Settle(_) => true,
     }
 }

@@ -6,11 +6,12 @@
 //! data that the keyspace stores.
 
 use crate::state_machine::fences::FenceAction;
+use crate::state_machine::jobs::JobFences;
 use crate::wait::WaitToken;
 use crate::workspace::write_set::Mutation;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::ScanPosition;
-use base::{DatabaseId, NodeId, SessionId, UnixMillis};
+use base::{DatabaseId, JobId, NodeId, SessionId, UnixMillis};
 use command::Spec;
 use resp::Protocol;
 use smallvec::SmallVec;
@@ -89,6 +90,10 @@ pub enum Op<'a> {
     Evaluate(Box<Evaluation<'a>>),
     /// A step of a large operation that is split over several entries.
     Upload(upload::UploadOp<'a>),
+    /// Opens, fences and forgets jobs.
+    Jobs(Box<JobFences>),
+    /// Fetches the partial results of a job. A query, never logged.
+    Accumulator(JobId),
 }
 
 impl<'a> Op<'a> {
@@ -187,6 +192,8 @@ pub struct Transaction<'a> {
     pub listings: Vec<ListingCheck<'a>>,
     /// The forwarded requests that it executes. None of them may be executed or cancelled already.
     pub receipts: Vec<Receipt<'a>>,
+    /// The encoded checkpoint of the job whose page this is. It must be the job's next one.
+    pub checkpoint: Option<&'a [u8]>,
 }
 
 /// A shard's part of KEYS, SCAN or DBSIZE, and the result that a transaction has seen.

@@ -3,7 +3,6 @@
 use crate::op::{BadBatch, FetchKey, FetchLevel, slice};
 use crate::state_machine::StateMachine;
 use crate::workspace::read_set::{self, ReadSet};
-use base::codec::{DecodeError, Decoder, Encoder};
 use base::compact::{byte, put_slice, put_varint, varint};
 use base::database::{Database, ScanPosition};
 use base::{DatabaseId, Slot, UnixMillis};
@@ -54,18 +53,6 @@ pub fn decode_page(
     let wanted: Vec<_> = keys.iter().map(|key| (database, key.clone(), FetchLevel::Value)).collect();
     let values = read_set::decode(&bytes.slice_ref(rest), &wanted)?;
     Ok((next, keys, values))
-}
-
-/// Encodes a scan position in a peer message.
-pub fn encode_position(position: ScanPosition, to: &mut Encoder<'_>) {
-    to.u16(position.slot.number());
-    to.u64(position.hash);
-}
-
-/// Decodes a scan position of a peer message.
-pub fn decode_position(from: &mut Decoder) -> Result<ScanPosition, DecodeError> {
-    let slot = Slot::new(from.u16()?).ok_or(DecodeError::Invalid("a slot"))?;
-    Ok(ScanPosition { slot, hash: from.u64()? })
 }
 
 /// Scans one page, and encodes the start of the next page and the keys. Returns the keys.

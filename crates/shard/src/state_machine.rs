@@ -1,5 +1,6 @@
 //! The replicated state machine of a Raft group. Besides the data (a shard's keyspace, or the catalog), its
-//! state includes the group's time, the gateways' sessions and receipts, fences and prepared transactions.
+//! state includes the group's time, the gateways' sessions and receipts, fences, prepared transactions and
+//! the progress of [`jobs`].
 //!
 //! Invariant: apply is deterministic. The same entries give the same state, replies and snapshots on every
 //! replica.
@@ -33,6 +34,7 @@ pub mod crdt;
 mod execute;
 pub mod fences;
 pub mod fork;
+pub mod jobs;
 mod participant;
 mod read;
 pub mod receipts;
@@ -82,6 +84,8 @@ pub struct StateMachine {
     sessions: BTreeMap<NodeId, Session>,
     /// The results of requests that gateways have forwarded for execution.
     receipts: Receipts,
+    /// The cursors and accumulators of jobs.
+    jobs: jobs::ShardJobs,
     /// The number of operations that changed data since this replica was started. Not part of the replicated
     /// state.
     changes: u64,
@@ -144,6 +148,7 @@ impl StateMachine {
             flushed: Vec::new(),
             sessions: BTreeMap::new(),
             receipts: Receipts::default(),
+            jobs: jobs::ShardJobs::default(),
             changes: 0,
             reply: Vec::new(),
             fork: None,

@@ -1,7 +1,6 @@
 //! One shard's part of a command that concerns all keys, such as `DBSIZE`, `KEYS` or `SCAN`.
 
 use crate::op::Invocation;
-use base::Slot;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::{Database, ScanPosition};
 use bytes::Bytes;
@@ -36,24 +35,13 @@ impl Encode for Part {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u64(self.count);
         to.list(self.keys.iter());
-        to.bool(self.next.is_some());
-        if let Some(next) = self.next {
-            to.u16(next.slot.number());
-            to.u64(next.hash);
-        }
+        to.option(self.next.as_ref());
     }
 }
 
 impl Decode for Part {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let (count, keys) = (from.u64()?, from.list()?);
-        let next = if from.bool()? {
-            let slot = Slot::new(from.u16()?).ok_or(DecodeError::Invalid("a slot"))?;
-            Some(ScanPosition { slot, hash: from.u64()? })
-        } else {
-            None
-        };
-        Ok(Self { count, keys, next })
+        Ok(Self { count: from.u64()?, keys: from.list()?, next: from.option()? })
     }
 }
 

@@ -37,6 +37,7 @@ mod keys;
 mod listing;
 mod load;
 pub mod needs;
+mod page;
 pub mod read_plan;
 pub mod read_set;
 mod remote;
@@ -60,6 +61,8 @@ pub struct Workspace {
     answers: BTreeMap<Question, Bytes>,
     /// Whether a script is running on it.
     pub(crate) in_script: bool,
+    /// Whether any run has begun.
+    has_begun: bool,
     run: Run,
 }
 
@@ -71,6 +74,10 @@ struct Run {
     writes: WriteLog,
     /// The KEYS, SCAN and DBSIZE commands that each shard has evaluated, with their times and digests.
     listings: Vec<(GroupId, (OwnedInvocation, UnixMillis, u64))>,
+    /// The commands that each shard executes in the commit of a job's page.
+    deferred: Vec<(GroupId, OwnedInvocation)>,
+    /// That page's shard and encoded checkpoint.
+    checkpoint: Option<(GroupId, Bytes)>,
     /// The number of commands that have run.
     commands: u64,
     /// The number of SCANs among them.
@@ -122,7 +129,18 @@ impl Run {
         // LRU/LFU data is kept by the shards.
         keyspace.hide_usage(true);
         let (writes, listings) = (WriteLog::default(), Vec::new());
-        Self { now, keyspace, writes, listings, commands: 0, scans: 0, grows: false, is_spoiled: false }
+        Self {
+            now,
+            keyspace,
+            writes,
+            listings,
+            deferred: Vec::new(),
+            checkpoint: None,
+            commands: 0,
+            scans: 0,
+            grows: false,
+            is_spoiled: false,
+        }
     }
 }
 
@@ -131,7 +149,7 @@ impl Workspace {
     pub fn new(layout: Layout, seed: u64) -> Self {
         let run = Run { is_spoiled: true, ..Run::new(&layout, UnixMillis(0)) };
         let (keys, answers) = (KeyTable::default(), BTreeMap::new());
-        Self { layout, seed, keys, bytes: 0, answers, in_script: false, run }
+        Self { layout, seed, keys, bytes: 0, answers, in_script: false, has_begun: false, run }
     }
 
     /// The transaction that runs `commands` on their one key, on condition that it doesn't exist. It isn't
@@ -374,7 +392,7 @@ impl Workspace {
 
     /// The sub-transaction of every shard whose keys were read or written.
     pub fn sub_transactions(&self) -> BTreeMap<GroupId, SubTransaction> {
-        let mut parts = BTreeMap::<GroupId, SubTransaction>::new();
+        let mut parts = self.checkpoint_part();
         for loaded in self.keys.iter().filter(|loaded| loaded.is_touched.get() && !loaded.is_guess) {
             let FetchedKey { database, key, version, .. } = &loaded.fetched;
             let part = parts.entry(self.layout.slots.group_of_key(key)).or_default();
@@ -382,6 +400,9 @@ impl Workspace {
         }
         for (group, listing) in &self.run.listings {
             parts.entry(*group).or_default().listings.push(listing.clone());
+        }
+        for (group, command) in &self.run.deferred {
+            parts.entry(*group).or_default().commands.push(command.clone());
         }
         for (group, mutation) in self.run.writes.iter() {
             let part = parts.entry(group).or_default();

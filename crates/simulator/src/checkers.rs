@@ -22,6 +22,8 @@ pub mod expiry;
 pub mod gathers;
 /// No job is lost, and contention is not an error.
 pub mod jobs;
+/// A job over a database processes each key exactly once.
+pub mod keyspace_jobs;
 /// The generic linearizability search.
 pub mod linearizability;
 /// Locks are mutually exclusive.
@@ -85,6 +87,7 @@ pub fn check_history(history: &History) -> Vec<Violation> {
         pubsub::check,
         gathers::check,
         pipelines::check,
+        keyspace_jobs::check,
     ];
     all.iter().flat_map(|check| check(history)).collect()
 }

@@ -12,6 +12,8 @@ use std::fmt;
 pub mod gathers;
 /// Job queues.
 pub mod jobs;
+/// Jobs over a database.
+pub mod keyspace_jobs;
 /// Pipelines across shards.
 pub mod pipelines;
 
@@ -450,6 +452,8 @@ pub struct History {
     pub pubsub: PubSubHistory,
     /// The replies to SIHAI GATHER, in the order of their arrival.
     pub gathers: Vec<gathers::Gather>,
+    /// The jobs over a database.
+    pub keyspace_jobs: keyspace_jobs::KeyspaceJobs,
     /// The pipelines across shards.
     pub pipelines: pipelines::Pipelines,
     /// The time since which all faults and their after-effects are over.

@@ -78,6 +78,8 @@ enum Only {
     Gathers,
     /// Pipelines across shards.
     Pipelines,
+    /// Jobs over a database.
+    Jobs,
 }
 
 impl Cli {
@@ -93,6 +95,7 @@ impl Cli {
                 WorkloadSet { list_append: true, cross_shard_accounts: true, ..WorkloadSet::default() }
             }
             Some(Only::Gathers) => WorkloadSet { gathers: true, ..WorkloadSet::default() },
+            Some(Only::Jobs) => WorkloadSet { keyspace_jobs: true, ..WorkloadSet::default() },
             Some(Only::Pipelines) => {
                 settings.config.pipeline_order = node::api::PipelineOrder::Connection;
                 WorkloadSet { pipelines: true, ..WorkloadSet::default() }

@@ -173,6 +173,7 @@ fn workloads(seed: u64, order: PipelineOrder) -> WorkloadSet {
         jobs: rng.chance(1, 4),
         gathers: rng.chance(1, 2),
         pipelines: rng.chance(1, 2) && order != PipelineOrder::Shard,
+        keyspace_jobs: rng.chance(1, 3),
     }
 }
 

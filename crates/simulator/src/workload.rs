@@ -20,6 +20,8 @@ pub mod gathers;
 pub mod generator;
 /// Producers and a pool of workers on job queues.
 pub mod jobs;
+/// Jobs over a database.
+pub mod keyspace_jobs;
 /// Locks with a TTL.
 pub mod leases;
 /// List-append transactions.

@@ -217,3 +217,18 @@ fn reordered_pipeline_is_detected() {
 fn pipeline_continued_after_a_failure_is_detected() {
     PIPELINE_CONTINUED.assert_detected();
 }
+
+#[test]
+fn job_cursor_in_an_entry_of_its_own_is_detected() {
+    CURSOR_IN_OWN_ENTRY.assert_detected();
+}
+
+#[test]
+fn job_that_misses_a_key_of_an_aborted_deletion_is_detected() {
+    UNDECIDED_KEY_MISSED.assert_detected();
+}
+
+#[test]
+fn job_that_writes_after_its_pause_is_detected() {
+    STOP_WITHOUT_FENCES.assert_detected();
+}

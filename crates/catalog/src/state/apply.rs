@@ -66,8 +66,10 @@ impl Catalog {
                 self.version = self.version.max(version);
                 Ok(CatalogOutcome::Done)
             }
+            CatalogCommand::Job(change) => self.change_jobs(change),
         };
         self.finish_closings();
+        self.settle_jobs();
         outcome.unwrap_or_else(CatalogOutcome::Rejected)
     }
 

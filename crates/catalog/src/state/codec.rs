@@ -8,6 +8,7 @@ use crate::acl::User;
 use crate::acl::password::PasswordDigest;
 use crate::member::Addresses;
 use crate::state::databases::{Closing, DatabaseRecord, DatabaseState, Holder, Mode, Successor};
+use crate::state::jobs::JobTable;
 use crate::state::placement::Placement;
 use crate::state::scripts::ScriptStore;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
@@ -15,8 +16,11 @@ use base::{DatabaseId, DatabaseIndex, GroupId, NodeId};
 use routing::SlotMap;
 use std::collections::BTreeMap;
 
-/// The version that is written.
-const FORMAT: u8 = 3;
+/// The newest version.
+const FORMAT: u8 = 4;
+
+/// The version without jobs. It is written until there has been one, so that an upgrade can be rolled back.
+const WITHOUT_JOBS: u8 = 3;
 
 /// The version without libraries and scripts. It is still read.
 const WITHOUT_SCRIPTS: u8 = 2;
@@ -26,7 +30,8 @@ const WITHOUT_USERS: u8 = 1;
 
 impl Encode for Catalog {
     fn encode(&self, to: &mut Encoder<'_>) {
-        to.u8(FORMAT);
+        let has_jobs = self.jobs.revision() > 0;
+        to.u8(if has_jobs { FORMAT } else { WITHOUT_JOBS });
         encode_u128(to, self.cluster);
         to.u64(self.hash_key[0]);
         to.u64(self.hash_key[1]);
@@ -59,13 +64,16 @@ impl Encode for Catalog {
         });
         to.u64(self.users_epoch);
         self.scripts.encode(to);
+        if has_jobs {
+            self.jobs.encode(to);
+        }
     }
 }
 
 impl Decode for Catalog {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         let format = from.u8()?;
-        if ![WITHOUT_USERS, WITHOUT_SCRIPTS, FORMAT].contains(&format) {
+        if !(WITHOUT_USERS..=FORMAT).contains(&format) {
             return Err(DecodeError::Invalid("the version of meta's state"));
         }
         let mut catalog = Self {
@@ -89,6 +97,7 @@ impl Decode for Catalog {
             users: initial_users(),
             users_epoch: 0,
             scripts: ScriptStore::default(),
+            jobs: JobTable::default(),
         };
         if format > WITHOUT_USERS {
             catalog.users = decode_map(from, |from| Ok((from.bytes()?, User::decode(from)?)))?;
@@ -98,6 +107,9 @@ impl Decode for Catalog {
         }
         if format > WITHOUT_SCRIPTS {
             catalog.scripts = ScriptStore::decode(from)?;
+        }
+        if format > WITHOUT_JOBS {
+            catalog.jobs = JobTable::decode(from)?;
         }
         catalog.verify().map_err(DecodeError::Invalid)?;
         Ok(catalog)

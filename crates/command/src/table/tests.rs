@@ -80,6 +80,7 @@ fn command_ids_never_change() {
         (195, "dbsize"),
         (196, "flushdb"),
         (197, "flushall"),
+        (198, "clusterscan"),
         (256, "ping"),
         (257, "echo"),
         (258, "hello"),
@@ -416,6 +417,19 @@ fn command_ids_never_change() {
         (947, "function|flush"),
         (948, "function|kill"),
         (949, "function|help"),
+        (960, "job"),
+        (961, "job|start"),
+        (962, "job|status"),
+        (963, "job|result"),
+        (964, "job|errors"),
+        (965, "job|pause"),
+        (966, "job|resume"),
+        (967, "job|cancel"),
+        (968, "job|delete"),
+        (969, "job|wait"),
+        (970, "job|rate"),
+        (971, "job|list"),
+        (972, "job|help"),
     ];
     let pinned: BTreeMap<u16, &str> = pinned.into_iter().collect();
     let table: BTreeMap<u16, &str> = all().map(|spec| (spec.id.0, spec.name)).collect();
@@ -450,8 +464,9 @@ fn every_command_is_documented_and_has_a_consistent_scope() {
         let at_a_shard = spec.scope == Scope::Keys || spec.is_write() && spec.scope == Scope::Cluster;
         assert_eq!(spec.execute.is_some(), at_a_shard, "{}", spec.name);
         // These have key specs though no shard runs them: WATCH (checked at EXEC), MIGRATE (run by the node),
-        // and sharded channels.
-        let named = ["watch", "migrate", "ssubscribe", "sunsubscribe", "spublish"].contains(&spec.name);
+        // sharded channels, and CLUSTERSCAN, which clients route by its cursor.
+        let named = ["clusterscan", "watch", "migrate", "ssubscribe", "sunsubscribe", "spublish"]
+            .contains(&spec.name);
         let has_keys = matches!(spec.scope, Scope::Keys | Scope::Script) || named;
         assert_eq!(has_keys, !spec.keys.is_empty(), "{}", spec.name);
         if spec.scope == Scope::Keys {

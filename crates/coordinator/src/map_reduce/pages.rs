@@ -13,7 +13,7 @@ use env::{Env, Io};
 use multiraft::MultiRaft;
 use resp::Protocol;
 use script::CallMode;
-use script::interpreter::PARTIAL_TAG;
+use script::partial::PARTIAL_TAG;
 use shard::errors::RequestError;
 use shard::op::{Op, encode_op};
 use shard::page::decode_page;

@@ -9,6 +9,7 @@ use env::Io;
 use env::wire::run::encode_results;
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
+use shard::lock_set::CommitCondition;
 use shard::scripting::step::StepResult;
 use shard::workspace::{SubTransaction, write_set_too_large};
 use std::collections::BTreeMap;
@@ -35,13 +36,20 @@ impl Coordinator {
             && !txn.conditions.is_tracking;
         #[cfg(feature = "bugs")]
         let is_valid = is_valid || io.env.config().bugs.peeks_skip_validation;
-        let has_writes = workspace.write_count() > 0;
-        let mut parts = workspace.sub_transactions();
-        for (database, key, version) in &txn.conditions.watched {
+        let has_writes = workspace.write_count() > 0 || workspace.has_deferred_commands();
+        let needs_validation = has_writes || !is_valid;
+        let condition = if workspace.has_deferred_commands() {
+            CommitCondition::NoErrors
+        } else {
+            CommitCondition::Always
+        };
+        let mut parts =
+            if needs_validation { workspace.sub_transactions() } else { workspace.checkpoint_part() };
+        for (database, key, version) in txn.conditions.watched.iter().filter(|_| needs_validation) {
             let part = parts.entry(raft.view().group_of(*database, key)).or_default();
             part.watched.push((*database, key.clone(), *version));
         }
-        if parts.is_empty() || is_valid && !has_writes {
+        if parts.is_empty() {
             return self.finish_occ(io, raft, id, results, remainder);
         }
         #[cfg(feature = "bugs")]
@@ -60,7 +68,10 @@ impl Coordinator {
         let (since, owner) = (txn.since, CommitOwner::Occ(id, txn.round));
         let parts: BTreeMap<_, _> = parts.iter().map(|(group, part)| (*group, part.transaction())).collect();
         if let Some(lock_id) = txn.lock_id {
-            return self.commit_under_locks(io, raft, owner, since, lock_id, parts);
+            return self.commit_under_locks(io, raft, owner, since, (lock_id, condition), parts);
+        }
+        if condition == CommitCondition::NoErrors {
+            return self.commit_two_phase(io, raft, owner, since, condition, parts);
         }
         let Some(workspace) = &txn.attempt.workspace else { return };
         let is_read = |database, key: &[u8]| workspace.has_key(database, key);
@@ -85,6 +96,8 @@ impl Coordinator {
         let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.round == round) else { return };
         match (done, std::mem::replace(&mut txn.stage, Stage::Waiting)) {
             (Ok(true), Stage::Committing(results, remainder)) => {
+                #[cfg(feature = "bugs")]
+                log_checkpoint_late(io, raft, txn);
                 self.finish_occ(io, raft, id, results, remainder)
             }
             // A prepare reports a changed listing or a settled request as contention.
@@ -125,5 +138,16 @@ fn plant_bugs(bugs: &shard::bugs::Bugs, parts: &mut BTreeMap<GroupId, SubTransac
         if bugs.listings_skip_validation {
             part.listings.clear();
         }
+        if bugs.cursor_in_own_entry {
+            part.checkpoint = None;
+        }
+    }
+}
+
+#[cfg(feature = "bugs")]
+fn log_checkpoint_late(io: &mut Io, raft: &mut MultiRaft, txn: &OccTxn) {
+    let workspace = txn.attempt.workspace.as_ref().filter(|_| io.env.config().bugs.cursor_in_own_entry);
+    for (group, part) in workspace.into_iter().flat_map(|workspace| workspace.checkpoint_part()) {
+        raft.write(io, group, env::request::Waiter::Jobs, &shard::op::Op::Transaction(part.transaction()));
     }
 }

@@ -39,6 +39,9 @@ impl Coordinator {
 
     /// Runs a transaction's steps from the first.
     pub(super) fn execute_occ(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
+        if self.occ.must_wait_for_worker(id) {
+            return;
+        }
         raft.free_memory(io);
         if self.return_orphaned_attempts(io, id) {
             return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
@@ -112,6 +115,7 @@ impl Coordinator {
     /// Handles a worker's result, unless it belongs to an earlier round.
     pub(crate) fn handle_occ_job(&mut self, io: &mut Io, raft: &mut MultiRaft, task: RunTask) {
         let RunTask { run: id, round, state } = task;
+        self.jobs.handle_run_end(id);
         match (self.occ.txns.get_mut(&id).filter(|txn| txn.round == round), state) {
             (Some(txn), RunState::Ended(workspace, execution)) => {
                 txn.attempt.workspace = Some(workspace);

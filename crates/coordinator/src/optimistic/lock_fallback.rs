@@ -5,7 +5,7 @@
 //! Only liveness depends on the locks. Versions are validated as usual, so locks that time out because the
 //! transaction or its node was slow do no harm.
 
-use super::txn::{Stage, Thread};
+use super::txn::{Stage, Thread, TxnKind};
 use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
 use base::{Duration, GroupId};
@@ -50,7 +50,9 @@ impl Coordinator {
     /// Requests locks on the read plan's keys if the transaction has conflicted often enough. Returns whether
     /// it did.
     pub(super) fn lock_occ_keys(&mut self, env: &mut Env, raft: &MultiRaft, id: u64) -> bool {
-        let Some(txn) = self.occ.txns.get(&id).filter(|txn| txn.conflicts >= CONFLICTS_MAX) else {
+        let Some(txn) = self.occ.txns.get(&id).filter(|txn| {
+            txn.conflicts >= CONFLICTS_MAX || matches!(txn.kind, TxnKind::Page { locks: true })
+        }) else {
             return false;
         };
         let mut locks = BTreeMap::<GroupId, Vec<Lock>>::new();

@@ -36,6 +36,7 @@ impl Coordinator {
         let is_over = match txn.kind {
             TxnKind::Batch(_) => txn.retries > BATCH_RETRIES_MAX,
             TxnKind::Alone(owner) => owner.is_gone(io),
+            TxnKind::Page { locks } => !locks,
         };
         if is_over || now.since(txn.since) >= io.env.config().request_timeout {
             return self.fail_occ(io, raft, id, RequestError::Contention);

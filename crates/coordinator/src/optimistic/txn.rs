@@ -37,6 +37,8 @@ pub(super) enum Origin {
     Pipeline(u64),
     /// To another node, and into a receipt on this shard.
     Gateway(GroupId, RequestId),
+    /// To the job whose page this transaction is.
+    Job(u64),
 }
 
 /// What happens to the steps of a run that have no result.
@@ -107,6 +109,10 @@ pub(super) struct OccTxn {
 pub(super) enum TxnKind {
     Batch(LaneKey),
     Alone(OccOwner),
+    /// A page of a job, and whether it locks its keys from the start.
+    Page {
+        locks: bool,
+    },
 }
 
 /// Where a transaction executes. It only moves down this list.
@@ -159,7 +165,7 @@ pub(super) enum Stage {
 }
 
 impl OccTxn {
-    fn new(kind: TxnKind, runs: Vec<Run>, env: &mut Env) -> Self {
+    pub(super) fn new(kind: TxnKind, runs: Vec<Run>, env: &mut Env) -> Self {
         let (mut members, mut steps) = (Vec::with_capacity(runs.len()), Vec::new());
         steps.reserve(runs.iter().map(|run| run.steps.len()).sum());
         for Run { origin, since, steps: own } in runs {
@@ -265,13 +271,14 @@ impl OccTable {
         self.txns.get(&id).is_some_and(|txn| match txn.kind {
             TxnKind::Batch(lane) => lane.is_blocking,
             TxnKind::Alone(owner) => owner.is_blocked(),
+            TxnKind::Page { .. } => false,
         })
     }
 
     /// The client of a transaction, if it runs alone.
     pub(crate) fn client_of(&self, id: u64) -> Option<ClientId> {
         match self.txns.get(&id)?.kind {
-            TxnKind::Batch(_) => None,
+            TxnKind::Batch(_) | TxnKind::Page { .. } => None,
             TxnKind::Alone(owner) => Some(owner.client()),
         }
     }
@@ -451,6 +458,7 @@ impl Coordinator {
         match run.origin {
             Origin::Pipeline(id) => self.return_to_pipeline(io, id, run.steps, results, remainder),
             Origin::Gateway(group, id) => reply_to_run(io.env, group, id, &results, &remainder),
+            Origin::Job(id) => self.return_to_job(id, results, remainder),
         }
     }
 }

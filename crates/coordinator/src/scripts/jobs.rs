@@ -98,14 +98,20 @@ impl Coordinator {
         Some(id)
     }
 
-    /// Handles a finished job of a transaction or of a map-reduce call.
+    /// Handles a finished job of a transaction, or of a function outside any.
     pub fn handle_script_run(&mut self, io: &mut Io, raft: &mut MultiRaft, task: RunTask) {
-        if !self.map_reduce.has_job(task.run) {
+        let is_map_reduce = self.map_reduce.has_job(task.run);
+        if !is_map_reduce && !self.jobs.has_function(task.run) {
             return self.handle_occ_job(io, raft, task);
         }
+        let is_killed = self.scripts.is_killed(task.run);
         self.scripts.running.remove(&task.run);
         let execution = task.state.into_execution();
-        self.handle_map_reduce_job(io, task.run, &execution);
+        if is_map_reduce {
+            self.handle_map_reduce_job(io, task.run, &execution);
+        } else {
+            self.handle_job_function(io, raft, task.run, Some(&execution).filter(|_| !is_killed));
+        }
         let effects =
             execution.results.into_iter().map(|result| Event::ScriptEffects(Box::new(result.effects)));
         self.events.extend(effects);

@@ -4,7 +4,6 @@ use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::ScanPosition;
 use base::{DatabaseId, GroupId, NodeId, SessionId};
 use bytes::Bytes;
-use shard::page::{decode_position, encode_position};
 
 /// Identifies one page of one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +55,7 @@ impl Encode for PageId {
         to.u64(self.session.incarnation);
         to.u64(self.id);
         to.u32(self.group.0);
-        encode_position(self.from, to);
+        self.from.encode(to);
     }
 }
 
@@ -64,7 +63,7 @@ impl Decode for PageId {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         let session = SessionId { node: NodeId(from.u32()?), incarnation: from.u64()? };
         let (id, group) = (from.u64()?, GroupId(from.u32()?));
-        Ok(Self { session, id, group, from: decode_position(from)? })
+        Ok(Self { session, id, group, from: ScanPosition::decode(from)? })
     }
 }
 
@@ -95,7 +94,7 @@ impl Encode for PageResult {
                 to.bytes(value);
                 to.bool(next.is_some());
                 if let Some(next) = next {
-                    encode_position(*next, to);
+                    next.encode(to);
                 }
             }
             PageResult::Failed(error) => {
@@ -112,7 +111,7 @@ impl Decode for PageResult {
         Ok(match from.u8()? {
             1 => {
                 let value = from.bytes()?;
-                let next = if from.bool()? { Some(decode_position(from)?) } else { None };
+                let next = from.option()?;
                 PageResult::Done { value, next }
             }
             2 => PageResult::Failed(from.bytes()?),

@@ -8,14 +8,18 @@ use command::Spec;
 use env::api::Level;
 
 fn is_audited(spec: &Spec) -> bool {
-    matches!(spec.name, "flushall" | "flushdb" | "database|drop" | "sihai|remove")
+    matches!(
+        spec.name,
+        "flushall" | "flushdb" | "database|drop" | "sihai|remove" | "job|start" | "job|cancel"
+    )
 }
 
 impl Frontend<'_> {
     /// Logs the command if it is audited, and for EXEC the audited commands of its transaction.
     pub(crate) fn audit(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) {
         if is_audited(spec) {
-            self.log_submitted(slot, &quoted(args));
+            // A job's pattern and arguments are user data.
+            self.log_submitted(slot, &quoted(&args[..args.len().min(4)]));
         } else if spec.name == "exec"
             && let Some(client) = self.connections.get(slot)
         {

@@ -6,6 +6,7 @@
 //! all shards atomically, through the coordinator.
 
 use crate::catalog_change::not_empty_error;
+use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
 use base::codec::{Decode, DecodeError};
 use base::database::ScanPosition;
@@ -13,6 +14,7 @@ use base::{DatabaseId, DatabaseIndex, GroupId, Slot};
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::state::databases::is_consistent;
+use command::scatter::slots::{SlotScan, cluster_cursor};
 use command::{Spec, scatter};
 use coordinator::commit::CommitOwner;
 use coordinator::merge::reply_of_parts;
@@ -26,6 +28,7 @@ use shard::lock_set::CommitCondition;
 use shard::op::{Invocation, Op, Transaction, args_of, encode_invocation, encode_op};
 use shard::whole_shard::Part;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 /// The scatter-gather commands in progress.
 #[derive(Debug, Default)]
@@ -67,7 +70,7 @@ enum Stage {
     /// All parts are requested at once.
     All,
     /// SCAN: pages are requested one after the other.
-    Scanning { keys: Vec<Vec<u8>>, wanted: usize },
+    Scanning(Scanning),
     /// CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT: pages of one slot.
     OfSlot {
         slot: Slot,
@@ -80,9 +83,24 @@ enum Stage {
     CheckingEmpty(DatabaseIndex, CatalogCommand),
 }
 
+#[derive(Debug)]
+struct Scanning {
+    keys: Vec<Vec<u8>>,
+    wanted: usize,
+    slots: RangeInclusive<Slot>,
+    /// Whether the reply has a cursor of CLUSTERSCAN.
+    is_cluster_scan: bool,
+}
+
 impl Frontend<'_> {
     /// Begins a command over all shards.
     pub(crate) fn scatter(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) {
+        if spec.name == "scan" {
+            return match SlotScan::parse(args) {
+                Ok(scan) => self.begin_scan(slot, scan, false),
+                Err(error) => self.reply_error(slot, error),
+            };
+        }
         if let Err(error) = check_args(spec, args) {
             self.reply_error(slot, error);
             return;
@@ -90,6 +108,37 @@ impl Frontend<'_> {
         if let Some(job) = self.begin_scatter_job(slot, spec, args, Stage::All) {
             self.plan_scatter(job);
         }
+    }
+
+    /// Begins a CLUSTERSCAN.
+    pub(crate) fn cluster_scan(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+        let scan = SlotScan::parse_cluster_scan(args).map_err(|error| error.text().into_owned())?;
+        self.begin_scan(slot, scan, true);
+        Ok(())
+    }
+
+    fn begin_scan(&mut self, slot: u32, SlotScan { args, slots }: SlotScan<'_>, is_cluster_scan: bool) {
+        let scan = scatter::Scan::parse(&args).expect("the arguments were checked");
+        let (first, wanted) =
+            (ScanPosition { slot: *slots.start(), hash: 0 }, scan.count.min(scatter::SCAN_COUNT_MAX));
+        let stage = Stage::Scanning(Scanning { keys: Vec::new(), wanted, slots, is_cluster_scan });
+        let spec = command::lookup(b"scan").expect("SCAN is in the table");
+        let Some(job) = self.begin_scatter_job(slot, spec, &args, stage) else { return };
+        let has_slots = self.state.scatter.jobs.get(&job).is_some_and(ScatterJob::has_slots);
+        let from = scan.cursor.position();
+        self.request_scan_page(job, if has_slots { from.max(first) } else { from });
+    }
+
+    fn write_scan_reply(&self, scanning: &Scanning, next: Option<ScanPosition>, to: &mut Writer<'_>) {
+        let Some(next) = next.filter(|_| scanning.is_cluster_scan) else {
+            return scatter::reply_page(to, next, &scanning.keys);
+        };
+        let slots = &self.raft.view().slots;
+        to.array(2);
+        to.text(&cluster_cursor(scatter::Cursor::of(next), |slot| {
+            slots.group_of(slot) == slots.group_of(next.slot)
+        }));
+        scatter::reply_keys(to, &scanning.keys);
     }
 
     /// Begins a scan of one hash slot in the client's database. `wanted` is the number of keys to return, or
@@ -187,15 +236,6 @@ impl Frontend<'_> {
     fn plan_scatter(&mut self, id: u64) {
         let Some(job) = self.state.scatter.jobs.get_mut(&id) else { return };
         let groups = self.raft.view().groups_of(job.database);
-        if job.spec.name == "scan" {
-            let args = args_of(&job.args);
-            let scan = scatter::Scan::parse(&args).expect("the words were checked");
-            let (position, wanted) = (scan.cursor.position(), scan.count.min(scatter::SCAN_COUNT_MAX));
-            drop(args);
-            job.stage = Stage::Scanning { keys: Vec::new(), wanted };
-            self.request_scan_page(id, position);
-            return;
-        }
         let databases = if job.spec.name == "flushall" {
             self.raft.view().databases_like(job.database).collect()
         } else {
@@ -325,18 +365,19 @@ impl Frontend<'_> {
         };
         let has_slots = job.has_slots();
         match &mut job.stage {
-            Stage::Scanning { keys, wanted } => {
+            Stage::Scanning(scanning) => {
                 let Some((_, page)) = parts.pop() else { return };
-                keys.extend(page.keys.iter().map(|key| key.to_vec()));
+                let in_range = page.keys.iter().filter(|key| scanning.slots.contains(&base::slot_of(key)));
+                scanning.keys.extend(in_range.map(|key| key.to_vec()));
                 // At the end of this shard, the scan continues at the next slot of another shard.
                 let next = page.next.or_else(|| self.raft.view().first_slot_after(last));
-                match next {
-                    Some(next) if keys.len() < *wanted && page.next.is_none() => {
+                match next.filter(|next| !has_slots || next.slot <= *scanning.slots.end()) {
+                    Some(next) if scanning.keys.len() < scanning.wanted && page.next.is_none() => {
                         self.state.scatter.jobs.insert(id, job);
                         self.request_scan_page(id, next);
                         return;
                     }
-                    next => scatter::reply_page(&mut writer, next, keys),
+                    next => self.write_scan_reply(scanning, next, &mut writer),
                 }
             }
             Stage::OfSlot { slot, keys, wanted } => {

@@ -47,6 +47,11 @@ impl MultiRaft {
         self.expiry_paused = paused;
     }
 
+    /// Whether this node must change no key on its own, because its clients are paused.
+    pub fn is_paused(&self) -> bool {
+        self.expiry_paused
+    }
+
     /// Refreshes the timer of a replica that may have changed.
     pub(crate) fn update_timer(&mut self, env: &Env, index: usize) {
         let replica = self.replicas[index].active();

@@ -287,6 +287,9 @@ pub(super) fn execute_read(
             Some(page) => cx.complete_done(group, read.waiter, &page),
             None => cx.complete(group, read.waiter, Outcome::Rejected(RequestError::Other(too_large()))),
         },
+        Ok(Op::Accumulator(job)) => {
+            cx.complete_done(group, read.waiter, &machine.jobs().encode_accumulator(job))
+        }
         Ok(Op::Evaluate(evaluation)) => {
             let answer = machine.evaluate(&evaluation, time, cx.shared.encodings, cx.shared.event_classes);
             cx.complete_done(group, read.waiter, &answer);

@@ -38,7 +38,8 @@ impl MultiRaft {
     ) -> Option<Parts> {
         let are_current = |this: &mut Self, env: &Env| {
             parts.iter().all(|(group, part)| {
-                let is_plain = part.listings.is_empty() && part.receipts.is_empty();
+                let is_plain =
+                    part.listings.is_empty() && part.receipts.is_empty() && part.checkpoint.is_none();
                 is_plain
                     && this.replica_mut(*group).is_some_and(|replica| replica.is_current(env, part, is_read))
             })

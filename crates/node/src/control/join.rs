@@ -60,6 +60,7 @@ impl Node {
             CatalogOutcome::Done
             | CatalogOutcome::Replaced { .. }
             | CatalogOutcome::Deleted(_)
+            | CatalogOutcome::JobStopping(_)
             | CatalogOutcome::Database { .. } => return,
         };
         self.env.emit(Effect::JoinReply { ticket, reply });

@@ -40,6 +40,7 @@ mod events;
 /// SIHAI GATHER and DEBUG DROP.
 mod gather;
 /// Writes that are split over several log entries.
+mod jobs;
 mod large_writes;
 /// Time bounds under faults, in virtual time.
 mod latency;
@@ -67,6 +68,7 @@ mod scripts;
 /// Connection and server commands.
 mod server_commands;
 /// Snapshot transfer and repair.
+mod slot_scans;
 mod snapshots;
 /// Blocking reads of streams.
 mod streams;

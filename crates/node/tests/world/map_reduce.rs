@@ -3,13 +3,6 @@
 use crate::common::{Connection, World};
 use base::{Duration, NodeId};
 
-/// The example library in docs/functions.md.
-fn words_library() -> String {
-    let page = include_str!("../../../../docs/functions.md");
-    let (_, code) = page.split_once("```lua\n").expect("there is an example");
-    code.split_once("```").expect("it ends").0.to_string()
-}
-
 fn load(world: &mut World, client: Connection, library: &str) {
     let reply = world.call_args(client, &["FUNCTION", "LOAD", "REPLACE", library]);
     assert!(reply.starts_with('$'), "{reply}");
@@ -31,12 +24,11 @@ const UNDECLARED_KEYS: &str = "ERR a function at all shards may only read the ke
 fn documented_word_count_example_works() {
     let mut world = World::cluster(3);
     let client = world.connect(2);
-    load(&mut world, client, &words_library());
+    load(&mut world, client, include_str!("../../../../examples/word_count.lua"));
     for (key, text) in [("one", "to be or not to be"), ("two", "let it be")] {
         assert_eq!(world.call_args(client, &["SET", key, text]), "+OK\r\n");
     }
-    assert_eq!(world.call(client, "RPUSH list to to to"), ":3\r\n");
-    let reply = world.call(client, "FCALL_RO count ALLSHARDS frequent 2");
+    let reply = world.call(client, "FCALL_RO count_words ALLSHARDS top_words 2");
     assert_eq!(reply, "*2\r\n$4\r\nbe 3\r\n$4\r\nto 2\r\n");
 }
 

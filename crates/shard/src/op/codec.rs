@@ -6,11 +6,14 @@ use super::{
     RequestId, Transaction, Watched, WriteSet,
 };
 use crate::state_machine::fences::FenceAction;
+use crate::state_machine::jobs::JobFences;
 use crate::wait::WaitToken;
 use crate::workspace::write_set::Mutation;
+use base::codec::{Decode, Encode};
 use base::compact::{self, byte, put_slice, put_varint, varint};
 use base::database::ScanPosition;
-use base::{DatabaseId, SessionId, Slot, UnixMillis};
+use base::{DatabaseId, JobId, SessionId, Slot, UnixMillis};
+use bytes::Bytes;
 use command::CommandId;
 use resp::Protocol;
 
@@ -59,15 +62,7 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
             to.push(9);
             put_slice(to, operation);
         }
-        Op::Fetch(keys) => {
-            to.push(10);
-            put_varint(to, keys.len() as u64);
-            for wanted in keys {
-                put_varint(to, wanted.database.0);
-                put_slice(to, wanted.key);
-                encode_level(to, wanted.level);
-            }
-        }
+        Op::Fetch(keys) => encode_fetch(to, keys),
         Op::Scan { database, from } => {
             to.push(11);
             for number in [database.0, from.slot.number().into(), from.hash] {
@@ -89,17 +84,37 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
             put_slice(to, reply);
         }
         Op::Upload(upload) => upload.encode(to),
+        Op::Jobs(fences) => {
+            to.push(21);
+            put_slice(to, &fences.to_bytes());
+        }
+        Op::Accumulator(job) => {
+            to.push(22);
+            put_varint(to, job.0);
+        }
         Op::Settle(id) => {
             to.push(15);
             encode_request_id(to, *id);
         }
-        Op::Evaluate(evaluation) => {
-            to.extend([16, u8::from(evaluation.has_waited) | u8::from(evaluation.in_script) << 1]);
-            put_varint(to, evaluation.time.0);
-            put_varint(to, evaluation.seed);
-            put_varint(to, evaluation.small_bytes_max.into());
-            encode_transaction(to, &evaluation.transaction);
-        }
+        Op::Evaluate(evaluation) => encode_evaluation(to, evaluation),
+    }
+}
+
+fn encode_evaluation(to: &mut Vec<u8>, evaluation: &Evaluation<'_>) {
+    to.extend([16, u8::from(evaluation.has_waited) | u8::from(evaluation.in_script) << 1]);
+    put_varint(to, evaluation.time.0);
+    put_varint(to, evaluation.seed);
+    put_varint(to, evaluation.small_bytes_max.into());
+    encode_transaction(to, &evaluation.transaction);
+}
+
+fn encode_fetch(to: &mut Vec<u8>, keys: &[FetchKey<'_>]) {
+    to.push(10);
+    put_varint(to, keys.len() as u64);
+    for wanted in keys {
+        put_varint(to, wanted.database.0);
+        put_slice(to, wanted.key);
+        encode_level(to, wanted.level);
     }
 }
 
@@ -145,7 +160,14 @@ fn encode_transaction(to: &mut Vec<u8>, transaction: &Transaction<'_>) {
     }
     let write_set = transaction.write_set.as_ref();
     let parts = transaction.listings.len() + transaction.receipts.len() + transaction.commands.len();
-    put_varint(to, parts as u64 + u64::from(write_set.is_some()));
+    put_varint(
+        to,
+        parts as u64 + u64::from(write_set.is_some()) + u64::from(transaction.checkpoint.is_some()),
+    );
+    if let Some(checkpoint) = transaction.checkpoint {
+        to.push(5);
+        put_slice(to, checkpoint);
+    }
     for listing in &transaction.listings {
         to.push(3);
         encode_invocation(to, &listing.command);
@@ -263,6 +285,8 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
             })))
         }
         kind @ 18..=20 => UploadOp::decode(kind, rest).map(Op::Upload),
+        21 => Ok(Op::Jobs(Box::new(JobFences::from_bytes(Bytes::copy_from_slice(slice(rest)?))?))),
+        22 => Ok(Op::Accumulator(JobId(varint(rest)?))),
         _ => Err(BadBatch("an operation's kind")),
     }
 }
@@ -291,6 +315,7 @@ fn decode_transaction<'a>(rest: &mut &'a [u8]) -> Result<Transaction<'a>, BadBat
                 transaction.listings.push(ListingCheck { command, time, digest: varint(rest)? });
             }
             4 => transaction.receipts.push(Receipt { id: decode_request_id(rest)?, results: slice(rest)? }),
+            5 if transaction.checkpoint.is_none() => transaction.checkpoint = Some(slice(rest)?),
             _ => return Err(BadBatch("a part of a transaction")),
         }
     }

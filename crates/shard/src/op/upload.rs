@@ -142,6 +142,7 @@ impl OpSize {
             Op::Transaction(transaction) => {
                 transaction.commands.iter().for_each(|invocation| size.add(invocation));
                 size.data_bytes += transaction.write_set.map_or(0, |write_set| write_set.len());
+                size.data_bytes += transaction.checkpoint.map_or(0, <[u8]>::len);
                 size.overhead_bytes +=
                     transaction.watched.iter().map(|watched| watched.key.len() + 8).sum::<usize>();
             }

@@ -19,6 +19,8 @@ pub struct ScriptEffects {
     pub denied: Vec<(&'static Spec, Vec<Bytes>, Denied)>,
     /// The commands that were called.
     pub calls: CallLog,
+    /// The writes of `redis.emit`, until the job's page has applied them.
+    pub(crate) emitted: Vec<crate::workspace::OwnedInvocation>,
 }
 
 /// A published message.

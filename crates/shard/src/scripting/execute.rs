@@ -93,6 +93,12 @@ impl ScriptRunner {
                     (workspace, result) = self.run_script(script, host, place, &mut missing);
                     result
                 }
+                StepKind::Page(page) => {
+                    let result;
+                    (workspace, result) =
+                        self.run_page(workspace, page, (context, &limits), place, &mut missing);
+                    result
+                }
             };
             match result {
                 Ok(_) if workspace.is_spoiled() => execution.halt = Some(Halt::Missing(Needs::default())),
@@ -135,7 +141,7 @@ impl ScriptRunner {
         self.spent
     }
 
-    fn run_script(
+    pub(crate) fn run_script(
         &mut self,
         script: &Script,
         host: ScriptHost,
@@ -201,7 +207,7 @@ impl Place {
 
     /// Repeats `run` until it lacks nothing. A coroutine pauses for its needs, to which `widen` may add.
     /// Elsewhere they are added to `missing`, and keys are guessed.
-    pub(super) fn satisfy<T>(
+    pub(crate) fn satisfy<T>(
         &self,
         workspace: &mut Workspace,
         missing: &mut Needs,

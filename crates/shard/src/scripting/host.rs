@@ -8,19 +8,23 @@ use crate::errors::{NO_REPLICAS, OUT_OF_MEMORY};
 use crate::op::{Args, Invocation};
 use crate::scripting::call_log::CallObservers;
 use crate::workspace::needs::{Needs, Question};
-use crate::workspace::{Halt, Workspace};
+use crate::workspace::{Halt, OwnedInvocation, Workspace};
 use base::{DatabaseId, DatabaseIndex, UnixMillis};
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
 use catalog::modes::CROSS_MODE;
+use command::scatter::slots::{SLOTS_NOT_ATOMIC, has_slots_option};
 use command::{Flags, Scope, Spec};
 use resp::{Protocol, Writer};
-use script::host::LogLevel;
+use script::host::{LogLevel, NOT_IN_A_JOB};
 use script::{DataUnavailable, Host, ReplyKind};
 use std::sync::Arc;
 
 /// The most that a script may publish. Its messages are held until its commit.
 const PUBLISHED_BYTES_MAX: usize = 32 << 20;
+
+/// The most that one page of a job may emit.
+const EMITTED_BYTES_MAX: usize = 64 << 20;
 
 /// A speculative run ends if it finds fewer than one missing key in this many calls.
 const SPECULATIVE_CALLS_PER_KEY: usize = 32;
@@ -87,6 +91,8 @@ pub(crate) struct ScriptHost {
     published_bytes: usize,
     logged_bytes: usize,
     denied_bytes: usize,
+    /// The size of the emitted commands, if the script may emit any.
+    emitted_bytes: Option<usize>,
     /// What the script has lacked. After the first guess it runs speculatively, so that a loop over a
     /// thousand keys needs one fetch round instead of a thousand.
     missing: Needs,
@@ -98,7 +104,7 @@ pub(crate) struct ScriptHost {
 
 impl ScriptHost {
     /// The host for the `nth` step of a run.
-    pub(super) fn new(
+    pub(crate) fn new(
         mut workspace: Box<Workspace>,
         database: DatabaseId,
         script: &Script,
@@ -121,11 +127,17 @@ impl ScriptHost {
             published_bytes: 0,
             logged_bytes: 0,
             denied_bytes: 0,
+            emitted_bytes: None,
             missing: Needs::default(),
             speculative_calls: 0,
             read_ahead: matches!(place, Place::Coroutine(_)).then(|| ReadAhead::new(&script.call.arguments)),
             halt: None,
         }
+    }
+
+    /// Enables `redis.emit`.
+    pub(crate) fn for_job(self) -> Self {
+        Self { emitted_bytes: Some(0), ..self }
     }
 
     /// Returns the workspace, the side effects, and the reason if the script was stopped. Adds what it has
@@ -163,6 +175,9 @@ impl ScriptHost {
             && !self.has_written
         {
             return Some(OUT_OF_MEMORY.into());
+        }
+        if spec.name == "scan" && has_slots_option(args) {
+            return Some(SLOTS_NOT_ATOMIC.into());
         }
         let is_block = |arg: &&[u8]| arg.eq_ignore_ascii_case(b"block");
         let options = args.iter().skip(1).take_while(|arg| !arg.eq_ignore_ascii_case(b"streams"));
@@ -242,6 +257,19 @@ impl ScriptHost {
         }
     }
 
+    /// Binds a command to the selected database.
+    fn invocation<'a>(
+        &self,
+        spec: &'static Spec,
+        args: &[&'a [u8]],
+        protocol: Protocol,
+    ) -> Result<Invocation<'a>, String> {
+        let target = spec.target(args).map_err(|error| error.text().into_owned())?;
+        let target = target.map(|index| self.context.database(index)).transpose()?;
+        let target = target.filter(|target| *target != self.database);
+        Ok(Invocation { spec, database: self.database, target, protocol, args: Args::from_slice(args) })
+    }
+
     /// Runs a command that has passed the checks.
     fn execute(
         &mut self,
@@ -253,22 +281,13 @@ impl ScriptHost {
         if matches!(spec.scope, Scope::Connection | Scope::Node | Scope::Script) {
             return self.run_local(spec, args, protocol, reply);
         }
-        let target = match spec.target(args) {
-            Ok(None) => None,
-            Ok(Some(index)) => match self.context.database(index) {
-                Ok(database) => Some(database).filter(|database| *database != self.database),
-                Err(why) => {
-                    Writer::new(reply, protocol).error(why);
-                    return Ok(());
-                }
-            },
+        let invocation = match self.invocation(spec, args, protocol) {
+            Ok(invocation) => invocation,
             Err(error) => {
-                Writer::new(reply, protocol).error(error.text());
+                Writer::new(reply, protocol).error(error);
                 return Ok(());
             }
         };
-        let invocation =
-            Invocation { spec, database: self.database, target, protocol, args: Args::from_slice(args) };
         let (grew, reply_at) = (self.workspace.grows(), reply.len());
         let widen =
             |needs: &mut Needs| self.read_ahead.iter_mut().for_each(|read_ahead| read_ahead.widen(needs));
@@ -289,6 +308,14 @@ impl ScriptHost {
     }
 }
 
+/// Finds a command, with Redis's errors for scripts.
+fn resolve(args: &[&[u8]]) -> Result<&'static Spec, &'static str> {
+    command::resolve(args).map_err(|error| match error {
+        command::Error::Arity(_) => "ERR Wrong number of args calling Redis command from script",
+        _ => "ERR Unknown Redis command called from script",
+    })
+}
+
 impl Host for ScriptHost {
     fn call(
         &mut self,
@@ -298,14 +325,10 @@ impl Host for ScriptHost {
     ) -> Result<ReplyKind, DataUnavailable> {
         let before = reply.len();
         let mut out = Writer::new(reply, protocol);
-        let spec = match command::resolve(args) {
+        let spec = match resolve(args) {
             Ok(spec) => spec,
-            Err(command::Error::Arity(_)) => {
-                out.error("ERR Wrong number of args calling Redis command from script");
-                return Ok(ReplyKind::Actual);
-            }
-            Err(_) => {
-                out.error("ERR Unknown Redis command called from script");
+            Err(error) => {
+                out.error(error);
                 return Ok(ReplyKind::Actual);
             }
         };
@@ -338,6 +361,27 @@ impl Host for ScriptHost {
             return Err(DataUnavailable);
         }
         Ok(ReplyKind::Speculative)
+    }
+
+    fn emit(&mut self, args: &[&[u8]]) -> Result<(), String> {
+        let (before, spec) = (self.emitted_bytes.ok_or(NOT_IN_A_JOB)?, resolve(args)?);
+        self.rejection(spec, args).map_or(Ok(()), Err)?;
+        if spec.scope != Scope::Keys || !spec.is_write() {
+            return Err(format!(
+                "ERR redis.emit takes a command that writes keys, and '{}' is none",
+                spec.name
+            ));
+        }
+        let bytes = before + args.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum::<usize>();
+        if bytes > EMITTED_BYTES_MAX {
+            return Err(format!(
+                "ERR a page can't emit more than {EMITTED_BYTES_MAX} bytes (job-emitted-bytes-max)"
+            ));
+        }
+        self.effects.emitted.push(OwnedInvocation::of(&self.invocation(spec, args, Protocol::Resp2)?));
+        self.effects.calls.record_call(self.context.observers, self.database, spec, args, false);
+        self.emitted_bytes = Some(bytes);
+        Ok(())
     }
 
     fn may_call(&mut self, args: &[&[u8]]) -> Option<bool> {

@@ -33,6 +33,8 @@ pub enum StepKind {
     },
     /// As a script or function.
     Script(Box<Script>),
+    /// As a page of a job.
+    Page(Box<crate::job::Page>),
     /// Not at all: this error reply is already known.
     Rejected(Bytes),
 }
@@ -113,7 +115,7 @@ impl Step {
     pub fn keys(&self) -> smallvec::SmallVec<[&[u8]; 4]> {
         match &self.kind {
             StepKind::Script(script) => script.call.keys.iter().map(|key| &key[..]).collect(),
-            StepKind::Rejected(_) => Default::default(),
+            StepKind::Page(_) | StepKind::Rejected(_) => Default::default(),
             _ => self.request.spec.keys(&self.request.invocation().args).into_iter().collect(),
         }
     }
@@ -151,6 +153,7 @@ impl Step {
                 to.u8(4);
                 to.bytes(reply);
             }
+            StepKind::Page(_) => unreachable!("a page runs on the node that has listed it"),
         }
     }
 

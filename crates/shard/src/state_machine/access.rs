@@ -80,6 +80,11 @@ impl StateMachine {
         &self.receipts
     }
 
+    /// The cursors and accumulators of jobs.
+    pub fn jobs(&self) -> &super::jobs::ShardJobs {
+        &self.jobs
+    }
+
     /// The databases whose operations are rejected.
     #[inline]
     pub fn fences(&self) -> &Fences {

@@ -95,22 +95,25 @@ impl StateMachine {
                 }
                 self.receipts.settle(*id).encode(&mut Encoder::new(&mut self.reply));
             }
+            (State::Shard(keyspace), Op::Jobs(fences)) => self.jobs.set_fences(fences, keyspace),
             (_, Op::Upload(upload)) => self.run_upload_op(upload),
             (_, Op::Reject(reply)) => self.reply.extend_from_slice(reply),
-            (_, Op::Fetch(_) | Op::Scan { .. } | Op::Evaluate(_)) => {}
+            (_, Op::Fetch(_) | Op::Scan { .. } | Op::Evaluate(_) | Op::Accumulator(_)) => {}
             (_, Op::Tick | Op::Txn(_) | Op::Fence { .. } | Op::Crdt(_)) => {}
             // An operation for the other kind of group is a no-op on every replica.
             (State::Shard(_), Op::Catalog(_)) | (State::Catalog(_) | State::Blank, _) => {}
         }
     }
 
-    /// Executes a single-shard transaction, unless one of its requests was settled as not executed.
+    /// Executes a single-shard transaction, unless one of its requests was settled as not executed, or its
+    /// checkpoint is out of date.
     fn run_transaction_op(&mut self, transaction: &Transaction<'_>, seed: u64, fork: Option<Box<Fork>>) {
         let State::Shard(keyspace) = &mut self.state else { return };
         if !transaction.receipts.iter().all(|receipt| self.receipts.accepts(receipt.id)) {
             base::mark!("settled_request_not_executed");
             return self.reply.push(0);
         }
+        let Ok(checkpoint) = self.jobs.admit(transaction.checkpoint) else { return self.reply.push(0) };
         #[cfg(feature = "bugs")]
         let blind = Transaction { watched: Vec::new(), ..transaction.clone() };
         #[cfg(feature = "bugs")]
@@ -124,6 +127,7 @@ impl StateMachine {
         };
         if took_effect {
             self.receipts.commit(&transaction.receipts);
+            checkpoint.into_iter().for_each(|checkpoint| self.jobs.commit(checkpoint));
         }
         keyspace.hide_usage(false);
     }

@@ -3,15 +3,17 @@
 
 use super::execute::run_transaction;
 use super::fork::Fork;
+use super::jobs::ShardJobs;
 use super::receipts::Receipts;
 use super::sessions::Session;
 use super::{State, StateMachine, UNDO_BYTES_MAX};
 #[cfg(feature = "bugs")]
 use crate::bugs::Bugs;
 use crate::errors::RequestError;
+use crate::job::emit;
 use crate::keyspace_events::notify_misses;
 use crate::lock_set::{self, BATCH_REPLIES_BYTES_MAX, CommitCondition};
-use crate::op::{BadBatch, Op};
+use crate::op::{BadBatch, Op, Transaction};
 use crate::prefetch::prefetch_all;
 use crate::state_machine::fences::Fences;
 use base::codec::Decode;
@@ -27,6 +29,7 @@ struct ShardData<'a> {
     keyspace: &'a mut Keyspace,
     sessions: &'a BTreeMap<NodeId, Session>,
     receipts: &'a mut Receipts,
+    jobs: &'a mut ShardJobs,
     ready_keys: &'a mut Vec<(DatabaseId, Bytes)>,
     flushed: &'a mut Vec<DatabaseId>,
     fences: &'a Fences,
@@ -56,6 +59,7 @@ impl StateMachine {
             keyspace,
             sessions: &self.sessions,
             receipts: &mut self.receipts,
+            jobs: &mut self.jobs,
             ready_keys: &mut self.ready_keys,
             flushed: &mut self.flushed,
             fences: &self.fences,
@@ -67,6 +71,7 @@ impl StateMachine {
         };
         let status = self.txns.apply(operation, &mut data);
         self.receipts.resolve(&self.txns);
+        self.jobs.resolve(&self.txns);
         Ok(status)
     }
 
@@ -170,6 +175,8 @@ impl Shard for ShardData<'_> {
             base::mark!("settled_request_not_prepared");
             return Err(RequestError::Contention.to_resp());
         }
+        let checkpoint =
+            self.jobs.admit(transaction.checkpoint).map_err(|()| RequestError::Contention.to_resp())?;
         let changed = locks.iter().filter(|(.., mode)| *mode == Mode::Exclusive);
         let keys = changed.filter_map(|(database, key, _)| Some((*database, (*key)?)));
         prefetch_all(keys.clone().map(|(database, key)| self.keyspace.prefetch(database, key)));
@@ -193,8 +200,10 @@ impl Shard for ShardData<'_> {
             CommitCondition::Batch if outcome.len() > BATCH_REPLIES_BYTES_MAX => {
                 "-TRYAGAIN one by one\r\n".into()
             }
+            CommitCondition::NoErrors if let Some(error) = first_error(&transaction, &outcome) => error,
             _ => {
                 self.receipts.prepare(id, &transaction.receipts);
+                checkpoint.into_iter().for_each(|checkpoint| self.jobs.prepare(id, checkpoint));
                 return Ok((outcome.into(), undo));
             }
         };
@@ -219,6 +228,17 @@ impl Shard for ShardData<'_> {
         let changed = self.keyspace.rollback(undo);
         self.mark_ready(changed);
     }
+}
+
+/// The error of the first command that has failed. `outcome` is as `run_transaction` writes it.
+fn first_error(transaction: &Transaction<'_>, outcome: &[u8]) -> Option<Bytes> {
+    let mut rest = outcome.get(1..)?;
+    transaction.commands.iter().find_map(|command| {
+        let (length, replies) = rest.split_first_chunk::<4>()?;
+        let reply;
+        (reply, rest) = replies.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        reply.starts_with(b"-").then(|| emit::error_of(command.spec, reply))
+    })
 }
 
 impl ShardData<'_> {

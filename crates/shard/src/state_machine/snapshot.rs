@@ -1,6 +1,7 @@
 //! Writing a group's state as a chunked snapshot while entries continue to be applied, and loading it. The
 //! format is specified in `docs/formats/snapshot.md`.
 
+use super::jobs::ShardJobs;
 use super::receipts::Receipts;
 use super::sessions::Session;
 use super::uploads::{UPLOAD_CHUNK, Uploads};
@@ -15,9 +16,12 @@ use keyspace::Keyspace;
 use std::collections::{BTreeMap, VecDeque};
 use twophase::TxnTable;
 
-const SNAPSHOT_VERSION: u8 = 4;
+const SNAPSHOT_VERSION: u8 = 5;
 
-/// The format version without receipts and uploads. A shard writes the oldest version that holds its state.
+/// The format version without jobs. A shard writes the oldest version that holds its state.
+const SNAPSHOT_WITHOUT_JOBS: u8 = 4;
+
+/// The format version without receipts and uploads.
 const SNAPSHOT_WITHOUT_RECEIPTS: u8 = 3;
 
 /// The format version without fences.
@@ -38,7 +42,8 @@ impl StateMachine {
         #[cfg(feature = "bugs")]
         let has_uploads = has_uploads && !self.bugs.snapshot_omits_uploads;
         let version = match (has_uploads || !self.receipts.is_empty(), self.fences.is_empty()) {
-            (true, _) => SNAPSHOT_VERSION,
+            _ if self.jobs.revision() > 0 => SNAPSHOT_VERSION,
+            (true, _) => SNAPSHOT_WITHOUT_JOBS,
             (false, false) => SNAPSHOT_WITHOUT_RECEIPTS,
             (false, true) => SNAPSHOT_WITHOUT_FENCES,
         };
@@ -74,6 +79,9 @@ impl StateMachine {
                 if version > SNAPSHOT_WITHOUT_RECEIPTS {
                     self.receipts.encode(&mut to);
                     self.uploads.begin_snapshot(&mut to);
+                }
+                if version > SNAPSHOT_WITHOUT_JOBS {
+                    self.jobs.encode(&mut to);
                 }
                 keyspace.begin_snapshot();
             }
@@ -147,7 +155,20 @@ impl StateMachine {
         } else {
             (Receipts::default(), Uploads::default())
         };
-        Ok(Self { applied, time, time_bound, sessions, txns, fences, receipts, uploads, ..Self::new(state) })
+        let has_jobs = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_JOBS;
+        let jobs = if has_jobs { ShardJobs::decode(&mut from)? } else { ShardJobs::default() };
+        Ok(Self {
+            applied,
+            time,
+            time_bound,
+            sessions,
+            txns,
+            fences,
+            receipts,
+            uploads,
+            jobs,
+            ..Self::new(state)
+        })
     }
 
     /// Loads a further chunk.
@@ -188,6 +209,9 @@ impl StateMachine {
         self.fences.encode(&mut to);
         if !self.receipts.is_empty() {
             self.receipts.encode(&mut to);
+        }
+        if self.jobs.revision() > 0 {
+            self.jobs.encode(&mut to);
         }
         let state = match &self.state {
             State::Catalog(catalog) => catalog.digest(),

@@ -23,7 +23,7 @@ impl Workspace {
         let fetched: Vec<FetchedKey> = self.keys.drain().collect();
         let first = fetched.iter().filter_map(|fetched| fetched.content.as_ref()?.first_expiry).min();
         let now = first.map_or(time, |first| time.min(UnixMillis(first.0.saturating_sub(1))));
-        self.run = Run::new(&self.layout, now);
+        (self.run, self.has_begun) = (Run::new(&self.layout, now), true);
         for fetched in fetched {
             self.store(&fetched)?;
             self.keys.insert(LoadedKey::new(fetched));
@@ -127,8 +127,10 @@ impl Workspace {
         if self.bytes > WORKSPACE_BYTES_MAX {
             return Err(Halt::Failed(read_set::too_large()));
         }
-        // A serialized value is costly to decode, and the next run will do that.
-        if !self.run.is_spoiled || !matches!(value, Some(read_set::Value::Serialized(_))) {
+        // The next run stores all keys. Only a speculative one needs this before, unless it is costly to
+        // decode.
+        if self.has_begun && (!self.run.is_spoiled || !matches!(value, Some(read_set::Value::Serialized(_))))
+        {
             self.store(&fetched)?;
         }
         let loaded = LoadedKey::new(fetched);

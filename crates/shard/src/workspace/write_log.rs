@@ -56,6 +56,10 @@ pub struct SubTransaction {
     pub listings: Vec<(OwnedInvocation, UnixMillis, u64)>,
     /// The forwarded requests that the transaction executes, each with its results.
     pub receipts: Vec<(RequestId, Bytes)>,
+    /// The encoded checkpoint, if it is a job's page on this shard.
+    pub checkpoint: Option<Bytes>,
+    /// The commands that such a page has deferred. Their keys aren't in the read set or the write set.
+    pub(super) commands: Vec<OwnedInvocation>,
     /// Whether one of the commands is rejected when memory is full (`DENYOOM`).
     pub(super) grows: bool,
     count: u64,
@@ -63,6 +67,11 @@ pub struct SubTransaction {
 }
 
 impl SubTransaction {
+    /// One that only logs an encoded checkpoint.
+    pub fn of_checkpoint(checkpoint: Bytes) -> Self {
+        Self { checkpoint: Some(checkpoint), ..Self::default() }
+    }
+
     /// Appends an encoded mutation.
     pub(super) fn push(&mut self, mutation: &[u8]) {
         self.count += 1;
@@ -88,7 +97,8 @@ impl SubTransaction {
             watched: watched.collect(),
             listings: listings.collect(),
             receipts: self.receipts.iter().map(|(id, results)| Receipt { id: *id, results }).collect(),
-            commands: Vec::new(),
+            commands: self.commands.iter().map(OwnedInvocation::invocation).collect(),
+            checkpoint: self.checkpoint.as_deref(),
             write_set: self.write_set(),
         }
     }

@@ -109,7 +109,7 @@ impl<'a> Mutation<'a> {
     }
 
     /// The keys that it changes, each with its database; none for an event.
-    pub fn written_keys(&self) -> impl Iterator<Item = (DatabaseId, &'a [u8])> {
+    pub fn written_keys(&self) -> impl Iterator<Item = (DatabaseId, &'a [u8])> + use<'a> {
         let own = (!matches!(self.action, Action::Notify { .. } | Action::Copy { .. }))
             .then_some((self.database, self.key));
         let other = match self.action {

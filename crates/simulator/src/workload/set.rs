@@ -2,7 +2,8 @@
 
 use super::pool::PoolWorkload;
 use super::{
-    accounts, available, batches, gathers, jobs, leases, list_append, locks, pipelines, queues, subscribers,
+    accounts, available, batches, gathers, jobs, keyspace_jobs, leases, list_append, locks, pipelines,
+    queues, subscribers,
 };
 
 /// The workloads that run in addition to the base clients.
@@ -34,12 +35,14 @@ pub struct WorkloadSet {
     pub gathers: bool,
     /// Pipelines across shards, and readers that check their order. Not for `pipeline-order shard`.
     pub pipelines: bool,
+    /// Jobs over a database, under conflicting writes.
+    pub keyspace_jobs: bool,
 }
 
 impl WorkloadSet {
     /// The selected workloads, for a cluster of `hosts` hosts.
     pub(super) fn workloads(self, hosts: usize) -> impl Iterator<Item = Box<dyn PoolWorkload>> {
-        let kinds: [(bool, Box<dyn PoolWorkload>); 12] = [
+        let kinds: [(bool, Box<dyn PoolWorkload>); 13] = [
             (self.queues, Box::new(queues::Queues { cross_shard: self.cross_shard_queues })),
             (self.accounts, Box::new(accounts::Accounts::default())),
             (self.cross_shard_accounts, Box::new(accounts::Accounts::cross_shard())),
@@ -52,6 +55,7 @@ impl WorkloadSet {
             (self.jobs, Box::new(jobs::Jobs { hosts })),
             (self.gathers, Box::new(gathers::Gathers::default())),
             (self.pipelines, Box::new(pipelines::Pipelines::default())),
+            (self.keyspace_jobs, Box::new(keyspace_jobs::KeyspaceJobs::default())),
         ];
         kinds.into_iter().filter_map(|(enabled, kind)| enabled.then_some(kind))
     }

@@ -8,7 +8,8 @@ use simulator::workload::WorkloadSet;
 use simulator::world::Settings;
 
 /// The checkers of safety properties. Other violations, such as a run that is too small, don't prove a bug.
-const SAFETY_CHECKERS: [&str; 19] = [
+const SAFETY_CHECKERS: [&str; 20] = [
+    "keyspace jobs",
     "pipelines",
     "gathers",
     "available",
@@ -49,6 +50,7 @@ pub const BASE_ONLY: WorkloadSet = WorkloadSet {
     jobs: false,
     gathers: false,
     pipelines: false,
+    keyspace_jobs: false,
 };
 
 /// With cross-shard account transfers.
@@ -77,7 +79,8 @@ impl Case {
         let several = self.workloads.cross_shard_accounts
             || self.workloads.list_append
             || self.workloads.cross_shard_queues
-            || self.workloads.pipelines;
+            || self.workloads.pipelines
+            || self.workloads.keyspace_jobs;
         if self.workloads.pipelines {
             correct.config.pipeline_order = node::api::PipelineOrder::Connection;
         }
@@ -352,6 +355,20 @@ pub const PIPELINE_REORDERED: Case = Case {
 pub const PIPELINE_CONTINUED: Case =
     Case { bug: |settings| settings.config.bugs.pipelines_ignore_failures = true, ..PIPELINE_REORDERED };
 
+pub const CURSOR_IN_OWN_ENTRY: Case = Case {
+    style: Style::FallingLeaders,
+    bug: |settings| settings.config.bugs.cursor_in_own_entry = true,
+    seeds: 40,
+    first: 1,
+    workloads: WorkloadSet { keyspace_jobs: true, ..BASE_ONLY },
+};
+
+pub const UNDECIDED_KEY_MISSED: Case =
+    Case { bug: |settings| settings.config.bugs.pages_miss_undecided_keys = true, ..CURSOR_IN_OWN_ENTRY };
+
+pub const STOP_WITHOUT_FENCES: Case =
+    Case { bug: |settings| settings.config.bugs.job_stop_skips_fences = true, ..CURSOR_IN_OWN_ENTRY };
+
 /// Every case, by name.
 #[allow(dead_code, reason = "only the example lists the cases")]
 pub const ALL: &[(&str, Case)] = &[
@@ -384,4 +401,7 @@ pub const ALL: &[(&str, Case)] = &[
     ("stale-report", STALE_REPORT),
     ("pipeline-reordered", PIPELINE_REORDERED),
     ("pipeline-continued", PIPELINE_CONTINUED),
+    ("cursor-in-own-entry", CURSOR_IN_OWN_ENTRY),
+    ("undecided-key-missed", UNDECIDED_KEY_MISSED),
+    ("stop-without-fences", STOP_WITHOUT_FENCES),
 ];

@@ -1,0 +1,290 @@
+//! The job table, and the transitions of its jobs.
+//!
+//! Invariant: a job is paused, cancelled or failed only once none of its shards can commit another page.
+
+use super::Catalog;
+use super::databases::{Mode, is_available};
+use crate::command::CatalogOutcome;
+use crate::jobs::{
+    ACTIVE_JOBS_MAX, Control, FAILURES_MAX, JOBS_BYTES_MAX, JOBS_MAX, Job, JobChange, JobDefinition, JobSpec,
+    KeyFailure, Phase, Report, Verdict,
+};
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{GroupId, JobId, NodeId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+#[cfg(test)]
+mod tests;
+
+/// All jobs.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct JobTable {
+    jobs: BTreeMap<JobId, Job>,
+    revision: u64,
+}
+
+impl JobTable {
+    /// Rises whenever the set of jobs that shards may run, or must keep, changes. 0 before the first job.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// All jobs, oldest first.
+    pub fn all(&self) -> impl Iterator<Item = &Job> + Clone {
+        self.jobs.values()
+    }
+
+    /// The jobs that haven't ended.
+    pub fn active(&self) -> impl Iterator<Item = &Job> + Clone {
+        self.all().filter(|job| !job.phase.has_ended())
+    }
+
+    /// A job by its id.
+    pub fn get(&self, id: JobId) -> Option<&Job> {
+        self.jobs.get(&id)
+    }
+
+    /// A job by its name.
+    pub fn named(&self, name: &[u8]) -> Option<&Job> {
+        self.all().find(|job| job.name.as_bytes() == name)
+    }
+
+    fn has_room_for(&self, bytes: usize) -> Result<(), String> {
+        if self.all().map(Job::bytes).sum::<usize>() + bytes <= JOBS_BYTES_MAX {
+            return Ok(());
+        }
+        Err(format!(
+            "the libraries, arguments and results of all jobs would take more than {JOBS_BYTES_MAX} bytes \
+             (jobs-bytes-max): JOB DELETE removes those that have ended"
+        ))
+    }
+
+    /// Changes a job's phase, in a new epoch.
+    fn enter(&mut self, id: JobId, phase: Phase) {
+        let Some(job) = self.jobs.get_mut(&id) else { return };
+        self.revision += 1;
+        (job.phase, job.epoch) = (phase, self.revision);
+    }
+
+    /// Like `enter`, with the reason.
+    fn interrupt(&mut self, id: JobId, phase: Phase, error: String) {
+        self.enter(id, phase);
+        self.jobs.entry(id).and_modify(|job| job.error = Some(error));
+    }
+
+    fn control(&mut self, id: JobId, control: Control) -> Result<CatalogOutcome, String> {
+        let job = self.jobs.get_mut(&id).ok_or("no such job")?;
+        let (name, state) = (job.name.clone(), job.phase.name());
+        match (control, job.phase) {
+            (Control::Delete, phase) if phase.has_ended() => _ = self.jobs.remove(&id),
+            (Control::Delete, _) => return Err(format!("job '{name}' is {state}: JOB CANCEL ends it first")),
+            (Control::Cancel, Phase::Cancelled) | (Control::Resume, Phase::Running) => {}
+            (_, phase) if phase.has_ended() => return Err(format!("job '{name}' has ended: it is {state}")),
+            (Control::Rate(rate), _) => job.rate = rate,
+            (Control::Pause, Phase::Running) => self.enter(id, Phase::Pausing),
+            (Control::Cancel, Phase::Running | Phase::Pausing) => self.enter(id, Phase::Cancelling),
+            (Control::Cancel, Phase::Paused) => self.enter(id, Phase::Cancelled),
+            (Control::Pause | Control::Cancel, _) => {}
+            (Control::Resume, Phase::Paused) => {
+                (job.error, job.failed_key) = (None, None);
+                self.enter(id, Phase::Running);
+            }
+            (Control::Resume, _) => {
+                return Err(format!(
+                    "job '{name}' is being stopped, and not all shards have confirmed that yet"
+                ));
+            }
+        }
+        let awaits_fences = matches!(control, Control::Pause | Control::Cancel);
+        Ok(if awaits_fences { CatalogOutcome::JobStopping(id) } else { CatalogOutcome::Done })
+    }
+
+    fn record_report(&mut self, id: JobId, group: GroupId, report: Report) {
+        let Some(job) = self.jobs.get_mut(&id).filter(|job| !job.phase.has_ended()) else { return };
+        let known = job.reports.entry(group).or_default();
+        // A deposed leader's report may arrive late. One of a fence is always true.
+        let is_fenced = |report: &Report| report.fenced_epoch == Some(job.epoch);
+        if is_fenced(&report) || report.counts.pages >= known.counts.pages && !is_fenced(known) {
+            *known = report;
+        }
+    }
+
+    fn record_verdict(&mut self, id: JobId, verdict: Verdict) {
+        match verdict {
+            Verdict::KeyFailed(failure) => self.record_failure(id, failure),
+            Verdict::Pause(error) => self.interrupt(id, Phase::Pausing, error),
+            Verdict::Fail(error) => self.interrupt(id, Phase::Failing, error),
+            Verdict::Done(result) => match self.has_room_for(result.len()) {
+                // All shards have committed their last page, so this needs no fences.
+                Ok(()) => {
+                    self.jobs.entry(id).and_modify(|job| job.result = Some(result));
+                    self.enter(id, Phase::Done);
+                }
+                Err(error) => self.interrupt(id, Phase::Pausing, format!("ERR {error}")),
+            },
+        }
+    }
+
+    /// Lets the shard skip the key if SKIP allows that, and otherwise pauses the job.
+    fn record_failure(&mut self, id: JobId, failure: KeyFailure) {
+        let Some(job) = self.jobs.get_mut(&id) else { return };
+        let KeyFailure { group, position, .. } = failure;
+        let is_repeated = job.skips.get(&group) == Some(&position)
+            || job.skipped.iter().any(|known| (known.group, known.position) == (group, position));
+        if !is_repeated && job.skips_granted >= job.definition.spec.skip {
+            let error = format!("key '{}' failed: {}", failure.key.escape_ascii(), failure.error);
+            job.failed_key = Some(failure);
+            return self.interrupt(id, Phase::Pausing, error);
+        }
+        job.skips.insert(group, position);
+        job.skips_granted += u64::from(!is_repeated);
+        if !is_repeated && job.skipped.len() < FAILURES_MAX {
+            job.skipped.push(failure);
+        }
+    }
+}
+
+impl Catalog {
+    /// The jobs.
+    pub fn jobs(&self) -> &JobTable {
+        &self.jobs
+    }
+
+    /// The number of groups that a job runs in.
+    pub fn group_count_of(&self, job: &Job) -> usize {
+        if job.node.is_some() { 1 } else { self.placement.len() - 1 }
+    }
+
+    pub(super) fn change_jobs(&mut self, change: JobChange) -> Result<CatalogOutcome, String> {
+        match change {
+            JobChange::Start { name, spec, gateway } => self.start_job(name, *spec, gateway)?,
+            JobChange::Control(id, control) => return self.jobs.control(id, control),
+            JobChange::Reports(reports) => {
+                reports.into_iter().for_each(|(id, group, report)| self.jobs.record_report(id, group, report))
+            }
+            JobChange::Verdict { job, epoch, verdict } => {
+                if self.jobs.get(job).is_some_and(|job| (job.phase, job.epoch) == (Phase::Running, epoch)) {
+                    self.jobs.record_verdict(job, verdict);
+                }
+            }
+        }
+        Ok(CatalogOutcome::Done)
+    }
+
+    fn start_job(&mut self, name: String, spec: JobSpec, gateway: NodeId) -> Result<(), String> {
+        let definition = self.define_job(spec)?;
+        if let Some(known) = self.jobs.named(name.as_bytes()) {
+            return (*known.definition == definition).then_some(()).ok_or_else(|| {
+                format!(
+                    "job '{name}' exists with another definition, library or user: choose another name, or \
+                     remove it with JOB DELETE"
+                )
+            });
+        }
+        let (_, database) = self.database_by_id(definition.spec.database).ok_or("the database is gone")?;
+        if is_available(database.id) && definition.writes() {
+            return Err(
+                "a job can't write in an available database, where no node sees a key exactly once for \
+                        all: give its function the flag no-writes, or use a consistent database"
+                    .into(),
+            );
+        }
+        if self.jobs.active().count() >= ACTIVE_JOBS_MAX {
+            return Err(format!(
+                "{ACTIVE_JOBS_MAX} jobs are running or paused already (active-jobs-max): wait for one, or cancel one"
+            ));
+        }
+        if self.jobs.jobs.len() >= JOBS_MAX {
+            return Err(format!(
+                "there are {JOBS_MAX} jobs (jobs-max): JOB DELETE removes those that have ended"
+            ));
+        }
+        self.jobs.has_room_for(definition.library.len() + definition.spec.argument_bytes())?;
+        let node = match database.mode {
+            Mode::Consistent => None,
+            Mode::Available => Some(gateway),
+            Mode::Local(node) => Some(node),
+        };
+        self.jobs.revision += 1;
+        let (id, epoch) = (JobId(self.jobs.revision), self.jobs.revision);
+        let job = Job {
+            id,
+            name,
+            node,
+            rate: definition.spec.rate,
+            definition: Arc::new(definition),
+            phase: Phase::Running,
+            epoch,
+            reports: BTreeMap::new(),
+            skips: BTreeMap::new(),
+            skips_granted: 0,
+            skipped: Vec::new(),
+            failed_key: None,
+            error: None,
+            result: None,
+        };
+        self.jobs.jobs.insert(id, job);
+        Ok(())
+    }
+
+    /// Finds the library of a job's functions, and spells their names as it does.
+    fn define_job(&self, mut spec: JobSpec) -> Result<JobDefinition, String> {
+        let find = |name: &str| {
+            self.scripts
+                .function(name)
+                .ok_or_else(|| format!("Function not found: '{}'", name.escape_debug()))
+        };
+        let (library, function) = find(&spec.function)?;
+        spec.function.clone_from(&function.name);
+        for name in spec.combine.iter_mut().chain(&mut spec.merge) {
+            let (other_library, other) = find(name)?;
+            if other_library != library {
+                return Err(format!("'{}' and '{}' aren't in the same library", function.name, other.name));
+            }
+            name.clone_from(&other.name);
+        }
+        Ok(JobDefinition { spec, library: library.clone(), flags: function.flags })
+    }
+
+    /// Completes the stops that all shards have confirmed, and fails the jobs whose data is gone.
+    pub(super) fn settle_jobs(&mut self) {
+        for id in self.jobs.active().map(|job| job.id).collect::<Vec<_>>() {
+            let job = &self.jobs.jobs[&id];
+            let fences = job.reports.values().filter(|report| report.fenced_epoch == Some(job.epoch));
+            let is_fenced = fences.count() >= self.group_count_of(job);
+            let is_dropped = self.database_by_id(job.definition.spec.database).is_none();
+            match job.phase {
+                _ if let Some(node) = job.node.filter(|node| self.active_member(*node).is_none()) => self
+                    .jobs
+                    .interrupt(id, Phase::Failed, format!("ERR node {node}, which ran it, was removed")),
+                Phase::Running | Phase::Pausing | Phase::Paused if is_dropped => {
+                    self.jobs.interrupt(id, Phase::Failing, "ERR its database was dropped".into())
+                }
+                Phase::Pausing if is_fenced => {
+                    _ = self.jobs.jobs.entry(id).and_modify(|job| job.phase = Phase::Paused)
+                }
+                Phase::Cancelling if is_fenced => self.jobs.enter(id, Phase::Cancelled),
+                Phase::Failing if is_fenced => self.jobs.enter(id, Phase::Failed),
+                _ => {}
+            }
+        }
+    }
+}
+
+impl Encode for JobTable {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u64(self.revision);
+        to.list(self.jobs.values());
+    }
+}
+
+impl Decode for JobTable {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let (revision, jobs) = (from.u64()?, from.list::<Job>()?);
+        if revision == 0 || !jobs.is_sorted_by(|a, b| a.id < b.id) {
+            return Err(DecodeError::Invalid("the job table"));
+        }
+        Ok(Self { jobs: jobs.into_iter().map(|job| (job.id, job)).collect(), revision })
+    }
+}

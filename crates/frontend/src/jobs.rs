@@ -1,0 +1,172 @@
+//! The JOB commands. They read and change the catalog; `coordinator` runs the jobs. `start` parses JOB START,
+//! and `describe` writes the replies.
+//!
+//! Every subcommand that names a job has passed a catalog read barrier, so all nodes give the same answer.
+
+use crate::connection::reply::CommandResult;
+use crate::frontend::Frontend;
+use base::{Duration, Index, JobId, Time};
+use catalog::command::CatalogCommand;
+use catalog::jobs::{Control, Job, JobChange, Phase};
+use command::Spec;
+use env::ReplySink;
+use env::request::ReplyTicket;
+use resp::{Frame, Writer};
+use std::borrow::Cow;
+
+mod describe;
+mod start;
+
+/// The clients that wait for a job.
+#[derive(Debug, Default)]
+pub(crate) struct JobWaiters {
+    waiters: Vec<JobWaiter>,
+    /// The catalog index at which they were last checked.
+    checked: Index,
+}
+
+#[derive(Debug)]
+struct JobWaiter {
+    ticket: ReplyTicket,
+    job: JobId,
+    deadline: Option<Time>,
+    /// For PAUSE and CANCEL: the catalog index of the change, whose fences the client waits for.
+    stop: Option<Index>,
+}
+
+impl Frontend<'_> {
+    pub(crate) fn job_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
+        let control = match spec.short_name() {
+            "start" => return self.start_job(slot, args),
+            "help" => return self.reply_help(slot, "job"),
+            "list" => return self.list_jobs(slot),
+            "status" | "result" | "errors" => return self.describe_job(slot, spec.short_name(), args[2]),
+            "wait" => return self.wait_for_job(slot, args[2], args[3]),
+            "pause" => Control::Pause,
+            "resume" => Control::Resume,
+            "cancel" => Control::Cancel,
+            "delete" => Control::Delete,
+            _ => Control::Rate(start::count(args[3], "RATE")?),
+        };
+        let id = self.find_job(slot, args[2])?;
+        self.change_catalog(slot, args, &CatalogCommand::Job(JobChange::Control(id, control)));
+        Ok(())
+    }
+
+    /// The job of this name, if the client may see it.
+    fn find_job(&mut self, slot: u32, name: &[u8]) -> Result<JobId, Cow<'static, str>> {
+        let user = self.restricted_user(slot);
+        let shown = name[..name.len().min(catalog::jobs::NAME_BYTES_MAX)].escape_ascii();
+        match self.raft.catalog().and_then(|catalog| catalog.jobs().named(name)) {
+            None => Err(format!("ERR no such job '{shown}'").into()),
+            Some(job) if user.is_some_and(|user| *user.name() != job.definition.spec.user) => {
+                Err(format!("NOPERM job '{shown}' belongs to another user").into())
+            }
+            Some(job) => Ok(job.id),
+        }
+    }
+
+    fn list_jobs(&mut self, slot: u32) -> CommandResult {
+        let user = self.restricted_user(slot);
+        let Some(catalog) = self.raft.catalog() else {
+            return Err("ERR this node has no catalog yet".into());
+        };
+        let is_visible =
+            |job: &&Job| user.as_ref().is_none_or(|user| *user.name() == job.definition.spec.user);
+        let jobs = catalog.jobs().all().filter(is_visible);
+        let reply = Frame::Array(jobs.map(|job| Frame::Map(describe::summary(catalog, job))).collect());
+        self.reply(slot, |to| to.frame(&reply));
+        Ok(())
+    }
+
+    fn describe_job(&mut self, slot: u32, subcommand: &str, name: &[u8]) -> CommandResult {
+        let id = self.find_job(slot, name)?;
+        let catalog = self.raft.catalog().expect("it has the job");
+        let job = catalog.jobs().get(id).expect("it was just found");
+        let reply = match (subcommand, &job.result) {
+            ("status", _) => describe::status(self.env, self.raft, catalog, job),
+            ("errors", _) => describe::errors(job),
+            (_, Some(result)) => {
+                let parsed = Frame::parse(result).map_err(|error| format!("ERR {error}"))?;
+                parsed.map_or(Frame::Null, |(frame, _)| frame)
+            }
+            (_, None) => {
+                let cause = job.error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+                let (name, state) = (&job.name, job.phase.name());
+                return Err(format!("ERR job '{name}' has no result, because it is {state}{cause}").into());
+            }
+        };
+        self.reply(slot, |to| to.frame(&reply));
+        Ok(())
+    }
+
+    fn wait_for_job(&mut self, slot: u32, name: &[u8], seconds: &[u8]) -> CommandResult {
+        let millis = command::args::block_seconds(seconds).map_err(|error| error.text().into_owned())?;
+        let job = self.find_job(slot, name)?;
+        // Any longer wait is as good as endless.
+        let deadline = millis.map(|millis| self.env.now() + Duration::from_millis(millis.min(1 << 40)));
+        let ticket = self.connections.ticket(slot, None);
+        self.connections.suspend_if(slot, true);
+        self.state.job_waiters.waiters.push(JobWaiter { ticket, job, deadline, stop: None });
+        self.tick_job_waiters();
+        Ok(())
+    }
+
+    /// Holds the reply to PAUSE or CANCEL, which the catalog has logged at `as_of`, until the job has
+    /// stopped.
+    pub(crate) fn await_job_stop(&mut self, ticket: ReplyTicket, job: JobId, as_of: Index) {
+        #[cfg(feature = "bugs")]
+        if self.env.config().bugs.job_stop_skips_fences {
+            return self.reply_to_catalog_change(ticket, b"+OK\r\n");
+        }
+        let deadline = Some(ticket.since() + self.env.config().request_timeout);
+        self.state.job_waiters.waiters.push(JobWaiter { ticket, job, deadline, stop: Some(as_of) });
+        self.tick_job_waiters();
+    }
+
+    /// Answers the waiting clients, if the catalog has changed.
+    #[inline]
+    pub(crate) fn poll_job_waiters(&mut self) {
+        if !self.state.job_waiters.waiters.is_empty()
+            && self.state.job_waiters.checked != self.raft.view_as_of()
+        {
+            self.tick_job_waiters();
+        }
+    }
+
+    /// Answers the clients whose job has stopped or whose time is up, and forgets those that have left.
+    pub(crate) fn tick_job_waiters(&mut self) {
+        self.state.job_waiters.checked = self.raft.view_as_of();
+        for waiter in std::mem::take(&mut self.state.job_waiters.waiters) {
+            match self.reply_for(&waiter) {
+                Some(reply) => self.reply_to_catalog_change(waiter.ticket, &reply),
+                None if waiter.stop.is_some() || self.connections.is_connected(waiter.ticket) => {
+                    self.state.job_waiters.waiters.push(waiter)
+                }
+                None => {}
+            }
+        }
+    }
+
+    /// The reply to a waiting client, unless it must wait longer.
+    fn reply_for(&self, waiter: &JobWaiter) -> Option<Vec<u8>> {
+        let job = self.raft.catalog()?.jobs().get(waiter.job);
+        let is_late = waiter.deadline.is_some_and(|at| at <= self.env.now());
+        let mut reply = Vec::new();
+        let mut to = Writer::new(&mut reply, resp::Protocol::Resp2);
+        match (waiter.stop, job) {
+            // A job leaves the stopping phases only with its fences, even if it has been resumed since.
+            (Some(as_of), _) if as_of <= self.raft.view_as_of() && job.is_none_or(|job| !job.phase.is_stopping()) => to.ok(),
+            (Some(_), _) if is_late => to.error(
+                "UNKNOWN the job is being stopped, but not all its shards have confirmed that, so it may still \
+                 write there. There is no need to retry; JOB WAIT returns once it has stopped",
+            ),
+            (None, None) => to.error("ERR the job was deleted"),
+            (None, Some(job)) if is_late || job.phase == Phase::Paused || job.phase.has_ended() => {
+                to.text(job.phase.name())
+            }
+            _ => return None,
+        }
+        Some(reply)
+    }
+}

@@ -1,0 +1,99 @@
+//! JOB START: parses the options, and checks what the gateway can. The catalog checks the rest.
+
+use crate::connection::reply::CommandResult;
+use crate::frontend::Frontend;
+use base::database::Kind;
+use bytes::Bytes;
+use catalog::command::CatalogCommand;
+use catalog::jobs::{ARGUMENTS_BYTES_MAX, JobChange, JobSpec, NAME_BYTES_MAX};
+use catalog::state::JOBS_VERSION;
+use command::args::is;
+
+/// No function has a longer name, so a longer argument needn't be logged to be rejected.
+const FUNCTION_BYTES_MAX: usize = 4096;
+
+impl Frontend<'_> {
+    pub(super) fn start_job(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+        if self.env.cluster_version() < JOBS_VERSION {
+            return Err(format!(
+                "ERR jobs need cluster version {JOBS_VERSION}, and the cluster is at {}: upgrade all nodes, and lift \
+                 cluster-version-hold",
+                self.env.cluster_version()
+            )
+            .into());
+        }
+        let (name, mut spec) = (name(args[2])?, parse(args[3], &args[4..])?);
+        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+        // A job shows its function the names of all keys, and runs it: that is what these two allow.
+        for needed in [&[&b"scan"[..], b"0"][..], &[b"fcall", args[3], b"0"]] {
+            let command = command::resolve(needed).expect("both are in the table");
+            if client.user.check(command, needed).is_err() {
+                return Err(format!("NOPERM a job takes a user who may run '{}'", command.name).into());
+            }
+        }
+        spec.user = client.user.name().clone();
+        let index = client.database;
+        spec.database = self.raft.database(index).ok_or_else(|| self.raft.missing_database_error(index))?;
+        if let Some(error) = self.available.initial_sync_error(self.env, spec.database) {
+            return Err(error.into());
+        }
+        let start = JobChange::Start { name, spec: Box::new(spec), gateway: self.env.me() };
+        self.change_catalog(slot, args, &CatalogCommand::Job(start));
+        Ok(())
+    }
+}
+
+fn name(arg: &[u8]) -> Result<String, String> {
+    let is_valid =
+        |name: &&str| (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control);
+    str::from_utf8(arg).ok().filter(is_valid).map(String::from).ok_or_else(|| {
+        format!("ERR a job's name is text of 1 to {NAME_BYTES_MAX} bytes, without control characters")
+    })
+}
+
+fn parse(function: &[u8], mut options: &[&[u8]]) -> Result<JobSpec, String> {
+    let text = |arg: &[u8]| String::from_utf8_lossy(&arg[..arg.len().min(FUNCTION_BYTES_MAX)]).into_owned();
+    let mut spec = JobSpec { function: text(function), ..JobSpec::default() };
+    while let [option, rest @ ..] = options {
+        if is(option, "args") {
+            spec.arguments = rest.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+            break;
+        }
+        if is(option, "dryrun") {
+            (spec.is_dry_run, options) = (true, rest);
+            continue;
+        }
+        let shown = option[..option.len().min(64)].escape_ascii();
+        let value =
+            || rest.first().copied().ok_or_else(|| format!("ERR syntax error: {shown} needs a value"));
+        match &option.to_ascii_lowercase()[..] {
+            b"match" => spec.pattern = Some(Bytes::copy_from_slice(value()?)),
+            b"type" => {
+                let kind = Kind::named(value()?);
+                spec.kind = Some(kind.ok_or("ERR TYPE is one of string, list, set, hash, zset and stream")?);
+            }
+            b"combine" => spec.combine = Some(text(value()?)),
+            b"merge" => spec.merge = Some(text(value()?)),
+            b"rate" => spec.rate = count(value()?, "RATE")?,
+            b"skip" => spec.skip = count(value()?, "SKIP")?,
+            _ => {
+                return Err(format!(
+                    "ERR syntax error: JOB START has no option '{shown}'. The function's arguments follow ARGS"
+                ));
+            }
+        }
+        options = &rest[1..];
+    }
+    if spec.argument_bytes() > ARGUMENTS_BYTES_MAX {
+        return Err(format!(
+            "ERR a job's arguments take at most {ARGUMENTS_BYTES_MAX} bytes (job-arguments-bytes-max)"
+        ));
+    }
+    Ok(spec)
+}
+
+/// Parses the value of RATE or SKIP.
+pub(super) fn count(arg: &[u8], option: &str) -> Result<u64, String> {
+    let count = command::args::integer(arg).ok().and_then(|count| u64::try_from(count).ok());
+    count.ok_or_else(|| format!("ERR {option} takes a whole number that isn't negative"))
+}

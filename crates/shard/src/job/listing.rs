@@ -1,0 +1,86 @@
+//! Chooses the keys of a job's next page.
+//!
+//! The listing takes no lock and isn't validated. It needn't be: a replica that has a job's cursor also has
+//! every key that existed when the job began, and the page's transaction reads each listed key again.
+
+use crate::state_machine::StateMachine;
+use base::database::{Database, ScanPosition};
+use bytes::Bytes;
+use catalog::jobs::JobSpec;
+
+/// A page ends after this many keys, selected or not, since the shard waits for the listing.
+const SCANNED_MAX: u64 = 4096;
+
+/// A page ends after the key that takes its values to this size.
+const PAGE_BYTES: u64 = 1 << 20;
+
+/// The keys of a page.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Listing {
+    /// The keys that the job may have to process.
+    pub keys: Vec<Bytes>,
+    /// The number of keys that the cursor passes, selected or not.
+    pub scanned: u64,
+    /// Where the following page begins; `None` if there is none.
+    pub next: Option<ScanPosition>,
+}
+
+impl StateMachine {
+    /// Lists up to `keys_max` keys from `from` on, and more only if they have the same position. `None` while
+    /// a flush of the database is undecided.
+    pub fn list_page(&mut self, spec: &JobSpec, from: ScanPosition, keys_max: usize) -> Option<Listing> {
+        let (database, now) = (spec.database, self.time);
+        if self.txns().undos().any(|undo| undo.flushed().any(|flushed| flushed == database)) {
+            return None;
+        }
+        let view = self.keyspace_mut()?.database(database, now);
+        let (mut listing, mut bytes) = (Listing { keys: Vec::new(), scanned: 0, next: Some(from) }, 0);
+        while let Some(at) = listing.next
+            && listing.keys.len() < keys_max
+            && listing.scanned < SCANNED_MAX
+            && bytes < PAGE_BYTES
+        {
+            let listed = listing.keys.len();
+            listing.scanned += 1;
+            listing.next = view.scan(at, 1, &mut |key, kind| {
+                if spec.selects(key, kind) {
+                    listing.keys.push(Bytes::copy_from_slice(key));
+                }
+            });
+            let sizes = listing.keys[listed..].iter().filter_map(|key| view.key_info(key));
+            bytes += sizes.map(|info| info.memory_bytes).sum::<u64>();
+        }
+        #[cfg(feature = "bugs")]
+        if self.bugs().pages_miss_undecided_keys {
+            return Some(listing);
+        }
+        self.add_undecided_keys(spec, from, keys_max, &mut listing);
+        Some(listing)
+    }
+
+    /// Adds the keys in the page's range that prepared transactions have written. One that is absent now
+    /// comes back if its transaction aborts.
+    fn add_undecided_keys(&self, spec: &JobSpec, from: ScanPosition, keys_max: usize, listing: &mut Listing) {
+        let Some(keyspace) = self.keyspace() else { return };
+        let is_in_range = |at: ScanPosition| at >= from && listing.next.is_none_or(|next| at < next);
+        let written = self.txns().undos().flat_map(|undo| undo.keys());
+        let mut keys: Vec<(ScanPosition, Bytes)> = written
+            .filter(|(database, key)| *database == spec.database && spec.matches(key))
+            .map(|(_, key)| (keyspace.position_of(key), key))
+            .filter(|(position, _)| is_in_range(*position))
+            .map(|(position, key)| (position, Bytes::copy_from_slice(key)))
+            .collect();
+        if keys.is_empty() {
+            return;
+        }
+        base::mark!("job_page_has_undecided_keys");
+        keys.extend(listing.keys.drain(..).map(|key| (keyspace.position_of(&key), key)));
+        keys.sort_unstable();
+        keys.dedup();
+        if let Some(end) = (keys_max..keys.len()).find(|at| keys[*at].0 > keys[at - 1].0) {
+            listing.next = Some(keys[end].0);
+            keys.truncate(end);
+        }
+        listing.keys = keys.into_iter().map(|(_, key)| key).collect();
+    }
+}

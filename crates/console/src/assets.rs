@@ -21,7 +21,8 @@ macro_rules! script {
     };
 }
 
-const STYLES: &str = styles!("base", "map", "cluster", "terminal", "trace", "keys", "databases", "demo");
+const STYLES: &str =
+    styles!("base", "map", "cluster", "terminal", "trace", "keys", "databases", "jobs", "demo");
 
 /// Name, media type and content.
 const FILES: &[(&str, &str, &str)] = &[

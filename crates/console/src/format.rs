@@ -111,6 +111,15 @@ pub(crate) fn is_invisible(character: char) -> bool {
         || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
 }
 
+/// A user's text with its invisible characters escaped.
+pub(crate) fn visible(text: &str) -> String {
+    let show = |character: char| match is_invisible(character) {
+        true => escaped(character.to_string().as_bytes()),
+        false => character.to_string(),
+    };
+    text.chars().map(show).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,10 +16,12 @@ pub(crate) enum Tab {
     Terminal,
     Keys,
     Databases,
+    Jobs,
 }
 
 impl Tab {
-    const ALL: [Self; 5] = [Self::Demo, Self::Cluster, Self::Terminal, Self::Keys, Self::Databases];
+    const ALL: [Self; 6] =
+        [Self::Demo, Self::Cluster, Self::Terminal, Self::Keys, Self::Databases, Self::Jobs];
 
     fn path(self) -> &'static str {
         match self {
@@ -28,6 +30,7 @@ impl Tab {
             Self::Terminal => "/terminal",
             Self::Keys => "/keys",
             Self::Databases => "/databases",
+            Self::Jobs => "/jobs",
         }
     }
 
@@ -38,6 +41,7 @@ impl Tab {
             Self::Terminal => language.pick("Command line", "命令行"),
             Self::Keys => language.pick("Keys", "键"),
             Self::Databases => language.pick("Databases", "数据库"),
+            Self::Jobs => language.pick("Jobs", "任务"),
         }
     }
 }

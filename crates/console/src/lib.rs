@@ -10,7 +10,7 @@
 //! 1. `routes`: the [`Console`] and its router.
 //! 2. `access`: the checks of Host and Origin, and the login.
 //! 3. `viewer`: the user behind a request; `connection` talks to a node for that user.
-//! 4. The views: `cluster`, `terminal` with `trace`, `keys`, `databases`, and [`demo`].
+//! 4. The views: `cluster`, `terminal` with `trace`, `keys`, `databases`, `jobs`, and [`demo`].
 //! 5. `layout`, `format` and `language` are what the views render with; `live` keeps them up to date.
 #![forbid(unsafe_code)]
 
@@ -25,6 +25,7 @@ mod databases;
 pub mod demo;
 mod error;
 mod format;
+mod jobs;
 mod keys;
 mod layout;
 mod live;

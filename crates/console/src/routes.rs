@@ -4,7 +4,7 @@ use crate::access::{self, Access};
 use crate::connection::Connector;
 use crate::demo::{self, Demo, Supervisor};
 use crate::terminal::{self, Terminals};
-use crate::{assets, cluster, databases, keys};
+use crate::{assets, cluster, databases, jobs, keys};
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::{StatusCode, header};
@@ -73,7 +73,8 @@ impl Console {
             .merge(cluster::routes())
             .merge(terminal::routes())
             .merge(keys::routes())
-            .merge(databases::routes());
+            .merge(databases::routes())
+            .merge(jobs::routes());
         if self.0.demo.is_some() {
             views = views.merge(demo::routes());
         }

@@ -152,6 +152,14 @@ test("the scenes, at the fast pace", async (t) => {
     assert.deepEqual(await call(1, ...read), ["300000", "300000", "400000"]);
   });
 
+  await t.test("a shared job stamps each crate once, although a brother is killed", async () => {
+    await play(page, "sharing");
+    assert.deepEqual(await texts(page, "samp"), ["OK", "OK", '"done"']);
+    const workers = await page.locator("#transcript .report").evaluateAll((reports) => reports.map((report) => report.textContent));
+    assert.deepEqual(workers.map((names) => names.includes("Wang Wu")), [true, false]);
+    await sees(page, "#transcript .ending", "each has exactly one stamp");
+  });
+
   await t.test("unicast, broadcast and gossip, in the viewer's language", async () => {
     await page.emulateMedia({ reducedMotion: "no-preference" });
     await page.evaluate(() => {

@@ -1,6 +1,6 @@
 //! The clients of all nodes.
 
-use super::topic::{self, Content, Topic, visible};
+use super::topic::{self, Content, Topic};
 use crate::cluster::model::Cluster;
 use crate::viewer::Viewer;
 use crate::{format, layout};
@@ -61,7 +61,7 @@ fn is_monitor(client: &Client) -> bool {
 fn row(viewer: &Viewer, node: u32, client: &Client) -> Markup {
     let language = viewer.language;
     let text = |text: &str| {
-        html! { @if text.is_empty() { td.muted { "–" } } @else { td.clipped title=(visible(text)) { (visible(text)) } } }
+        html! { @if text.is_empty() { td.muted { "–" } } @else { td.clipped title=(format::visible(text)) { (format::visible(text)) } } }
     };
     let seconds = |seconds: u64| match seconds {
         0 => tr!(language, "< 1 s", "< 1 秒"),

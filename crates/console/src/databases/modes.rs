@@ -1,7 +1,6 @@
 //! One card for each mode, with its guarantee and its databases.
 
 use super::inventory::{Database, KeyCount, Mode};
-use super::topic::visible;
 use crate::format;
 use crate::language::Language;
 use crate::layout::{self, Tone};
@@ -57,7 +56,7 @@ fn entry(viewer: &Viewer, database: &Database) -> Markup {
                 span.index { (index) }
                 span.name {
                     @if database.name.is_empty() { (tr!(language, "Database {index}", "数据库 {index}")) }
-                    @else { (visible(&database.name)) }
+                    @else { (format::visible(&database.name)) }
                 }
                 @if let Some(home) = database.home { (layout::badge(Tone::Neutral, &viewer.node_name(home))) }
                 @if database.is_closing { (layout::badge(Tone::Warn, language.pick("closing", "关闭中"))) }

@@ -1,6 +1,6 @@
 //! The newest entries of all nodes' slow logs.
 
-use super::topic::{self, Content, Topic, visible};
+use super::topic::{self, Content, Topic};
 use crate::cluster::model::Cluster;
 use crate::viewer::Viewer;
 use crate::{format, layout};
@@ -48,9 +48,10 @@ pub(super) fn render(viewer: &Viewer, cluster: &Cluster, topic: &Topic<Vec<SlowC
 }
 
 fn row(viewer: &Viewer, node: u32, command: &SlowCommand) -> Markup {
-    let name = command.args.first().map(|name| visible(name)).unwrap_or_default();
+    let name = command.args.first().map(|name| format::visible(name)).unwrap_or_default();
     let arguments = arguments(command.args.get(1..).unwrap_or_default());
-    let client = if command.name.is_empty() { command.address.clone() } else { visible(&command.name) };
+    let client =
+        if command.name.is_empty() { command.address.clone() } else { format::visible(&command.name) };
     html! {
         tr {
             td.statement title={ (name) (arguments) } { code { b { (name) } (arguments) } }
@@ -65,8 +66,8 @@ fn row(viewer: &Viewer, node: u32, command: &SlowCommand) -> Markup {
 /// Each argument after a space, and in quotes if its bounds would be unclear.
 fn arguments(arguments: &[String]) -> String {
     let show = |argument: &String| match argument.is_empty() || argument.contains([' ', '"']) {
-        true => format!(" \"{}\"", visible(argument).replace('"', "\\\"")),
-        false => format!(" {}", visible(argument)),
+        true => format!(" \"{}\"", format::visible(argument).replace('"', "\\\"")),
+        false => format!(" {}", format::visible(argument)),
     };
     let text: String = arguments.iter().map(show).collect();
     match text.char_indices().nth(ARGUMENTS_CHARS_MAX) {

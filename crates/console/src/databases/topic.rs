@@ -98,12 +98,3 @@ pub(super) fn table(title: &str, head: Markup, rows: Markup) -> Markup {
         }
     }
 }
-
-/// A client's text with its invisible characters escaped. The node has escaped the bytes that aren't UTF-8.
-pub(super) fn visible(text: &str) -> String {
-    let show = |character: char| match format::is_invisible(character) {
-        true => format::escaped(character.to_string().as_bytes()),
-        false => character.to_string(),
-    };
-    text.chars().map(show).collect()
-}

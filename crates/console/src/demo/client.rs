@@ -49,6 +49,12 @@ impl Client {
         self.receive(command).await
     }
 
+    /// Like `call`, for arguments that have spaces.
+    pub(super) async fn call_args(&mut self, args: &[&str]) -> Result<Answer, Error> {
+        self.connection.send(args).await?;
+        self.receive(args[0]).await
+    }
+
     pub(super) async fn call_json<T: DeserializeOwned>(&mut self, command: &str) -> Result<T, Error> {
         self.connection.call_json(&command.split(' ').collect::<Vec<_>>()).await
     }

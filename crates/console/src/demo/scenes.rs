@@ -5,6 +5,7 @@ mod election;
 mod investment;
 mod messaging;
 mod partition;
+mod sharing;
 
 use super::stage::{Failure, Stage};
 use super::text::Text;
@@ -24,11 +25,13 @@ pub(super) enum Scene {
     Partition,
     Election,
     Investment,
+    Sharing,
 }
 
 impl Scene {
     /// In the order of the story.
-    pub(super) const ALL: [Self; 4] = [Self::Messaging, Self::Partition, Self::Election, Self::Investment];
+    pub(super) const ALL: [Self; 5] =
+        [Self::Messaging, Self::Partition, Self::Election, Self::Investment, Self::Sharing];
 
     /// Its name in forms.
     pub(super) fn id(self) -> &'static str {
@@ -37,6 +40,7 @@ impl Scene {
             Self::Partition => "partition",
             Self::Election => "election",
             Self::Investment => "investment",
+            Self::Sharing => "sharing",
         }
     }
 
@@ -46,6 +50,7 @@ impl Scene {
             Self::Partition => language.pick("Jack and Jim ask", "Jack 和 Jim 来问账"),
             Self::Election => language.pick("The leader falls", "领导者倒下了"),
             Self::Investment => language.pick("All or nothing", "要么全成，要么全不成"),
+            Self::Sharing => language.pick("Many hands", "众人拾柴"),
         }
     }
 
@@ -56,6 +61,7 @@ impl Scene {
             Self::Partition => language.pick("CAP: consistent or available", "CAP：要一致，还是要可用"),
             Self::Election => language.pick("A Raft election, with nothing lost", "一次 Raft 选举，数据不丢"),
             Self::Investment => language.pick("Two-phase commit, and a crash", "两阶段提交，协调者中途崩溃"),
+            Self::Sharing => language.pick("A job, done exactly once", "分工的任务，恰好做一次"),
         }
     }
 
@@ -70,6 +76,7 @@ impl Scene {
             Self::Partition => partition::play(stage).await,
             Self::Election => election::play(stage).await,
             Self::Investment => investment::play(stage).await,
+            Self::Sharing => sharing::play(stage).await,
         }
     }
 }

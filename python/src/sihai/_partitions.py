@@ -1,0 +1,75 @@
+"""Divides a database into ranges of hash slots."""
+
+from dataclasses import dataclass, field
+from itertools import pairwise
+from typing import Any, NamedTuple
+
+import redis
+from redis.backoff import NoBackoff
+from redis.connection import parse_url
+from redis.retry import Retry
+
+SLOTS = 16384
+CONNECT_SECONDS = 2
+# Longer than a node's request-timeout, so that its own error arrives first.
+REPLY_SECONDS = 15
+
+
+class Address(NamedTuple):
+    """Where a node serves clients."""
+
+    host: str
+    port: int
+
+
+@dataclass(frozen=True)
+class Partition:
+    """A range of slots within one shard. It can be pickled."""
+
+    first_slot: int
+    last_slot: int
+    leader: Address
+    """The node that had the data when the partitions were listed."""
+    others: tuple[Address, ...]
+    """The nodes to ask if the leader fails. Any node serves any slot."""
+    url: str = field(repr=False)
+
+
+def connect(url: str, address: Address | None = None) -> Any:
+    """A client with the URL's credentials and database. It doesn't retry by itself."""
+    options: dict[str, Any] = {"socket_connect_timeout": CONNECT_SECONDS, "socket_timeout": REPLY_SECONDS}
+    options |= parse_url(url)  # type: ignore[no-untyped-call, unused-ignore]
+    options |= {"protocol": 2, "decode_responses": False, "retry": Retry(NoBackoff(), 0)}
+    if address:
+        options |= address._asdict()
+    return redis.Redis.from_pool(redis.ConnectionPool(**options))
+
+
+def partitions(url: str, splits: int = 1) -> list[Partition]:
+    """The partitions of the database at `redis://[user:password@]host:port/number`: `splits` for each shard."""
+    if splits < 1:
+        raise ValueError(f"splits must be at least 1, not {splits}")
+    with connect(url) as client:
+        options = client.connection_pool.connection_kwargs
+        entry = Address(options.get("host", "localhost"), options.get("port", 6379))
+        if not _is_sharded(client, options.get("db", 0)):
+            return [Partition(0, SLOTS - 1, entry, (), url)]
+        ranges = sorted(client.execute_command("CLUSTER", "SLOTS"), key=lambda slots: slots[0])
+    found = []
+    for first, last, *nodes in ranges:
+        # The URL's node comes last: it is reachable even where the advertised addresses aren't.
+        leader, *others = dict.fromkeys([*(Address(node[0].decode(), node[1]) for node in nodes), entry])
+        bounds = sorted({first + (last + 1 - first) * part // splits for part in range(splits + 1)})
+        found += [Partition(start, end - 1, leader, tuple(others), url) for start, end in pairwise(bounds)]
+    if sum(partition.last_slot + 1 - partition.first_slot for partition in found) != SLOTS:
+        raise redis.ConnectionError(f"the node at {entry.host}:{entry.port} knows no leader for some slots; retry")
+    return found
+
+
+def _is_sharded(client: Any, database: int) -> bool:
+    try:
+        info = client.execute_command("DATABASE", "INFO", database)
+    except redis.exceptions.NoPermissionError:
+        # Partitions of any other database would still be correct, only slower.
+        return True
+    return bool(dict(zip(info[::2], info[1::2]))[b"mode"] == b"consistent")

@@ -18,7 +18,6 @@ after(() => Promise.all([browser?.close(), cluster?.stop()]));
 test("a job shows its progress by node and shard, its error, and obeys the buttons", async (t) => {
   const [node] = cluster.nodes;
   const page = await open(t, browser, `${node.url}/jobs`);
-  page.on("dialog", (dialog) => dialog.accept());
   await sees(page, "#jobs", "No jobs yet");
 
   await node.call(["FUNCTION", "LOAD", LIBRARY]);

@@ -366,8 +366,12 @@ pub const CURSOR_IN_OWN_ENTRY: Case = Case {
 pub const UNDECIDED_KEY_MISSED: Case =
     Case { bug: |settings| settings.config.bugs.pages_miss_undecided_keys = true, ..CURSOR_IN_OWN_ENTRY };
 
-pub const STOP_WITHOUT_FENCES: Case =
-    Case { bug: |settings| settings.config.bugs.job_stop_skips_fences = true, ..CURSOR_IN_OWN_ENTRY };
+pub const STOP_WITHOUT_FENCES: Case = Case {
+    bug: |settings| settings.config.bugs.job_stop_skips_fences = true,
+    seeds: 80,
+    first: 18,
+    ..CURSOR_IN_OWN_ENTRY
+};
 
 /// Every case, by name.
 #[allow(dead_code, reason = "only the example lists the cases")]

@@ -25,7 +25,7 @@ pub fn raise_error(partial: Bytes) -> Bytes {
     });
     let Some(text) = text else { return partial };
     reply.clear();
-    Writer::new(&mut reply, Protocol::Resp3).error(&String::from_utf8_lossy(&text));
+    Writer::new(&mut reply, Protocol::Resp3).error(String::from_utf8_lossy(&text));
     reply.into()
 }
 

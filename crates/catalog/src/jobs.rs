@@ -70,7 +70,7 @@ pub struct JobSpec {
 /// The part of a job that never changes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct JobDefinition {
-    /// What the client has asked for.
+    /// The arguments of JOB START.
     pub spec: JobSpec,
     /// A copy of the functions' library.
     pub library: Bytes,

@@ -274,6 +274,10 @@ pub struct SystemStats {
     pub cpu_us: (u64, u64),
     /// Free space on the data directory's file system.
     pub disk_free_bytes: u64,
+    /// When the TLS certificate expires, in Unix seconds; `None` without TLS.
+    pub tls_expiry_s: Option<u64>,
+    /// The driver's warnings for the operator.
+    pub warnings: Vec<String>,
 }
 
 /// A node's configuration, given at startup.
@@ -372,6 +376,8 @@ pub struct Config {
     pub clients_os_max: usize,
     /// Whether remote clients are rejected as long as no password is set.
     pub protected_mode: bool,
+    /// Whether the ports take TLS.
+    pub has_tls: bool,
     /// How many entries ACL LOG keeps.
     pub acl_log_length_max: usize,
     /// The order in which a connection's pipelined commands take effect.
@@ -511,6 +517,7 @@ impl Default for Config {
             clients_max: 10_000,
             clients_os_max: u32::MAX as usize,
             protected_mode: true,
+            has_tls: false,
             acl_log_length_max: 128,
             pipeline_order: PipelineOrder::Connection,
             version: env!("CARGO_PKG_VERSION"),

@@ -280,7 +280,10 @@ const PARAMETERS: [Parameter; 45] = [
                 .map(|seconds| ConfigChange::IdleTimeout(Duration::from_secs(seconds)))
         },
     ),
-    fixed("tls-port", |_, _| "0".to_string()),
+    fixed("tls-port", |config, _| match config.has_tls {
+        true => split_address(&config.addresses.client).1.to_string(),
+        false => "0".to_string(),
+    }),
     settable(
         "tracking-table-max-keys",
         |config, _| config.tracking_keys_max.to_string(),

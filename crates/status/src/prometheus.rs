@@ -347,6 +347,10 @@ fn system_metrics(page: &mut Page, status: &Status) {
     page.gauge("disk_free_bytes", "Free space on the data directory's file system.", machine.disk_free_bytes);
     page.gauge("log_bytes", "Bytes of the log on disk.", status.log_bytes);
     page.gauge("mirrors_degraded", "Directories that failed or differ.", status.mirrors_degraded.len());
+    if let Some(expiry_s) = machine.tls_expiry_s {
+        let help = "When the TLS certificate or its CA expires; absent without TLS.";
+        page.gauge("tls_certificate_expiry_timestamp_seconds", help, expiry_s);
+    }
     let (user, system) = machine.cpu_us;
     page.family(
         "cpu_seconds_total",

@@ -103,6 +103,7 @@ fn sample_status() -> Status {
             memory_total_bytes: 8 << 30,
             cpu_us: (1_500_000, 250_001),
             disk_free_bytes: 77,
+            ..SystemStats::default()
         },
         log_bytes: 4096,
         mirrors_degraded: vec!["second".to_string()],

@@ -86,6 +86,9 @@ impl<'a> Inspector<'a> {
         status.cluster_version = meta.version();
         status.cluster_version_hold = upgrade::is_held(meta);
         status.warnings = status.nodes.iter().flat_map(|node| node.health.warnings(node.id)).collect();
+        status
+            .warnings
+            .extend(status.system.warnings.iter().map(|text| format!("node {}: {text}", status.me)));
         status.not_ready = self.not_ready_reasons(meta, &status);
         status.ready = status.not_ready.is_empty();
         status.is_empty = self.is_empty(meta, &status);

@@ -43,9 +43,9 @@ impl Access {
         Self { hosts, cookie_name, sessions: Mutex::default(), failures: Mutex::default() }
     }
 
-    /// The name of the session cookie.
-    pub(crate) fn cookie_name(&self) -> &str {
-        &self.cookie_name
+    /// The name of the session cookie. Under HTTPS, its prefix keeps a plain page from setting it.
+    pub(crate) fn cookie_name(&self, is_https: bool) -> String {
+        format!("{}{}", if is_https { "__Host-" } else { "" }, self.cookie_name)
     }
 
     pub(crate) fn sessions(&self) -> MutexGuard<'_, Sessions> {

@@ -36,4 +36,4 @@ mod viewer;
 
 pub use connection::{Connector, Stream};
 pub use futures_util::future::BoxFuture;
-pub use routes::{Config, Console, RemoteAddress};
+pub use routes::{Config, Console, Https, RemoteAddress};

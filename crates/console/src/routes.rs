@@ -28,6 +28,10 @@ const BODY_BYTES_MAX: usize = 8 << 20;
 #[derive(Clone, Copy, Debug)]
 pub struct RemoteAddress(pub SocketAddr);
 
+/// The server inserts this into the extensions of a request that came over TLS.
+#[derive(Clone, Copy, Debug)]
+pub struct Https;
+
 /// A console's configuration.
 pub struct Config {
     /// The way to the node.

@@ -4,7 +4,7 @@ use crate::connection::Connection;
 use crate::error::{Error, Handled, LoginRequired};
 use crate::language::Language;
 use crate::layout;
-use crate::routes::{Console, RemoteAddress, Shared};
+use crate::routes::{Console, Https, RemoteAddress, Shared};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
@@ -22,6 +22,8 @@ pub(crate) struct Viewer {
     pub(crate) theme: Option<&'static str>,
     /// The browser's address.
     pub(crate) remote: SocketAddr,
+    /// Whether the request came over TLS.
+    pub(crate) is_https: bool,
     /// In the demo, the node that the user talks to.
     pub(crate) node: Option<u32>,
     /// The request's path and query.
@@ -40,17 +42,19 @@ impl FromRequestParts<Console> for Viewer {
 
 impl Viewer {
     pub(crate) fn of(parts: &Parts, console: &Console) -> Self {
-        let cookie = |name| cookie(&parts.headers, name);
+        let cookie = |name: &str| cookie(&parts.headers, name);
         let accepted = parts.headers.get(header::ACCEPT_LANGUAGE).and_then(|value| value.to_str().ok());
         let chosen_node = cookie("sihai_node").and_then(|node| node.parse().ok());
+        let is_https = parts.extensions.get::<Https>().is_some();
         Self {
             console: console.0.clone(),
             language: cookie("sihai_language").or(accepted).and_then(Language::from_tags).unwrap_or_default(),
             theme: ["light", "dark"].into_iter().find(|theme| cookie("sihai_theme") == Some(theme)),
             remote: parts.extensions.get::<RemoteAddress>().expect("the server inserts it").0,
+            is_https,
             node: console.0.demo.as_ref().map(|demo| demo.gateway(chosen_node)),
             path: parts.uri.path_and_query().map_or("/", |path| path.as_str()).into(),
-            token: cookie(console.0.access.cookie_name()).map(String::from),
+            token: cookie(&console.0.access.cookie_name(is_https)).map(String::from),
         }
     }
 

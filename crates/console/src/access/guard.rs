@@ -5,7 +5,7 @@
 //! - Cross-site request forgery: GET changes nothing, and any other method must come from the console itself.
 //! - Injection and framing: the content security policy allows only the console's own files.
 
-use crate::routes::Console;
+use crate::routes::{Console, Https};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
@@ -34,7 +34,9 @@ pub(crate) async fn check(State(console): State<Console>, request: Request, next
     let headers = request.headers();
     let mut response = if !is_known_host(headers, &console.0.access.hosts) {
         (StatusCode::FORBIDDEN, FOREIGN_HOST).into_response()
-    } else if !request.method().is_safe() && !is_same_origin(headers) {
+    } else if !request.method().is_safe()
+        && !is_same_origin(headers, request.extensions().get::<Https>().is_some())
+    {
         (StatusCode::FORBIDDEN, FOREIGN_ORIGIN).into_response()
     } else {
         next.run(request).await
@@ -63,12 +65,14 @@ pub(super) fn is_known_host(headers: &HeaderMap, names: &[String]) -> bool {
 }
 
 /// Browsers send `Sec-Fetch-Site` only over HTTPS and to loopback, and `Origin` with every POST.
-fn is_same_origin(headers: &HeaderMap) -> bool {
+fn is_same_origin(headers: &HeaderMap, is_https: bool) -> bool {
     if let Some(site) = text(headers, "sec-fetch-site") {
         return site == "same-origin";
     }
     let origin = text(headers, header::ORIGIN).and_then(|origin| origin.split_once("://"));
+    // One port may serve both schemes. The reverse case is a proxy that ends TLS.
     origin
+        .filter(|(scheme, _)| !is_https || *scheme == "https")
         .zip(text(headers, header::HOST))
         .is_some_and(|((_, origin), host)| origin.eq_ignore_ascii_case(host))
 }
@@ -105,8 +109,10 @@ mod tests {
     #[test]
     fn a_change_must_come_from_the_same_origin() {
         let host = ("host", "10.0.0.1:8379");
-        assert!(is_same_origin(&headers(&[host, ("origin", "http://10.0.0.1:8379")])));
-        assert!(is_same_origin(&headers(&[host, ("sec-fetch-site", "same-origin")])));
+        assert!(is_same_origin(&headers(&[host, ("origin", "http://10.0.0.1:8379")]), false));
+        assert!(is_same_origin(&headers(&[host, ("origin", "https://10.0.0.1:8379")]), true));
+        assert!(!is_same_origin(&headers(&[host, ("origin", "http://10.0.0.1:8379")]), true));
+        assert!(is_same_origin(&headers(&[host, ("sec-fetch-site", "same-origin")]), false));
         for foreign in [
             ("origin", "http://10.0.0.1:8380"),
             ("origin", "null"),
@@ -114,7 +120,7 @@ mod tests {
             ("sec-fetch-site", "cross-site"),
             ("accept", "*/*"),
         ] {
-            assert!(!is_same_origin(&headers(&[host, foreign])), "{foreign:?}");
+            assert!(!is_same_origin(&headers(&[host, foreign]), false), "{foreign:?}");
         }
     }
 }

@@ -32,7 +32,7 @@ async fn log_in(viewer: Viewer, Form(input): Form<LoginForm>) -> Response {
     let (status, message) = match access.authenticate(&viewer, &credentials).await {
         Ok(_) => {
             let token = access.sessions().begin(credentials);
-            let cookie = format!("{}={token}; Path=/; HttpOnly; SameSite=Strict", access.cookie_name());
+            let cookie = session_cookie(&viewer, &token);
             return ([(header::SET_COOKIE, cookie)], Redirect::to(local_path(&input.next))).into_response();
         }
         Err(Rejection::WrongPassword) => (
@@ -59,8 +59,14 @@ async fn log_in(viewer: Viewer, Form(input): Form<LoginForm>) -> Response {
 
 async fn log_out(viewer: Viewer) -> Response {
     viewer.end_session();
-    let cookie = format!("{}=; Path=/; Max-Age=0", viewer.console.access.cookie_name());
+    let cookie = session_cookie(&viewer, "") + "; Max-Age=0";
     ([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response()
+}
+
+fn session_cookie(viewer: &Viewer, token: &str) -> String {
+    let name = viewer.console.access.cookie_name(viewer.is_https);
+    let secure = if viewer.is_https { "; Secure" } else { "" };
+    format!("{name}={token}; Path=/; HttpOnly; SameSite=Strict{secure}")
 }
 
 /// `path` if it stays on this site, and otherwise the first page.

@@ -54,6 +54,6 @@ fuzz_target!(|input: (u16, u8, bool, &[u8])| {
     }
     assert!(read(Reader::new(), &writer.finish(), 100).2);
     if let Ok(text) = std::str::from_utf8(rest) {
-        let _ = Origin::parse(&format!("redis://{text}"));
+        let _ = Origin::parse(&format!("redis://{text}"), &Default::default());
     }
 });

@@ -69,6 +69,9 @@ pub(crate) async fn bootstrap_engine(
         let node_state = bootstrap(settings, ports, host.client_capacity).await?;
         let Identity { cluster, node } = node_state.identity;
         logging::banner(settings, &node_state.addresses, cluster, node.0);
+        if let Some(tls) = &settings.tls {
+            tls.set_advertised(&node_state.addresses.client);
+        }
         host.first
             .send_replace(Some((cluster, PeerAddress { node, address: node_state.addresses.peer.clone() })));
         return Ok(node_state);
@@ -204,7 +207,7 @@ async fn request_join(settings: &Settings, ports: &Ports, targets: &[String]) ->
     let host = settings.node.host.as_ref().map(|host| host.node);
     let request =
         |local| JoinRequest { nonce, addresses: settings.addresses(client, peer, http, local), host };
-    let reply = join::join_cluster(targets, &settings.secret, request).await;
+    let reply = join::join_cluster(targets, &settings.secret, settings.tls.as_deref(), request).await;
     let (admission, addresses) = reply.map_err(|error| error.to_string())?;
     tracing::info!("this is node {} of cluster {:032x} from now on", admission.node, admission.cluster);
     Ok(Plan::Join(addresses, admission))

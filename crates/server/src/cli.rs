@@ -5,6 +5,7 @@ mod node_args;
 
 pub use node_args::NodeArgs;
 
+use crate::certs::Certs;
 use crate::config::{Options, environment};
 use crate::export::arguments::Export;
 use crate::import::arguments::Import;
@@ -62,6 +63,8 @@ pub enum Command {
     Import(Box<Import>),
     #[expect(missing_docs, reason = "as above")]
     Export(Export),
+    #[expect(missing_docs, reason = "as above")]
+    Certs(Certs),
     /// Prints the version and build information.
     Version,
     /// Prints the completion script for a shell.

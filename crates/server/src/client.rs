@@ -14,6 +14,8 @@ use crate::clock;
 use crate::engine::{Engine, NodeCore};
 use crate::outgoing::Outgoing;
 use crate::ports::Listener;
+use crate::stream::Stream;
+use crate::tls::Establishing;
 use base::Duration;
 use bytes::Bytes;
 use node::api::{ClientId, Input};
@@ -159,9 +161,10 @@ pub async fn accept<C: NodeCore>(engine: Rc<Engine<C>>, listener: impl Into<List
     let mut warned = false;
     loop {
         match listener.accept().await {
-            Ok((stream, address)) => {
+            Ok((socket, _)) if engine.counts.is_full() => reject(socket),
+            Ok((socket, address)) => {
                 warned = false;
-                connect(&engine, stream, address, Bytes::new());
+                connect(&engine, listener.establish(socket, address), address, Bytes::new());
             }
             // The connection was reset before it was accepted.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
@@ -176,14 +179,18 @@ pub async fn accept<C: NodeCore>(engine: Rc<Engine<C>>, listener: impl Into<List
     }
 }
 
-/// Registers a connected client. `early` holds input that was already read.
-pub fn connect<C: NodeCore>(engine: &Rc<Engine<C>>, stream: TcpStream, address: SocketAddr, early: Bytes) {
-    if engine.counts.is_full() {
-        return reject(stream);
-    }
-    configure_socket(&stream);
-    let (read, write) = stream.into_split();
-    register(engine, read, Writer::Tcp(write), address, early);
+/// Registers a client once its connection is established. `early` holds input that was already read.
+pub fn connect<C: NodeCore>(engine: &Rc<Engine<C>>, stream: Establishing, address: SocketAddr, early: Bytes) {
+    // During its handshake it holds a file descriptor already.
+    engine.counts.open.update(|open| open + 1);
+    let engine = engine.clone();
+    tokio::task::spawn_local(async move {
+        let established = stream.await;
+        engine.counts.open.update(|open| open - 1);
+        if let Some(Stream { read, write }) = established {
+            register(&engine, read, Writer::Tcp(write), address, early);
+        }
+    });
 }
 
 fn register<C: NodeCore>(

@@ -8,8 +8,9 @@ mod options;
 mod redis_conf;
 mod secrets;
 mod spelling;
-mod text;
-mod values;
+pub(crate) mod text;
+mod tls;
+pub(crate) mod values;
 
 pub use options::{LogFormat, Options, Tls, Tuning};
 pub use secrets::read_password;
@@ -17,12 +18,14 @@ pub use values::{Memory, Port, Size, Time, YesNo};
 
 use crate::handshake::Secret;
 use crate::host::ENGINES_MAX;
+use crate::tls::NodeTls;
 use node::api::{Addresses, PipelineOrder};
 use node::catalog::acl::password::PasswordDigest;
 use node::catalog::seeds::Seeds;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// The default peer port, relative to the client port.
 pub(crate) const PEER_PORT_OFFSET: u16 = 10_000;
@@ -55,6 +58,8 @@ pub struct Settings {
     pub advertise: Option<String>,
     /// The cluster secret.
     pub secret: Secret,
+    /// The certificate and its settings, if TLS is on.
+    pub tls: Option<Arc<NodeTls>>,
     /// The length of a log segment.
     pub segment_bytes: u64,
     /// The node's own configuration. Its addresses are filled in once the ports are open.
@@ -72,6 +77,8 @@ pub struct HttpAccess {
     pub console: bool,
     /// Whether `/status` and `/metrics` need a login.
     pub auth: bool,
+    /// Whether everything but the probes needs a client certificate.
+    pub needs_certificate: bool,
     /// The host names that browsers may use, besides IP literals and `localhost`.
     pub hosts: Vec<String>,
 }
@@ -106,20 +113,10 @@ impl Options {
     }
 
     fn settings(self) -> Result<Settings, ConfigError> {
-        if self.tls.tls_cert_file.is_some()
-            || self.tls.tls_key_file.is_some()
-            || self.tls.tls_ca_file.is_some()
-        {
-            return error(
-                "TLS comes in a later release: leave the --tls- flags out, and keep the ports in a network you trust",
-            );
-        }
+        let tls = self.tls.load()?;
         let bind = addresses::bind(&self.bind, addresses::BIND)?.unwrap_or(vec![Ipv4Addr::LOCALHOST.into()]);
         let main = bind[0];
-        let secret = match self.cluster_secret_file.clone() {
-            Some(path) => secrets::read_secret(&values::path(path))?,
-            None => Secret::none(),
-        };
+        let secret = self.secret()?;
         if !secret.is_some() && !main.is_loopback() {
             return error(format!(
                 "off loopback a cluster secret is required: whoever reaches a peer port on {main} could rewrite \
@@ -156,11 +153,25 @@ impl Options {
             node: node::Config {
                 seeds,
                 hold_cluster_version,
+                has_tls: tls.is_some(),
                 ..node_config(self.shards, self.protected_mode, self.tuning)?
             },
+            tls,
             log_level: self.log_level.unwrap_or_else(|| "info".into()),
             log_format: self.log_format.unwrap_or_default(),
         })
+    }
+
+    fn secret(&self) -> Result<Secret, ConfigError> {
+        let read = |path: &PathBuf| secrets::read_secret(&values::path(path.clone()));
+        match (&self.cluster_secret_file, &self.previous_cluster_secret_file) {
+            (Some(current), Some(previous)) => Ok(read(current)?.with_previous(read(previous)?)),
+            (Some(current), None) => Ok(read(current)?),
+            (None, Some(_)) => {
+                error("--previous-cluster-secret-file needs the new one in --cluster-secret-file")
+            }
+            (None, None) => Ok(Secret::none()),
+        }
     }
 
     /// The ports for clients, peers and HTTP.
@@ -189,6 +200,7 @@ impl Options {
         Ok(HttpAccess {
             console: self.console.is_none_or(|choice| choice.0),
             auth: self.http_auth.is_some_and(|choice| choice.0),
+            needs_certificate: self.tls.tls_auth_clients.is_some_and(|choice| choice.0),
             hosts: addresses::http_hosts(&self.http_host, &own)?,
         })
     }

@@ -1,9 +1,13 @@
 //! A blocking RESP client connection to a node or a Redis server, for the subcommands and MIGRATE.
 
+mod socket;
+
 use crate::config::read_password;
+use crate::tls::Connector;
 use crate::uninterrupted::Uninterrupted;
 use node::api::MigrateOutcome;
 use node::resp::Frame;
+use socket::Socket;
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
@@ -12,13 +16,15 @@ use std::time::Duration;
 /// The read buffer size.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// The user and password for AUTH.
+/// The user and password for AUTH, and the certificates for TLS.
 #[derive(Clone, Default)]
 pub struct Credentials {
     /// The user; `None` is the default user.
     pub user: Option<String>,
     /// The password, if any.
     pub password: Option<Vec<u8>>,
+    /// `None` for a plain connection.
+    pub tls: Option<Connector>,
 }
 
 impl std::fmt::Debug for Credentials {
@@ -38,22 +44,23 @@ impl Credentials {
             Some(path) => Some(read_password(path)?),
             None => std::env::var(variable).ok().filter(|value| !value.is_empty()).map(String::into_bytes),
         };
-        Ok(Self { user, password })
+        Ok(Self { user, password, tls: None })
     }
 }
 
 /// A blocking client connection.
 #[derive(Debug)]
 pub struct Connection {
-    stream: TcpStream,
+    stream: Socket,
     input: Vec<u8>,
     /// The offset of the next frame in `input`.
     position: usize,
 }
 
 impl Connection {
-    /// Connects. `timeout` applies to connecting and to each read and write.
-    pub fn open(address: &str, timeout: Duration) -> io::Result<Self> {
+    /// Connects. `timeout` applies to connecting and to each read and write. A failed TLS handshake is
+    /// `InvalidData`.
+    pub fn open(address: &str, tls: Option<&Connector>, timeout: Duration) -> io::Result<Self> {
         let mut last = io::Error::other("the name has no address");
         for resolved in address.to_socket_addrs()? {
             match TcpStream::connect_timeout(&resolved, timeout) {
@@ -61,6 +68,7 @@ impl Connection {
                     stream.set_read_timeout(Some(timeout))?;
                     stream.set_write_timeout(Some(timeout))?;
                     stream.set_nodelay(true)?;
+                    let stream = Socket::establish(stream, tls.map(|tls| tls.session(address)).transpose()?)?;
                     return Ok(Self { stream, input: Vec::new(), position: 0 });
                 }
                 Err(error) => last = error,
@@ -71,9 +79,15 @@ impl Connection {
 
     /// Connects to a node and authenticates.
     pub fn to_node(address: &str, credentials: &Credentials, timeout: Duration) -> Result<Self, String> {
-        let mut connection = Self::open(address, timeout).map_err(|error| {
-            format!("no node answers at {address}: {error}. Is it running, and is that its client port?")
-        })?;
+        let mut connection =
+            Self::open(address, credentials.tls.as_ref(), timeout).map_err(|error| match error.kind() {
+                io::ErrorKind::InvalidData => {
+                    format!("no TLS connection to {address}: {error} (see the --tls- flags)")
+                }
+                _ => format!(
+                    "no node answers at {address}: {error}. Is it running, and is that its client port?"
+                ),
+            })?;
         let rejection = connection
             .authenticate(credentials)
             .map_err(|error| format!("the connection to {address} broke: {error}"))?;
@@ -182,7 +196,7 @@ impl Connection {
 
     /// Sets the timeout of later reads.
     pub fn set_read_timeout(&mut self, timeout: Duration) -> io::Result<()> {
-        self.stream.set_read_timeout(Some(timeout))
+        self.stream.tcp.set_read_timeout(Some(timeout))
     }
 
     /// Reads more bytes into the buffer. EOF is an error.
@@ -191,7 +205,7 @@ impl Connection {
         self.position = 0;
         let filled = self.input.len();
         self.input.resize(filled + CHUNK_BYTES, 0);
-        let read = Uninterrupted(&self.stream).read(&mut self.input[filled..]);
+        let read = Uninterrupted(&mut self.stream).read(&mut self.input[filled..]);
         self.input.truncate(filled + *read.as_ref().unwrap_or(&0));
         match read? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -202,7 +216,9 @@ impl Connection {
 
 /// Sends MIGRATE's `requests` to another server and collects that many `replies`.
 pub fn send_migration(address: &str, timeout: Duration, requests: &[u8], replies: usize) -> MigrateOutcome {
-    let Ok(mut connection) = Connection::open(address, timeout) else { return MigrateOutcome::Unreachable };
+    let Ok(mut connection) = Connection::open(address, None, timeout) else {
+        return MigrateOutcome::Unreachable;
+    };
     let mut received = Vec::new();
     let mut exchange = || {
         connection.send(requests)?;

@@ -15,7 +15,6 @@ use crate::clock::{self, ClockJumpDetector};
 use crate::connection::send_migration;
 use crate::inbound::PeerAcceptor;
 use crate::join::PendingJoins;
-use crate::outgoing::Outgoing;
 use crate::peers::Links;
 use base::{Core, Outbox, Time};
 use bytes::BytesMut;
@@ -418,31 +417,6 @@ impl Hasher for IdHasher {
     fn write_u64(&mut self, number: u64) {
         self.0 = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     }
-}
-
-/// Writes as much of `queue` as the socket takes without blocking.
-pub(crate) fn write_queue(
-    queue: &mut Outgoing,
-    scratch: &mut Vec<u8>,
-    socket: &tokio::net::tcp::OwnedWriteHalf,
-) -> std::io::Result<()> {
-    queue.write(scratch, |slices| match slices {
-        [one] => socket.try_write(one),
-        several => socket.try_write_vectored(several),
-    })
-}
-
-/// Writes `queue`. If bytes remain, the task of `context` is woken when the socket is writable again.
-pub(crate) fn poll_write_queue(
-    queue: &mut Outgoing,
-    scratch: &mut Vec<u8>,
-    socket: &mut (impl tokio::io::AsyncWrite + Unpin),
-    context: &mut Context<'_>,
-) -> std::io::Result<()> {
-    queue.write(scratch, |slices| match Pin::new(&mut *socket).poll_write_vectored(context, slices) {
-        Poll::Ready(written) => written,
-        Poll::Pending => Err(std::io::ErrorKind::WouldBlock.into()),
-    })
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@
 //! first, so an unauthenticated party gets no proof to attack. Without a secret the key is empty, and only
 //! loopback is served; see `crate::peers`.
 
+use crate::stream::Stream;
 use base::codec::{DecodeError, Decoder, Encoder};
 use base::{Duration, NodeId};
 use bytes::Bytes;
@@ -79,6 +80,17 @@ impl Secret {
         self
     }
 
+    /// Adds the keys of the secret that this one replaces.
+    pub fn with_previous(self, previous: Self) -> Self {
+        previous.keys.into_iter().fold(self, Self::with_alternative)
+    }
+
+    /// The secret for a handshake on `stream`. Under TLS its keys are valid on that connection only, so the
+    /// holder of a certificate can't relay the proofs of two members and sit between them.
+    pub fn bound_to(&self, stream: &Stream) -> Self {
+        stream.tls().map_or_else(|| self.clone(), |tls| self.with_binding(&tls.channel_binding()))
+    }
+
     /// The empty secret, for loopback-only clusters.
     pub fn none() -> Self {
         Self::new(Bytes::new())
@@ -92,6 +104,11 @@ impl Secret {
     /// The number of keys. Only that many rejections prove that a peer has a different secret.
     pub fn key_count(&self) -> usize {
         self.keys.len()
+    }
+
+    fn with_binding(&self, binding: &[u8]) -> Self {
+        let keys = self.keys.iter().map(|key| Bytes::copy_from_slice(&prove(key, b"tls", binding)));
+        Self { keys: keys.collect(), dialing: self.dialing.clone() }
     }
 
     /// The key under which a dialer's `proof` of `transcript` is valid.
@@ -151,6 +168,8 @@ pub enum HandshakeError {
     Timeout,
     /// The peer doesn't speak Sihai's peer protocol.
     NotSihai,
+    /// The peer begins TLS, and this node has no certificate.
+    UnexpectedTls,
     /// The peer speaks another protocol version.
     Version(u16),
     /// The peer belongs to another cluster.
@@ -194,6 +213,7 @@ impl fmt::Display for HandshakeError {
                 write!(f, "the handshake wasn't done within {} s", HANDSHAKE_TIMEOUT.as_secs())
             }
             HandshakeError::NotSihai => write!(f, "it doesn't speak Sihai's protocol between nodes"),
+            HandshakeError::UnexpectedTls => write!(f, "it tries TLS, which is off here (--tls-cert-file)"),
             HandshakeError::Version(version) => write!(
                 f,
                 "it speaks version {version} of the protocol between nodes, and this release version {VERSION}"
@@ -368,6 +388,13 @@ pub async fn accept(
     .await
 }
 
+/// A rejection in place of the response.
+pub(crate) fn encode_refusal(message: &str) -> Vec<u8> {
+    let mut preface = Vec::new();
+    put_preface(&mut preface);
+    [preface, vec![REJECTED], encode_text(message)].concat()
+}
+
 /// Authenticates a member of another cluster, and learns its address.
 async fn examine_claim(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -438,6 +465,7 @@ fn encode_response(me: &Identity, nonce: &[u8; NONCE_BYTES]) -> Vec<u8> {
 fn version_of(preface: &[u8]) -> Result<u16, HandshakeError> {
     match preface.strip_prefix(MAGIC) {
         Some([low, high, ..]) => Ok(u16::from_le_bytes([*low, *high])),
+        _ if preface.starts_with(&[crate::tls::FIRST_BYTE]) => Err(HandshakeError::UnexpectedTls),
         _ => Err(HandshakeError::NotSihai),
     }
 }

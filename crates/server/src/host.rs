@@ -57,6 +57,10 @@ pub fn run(settings: &Settings) -> Result<(), String> {
     }
     crate::allocator::spawn_purger()
         .map_err(|error| format!("the thread that returns memory can't be started: {error}"))?;
+    if let Some(tls) = settings.tls {
+        tls.spawn_reloader()
+            .map_err(|error| format!("the thread that reloads certificates can't be started: {error}"))?;
+    }
     let host = Host {
         started,
         client_capacity,

@@ -8,8 +8,9 @@ use crate::client::in_process::InProcessConnector;
 use crate::config::HttpAccess;
 use crate::ports::BoundPort;
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
+use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use console::Console;
@@ -94,15 +95,33 @@ pub fn router(
         let route = Router::new().route(path, handler).with_state(handle.clone());
         if access.auth { console.require_login(route, command) } else { route }
     };
-    let routes = Router::new()
+    let probes = Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
-        .with_state(handle.clone())
-        .merge(report("/metrics", get(metrics), &["INFO", "server"]))
-        .merge(report("/status", get(status), &["SIHAI", "STATUS"]));
-    if access.console { routes.merge(console.router()) } else { routes }
+        .with_state(handle.clone());
+    let mut routes = report("/metrics", get(metrics), &["INFO", "server"]).merge(report(
+        "/status",
+        get(status),
+        &["SIHAI", "STATUS"],
+    ));
+    if access.console {
+        routes = routes.merge(console.router());
+    }
+    // The probes stay open, because Kubernetes and many load balancers can't present a certificate.
+    if access.needs_certificate {
+        routes = routes.layer(from_fn(require_certificate));
+    }
+    probes.merge(routes)
 }
 
+async fn require_certificate(request: Request, next: Next) -> Response {
+    match request.extensions().get::<connections::ClientCertificate>() {
+        Some(_) => next.run(request).await,
+        None => (StatusCode::FORBIDDEN, NO_CERTIFICATE).into_response(),
+    }
+}
+
+const NO_CERTIFICATE: &str = "this node requires a client certificate (--tls-auth-clients)\n";
 const STARTING: &str = "sihai is starting: it isn't a member of a cluster yet\n";
 const STUCK: &str = "the engine doesn't answer\n";
 

@@ -9,8 +9,11 @@ use crate::join::{self, PendingJoins};
 use crate::peers::Links;
 use crate::ports::Listener;
 use crate::random;
+use crate::refusal_log::RefusalLog;
+use crate::stream::Stream;
+use crate::tls::Establishing;
 use base::codec::{Decode, Encode};
-use base::{Duration, NodeId, Time};
+use base::{Duration, NodeId};
 use bytes::Bytes;
 use node::api::{Input, JoinRequest};
 use std::cell::Cell;
@@ -18,7 +21,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -32,9 +34,6 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const TURN_BYTES: u64 = 2 << 20;
 /// How long accepting pauses when the system has no more file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
-/// Log lines about rejected peers per [`LOG_WINDOW`], so that a flood can't fill the disk.
-const LOG_LINES_MAX: u32 = 20;
-const LOG_WINDOW: Duration = Duration::from_secs(10);
 
 /// Accepts connections on the peer port.
 pub struct PeerAcceptor {
@@ -42,13 +41,13 @@ pub struct PeerAcceptor {
     pending_joins: Rc<PendingJoins>,
     sink: Rc<dyn InputSink>,
     handshakes: Cell<usize>,
-    logged: Cell<(Time, u32)>,
+    log: RefusalLog,
 }
 
 impl PeerAcceptor {
     /// For the node behind `sink`.
     pub fn new(links: Rc<Links>, pending_joins: Rc<PendingJoins>, sink: Rc<dyn InputSink>) -> Rc<Self> {
-        Rc::new(Self { links, pending_joins, sink, handshakes: Cell::new(0), logged: Cell::default() })
+        Rc::new(Self { links, pending_joins, sink, handshakes: Cell::new(0), log: RefusalLog::new("peer") })
     }
 
     /// Accepts connections forever.
@@ -57,12 +56,14 @@ impl PeerAcceptor {
         loop {
             match listener.accept().await {
                 Ok((_, address)) if self.handshakes.get() >= HANDSHAKES_MAX => {
-                    self.log(format_args!(
+                    self.log.warn(format_args!(
                         "peer {address} was rejected: too many handshakes are in progress"
                     ));
                 }
                 Ok((stream, address)) => {
-                    tokio::task::spawn_local(self.clone().receive(stream, address));
+                    tokio::task::spawn_local(
+                        self.clone().receive(listener.establish(stream, address), address),
+                    );
                 }
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
@@ -73,16 +74,16 @@ impl PeerAcceptor {
         }
     }
 
-    async fn receive(self: Rc<Self>, mut stream: TcpStream, address: SocketAddr) {
-        crate::client::configure_socket(&stream);
+    async fn receive(self: Rc<Self>, stream: Establishing, address: SocketAddr) {
         if !self.links.secret().is_some() && !address.ip().to_canonical().is_loopback() {
-            self.log(format_args!(
+            self.log.warn(format_args!(
                 "peer {address} was refused: off loopback a cluster secret is required (--cluster-secret-file)"
             ));
             return;
         }
         let slot = HandshakeSlot::acquire(&self);
-        let (me, secret) = (self.links.me(), self.links.secret());
+        let Some(mut stream) = stream.await else { return };
+        let (me, secret) = (self.links.me(), &self.links.secret().bound_to(&stream));
         let is_removed = |node| self.links.is_removed(node);
         let is_alone = self.links.is_alone.get();
         let accepted =
@@ -90,20 +91,20 @@ impl PeerAcceptor {
         match accepted {
             Ok(InboundPeer::Member(node)) => {
                 drop(slot);
-                self.serve_member(stream, node, address).await;
+                self.serve_member(stream, &[], node, address).await;
             }
             Ok(InboundPeer::SilentLink(node)) => {
                 drop(slot);
                 // The peer closes this connection if it receives from this node meanwhile. Data on it means
                 // that it still doesn't.
-                if let Ok(Ok(1..)) = timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut [0])).await {
+                if let Ok(Ok(first)) = timeout(HANDSHAKE_TIMEOUT, stream.read_u8()).await {
                     self.links.replace(node);
-                    self.serve_member(stream, node, address).await;
+                    self.serve_member(stream, &[first], node, address).await;
                 }
             }
             Ok(InboundPeer::Joiner) => {
                 if let Err(error) = self.serve_joiner(&mut stream).await {
-                    self.log(format_args!("the request of {address} to join was not answered: {error}"));
+                    self.log.warn(format_args!("the request of {address} to join was not answered: {error}"));
                 }
             }
             Ok(InboundPeer::Claimant(claim)) => _ = self.links.claim.send_replace(Some(claim)),
@@ -112,7 +113,7 @@ impl PeerAcceptor {
                 tracing::debug!("{address} disconnected during the handshake");
             }
             Err(error) => {
-                self.log(format_args!("peer {address} was refused: {error}"));
+                self.log.warn(format_args!("peer {address} was refused: {error}"));
                 // Closing a socket with unread input sends a reset, which would discard the rejection.
                 let mut rest = [0; 1024];
                 let _ = timeout(REJECT_LINGER, stream.read(&mut rest)).await;
@@ -120,8 +121,9 @@ impl PeerAcceptor {
         }
     }
 
-    /// Forwards a member's messages until its connection breaks or a newer one replaces it.
-    async fn serve_member(&self, mut stream: TcpStream, node: NodeId, address: SocketAddr) {
+    /// Forwards a member's messages until its connection breaks or a newer one replaces it. `early` holds
+    /// input that was already read.
+    async fn serve_member(&self, mut stream: Stream, early: &[u8], node: NodeId, address: SocketAddr) {
         tracing::info!("node {node} has linked up from {address}");
         let ended = Rc::new(Notify::new());
         if let Some(older) = self.links.incoming.borrow_mut().insert(node, ended.clone()) {
@@ -132,7 +134,7 @@ impl PeerAcceptor {
             // after later ones.
             biased;
             () = ended.notified() => "this node closed it".to_string(),
-            why = self.forward_frames(&mut stream, node) => why,
+            why = self.forward_frames(&mut stream, early, node) => why,
         };
         let mut incoming = self.links.incoming.borrow_mut();
         if incoming.get(&node).is_some_and(|newest| Rc::ptr_eq(newest, &ended)) {
@@ -141,8 +143,8 @@ impl PeerAcceptor {
         tracing::info!("the link of node {node} from {address} ended: {why}");
     }
 
-    async fn forward_frames(&self, stream: &mut TcpStream, node: NodeId) -> String {
-        let (mut read, mut write) = stream.split();
+    async fn forward_frames(&self, stream: &mut Stream, early: &[u8], node: NodeId) -> String {
+        let (mut read, write) = (early.chain(&mut stream.read), &mut stream.write);
         let mut frames = FrameReader::new(frame::BYTES_MAX);
         let (mut is_first, mut turn_end) = (true, TURN_BYTES);
         loop {
@@ -186,9 +188,9 @@ impl PeerAcceptor {
     }
 
     /// Serves one join request.
-    async fn serve_joiner(&self, stream: &mut TcpStream) -> Result<(), String> {
-        let (mut read, mut write) = stream.split();
-        let request = timeout(HANDSHAKE_TIMEOUT, read_frame(&mut read))
+    async fn serve_joiner(&self, stream: &mut Stream) -> Result<(), String> {
+        let Stream { read, write } = stream;
+        let request = timeout(HANDSHAKE_TIMEOUT, read_frame(read))
             .await
             .map_err(|_| "it sent no request".to_string())?;
         let request = match request {
@@ -213,23 +215,6 @@ impl PeerAcceptor {
             write.shutdown().await
         };
         sent.await.map_err(|error: io::Error| error.to_string())
-    }
-
-    fn log(&self, line: std::fmt::Arguments<'_>) {
-        let now = clock::now();
-        let (since, lines) = self.logged.get();
-        if lines > 0 && now.since(since) < LOG_WINDOW {
-            self.logged.set((since, lines + 1));
-            if lines < LOG_LINES_MAX {
-                tracing::warn!("{line}");
-            }
-            return;
-        }
-        if lines > LOG_LINES_MAX {
-            tracing::warn!("{} more peers were rejected in the meantime", lines - LOG_LINES_MAX);
-        }
-        self.logged.set((now, 1));
-        tracing::warn!("{line}");
     }
 }
 

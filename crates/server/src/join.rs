@@ -8,6 +8,7 @@ use crate::handshake::{self, DialRequest, HandshakeError, Secret, get_u128, put_
 use crate::inbound::read_frame;
 use crate::peers;
 use crate::random;
+use crate::tls::NodeTls;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Duration, NodeId};
 use node::api::{Addresses, JoinReply, JoinRequest, PeerAddress};
@@ -86,6 +87,7 @@ impl std::fmt::Display for JoinError {
 pub async fn join_cluster(
     targets: &[String],
     secret: &Secret,
+    tls: Option<&NodeTls>,
     request: impl Fn(IpAddr) -> JoinRequest,
 ) -> Result<(Admission, Addresses), JoinError> {
     let mut last_errors = BTreeMap::new();
@@ -93,7 +95,7 @@ pub async fn join_cluster(
     loop {
         let mut rejected_by = None;
         for target in targets {
-            let error = match try_member(target, secret, &request).await {
+            let error = match try_member(target, secret, tls, &request).await {
                 Ok((JoinReply::Accepted { cluster, node, peers }, addresses)) => {
                     return Ok((Admission { cluster, node, peers }, addresses));
                 }
@@ -135,10 +137,12 @@ impl From<String> for AttemptError {
 async fn try_member(
     target: &str,
     secret: &Secret,
+    tls: Option<&NodeTls>,
     request: impl Fn(IpAddr) -> JoinRequest,
 ) -> Result<(JoinReply, Addresses), AttemptError> {
-    let mut stream = peers::connect(target, secret).await.map_err(|error| error.to_string())?;
+    let mut stream = peers::connect(target, secret, tls).await.map_err(|error| error.to_string())?;
     let local = stream.local_addr().map_err(|error| error.to_string())?.ip().to_canonical();
+    let secret = &secret.bound_to(&stream);
     let dialed = handshake::dial(&mut stream, &DialRequest::Joiner, secret, random::bytes()).await;
     dialed.map_err(|error| match error {
         HandshakeError::ProofRejected(_) => AttemptError::ProofRejected(error.to_string()),

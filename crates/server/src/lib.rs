@@ -4,9 +4,10 @@
 //!   thread.
 //! - Clients: [`client`], [`outgoing`], and [`loading`] until the node has joined a cluster.
 //! - Peers: [`peers`] (outbound), [`inbound`], [`frame`], [`handshake`], [`join`].
+//! - Transport: [`ports`], [`stream`] and [`tls`].
 //! - Background threads: [`disk`] for storage, [`workers`] for scripts, [`http`] for probes, metrics and
 //!   the console.
-//! - Subcommands: [`status`], [`database`], [`check`], [`import`], [`export`], [`demo`].
+//! - Subcommands: [`status`], [`database`], [`check`], [`import`], [`export`], [`certs`], [`demo`].
 //!
 //! All clocks, sockets, files and threads live in this crate. Protocol decisions are made in the sans-IO
 //! cores, which the simulator runs too.
@@ -18,6 +19,8 @@ mod affinity;
 mod allocator;
 /// Creating or joining a cluster.
 mod bootstrap;
+/// `sihai certs`: makes a CA and certificates.
+pub mod certs;
 /// `sihai check`: verifies a stopped node's files.
 pub mod check;
 /// The command line.
@@ -74,10 +77,16 @@ pub mod peers;
 pub mod ports;
 /// The operating system's random number generator.
 pub mod random;
+/// Rate-limited log lines about refused connections.
+mod refusal_log;
 /// Startup and shutdown of one node.
 pub mod serve;
 /// `sihai status`: reports cluster health.
 pub mod status;
+/// A connection, plain or with TLS.
+pub mod stream;
+/// Certificates, their reload, and TLS sessions.
+pub mod tls;
 /// Reads that retry `EINTR`.
 mod uninterrupted;
 /// `redis://` URLs.

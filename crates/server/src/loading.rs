@@ -2,13 +2,13 @@
 //! handed to the engine when the node has started.
 
 use crate::ports::Listener;
+use crate::tls::Establishing;
 use bytes::{Buf, Bytes, BytesMut};
 use node::resp::{Progress, Reader};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -18,10 +18,9 @@ const COMMAND_BYTES_MAX: usize = 1 << 20;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A client that connected before the node started.
-#[derive(Debug)]
 pub struct EarlyClient {
     /// Its connection.
-    pub stream: TcpStream,
+    pub stream: Establishing,
     /// Its address.
     pub address: SocketAddr,
     /// The bytes of an incomplete command.
@@ -46,7 +45,7 @@ pub async fn reply_loading(
             Some(client) = clients.join_next() => early.extend(client.ok().flatten()),
             accepted = listener.accept() => match accepted {
                 Ok((stream, address)) if clients.len() < clients_max => {
-                    crate::client::configure_socket(&stream);
+                    let stream = listener.establish(stream, address);
                     clients.spawn_local(serve_client(stream, address, line.clone(), started.clone()));
                 }
                 Ok((stream, _)) => crate::client::reject(stream),
@@ -68,16 +67,24 @@ async fn wait_started(started: &mut watch::Receiver<bool>) {
 
 /// Serves one client. Returns it when the node has started, unless it has disconnected.
 async fn serve_client(
-    mut stream: TcpStream,
+    mut establishing: Establishing,
     address: SocketAddr,
     line: Bytes,
     mut started: watch::Receiver<bool>,
 ) -> Option<EarlyClient> {
+    let mut stream = tokio::select! {
+        stream = &mut establishing => stream?,
+        // A slow handshake must neither delay the start nor fail by it.
+        () = wait_started(&mut started) => {
+            return Some(EarlyClient { stream: establishing, address, bytes: Bytes::new() });
+        }
+    };
     let mut reader = Reader::default();
     let mut input = BytesMut::new();
     loop {
         tokio::select! {
             () = wait_started(&mut started) => {
+                let stream = Box::pin(std::future::ready(Some(stream)));
                 return Some(EarlyClient { stream, address, bytes: input.freeze() });
             }
             read = stream.read_buf(&mut input) => if read.ok()? == 0 {
@@ -114,7 +121,7 @@ async fn serve_client(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
     use tokio::runtime::{Builder, LocalOptions};
 
     #[test]

@@ -95,6 +95,11 @@ pub fn banner(settings: &Settings, addresses: &Addresses, cluster: u128, node: u
         false => format!("-h {} ", settings.client.ip()),
     };
     let secret = if settings.secret.is_some() { "with the cluster secret" } else { "this machine only" };
+    let tls_flags = settings
+        .tls
+        .as_ref()
+        .map(|tls| format!(" --tls --cacert {}", tls.settings().ca_file.display()))
+        .unwrap_or_default();
     let mut text = String::from("\n");
     let waves = ["  ~  ~~  ~ ", " ~~ ~  ~~  ", "  ~~  ~ ~~ "];
     let title = format!("{} {}", paint("1", "四海 Sihai"), settings.node.version);
@@ -102,10 +107,10 @@ pub fn banner(settings: &Settings, addresses: &Addresses, cluster: u128, node: u
         let _ = writeln!(text, "{}  {line}", paint("36", wave));
     }
     for (name, value) in [
-        ("clients", format!("{}  (redis-cli {host}-p {port})", addresses.client)),
+        ("clients", format!("{}  (redis-cli {host}-p {port}{tls_flags})", addresses.client)),
         ("peers", format!("{}  ({secret})", addresses.peer)),
         ("console", console.unwrap_or_else(|| "off".into())),
-        ("http", format!("http://{}/status", addresses.http)),
+        ("http", format!("{}://{}/status", http_scheme(settings), addresses.http)),
         ("bound to", bound.join(", ")),
         ("data", dirs.join(", ")),
         ("node", format!("{node} of cluster {cluster:032x}")),
@@ -116,6 +121,10 @@ pub fn banner(settings: &Settings, addresses: &Addresses, cluster: u128, node: u
     let _ = writeln!(std::io::stderr(), "{text}");
 }
 
+fn http_scheme(settings: &Settings) -> &'static str {
+    if settings.tls.is_some() { "https" } else { "http" }
+}
+
 /// The console's URL. Unless a host is advertised it prefers loopback, which protected mode admits.
 fn console_url(settings: &Settings, addresses: &Addresses) -> String {
     let has_loopback = |ip: &IpAddr| *ip == Ipv4Addr::LOCALHOST || *ip == Ipv4Addr::UNSPECIFIED;
@@ -123,8 +132,8 @@ fn console_url(settings: &Settings, addresses: &Addresses) -> String {
         Some((_, port))
             if settings.advertise.is_none() && settings.http_addresses().iter().any(has_loopback) =>
         {
-            format!("http://127.0.0.1:{port}/")
+            format!("{}://127.0.0.1:{port}/", http_scheme(settings))
         }
-        _ => format!("http://{}/", addresses.http),
+        _ => format!("{}://{}/", http_scheme(settings), addresses.http),
     }
 }

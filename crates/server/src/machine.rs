@@ -4,12 +4,13 @@
 /// The memory cap of this process.
 mod memory_cap;
 
+use crate::tls::NodeTls;
 pub use memory_cap::fit_to_memory_cap;
 use node::api::SystemStats;
 use std::path::Path;
 
 /// Takes a measurement, in a few microseconds. `dir` is the data directory.
-pub fn measure(dir: &Path) -> SystemStats {
+pub fn measure(dir: &Path, tls: Option<&NodeTls>) -> SystemStats {
     SystemStats {
         process_id: std::process::id(),
         memory_bytes: resident_bytes().unwrap_or(0),
@@ -18,6 +19,8 @@ pub fn measure(dir: &Path) -> SystemStats {
         disk_free_bytes: rustix::fs::statvfs(dir)
             .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
             .unwrap_or(0),
+        tls_expiry_s: tls.map(NodeTls::expiry_s),
+        warnings: tls.map(NodeTls::warnings).unwrap_or_default(),
     }
 }
 
@@ -57,7 +60,7 @@ fn processor_us() -> Option<(u64, u64)> {
 mod tests {
     #[test]
     fn a_process_takes_some_memory_but_not_all_of_it() {
-        let machine = super::measure(std::path::Path::new("."));
+        let machine = super::measure(std::path::Path::new("."), None);
         assert!(machine.memory_bytes > 100_000, "{machine:?}");
         assert!(machine.memory_total_bytes > machine.memory_bytes, "{machine:?}");
         assert!(machine.disk_free_bytes > 0, "{machine:?}");

@@ -4,7 +4,7 @@
 use server::cli::{Cli, Command, manual};
 use server::config::{Options, Settings};
 use server::status::Health;
-use server::{check, database, demo, export, host, human, import, job, logging, status};
+use server::{certs, check, database, demo, export, host, human, import, job, logging, status};
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -43,6 +43,7 @@ fn main() -> ExitCode {
             Ok(false) => ExitCode::from(WITH_EXCEPTIONS),
             ended => finish(ended),
         },
+        Command::Certs(arguments) => finish(certs::run(&arguments).map(|()| true)),
         Command::Check(arguments) => finish(check::run(&arguments.dir)),
         Command::Version => {
             println!(

@@ -18,6 +18,8 @@ use crate::engine::InputSink;
 use crate::frame;
 use crate::handshake::{self, Claim, DialRequest, HandshakeError, Identity, Secret};
 use crate::random;
+use crate::stream::{ReadHalf, Stream, WriteHalf, poll_send};
+use crate::tls::NodeTls;
 use base::{Duration, NodeId, Rng, Time};
 use bytes::Bytes;
 use keepalive::{KEEPALIVE_INTERVAL, Keepalive};
@@ -27,25 +29,21 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
+mod connect;
 mod keepalive;
 mod send_queue;
 
-/// How long connecting may take.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a name lookup may take. Resolvers commonly ask their next server after five seconds.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) use connect::{connect, resolve};
+
 /// The backoff after the first failure.
 const RETRY_MIN: Duration = Duration::from_millis(50);
 /// The maximum backoff.
@@ -55,6 +53,7 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 pub struct Links {
     me: Identity,
     secret: Secret,
+    tls: Option<Arc<NodeTls>>,
     rng: RefCell<Rng>,
     outgoing: RefCell<BTreeMap<NodeId, Rc<Link>>>,
     /// Accepted connections, each with the signal that closes it.
@@ -76,10 +75,10 @@ pub struct Links {
 /// The socket and the queue of a link that is up. The keepalive thread takes the lock only while the engine
 /// is stalled.
 #[derive(Default)]
-struct Output(Mutex<Option<(OwnedWriteHalf, SendQueue)>>);
+struct Output(Mutex<Option<(WriteHalf, SendQueue)>>);
 
 impl Output {
-    fn lock(&self) -> MutexGuard<'_, Option<(OwnedWriteHalf, SendQueue)>> {
+    fn lock(&self) -> MutexGuard<'_, Option<(WriteHalf, SendQueue)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -112,10 +111,11 @@ struct Link {
 
 impl Links {
     /// For a node of this identity.
-    pub fn new(me: Identity, secret: Secret) -> Self {
+    pub fn new(me: Identity, secret: Secret, tls: Option<Arc<NodeTls>>) -> Self {
         Self {
             me,
             secret,
+            tls,
             rng: RefCell::new(Rng::new(random::u64())),
             outgoing: RefCell::default(),
             incoming: RefCell::default(),
@@ -151,6 +151,7 @@ impl Links {
                     me: self.me.clone(),
                     address: self.address.clone(),
                     secret: self.secret.clone(),
+                    tls: self.tls.clone(),
                     rng: self.rng.borrow_mut().fork(),
                 };
                 let task = tokio::task::spawn_local(dialer.maintain(link.clone(), sink.clone()));
@@ -264,6 +265,11 @@ impl Links {
     pub fn secret(&self) -> &Secret {
         &self.secret
     }
+
+    /// This node's certificate, if TLS is on.
+    pub fn tls(&self) -> Option<&NodeTls> {
+        self.tls.as_deref()
+    }
 }
 
 impl Link {
@@ -293,10 +299,7 @@ impl Link {
         }
         let mut output = self.output.lock();
         let Some((socket, queue)) = &mut *output else { return };
-        let written = queue.write(scratch, |slices| match slices {
-            [one] => socket.try_write(one),
-            several => socket.try_write_vectored(several),
-        });
+        let written = queue.write(scratch, |slices| socket.try_write(slices));
         match written {
             Ok(Written::All) => return,
             Ok(Written::SocketFull | Written::Part) => self.full.set(true),
@@ -314,14 +317,15 @@ impl Link {
     /// Runs an established connection. Returns its replacement, or the error that broke it.
     async fn run(
         &self,
-        stream: TcpStream,
+        stream: Stream,
         sink: &Rc<dyn InputSink>,
         dialer: &mut Dialer,
-    ) -> Result<TcpStream, io::Error> {
+    ) -> Result<Stream, io::Error> {
         // Nothing can overtake what the kernel has queued. The option only affects latency.
         #[cfg(target_os = "linux")]
-        let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(send_queue::FRAGMENT_BYTES as u32);
-        let (read, write) = stream.into_split();
+        let _ =
+            socket2::SockRef::from(stream.socket()).set_tcp_notsent_lowat(send_queue::FRAGMENT_BYTES as u32);
+        let Stream { read, write } = stream;
         let mut queue = SendQueue::default();
         // An empty first frame offers fragments.
         queue.push_keepalive();
@@ -341,7 +345,7 @@ impl Link {
     }
 
     /// Writes the backlog and watches for EOF until the link breaks. Returns the cause.
-    async fn pump(&self, mut read: OwnedReadHalf) -> io::Error {
+    async fn pump(&self, mut read: ReadHalf) -> io::Error {
         let mut scratch = Vec::new();
         loop {
             if let Err(why) = poll_fn(|context| self.poll_pump(&mut read, &mut scratch, context)).await {
@@ -354,7 +358,7 @@ impl Link {
     /// Ready with `Ok` if more can be written after other tasks have had their turn.
     fn poll_pump(
         &self,
-        read: &mut OwnedReadHalf,
+        read: &mut ReadHalf,
         scratch: &mut Vec<u8>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
@@ -366,12 +370,7 @@ impl Link {
             queue.allow_fragments();
         }
         if self.full.get() {
-            let written = queue.write(scratch, |slices| {
-                match Pin::new(&mut *socket).poll_write_vectored(context, slices) {
-                    Poll::Ready(written) => written,
-                    Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
-                }
-            })?;
+            let written = queue.write(scratch, |slices| poll_send(socket, context, slices))?;
             match written {
                 Written::All => self.full.set(false),
                 Written::SocketFull => {}
@@ -384,7 +383,7 @@ impl Link {
 }
 
 /// On an outbound connection the peer only says that it accepts fragments. Any other result ends the link.
-fn poll_acceptance(read: &mut OwnedReadHalf, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+fn poll_acceptance(read: &mut ReadHalf, context: &mut Context<'_>) -> Poll<io::Result<()>> {
     let mut byte = [0; 1];
     let mut buffer = ReadBuf::new(&mut byte);
     std::task::ready!(Pin::new(read).poll_read(context, &mut buffer))?;
@@ -400,6 +399,7 @@ struct Dialer {
     me: Identity,
     address: Rc<RefCell<String>>,
     secret: Secret,
+    tls: Option<Arc<NodeTls>>,
     rng: Rng,
 }
 
@@ -412,7 +412,12 @@ impl Dialer {
         loop {
             match self.dial(&link, false).await {
                 Ok(mut stream) => {
-                    tracing::info!("link to node {node} at {address} is up");
+                    let transport = match (stream.tls(), &self.tls) {
+                        (Some(_), _) => ", with TLS",
+                        (None, Some(_)) => ", without TLS",
+                        (None, None) => "",
+                    };
+                    tracing::info!("link to node {node} at {address} is up{transport}");
                     last_error.clear();
                     let since = clock::now();
                     let why = loop {
@@ -453,7 +458,7 @@ impl Dialer {
     }
 
     /// Returns a second connection once one is requested, established and still needed.
-    async fn dial_second(&mut self, link: &Link) -> TcpStream {
+    async fn dial_second(&mut self, link: &Link) -> Stream {
         loop {
             link.second_wanted.notified().await;
             let (peer_reports_silence, requested_at) = (link.peer_reports_silence.take(), clock::now());
@@ -476,69 +481,15 @@ impl Dialer {
         }
     }
 
-    async fn dial(&mut self, link: &Link, link_silent: bool) -> Result<TcpStream, HandshakeError> {
-        let mut stream = connect(&link.address, &self.secret).await?;
+    async fn dial(&mut self, link: &Link, link_silent: bool) -> Result<Stream, HandshakeError> {
+        let mut stream = connect(&link.address, &self.secret, self.tls.as_deref()).await?;
+        let secret = self.secret.bound_to(&stream);
         let request = DialRequest::Member { me: self.me.clone(), to: link.node, link_silent };
-        let dialed = handshake::dial(&mut stream, &request, &self.secret, random::bytes()).await;
+        let dialed = handshake::dial(&mut stream, &request, &secret, random::bytes()).await;
         if let Err(HandshakeError::Displaced(_)) = dialed {
             let address = self.address.borrow().clone();
             handshake::send_address(&mut stream, &address).await?;
         }
         dialed.map(|_| stream)
-    }
-}
-
-/// Connects to a peer port. Without a secret, only loopback addresses are allowed.
-pub(crate) async fn connect(address: &str, secret: &Secret) -> io::Result<TcpStream> {
-    connect_resolved(resolve(address), secret).await
-}
-
-/// Resolves `host:port`.
-pub(crate) async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
-    let found = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(address)).await;
-    Ok(found.map_err(|_| timed_out("the name lookup"))??.collect())
-}
-
-/// Tries the addresses in order. The lookup's time doesn't count against a connection's.
-async fn connect_resolved(
-    lookup: impl Future<Output = io::Result<Vec<SocketAddr>>>,
-    secret: &Secret,
-) -> io::Result<TcpStream> {
-    let mut last = io::Error::other("the name has no address");
-    for resolved in lookup.await? {
-        if !secret.is_some() && !resolved.ip().to_canonical().is_loopback() {
-            last = io::Error::other(
-                "off loopback a cluster secret is required: start every node with --cluster-secret-file",
-            );
-            continue;
-        }
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(resolved)).await {
-            Ok(Ok(stream)) => {
-                crate::client::configure_socket(&stream);
-                return Ok(stream);
-            }
-            Ok(Err(error)) => last = error,
-            Err(_) => last = timed_out("connecting"),
-        }
-    }
-    Err(last)
-}
-
-fn timed_out(step: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("{step} took too long"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_lookup_that_outlasts_the_connect_timeout_still_connects() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        let lookup = async {
-            tokio::time::sleep(CONNECT_TIMEOUT + Duration::from_millis(200)).await;
-            Ok(vec![listener.local_addr()?])
-        };
-        connect_resolved(lookup, &Secret::none()).await.expect("it connects");
     }
 }

@@ -1,11 +1,14 @@
 //! Listening sockets, and error messages for ports that can't be opened.
 
 use crate::config::Settings;
+use crate::stream::Stream;
+use crate::tls::{Acceptor, Establishing, Service};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
+use std::rc::Rc;
 use std::task::Poll;
 use tokio::net::TcpStream;
 
@@ -30,10 +33,20 @@ impl Listeners {
         let peers = Purpose { name: "peers", port_flag: "--peer-port", ..clients };
         let address_flag = if settings.http_bind.is_some() { "--http-bind" } else { "--bind" };
         let http = Purpose { name: "HTTP", port_flag: "--http-port", address_flag };
+        let secured = |port, service| BoundPort {
+            tls: settings.tls.clone().map(|tls| Acceptor::new(tls, service)),
+            ..port
+        };
         Ok(Self {
-            client: BoundPort::open(&settings.bind, settings.client.port(), clients)?,
-            peer: BoundPort::open(&settings.bind, settings.peer.port(), peers)?,
-            http: BoundPort::open(settings.http_addresses(), settings.http.port(), http)?,
+            client: secured(
+                BoundPort::open(&settings.bind, settings.client.port(), clients)?,
+                Service::Client,
+            ),
+            peer: secured(BoundPort::open(&settings.bind, settings.peer.port(), peers)?, Service::Peer),
+            http: secured(
+                BoundPort::open(settings.http_addresses(), settings.http.port(), http)?,
+                Service::Http,
+            ),
         })
     }
 }
@@ -51,6 +64,7 @@ pub(crate) struct Purpose {
 pub struct BoundPort {
     sockets: Vec<TcpListener>,
     port: u16,
+    tls: Option<Acceptor>,
 }
 
 impl BoundPort {
@@ -66,7 +80,7 @@ impl BoundPort {
             port = socket.local_addr().map_err(failed)?.port();
             sockets.push(socket);
         }
-        Ok(Self { sockets, port })
+        Ok(Self { sockets, port, tls: None })
     }
 
     /// The port's number.
@@ -77,7 +91,7 @@ impl BoundPort {
     /// Registers the sockets with the current thread's runtime.
     pub fn register(self) -> io::Result<Listener> {
         let sockets = self.sockets.into_iter().map(tokio::net::TcpListener::from_std);
-        Ok(Listener { sockets: sockets.collect::<io::Result<_>>()?, next: Cell::new(0) })
+        Ok(Listener::new(sockets.collect::<io::Result<_>>()?, self.tls))
     }
 }
 
@@ -87,9 +101,14 @@ pub struct Listener {
     sockets: Vec<tokio::net::TcpListener>,
     /// The socket that is polled first, so that a busy address doesn't starve the others.
     next: Cell<usize>,
+    tls: Option<Rc<Acceptor>>,
 }
 
 impl Listener {
+    pub(crate) fn new(sockets: Vec<tokio::net::TcpListener>, tls: Option<Acceptor>) -> Self {
+        Self { sockets, next: Cell::new(0), tls: tls.map(Rc::new) }
+    }
+
     /// Waits for a connection. Cancel safe; only one task at a time may wait.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         poll_fn(|context| {
@@ -104,11 +123,21 @@ impl Listener {
         })
         .await
     }
+
+    /// Configures an accepted socket, and runs its TLS handshake if the port has TLS. That can take seconds,
+    /// so the result must be awaited in the connection's own task.
+    pub fn establish(&self, socket: TcpStream, address: SocketAddr) -> Establishing {
+        crate::client::configure_socket(&socket);
+        match &self.tls {
+            Some(tls) => Box::pin(tls.clone().establish(socket, address)),
+            None => Box::pin(std::future::ready(Some(Stream::plain(socket)))),
+        }
+    }
 }
 
 impl From<tokio::net::TcpListener> for Listener {
     fn from(socket: tokio::net::TcpListener) -> Self {
-        Self { sockets: vec![socket], next: Cell::new(0) }
+        Self::new(vec![socket], None)
     }
 }
 

@@ -84,7 +84,7 @@ pub(crate) async fn run(
         let _ = script_done.send(work);
     })
     .map_err(|error| format!("the threads for scripts can't be started: {error}"))?;
-    let links = Rc::new(Links::new(identity, settings.secret.clone()));
+    let links = Rc::new(Links::new(identity, settings.secret.clone(), settings.tls.clone()));
     links
         .keepalive
         .spawn()
@@ -210,7 +210,7 @@ async fn tick(engine: Rc<Engine<Node>>, dir: impl AsRef<Path>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let machine = machine::measure(dir.as_ref());
+        let machine = machine::measure(dir.as_ref(), engine.links().tls());
         let (now, wall) = (clock::now(), clock::wall());
         engine.step(now, Input::WallClock(wall));
         engine.step(now, Input::SystemStats(machine));

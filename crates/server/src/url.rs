@@ -1,4 +1,4 @@
-//! `redis://` URLs, as `--addr` and `--from` take them.
+//! `redis://` and `rediss://` URLs, as `--addr` and `--from` take them.
 //!
 //! A URL may hold a password, and in a malformed one it may be anywhere. So errors are static strings, which
 //! can't quote it.
@@ -15,25 +15,23 @@ pub struct Url {
     pub credentials: Credentials,
     /// The database number, if any.
     pub database: Option<u64>,
+    /// Whether the scheme asks for TLS.
+    pub is_tls: bool,
 }
 
 impl Url {
-    /// Parses a URL. The schemes `valkey` and `tcp` are synonyms of `redis`.
+    /// Parses a URL. The schemes `valkey` and `tcp` are synonyms of `redis`, and `valkeys` of `rediss`.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         let (scheme, rest) = text.split_once("://").unwrap_or_default();
-        match scheme.to_ascii_lowercase().as_str() {
-            "redis" | "valkey" | "tcp" => {}
-            "rediss" | "valkeys" => {
-                return Err(
-                    "this release has no TLS: use redis://, through a tunnel (stunnel, ssh -L) if need be",
-                );
-            }
+        let is_tls = match scheme.to_ascii_lowercase().as_str() {
+            "redis" | "valkey" | "tcp" => false,
+            "rediss" | "valkeys" => true,
             _ => {
                 return Err(
                     "a URL has the form redis://[USER:PASSWORD@]HOST[:PORT], with the port for Redis clients",
                 );
             }
-        }
+        };
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         // Some clients take `?password=`, which would otherwise be printed as a part of the host's name.
         if rest.contains(['?', '#']) {
@@ -54,8 +52,9 @@ impl Url {
         let credentials = Credentials {
             user: Some(user).filter(|user| !user.is_empty()),
             password: Some(percent_decode(password)?).filter(|password| !password.is_empty()),
+            tls: None,
         };
-        Ok(Self { address: format!("{host}:{port}"), credentials, database })
+        Ok(Self { address: format!("{host}:{port}"), credentials, database, is_tls })
     }
 }
 

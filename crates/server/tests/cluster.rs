@@ -6,6 +6,8 @@ mod common;
 mod demo;
 #[path = "cluster/jobs.rs"]
 mod jobs;
+#[path = "cluster/tls.rs"]
+mod tls;
 
 use common::timing::Timing;
 use common::{Dir, Node, Ports, bulk, cluster, ok, run, wait_for, wait_voters};

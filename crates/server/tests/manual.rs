@@ -4,7 +4,8 @@
 mod common;
 
 use common::timing::Timing;
-use common::{Dir, Node, Ports, ok, wait_for};
+use common::tls::Certificates;
+use common::{Dir, Node, Ports, cluster_with, ok, wait_for};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -38,7 +39,9 @@ fn metric_rows(metrics: &str) -> BTreeMap<String, String> {
 #[test]
 fn the_monitoring_page_lists_every_metric() {
     let dir = Dir::new("manual-metrics");
-    let nodes = Timing::SlowElections.cluster(&dir, 2);
+    let tls = Certificates::new(&dir, "tls");
+    let flags = [&Timing::SlowElections.flags()[..], &tls.flags(), &["--tls-mode", "optional"]].concat();
+    let nodes = cluster_with(&dir, 2, &flags, |_| {});
     let mut client = nodes[0].client();
     let created = client.call(&["DATABASE", "CREATE", "carts", "MODE", "available"]);
     assert!(created.error().is_none(), "{created:?}");

@@ -131,7 +131,7 @@ fn invalid_flags_are_rejected_with_a_message() {
         (&["--port", "notaport"][..], "a port is a number"),
         (&["--bind", "0.0.0.0"], "off loopback a cluster secret is required"),
         (&["--join", "10.0.0.1"], "isn't HOST:PEERPORT"),
-        (&["--tls-cert-file", "cert"], "TLS comes in a later release"),
+        (&["--tls-cert-file", "cert"], "--tls-key-file is missing"),
         (&["--log-level", "a=b=c"], "--log-level"),
         (&["--frobnicate"], "--frobnicate"),
     ] {

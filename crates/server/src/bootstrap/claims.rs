@@ -42,15 +42,18 @@ pub(super) async fn listen(settings: &Settings, ports: &Ports) -> Result<Option<
     let listening = async {
         loop {
             tokio::select! {
-                Ok((mut stream, _)) = ports.peer.accept(), if handshakes.len() < HANDSHAKES_MAX => {
+                Ok((socket, address)) = ports.peer.accept(), if handshakes.len() < HANDSHAKES_MAX => {
                     let (no_identity, secret) = (Identity { cluster: 0, node: NodeId::NONE }, settings.secret.clone());
+                    let stream = ports.peer.establish(socket, address);
                     // A joining node is disconnected, and retries.
                     handshakes.spawn_local(async move {
-                        handshake::accept(&mut stream, &no_identity, &secret, random::bytes(), true, |_| false).await
+                        let mut stream = stream.await?;
+                        let secret = secret.bound_to(&stream);
+                        handshake::accept(&mut stream, &no_identity, &secret, random::bytes(), true, |_| false).await.ok()
                     });
                 }
                 Some(peer) = handshakes.join_next() => {
-                    if let Ok(Ok(InboundPeer::Claimant(claim))) = peer {
+                    if let Ok(Some(InboundPeer::Claimant(claim))) = peer {
                         return claim;
                     }
                 }

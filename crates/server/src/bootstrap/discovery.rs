@@ -3,8 +3,8 @@
 
 use crate::clock;
 use crate::engine::Engine;
-use crate::handshake::{self, DialRequest, Identity, Secret};
-use crate::peers;
+use crate::handshake::{self, DialRequest, Identity};
+use crate::peers::{self, Links};
 use crate::random;
 use base::Duration;
 use node::Node;
@@ -19,13 +19,13 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Identifies the nodes at `hint`: at startup, and then whenever a member has no link.
 pub(super) async fn probe(engine: Rc<Engine<Node>>, hint: String) {
-    let (me, secret) = (engine.links().me(), engine.links().secret());
+    let me = engine.links().me();
     let mut has_warned = false;
     loop {
         // One name may stand for several members.
         for address in peers::resolve(&hint).await.unwrap_or_default() {
             let address = address.to_string();
-            let Some(Identity { cluster, node }) = identify(&address, secret).await else { continue };
+            let Some(Identity { cluster, node }) = identify(&address, engine.links()).await else { continue };
             if cluster == me.cluster {
                 engine.step(clock::now(), Input::Located(PeerAddress { node, address }));
             } else if !std::mem::replace(&mut has_warned, true) {
@@ -44,8 +44,9 @@ pub(super) async fn probe(engine: Rc<Engine<Node>>, hint: String) {
 }
 
 /// The node at `address`, if it knows the secret and has a cluster.
-async fn identify(address: &str, secret: &Secret) -> Option<Identity> {
-    let mut stream = peers::connect(address, secret).await.ok()?;
+async fn identify(address: &str, links: &Links) -> Option<Identity> {
+    let mut stream = peers::connect(address, links.secret(), links.tls()).await.ok()?;
+    let secret = &links.secret().bound_to(&stream);
     let found = handshake::dial(&mut stream, &DialRequest::Joiner, secret, random::bytes()).await.ok()?;
     (found.node != base::NodeId::NONE).then_some(found)
 }

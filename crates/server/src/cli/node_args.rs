@@ -1,10 +1,12 @@
-//! The flags that select the node a subcommand connects to, and the credentials: `--addr`, `--user` and
-//! `--password-file`.
+//! The flags that select the node a subcommand connects to, and the credentials: `--addr`, `--user`,
+//! `--password-file` and those of TLS.
 
 use crate::connection::Credentials;
+use crate::tls::{Connector, ConnectorOptions};
 use crate::url::Url;
 use clap::builder::UnknownArgumentValueParser;
 use clap::error::ErrorKind;
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
 use std::convert::Infallible;
 use std::net::Ipv6Addr;
@@ -18,20 +20,18 @@ pub struct NodeArgs {
     /// The user of `--user` or of the URL, and the password of the URL.
     given: Credentials,
     password_file: Option<PathBuf>,
+    tls: Option<ConnectorOptions>,
 }
 
 impl NodeArgs {
     /// The credentials to authenticate with. The password comes from the file, else the URL, else
     /// `SIHAI_AUTH`.
     pub fn credentials(&self) -> Result<Credentials, String> {
-        if self.given.password.is_some() && self.password_file.is_none() {
-            return Ok(self.given.clone());
-        }
-        Credentials::from_file_or_environment(
-            self.given.user.clone(),
-            self.password_file.as_deref(),
-            "SIHAI_AUTH",
-        )
+        let login = match (&self.given.password, self.password_file.as_deref()) {
+            (Some(_), None) => self.given.clone(),
+            (_, file) => Credentials::from_file_or_environment(self.given.user.clone(), file, "SIHAI_AUTH")?,
+        };
+        Ok(Credentials { tls: self.tls.as_ref().map(Connector::new).transpose()?, ..login })
     }
 }
 
@@ -39,7 +39,7 @@ impl NodeArgs {
 // included, in its error.
 #[derive(Args, Debug)]
 struct Flags {
-    /// The node's client address: HOST:PORT, or a redis:// URL.
+    /// The node's client address: HOST:PORT, a redis:// URL, or for TLS a rediss:// URL.
     #[arg(
         long,
         value_name = "HOST:PORT",
@@ -54,6 +54,24 @@ struct Flags {
     /// The password, in a file; otherwise SIHAI_AUTH in the environment.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
+    /// The CA of the node's certificate [default: the system's CAs]. With it, HOST:PORT means TLS.
+    #[arg(long, value_name = "FILE", env = "SIHAI_TLS_CA_FILE")]
+    tls_ca_file: Option<PathBuf>,
+    /// A client certificate, for a node that requires one.
+    #[arg(long, value_name = "FILE", env = "SIHAI_TLS_CERT_FILE")]
+    tls_cert_file: Option<PathBuf>,
+    /// Its private key, unless the same file has it.
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "SIHAI_TLS_KEY_FILE",
+        hide_env_values = true,
+        requires = "tls_cert_file"
+    )]
+    tls_key_file: Option<PathBuf>,
+    /// Accept a certificate of that CA whichever host it names.
+    #[arg(long, requires = "tls_ca_file")]
+    tls_any_name: bool,
     #[command(flatten)]
     elsewhere: RedisCliFlags,
 }
@@ -66,6 +84,8 @@ struct RedisCliFlags {
     /// Not supported: command-line arguments are visible to all users of the machine.
     #[arg(long, short = 'a', alias = "password", hide = true, value_parser = UnknownArgumentValueParser::suggest_arg("--password-file FILE"))]
     auth: Option<Infallible>,
+    #[arg(long, hide = true, value_parser = UnknownArgumentValueParser::suggest_arg("--tls-ca-file FILE"))]
+    cacert: Option<Infallible>,
 }
 
 impl Args for NodeArgs {
@@ -80,12 +100,25 @@ impl Args for NodeArgs {
 
 impl FromArgMatches for NodeArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
-        let Flags { addr, user, password_file, .. } = Flags::from_arg_matches(matches)?;
-        let (addr, mut given) = parse_address(addr.trim()).map_err(|why| {
-            Error::raw(ErrorKind::ValueValidation, format!("invalid value for '--addr': {why}"))
-        })?;
-        given.user = user.map(|user| user.trim().to_string()).or(given.user);
-        Ok(Self { addr, given, password_file })
+        let flags = Flags::from_arg_matches(matches)?;
+        let invalid =
+            |why| Error::raw(ErrorKind::ValueValidation, format!("invalid value for '--addr': {why}"));
+        let (addr, mut given, is_tls) = parse_address(flags.addr.trim()).map_err(invalid)?;
+        given.user = flags.user.map(|user| user.trim().to_string()).or(given.user);
+        // The variables may be meant for a node in the same environment, so only flags contradict the URL.
+        let is_typed = |flag| matches.value_source(flag) == Some(ValueSource::CommandLine);
+        if is_tls == Some(false) && ["tls_ca_file", "tls_cert_file", "tls_any_name"].into_iter().any(is_typed)
+        {
+            return Err(invalid("the --tls- flags need a rediss:// URL; redis:// isn't encrypted"));
+        }
+        let options = ConnectorOptions {
+            ca_file: flags.tls_ca_file,
+            cert_file: flags.tls_cert_file,
+            key_file: flags.tls_key_file,
+            any_name: flags.tls_any_name,
+        };
+        let tls = is_tls.unwrap_or(options != ConnectorOptions::default()).then_some(options);
+        Ok(Self { addr, given, password_file: flags.password_file, tls })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
@@ -93,16 +126,16 @@ impl FromArgMatches for NodeArgs {
     }
 }
 
-/// `HOST:PORT`, or `redis://[[USER][:PASSWORD]@]HOST[:PORT][/0]`.
-fn parse_address(text: &str) -> Result<(String, Credentials), &'static str> {
+/// `HOST:PORT`, or `redis://[[USER][:PASSWORD]@]HOST[:PORT][/0]`. Only a URL says whether TLS is wanted.
+fn parse_address(text: &str) -> Result<(String, Credentials, Option<bool>), &'static str> {
     if !text.contains("://") {
-        return Ok((with_port(text)?, Credentials::default()));
+        return Ok((with_port(text)?, Credentials::default(), None));
     }
     let url = Url::parse(text)?;
     if url.database.is_some_and(|database| database != 0) {
         return Err("the URL names a node, not a database: leave out what follows the port");
     }
-    Ok((with_port(&url.address)?, url.credentials))
+    Ok((with_port(&url.address)?, url.credentials, Some(url.is_tls)))
 }
 
 fn with_port(address: &str) -> Result<String, &'static str> {
@@ -126,26 +159,18 @@ mod tests {
         for (given, wanted) in [
             ("db:7000", "db:7000"),
             ("redis://db", "db:6379"),
+            ("rediss://db", "db:6379"),
             ("REDIS://db:7000/", "db:7000"),
             ("redis://[::1]/0", "[::1]:6379"),
             ("redis://ann:p%40ss@[::1]:7000", "[::1]:7000"),
         ] {
             assert_eq!(parse_address(given).expect(given).0, wanted);
         }
-        let (_, login) = parse_address("redis://ann:p%40s/s@db").expect("it is a URL");
+        let (_, login, _) = parse_address("redis://ann:p%40s/s@db").expect("it is a URL");
         assert_eq!((login.user.as_deref(), login.password.as_deref()), (Some("ann"), Some(&b"p@s/s"[..])));
-        let (_, login) = parse_address("redis://:pass@db").expect("it is a URL");
+        let (_, login, _) = parse_address("redis://:pass@db").expect("it is a URL");
         assert_eq!((login.user, login.password.as_deref()), (None, Some(&b"pass"[..])));
-        for bad in [
-            "db",
-            "::1",
-            "rediss://db",
-            "http://db:8379",
-            "redis://db/3",
-            "redis://",
-            "redis://:5%@db",
-            "a:b@db:1",
-        ] {
+        for bad in ["db", "::1", "http://db:8379", "redis://db/3", "redis://", "redis://:5%@db", "a:b@db:1"] {
             assert!(parse_address(bad).is_err(), "{bad}");
         }
     }

@@ -1,16 +1,15 @@
 //! The sending side of a client's connection.
 
-use crate::engine::{poll_write_queue, write_queue};
 use crate::outgoing::Outgoing;
+use crate::stream::{self, poll_send};
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncWrite, DuplexStream, WriteHalf};
-use tokio::net::tcp::OwnedWriteHalf;
 
 /// An enum rather than a trait object, so that a write to a socket stays a direct call.
 pub(super) enum Writer {
-    Tcp(OwnedWriteHalf),
+    Tcp(stream::WriteHalf),
     InProcess(WriteHalf<DuplexStream>),
 }
 
@@ -18,7 +17,7 @@ impl Writer {
     /// Writes as much of `queue` as the connection takes without blocking.
     pub(super) fn write_now(&mut self, queue: &mut Outgoing, scratch: &mut Vec<u8>) -> io::Result<()> {
         match self {
-            Self::Tcp(socket) => write_queue(queue, scratch, socket),
+            Self::Tcp(socket) => queue.write(scratch, |slices| socket.try_write(slices)),
             Self::InProcess(_) => self.poll_write(queue, scratch, &mut Context::from_waker(Waker::noop())),
         }
     }
@@ -31,8 +30,8 @@ impl Writer {
         context: &mut Context<'_>,
     ) -> io::Result<()> {
         match self {
-            Self::Tcp(socket) => poll_write_queue(queue, scratch, socket, context),
-            Self::InProcess(pipe) => poll_write_queue(queue, scratch, pipe, context),
+            Self::Tcp(socket) => queue.write(scratch, |slices| poll_send(socket, context, slices)),
+            Self::InProcess(pipe) => queue.write(scratch, |slices| poll_send(pipe, context, slices)),
         }
     }
 

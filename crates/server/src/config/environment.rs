@@ -14,9 +14,11 @@ pub fn ignore_empty(command: Command) -> Command {
     let is_empty =
         |name| name != "SIHAI_DIR" && std::env::var(name).is_ok_and(|value| value.trim().is_empty());
     command.mut_subcommands(|subcommand| {
-        subcommand.mut_args(|flag| match flag.get_env().map(ToOwned::to_owned).is_some_and(is_empty) {
-            true => flag.env(None),
-            false => flag,
+        ignore_empty(subcommand).mut_args(|flag| {
+            match flag.get_env().map(ToOwned::to_owned).is_some_and(is_empty) {
+                true => flag.env(None),
+                false => flag,
+            }
         })
     })
 }

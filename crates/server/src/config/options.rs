@@ -2,6 +2,7 @@
 //! environment and in the file. The doc comments are the help texts.
 
 use super::values::{Memory, Port, Size, Time, YesNo, number};
+use crate::tls::Mode;
 use clap::{Args, ValueEnum};
 use node::api::PipelineOrder;
 use std::path::PathBuf;
@@ -65,6 +66,9 @@ pub struct Options {
     /// A file with the secret that all nodes of the cluster share; required for non-loopback addresses.
     #[arg(long, value_name = "FILE", env = "SIHAI_CLUSTER_SECRET_FILE")]
     pub cluster_secret_file: Option<PathBuf>,
+    /// A file with the former secret, which is accepted too while the cluster changes it node by node.
+    #[arg(long, value_name = "FILE", env = "SIHAI_PREVIOUS_CLUSTER_SECRET_FILE")]
+    pub previous_cluster_secret_file: Option<PathBuf>,
     /// Sets cluster-version-hold when this node starts, so that an upgrade can be rolled back; the only way
     /// for a single node [default: no].
     #[arg(long, value_name = "yes|no", env = "SIHAI_CLUSTER_VERSION_HOLD", num_args = 0..=1, default_missing_value = "yes")]
@@ -81,7 +85,7 @@ pub struct Options {
     /// Advanced settings.
     #[command(flatten)]
     pub tuning: Tuning,
-    /// Reserved for TLS.
+    /// TLS.
     #[command(flatten)]
     pub tls: Tls,
 }
@@ -149,18 +153,26 @@ pub struct Tuning {
     pub snapshot_chunk_bytes: Option<Size>,
 }
 
-/// Flags reserved for TLS.
+/// The TLS settings.
 #[derive(Args, Clone, Debug, Default)]
+#[command(next_help_heading = "TLS")]
 pub struct Tls {
-    /// Reserved.
-    #[arg(long, value_name = "FILE", hide = true, env = "SIHAI_TLS_CERT_FILE")]
+    /// This node's certificate, with any intermediate ones. Turns TLS on for clients, peers and HTTP. The
+    /// three files are reloaded when they change; sihai certs makes them.
+    #[arg(long, value_name = "FILE", env = "SIHAI_TLS_CERT_FILE")]
     pub tls_cert_file: Option<PathBuf>,
-    /// Reserved.
-    #[arg(long, value_name = "FILE", hide = true, env = "SIHAI_TLS_KEY_FILE")]
+    /// The certificate's private key.
+    #[arg(long, value_name = "FILE", env = "SIHAI_TLS_KEY_FILE", hide_env_values = true)]
     pub tls_key_file: Option<PathBuf>,
-    /// Reserved.
-    #[arg(long, value_name = "FILE", hide = true, env = "SIHAI_TLS_CA_FILE")]
+    /// The CAs that sign the certificates of nodes and clients.
+    #[arg(long, value_name = "FILE", env = "SIHAI_TLS_CA_FILE")]
     pub tls_ca_file: Option<PathBuf>,
+    /// Whether connections must use TLS [default: required].
+    #[arg(long, value_name = "MODE", env = "SIHAI_TLS_MODE", ignore_case = true)]
+    pub tls_mode: Option<Mode>,
+    /// Whether clients need a certificate, also on the HTTP port except for its probes [default: no].
+    #[arg(long, value_name = "yes|no", env = "SIHAI_TLS_AUTH_CLIENTS", num_args = 0..=1, default_missing_value = "yes")]
+    pub tls_auth_clients: Option<YesNo>,
 }
 
 /// The log format.
@@ -198,6 +210,7 @@ impl Options {
             advertise: first!(advertise),
             protected_mode: first!(protected_mode),
             cluster_secret_file: first!(cluster_secret_file),
+            previous_cluster_secret_file: first!(previous_cluster_secret_file),
             cluster_version_hold: first!(cluster_version_hold),
             config: None,
             log_level: first!(log_level),
@@ -226,6 +239,8 @@ impl Options {
                 tls_cert_file: first!(tls.tls_cert_file),
                 tls_key_file: first!(tls.tls_key_file),
                 tls_ca_file: first!(tls.tls_ca_file),
+                tls_mode: first!(tls.tls_mode),
+                tls_auth_clients: first!(tls.tls_auth_clients),
             },
         }
     }

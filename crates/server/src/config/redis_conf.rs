@@ -7,10 +7,11 @@ const DURABLE: &str = "not needed: every write is on disk before it is acknowled
 const SERVICE: &str = "not needed: sihai stays in the foreground and logs to standard error";
 const CLUSTER: &str = "nodes form a cluster with join = \"HOST:PEERPORT\"";
 const SHARED: &str = "set it once with CONFIG SET; the cluster keeps it";
+const TLS: &str = "with tls-cert-file, tls-key-file and tls-ca-file, all the usual ports speak TLS";
 const USERS: &str = "create users with ACL SETUSER; the cluster keeps them";
 
 /// Common directives of Redis, each with what to do instead.
-const DIRECTIVES: [(&str, &str); 29] = [
+const DIRECTIVES: [(&str, &str); 33] = [
     ("aclfile", USERS),
     ("appendfilename", DURABLE),
     ("appendfsync", DURABLE),
@@ -39,6 +40,10 @@ const DIRECTIVES: [(&str, &str); 29] = [
     ("supervised", SERVICE),
     ("tcp-keepalive", "not needed: keepalive is always on"),
     ("timeout", "write client-idle-timeout = \"TIME\""),
+    ("tls-ca-cert-file", "write tls-ca-file = \"FILE\""),
+    ("tls-cluster", TLS),
+    ("tls-port", TLS),
+    ("tls-replication", TLS),
     ("user", USERS),
 ];
 

@@ -123,7 +123,7 @@ fn harmful_settings_are_rejected_with_a_reason() {
     assert!(rejection(&["--heartbeat-interval", "200ms"]).contains("--election-timeout (300 ms)"));
     assert!(rejection(&["--shards", "0"]).contains("16384"));
     assert!(rejection(&["--join", "10.0.0.1"]).contains("HOST:PEERPORT"));
-    assert!(rejection(&["--tls-cert-file", "x"]).contains("TLS comes in a later release"));
+    assert!(rejection(&["--tls-cert-file", "x"]).contains("--tls-key-file is missing"));
     assert!(rejection(&["--clock-drift-permille", "500"]).contains("leases"));
 }
 

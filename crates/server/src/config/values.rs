@@ -148,7 +148,7 @@ pub(super) fn items(lists: &[String]) -> impl Iterator<Item = &str> {
 
 /// A path without white space around it, and with `~/` expanded, which no shell does in a file. A path that
 /// exists as it is written is left alone: it may hold a node's data.
-pub(super) fn path(written: PathBuf) -> PathBuf {
+pub(crate) fn path(written: PathBuf) -> PathBuf {
     let Some(text) = written.to_str().map(str::trim).filter(|text| !text.is_empty() && !written.exists())
     else {
         return written;

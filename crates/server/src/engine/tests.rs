@@ -4,6 +4,9 @@ use super::{Engine, ExitReason, NodeCore};
 use crate::client::{self, ClientCounts};
 use crate::handshake::{Identity, Secret};
 use crate::peers::Links;
+use crate::ports::Listener;
+use crate::tls::tests::TestFiles;
+use crate::tls::{Acceptor, NodeTls, Service};
 use crate::{clock, inbound};
 use base::codec::Encode;
 use base::{Core, Duration, NodeId, Outbox, Time};
@@ -15,6 +18,7 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -109,9 +113,13 @@ struct Fixture {
 
 impl Fixture {
     async fn new(node: u32, secret: &str, clients_max: usize) -> Self {
+        Self::with_peer_tls(node, secret, clients_max, None).await
+    }
+
+    async fn with_peer_tls(node: u32, secret: &str, clients_max: usize, tls: Option<Arc<NodeTls>>) -> Self {
         let recording = Rc::new(RefCell::new(Recording::default()));
         let me = Identity { cluster: 7, node: NodeId(node) };
-        let links = Rc::new(Links::new(me, Secret::new(secret.as_bytes().to_vec())));
+        let links = Rc::new(Links::new(me, Secret::new(secret.as_bytes().to_vec()), tls.clone()));
         let echo = Echo { recording: recording.clone(), replies: Vec::new() };
         let (engine, ended) =
             Engine::new(echo, links, Box::new(|_| {}), Box::new(|_| {}), ClientCounts::new(clients_max));
@@ -121,6 +129,7 @@ impl Fixture {
         let peer = peers.local_addr().expect("it is bound");
         tokio::task::spawn_local(client::accept(engine.clone(), clients));
         let acceptor: Rc<inbound::PeerAcceptor> = engine.peer_acceptor();
+        let peers = Listener::new(vec![peers], tls.map(|tls| Acceptor::new(tls, Service::Peer)));
         tokio::task::spawn_local(acceptor.accept(peers));
         Self { engine, recording, ended, client, peer }
     }
@@ -162,6 +171,14 @@ fn run(test: impl Future<Output = ()>) {
         .build_local(tokio::runtime::LocalOptions::default())
         .expect("a runtime can be made");
     runtime.block_on(test);
+}
+
+/// Runs a test of nodes 1 and 2 twice: with plain links, and with TLS.
+fn run_with_peers(secret: &str, test: impl AsyncFn(Fixture, Fixture)) {
+    for tls in [None, Some(TestFiles::new().load().expect("the files fit"))] {
+        let node = |number| Fixture::with_peer_tls(number, secret, 2, tls.clone());
+        run(async { test(node(1).await, node(2).await).await });
+    }
 }
 
 async fn read(stream: &mut TcpStream, count: usize) -> Vec<u8> {
@@ -316,8 +333,7 @@ fn the_first_exit_reason_is_reported() {
 
 #[test]
 fn peer_frames_arrive_complete_and_in_order() {
-    run(async {
-        let (one, two) = (Fixture::new(1, "a secret", 2).await, Fixture::new(2, "a secret", 2).await);
+    run_with_peers("a secret", async |one, two| {
         one.emit(vec![Effect::SetPeers(vec![two.peer_address(2)])]);
         one.wait_input("up 2").await;
         let sizes = [1, 70_000, 3, 20 << 20, 5];
@@ -343,8 +359,7 @@ fn peer_frames_arrive_complete_and_in_order() {
 
 #[test]
 fn a_stalled_engine_is_kept_alive_but_a_hung_one_is_not() {
-    run(async {
-        let (one, two) = (Fixture::new(1, "", 2).await, Fixture::new(2, "", 2).await);
+    run_with_peers("", async |one, two| {
         one.emit(vec![Effect::SetPeers(vec![two.peer_address(2)])]);
         one.wait_input("up 2").await;
         one.emit(vec![Effect::Peer { to: NodeId(2), bytes: Bytes::from_static(b"hello") }]);
@@ -361,8 +376,7 @@ fn a_stalled_engine_is_kept_alive_but_a_hung_one_is_not() {
 
 #[test]
 fn a_heartbeat_overtakes_a_large_frame_whose_receiver_sends_keepalives() {
-    run(async {
-        let (one, two) = (Fixture::new(1, "", 2).await, Fixture::new(2, "", 2).await);
+    run_with_peers("", async |one, two| {
         one.emit(vec![Effect::SetPeers(vec![two.peer_address(2)])]);
         two.emit(vec![Effect::SetPeers(vec![one.peer_address(1)])]);
         one.wait_input("up 2").await;
@@ -385,8 +399,7 @@ fn a_heartbeat_overtakes_a_large_frame_whose_receiver_sends_keepalives() {
 
 #[test]
 fn links_reconnect_until_the_peer_is_removed() {
-    run(async {
-        let (one, two) = (Fixture::new(1, "", 2).await, Fixture::new(2, "", 2).await);
+    run_with_peers("", async |one, two| {
         one.emit(vec![Effect::SetPeers(vec![two.peer_address(2)])]);
         one.wait_input("up 2").await;
         one.emit(vec![Effect::Reconnect { node: NodeId(2) }]);
@@ -456,8 +469,7 @@ async fn pump(
 
 #[test]
 fn a_blackholed_link_is_replaced_but_a_busy_one_is_kept() {
-    run(async {
-        let (one, two) = (Fixture::new(1, "a secret", 2).await, Fixture::new(2, "a secret", 2).await);
+    run_with_peers("a secret", async |one, two| {
         let (to_one, to_two) = (Relay::to(one.peer).await, Relay::to(two.peer).await);
         let address =
             |node, relay: &Relay| PeerAddress { node: NodeId(node), address: relay.address.to_string() };

@@ -199,3 +199,12 @@ async fn a_lone_node_accepts_a_claim_only_with_the_secret() {
     assert!(matches!(dialed, HandshakeError::ProofRejected(_)), "{dialed:?}");
     assert!(matches!(accepted, Err(HandshakeError::OtherCluster { theirs: 8, ours: 7 })), "{accepted:?}");
 }
+
+#[test]
+fn the_key_under_tls_matches_version_1() {
+    let secret = Secret::new("open sesame").with_binding(&[7; 32]);
+    assert_eq!(
+        format!("{:x}", secret.keys[0]),
+        "7aa5db6303d5650c0076093df3de7c96999df69355ea174eb8848344d005ef29"
+    );
+}

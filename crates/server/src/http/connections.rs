@@ -6,8 +6,9 @@
 
 use super::activity::{Activity, Tracker};
 use crate::ports::Listener;
+use crate::tls::{Establishing, Session};
 use axum::Router;
-use console::RemoteAddress;
+use console::{Https, RemoteAddress};
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -17,7 +18,6 @@ use hyper_util::service::TowerToHyperService;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -32,6 +32,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The longest request head.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
+/// Among a request's extensions if its client has presented a valid certificate.
+#[derive(Clone, Copy)]
+pub(super) struct ClientCertificate;
+
 struct Connection {
     task: JoinHandle<()>,
     tracker: Tracker,
@@ -45,6 +49,7 @@ pub async fn accept(listener: Listener, router: Router) {
             Ok((stream, address)) => {
                 make_room(&mut connections).await;
                 let tracker = Tracker::new();
+                let stream = listener.establish(stream, address);
                 let task = spawn_local(serve(stream, address, router.clone(), tracker.clone()));
                 connections.push(Connection { task, tracker });
             }
@@ -90,15 +95,23 @@ fn next_to_evict(connections: &[Connection]) -> Option<(Instant, usize)> {
     candidates.into_iter().min()
 }
 
-async fn serve(stream: TcpStream, address: SocketAddr, router: Router, tracker: Tracker) {
-    // Neither option is needed for correctness, and neither fails on a live socket.
-    let _ = stream.set_nodelay(true);
+async fn serve(stream: Establishing, address: SocketAddr, router: Router, tracker: Tracker) {
+    let Some(stream) = stream.await else { return };
+    let is_https = stream.tls().is_some();
+    let has_certificate = stream.tls().is_some_and(Session::has_remote_certificate);
     // Small events take long to fill the socket's buffer, which would hide a browser that is gone or stalled.
     #[cfg(target_os = "linux")]
-    let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(super::activity::STREAM_TIMEOUT));
+    let _ =
+        socket2::SockRef::from(stream.socket()).set_tcp_user_timeout(Some(super::activity::STREAM_TIMEOUT));
     let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(RemoteAddress(address));
+        if is_https {
+            request.extensions_mut().insert(Https);
+        }
+        if has_certificate {
+            request.extensions_mut().insert(ClientCertificate);
+        }
         tracker.clone().track(router.call(request))
     });
     let mut http = http1::Builder::new();

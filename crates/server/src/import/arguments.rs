@@ -29,14 +29,27 @@ pub struct Import {
     /// compressed with gzip.
     #[arg(value_name = "FILE", required_unless_present = "from", conflicts_with = "from")]
     pub file: Option<PathBuf>,
-    /// A running Redis: redis://HOST, redis://USER@HOST:PORT/DB or anything between. It is asked for a full
-    /// sync, as by a replica, so the copy is a point-in-time snapshot. For a Redis Cluster, any node leads to
-    /// all masters. The password comes from --from-password-file, or from SIHAI_FROM_AUTH in the environment.
+    /// A running Redis: redis://HOST, redis://USER@HOST:PORT/DB or anything between; rediss:// for TLS.
+    /// It is asked for a full sync, as by a replica, so the copy is a point-in-time snapshot. For a Redis
+    /// Cluster, any node leads to all masters. The password comes from --from-password-file, or from
+    /// SIHAI_FROM_AUTH in the environment.
     #[arg(long, value_name = "URL")]
     pub from: Option<String>,
     /// The password for the Redis of --from, in a file.
     #[arg(long, value_name = "FILE", requires = "from")]
     pub from_password_file: Option<PathBuf>,
+    /// The CA of that Redis's certificate [default: the system's CAs].
+    #[arg(long, value_name = "FILE", requires = "from")]
+    pub from_tls_ca_file: Option<PathBuf>,
+    /// A client certificate for that Redis, which by default requires one.
+    #[arg(long, value_name = "FILE", requires = "from")]
+    pub from_tls_cert_file: Option<PathBuf>,
+    /// Its private key, unless the same file has it.
+    #[arg(long, value_name = "FILE", requires = "from_tls_cert_file")]
+    pub from_tls_key_file: Option<PathBuf>,
+    /// Accept a certificate of that CA whichever host it names, as redis-cli does.
+    #[arg(long, requires = "from_tls_ca_file")]
+    pub from_tls_any_name: bool,
     /// Then applies the origin's changes until Ctrl-C. Meanwhile the origin decides when keys expire, so a
     /// short TTL reads as up to 10 minutes; the true times are set at the end.
     #[arg(long, requires = "from", conflicts_with = "dry_run")]

@@ -14,6 +14,7 @@ use super::{DbMapping, Outcome};
 use crate::connection::{Connection, Credentials};
 use crate::human::grouped;
 use crate::serve::Signals;
+use crate::tls::ConnectorOptions;
 use node::rdb::file::Reader;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -123,7 +124,13 @@ pub fn import(arguments: &Import, target: &Target, url: &str) -> Result<Outcome,
 }
 
 fn origin_of(arguments: &Import, url: &str) -> Result<Origin, String> {
-    let mut origin = Origin::parse(url)?;
+    let tls = ConnectorOptions {
+        ca_file: arguments.from_tls_ca_file.clone(),
+        cert_file: arguments.from_tls_cert_file.clone(),
+        key_file: arguments.from_tls_key_file.clone(),
+        any_name: arguments.from_tls_any_name,
+    };
+    let mut origin = Origin::parse(url, &tls)?;
     if origin.credentials.password.is_some() {
         eprintln!(
             "sihai: a password in an argument is seen by everybody on this machine (ps): --from-password-file FILE or \
@@ -131,11 +138,12 @@ fn origin_of(arguments: &Import, url: &str) -> Result<Origin, String> {
         );
     }
     if origin.credentials.password.is_none() {
-        origin.credentials = Credentials::from_file_or_environment(
+        let login = Credentials::from_file_or_environment(
             origin.credentials.user.take(),
             arguments.from_password_file.as_deref(),
             "SIHAI_FROM_AUTH",
         )?;
+        origin.credentials = Credentials { tls: origin.credentials.tls, ..login };
     }
     Ok(origin)
 }

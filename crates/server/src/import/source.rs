@@ -1,6 +1,7 @@
 //! The replication handshake: requests a full sync from a running Redis, as a new replica does.
 
 use crate::connection::{Connection, Credentials};
+use crate::tls::{Connector, ConnectorOptions};
 use crate::url::Url;
 use std::io::{self, Read};
 use std::time::Duration;
@@ -30,10 +31,15 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Parses a `redis://` URL.
-    pub fn parse(url: &str) -> Result<Self, String> {
-        let Url { address, credentials, database } =
+    /// Parses a `redis://` URL. For `rediss://`, it reads the files of `tls`.
+    pub fn parse(url: &str, tls: &ConnectorOptions) -> Result<Self, String> {
+        let Url { address, mut credentials, database, is_tls } =
             Url::parse(url).map_err(|why| format!("invalid value for '--from': {why}"))?;
+        if is_tls {
+            credentials.tls = Some(Connector::new(tls)?);
+        } else if *tls != ConnectorOptions::default() {
+            return Err("the --from-tls- flags need a rediss:// URL; redis:// isn't encrypted".into());
+        }
         Ok(Self { address, credentials, database, version: None })
     }
 
@@ -51,8 +57,15 @@ impl Origin {
             None => ("Redis", "--from-password-file FILE, or SIHAI_FROM_AUTH"),
         };
         let broke = |error: io::Error| self.connection_error(&error);
-        let mut connection = Connection::open(address, TIMEOUT)
-            .map_err(|error| format!("no {kind} answers at {address}: {error}"))?;
+        let mut connection =
+            Connection::open(address, self.credentials.tls.as_ref(), TIMEOUT).map_err(|error| match error
+                .kind()
+            {
+                io::ErrorKind::InvalidData => {
+                    format!("no TLS connection to {address}: {error} (see the --from-tls- flags)")
+                }
+                _ => format!("no {kind} answers at {address}: {error}"),
+            })?;
         if let Some(error) = connection.authenticate(&self.credentials).map_err(broke)? {
             return Err(format!("{address} doesn't accept the password: {error}"));
         }
@@ -120,7 +133,8 @@ impl Origin {
     /// The origin's current offset in the replication stream `replid`. `None` for a Sihai node, which has no
     /// such offset, or if the user may not ask.
     pub fn offset(&self, replid: &str) -> Option<u64> {
-        let mut connection = Connection::open(&self.address, OFFSET_TIMEOUT).ok()?;
+        let mut connection =
+            Connection::open(&self.address, self.credentials.tls.as_ref(), OFFSET_TIMEOUT).ok()?;
         connection.authenticate(&self.credentials).ok()?;
         let reply = connection.call(&[b"INFO", b"replication"]).ok()?;
         let text = std::str::from_utf8(reply.as_bytes()?).ok()?;
@@ -221,25 +235,26 @@ mod tests {
 
     #[test]
     fn urls_are_read() {
-        let origin = Origin::parse("redis://me:p%40ss@host:7000/3").expect("it is one");
+        let parse = |url| Origin::parse(url, &ConnectorOptions::default());
+        let origin = parse("redis://me:p%40ss@host:7000/3").expect("it is one");
         assert_eq!(origin.address, "host:7000");
         assert_eq!(origin.database, Some(3));
         assert_eq!(origin.credentials.user.as_deref(), Some("me"));
         assert_eq!(origin.credentials.password.as_deref(), Some(&b"p@ss"[..]));
-        let plain = Origin::parse("redis://host").expect("it is one");
+        let plain = parse("redis://host").expect("it is one");
         assert_eq!(
             (plain.address.as_str(), plain.database, plain.credentials.password),
             ("host:6379", None, None)
         );
-        let only_password = Origin::parse("redis://:x@[::1]:1").expect("it is one");
+        let only_password = parse("redis://:x@[::1]:1").expect("it is one");
         assert_eq!(only_password.address, "[::1]:1");
         assert_eq!(
             (only_password.credentials.user, only_password.credentials.password),
             (None, Some(b"x".to_vec()))
         );
-        assert_eq!(Origin::parse("redis://[::1]").expect("it is one").address, "[::1]:6379");
-        for url in ["host:1", "rediss://host", "redis://", "redis://h/x", "redis://a%zz@h"] {
-            assert!(Origin::parse(url).is_err(), "{url}");
+        assert_eq!(parse("redis://[::1]").expect("it is one").address, "[::1]:6379");
+        for url in ["host:1", "https://host", "redis://", "redis://h/x", "redis://a%zz@h"] {
+            assert!(parse(url).is_err(), "{url}");
         }
     }
 }

@@ -63,8 +63,7 @@ fn send_keepalive(output: &Output) {
     let Ok(mut connection) = output.0.try_lock() else { return };
     let Some((socket, queue)) = &mut *connection else { return };
     queue.push_keepalive();
-    // Tokio's view of the socket's readiness is as stalled as the engine.
-    let socket = socket2::SockRef::from(socket.as_ref());
-    // The engine meets an error again in its next write.
-    let _ = queue.write(&mut Vec::new(), |slices| socket.send_vectored(slices));
+    // Tokio's view of the socket's readiness is as stalled as the engine, which meets an error again in its
+    // next write.
+    let _ = queue.write(&mut Vec::new(), |slices| socket.write_past_runtime(slices));
 }

@@ -123,9 +123,9 @@ fn empty_variables_are_unset_and_unknown_ones_are_named() {
     let output = node.log();
     assert!(output.contains("SIHAI_PASSWORD is unknown") && !output.contains("hunter2"), "{output}");
     assert_eq!(output.matches("is unknown").count(), 2, "{output}");
-    let output = run(&["status", "--addr", "rediss://:hunter2@127.0.0.1:1"]);
+    let output = run(&["status", "--addr", "rediss://:hunter2@127.0.0.1:1", "--tls-ca-file", "missing"]);
     assert!(
-        output.code == Some(2) && output.err.contains("no TLS") && !output.err.contains("hunter2"),
+        output.code == Some(1) && output.err.contains("CA file") && !output.err.contains("hunter2"),
         "{}",
         output.err
     );
@@ -135,7 +135,7 @@ fn empty_variables_are_unset_and_unknown_ones_are_named() {
 fn errors_never_print_the_password_of_a_url() {
     for url in [
         "http://:hunter2@127.0.0.1",
-        "rediss://:hunter2@127.0.0.1",
+        "rediss://:hunter2@127.0.0.1:port",
         ":hunter2@127.0.0.1",
         "redis://:hunter2@",
         "redis://:hunter2%@127.0.0.1",

@@ -11,6 +11,7 @@ pub mod network;
 mod ports;
 pub mod small_disk;
 pub mod timing;
+pub mod tls;
 
 pub use ports::Ports;
 

@@ -18,7 +18,8 @@ fn sealed(typed: &[u8], version: u16) -> Vec<u8> {
 #[test]
 fn newer_dumps_are_restored_directly_in_transactions_and_in_scripts() {
     let fixture = Fixture::new("restore-newer");
-    let mut connection = Connection::open(&fixture.address, super::common::WAIT_TIMEOUT).expect("it listens");
+    let mut connection =
+        Connection::open(&fixture.address, None, super::common::WAIT_TIMEOUT).expect("it listens");
     let mut call = |args: &[&[u8]]| connection.call(args).expect("it answers");
     let script = b"return redis.call('RESTORE', KEYS[1], 0, ARGV[1], 'REPLACE')";
     for (dump, is_valkey) in [(sealed(b"\x04\x01\x01f\x01v", 14), false), (sealed(VALKEY_HASH, 80), true)] {

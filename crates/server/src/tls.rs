@@ -1,0 +1,150 @@
+//! TLS for the three ports and for the subcommands, on rustls.
+//!
+//! [`NodeTls`] holds a process's certificate, and `reload` keeps it current. [`Acceptor`] secures inbound
+//! connections, and [`Connector`] those of the subcommands. All of them end in a `Session`.
+//!
+//! Invariant: files that fail a check are never used, at the start or at a reload.
+
+mod acceptor;
+mod configs;
+mod connector;
+mod errors;
+pub(crate) mod pem;
+mod reload;
+mod session;
+#[cfg(test)]
+pub(crate) mod tests;
+mod validity;
+mod verifier;
+
+pub use acceptor::{Acceptor, Establishing, Service};
+pub use connector::{Connector, ConnectorOptions};
+pub(crate) use errors::is_not_tls;
+pub(crate) use session::Session;
+pub(crate) use validity::format_date;
+pub(crate) use verifier::Verifier;
+
+use crate::stream::Stream;
+use configs::Configs;
+use pem::PemFile;
+use rustls::ClientConnection;
+use rustls::crypto::CryptoProvider;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::net::TcpStream;
+
+/// How long a TLS handshake may take.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first byte of every TLS connection. No command, HTTP request or peer handshake begins with it.
+pub(crate) const FIRST_BYTE: u8 = 0x16;
+
+/// Whether a node with a certificate also allows plain connections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum Mode {
+    /// Only TLS.
+    #[default]
+    Required,
+    /// TLS and plain connections on the same ports, while a cluster moves to TLS.
+    Optional,
+}
+
+/// The TLS settings of a node.
+#[derive(Clone, Debug)]
+pub struct TlsSettings {
+    /// Its certificate, with any intermediate ones.
+    pub cert_file: PathBuf,
+    /// Its private key.
+    pub key_file: PathBuf,
+    /// The CAs of peers and clients.
+    pub ca_file: PathBuf,
+    /// Whether plain connections are allowed.
+    pub mode: Mode,
+    /// Whether clients need a certificate.
+    pub auth_clients: bool,
+}
+
+/// The TLS state of a process, shared by its engines and their HTTP threads.
+pub struct NodeTls {
+    settings: TlsSettings,
+    state: Mutex<State>,
+}
+
+struct State {
+    configs: Arc<Configs>,
+    /// Why the files on disk aren't the ones in use.
+    reload_error: Option<String>,
+    /// The address that clients are given, once it is known.
+    advertised: Option<String>,
+}
+
+impl NodeTls {
+    /// Reads and checks the files. The error is a message for the operator.
+    pub fn load(settings: TlsSettings) -> Result<Arc<Self>, String> {
+        let configs = Arc::new(Configs::new(settings.read_files()?, settings.auth_clients)?);
+        let state = Mutex::new(State { configs, reload_error: None, advertised: None });
+        Ok(Arc::new(Self { settings, state }))
+    }
+
+    /// The settings that it was loaded with.
+    pub fn settings(&self) -> &TlsSettings {
+        &self.settings
+    }
+
+    /// When the certificate in use, or one that it depends on, expires; in Unix seconds.
+    pub fn expiry_s(&self) -> u64 {
+        self.configs().validity.not_after_s
+    }
+
+    /// The problems that an operator must act on.
+    pub fn warnings(&self) -> Vec<String> {
+        let state = self.state();
+        let expiry = state.configs.validity.warning(validity::now_s());
+        expiry.into_iter().chain(state.reload_error.clone()).collect()
+    }
+
+    /// Records the `HOST:PORT` that clients are given, for a warning if the certificate doesn't name it.
+    pub(crate) fn set_advertised(&self, address: &str) {
+        self.state().advertised = Some(address.into());
+    }
+
+    /// Secures a connection to a peer.
+    pub(crate) async fn dial(&self, socket: TcpStream) -> io::Result<Stream> {
+        let connection =
+            ClientConnection::new(self.configs().dialer.clone(), socket.peer_addr()?.ip().into());
+        let mut stream = Stream::new(socket, Some(Session::new(connection.map_err(errors::to_io)?)));
+        let done = tokio::time::timeout(HANDSHAKE_TIMEOUT, stream.handshake()).await;
+        done.unwrap_or_else(|_| Err(errors::timed_out())).map(|()| stream)
+    }
+
+    fn configs(&self) -> Arc<Configs> {
+        self.state().configs.clone()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Leaves out the state, which holds the private key.
+impl std::fmt::Debug for NodeTls {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.settings.fmt(f)
+    }
+}
+
+impl TlsSettings {
+    fn read_files(&self) -> Result<configs::Files, String> {
+        Ok(configs::Files {
+            cert: PemFile::read("certificate", &self.cert_file)?,
+            key: PemFile::read("key", &self.key_file)?,
+            ca: PemFile::read("CA", &self.ca_file)?,
+        })
+    }
+}
+
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but a far shorter build than aws-lc")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}

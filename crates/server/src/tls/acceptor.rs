@@ -1,0 +1,123 @@
+//! Inbound connections: tells TLS from plain text by the first byte, and runs the handshake. A connection
+//! that fails gets a rate-limited log line, and is closed within a bounded time.
+
+use super::{FIRST_BYTE, HANDSHAKE_TIMEOUT, Mode, NodeTls, Session, errors};
+use crate::refusal_log::RefusalLog;
+use crate::stream::Stream;
+use rustls::ServerConnection;
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// How long a refused connection may take to read the reason.
+const REFUSAL_LINGER: Duration = Duration::from_millis(500);
+
+/// An inbound connection whose handshake may still be running. Yields `None` if it was refused or has gone.
+pub type Establishing = Pin<Box<dyn Future<Output = Option<Stream>>>>;
+
+/// The protocol of a port.
+#[derive(Clone, Copy, Debug)]
+pub enum Service {
+    /// Redis clients.
+    Client,
+    /// Other nodes.
+    Peer,
+    /// The console, probes and metrics.
+    Http,
+}
+
+/// The TLS of one port.
+#[derive(Debug)]
+pub struct Acceptor {
+    tls: Arc<NodeTls>,
+    service: Service,
+    log: RefusalLog,
+}
+
+impl Acceptor {
+    /// For a port of this protocol.
+    pub fn new(tls: Arc<NodeTls>, service: Service) -> Self {
+        Self { tls, service, log: RefusalLog::new(service.noun()) }
+    }
+
+    pub(crate) async fn establish(self: Rc<Self>, socket: TcpStream, address: SocketAddr) -> Option<Stream> {
+        let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+        let mut first = [0];
+        match timeout_at(deadline, socket.peek(&mut first)).await {
+            // Normal for port probes.
+            Ok(Ok(0) | Err(_)) => None,
+            Ok(_) if first == [FIRST_BYTE] => self.handshake(socket, address, deadline).await,
+            // A silent connection too: a pool opens plain ones long before it uses them.
+            _ if self.tls.settings.mode == Mode::Optional => Some(Stream::plain(socket)),
+            Ok(_) => {
+                self.log(address, "it doesn't use TLS, which this node requires (--tls-mode)");
+                close(Stream::plain(socket), &self.service.plain_refusal()).await;
+                None
+            }
+            Err(_) => {
+                self.log(address, errors::timed_out());
+                None
+            }
+        }
+    }
+
+    async fn handshake(&self, socket: TcpStream, address: SocketAddr, deadline: Instant) -> Option<Stream> {
+        let connection = ServerConnection::new(self.tls.configs().server(self.service));
+        let connection = connection.inspect_err(|error| self.log(address, error)).ok()?;
+        let mut stream = Stream::new(socket, Some(Session::new(connection)));
+        match timeout_at(deadline, stream.handshake()).await {
+            Ok(Ok(())) => return Some(stream),
+            Ok(Err(error)) => {
+                self.log(address, error);
+                close(stream.without_tls(), &[]).await;
+            }
+            Err(_) => self.log(address, errors::timed_out()),
+        }
+        None
+    }
+
+    fn log(&self, address: SocketAddr, why: impl Display) {
+        self.log.warn(format_args!("{} {address} was refused: {why}", self.service.noun()));
+    }
+}
+
+/// Closing a socket with unread input sends a reset, which would discard the reason.
+async fn close(mut stream: Stream, reason: &[u8]) {
+    let closing = async {
+        stream.write_all(reason).await?;
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    // The connection is dropped either way.
+    let _ = timeout(REFUSAL_LINGER, closing).await;
+}
+
+impl Service {
+    fn noun(self) -> &'static str {
+        match self {
+            Self::Client => "client",
+            Self::Peer => "peer",
+            Self::Http => "HTTP client",
+        }
+    }
+
+    /// The reply to a plain connection, in the protocol that it expects.
+    fn plain_refusal(self) -> Vec<u8> {
+        match self {
+            Self::Client => {
+                b"-ERR this port requires TLS: connect with rediss:// or redis-cli --tls\r\n".into()
+            }
+            Self::Peer => crate::handshake::encode_refusal("this node requires TLS (--tls-cert-file)"),
+            Self::Http => {
+                b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\nthis port requires TLS: use https://\n"
+                    .into()
+            }
+        }
+    }
+}

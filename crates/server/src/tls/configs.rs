@@ -1,0 +1,127 @@
+//! Checks a node's three files against each other, and builds the rustls configurations from them.
+
+use super::pem::PemFile;
+use super::validity::Validity;
+use super::{Service, Verifier, errors, provider};
+use rustls::client::Resumption;
+use rustls::pki_types::CertificateDer;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoClientAuth, NoServerSessionStorage};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, Error, ServerConfig, SupportedProtocolVersion};
+use std::sync::Arc;
+
+/// Nodes need no older version, and their channel binding is defined for this one.
+const PEER_VERSIONS: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13];
+
+#[derive(PartialEq, Eq)]
+pub(super) struct Files {
+    pub cert: PemFile,
+    pub key: PemFile,
+    pub ca: PemFile,
+}
+
+/// Everything that a reload replaces.
+pub(super) struct Configs {
+    pub files: Files,
+    pub certificate: CertificateDer<'static>,
+    pub validity: Validity,
+    /// Why peers would refuse this node's connections. A single node can do without them.
+    pub dialing_fault: Option<String>,
+    pub dialer: Arc<ClientConfig>,
+    client: Arc<ServerConfig>,
+    peer: Arc<ServerConfig>,
+    http: Arc<ServerConfig>,
+}
+
+impl Configs {
+    pub(super) fn new(files: Files, auth_clients: bool) -> Result<Self, String> {
+        let Files { cert, key, ca } = &files;
+        let (identity, verifier) = (identity(cert, key)?, Verifier::new(ca)?);
+        let chain = &identity.cert;
+        verifier
+            .check_server(chain)
+            .map_err(|fault| format!("the certificate in {cert} {fault} (checked with {ca})"))?;
+        let validity = Validity::of_chain(chain, verifier.trusted())
+            .ok_or_else(|| format!("{cert} has a certificate whose dates can't be read"))?;
+        let asking = |is_mandatory| Arc::new(verifier.clone().with_mandatory_certificate(is_mandatory));
+        // A browser that is asked for a certificate asks its user. Probes have none, so the routes decide.
+        let http: Arc<dyn ClientCertVerifier> =
+            if auth_clients { asking(false) } else { Arc::new(NoClientAuth) };
+        Ok(Self {
+            certificate: chain[0].clone(),
+            validity,
+            dialing_fault: verifier.check_client(chain).err().map(|fault| {
+                format!("the certificate in {cert} {fault}, so other nodes and engines refuse this one")
+            }),
+            client: server_config(rustls::ALL_VERSIONS, asking(auth_clients), &identity),
+            peer: server_config(PEER_VERSIONS, asking(true), &identity),
+            http: server_config(rustls::ALL_VERSIONS, http, &identity),
+            // Members move, and are dialed at discovered addresses. The cluster secret identifies them.
+            dialer: client_config(PEER_VERSIONS, verifier.with_name_check(false), Some(identity)),
+            files,
+        })
+    }
+
+    pub(super) fn server(&self, service: Service) -> Arc<ServerConfig> {
+        match service {
+            Service::Client => self.client.clone(),
+            Service::Peer => self.peer.clone(),
+            Service::Http => self.http.clone(),
+        }
+    }
+}
+
+/// A key with its chain. The key's own certificate comes first, wherever the file has it.
+pub(super) fn identity(cert: &PemFile, key: &PemFile) -> Result<Arc<CertifiedKey>, String> {
+    let mut chain = cert.certificates()?;
+    let signer = provider().key_provider.load_private_key(key.private_key()?).map_err(|_| {
+        format!("{key} has an unsupported key: use ECDSA with P-256 or P-384, Ed25519, or RSA of 2048 to 4096 bits")
+    })?;
+    let mut fault = format!("doesn't match {key}");
+    for index in 0..chain.len() {
+        match CertifiedKey::new(vec![chain[index].clone()], signer.clone()).keys_match() {
+            Ok(()) => {
+                chain[..=index].reverse();
+                return Ok(Arc::new(CertifiedKey::new(chain, signer)));
+            }
+            Err(Error::InconsistentKeys(_)) => {}
+            Err(error) => fault = errors::certificate_fault(&error),
+        }
+    }
+    Err(format!("the certificate in {cert} {fault}"))
+}
+
+pub(super) fn client_config(
+    versions: &[&'static SupportedProtocolVersion],
+    verifier: Verifier,
+    identity: Option<Arc<CertifiedKey>>,
+) -> Arc<ClientConfig> {
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(versions)
+        .expect("the provider has every version")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = match identity {
+        Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
+        None => builder.with_no_client_auth(),
+    };
+    config.resumption = Resumption::disabled();
+    Arc::new(config)
+}
+
+fn server_config(
+    versions: &[&'static SupportedProtocolVersion],
+    verifier: Arc<dyn ClientCertVerifier>,
+    identity: &Arc<CertifiedKey>,
+) -> Arc<ServerConfig> {
+    let mut config = ServerConfig::builder_with_provider(provider())
+        .with_protocol_versions(versions)
+        .expect("the provider has every version")
+        .with_client_cert_verifier(verifier)
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.clone())));
+    // A resumed session would skip the check of a certificate that has expired since.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Arc::new(config)
+}

@@ -1,0 +1,164 @@
+use super::validity::{DAY_S, Validity, now_s};
+use super::*;
+use crate::certs::{self, Certs};
+use crate::handshake::{self, DialRequest, HandshakeError, Identity, Secret};
+use std::fs;
+use std::rc::Rc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// A CA of its own and a node's certificate, in a directory that is deleted on drop.
+pub(crate) struct TestFiles(PathBuf);
+
+impl TestFiles {
+    pub(crate) fn new() -> Self {
+        let files = Self(crate::test_dir("tls"));
+        files.renew(100);
+        files
+    }
+
+    pub(crate) fn load(&self) -> Result<Arc<NodeTls>, String> {
+        let [cert_file, key_file, ca_file] = ["node.crt", "node.key", "ca.crt"].map(|name| self.0.join(name));
+        NodeTls::load(TlsSettings { cert_file, key_file, ca_file, mode: Mode::Required, auth_clients: false })
+    }
+
+    fn renew(&self, days: u16) {
+        let host = vec!["127.0.0.1".into()];
+        certs::run(&Certs { out: self.0.clone(), host, client: false, name: None, days, overwrite: true })
+            .expect("the files are written");
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.0.join(name)).expect("it exists")
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::write(self.0.join(name), content).expect("it can be written");
+    }
+}
+
+impl Drop for TestFiles {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// Both ends of a connection between two nodes.
+async fn link(dialer: &NodeTls, acceptor: &Arc<NodeTls>) -> (io::Result<Stream>, Option<Stream>) {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+    let near = TcpStream::connect(listener.local_addr().expect("it is bound")).await.expect("it listens");
+    let (far, address) = listener.accept().await.expect("it was dialed");
+    let acceptor = Rc::new(Acceptor::new(acceptor.clone(), Service::Peer));
+    tokio::join!(dialer.dial(near), acceptor.establish(far, address))
+}
+
+async fn connected(tls: &Arc<NodeTls>) -> (Stream, Stream) {
+    let (near, far) = link(tls, tls).await;
+    (near.expect("it is trusted"), far.expect("it is trusted"))
+}
+
+#[test]
+fn files_are_read_however_they_were_saved() {
+    let files = TestFiles::new();
+    let originals = ["node.crt", "node.key", "ca.crt"].map(|name| (name, files.read(name)));
+    let [(_, cert), (_, key), (_, ca)] = &originals;
+    let ways: [&dyn Fn(&str) -> Vec<u8>; 8] = [
+        &|text| format!("\u{feff}{}", text.replace('\n', "\r\n")).into(),
+        &|text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        &|text| format!("  {}", text.replace('\n', " \n\n  ")).into(),
+        &|text| text.replace('\n', " ").into(),
+        &|text| format!("{text:?}").into(),
+        &|text| [b"Bag Attributes\n  friendlyName: caf\xe9\n", text.as_bytes()].concat(),
+        &|text| format!("# {}\n{text}", ca.replace('\n', "\n# ")).into(),
+        &|_| [ca.trim_end(), key.trim_end(), cert.trim_end()].concat().into(),
+    ];
+    for (number, way) in ways.iter().enumerate() {
+        originals.iter().for_each(|(name, text)| files.write(name, way(text)));
+        assert_eq!(files.load().err(), None, "way {number}");
+    }
+}
+
+#[test]
+fn a_bad_file_is_named_and_the_previous_ones_stay_in_use() {
+    let (files, foreign) = (TestFiles::new(), TestFiles::new());
+    let tls = files.load().expect("they fit");
+    let (before, cert, key) = (tls.configs(), files.read("node.crt"), files.read("node.key"));
+    for (name, content, cause) in [
+        ("node.key", foreign.read("node.key"), "doesn't match"),
+        ("node.key", cert.clone(), "it holds a certificate"),
+        ("node.key", key.replace("PRIVATE", "ENCRYPTED PRIVATE"), "needs a passphrase"),
+        ("node.key", key.repeat(2), "several keys"),
+        ("node.crt", key.clone(), "it holds a private key"),
+        ("node.crt", cert[..200].into(), "cut off"),
+        ("node.crt", String::new(), "has no certificate"),
+        ("ca.crt", foreign.read("ca.crt"), "isn't signed by a trusted CA"),
+    ] {
+        let good = files.read(name);
+        files.write(name, content);
+        let error = tls.reload().expect_err(cause);
+        assert!(error.contains(name) && error.contains(cause), "{error}");
+        assert!(Arc::ptr_eq(&before, &tls.configs()));
+        files.write(name, good);
+    }
+    files.renew(7);
+    assert_eq!(tls.reload(), Ok(()));
+    assert_eq!((tls.expiry_s() - now_s()).div_ceil(DAY_S), 7);
+}
+
+#[test]
+fn the_expiry_warning_leaves_time_for_automatic_renewal() {
+    let warning = |days, day| Validity { not_before_s: 0, not_after_s: days * DAY_S }.warning(day * DAY_S);
+    assert_eq!((warning(365, 334), warning(90, 60)), (None, None));
+    assert!(warning(365, 335).is_some_and(|text| text.contains("expires on 1971-01-01 00:00 UTC")));
+    assert!(warning(90, 68).is_some());
+    assert!(warning(90, 91).is_some_and(|text| text.contains("expired on")));
+}
+
+#[tokio::test]
+async fn each_side_of_a_link_refuses_a_foreign_certificate() {
+    let (ours, foreign) = (TestFiles::new(), TestFiles::new());
+    foreign.write("ca.crt", foreign.read("ca.crt") + &ours.read("ca.crt"));
+    let (ours, foreign) = (ours.load().expect("they fit"), foreign.load().expect("they fit"));
+    assert!(link(&foreign, &ours).await.1.is_none());
+    let error = link(&ours, &foreign).await.0.expect_err("it isn't trusted");
+    assert!(error.to_string().contains("isn't signed by a trusted CA") && !is_not_tls(&error), "{error}");
+}
+
+#[tokio::test]
+async fn a_proof_of_the_secret_is_valid_on_its_own_connection_only() {
+    let tls = TestFiles::new().load().expect("they fit");
+    let ((mut near, mut far), (other, _)) = (connected(&tls).await, connected(&tls).await);
+    let (secret, me) = (Secret::new("a secret"), Identity { cluster: 1, node: base::NodeId(1) });
+    let (elsewhere, here) = (secret.bound_to(&other), secret.bound_to(&far));
+    let (_, accepted) = tokio::join!(
+        handshake::dial(&mut near, &DialRequest::Joiner, &elsewhere, [1; 32]),
+        handshake::accept(&mut far, &me, &here, [2; 32], false, |_| false)
+    );
+    assert!(matches!(accepted, Err(HandshakeError::Secret)), "{accepted:?}");
+}
+
+#[tokio::test]
+async fn bytes_arrive_once_and_in_order_through_a_full_socket_without_a_flush() {
+    let (mut near, mut far) = connected(&TestFiles::new().load().expect("they fit")).await;
+    let sent: Vec<u8> = (0..4_000_000u32).flat_map(u32::to_le_bytes).collect();
+    let mut offset = 0;
+    while let Ok(count @ 1..) = near.write.try_write(&[io::IoSlice::new(&sent[offset..])]) {
+        offset += count;
+    }
+    assert!(offset < sent.len(), "the socket has filled up");
+    let writing = async {
+        // The blocked write is repeated in smaller pieces.
+        for piece in sent[offset..].chunks(10_007) {
+            near.write_all(piece).await.expect("it is open");
+        }
+    };
+    let mut received = vec![0; sent.len()];
+    let reading = async {
+        for piece in received.chunks_mut(4_999) {
+            far.read_exact(piece).await.expect("it is open");
+        }
+    };
+    tokio::join!(writing, reading);
+    assert!(received == sent);
+    near.shutdown().await.expect("it is open");
+    assert_eq!(far.read(&mut [0]).await.ok(), Some(0));
+}

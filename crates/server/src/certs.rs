@@ -137,7 +137,7 @@ fn read_issuer(ca: &Pair) -> Result<Issuer<'static, KeyPair>, String> {
     Ok(Issuer::new(ca_params(&key), key))
 }
 
-/// The CA's name follows from its key. So two CAs can be trusted side by side, and a later run knows the name.
+/// The CA's name follows from its key. So two CAs can be trusted side by side, and later runs know it.
 fn ca_params(key: &KeyPair) -> CertificateParams {
     let mut params = params(&format!("Sihai CA {:08x}", crc32c::crc32c(key.public_key_raw())), CA_DAYS);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

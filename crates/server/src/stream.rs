@@ -159,7 +159,7 @@ impl AsyncRead for ReadHalf {
         let Self { socket, tls } = self.get_mut();
         let Some(tls) = tls else { return Pin::new(socket).poll_read(context, to) };
         let room = to.remaining();
-        while to.remaining() == room && !tls.read_buffered(to) {
+        while to.remaining() == room && !tls.read_buffered(to)? {
             ready!(poll_decrypt(socket, tls, context, to))?;
         }
         Poll::Ready(Ok(()))
@@ -211,6 +211,18 @@ impl AsyncWrite for Stream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.write).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.write).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -62,7 +62,7 @@ impl Read for Socket {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.tcp.read(to) };
         let mut to = ReadBuf::new(to);
-        while to.filled().is_empty() && !tls.read_buffered(&mut to) {
+        while to.filled().is_empty() && !tls.read_buffered(&mut to)? {
             decrypt(&self.tcp, tls, &mut self.ciphertext, &mut to)?;
         }
         Ok(to.filled().len())

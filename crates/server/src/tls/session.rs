@@ -28,6 +28,9 @@ struct State {
     unreported: usize,
     has_received: bool,
     is_at_end: bool,
+    /// The error that has ended the input. It is reported after the plaintext that came before it: Redis 8
+    /// follows a complete snapshot with a record that can't be decrypted.
+    failure: Option<rustls::Error>,
 }
 
 impl Session {
@@ -41,6 +44,7 @@ impl Session {
             unreported: 0,
             has_received: false,
             is_at_end: false,
+            failure: None,
         })))
     }
 
@@ -60,10 +64,10 @@ impl Session {
     }
 
     /// Reads plaintext that has arrived earlier. Returns false if the socket must be read instead.
-    pub(crate) fn read_buffered(&self, to: &mut ReadBuf<'_>) -> bool {
+    pub(crate) fn read_buffered(&self, to: &mut ReadBuf<'_>) -> io::Result<bool> {
         let mut state = self.lock();
         if state.unread.is_empty() {
-            return state.is_at_end;
+            return state.check_failure().map(|()| state.is_at_end);
         }
         let count = put(state.unread.as_slices().0, to);
         state.unread.drain(..count);
@@ -71,7 +75,7 @@ impl Session {
             // An idle connection keeps no buffer.
             state.unread = VecDeque::new();
         }
-        true
+        Ok(true)
     }
 
     /// Decrypts the result of a read from the socket, which is empty at its end. An end without TLS's closing
@@ -82,8 +86,9 @@ impl Session {
         while !ciphertext.is_empty() && !state.is_at_end {
             state.has_received = true;
             state.connection.read_tls(&mut ciphertext)?;
-            state.is_at_end =
-                state.connection.process_new_packets().map_err(errors::to_io)?.peer_has_closed();
+            let processed = state.connection.process_new_packets();
+            state.is_at_end = processed.as_ref().map_or(true, rustls::IoState::peer_has_closed);
+            state.failure = processed.err();
             let mut reader = state.connection.reader();
             while let Ok(plaintext @ [_, ..]) = reader.fill_buf() {
                 let length = plaintext.len();
@@ -92,6 +97,7 @@ impl Session {
             }
         }
         if state.is_at_end && state.connection.is_handshaking() {
+            state.check_failure()?;
             return Err(errors::disconnected(state.has_received));
         }
         Ok(())
@@ -132,6 +138,10 @@ impl Session {
 }
 
 impl State {
+    fn check_failure(&self) -> io::Result<()> {
+        self.failure.clone().map_or(Ok(()), |error| Err(errors::to_io(error)))
+    }
+
     fn send_all(&mut self, send: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>) -> io::Result<()> {
         let mut socket = WriteWith(send);
         while self.connection.wants_write() {

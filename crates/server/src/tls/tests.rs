@@ -61,7 +61,8 @@ fn files_are_read_however_they_were_saved() {
     let files = TestFiles::new();
     let originals = ["node.crt", "node.key", "ca.crt"].map(|name| (name, files.read(name)));
     let [(_, cert), (_, key), (_, ca)] = &originals;
-    let ways: [&dyn Fn(&str) -> Vec<u8>; 8] = [
+    type Save<'a> = &'a dyn Fn(&str) -> Vec<u8>;
+    let ways: [Save<'_>; 8] = [
         &|text| format!("\u{feff}{}", text.replace('\n', "\r\n")).into(),
         &|text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         &|text| format!("  {}", text.replace('\n', " \n\n  ")).into(),
@@ -161,4 +162,15 @@ async fn bytes_arrive_once_and_in_order_through_a_full_socket_without_a_flush() 
     assert!(received == sent);
     near.shutdown().await.expect("it is open");
     assert_eq!(far.read(&mut [0]).await.ok(), Some(0));
+}
+
+#[tokio::test]
+async fn the_data_before_a_damaged_record_arrives_and_then_the_error() {
+    let (mut near, mut far) = connected(&TestFiles::new().load().expect("they fit")).await;
+    near.write_all(b"whole").await.expect("it is open");
+    let damaged = [&[0x17, 3, 3, 0, 19][..], &[0; 19]].concat();
+    near.without_tls().write_all(&damaged).await.expect("it is open");
+    let mut received = Vec::new();
+    let error = far.read_to_end(&mut received).await.expect_err("the record is refused");
+    assert_eq!((&received[..], error.kind()), (&b"whole"[..], io::ErrorKind::InvalidData));
 }

@@ -21,7 +21,7 @@ impl Validity {
         parse(certificate).map(|fields| fields.validity)
     }
 
-    /// The period that ends first, among a chain and its CA. Of several editions of the CA, the latest counts.
+    /// The period that ends first, among a chain and its CA. Of a renewed CA, the latest counts.
     pub(super) fn of_chain(chain: &[CertificateDer<'_>], trusted: &[CertificateDer<'_>]) -> Option<Self> {
         let chain: Vec<Fields> = chain.iter().map(parse).collect::<Option<_>>()?;
         let issuers =

@@ -1,5 +1,5 @@
 //! The check of the other side's certificate. It is rustls's own, with two differences: the check of the host
-//! name can be left out, and a self-signed certificate is accepted if the CA file holds that very one. OpenSSL
+//! name can be left out, and a self-signed certificate is accepted if the CA file holds that one. OpenSSL
 //! accepts those too, and marks them as CAs by default, for which rustls would refuse them.
 
 use super::pem::PemFile;
@@ -44,7 +44,8 @@ impl Verifier {
         })
     }
 
-    /// Checks a chain of this side as a client would, but for the name. The error completes "the certificate".
+    /// Checks a chain of this side as a client would, but for the name.
+    /// The error completes a sentence that begins with "the certificate".
     pub(super) fn check_server(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
         self.verify_server_chain(&chain[0], &chain[1..], UnixTime::now())
             .map_err(|error| errors::certificate_fault(&error))

@@ -141,6 +141,27 @@ pub enum CatalogCommand {
     },
     /// Starts, steers or ends a job.
     Job(JobChange),
+    /// Sets the zone of a member's host.
+    SetZone {
+        /// The member.
+        node: NodeId,
+        /// The zone's name.
+        zone: String,
+    },
+    /// Gives the vote of a replica on a dead host to a spare member. The host stays a member.
+    RebuildReplica {
+        /// Its group.
+        group: GroupId,
+        /// The replica.
+        dead: ReplicaId,
+        /// The spare member.
+        on: NodeId,
+    },
+    /// Gives a host that has returned its share of the replicas again.
+    MarkAlive {
+        /// The host.
+        host: NodeId,
+    },
 }
 
 /// A change to one setting.
@@ -197,6 +218,7 @@ impl CatalogCommand {
     fn tag(&self) -> u8 {
         match self {
             CatalogCommand::AddNode { request } if request.host.is_some() => 21,
+            CatalogCommand::AddNode { request } if request.zone.is_some() => 23,
             CatalogCommand::AddNode { .. } => 1,
             CatalogCommand::RemoveNode { .. } => 2,
             CatalogCommand::SetAddresses { .. } => 3,
@@ -218,6 +240,9 @@ impl CatalogCommand {
             CatalogCommand::Fenced { .. } => 19,
             CatalogCommand::RaiseVersion { .. } => 20,
             CatalogCommand::Job(_) => 22,
+            CatalogCommand::SetZone { .. } => 24,
+            CatalogCommand::RebuildReplica { .. } => 25,
+            CatalogCommand::MarkAlive { .. } => 26,
         }
     }
 }
@@ -284,6 +309,16 @@ impl Encode for CatalogCommand {
             }
             CatalogCommand::RaiseVersion { version } => to.u32(*version),
             CatalogCommand::Job(change) => change.encode(to),
+            CatalogCommand::SetZone { node, zone } => {
+                node.encode(to);
+                to.str(zone);
+            }
+            CatalogCommand::RebuildReplica { group, dead, on } => {
+                to.u32(group.0);
+                dead.encode(to);
+                on.encode(to);
+            }
+            CatalogCommand::MarkAlive { host } => host.encode(to),
         }
     }
 }
@@ -292,7 +327,9 @@ impl Decode for CatalogCommand {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         check_version(from)?;
         Ok(match from.u8()? {
-            kind @ (1 | 21) => CatalogCommand::AddNode { request: JoinRequest::read(from, kind == 21)? },
+            kind @ (1 | 21 | 23) => {
+                CatalogCommand::AddNode { request: JoinRequest::read(from, kind == 21, kind == 23)? }
+            }
             2 => CatalogCommand::RemoveNode { node: NodeId(from.u32()?), force: from.bool()? },
             3 => CatalogCommand::SetAddresses {
                 node: NodeId(from.u32()?),
@@ -332,6 +369,13 @@ impl Decode for CatalogCommand {
             },
             20 => CatalogCommand::RaiseVersion { version: from.u32()? },
             22 => CatalogCommand::Job(JobChange::decode(from)?),
+            24 => CatalogCommand::SetZone { node: NodeId::decode(from)?, zone: from.string()? },
+            25 => CatalogCommand::RebuildReplica {
+                group: GroupId(from.u32()?),
+                dead: ReplicaId::decode(from)?,
+                on: NodeId::decode(from)?,
+            },
+            26 => CatalogCommand::MarkAlive { host: NodeId::decode(from)? },
             _ => return Err(DecodeError::Invalid("a catalog command's kind")),
         })
     }

@@ -33,13 +33,16 @@ pub struct JoinRequest {
     pub addresses: Addresses,
     /// The first engine of its process, unless it is that engine itself.
     pub host: Option<NodeId>,
+    /// Its zone. An additional engine has none of its own.
+    pub zone: Option<String>,
 }
 
 impl JoinRequest {
-    /// Decodes a request. The preceding tag determines `has_host`.
-    pub fn read(from: &mut Decoder, has_host: bool) -> Result<Self, DecodeError> {
+    /// Decodes a request. The preceding tag determines `has_host` and `has_zone`.
+    pub fn read(from: &mut Decoder, has_host: bool, has_zone: bool) -> Result<Self, DecodeError> {
         let (nonce, addresses) = (decode_u128(from)?, Addresses::decode(from)?);
-        Ok(Self { nonce, addresses, host: has_host.then(|| NodeId::decode(from)).transpose()? })
+        let host = has_host.then(|| NodeId::decode(from)).transpose()?;
+        Ok(Self { nonce, addresses, host, zone: has_zone.then(|| from.string()).transpose()? })
     }
 }
 
@@ -47,7 +50,11 @@ impl Encode for JoinRequest {
     fn encode(&self, to: &mut Encoder<'_>) {
         encode_u128(to, self.nonce);
         self.addresses.encode(to);
-        self.host.iter().for_each(|host| host.encode(to));
+        match (self.host, &self.zone) {
+            (Some(host), _) => host.encode(to),
+            (None, Some(zone)) => to.str(zone),
+            (None, None) => {}
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 use crate::acl::DEFAULT;
 use crate::acl::password::PasswordDigest;
 use crate::command::{CatalogCommand, CatalogOutcome};
+use crate::settings::failover::DEAD_NODE_TIMEOUT;
 use crate::state::{Catalog, setting};
 
 /// The initial settings that a node was given.
@@ -16,6 +17,10 @@ pub struct Seeds {
     pub maxmemory: Option<u64>,
     /// Whether the number of shards was given (`--shards`) and is not just the default.
     pub has_shards: bool,
+    /// The number of hosts that must have joined before the cluster serves (`--initial-members`).
+    pub members: Option<usize>,
+    /// `dead-node-timeout` in milliseconds, for the simulator.
+    pub dead_node_timeout_ms: Option<u64>,
 }
 
 impl Seeds {
@@ -23,7 +28,9 @@ impl Seeds {
     pub fn apply_to(&self, catalog: &mut Catalog) {
         let password = self.password.map(|digest| (setting::REQUIREPASS, digest.to_string()));
         let maxmemory = self.maxmemory.map(|bytes| ("maxmemory", bytes.to_string()));
-        for (key, value) in password.into_iter().chain(maxmemory) {
+        let members = self.members.map(|count| (setting::INITIAL_MEMBERS, count.to_string()));
+        let timeout = self.dead_node_timeout_ms.map(|millis| (DEAD_NODE_TIMEOUT, millis.to_string()));
+        for (key, value) in [password, maxmemory, members, timeout].into_iter().flatten() {
             let outcome = catalog.apply(CatalogCommand::Set { key: key.into(), value });
             assert!(matches!(outcome, CatalogOutcome::Done), "a new cluster accepts {key}");
         }

@@ -5,6 +5,7 @@ use crate::state::Catalog;
 
 pub mod durability;
 pub mod encodings;
+pub mod failover;
 pub mod ignored;
 pub mod memory;
 pub mod parse;

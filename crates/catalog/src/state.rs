@@ -22,6 +22,7 @@ use routing::SlotMap;
 use scripts::ScriptStore;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use topology::Topology;
 
 mod apply;
 pub(crate) mod codec;
@@ -31,9 +32,12 @@ pub mod placement;
 pub mod scripts;
 #[cfg(test)]
 mod tests;
+pub mod topology;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = JOBS_VERSION;
+pub const CLUSTER_VERSION: u32 = ZONES_VERSION;
+/// From this version on there are zones, and the replicas of dead nodes are rebuilt.
+pub const ZONES_VERSION: u32 = 13;
 
 /// From this version on there are jobs.
 pub const JOBS_VERSION: u32 = 12;
@@ -99,6 +103,7 @@ pub struct Catalog {
     users_epoch: u64,
     scripts: ScriptStore,
     jobs: JobTable,
+    topology: Topology,
 }
 
 /// A current or former member.
@@ -196,6 +201,7 @@ impl Catalog {
             users_epoch: 0,
             scripts: ScriptStore::default(),
             jobs: JobTable::default(),
+            topology: Topology::default(),
         };
         catalog.place();
         catalog
@@ -241,7 +247,7 @@ impl Catalog {
         for (node, _) in self.active() {
             engines.entry(self.host_of(node)).or_default().push(node);
         }
-        Hosts { engines, host_of }
+        Hosts { engines, host_of, topology: self.topology.clone() }
     }
 
     /// The first engine of the process in which `node` runs; usually `node` itself.
@@ -305,6 +311,16 @@ impl Catalog {
     /// One cluster-wide setting.
     pub fn setting(&self, key: &str) -> Option<&str> {
         self.settings.get(key).map(String::as_str)
+    }
+
+    /// While a new cluster is forming, the number of hosts that it must have before it serves.
+    pub fn awaited_members(&self) -> Option<usize> {
+        self.setting(setting::INITIAL_MEMBERS)?.parse().ok()
+    }
+
+    /// The node that Sentinel clients were last sent to.
+    pub fn primary(&self) -> NodeId {
+        NodeId(self.setting(setting::PRIMARY).and_then(|id| id.parse().ok()).unwrap_or(1))
     }
 
     /// All users, by name.
@@ -436,6 +452,10 @@ pub mod setting {
     pub const CLOCK_DRIFT: &str = "clock-drift";
     /// `yes` or `no`; fixed at bootstrap.
     pub const LEASE_READS: &str = "lease-reads";
+    /// The id of the node that Sentinel clients are sent to. CONFIG doesn't show it.
+    pub const PRIMARY: &str = "sentinel-primary";
+    /// The number of hosts that a new cluster waits for; unset once it has formed. CONFIG doesn't show it.
+    pub const INITIAL_MEMBERS: &str = "initial-members";
 
     /// The settings on which lease safety depends, fixed at bootstrap. If two nodes differed, even while a
     /// change propagates, one could grant a shorter lease than the other relies on.

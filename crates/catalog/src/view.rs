@@ -1,6 +1,7 @@
 //! `CatalogView`: the facts that every command needs, extracted from the catalog whenever it changes.
 
 use crate::member::PeerAddress;
+use crate::settings::failover::Failover;
 use crate::state::Catalog;
 use crate::state::databases::{Mode, have_same_mode, is_consistent};
 use base::database::ScanPosition;
@@ -39,6 +40,8 @@ pub struct CatalogView {
     pub removed: bool,
     /// Whether any node was removed.
     pub any_removed: bool,
+    /// The failover settings.
+    pub failover: Failover,
 }
 
 impl CatalogView {
@@ -58,6 +61,7 @@ impl CatalogView {
             departed: Vec::new(),
             removed: false,
             any_removed: false,
+            failover: Failover::default(),
         }
     }
 

@@ -33,7 +33,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "cluster",
-        "`cluster_enabled` is 0 and `MOVED` is never sent, but the descriptive subcommands work. Those that \
+        "`MOVED` is never sent. The descriptive subcommands work, unless `cluster-emulation` is `no`. Those that \
          move slots or nodes are rejected: placement is automatic. `COUNTKEYSINSLOT` and `GETKEYSINSLOT` \
          scan all keys of an available or local database.",
     ),
@@ -120,7 +120,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("pfcount", "Never caches the cardinality in the value."),
     ("pfdebug", "`GETREG` doesn't change the encoding."),
     ("psync", "Like `SYNC`. Always a full resynchronization."),
-    ("readonly", "Rejected, as by a standalone Redis: every node returns the latest data."),
+    ("readonly", "Accepted, and changes nothing: reads stay linearizable."),
     (
         "replconf",
         "Takes `capa`, `ack`, `listening-port`, `version` and `rdb-only`, and adds `rdb-version`. After \
@@ -128,7 +128,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     ("replicaof", "Only `NO ONE` is accepted. `sihai import --from` copies another server."),
     ("restore", "Takes dumps of Redis up to 8.8 and of Valkey up to 9.1, except arrays and module values."),
-    ("role", "Always `master`: every node takes writes."),
+    ("role", "`master`, since every node takes writes; `slave` on a node that is cut off or draining."),
     ("save", "Only resets `rdb_changes_since_last_save`: acknowledged writes are already on disk."),
     ("scan", "Adds `SLOTS from to`: see [commands](commands.md#scan-slots)."),
     (
@@ -136,7 +136,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "`LOAD` and `FLUSH` are cluster-wide and persistent. `KILL` stops this node's scripts, even after \
          they have written, and none of their writes takes effect. `DEBUG YES` is rejected.",
     ),
-    ("shutdown", "Transfers leaderships first. `SAVE`, `NOSAVE`, `NOW` and `FORCE` make no difference."),
+    ("sentinel", "Every node answers the subcommands that [clients](clients.md) use, for any name."),
+    ("shutdown", "Drains the node first. `SAVE`, `NOSAVE`, `NOW` and `FORCE` make no difference."),
     ("sihai", "Not in Redis: see [commands](commands.md#sihai)."),
     ("slaveof", "Like `REPLICAOF`."),
     ("slowlog", "Per node. A command is timed from its arrival to its reply, including replication."),

@@ -47,6 +47,8 @@ pub(crate) mod sampling;
 pub(crate) mod scans;
 /// Scripts and functions.
 pub mod scripting;
+/// SENTINEL.
+pub mod sentinel;
 /// Node and cluster commands.
 pub mod server;
 /// Sets.
@@ -101,6 +103,7 @@ pub(crate) const FAMILIES: &[&[Spec]] = &[
     acl::SPECS,
     scripting::SPECS,
     jobs::SPECS,
+    sentinel::SPECS,
 ];
 
 /// The number of commands in each family.

@@ -129,7 +129,8 @@ pub enum Input {
     },
     /// System statistics that the driver samples periodically, for INFO.
     SystemStats(SystemStats),
-    /// Shut down gracefully: transfer all leaderships, then emit [`Effect::Stopped`].
+    /// Shut down gracefully: transfer all leaderships and answer the commands in flight, then emit
+    /// [`Effect::Stopped`].
     Shutdown,
 }
 
@@ -290,6 +291,12 @@ pub struct Config {
     pub guesses_address: bool,
     /// The first engine of its process and that engine's current address, unless it is that engine itself.
     pub host: Option<PeerAddress>,
+    /// The peer addresses of the nodes that form the cluster together, if they were given.
+    pub initial_members: Vec<String>,
+    /// Its zone. Without one, it keeps the zone that it has.
+    pub zone: Option<String>,
+    /// How long a stopping node keeps serving, so that load balancers and clients can move away.
+    pub drain_delay: Duration,
     /// The number of shards of a new cluster; ignored in an existing one.
     pub shards: u32,
     /// Further initial settings of a new cluster; ignored in an existing one.
@@ -478,6 +485,9 @@ impl Default for Config {
             addresses: Addresses::default(),
             guesses_address: false,
             host: None,
+            initial_members: Vec::new(),
+            zone: None,
+            drain_delay: Duration::ZERO,
             shards: 16,
             seeds: Seeds::default(),
             seed: 0,

@@ -44,6 +44,7 @@ pub struct Peer {
     rtt: Option<Duration>,
     version: u32,
     can_lead: bool,
+    serving: bool,
     removed: bool,
     active_peers: Vec<NodeId>,
     /// The number of consecutive checks in which it had been silent for too long.
@@ -74,6 +75,7 @@ impl Peer {
             clock_samples: VecDeque::new(),
             rtt: None,
             can_lead: false,
+            serving: false,
             removed: false,
             active_peers: Vec::new(),
             silent_checks: 0,
@@ -127,8 +129,14 @@ impl Peer {
         active_peers: Vec<NodeId>,
     ) {
         self.heartbeat_at = now;
+        self.serving = !removed;
         (self.version, self.can_lead, self.removed) = (version, can_lead, removed);
         (self.active_peers, self.health) = (active_peers, Health::default());
+    }
+
+    /// Records that clients should avoid it, until its next heartbeat.
+    pub fn record_not_serving(&mut self) {
+        self.serving = false;
     }
 
     /// Records the capacity that it reports.
@@ -319,6 +327,13 @@ impl Env {
     /// Whether the link to `node` is up, and `node` was heard from recently.
     pub fn is_in_contact(&self, node: NodeId) -> bool {
         !self.isolated && self.peers.get(&node).is_some_and(|peer| self.is_active(peer))
+    }
+
+    /// Whether clients may be sent to `node`. The link's state doesn't count: a reconnect must move no clients.
+    pub fn is_peer_serving(&self, node: NodeId) -> bool {
+        let is_recent =
+            |peer: &Peer| self.now.since(peer.last_received) <= self.silence_timeout() + peer.stalled_for;
+        self.peers.get(&node).is_some_and(|peer| peer.serving && is_recent(peer))
     }
 
     fn is_active(&self, peer: &Peer) -> bool {

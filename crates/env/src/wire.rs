@@ -25,6 +25,7 @@ pub mod run;
 pub mod snapshot_lease;
 #[cfg(test)]
 mod tests;
+pub mod usage;
 pub mod wait;
 
 /// The longest reply that one node forwards to another: `reply-bytes-max`.
@@ -184,6 +185,10 @@ pub enum PeerMessage {
     Ping(Time),
     /// The reply to a ping, with its time.
     Pong(Time),
+    /// Follows each heartbeat of a node that clients should avoid: it is starting, cut off or draining.
+    NotServing,
+    /// Sent to the meta group's leader while a member is silent.
+    Usage(usage::Usage),
     /// Requests a report, for `SIHAI GATHER`.
     Gather(GatherRequest),
     /// A report.

@@ -138,6 +138,14 @@ impl BlockedClients {
         self.by_client.contains_key(&client)
     }
 
+    /// True if this client's blocked command has an attempt in flight.
+    pub(crate) fn is_attempting(&self, client: ClientId) -> bool {
+        self.by_client
+            .get(&client)
+            .and_then(|id| self.commands.get(id))
+            .is_some_and(|command| command.attempt_since.is_some())
+    }
+
     /// The number of keys with blocked clients, and of those among them with a client that also wakes when
     /// the key is deleted.
     pub(crate) fn keys(&self) -> [u64; 2] {
@@ -291,12 +299,11 @@ impl Frontend<'_> {
 
     fn attempt_blocked(&mut self, id: u64, woken: bool) {
         let token = WaitToken { session: self.env.session(), id };
-        let is_stopping = self.raft.is_stopping();
         let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
         self.state.blocked.busy.insert(id);
         // The time that a probe has taken counts towards the request timeout.
         let since = command.attempt_since.take().unwrap_or(self.env.now());
-        if is_stopping && command.spec.is_write() {
+        if self.connections.is_closing() && command.spec.is_write() {
             // The process may exit before the reply is sent.
             return;
         }

@@ -38,6 +38,7 @@ impl Frontend<'_> {
             "client" => self.client_command(slot, spec, args),
             "cluster" => self.cluster_command(slot, args),
             "clusterscan" => self.cluster_scan(slot, args),
+            "sentinel" => self.sentinel_command(slot, spec, args),
             "sihai" => self.sihai_command(slot, spec, args),
             "monitor" => {
                 self.begin_monitoring(slot);

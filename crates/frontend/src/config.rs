@@ -13,7 +13,7 @@ use catalog::acl::password::PasswordDigest;
 use catalog::command::Setting;
 use catalog::settings::ignored::HIDDEN;
 use catalog::settings::parse::{boolean, integer, size, yes_no};
-use catalog::settings::{durability, encodings, ignored, upgrade};
+use catalog::settings::{durability, encodings, failover, ignored, upgrade};
 use catalog::state::databases::DATABASES;
 use catalog::state::setting;
 use catalog::{Catalog, settings};
@@ -195,7 +195,9 @@ const PARAMETERS: [Parameter; 45] = [
     fixed(setting::CLOCK_DRIFT, |_, meta| meta.timing().clock_drift_permille.to_string()),
     fixed("bind", |config, _| split_address(&config.addresses.client).0.to_string()),
     fixed("clock-skew-max", |config, _| config.clock_skew_max.as_millis().to_string()),
-    fixed("cluster-enabled", |_, _| "no".to_string()),
+    fixed("cluster-enabled", |_, meta| {
+        yes_no(failover::from_catalog(meta).emulation == failover::ClusterEmulation::Yes)
+    }),
     fixed("command-words-max", |_, _| resp::request::ARGS_MAX.to_string()),
     fixed("daemonize", |_, _| "no".to_string()),
     fixed("databases", |_, _| DATABASES.to_string()),
@@ -452,6 +454,7 @@ fn parse_cluster_setting(
         .or_else(|| settings::parse(&catalog::settings::memory::PARAMETERS, name, &text))
         .or_else(|| settings::parse(&durability::PARAMETERS, name, &text))
         .or_else(|| settings::parse(&upgrade::PARAMETERS, name, &text))
+        .or_else(|| settings::parse(&failover::PARAMETERS, name, &text))
         .or_else(|| settings::parse(&ignored::PARAMETERS, name, &text))
 }
 
@@ -477,8 +480,9 @@ pub(crate) fn get<A: AsRef<[u8]>>(
     let memory = settings::show(&catalog::settings::memory::PARAMETERS, catalog);
     let durability = settings::show(&durability::PARAMETERS, catalog);
     let upgrade = settings::show(&upgrade::PARAMETERS, catalog);
+    let failover = settings::show(&failover::PARAMETERS, catalog);
     let ignored = settings::show(&ignored::PARAMETERS, catalog);
-    let of_cluster = encodings.into_iter().chain(memory).chain(durability).chain(upgrade).chain(ignored);
+    let of_cluster = [encodings, memory, durability, upgrade, failover, ignored].into_iter().flatten();
     let mut found: Vec<_> = found.chain(of_cluster.filter(|(name, _)| wanted(name))).collect();
     found.sort_unstable();
     found

@@ -6,31 +6,35 @@
 //! the driver.
 
 use crate::diagnostics::command_stats::CommandStats;
-use crate::multi::MultiState;
-use base::{DatabaseIndex, GroupId, Time};
+use base::{GroupId, Time};
 use catalog::acl::permissions::Access;
 use command::Spec;
 use env::ReplySink;
 use env::api::ClientId;
 use env::request::ReplyTicket;
 use failure::Failure;
-use resp::Protocol;
+use outage::Refusals;
 use resp::request::Reader;
 use shard::error_counts::count_error;
 use shard::state_machine::WallClock;
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+mod client;
+mod drain;
 pub(crate) mod eviction;
 mod failure;
 pub(crate) mod info;
 mod input;
 mod multipart;
+mod outage;
 mod output;
 pub(crate) mod pause;
 mod prefetch;
 pub(crate) mod reply;
+
+pub(crate) use client::{Batch, Client, ReplConf, ReplyMode, ReplyState};
 
 /// A larger buffer for queued replies isn't kept for the next one.
 const SPARE_BYTES_MAX: usize = 1 << 20;
@@ -63,289 +67,6 @@ enum ReplySlot {
     },
 }
 
-/// One connection.
-#[derive(Debug)]
-pub(crate) struct Client {
-    /// The driver's id for the connection.
-    pub(crate) id: ClientId,
-    /// The client's address.
-    pub(crate) address: String,
-    /// The address isn't a loopback address.
-    pub(crate) is_remote: bool,
-    /// When it connected.
-    pub(crate) since: Time,
-    /// When it last sent a command.
-    pub(crate) last_command_at: Time,
-    /// The command it sent last, for CLIENT LIST.
-    pub(crate) last_command: &'static str,
-    /// The RESP version.
-    pub(crate) protocol: Protocol,
-    /// The selected database.
-    pub(crate) database: DatabaseIndex,
-    /// CLIENT SETNAME.
-    pub(crate) name: Vec<u8>,
-    /// CLIENT SETINFO LIB-NAME and LIB-VER.
-    pub(crate) library: (Vec<u8>, Vec<u8>),
-    /// If false, only commands that need no authentication are allowed.
-    pub(crate) authenticated: bool,
-    /// The current ACL user; the default user before authentication.
-    pub(crate) user: Arc<Access>,
-    /// Authenticated as a user without restrictions, so ACL checks are skipped.
-    pub(crate) unrestricted: bool,
-    /// CLIENT REPLY OFF or SKIP.
-    pub(crate) reply_mode: ReplyMode,
-    /// CLIENT NO-EVICT.
-    pub(crate) no_evict: bool,
-    /// CLIENT NO-TOUCH. It is reported but has no effect.
-    pub(crate) no_touch: bool,
-    /// The connection closes after its last reply, and no more input is parsed.
-    pub(crate) closing: bool,
-    /// The client has closed its sending side. The connection closes once all its commands are answered.
-    input_closed: bool,
-    /// Parsing is suspended until the pending commands are answered, so that later commands can't overtake
-    /// them (a ReadIndex read, for example).
-    pub(crate) suspended: bool,
-    /// The batch that orders all pending commands, if their shards don't. The next command joins it or waits.
-    pub(crate) batch: Option<Batch>,
-    /// More input follows the command being dispatched.
-    pub(crate) has_more: bool,
-    /// Its last pipeline had commands that `Batch::Alone` and `Batch::Local` can't take.
-    pub(crate) prefers_pipeline: bool,
-    /// The sequence number of its last write.
-    last_write: u64,
-    failure: Option<Box<Failure>>,
-    /// Backpressure: reading has stopped because of too many pending commands, too many pending bytes, or too
-    /// much output.
-    throttled: bool,
-    /// The total size of the commands accepted since the reply queue was last empty.
-    pending_bytes: usize,
-    /// Received and not yet parsed.
-    pub(crate) input: Vec<u8>,
-    /// The start time of the command being parsed: its arrival, or the completion of the last command that it
-    /// waited for.
-    pub(crate) arrived: Time,
-    /// The RESP parser.
-    reader: Reader,
-    /// Bytes that the driver could not yet hand to the socket.
-    pub(crate) backlog: usize,
-    /// The size of a reply in the backlog that by itself exceeds the output limit. It is added to the limit.
-    oversized_bytes: usize,
-    /// The options sent with REPLCONF.
-    pub(crate) replconf: ReplConf,
-    /// The size of the CLIENT INFO or CLIENT LIST command being executed, for `argv-mem`; otherwise 0.
-    pub(crate) argv_bytes: usize,
-    /// The command being dispatched.
-    pub(crate) current: &'static Spec,
-    /// The reply state of `current`.
-    pub(crate) reply_state: ReplyState,
-    /// The client has subscriptions, so the pub/sub output limits apply.
-    pub(crate) subscribed: bool,
-    /// The client receives the replication stream, so the replica output limits apply.
-    pub(crate) is_replica: bool,
-    /// Since when the output has exceeded the soft limit.
-    soft_since: Option<Time>,
-    /// MULTI and WATCH state.
-    pub(crate) transaction: MultiState,
-    output: Vec<u8>,
-    /// The buffer for pushes between `hold_pushes` and `release_pushes`.
-    held_pushes: Option<Vec<u8>>,
-    /// A multipart reply is being assembled, and nothing is sent until it is complete.
-    assembling: bool,
-    queue: VecDeque<ReplySlot>,
-    /// The total size of the ready replies in `queue`.
-    queued_bytes: usize,
-    /// The sequence number of the first entry in `queue`.
-    first: u64,
-    /// The number of tracked entries in `queue`.
-    tracked: u32,
-    /// The number of pending commands per group.
-    pending_by_group: SmallVec<[(GroupId, u32); 4]>,
-    dirty: bool,
-}
-
-/// The batch in which a connection's commands are in flight together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Batch {
-    /// The transaction batch with this id.
-    Transactions(u64),
-    /// The connection's script queue, which runs them in order.
-    Scripts,
-    /// One transaction, or a single command.
-    Pipeline,
-    /// Reads, each on one shard.
-    Reads,
-    /// Commands on shards that have no other member, and so commit in the order of this node's WAL.
-    Alone,
-    /// Commands on the local group.
-    Local,
-}
-
-/// The reply state of the command being dispatched.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReplyState {
-    /// No reply and no ticket yet.
-    Unanswered,
-    /// Answered at once.
-    Replied {
-        /// The reply was an error.
-        failed: bool,
-    },
-    /// Has a ticket, and will be answered later.
-    Pending,
-}
-
-/// The options that a SYNC or PSYNC client has sent with REPLCONF.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ReplConf {
-    /// `capa eof`: it accepts an RDB file that ends with a mark, in place of a length prefix.
-    pub(crate) capa_eof: bool,
-    /// `rdb-only`: it wants no replication stream after the snapshot.
-    pub(crate) rdb_only: bool,
-    /// `listening-port`, if announced.
-    pub(crate) port: Option<u16>,
-    /// The RDB version that it has requested or is known to read.
-    pub(crate) version: Option<u16>,
-}
-
-/// The CLIENT REPLY mode.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ReplyMode {
-    /// Send all replies.
-    #[default]
-    On,
-    /// Send no replies.
-    Off,
-    /// Skip the current command's reply.
-    SkipThis,
-    /// Skip the next command's reply.
-    SkipNext,
-}
-
-impl Client {
-    fn new(id: ClientId, address: String, now: Time, user: Arc<Access>, reader: Reader) -> Self {
-        let authenticated = user.user().is_open();
-        Self {
-            id,
-            address,
-            is_remote: false,
-            since: now,
-            last_command_at: now,
-            last_command: "NULL",
-            protocol: Protocol::Resp2,
-            database: DatabaseIndex(0),
-            name: Vec::new(),
-            library: (Vec::new(), Vec::new()),
-            authenticated,
-            unrestricted: authenticated && user.is_unrestricted(),
-            user,
-            reply_mode: ReplyMode::On,
-            no_evict: false,
-            no_touch: false,
-            closing: false,
-            input_closed: false,
-            suspended: false,
-            batch: None,
-            has_more: false,
-            prefers_pipeline: false,
-            last_write: 0,
-            failure: None,
-            throttled: false,
-            pending_bytes: 0,
-            input: Vec::new(),
-            arrived: now,
-            reader,
-            backlog: 0,
-            oversized_bytes: 0,
-            replconf: ReplConf::default(),
-            argv_bytes: 0,
-            current: &command::table::COMMANDS[0],
-            reply_state: ReplyState::Unanswered,
-            subscribed: false,
-            is_replica: false,
-            soft_since: None,
-            transaction: MultiState::default(),
-            output: Vec::new(),
-            held_pushes: None,
-            assembling: false,
-            queue: VecDeque::new(),
-            queued_bytes: 0,
-            first: 0,
-            tracked: 0,
-            pending_by_group: SmallVec::new(),
-            dirty: false,
-        }
-    }
-
-    /// The number of entries in the reply queue.
-    pub(crate) fn pending(&self) -> usize {
-        self.queue.len()
-    }
-
-    /// True if this client has a command pending at `group`.
-    #[inline]
-    pub(crate) fn has_pending_at(&self, group: GroupId) -> bool {
-        !self.queue.is_empty() && self.pending_by_group.iter().any(|(at, count)| *at == group && *count > 0)
-    }
-
-    /// The number of tracked replies that haven't been sent.
-    pub(crate) fn tracked_in_flight(&self) -> u32 {
-        self.tracked
-    }
-
-    /// The capacity of the output buffer.
-    fn output_capacity(&self) -> usize {
-        self.output.capacity()
-    }
-
-    /// The memory that this connection uses.
-    pub(crate) fn memory_bytes(&self) -> usize {
-        let waiting: usize = self.queue.iter().map(ReplySlot::bytes).sum();
-        size_of::<Self>()
-            + self.input.capacity()
-            + self.argv_bytes
-            + self.transaction.bytes()
-            + waiting
-            + self.output_capacity()
-            + self.backlog
-    }
-
-    /// Output bytes that haven't reached the socket.
-    pub(crate) fn output_bytes(&self) -> usize {
-        self.output.len() + self.backlog
-    }
-
-    /// `output_bytes` plus the ready replies that wait in the queue.
-    fn unsent_bytes(&self) -> usize {
-        self.output_bytes() + self.queued_bytes
-    }
-
-    /// True if the client has closed its sending side.
-    pub(crate) fn is_input_closed(&self) -> bool {
-        self.input_closed
-    }
-
-    /// True if nothing more will be sent, so the connection can close.
-    fn is_done(&self) -> bool {
-        // A suspended or throttled client may have more commands to parse. Any other has at most an
-        // incomplete one.
-        let parsed = self.input_closed && !self.suspended && !self.throttled;
-        self.queue.is_empty() && (self.closing || parsed)
-    }
-
-    fn add_pending(&mut self, group: GroupId) {
-        match self.pending_by_group.iter_mut().find(|(at, _)| *at == group) {
-            Some((_, count)) => *count += 1,
-            None => self.pending_by_group.push((group, 1)),
-        }
-    }
-
-    fn remove_pending(&mut self, group: GroupId) {
-        if let Some((_, count)) = self.pending_by_group.iter_mut().find(|(at, _)| *at == group) {
-            *count -= 1;
-        }
-    }
-}
-
 /// The table of all client connections. A ticket finds its client by slot, without a search. Clients are
 /// boxed so that growing the table stays cheap.
 #[derive(Debug, Default)]
@@ -367,6 +88,9 @@ pub struct Connections {
     clock: WallClock,
     /// Clients whose output exceeds the soft limit.
     over_soft: BTreeSet<u32>,
+    refusals: Refusals,
+    /// The node is about to exit, and takes no more input.
+    is_closing: bool,
 }
 
 impl Connections {
@@ -437,13 +161,17 @@ impl Connections {
     /// A client's slot, unless its connection is closing.
     pub(crate) fn open_slot(&self, id: ClientId) -> Option<u32> {
         let slot = self.slot(id)?;
-        let client = self.slots.get(slot as usize)?.as_deref()?;
-        (!client.closing).then_some(slot)
+        (!self.at(slot)?.closing).then_some(slot)
     }
 
     /// The client in a slot.
     pub(crate) fn get(&mut self, slot: u32) -> Option<&mut Client> {
         self.slots.get_mut(slot as usize)?.as_deref_mut()
+    }
+
+    /// Like `get`, but read-only.
+    pub(crate) fn at(&self, slot: u32) -> Option<&Client> {
+        self.slots.get(slot as usize)?.as_deref()
     }
 
     /// The ticket's client, if it is still connected.
@@ -488,6 +216,9 @@ impl Connections {
                 client.failure = Failure::of_immediate(&client.output[before..], client.first);
             }
             count_error(&mut self.errors, &client.output[before..]);
+            if self.refusals.observe(client, &client.output[before..]) {
+                client.disconnect_at(0);
+            }
             if client.reply_mode != ReplyMode::On {
                 client.output.truncate(before);
             }
@@ -500,6 +231,9 @@ impl Connections {
                 client.failure = Failure::of_immediate(&self.spare, client.first + client.queue.len() as u64);
             }
             count_error(&mut self.errors, &self.spare);
+            if self.refusals.observe(client, &self.spare) {
+                client.disconnect_at(client.queue.len());
+            }
             if client.reply_mode != ReplyMode::On {
                 self.spare.clear();
             }
@@ -521,6 +255,9 @@ impl Connections {
         let other = failed.then(|| client.record_error(ticket.sequence(), reply)).flatten();
         let other = other.map(|error| error.to_resp());
         let reply = other.as_deref().unwrap_or(reply);
+        if self.refusals.observe(client, reply) {
+            client.disconnect_at(at);
+        }
         let Some(entry) = client.queue.get_mut(at) else { return };
         let ReplySlot::Pending { spec, group, muted, pushes, tracked, continues } = entry else { return };
         let (spec, group, tracked, continues, pushes) =
@@ -658,7 +395,7 @@ impl Connections {
     }
 
     fn peek(&self, ticket: ReplyTicket) -> Option<&Client> {
-        self.slots.get(ticket.slot() as usize)?.as_deref().filter(|client| client.id == ticket.client())
+        self.at(ticket.slot()).filter(|client| client.id == ticket.client())
     }
 }
 

@@ -11,6 +11,7 @@ use crate::connection::pause::Pause;
 use crate::cross_shard::scatter::ScatterJobs;
 use crate::diagnostics::gather::Gathers;
 use crate::diagnostics::history::History;
+use crate::diagnostics::inspector::readiness::Readiness;
 use crate::diagnostics::inspector::{Inspector, StatsBaseline};
 use crate::diagnostics::monitor::Monitors;
 use crate::diagnostics::sleep::Sleepers;
@@ -20,6 +21,7 @@ use crate::migrate::Migrations;
 use crate::pubsub::Subscriptions;
 use crate::pubsub::broadcast::Broadcasts;
 use crate::scripts::ScriptLoads;
+use crate::sentinel::Sentinel;
 use crate::startup::Startup;
 use crate::sync::rdb::Exports;
 use crate::sync::stream::ReplicationStream;
@@ -64,6 +66,8 @@ pub struct FrontendState {
     pub(crate) stats_baseline: StatsBaseline,
     pub(crate) history: History,
     pub(crate) gathers: Gathers,
+    pub(crate) sentinel: Sentinel,
+    pub(crate) readiness: Readiness,
     /// The last id of a scatter job, a migration, an export or a gather.
     last_job_id: u64,
 }
@@ -108,6 +112,8 @@ impl FrontendState {
             stats_baseline: StatsBaseline::default(),
             history: History::new(now, wall),
             gathers: Gathers::default(),
+            sentinel: Sentinel::default(),
+            readiness: Readiness::default(),
             last_job_id: 0,
         }
     }
@@ -156,6 +162,7 @@ impl<'a> Frontend<'a> {
         self.tick_job_waiters();
         self.tick_tracking();
         self.tick_blocked();
+        self.tick_outage();
         self.tick_script_loads();
         self.tick_pause();
         self.tick_sleepers();
@@ -166,6 +173,8 @@ impl<'a> Frontend<'a> {
         self.tick_gathers();
         self.tick_history();
         self.tick_startup();
+        self.tick_readiness();
+        self.tick_sentinel();
     }
 
     /// Sends invalidations and the replication stream, and answers the clients that wait for the catalog.
@@ -184,6 +193,7 @@ impl<'a> Frontend<'a> {
 
     /// Hands the clients' output to the driver.
     pub fn flush_replies(&mut self, out: &mut Outbox<Effect>) {
+        self.schedule_refused_clients();
         self.env.counters_mut().clients = self.connections.len() as u64;
         let sent = self.connections.flush(
             self.env.config().client_output_bytes_max,

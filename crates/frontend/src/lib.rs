@@ -32,6 +32,7 @@
 //!    - `catalog_change` and `config`: changes of the catalog, and the parameters of CONFIG.
 //!    - `wait`: WAIT and WAITAOF.
 //!    - `jobs`: JOB.
+//!    - `sentinel`: SENTINEL.
 //!    - `migrate`: MIGRATE.
 //! 6. Output that answers no command:
 //!    - `pubsub`: messages and keyspace events.
@@ -58,6 +59,7 @@ mod migrate;
 mod multi;
 mod pubsub;
 mod scripts;
+mod sentinel;
 mod startup;
 mod sync;
 mod tracking;

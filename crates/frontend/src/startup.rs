@@ -62,7 +62,15 @@ impl Frontend<'_> {
             return false;
         }
         self.env.counters_mut().commands += 1;
-        self.reply_error(slot, "LOADING Sihai is starting: its shards don't serve yet. Retry in a moment");
+        if command::resolve(args).is_ok_and(|spec| spec.name == "sentinel|get-master-addr-by-name") {
+            // After an error, some clients ask no other sentinel.
+            self.reply(slot, |reply| reply.null_array());
+        } else {
+            self.reply_error(
+                slot,
+                "LOADING Sihai is starting: its shards don't serve yet. Retry in a moment",
+            );
+        }
         self.skip_command_stats(slot);
         true
     }
@@ -89,12 +97,15 @@ impl Frontend<'_> {
         // Users and passwords may have changed while the node was down.
         let can_sync = is_ready || self.raft.leader_of(self.env, GroupId::META).is_some();
         let is_synced = can_sync && self.raft.is_catalog_synced(&mut Io::new(self.env, self.connections));
-        let is_done = is_ready && (is_synced || waited);
+        // Until a new cluster has its initial members, a write would be on one disk only.
+        let is_formed = self.raft.catalog().is_none_or(|catalog| catalog.awaited_members().is_none());
+        let is_done = is_ready && is_formed && (is_synced || waited);
         if (is_synced || is_done) && !std::mem::replace(&mut self.state.startup.knows_users, true) {
             self.reject_early_remote_clients();
         }
         if is_done {
             self.state.startup.loading = false;
+            self.raft.set_loaded();
             self.raft.warn_of_ignored_seeds(self.env);
         }
     }

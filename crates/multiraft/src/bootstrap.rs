@@ -4,6 +4,7 @@ use crate::startup::identity;
 use base::{GroupId, HardState, Index, Membership, NodeId, ReplicaId, Rng, Term};
 use bytes::Bytes;
 use catalog::Catalog;
+use catalog::command::CatalogCommand;
 use catalog::member::PeerAddress;
 use env::api::Config;
 use keyspace::Keyspace;
@@ -29,6 +30,9 @@ pub fn bootstrap(config: &Config, cluster: u128) -> Vec<DiskOp> {
     let hash_key = [rng.next_u64(), rng.next_u64()];
     let mut catalog = Catalog::bootstrap(&config.initial_cluster(), cluster, hash_key);
     config.seeds.apply_to(&mut catalog);
+    if let Some(zone) = config.zone.clone() {
+        catalog.apply(CatalogCommand::SetZone { node: NodeId(1), zone });
+    }
     let mut ops =
         vec![DiskOp::Identity(Identity { cluster, node: NodeId(1), incarnation: 0, settings: Bytes::new() })];
     for (group, placement) in catalog.placement() {

@@ -11,6 +11,7 @@ use crate::memory::eviction::EvictionPool;
 use crate::peers::addresses::Relocations;
 use crate::peers::leaders::LeaderHint;
 use crate::replica::Replica;
+use crate::service::ServiceState;
 use crate::shared::Shared;
 use crate::startup::LoadingReplica;
 use crate::startup::barrier::StartupBarrier;
@@ -82,10 +83,7 @@ pub struct MultiRaft {
     pub(crate) ticks: Ticks,
     /// When the round-trip times are measured next.
     pub(crate) next_ping: Time,
-    /// When a graceful shutdown began.
-    pub(crate) stopping: Option<Time>,
-    /// Whether the driver has been told that the node has stopped.
-    pub(crate) stopped: bool,
+    pub(crate) service: ServiceState,
 }
 
 /// This node's replica of one Raft group, if it has one.
@@ -136,8 +134,7 @@ impl MultiRaft {
             next_heartbeat: now,
             ticks: Ticks::default(),
             next_ping: now,
-            stopping: None,
-            stopped: false,
+            service: ServiceState::default(),
         };
         raft.view.addresses = peers;
         raft.begin_loading(io, identity, groups);

@@ -42,7 +42,7 @@
 //! | [`bootstrap`], `startup` | a node's first WAL records, and recovery from them |
 //! | `tick` | timeouts, membership and leadership |
 //! | `snapshot` | creates, transfers, loads and repairs snapshots |
-//! | `shutdown` | hands over leadership before the node stops |
+//! | `service` | whether clients should use this node, and which other if not |
 
 #![forbid(unsafe_code)]
 
@@ -58,8 +58,8 @@ mod observers;
 mod peek;
 mod peers;
 pub mod replica;
+mod service;
 mod shared;
-mod shutdown;
 mod snapshot;
 mod startup;
 mod submit;
@@ -68,4 +68,5 @@ mod tick;
 pub use groups::MultiRaft;
 pub use memory::Memory;
 pub use peers::leaders::LeaderHint;
+pub use service::Outage;
 pub use submit::{LeaseRead, Parts, UploadedParts};

@@ -35,6 +35,9 @@ impl MultiRaft {
             PeerMessage::Health(health) => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_health(health));
             }
+            PeerMessage::NotServing => {
+                io.env.peers_mut().entry(from).and_modify(|peer| peer.record_not_serving());
+            }
             PeerMessage::Ping(sent_at) => io.env.send(from, &PeerMessage::Pong(sent_at)),
             PeerMessage::Pong(sent_at) => heartbeat::handle_pong(io.env, from, sent_at),
             PeerMessage::Request(request) => self.handle_forwarded_request(io, from, request),

@@ -38,6 +38,7 @@ impl MultiRaft {
         self.tick_reclaim(io.env.now());
         self.update_timers(io.env);
         self.tick_forwarders(io);
+        self.detect_outage(io.env);
         self.shared.tick_commit_subscriptions(io.env);
         self.tick_capacity(io.env);
         self.cancel_blocking_snapshot(io);
@@ -46,7 +47,7 @@ impl MultiRaft {
 
     fn tick_replicas(&mut self, io: &mut Io) {
         let placements = self.catalog().map(|catalog| catalog.placement().clone()).unwrap_or_default();
-        let stopping = self.stopping.is_some() || io.env.clock_skewed();
+        let stopping = self.is_stopping() || io.env.clock_skewed();
         for index in 0..self.replicas.len() {
             let wanted = placements.get(&GroupId(index as u32));
             self.step_snapshot_loader(io, GroupId(index as u32), |load, env| load.tick(env, wanted));

@@ -1,6 +1,9 @@
 //! Cluster control: work that the catalog asks of this node, and that spans several layers.
 
 pub(crate) mod decommission;
+pub(crate) mod drain;
 pub(crate) mod drop_database;
 mod join;
+mod primary;
+pub(crate) mod rebuild;
 mod upgrade;

@@ -13,6 +13,7 @@ impl Node {
         if self.env.now() >= self.next_tick || self.raft.wants_tick() {
             self.tick();
         }
+        self.advance_drain();
         let io = &mut Io::new(&mut self.env, &mut self.connections);
         self.raft.fire_timers(io);
         self.available.advance_repair_commit(io, &mut self.raft);
@@ -82,6 +83,7 @@ impl Node {
         self.drops.request_cleanup();
         self.tick_database_drops();
         self.frontend().refresh_users();
+        self.frontend().refresh_outage_policy();
         if change.databases_changed {
             self.frontend().rebind_blocked_databases();
         }

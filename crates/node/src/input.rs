@@ -106,6 +106,7 @@ impl Node {
             | PeerMessage::AddressChanged(_)
             | PeerMessage::Located(_)
             | PeerMessage::Health(_)
+            | PeerMessage::NotServing
             | PeerMessage::Ping(_)
             | PeerMessage::Pong(_)
             | PeerMessage::Request(_)
@@ -125,6 +126,7 @@ impl Node {
                 self.raft.handle_group_message(io, from, message);
             }
 
+            PeerMessage::Usage(usage) => self.handle_usage(from, usage),
             PeerMessage::Txn(message) => {
                 self.coordinator.handle_txn_message(io, &mut self.raft, from, message)
             }

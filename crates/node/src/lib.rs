@@ -9,7 +9,10 @@
 //! 3. `flush`: the phases in which the layers then work, until none has anything left.
 //! 4. `completions`: hands a finished request to the layer that waits for it.
 //! 5. `tick`: periodic work.
-//! 6. `control`: joins, decommissioning, rolling upgrades and dropping databases, which span layers.
+//! 6. `control`: joins, draining, decommissioning, rebuilding a dead node's replicas, rolling upgrades and
+//!    dropping databases, which span layers.
+//!
+//! [`formation`] precedes all that: it decides whether an empty node creates a cluster or joins one.
 //!
 //! The layers' own crates say what each does, and ARCHITECTURE.md shows how a request travels through them.
 #![forbid(unsafe_code)]
@@ -17,6 +20,7 @@
 mod completions;
 mod control;
 mod flush;
+pub mod formation;
 mod input;
 mod node;
 mod tick;

@@ -1,9 +1,14 @@
 //! `Node`: the layers, composed into one sans-IO state machine.
 
+use crate::control::drain::Drain;
 use crate::control::drop_database::DatabaseDrops;
+use crate::control::rebuild::Rebuilds;
 use available::Replicator;
 use available::digest::AvailableDigest;
+use base::codec::Encode;
 use base::{Core, GroupId, Index, NodeId, Outbox, SessionId, Time, UnixMillis};
+use catalog::Catalog;
+use catalog::command::CatalogCommand;
 use catalog::member::{JoinRequest, PeerAddress};
 use coordinator::Coordinator;
 use env::api::{Config, Effect, Input, Level};
@@ -30,6 +35,10 @@ pub struct Node {
     pub(crate) joins: BTreeMap<u64, JoinRequest>,
     /// Database drops in progress.
     pub(crate) drops: DatabaseDrops,
+    pub(crate) rebuilds: Rebuilds,
+    pub(crate) drain: Drain,
+    /// Whether this incarnation has been in contact with its cluster as a member.
+    pub(crate) was_member: bool,
     pub(crate) next_tick: Time,
 }
 
@@ -64,6 +73,9 @@ impl Node {
             env,
             joins: BTreeMap::new(),
             drops: DatabaseDrops::default(),
+            rebuilds: Rebuilds::default(),
+            drain: Drain::default(),
+            was_member: false,
             next_tick: now,
         }
     }
@@ -120,6 +132,18 @@ impl Node {
     /// Submits a write to a group's leader. The outcome goes to `waiter`.
     pub(crate) fn write(&mut self, group: GroupId, waiter: Waiter, op: &Op<'_>) {
         self.raft.write(&mut Io::new(&mut self.env, &mut self.connections), group, waiter, op);
+    }
+
+    /// Proposes a catalog change whose outcome nobody waits for.
+    pub(crate) fn change_catalog(&mut self, command: &CatalogCommand) {
+        self.write(GroupId::META, Waiter::None, &Op::Catalog(&command.to_bytes()));
+    }
+
+    /// The catalog, if this node leads the meta group and has applied its earlier proposals. After a stall its
+    /// view of the other nodes is stale, so it decides nothing.
+    pub(crate) fn led_catalog(&self) -> Option<&Catalog> {
+        let leads = self.raft.replica(GroupId::META).is_some_and(|meta| meta.is_serving() && meta.is_idle());
+        self.raft.catalog().filter(|_| leads && !self.env.just_resumed())
     }
 
     fn set_now(&mut self, now: Time) {

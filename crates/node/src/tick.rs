@@ -1,14 +1,14 @@
 //! Periodic maintenance, every 25 ms.
 
 use crate::Node;
-use base::Duration;
+use base::{Duration, GroupId};
 use env::Io;
 
 /// The interval for work that has no deadline of its own.
 const TICK: Duration = Duration::from_millis(25);
 
 impl Node {
-    /// Periodic work, from the lowest layer up. Shutdown comes last, because it waits for the front end.
+    /// Periodic work, from the lowest layer up.
     pub(crate) fn tick(&mut self) {
         self.next_tick = self.env.now() + TICK;
         self.env.tick();
@@ -18,6 +18,10 @@ impl Node {
         }
         if self.raft.tick_heartbeat(&mut Io::new(&mut self.env, &mut self.connections)) {
             self.tick_cluster_version();
+            self.tick_formation();
+            self.tick_zone();
+            self.tick_primary();
+            self.tick_rebuilds();
         }
         self.raft.tick(&mut Io::new(&mut self.env, &mut self.connections));
         self.available.tick_retirement(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
@@ -26,8 +30,8 @@ impl Node {
         self.frontend().handle_coordinator_events();
         self.frontend().tick();
         self.frontend().handle_coordinator_events();
-        let is_busy = self.raft.is_stopping()
-            && (self.frontend.has_pops_in_flight() || self.coordinator.has_received_runs());
-        self.raft.tick_shutdown(&mut self.env, is_busy);
+        self.was_member = self.was_member
+            || (self.raft.serves_clients(&self.env, self.env.me())
+                && self.raft.leader_of(&self.env, GroupId::META).is_some());
     }
 }

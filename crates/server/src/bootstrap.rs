@@ -205,8 +205,12 @@ async fn request_join(settings: &Settings, ports: &Ports, targets: &[String]) ->
     tracing::info!("asking {} to join", targets.join(", "));
     let [client, peer, http] = ports.numbers;
     let host = settings.node.host.as_ref().map(|host| host.node);
-    let request =
-        |local| JoinRequest { nonce, addresses: settings.addresses(client, peer, http, local), host };
+    let request = |local| JoinRequest {
+        zone: None,
+        nonce,
+        addresses: settings.addresses(client, peer, http, local),
+        host,
+    };
     let reply = join::join_cluster(targets, &settings.secret, settings.tls.as_deref(), request).await;
     let (admission, addresses) = reply.map_err(|error| error.to_string())?;
     tracing::info!("this is node {} of cluster {:032x} from now on", admission.node, admission.cluster);

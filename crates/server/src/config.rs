@@ -212,6 +212,7 @@ impl Options {
             password: password.as_deref().map(PasswordDigest::of),
             maxmemory: self.maxmemory.map(|bytes| bytes.0),
             has_shards: self.shards.is_some(),
+            ..Seeds::default()
         })
     }
 }

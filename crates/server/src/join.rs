@@ -205,12 +205,14 @@ pub(crate) fn write_durably(dir: &Path, path: &Path, text: &str) -> io::Result<(
 /// ```text
 /// 1:u8 | nonce:u128 | client, peer, http: address
 /// 2:u8 | the same | host:u32                       from a secondary engine
+/// 3:u8 | the same | zone:text
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request(pub JoinRequest);
 
 const REQUEST: u8 = 1;
 const REQUEST_OF_ENGINE: u8 = 2;
+const REQUEST_WITH_ZONE: u8 = 3;
 const WELCOME: u8 = 1;
 const REJECTED: u8 = 2;
 
@@ -222,7 +224,11 @@ impl From<Request> for JoinRequest {
 
 impl Encode for Request {
     fn encode(&self, to: &mut Encoder<'_>) {
-        to.u8(if self.0.host.is_some() { REQUEST_OF_ENGINE } else { REQUEST });
+        to.u8(match (self.0.host, &self.0.zone) {
+            (Some(_), _) => REQUEST_OF_ENGINE,
+            (None, Some(_)) => REQUEST_WITH_ZONE,
+            (None, None) => REQUEST,
+        });
         self.0.encode(to);
     }
 }
@@ -230,8 +236,8 @@ impl Encode for Request {
 impl Decode for Request {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         match from.u8()? {
-            kind @ (REQUEST | REQUEST_OF_ENGINE) => {
-                JoinRequest::read(from, kind == REQUEST_OF_ENGINE).map(Self)
+            kind @ (REQUEST | REQUEST_OF_ENGINE | REQUEST_WITH_ZONE) => {
+                JoinRequest::read(from, kind == REQUEST_OF_ENGINE, kind == REQUEST_WITH_ZONE).map(Self)
             }
             _ => Err(DecodeError::Invalid("this kind of request to join")),
         }
@@ -340,8 +346,12 @@ mod tests {
 
     #[test]
     fn requests_and_replies_round_trip() {
-        let request =
-            Request(JoinRequest { nonce: 3 << 100 | 5, addresses: addresses(), host: Some(NodeId(4)) });
+        let request = Request(JoinRequest {
+            zone: None,
+            nonce: 3 << 100 | 5,
+            addresses: addresses(),
+            host: Some(NodeId(4)),
+        });
         assert_eq!(Request::from_bytes(request.to_bytes()), Ok(request));
         let peers = vec![
             PeerAddress { node: NodeId(1), address: "10.0.0.1:16379".into() },
@@ -356,6 +366,7 @@ mod tests {
     #[test]
     fn request_and_reply_bytes_match_version_1() {
         let request = Request(JoinRequest {
+            zone: None,
             host: None,
             nonce: 0x0102,
             addresses: Addresses { client: "a".into(), peer: "b".into(), http: "c".into() },

@@ -54,4 +54,8 @@ pub struct Bugs {
     pub followers_invalidate_nothing: bool,
     /// SIHAI GATHER passes off a silent peer's last status as a fresh one.
     pub gather_hides_age: bool,
+    /// The first initial member takes a silent one for empty, and creates a cluster.
+    pub silence_counts_as_promise: bool,
+    /// An initial member joins a cluster although it has promised itself to another.
+    pub promise_is_ignored: bool,
 }

@@ -109,6 +109,17 @@ impl RequestError {
         self.is_retryable() || self.is_unknown() || self.is_no_quorum() || *self == DatabaseGone
     }
 
+    /// Whether a lost leader or majority can be the cause, unlike a limit or a script's own error.
+    pub fn is_outage(&self) -> bool {
+        match self {
+            Other(reply) => reply.starts_with(b"-NOQUORUM not executed: "),
+            error => matches!(
+                error,
+                Unknown | NoQuorum(_) | LeaderChanged | TimedOut | Locked | ShardsBusy | ReadTimedOut
+            ),
+        }
+    }
+
     /// Whether a memory limit was in the way.
     pub fn is_out_of_memory(&self) -> bool {
         self.has_code("OOM")

@@ -62,6 +62,10 @@ pub enum Fault {
     CorruptTail(usize),
     /// The host is replaced by an empty one at the same address.
     Replace(usize),
+    /// These hosts are replaced by empty ones at once, even if that destroys a majority.
+    Wipe(Vec<usize>),
+    /// These processes are killed, and restart at other addresses when the fault ends.
+    NewAddresses(Vec<usize>),
     /// A fault on the host that leads this group when the fault starts.
     Leader(GroupId, LeaderFault),
     /// A fault on this group's next leader, this many milliseconds after its election.
@@ -336,6 +340,8 @@ fn apply<P: Program>(world: &mut World<P>, fault: &Fault, duration: u64) {
             world.restart(*host);
         }
         Fault::Replace(host) => world.replace(*host),
+        Fault::Wipe(hosts) => hosts.iter().for_each(|&host| world.replace(host)),
+        Fault::NewAddresses(hosts) => hosts.iter().for_each(|&host| world.change_address(host)),
         Fault::PowerLossOfReplicas(_)
         | Fault::Leader(..)
         | Fault::NewLeader(..)
@@ -348,7 +354,7 @@ fn apply<P: Program>(world: &mut World<P>, fault: &Fault, duration: u64) {
 
 fn revert<P: Program>(world: &mut World<P>, fault: &Fault) {
     match fault {
-        Fault::PowerLoss(hosts) | Fault::Kill(hosts) => {
+        Fault::PowerLoss(hosts) | Fault::Kill(hosts) | Fault::NewAddresses(hosts) => {
             hosts.iter().for_each(|&host| world.restart(host));
         }
         Fault::ShutDown(host) => {
@@ -378,6 +384,7 @@ fn revert<P: Program>(world: &mut World<P>, fault: &Fault) {
         | Fault::Corrupt(..)
         | Fault::CorruptTail(_)
         | Fault::Drift(..)
+        | Fault::Wipe(_)
         | Fault::Replace(_)
         | Fault::Leader(..)
         | Fault::NewLeader(..)

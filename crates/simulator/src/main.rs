@@ -86,7 +86,7 @@ impl Cli {
     /// The seed's settings, with the command line's overrides.
     fn settings(&self, seed: u64) -> Settings {
         let mut settings =
-            Settings { verbose: self.verbose, traced_client: self.client, ..run::settings(seed) };
+            Settings { verbose: self.verbose, traced_client: self.client, ..run::deployment(seed) };
         settings.style = self.style.unwrap_or(settings.style);
         let workloads = match self.only {
             None => return settings,

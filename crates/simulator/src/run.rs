@@ -142,6 +142,7 @@ pub fn settings(seed: u64) -> Settings {
     Settings {
         seed,
         hosts: 5,
+        zones: "",
         engines: if seed % 7 == 5 { [(3, 0), (4, seed as usize % 2)].into() } else { [].into() },
         clients: rng.between(6, 10) as usize,
         workloads: workloads(seed, config.pipeline_order),
@@ -154,6 +155,18 @@ pub fn settings(seed: u64) -> Settings {
         verbose: false,
         traced_client: None,
     }
+}
+
+/// Like [`settings`], and also varies how the cluster is deployed. Scenarios choose that themselves.
+pub fn deployment(seed: u64) -> Settings {
+    let (mut settings, mut rng) = (settings(seed), Rng::new(seed ^ 0x0de9_107e));
+    // Short enough for most faults to outlast it.
+    settings.config.seeds.dead_node_timeout_ms = rng.chance(1, 3).then(|| rng.between(1_000, 2_500));
+    if !settings.engines.is_empty() {
+        return settings;
+    }
+    settings.zones = rng.pick(&["", "", "abcab", "aabbb", "abccc"]).unwrap_or(&"");
+    if rng.chance(1, 3) { settings.with_initial_members() } else { settings }
 }
 
 /// Derives the optional workloads from the seed, independently of the other random settings.
@@ -186,7 +199,7 @@ pub fn plan(settings: &Settings) -> Vec<PlannedFault> {
 
 /// Runs a seed.
 pub fn run<P: Program>(seed: u64, verbose: bool) -> Outcome {
-    run_world::<P>(Settings { verbose, ..settings(seed) })
+    run_world::<P>(Settings { verbose, ..deployment(seed) })
 }
 
 /// Runs the given settings with the fault plan derived from them.

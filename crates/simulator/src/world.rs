@@ -11,6 +11,8 @@ pub mod clock;
 mod connections;
 /// A disk that can fake an fsync.
 pub mod disk;
+/// Forming a cluster from a list of initial members.
+mod formation;
 /// Faults of a single host.
 mod host_faults;
 /// Processes: start, event loop turns and exit.
@@ -65,6 +67,8 @@ pub struct Settings {
     /// that host's wall clock and lose their disks with it. All other faults hit them individually, which is
     /// harsher than in a real process.
     pub engines: BTreeMap<usize, usize>,
+    /// The zones, one letter for each host; empty for none.
+    pub zones: &'static str,
     /// The number of base clients.
     pub clients: usize,
     /// The optional workloads.
@@ -87,6 +91,19 @@ pub struct Settings {
     pub traced_client: Option<usize>,
 }
 
+impl Settings {
+    /// Lets the hosts form their cluster from a list of all of them.
+    pub fn with_initial_members(mut self) -> Self {
+        self.config.initial_members = (0..self.hosts).map(|host| format!("host-{host}")).collect();
+        self.config.seeds.members = Some(self.hosts);
+        self
+    }
+
+    fn zone_of(&self, host: usize) -> Option<String> {
+        self.zones.chars().nth(host).map(String::from)
+    }
+}
+
 /// Driver and disk bugs that can be injected; the checkers must detect each. A node's injectable bugs are in
 /// its configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -106,6 +123,8 @@ enum Event {
     Turn { host: usize, token: u64 },
     /// A process starts.
     Boot { host: usize, token: u64 },
+    /// An empty host's survey of the initial members takes a step.
+    Survey { host: usize, token: u64, step: formation::SurveyStep },
     /// A host sends a join request.
     SendJoin { host: usize, token: u64 },
     /// A join request reaches a member.
@@ -179,6 +198,7 @@ pub struct World<P: Program> {
     logs: Logs,
     digests: Digests,
     violations: Vec<Violation>,
+    refusals: Vec<(usize, String)>,
     log: VecDeque<String>,
     /// The number of event loop turns so far.
     pub turns: u64,
@@ -216,6 +236,7 @@ impl<P: Program> World<P> {
             logs: Logs::default(),
             digests: Digests::default(),
             violations: Vec::new(),
+            refusals: Vec::new(),
             log: VecDeque::new(),
             turns: 0,
             incarnations: 0,
@@ -228,7 +249,10 @@ impl<P: Program> World<P> {
     fn begin(&mut self) {
         for host in 0..self.hosts.len() {
             let at = self.rngs.driver.below(500) * MILLI;
-            self.schedule_boot(host, if host == 0 { 0 } else { at });
+            self.schedule_boot(
+                host,
+                if host == 0 && self.settings.config.initial_members.is_empty() { 0 } else { at },
+            );
         }
         for (number, at) in self.injector.start_times() {
             self.queue.schedule(at, Event::Fault { number, begins: true });
@@ -291,6 +315,7 @@ impl<P: Program> World<P> {
         match event {
             Event::Turn { host, token } => self.handle_turn(host, token),
             Event::Boot { host, token } => self.handle_boot(host, token),
+            Event::Survey { host, token, step } => self.handle_survey(host, token, step),
             Event::SendJoin { host, token } => self.send_join(host, token),
             Event::JoinRequest { host, joiner, token, request } => {
                 self.handle_join_request(host, joiner, token, request)

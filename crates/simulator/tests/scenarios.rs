@@ -2,6 +2,9 @@
 //! short that snapshots are taken constantly. All checkers run, and the cluster must recover after healing.
 //! `bugs.rs` proves that the checkers can fail.
 
+#[path = "scenarios/formation.rs"]
+mod formation;
+
 use base::GroupId;
 use node::Node;
 use simulator::checkers::{Violation, convergence, jobs};

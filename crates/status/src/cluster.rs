@@ -137,9 +137,9 @@ fn valid_slot(number: i64) -> Option<Slot> {
 fn serving<'a>(status: &'a Status, shard: &GroupStatus) -> Vec<&'a NodeStatus> {
     let mut replicas: Vec<_> = shard.replicas.iter().collect();
     replicas.sort_by_key(|replica| (Some(replica.id.node) != shard.leader, !replica.voter, replica.id));
-    let node = |id: NodeId| status.nodes.iter().find(|node| node.id == id);
+
     let mut serving: Vec<&NodeStatus> =
-        replicas.into_iter().filter_map(|replica| node(replica.id.node)).collect();
+        replicas.into_iter().filter_map(|replica| status.node(replica.id.node)).collect();
     serving.dedup_by_key(|node| node.id);
     serving
 }
@@ -150,7 +150,11 @@ fn slots(status: &Status, reply: &mut Writer<'_>) {
     ranges.sort_by_key(|(range, _)| *range);
     reply.array(ranges.len());
     for ((first, last), shard) in ranges {
-        let serving = serving(status, shard);
+        let mut serving = serving(status, shard);
+        // Clients connect to every node that is listed, and some fail if they can't.
+        if serving.iter().any(|node| !node.not_serving) {
+            serving.retain(|node| !node.not_serving);
+        }
         reply.array(2 + serving.len());
         reply.integer(i64::from(first));
         reply.integer(i64::from(last));

@@ -1,7 +1,9 @@
 //! Derived figures and number formats that several renderers share, so that they agree.
 
-use crate::model::{GroupStatus, Status};
+use crate::model::{GroupStatus, NodeStatus, Status};
 use base::{Index, NodeId};
+use catalog::settings::failover::ClusterEmulation;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The Redis version that is advertised. Clients choose their commands by it.
 pub const REDIS_VERSION: &str = "7.2.0";
@@ -10,6 +12,11 @@ pub const REDIS_VERSION: &str = "7.2.0";
 /// node and across restarts.
 pub(crate) fn node_name(cluster: u128, node: NodeId) -> String {
     format!("{cluster:032x}{:08x}", node.0)
+}
+
+/// The mode that INFO and HELLO report.
+pub fn redis_mode(emulation: ClusterEmulation) -> &'static str {
+    if emulation == ClusterEmulation::Yes { "cluster" } else { "standalone" }
 }
 
 /// The host and the port of `host:port`; the port is 0 if there is none. Brackets around an IPv6 address are
@@ -48,6 +55,22 @@ pub(crate) fn acknowledged_on_disks(status: &Status) -> usize {
 /// How many shards have no leader that this node knows of.
 pub(crate) fn leaderless(status: &Status) -> usize {
     shards(status).filter(|shard| shard.leader.is_none()).count()
+}
+
+/// Each zone, and whether every group would keep a majority of connected voters without it.
+pub(crate) fn zones(status: &Status) -> BTreeMap<&str, bool> {
+    let may_be_lost = |zone| {
+        let survives = |node: &NodeStatus| node.connected && node.zone.as_deref() != Some(zone);
+        status.groups.iter().all(|group| {
+            let left = group
+                .replicas
+                .iter()
+                .filter(|replica| replica.voter && status.node(replica.id.node).is_some_and(survives));
+            left.count() > voters(group) / 2
+        })
+    };
+    let names: BTreeSet<&str> = status.nodes.iter().filter_map(|node| node.zone.as_deref()).collect();
+    names.into_iter().map(|zone| (zone, may_be_lost(zone))).collect()
 }
 
 /// Memory of the data on this node: its shard replicas, and its available and local databases.

@@ -8,6 +8,8 @@ use crate::format::{
 use crate::model::{PeerLag, Status};
 use crate::prometheus::{transaction_counters, transaction_gauges};
 use crate::replication::FollowerStatus;
+use crate::sentinel::primary_address;
+use catalog::settings::failover::ClusterEmulation;
 use env::api::Config;
 use std::fmt::{Display, Write};
 
@@ -100,7 +102,7 @@ fn server(fields: &mut Fields, status: &Status, _: &Config) {
     // As in a Redis built outside a git repository.
     fields.field("redis_git_sha1", "00000000");
     fields.field("redis_git_dirty", 0);
-    fields.field("redis_mode", "standalone");
+    fields.field("redis_mode", format::redis_mode(status.emulation));
     fields.field("arch_bits", usize::BITS);
     fields.field("process_id", status.system.process_id);
     if let Some(me) = me {
@@ -201,7 +203,16 @@ fn transactions(fields: &mut Fields, status: &Status, _: &Config) {
 /// the servers attached to its replication stream. Raft replicas are in the `sihai` section.
 fn replication(fields: &mut Fields, status: &Status, _: &Config) {
     let replication = &status.replication;
-    fields.field("role", "master");
+    if status.not_serving.is_none() {
+        fields.field("role", "master");
+    } else {
+        // Load balancers look for `role:master`.
+        let (host, port) = primary_address(status);
+        fields.field("role", "slave");
+        fields.field("master_host", one_line(host));
+        fields.field("master_port", port);
+        fields.field("master_link_status", "down");
+    }
     fields.field("connected_slaves", replication.followers.len());
     for (number, follower) in replication.followers.iter().enumerate() {
         let FollowerStatus { host, port, state, offset, lag_s } = follower;
@@ -251,8 +262,8 @@ fn errorstats(fields: &mut Fields, status: &Status, _: &Config) {
     }
 }
 
-fn cluster(fields: &mut Fields, _: &Status, _: &Config) {
-    fields.field("cluster_enabled", 0);
+fn cluster(fields: &mut Fields, status: &Status, _: &Config) {
+    fields.flag("cluster_enabled", status.emulation == ClusterEmulation::Yes);
 }
 
 /// `avg_ttl` is not measured, which Redis writes as 0.

@@ -5,7 +5,9 @@
 //! `#[serde(default)]`, so that the reports of older nodes can still be read. 128-bit ids are hex strings,
 //! because JavaScript numbers can't hold them. Unknown values are `null`.
 
-use crate::format::{acknowledged_on_disks, keyspace_bytes, replica_lag, replicas_held, replicas_voting};
+use crate::format::{
+    acknowledged_on_disks, keyspace_bytes, replica_lag, replicas_held, replicas_voting, zones,
+};
 use crate::model::{AvailableStatus, DatabaseStatus, GroupStatus, NodeStatus, Status};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -30,10 +32,22 @@ pub struct Report {
     pub wall_ms: u64,
     /// The time since the node started.
     pub uptime_ms: u64,
-    /// Whether every shard can be served through this node, with all the replicas it should have.
+    /// Whether every shard can be served through this node, and none has lost a replica for good.
     pub ready: bool,
     /// The reasons why it isn't ready.
     pub not_ready: Vec<String>,
+    /// The elections and moves of replicas in progress that leave the node ready.
+    #[serde(default)]
+    pub changes: Vec<String>,
+    /// Whether the node is about to exit.
+    #[serde(default)]
+    pub draining: bool,
+    /// The node that Sentinel clients are sent to.
+    #[serde(default)]
+    pub primary: Option<u32>,
+    /// The members' zones.
+    #[serde(default)]
+    pub zones: Vec<Zone>,
     /// The full disks and reached memory limits of all members.
     #[serde(default)]
     pub warnings: Vec<String>,
@@ -105,6 +119,21 @@ pub struct Node {
     /// The smoothed round-trip time from the reporting node, if it is known and the link is up.
     #[serde(default)]
     pub rtt_us: Option<u64>,
+    /// Its zone.
+    #[serde(default)]
+    pub zone: Option<String>,
+    /// Whether clients should use it.
+    #[serde(default)]
+    pub serving: Option<bool>,
+}
+
+/// One zone.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Zone {
+    /// Its name.
+    pub name: String,
+    /// Whether every group would keep a majority of connected voters without it.
+    pub may_be_lost: bool,
 }
 
 /// One Raft group.
@@ -296,6 +325,11 @@ pub struct Counters {
 }
 
 impl Report {
+    /// Why the node isn't ready, and the changes in progress. There are none in a settled cluster.
+    pub fn unsettled(&self) -> impl Iterator<Item = &String> {
+        self.not_ready.iter().chain(&self.changes)
+    }
+
     fn of(status: &Status) -> Self {
         Self {
             version: status.version.into(),
@@ -306,6 +340,13 @@ impl Report {
             uptime_ms: status.uptime_ms,
             ready: status.ready,
             not_ready: status.not_ready.clone(),
+            changes: status.changes.clone(),
+            draining: status.draining,
+            primary: status.primary.map(|node| node.0),
+            zones: zones(status)
+                .into_iter()
+                .map(|(name, may_be_lost)| Zone { name: name.into(), may_be_lost })
+                .collect(),
             warnings: status.warnings.clone(),
             cluster_version: status.cluster_version,
             cluster_version_hold: status.cluster_version_hold,
@@ -354,6 +395,8 @@ impl Node {
             disk_full: node.health.disk_full,
             memory_full: node.health.memory_full(),
             rtt_us: node.rtt_us,
+            zone: node.zone.clone(),
+            serving: Some(!node.not_serving),
         }
     }
 }

@@ -8,7 +8,7 @@
 //! 1. [`model`] and [`replication`]: the data.
 //! 2. [`mod@format`]: figures derived from it.
 //! 3. The renderers: [`info`] for INFO, [`cluster`] for CLUSTER, [`json`] for `sihai status` and the console,
-//!    [`gather`] for SIHAI GATHER, [`prometheus`] for the metrics.
+//!    [`sentinel`] for SENTINEL, [`gather`] for SIHAI GATHER, [`prometheus`] for the metrics.
 #![forbid(unsafe_code)]
 
 pub mod cluster;
@@ -19,6 +19,7 @@ pub mod json;
 pub mod model;
 pub mod prometheus;
 pub mod replication;
+pub mod sentinel;
 #[cfg(test)]
 mod tests;
 

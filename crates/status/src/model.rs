@@ -6,6 +6,7 @@ use crate::replication::ReplicationStatus;
 use base::{GroupId, Index, NodeId, ReplicaId, Term, UnixMillis};
 use catalog::member::Addresses;
 use catalog::memory::MemoryLimits;
+use catalog::settings::failover::ClusterEmulation;
 use env::api::SystemStats;
 use env::peer::Health;
 use env::stats::{Counters, ScriptStats};
@@ -33,10 +34,24 @@ pub struct Status {
     pub databases: Vec<DatabaseStatus>,
     /// The replication state of available databases; `None` until the local group has started.
     pub available: Option<AvailableStatus>,
-    /// Whether every shard can be served through this node, with as many replicas as the cluster size allows.
+    /// Whether every shard can be served through this node, and none has lost a replica for good.
     pub ready: bool,
     /// The reasons why it isn't ready, as sentences.
     pub not_ready: Vec<String>,
+    /// The elections and moves of replicas in progress that leave the node ready, as sentences.
+    pub changes: Vec<String>,
+    /// Why clients of consistent databases should use another node, if they should.
+    pub not_serving: Option<&'static str>,
+    /// The same for available databases.
+    pub not_serving_available: Option<&'static str>,
+    /// Whether the node is about to exit.
+    pub draining: bool,
+    /// Whether it was removed from the cluster.
+    pub removed: bool,
+    /// The node that Sentinel clients are sent to, unless this node knows no healthy one.
+    pub primary: Option<NodeId>,
+    /// `cluster-emulation`.
+    pub emulation: ClusterEmulation,
     /// Sentences about the full disks and reached memory limits of all members.
     pub warnings: Vec<String>,
     /// The peers whose messages this node drops (DEBUG DROP).
@@ -71,6 +86,18 @@ pub struct Status {
     pub version: &'static str,
 }
 
+impl Status {
+    /// Whether the node is ready, and no change is in progress.
+    pub fn is_settled(&self) -> bool {
+        self.ready && self.changes.is_empty()
+    }
+
+    /// The member with this id.
+    pub fn node(&self, id: NodeId) -> Option<&NodeStatus> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+}
+
 /// One member.
 #[derive(Clone, Debug, Default)]
 pub struct NodeStatus {
@@ -82,6 +109,10 @@ pub struct NodeStatus {
     pub addresses: Addresses,
     /// Whether this node has a link to it, and has heard from it recently (true for itself).
     pub connected: bool,
+    /// Whether clients should use another node: this one is starting, silent, cut off or draining.
+    pub not_serving: bool,
+    /// Its zone.
+    pub zone: Option<String>,
     /// Milliseconds since the last contact; 0 for this node.
     pub silent_ms: u64,
     /// How many groups it leads, as far as this node knows.

@@ -3,6 +3,7 @@
 
 use crate::format::{
     acknowledged_on_disks, keyspace_bytes, leaderless, replica_lag, replicas_held, replicas_voting, seconds,
+    zones,
 };
 use crate::model::{DatabaseStatus, GroupStatus, LocalReplica, NodeStatus, Status};
 use env::histogram::Histogram;
@@ -164,8 +165,14 @@ fn cluster_metrics(page: &mut Page, status: &Status) {
     page.gauges("info", "The node's identity; always 1.", [(identity.join(","), 1)]);
     page.gauge(
         "ready",
-        "Whether every shard serves here with the replicas that the cluster's size allows.",
+        "Whether every shard serves here, and none has lost a replica for good.",
         u8::from(status.ready),
+    );
+    page.gauge("serving", "Whether clients should use this node.", u8::from(status.not_serving.is_none()));
+    page.gauges(
+        "zone_may_be_lost",
+        "Whether every group would keep its majority without the zone.",
+        zones(status).into_iter().map(|(zone, may_be_lost)| (label("zone", zone), u8::from(may_be_lost))),
     );
     page.gauge("loading", "Whether the node is still starting.", u8::from(status.loading));
     page.gauge("uptime_seconds", "Time since this node started.", seconds(status.uptime_ms, 3));

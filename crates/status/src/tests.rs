@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 fn node(id: u32, connected: bool, leads: usize) -> NodeStatus {
     NodeStatus {
         id: NodeId(id),
+        not_serving: false,
+        zone: None,
         host: None,
         addresses: Addresses {
             client: format!("10.0.0.{id}:6379"),
@@ -61,6 +63,13 @@ fn shard(group: u32, slots: &[(u16, u16)], leader: Option<u32>) -> GroupStatus {
 fn sample_status() -> Status {
     let catalog = GroupStatus { local: None, ..shard(0, &[], Some(2)) };
     Status {
+        changes: Vec::new(),
+        not_serving: None,
+        not_serving_available: None,
+        draining: false,
+        removed: false,
+        primary: Some(NodeId(1)),
+        emulation: Default::default(),
         replication: Default::default(),
         available: None,
         cluster: 0xabc,

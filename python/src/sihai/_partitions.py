@@ -1,5 +1,6 @@
 """Divides a database into ranges of hash slots."""
 
+import json
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any, NamedTuple
@@ -54,7 +55,7 @@ def partitions(url: str, splits: int = 1) -> list[Partition]:
         entry = Address(options.get("host", "localhost"), options.get("port", 6379))
         if not _is_sharded(client, options.get("db", 0)):
             return [Partition(0, SLOTS - 1, entry, (), url)]
-        ranges = sorted(client.execute_command("CLUSTER", "SLOTS"), key=lambda slots: slots[0])
+        ranges = sorted(_slot_ranges(client), key=lambda slots: slots[0])
     found = []
     for first, last, *nodes in ranges:
         # The URL's node comes last: it is reachable even where the advertised addresses aren't.
@@ -64,6 +65,23 @@ def partitions(url: str, splits: int = 1) -> list[Partition]:
     if sum(partition.last_slot + 1 - partition.first_slot for partition in found) != SLOTS:
         raise redis.ConnectionError(f"the node at {entry.host}:{entry.port} knows no leader for some slots; retry")
     return found
+
+
+def _slot_ranges(client: Any) -> Any:
+    """The reply of CLUSTER SLOTS. Under `cluster-emulation no`, it is made from the node's status."""
+    try:
+        return client.execute_command("CLUSTER", "SLOTS")
+    except redis.ResponseError as error:
+        if "cluster support disabled" not in str(error):
+            raise
+    status = json.loads(client.execute_command("SIHAI", "STATUS"))
+    addresses = {node["id"]: node["client"].rpartition(":") for node in status["nodes"]}
+    nodes = {node: (host.strip("[]").encode(), int(port)) for node, (host, _, port) in addresses.items()}
+    ranges = []
+    for group in status["groups"]:
+        holders = [group["leader"], *(replica["node"] for replica in group["copies"])]
+        ranges += [[*slots, *(nodes[node] for node in holders if node in nodes)] for slots in group["slots"]]
+    return ranges
 
 
 def _is_sharded(client: Any, database: int) -> bool:

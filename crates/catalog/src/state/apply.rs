@@ -11,6 +11,7 @@ use crate::command::{CatalogCommand, CatalogOutcome, Setting};
 use crate::member::{Addresses, JoinRequest};
 use crate::state::placement::{self, VOTERS};
 use crate::state::scripts::RestorePolicy;
+use crate::state::topology::check_zone;
 use base::codec::Encode;
 use base::{GroupId, NodeId, ReplicaId};
 use bytes::Bytes;
@@ -67,6 +68,9 @@ impl Catalog {
                 Ok(CatalogOutcome::Done)
             }
             CatalogCommand::Job(change) => self.change_jobs(change),
+            CatalogCommand::SetZone { node, zone } => self.set_zone(node, zone),
+            CatalogCommand::RebuildReplica { group, dead, on } => self.rebuild_replica(group, dead, on),
+            CatalogCommand::MarkAlive { host } => Ok(self.mark_alive(host)),
         };
         self.finish_closings();
         self.settle_jobs();
@@ -75,6 +79,7 @@ impl Catalog {
 
     fn add_node(&mut self, request: JoinRequest) -> Result<CatalogOutcome, String> {
         check_addresses(&request.addresses)?;
+        request.zone.as_deref().map(check_zone).transpose()?;
         if request.addresses.peer.is_empty() {
             return Err("a node that joins must say at which address the others reach it".to_string());
         }
@@ -118,6 +123,7 @@ impl Catalog {
             host: request.host,
         };
         self.nodes.insert(node, member);
+        self.topology.add(node, request.zone);
         self.place();
         Ok(CatalogOutcome::Joined { node })
     }
@@ -269,6 +275,7 @@ impl Catalog {
 
     /// Marks `node` and its host's additional engines as removed. The caller must then call `place`.
     fn mark_removed(&mut self, node: NodeId) {
+        self.topology.remove(node);
         for (_, member) in
             self.nodes.iter_mut().filter(|(id, member)| **id == node || member.host == Some(node))
         {

@@ -11,13 +11,16 @@ use crate::state::databases::{Closing, DatabaseRecord, DatabaseState, Holder, Mo
 use crate::state::jobs::JobTable;
 use crate::state::placement::Placement;
 use crate::state::scripts::ScriptStore;
+use crate::state::topology::Topology;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{DatabaseId, DatabaseIndex, GroupId, NodeId};
 use routing::SlotMap;
 use std::collections::BTreeMap;
 
 /// The newest version.
-const FORMAT: u8 = 4;
+const FORMAT: u8 = 5;
+/// The version without zones and dead hosts. It is written while there are none.
+const WITHOUT_TOPOLOGY: u8 = 4;
 
 /// The version without jobs. It is written until there has been one, so that an upgrade can be rolled back.
 const WITHOUT_JOBS: u8 = 3;
@@ -30,8 +33,12 @@ const WITHOUT_USERS: u8 = 1;
 
 impl Encode for Catalog {
     fn encode(&self, to: &mut Encoder<'_>) {
-        let has_jobs = self.jobs.revision() > 0;
-        to.u8(if has_jobs { FORMAT } else { WITHOUT_JOBS });
+        let format = match (self.topology.is_empty(), self.jobs.revision()) {
+            (true, 0) => WITHOUT_JOBS,
+            (true, _) => WITHOUT_TOPOLOGY,
+            (false, _) => FORMAT,
+        };
+        to.u8(format);
         encode_u128(to, self.cluster);
         to.u64(self.hash_key[0]);
         to.u64(self.hash_key[1]);
@@ -64,8 +71,11 @@ impl Encode for Catalog {
         });
         to.u64(self.users_epoch);
         self.scripts.encode(to);
-        if has_jobs {
+        if format == WITHOUT_TOPOLOGY {
             self.jobs.encode(to);
+        } else if format > WITHOUT_TOPOLOGY {
+            to.option(Some(&self.jobs).filter(|jobs| jobs.revision() > 0));
+            self.topology.encode(to);
         }
     }
 }
@@ -98,6 +108,7 @@ impl Decode for Catalog {
             users_epoch: 0,
             scripts: ScriptStore::default(),
             jobs: JobTable::default(),
+            topology: Topology::default(),
         };
         if format > WITHOUT_USERS {
             catalog.users = decode_map(from, |from| Ok((from.bytes()?, User::decode(from)?)))?;
@@ -108,8 +119,11 @@ impl Decode for Catalog {
         if format > WITHOUT_SCRIPTS {
             catalog.scripts = ScriptStore::decode(from)?;
         }
-        if format > WITHOUT_JOBS {
+        if format == WITHOUT_TOPOLOGY {
             catalog.jobs = JobTable::decode(from)?;
+        } else if format > WITHOUT_TOPOLOGY {
+            catalog.jobs = from.option()?.unwrap_or_default();
+            catalog.topology = Topology::decode(from)?;
         }
         catalog.verify().map_err(DecodeError::Invalid)?;
         Ok(catalog)
@@ -272,7 +286,11 @@ pub(crate) fn decode_u128(from: &mut Decoder) -> Result<u128, DecodeError> {
     Ok(u128::from(high) << 64 | u128::from(low))
 }
 
-fn encode_map<K, V>(to: &mut Encoder<'_>, map: &BTreeMap<K, V>, each: impl Fn(&mut Encoder<'_>, &K, &V)) {
+pub(super) fn encode_map<K, V>(
+    to: &mut Encoder<'_>,
+    map: &BTreeMap<K, V>,
+    each: impl Fn(&mut Encoder<'_>, &K, &V),
+) {
     to.u32(u32::try_from(map.len()).expect("meta has far fewer than 4 Gi records of a kind"));
     for (key, value) in map {
         each(to, key, value);
@@ -280,7 +298,7 @@ fn encode_map<K, V>(to: &mut Encoder<'_>, map: &BTreeMap<K, V>, each: impl Fn(&m
 }
 
 /// Decodes a map. Its keys must be strictly ascending, so that the encoding is canonical.
-fn decode_map<K: Ord, V>(
+pub(super) fn decode_map<K: Ord, V>(
     from: &mut Decoder,
     each: impl Fn(&mut Decoder) -> Result<(K, V), DecodeError>,
 ) -> Result<BTreeMap<K, V>, DecodeError> {

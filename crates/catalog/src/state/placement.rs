@@ -8,10 +8,12 @@
 //!   between nodes. Replicas move only if necessary.
 //! - The meta group is on every node: three voters (five with five or more nodes), and learners on the rest.
 //! - The engines of one process count as one node, their host, and divide its replicas among them.
+//! - Zones and dead hosts (`topology`) take precedence over even counts.
 //!
 //! A replica that stays on its node keeps its id, even if it is promoted or demoted. A replica placed on a
 //! node gets a new id, even if that node hosted the group earlier.
 
+use super::topology::Topology;
 use base::{GroupId, NodeId, ReplicaId};
 use engines::Hosts;
 use std::cmp::Reverse;
@@ -66,11 +68,12 @@ pub fn place(
     let by_host: BTreeMap<_, _> =
         previous.iter().map(|(group, placed)| (*group, hosts.by_host(placed))).collect();
     let before = |group: GroupId| by_host.get(&group).unwrap_or(&empty);
-    let mut plans = BTreeMap::from([(GroupId::META, plan_meta(members, before(GroupId::META)))]);
+    let mut plans =
+        BTreeMap::from([(GroupId::META, plan_meta(members, &hosts.topology, before(GroupId::META)))]);
     if members.len() < VOTERS {
         plans.extend(shards.iter().map(|&shard| (shard, plan_single_voter(members, before(shard)))));
     } else {
-        plans.extend(Spread::new(members, shards, &by_host).plans());
+        plans.extend(Spread::new(members, &hosts.topology, shards, &by_host).plans());
     }
     hosts.assign_engines(&mut plans, previous);
     let before = |group: GroupId| previous.get(&group).unwrap_or(&empty);
@@ -103,21 +106,31 @@ impl Plan {
     }
 }
 
-fn plan_meta(members: &BTreeSet<NodeId>, before: &Placement) -> Plan {
-    let wanted = match members.len() {
-        0..VOTERS => return plan_single_voter(members, before),
-        VOTERS..META_VOTERS => VOTERS,
-        META_VOTERS.. => META_VOTERS,
-    };
-    let mut voters: Vec<NodeId> =
-        before.replicas.iter().map(|replica| replica.node).filter(|node| members.contains(node)).collect();
-    voters.truncate(wanted);
-    // Prefer learners, which needn't catch up.
-    let learned = before.learners.iter().map(|replica| replica.node).filter(|node| members.contains(node));
-    for node in learned.chain(members.iter().copied()) {
-        if voters.len() < wanted && !voters.contains(&node) {
-            voters.push(node);
+fn plan_meta(members: &BTreeSet<NodeId>, topology: &Topology, before: &Placement) -> Plan {
+    if members.len() < VOTERS {
+        return plan_single_voter(members, before);
+    }
+    // Prefer the voters, and then the learners, which needn't catch up.
+    let known = before.all().map(|replica| replica.node).filter(|node| members.contains(node));
+    let candidates: Vec<NodeId> = known.chain(members.iter().copied()).collect();
+    let (dead, alive): (Vec<NodeId>, Vec<NodeId>) =
+        candidates.iter().partition(|node| topology.is_dead(**node));
+    let choose = |wanted: usize, candidates: &[NodeId]| {
+        let most = topology.voters_per_zone_max(members.iter().copied(), wanted);
+        let mut voters = Vec::new();
+        for &node in candidates {
+            if voters.len() < wanted
+                && !voters.contains(&node)
+                && topology.count_in_zone_of(node, voters.iter().copied()) < most
+            {
+                voters.push(node);
+            }
         }
+        voters
+    };
+    let mut voters = choose(META_VOTERS, &alive);
+    if voters.len() < META_VOTERS {
+        voters = choose(VOTERS, &[alive, dead].concat());
     }
     let learners = members.iter().copied().filter(|node| !voters.contains(node)).collect();
     Plan { voters, learners }
@@ -138,6 +151,8 @@ fn plan_single_voter(members: &BTreeSet<NodeId>, before: &Placement) -> Plan {
 /// The working state for spreading shards evenly over three or more nodes.
 struct Spread<'a> {
     members: &'a BTreeSet<NodeId>,
+    topology: &'a Topology,
+    voters_per_zone_max: usize,
     shards: &'a BTreeSet<GroupId>,
     previous: &'a BTreeMap<GroupId, Placement>,
     /// The shards on each node.
@@ -149,15 +164,26 @@ struct Spread<'a> {
 }
 
 impl<'a> Spread<'a> {
-    /// Places every shard on three nodes, with replica counts that differ by at most one.
+    /// Places every shard on three nodes, with replica counts that are as even as the topology allows.
     fn new(
         members: &'a BTreeSet<NodeId>,
+        topology: &'a Topology,
         shards: &'a BTreeSet<GroupId>,
         previous: &'a BTreeMap<GroupId, Placement>,
     ) -> Self {
         let empty: BTreeMap<_, _> = members.iter().map(|&node| (node, BTreeSet::new())).collect();
         let holders = shards.iter().map(|&shard| (shard, BTreeSet::new())).collect();
-        let mut spread = Self { members, shards, previous, hosted: empty.clone(), added: empty, holders };
+        let voters_per_zone_max = topology.voters_per_zone_max(members.iter().copied(), VOTERS);
+        let mut spread = Self {
+            members,
+            topology,
+            voters_per_zone_max,
+            shards,
+            previous,
+            hosted: empty.clone(),
+            added: empty,
+            holders,
+        };
         spread.keep_existing();
         spread.add_missing();
         spread.rebalance();
@@ -181,14 +207,16 @@ impl<'a> Spread<'a> {
         })
     }
 
-    /// Keeps the replicas that are on current members.
+    /// Keeps the replicas that are on current members, unless their zone has too many.
     fn keep_existing(&mut self) {
         for &shard in self.shards {
             let before = self.previous.get(&shard);
             let nodes = before.into_iter().flat_map(Placement::all).map(|replica| replica.node);
             let staying: Vec<_> = nodes.filter(|node| self.members.contains(node)).take(VOTERS).collect();
             for node in staying {
-                self.put(shard, node);
+                if self.fits(shard, node, None) {
+                    self.put(shard, node);
+                }
             }
         }
     }
@@ -197,8 +225,10 @@ impl<'a> Spread<'a> {
     fn add_missing(&mut self) {
         for &shard in self.shards {
             while self.holders[&shard].len() < VOTERS {
-                let others = self.hosted.iter().filter(|(node, _)| !self.holders[&shard].contains(*node));
-                let Some((&node, _)) = others.min_by_key(|(node, hosted)| (hosted.len(), **node)) else {
+                let others = self.hosted.iter().filter(|(node, _)| self.fits(shard, **node, None));
+                let Some((&node, _)) =
+                    others.min_by_key(|(node, hosted)| (self.topology.is_dead(**node), hosted.len(), **node))
+                else {
                     break;
                 };
                 self.put(shard, node);
@@ -218,26 +248,42 @@ impl<'a> Spread<'a> {
 
     /// A chain that moves only newly added replicas, which have no data to copy yet.
     fn chain_of_added(&self) -> Option<Vec<Move>> {
+        // Moves that fit one by one may together put two replicas into a zone.
+        if !self.topology.is_empty() {
+            return None;
+        }
         let loads = self.hosted.iter().map(|(&node, hosted)| (node, hosted.len())).collect();
         balancing_chain(&loads, &self.added, |shard| {
             self.members.iter().copied().filter(move |node| !self.holders[&shard].contains(node))
         })
     }
 
-    /// A move from the most to the least loaded node, if they differ by more than one. Avoids moving a
-    /// preferred leader.
+    /// A move between two nodes whose counts differ by more than one: from the most to the least loaded, if a
+    /// replica fits. Prefers a newly added replica, and avoids a preferred leader.
     fn single_move(&self) -> Option<Vec<Move>> {
-        let (&from, most) =
-            self.hosted.iter().max_by_key(|(node, hosted)| (hosted.len(), Reverse(**node)))?;
-        let (&to, least) = self.hosted.iter().min_by_key(|(node, hosted)| (hosted.len(), **node))?;
-        if most.len() < least.len() + 2 {
-            return None;
-        }
-        // `from` has more shards than `to`, so it has one that `to` lacks.
-        let mut movable = most.difference(least).copied();
-        let first = movable.clone().next()?;
-        let shard = movable.find(|&shard| !self.is_led_by(shard, from)).unwrap_or(first);
-        Some(vec![Move { shard, from, to }])
+        let load = |node: &NodeId| self.hosted[node].len();
+        let mut sources: Vec<NodeId> = self.members.iter().copied().collect();
+        let mut targets: Vec<NodeId> =
+            sources.iter().copied().filter(|node| !self.topology.is_dead(*node)).collect();
+        sources.sort_by_key(|node| Reverse(load(node)));
+        targets.sort_by_key(load);
+        let pairs = sources.iter().flat_map(|&from| targets.iter().map(move |&to| (from, to)));
+        pairs.filter(|(from, to)| load(from) >= load(to) + 2).find_map(|(from, to)| {
+            let mut movable =
+                self.hosted[&from].iter().copied().filter(|&shard| self.fits(shard, to, Some(from)));
+            let first = movable.clone().next()?;
+            let added = self.added[&from].iter().copied().find(|&shard| self.fits(shard, to, Some(from)));
+            let shard =
+                added.or_else(|| movable.find(|&shard| !self.is_led_by(shard, from))).unwrap_or(first);
+            Some(vec![Move { shard, from, to }])
+        })
+    }
+
+    /// Whether `node` may get a replica of `shard`, while `leaving` gives its own up.
+    fn fits(&self, shard: GroupId, node: NodeId, leaving: Option<NodeId>) -> bool {
+        let holders = &self.holders[&shard];
+        let staying = holders.iter().copied().filter(|holder| Some(*holder) != leaving);
+        !holders.contains(&node) && self.topology.count_in_zone_of(node, staying) < self.voters_per_zone_max
     }
 
     fn was_on(&self, shard: GroupId, node: NodeId) -> bool {

@@ -40,7 +40,9 @@ fn apply(catalog: &mut Catalog, command: CatalogCommand) -> CatalogOutcome {
 fn join(catalog: &mut Catalog, host: u32, nonce: u128) -> CatalogOutcome {
     apply(
         catalog,
-        CatalogCommand::AddNode { request: JoinRequest { host: None, nonce, addresses: addresses(host) } },
+        CatalogCommand::AddNode {
+            request: JoinRequest { zone: None, host: None, nonce, addresses: addresses(host) },
+        },
     )
 }
 
@@ -107,7 +109,7 @@ fn node_that_lost_its_disk_rejoins_under_a_new_id() {
     assert_eq!(catalog.replicas_on(NodeId(4)).count(), 17);
     assert_eq!(catalog.replicas_on(NodeId(2)).count(), 0);
     // A request with its old nonce arrives late, or the node returns from a backup of its old disk.
-    let request = JoinRequest { host: None, nonce: 2, addresses: addresses(2) };
+    let request = JoinRequest { zone: None, host: None, nonce: 2, addresses: addresses(2) };
     let why = rejected(&mut catalog, CatalogCommand::AddNode { request });
     assert!(why.contains("has been removed"), "{why}");
 }
@@ -116,7 +118,7 @@ fn node_that_lost_its_disk_rejoins_under_a_new_id() {
 fn sole_voter_is_never_replaced_by_a_join_at_its_address() {
     for nodes in 1..=2 {
         let mut catalog = cluster_of(nodes);
-        let request = JoinRequest { host: None, nonce: 99, addresses: addresses(1) };
+        let request = JoinRequest { zone: None, host: None, nonce: 99, addresses: addresses(1) };
         let why = rejected(&mut catalog, CatalogCommand::AddNode { request });
         assert!(why.contains("the only full copy"), "{why}");
     }
@@ -360,6 +362,7 @@ fn any_command(rng: &mut Rng, catalog: &Catalog) -> CatalogCommand {
         9 => delete_users(&[&rng.below(3).to_string()]),
         0..=2 => {
             let request = JoinRequest {
+                zone: None,
                 host: rng.chance(1, 3).then_some(node),
                 nonce: u128::from(rng.below(30)),
                 addresses: addresses(host),
@@ -405,6 +408,7 @@ fn unreachable_states_fail_to_decode() {
 fn command_and_outcome_encodings_are_stable() {
     let hex = |bytes: Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let request = JoinRequest {
+        zone: None,
         host: None,
         nonce: 0x0102,
         addresses: Addresses { client: "a".to_string(), peer: "b".to_string(), http: String::new() },

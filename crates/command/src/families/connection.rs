@@ -58,7 +58,7 @@ pub(crate) const SPECS: &[Spec] = &[
     connection(263, "readonly", 1).flags(&[F::LOADING, F::STALE, F::FAST]).docs(
         "3.0.0",
         "O(1)",
-        "Rejected, as by a standalone Redis: every node returns the latest data.",
+        "Taken from cluster clients, and changes nothing: every node returns the latest data.",
     ),
     connection(264, "readwrite", 1).flags(&[F::LOADING, F::STALE, F::FAST]).docs(
         "3.0.0",

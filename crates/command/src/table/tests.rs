@@ -430,6 +430,15 @@ fn command_ids_never_change() {
         (970, "job|rate"),
         (971, "job|list"),
         (972, "job|help"),
+        (980, "sentinel"),
+        (981, "sentinel|get-master-addr-by-name"),
+        (982, "sentinel|master"),
+        (983, "sentinel|masters"),
+        (984, "sentinel|replicas"),
+        (985, "sentinel|slaves"),
+        (986, "sentinel|sentinels"),
+        (987, "sentinel|myid"),
+        (988, "sentinel|help"),
     ];
     let pinned: BTreeMap<u16, &str> = pinned.into_iter().collect();
     let table: BTreeMap<u16, &str> = all().map(|spec| (spec.id.0, spec.name)).collect();

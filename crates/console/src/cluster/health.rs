@@ -218,8 +218,8 @@ fn broken_links(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
 
 fn catching_up(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
     let language = viewer.language;
-    let report = cluster.fresh().find(|report| !report.ready)?;
-    let (name, reason) = (viewer.node_name(report.node), report.not_ready.first()?);
+    let report = cluster.fresh().find(|report| report.unsettled().next().is_some())?;
+    let (name, reason) = (viewer.node_name(report.node), report.unsettled().next()?);
     Some(Finding {
         tone: Tone::Warn,
         headline: tr!(

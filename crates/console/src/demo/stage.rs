@@ -341,7 +341,9 @@ impl Stage<'_> {
 }
 
 fn is_whole(cluster: &Cluster) -> bool {
-    NODES.iter().all(|node| cluster.fresh().any(|report| report.node == *node && report.ready))
+    NODES
+        .iter()
+        .all(|node| cluster.fresh().any(|report| report.node == *node && report.unsettled().next().is_none()))
         && cluster.links.iter().all(|link| matches!(link.state, LinkState::Up(_)))
         && cluster.groups.iter().all(|group| group.leader.is_some())
 }

@@ -156,7 +156,14 @@ fn appended(target: &str, rows: Markup) -> Markup {
 }
 
 async fn count_keys(session: &mut Session<'_>) -> Option<u64> {
-    timeout(COUNT_TIMEOUT, session.call(command!["DBSIZE"])).await.ok()?.ok()?.count()
+    let hello = session.call(command!["HELLO"]).await.ok()?;
+    if hello.elements()?.iter().all(|field| field.as_bytes() != Some(b"cluster")) {
+        return timeout(COUNT_TIMEOUT, session.call(command!["DBSIZE"])).await.ok()?.ok()?.count();
+    }
+    // Under `cluster-emulation yes`, only a transaction counts all shards.
+    let commands = [command!["MULTI"], command!["DBSIZE"], command!["EXEC"]];
+    let replies = timeout(COUNT_TIMEOUT, session.call_all(&commands)).await.ok()?.ok()?;
+    replies[2].elements()?.first()?.count()
 }
 
 fn total_label(language: Language, total: Option<u64>) -> Markup {
@@ -195,7 +202,8 @@ async fn scan_rows(
     before: Progress,
 ) -> Result<(Markup, Progress), Error> {
     let language = session.language;
-    let mut options = command!["MATCH", text::glob(&address.pattern)];
+    // With SLOTS, a scan covers all shards under any `cluster-emulation`.
+    let mut options = command!["MATCH", text::glob(&address.pattern), "SLOTS", "0", "16383"];
     if !address.kind.is_empty() {
         options.extend(command!["TYPE", address.kind]);
     }

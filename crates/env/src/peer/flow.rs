@@ -38,6 +38,8 @@ impl Flow {
             PeerMessage::Heartbeat(_)
             | PeerMessage::Majority(_)
             | PeerMessage::Health(_)
+            | PeerMessage::NotServing
+            | PeerMessage::Usage(_)
             | PeerMessage::Ping(_)
             | PeerMessage::Pong(_) => Flow::Heartbeats,
             PeerMessage::Request(request) => Flow::Requests(request.group),

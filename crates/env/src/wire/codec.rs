@@ -5,6 +5,7 @@ use super::gather::GatherRequest;
 use super::page::{PageId, PageRequest, PageResult};
 use super::run::{RunReply, RunRequest};
 use super::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
+use super::usage::Usage;
 use super::wait::{self, WaitMessage};
 use super::{
     ChunkId, ForwardOp, ForwardReply, ForwardRequest, ForwardResult, Heartbeat, Leadership, PeerMessage,
@@ -182,6 +183,11 @@ impl PeerMessage {
                 to.u8(35);
                 reply.encode(to);
             }
+            PeerMessage::NotServing => to.u8(37),
+            PeerMessage::Usage(usage) => {
+                to.u8(38);
+                usage.encode(to);
+            }
             _ => unreachable!("the caller writes all others"),
         }
     }
@@ -260,6 +266,8 @@ impl Decode for PeerMessage {
             33 => PeerMessage::GatherReply { request: GatherRequest::decode(from)?, report: from.bytes()? },
             34 => PeerMessage::RunRequest(RunRequest::decode(from)?),
             35 => PeerMessage::RunReply(RunReply::decode(from)?),
+            37 => PeerMessage::NotServing,
+            38 => PeerMessage::Usage(Usage::decode(from)?),
             21 => PeerMessage::Gossip(gossip::Message::decode(from)?),
             _ => return Err(DecodeError::Invalid("a message between nodes")),
         })

@@ -9,6 +9,7 @@ use crate::wire::broadcast::{self, BroadcastRequest, BroadcastResponse, Broadcas
 use crate::wire::gather::{GatherRequest, Topic};
 use crate::wire::page::{PageId, PageRequest, PageResult};
 use crate::wire::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
+use crate::wire::usage::Usage;
 use base::codec::{Decode, Encode};
 use base::database::StreamId;
 use base::{DatabaseId, GroupId, Index, NodeId, ReplicaId, SessionId, Term, Time, UnixMillis};
@@ -290,6 +291,11 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
             "12 02000000 03 03000000 0500000000000000 0800000000000000 01000000 e803000000000000 06 0300000000000000",
         ),
         (PeerMessage::Ping(Time::from_nanos(7)), "1e 0700000000000000"),
+        (PeerMessage::NotServing, "25"),
+        (
+            PeerMessage::Usage(Usage { free_bytes: 7, shard_bytes: [(GroupId(2), 9)].into() }),
+            "26 0700000000000000 01000000 02000000 0900000000000000",
+        ),
         (PeerMessage::Pong(Time::from_nanos(7)), "1f 0700000000000000"),
         (PeerMessage::Gather(gather(Topic::Status)), leak(format!("20 {of_gather} 01"))),
         (

@@ -6,6 +6,7 @@ use crate::frontend::Frontend;
 use base::{Duration, Time};
 use bytes::Bytes;
 use env::Io;
+use env::api::ClientId;
 use shard::errors::RequestError;
 use shard::op::args_of;
 use shard::wait::awaited_keys;
@@ -46,7 +47,7 @@ impl Frontend<'_> {
         for id in busy.chain(self.state.blocked.waiting.overdue(now)).collect::<BTreeSet<u64>>() {
             let Some(command) = self.state.blocked.commands.get(&id) else { continue };
             if command.attempt_since.is_some() {
-                self.tick_attempt(id);
+                self.tick_attempt(id, limit);
             } else if command.has_timed_out(now, limit) {
                 self.time_out_blocked(id);
             } else if command.waited {
@@ -57,7 +58,17 @@ impl Frontend<'_> {
         }
     }
 
-    fn tick_attempt(&mut self, id: u64) {
+    /// Ends a client's blocked command, if it has one, with the error of an outage. A pop in flight is
+    /// abandoned instead.
+    pub(crate) fn refuse_blocked_client(&mut self, client: ClientId, error: Bytes) {
+        if let Some(id) = self.state.blocked.by_client.get(&client).copied() {
+            self.finish_after_attempt(id, error);
+            self.tick_attempt(id, Duration::ZERO);
+        }
+    }
+
+    /// Gives up an attempt that is no longer wanted, or that has no quorum after `attempt_timeout`.
+    fn tick_attempt(&mut self, id: u64, attempt_timeout: Duration) {
         let (now, limit) = (self.env.now(), self.env.config().request_timeout);
         let command = self.state.blocked.commands.get(&id);
         // A probe changes nothing, and times out like any read.
@@ -66,7 +77,7 @@ impl Frontend<'_> {
             || command.final_reply.as_ref().is_some_and(|reply| !reply.is_empty())
             || command.client_is_gone(self.connections);
         let (run, is_late) =
-            (command.run, command.attempt_since.is_some_and(|since| now.since(since) >= limit));
+            (command.run, command.attempt_since.is_some_and(|since| now.since(since) >= attempt_timeout));
         if is_late
             && command.spec.is_write()
             && self.attempt_groups(id).into_iter().any(|group| self.raft.lacks_majority(self.env, group))

@@ -30,13 +30,8 @@ impl Frontend<'_> {
                 Ok(())
             }
             ("role", _) => {
-                // Replication is per shard, so no list of replicas would be true of a whole node.
-                self.reply(slot, |reply| {
-                    reply.array(3);
-                    reply.text("master");
-                    reply.integer(0);
-                    reply.array(0);
-                });
+                let status = self.status_for(slot);
+                self.reply(slot, |reply| status::sentinel::role(&status, reply));
                 Ok(())
             }
             ("replicaof" | "slaveof", [host, port]) if is(host, "no") && is(port, "one") => self.reply_ok(slot),
@@ -60,7 +55,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Transfers leaderships and stops, as on SIGTERM. As in Redis, the caller gets no reply and sees its
+    /// Drains and stops the node, as on SIGTERM. As in Redis, the caller gets no reply and sees its
     /// connection close.
     fn shutdown_command(&mut self, options: &[&[u8]]) -> CommandResult {
         let known = ["nosave", "save", "now", "force", "abort"];

@@ -169,6 +169,7 @@ impl Frontend<'_> {
             );
         }
         *field = value.to_vec();
+        self.refuse_reconnection(slot);
         self.reply_ok(slot)
     }
 

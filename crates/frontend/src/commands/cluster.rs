@@ -3,13 +3,23 @@
 
 use super::CommandResult;
 use crate::frontend::Frontend;
+use catalog::settings::failover::ClusterEmulation;
 use resp::Writer;
 use status::cluster::ClusterCommand;
 
 impl Frontend<'_> {
     pub(super) fn cluster_command(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+        if self.raft.view().failover.emulation == ClusterEmulation::No {
+            return Err("ERR This instance has cluster support disabled".into());
+        }
+        let is_cut_off = self.raft.outage().is_some()
+            && self.connections.at(slot).is_some_and(|client| self.needs_quorum(client));
         let command = ClusterCommand::parse(&args[1..])?;
         match command {
+            // Its map would keep cluster clients here. After an error, they ask another node.
+            ClusterCommand::Slots | ClusterCommand::Shards if is_cut_off => {
+                return Err("CLUSTERDOWN this node reaches no majority of its cluster; ask another".into());
+            }
             ClusterCommand::CountKeysInSlot(of) => self.scatter_slot(slot, of, None),
             ClusterCommand::GetKeysInSlot { slot: of, count } => {
                 self.scatter_slot(slot, of, Some(usize::try_from(count).unwrap_or(usize::MAX)));

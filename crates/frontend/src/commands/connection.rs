@@ -9,7 +9,7 @@ use catalog::state::databases::mode_name;
 use command::{Error, Spec};
 use resp::Protocol;
 use resp::number::parse_integer;
-use status::format::REDIS_VERSION;
+use status::format::{REDIS_VERSION, redis_mode};
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
@@ -23,9 +23,6 @@ const HELLO_UNAUTHENTICATED: &str = "NOAUTH HELLO must be called with the client
 pub(super) fn is_printable(text: &[u8]) -> bool {
     text.iter().all(u8::is_ascii_graphic)
 }
-
-/// Redis with `cluster_enabled:0` rejects READONLY too.
-const NO_STALE_READS: &str = "ERR there are no stale copies to read from: every node answers with the newest. Turn reading from replicas off in the client";
 
 impl Frontend<'_> {
     pub(super) fn connection_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
@@ -42,8 +39,7 @@ impl Frontend<'_> {
             }
             ("reset", _) => self.reset(slot),
             // Every node serves every key, so there is no mode to switch.
-            ("readonly", _) => return Err(NO_STALE_READS.into()),
-            ("readwrite" | "asking", _) => return self.reply_ok(slot),
+            ("readonly" | "readwrite" | "asking", _) => return self.reply_ok(slot),
             ("ping", _) => return Err(Error::Arity("ping").text().into_owned().into()),
             (name, _) => return Err(format!("ERR '{name}' isn't answered by this release").into()),
         }
@@ -147,6 +143,7 @@ impl Frontend<'_> {
             client.name = name.to_vec();
         }
         let (id, number) = (client.id.0, if client.protocol == Protocol::Resp3 { 3 } else { 2 });
+        let server_mode = redis_mode(self.raft.view().failover.emulation);
         // Redis clients don't expect this field, so it appears only for databases that aren't consistent.
         let index = client.database;
         let mode = self.raft.database(index).map(mode_name).filter(|mode| *mode != "consistent");
@@ -160,7 +157,7 @@ impl Frontend<'_> {
             reply.integer(number);
             reply.text("id");
             reply.count(id);
-            for (field, value) in [("mode", "standalone"), ("role", "master")] {
+            for (field, value) in [("mode", server_mode), ("role", "master")] {
                 reply.text(field);
                 reply.text(value);
             }

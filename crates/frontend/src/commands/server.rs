@@ -23,8 +23,7 @@ impl Frontend<'_> {
     pub(super) fn server_command(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) -> CommandResult {
         match (spec.name, args) {
             ("info", _) => {
-                let status = self.inspector().status(self.env.now());
-                let text = info(&status, self.env.config(), &args[1..]);
+                let text = info(&self.status_for(slot), self.env.config(), &args[1..]);
                 self.reply(slot, |reply| reply.verbatim(*b"txt", text.as_bytes()));
                 Ok(())
             }

@@ -44,6 +44,12 @@ impl Frontend<'_> {
     pub fn handle_client_input(&mut self, id: ClientId, bytes: Bytes) {
         let Some(slot) = self.connections.slot(id) else { return };
         self.env.counters_mut().bytes_in += bytes.len() as u64;
+        if self.connections.is_closing {
+            return;
+        }
+        if self.connections.refusals.closes_on_input(id) {
+            return self.close_after_reply(slot);
+        }
         let Some(client) = self.connections.get(slot) else { return };
         if client.closing {
             return;

@@ -25,12 +25,12 @@ pub(crate) struct MultipartReply {
 
 impl Connections {
     /// Begins a multipart reply with the header `first`, in the ticket's slot, which must be the last of its
-    /// queue. Returns `None` if the client has disconnected.
+    /// queue. Returns `None` if the client has disconnected, or an outage has answered for the command.
     pub(crate) fn begin_parts(&mut self, ticket: ReplyTicket, first: &[u8]) -> Option<MultipartReply> {
         let (clock, now) = (self.clock, self.now);
         let client = self.slots[ticket.slot() as usize]
             .as_deref_mut()
-            .filter(|client| client.id == ticket.client())?;
+            .filter(|client| client.id == ticket.client() && client.first <= ticket.sequence())?;
         invariant!(
             "a multipart reply begins in the last slot of its queue",
             client.first + client.queue.len() as u64 == ticket.sequence() + 1,

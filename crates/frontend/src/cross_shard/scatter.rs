@@ -13,8 +13,9 @@ use base::database::ScanPosition;
 use base::{DatabaseId, DatabaseIndex, GroupId, Slot};
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
+use catalog::settings::failover::ClusterEmulation;
 use catalog::state::databases::is_consistent;
-use command::scatter::slots::{SlotScan, cluster_cursor};
+use command::scatter::slots::{SlotScan, cluster_cursor, has_slots_option};
 use command::{Spec, scatter};
 use coordinator::commit::CommitOwner;
 use coordinator::merge::reply_of_parts;
@@ -88,6 +89,8 @@ struct Scanning {
     keys: Vec<Vec<u8>>,
     wanted: usize,
     slots: RangeInclusive<Slot>,
+    /// The shards to visit, unless all.
+    shards: Option<Vec<GroupId>>,
     /// Whether the reply has a cursor of CLUSTERSCAN.
     is_cluster_scan: bool,
 }
@@ -95,9 +98,13 @@ struct Scanning {
 impl Frontend<'_> {
     /// Begins a command over all shards.
     pub(crate) fn scatter(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) {
+        let shards = match self.own_shards(slot, spec, args) {
+            Ok(shards) => shards,
+            Err(error) => return self.reply(slot, |reply| reply.raw(&error.to_resp())),
+        };
         if spec.name == "scan" {
             return match SlotScan::parse(args) {
-                Ok(scan) => self.begin_scan(slot, scan, false),
+                Ok(scan) => self.begin_scan(slot, scan, shards, false),
                 Err(error) => self.reply_error(slot, error),
             };
         }
@@ -106,26 +113,70 @@ impl Frontend<'_> {
             return;
         }
         if let Some(job) = self.begin_scatter_job(slot, spec, args, Stage::All) {
-            self.plan_scatter(job);
+            self.plan_scatter(job, shards);
         }
+    }
+
+    /// The shards that this node leads, if the command is limited to them: under `cluster-emulation yes`,
+    /// clients add up the replies of all nodes. A shard without a leader would be in none, so that is an error.
+    fn own_shards(
+        &self,
+        slot: u32,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> Result<Option<Vec<GroupId>>, RequestError> {
+        let is_limited = self.raft.view().failover.emulation == ClusterEmulation::Yes
+            && matches!(spec.name, "dbsize" | "keys" | "scan")
+            && !has_slots_option(args)
+            && self.connections.at(slot).is_some_and(|client| self.needs_quorum(client));
+        if !is_limited {
+            return Ok(None);
+        }
+        let mut shards = Vec::new();
+        for &shard in &self.raft.view().shards {
+            match self.raft.leader_of(self.env, shard) {
+                Some(leader) => shards.extend((leader == self.env.me()).then_some(shard)),
+                None if self.raft.lacks_majority(self.env, shard) => {
+                    return Err(RequestError::NoQuorum(shard));
+                }
+                None => return Err(RequestError::LeaderChanged),
+            }
+        }
+        Ok(Some(shards))
+    }
+
+    /// The first position from `from` on that is in one of `shards`, if a scan is limited to those.
+    fn next_in(&self, shards: Option<&[GroupId]>, from: Option<ScanPosition>) -> Option<ScanPosition> {
+        let view = self.raft.view();
+        let mut positions =
+            std::iter::successors(from, |at| view.first_slot_after(view.slots.group_of(at.slot)));
+        positions.find(|at| shards.is_none_or(|shards| shards.contains(&view.slots.group_of(at.slot))))
     }
 
     /// Begins a CLUSTERSCAN.
     pub(crate) fn cluster_scan(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
         let scan = SlotScan::parse_cluster_scan(args).map_err(|error| error.text().into_owned())?;
-        self.begin_scan(slot, scan, true);
+        self.begin_scan(slot, scan, None, true);
         Ok(())
     }
 
-    fn begin_scan(&mut self, slot: u32, SlotScan { args, slots }: SlotScan<'_>, is_cluster_scan: bool) {
+    fn begin_scan(
+        &mut self,
+        slot: u32,
+        SlotScan { args, slots }: SlotScan<'_>,
+        shards: Option<Vec<GroupId>>,
+        is_cluster_scan: bool,
+    ) {
         let scan = scatter::Scan::parse(&args).expect("the arguments were checked");
         let (first, wanted) =
             (ScanPosition { slot: *slots.start(), hash: 0 }, scan.count.min(scatter::SCAN_COUNT_MAX));
-        let stage = Stage::Scanning(Scanning { keys: Vec::new(), wanted, slots, is_cluster_scan });
+        let Some(from) = self.next_in(shards.as_deref(), Some(scan.cursor.position())) else {
+            return self.reply(slot, |reply| scatter::reply_page(reply, None, &[]));
+        };
+        let stage = Stage::Scanning(Scanning { keys: Vec::new(), wanted, slots, shards, is_cluster_scan });
         let spec = command::lookup(b"scan").expect("SCAN is in the table");
         let Some(job) = self.begin_scatter_job(slot, spec, &args, stage) else { return };
         let has_slots = self.state.scatter.jobs.get(&job).is_some_and(ScatterJob::has_slots);
-        let from = scan.cursor.position();
         self.request_scan_page(job, if has_slots { from.max(first) } else { from });
     }
 
@@ -216,7 +267,7 @@ impl Frontend<'_> {
             database,
             Stage::CheckingEmpty(index, change),
         );
-        self.plan_scatter(job);
+        self.plan_scatter(job, None);
     }
 
     fn finish_empty_check(&mut self, job: ScatterJob) {
@@ -233,9 +284,13 @@ impl Frontend<'_> {
         }
     }
 
-    fn plan_scatter(&mut self, id: u64) {
+    /// Requests the parts from `shards`, or from all groups of the database.
+    fn plan_scatter(&mut self, id: u64, shards: Option<Vec<GroupId>>) {
         let Some(job) = self.state.scatter.jobs.get_mut(&id) else { return };
-        let groups = self.raft.view().groups_of(job.database);
+        let groups = shards.unwrap_or_else(|| self.raft.view().groups_of(job.database));
+        if groups.is_empty() {
+            return self.merge_scatter(id, GroupId::META);
+        }
         let databases = if job.spec.name == "flushall" {
             self.raft.view().databases_like(job.database).collect()
         } else {
@@ -371,6 +426,7 @@ impl Frontend<'_> {
                 scanning.keys.extend(in_range.map(|key| key.to_vec()));
                 // At the end of this shard, the scan continues at the next slot of another shard.
                 let next = page.next.or_else(|| self.raft.view().first_slot_after(last));
+                let next = self.next_in(scanning.shards.as_deref(), next);
                 match next.filter(|next| !has_slots || next.slot <= *scanning.slots.end()) {
                     Some(next) if scanning.keys.len() < scanning.wanted && page.next.is_none() => {
                         self.state.scatter.jobs.insert(id, job);

@@ -10,13 +10,14 @@ use catalog::settings::upgrade;
 use catalog::state::databases::Mode;
 use coordinator::Coordinator;
 use env::Env;
-use env::peer::disk_warning;
 use env::stats::{Counters, TransactionStats};
 use multiraft::MultiRaft;
 use multiraft::replica::Replica;
 use status::Status;
 use status::model::{DatabaseStatus, GroupStatus, LocalReplica, NodeStatus, ReplicaStatus};
 use std::collections::BTreeMap;
+
+pub(crate) mod readiness;
 
 /// Totals over this node's replicas at their last reset, which are subtracted when they are reported.
 #[derive(Debug, Default)]
@@ -57,6 +58,11 @@ impl<'a> Inspector<'a> {
         let mut status = Status {
             me: self.env.me(),
             loading: self.state.startup.is_loading(),
+            not_serving: self.not_serving(),
+            not_serving_available: self.not_serving_available(),
+            draining: self.raft.is_draining(),
+            removed: self.raft.view().removed,
+            emulation: self.raft.view().failover.emulation,
             counters: self.counters(),
             dropped_peers: self.env.dropped_peers().iter().copied().collect(),
             replication: self.state.repl_stream.status(self.connections, self.env.now()),
@@ -89,7 +95,8 @@ impl<'a> Inspector<'a> {
         status
             .warnings
             .extend(status.system.warnings.iter().map(|text| format!("node {}: {text}", status.me)));
-        status.not_ready = self.not_ready_reasons(meta, &status);
+        status.primary = self.raft.primary(self.env);
+        (status.not_ready, status.changes) = self.assess_readiness(meta);
         status.ready = status.not_ready.is_empty();
         status.is_empty = self.is_empty(meta, &status);
         status
@@ -211,6 +218,8 @@ impl<'a> Inspector<'a> {
                     host: member.host,
                     addresses: member.addresses.clone(),
                     connected: me || in_contact,
+                    not_serving: !self.raft.serves_clients(self.env, id),
+                    zone: meta.zone_of(id).map(String::from),
                     silent_ms: peer.map_or(0, |peer| now.since(peer.last_received()).as_millis() as u64),
                     leads: groups.iter().filter(|group| group.leader == Some(id)).count(),
                     replicas: meta.replicas_on(id).count(),
@@ -250,66 +259,18 @@ impl<'a> Inspector<'a> {
             })
             .collect()
     }
-
-    /// Why this node isn't ready to be sent traffic; empty if it is.
-    fn not_ready_reasons(&self, meta: &Catalog, status: &Status) -> Vec<String> {
-        let mut reasons = Vec::new();
-        if self.state.startup.is_loading() {
-            reasons.push("the node is starting".to_string());
-        }
-        if self.env.disk().lacks_space() {
-            reasons.push(disk_warning(self.env.me()));
-        }
-        if self.env.isolated() {
-            reasons.push(
-                "this node was isolated from its peers by DEBUG ISOLATE 1; DEBUG ISOLATE 0 ends that".into(),
-            );
-        }
-        let own = self.raft.replica(self.raft.view().local_group);
-        if !own.is_some_and(Replica::is_serving) {
-            reasons.push("this node's local and available databases aren't loaded yet".into());
-        }
-        if !self.available.can_serve_available(self.env) && !self.raft.view().gossip_members.is_empty() {
-            reasons.push("the initial sync of the available databases isn't complete".into());
-        }
-        for group in &status.groups {
-            if group.leader.is_none() {
-                reasons.push(format!("{} has no leader that this node can reach", group.group));
-            }
-            let Some(own) = self.raft.replica(group.group) else {
-                if meta
-                    .placement_of(group.group)
-                    .is_some_and(|wanted| wanted.on_node(self.env.me()).is_some())
-                {
-                    reasons.push(format!("this node's replica of {} is not here yet", group.group));
-                }
-                continue;
-            };
-            if own.raft().is_tail_uncertain() {
-                reasons.push(format!(
-                    "the end of this node's log of {} was unreadable, and isn't repaired yet",
-                    group.group
-                ));
-            }
-            let membership = own.raft().membership();
-            let voters = membership.voters.len();
-            let wanted = meta.placement_of(group.group).map_or(1, |wanted| wanted.replicas.len());
-            // A removed node still counts as a voter, so one more failure might lose the quorum.
-            let gone = membership.voters.iter().find(|voter| meta.active_member(voter.node).is_none());
-            if voters < wanted || membership.is_joint() {
-                reasons.push(format!("{} has {voters} of {wanted} voting replicas", group.group));
-            } else if let Some(gone) = gone {
-                reasons.push(format!(
-                    "{} still has a voter on {}, which is no longer a member",
-                    group.group, gone.node
-                ));
-            }
-        }
-        reasons
-    }
 }
 
 impl Frontend<'_> {
+    /// The status, in which `not_serving` is that of the client's database.
+    pub(crate) fn status_for(&self, slot: u32) -> Status {
+        let mut status = self.inspector().status(self.env.now());
+        if self.connections.at(slot).is_some_and(|client| !self.needs_quorum(client)) {
+            status.not_serving = status.not_serving_available;
+        }
+        status
+    }
+
     /// Resets the count of lazily freed objects.
     pub(crate) fn reset_freed(&mut self) {
         self.state.stats_baseline.freed = self.inspector().lazy_free_counts().1;

@@ -6,7 +6,7 @@ use crate::key_changes::KeyChange;
 use base::database::EventClasses;
 use base::{DatabaseId, DatabaseIndex, GroupId, Index, NodeId};
 use catalog::Catalog;
-use catalog::settings::{durability, encodings};
+use catalog::settings::{durability, encodings, failover};
 use catalog::view::{CatalogView, databases_of, quorums_of};
 use env::Env;
 
@@ -74,6 +74,7 @@ impl MultiRaft {
         let memory =
             catalog::settings::memory::from_catalog(catalog).per_engine(catalog.engines_with(env.me()));
         let durability = durability::from_catalog(catalog);
+        let failover = failover::from_catalog(catalog);
         let removed = self.removal_noticed || catalog.is_removed(env.me());
         let any_removed =
             self.removal_noticed || catalog.nodes().keys().any(|node| catalog.is_removed(*node));
@@ -119,6 +120,7 @@ impl MultiRaft {
             departed,
             removed,
             any_removed,
+            failover,
         };
         self.ensure_local_group(env);
         self.measure_memory(env);

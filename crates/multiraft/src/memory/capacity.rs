@@ -14,6 +14,7 @@ use catalog::state::databases::is_available;
 use env::Env;
 use env::api::Level;
 use env::peer::Health;
+use env::wire::usage::Usage;
 use shard::errors::RequestError;
 use shard::op::Op;
 
@@ -48,6 +49,22 @@ impl MultiRaft {
     /// A member's capacity, as far as this node knows it.
     pub fn health_of(&self, env: &Env, node: NodeId) -> Health {
         self.shared.health_of(env, node)
+    }
+
+    /// This node's memory use. Without a limit, data may take the usual share of the machine's memory.
+    pub fn usage(&self, env: &Env) -> Usage {
+        let engines = self.catalog().map_or(1, |catalog| catalog.engines_with(env.me())) as u64;
+        let of_machine = env.system_stats().memory_total_bytes / 100 * DATA_PERCENT / engines;
+        let fallback = [self.shared.memory.limits.bytes, of_machine].into_iter().find(|bytes| *bytes > 0);
+        let limit = self.memory_limit(env).or(fallback).unwrap_or(u64::MAX);
+        let sizes = self.replicas().map(|replica| (replica.group, replica.machine.memory_bytes()));
+        let used = sizes.clone().map(|(_, bytes)| bytes).sum();
+        Usage {
+            free_bytes: if env.disk().lacks_space() { 0 } else { limit.saturating_sub(used) },
+            shard_bytes: sizes
+                .filter(|(group, _)| !group.is_meta() && *group != self.view.local_group)
+                .collect(),
+        }
     }
 
     /// Logs when the memory limit is reached, and tries to regain disk space while it is short.

@@ -5,7 +5,7 @@ use super::GROUPS_MAX;
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use base::{Duration, NodeId, Time};
-use catalog::state::{ENGINES_VERSION, GATHER_VERSION, HEALTH_VERSION};
+use catalog::state::{ENGINES_VERSION, GATHER_VERSION, HEALTH_VERSION, ZONES_VERSION};
 use env::peer::Peer;
 use env::wire::{Heartbeat, Leadership, PeerMessage};
 use env::{Env, Io};
@@ -44,13 +44,18 @@ impl MultiRaft {
         let health = self.shared.health_of(io.env, io.env.me());
         let disk_is_healthy =
             !health.disk_full && io.env.disk().is_responsive(io.env.now(), io.env.config().election_timeout);
-        let can_lead = self.stopping.is_none() && !io.env.clock_skewed() && disk_is_healthy;
+        let can_lead = !self.is_stopping() && !io.env.clock_skewed() && disk_is_healthy;
         let version = io.env.offered_version();
         let (wall_ms, active_peers) = (io.env.wall().0, io.env.active_peers().collect());
         let removed = self.view.removed;
         let message =
             PeerMessage::Heartbeat(Heartbeat { wall_ms, version, can_lead, leads, removed, active_peers });
         io.env.send_to_all(&message);
+        if !self.serves_clients(io.env, io.env.me()) {
+            for node in self.peers_of_version(io.env, ZONES_VERSION) {
+                io.env.send(node, &PeerMessage::NotServing);
+            }
+        }
         if let Some(majority) = majority.filter(|_| io.env.cluster_version() >= ENGINES_VERSION) {
             io.env.send_to_all(&PeerMessage::Majority(majority));
         }

@@ -58,11 +58,14 @@ impl MultiRaft {
             return false;
         }
         // The local group's only replica is on this node: it is slow to start, not short of a quorum.
-        if group == self.view.local_group {
-            return false;
-        }
+        group != self.view.local_group && !self.reaches_majority(env, group)
+    }
+
+    /// Whether this node has recent contact with a majority of a group's voters.
+    pub(crate) fn reaches_majority(&self, env: &Env, group: GroupId) -> bool {
+        let (now, timeout) = (env.now(), env.silence_timeout());
         let Some(placed) = self.catalog().and_then(|catalog| catalog.placement_of(group)) else {
-            return true;
+            return false;
         };
         let reachable = placed.replicas.iter().filter(|replica| {
             let peer = env.peers().get(&replica.node);
@@ -70,7 +73,7 @@ impl MultiRaft {
                 || env.is_connected(replica.node)
                     && peer.is_some_and(|peer| now.since(peer.last_activity()) <= timeout)
         });
-        reachable.count() <= placed.replicas.len() / 2
+        reachable.count() > placed.replicas.len() / 2
     }
 
     /// The number of nodes on whose disks every acknowledged write is guaranteed to be: the smallest quorum

@@ -1,9 +1,10 @@
 //! Decommissioning. A removed node keeps serving until its replicas have left their groups and a peer has its
-//! available data, and then exits. If it was offline when it was removed, the first member that it connects
-//! to tells it.
+//! available data, and then drains. If it was offline when it was removed, the first member that it connects
+//! to tells it, and it exits with an error.
 
 use crate::Node;
 use base::Duration;
+use env::api::Level;
 use multiraft::groups::ReplicaSlot;
 
 /// A removed node that has had no contact with a member for this long is no longer needed.
@@ -38,7 +39,14 @@ impl Node {
                 peer.is_removed() || self.env.now().since(peer.last_received()) > ISOLATION_TIMEOUT
             })
         };
-        if is_done || (self.raft.view().removed && is_alone()) {
+        if self.raft.is_stopping() {
+            return;
+        }
+        if is_done && self.was_member {
+            self.env
+                .log(Level::Info, "this node was removed from its cluster, and has handed everything over");
+            self.raft.stop(&self.env);
+        } else if is_done || (self.raft.view().removed && is_alone()) {
             self.env.fatal(REMOVED.to_string());
         }
     }

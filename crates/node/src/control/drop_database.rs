@@ -5,7 +5,6 @@
 //! The remaining work is derived from the catalog alone, so any node may fail at any step.
 
 use crate::Node;
-use base::codec::Encode;
 use base::{DatabaseId, Duration, GroupId, Time};
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
@@ -110,7 +109,6 @@ impl Node {
         } else {
             Holder::Shard(group)
         };
-        let command = CatalogCommand::Fenced { id, number, holder, keys }.to_bytes();
-        self.write(GroupId::META, Waiter::None, &Op::Catalog(&command));
+        self.change_catalog(&CatalogCommand::Fenced { id, number, holder, keys });
     }
 }

@@ -1,5 +1,5 @@
 //! Join requests, as existing members handle them: the new node is added to the catalog, and is told its id
-//! and its peers.
+//! and its peers. Also the end of a new cluster's formation, and a member's change of zone.
 
 use crate::Node;
 use base::GroupId;
@@ -7,14 +7,45 @@ use base::codec::Encode;
 use bytes::Bytes;
 use catalog::command::{CatalogCommand, CatalogOutcome, outcome_of};
 use catalog::member::{JoinRequest, PeerAddress};
-use catalog::state::ENGINES_VERSION;
+use catalog::state::{ENGINES_VERSION, ZONES_VERSION, setting};
 use env::api::{Effect, JoinReply, Level};
 use env::request::Waiter;
 use shard::op::Op;
 
 impl Node {
+    /// Lets a new cluster serve, once its initial members have joined and vote.
+    pub(crate) fn tick_formation(&mut self) {
+        let Some(catalog) = self.led_catalog() else { return };
+        let Some(awaited) = catalog.awaited_members() else { return };
+        let is_complete = catalog.hosts().engines.len() >= awaited
+            && catalog.active().all(|(node, _)| node == self.env.me() || self.env.is_in_contact(node));
+        let meta_voters =
+            self.raft.replica(GroupId::META).map_or(0, |meta| meta.raft().membership().voters.len());
+        // Two hosts have one voter.
+        if is_complete && (awaited <= 2 || (meta_voters > 1 && self.raft.guaranteed_disks() > 1)) {
+            self.change_catalog(&CatalogCommand::Unset { key: setting::INITIAL_MEMBERS.into() });
+        }
+    }
+
+    /// Records this node's zone, if it was started with another than the catalog has.
+    pub(crate) fn tick_zone(&mut self) {
+        let (node, config) = (self.env.me(), self.env.config());
+        let (Some(zone), Some(catalog)) = (&config.zone, self.raft.catalog()) else { return };
+        let is_new = catalog.active_member(node).is_some_and(|member| member.host.is_none())
+            && catalog.zone_of(node) != Some(zone);
+        if is_new
+            && catalog.version() >= ZONES_VERSION
+            && !self.frontend.is_loading()
+            && !self.raft.is_forwarding(GroupId::META)
+        {
+            self.change_catalog(&CatalogCommand::SetZone { node, zone: zone.clone() });
+        }
+    }
+
     /// Proposes to add the node to the catalog. `ticket` identifies the request at the driver.
-    pub(crate) fn handle_join_request(&mut self, ticket: u64, request: JoinRequest) {
+    pub(crate) fn handle_join_request(&mut self, ticket: u64, mut request: JoinRequest) {
+        // The node then records its zone itself, once the cluster version allows.
+        request.zone.take_if(|_| self.env.cluster_version() < ZONES_VERSION);
         if request.host.is_some() && self.env.cluster_version() < ENGINES_VERSION {
             // Otherwise this node doesn't know the peers' versions yet, and the joining node retries.
             if self.env.peers().values().any(|peer| (1..ENGINES_VERSION).contains(&peer.version())) {

@@ -6,12 +6,9 @@
 
 use crate::Node;
 use base::GroupId;
-use base::codec::Encode;
 use catalog::command::CatalogCommand;
 use catalog::settings::upgrade::{VERSION_HOLD, is_held};
 use env::api::Level;
-use env::request::Waiter;
-use shard::op::Op;
 
 impl Node {
     /// Raises the cluster version once every member supports a newer one, unless it is held. The meta group's
@@ -31,8 +28,7 @@ impl Node {
         };
         let version = catalog.active().map(|(node, _)| version_of(node)).min().unwrap_or(0);
         if version > catalog.version() {
-            let command = CatalogCommand::RaiseVersion { version }.to_bytes();
-            self.write(GroupId::META, Waiter::None, &Op::Catalog(&command));
+            self.change_catalog(&CatalogCommand::RaiseVersion { version });
         }
     }
 
@@ -67,8 +63,7 @@ impl Node {
         } else if self.raft.leader_of(&self.env, GroupId::META).is_some()
             && !self.raft.is_forwarding(GroupId::META)
         {
-            let command = CatalogCommand::Set { key: VERSION_HOLD.into(), value: "yes".into() }.to_bytes();
-            self.write(GroupId::META, Waiter::None, &Op::Catalog(&command));
+            self.change_catalog(&CatalogCommand::Set { key: VERSION_HOLD.into(), value: "yes".into() });
         }
     }
 }

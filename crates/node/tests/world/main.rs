@@ -37,6 +37,7 @@ mod design_regressions;
 mod engines;
 /// Keyspace notifications.
 mod events;
+mod failover;
 /// SIHAI GATHER and DEBUG DROP.
 mod gather;
 /// Writes that are split over several log entries.
@@ -60,6 +61,7 @@ mod one_phase;
 mod pipelines;
 /// Pub/sub.
 mod pubsub;
+mod rebuilds;
 /// The Redis replication stream.
 mod replication_stream;
 /// Scripts.

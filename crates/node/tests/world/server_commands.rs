@@ -36,10 +36,7 @@ fn connection_commands_match_redis() {
             ("SET k v", "+OK"),
             ("SELECT 0", "+OK"),
             ("GET k", "$-1"),
-            (
-                "READONLY",
-                "-ERR there are no stale copies to read from: every node answers with the newest. Turn reading from replicas off in the client",
-            ),
+            ("READONLY", "+OK"),
             ("READWRITE", "+OK"),
             ("NOPE a", "-ERR unknown command 'NOPE', with args beginning with: 'a' "),
         ],

@@ -208,7 +208,7 @@ impl<P: Program> World<P> {
         for device in &this.disks {
             device.wipe();
         }
-        this.directory_id = None;
+        (this.directory_id, this.promise) = (None, None);
         this.disk_state.corrupted = false;
         this.disk_state.failing = false;
         this.disk_state.broken = false;
@@ -216,6 +216,15 @@ impl<P: Program> World<P> {
             this.node = NodeId::NONE;
         }
         self.schedule_boot(host, self.now + 20 * MILLI);
+    }
+
+    /// Kills the process, and moves its host to another network.
+    pub(crate) fn change_address(&mut self, host: usize) {
+        self.kill(host);
+        let addresses = &mut self.hosts[host].addresses;
+        for address in [&mut addresses.client, &mut addresses.peer, &mut addresses.http] {
+            *address = address.replacen("10.0.", "10.1.", 1);
+        }
     }
 
     /// Ends all host faults.

@@ -3,6 +3,7 @@
 
 use super::clock::{Clock, DRIFT_PPM_MAX};
 use super::disk::SimDisk;
+use super::formation::Survey;
 use super::{AvailableDigest, Event, MILLI, Probe, Program, SECOND, Settings, World};
 use crate::checkers::Violation;
 use base::{GroupId, Index, NodeId, Outbox, ReplicaId, Rng};
@@ -41,6 +42,9 @@ pub(super) struct Host<P> {
     pub nonce: Option<u128>,
     /// The id of its data directory, used as the join nonce. As in the server, it survives restarts.
     pub directory_id: Option<u128>,
+    /// The cluster that its empty directory is promised to.
+    pub promise: Option<u128>,
+    pub survey: Option<Survey>,
     /// The host that gets its next join request.
     pub next_target: usize,
     pub paused_until: Option<u64>,
@@ -109,6 +113,8 @@ impl<P> Host<P> {
             token: 0,
             nonce: None,
             directory_id: None,
+            promise: None,
+            survey: None,
             next_target: 0,
             paused_until: None,
             pause_after_turn: false,
@@ -188,6 +194,7 @@ impl<P: Program> World<P> {
         let identity = recovery.identity.as_ref().expect("an identity was written before");
         let (node, cluster) = (identity.node, identity.cluster);
         self.host_of.insert(node, host);
+        self.check_one_cluster(host, cluster);
         for line in &recovery.warnings {
             self.log(|| format!("host {host} recovers: {line}"));
         }
@@ -209,10 +216,11 @@ impl<P: Program> World<P> {
         self.log(|| format!("host {host} starts as node {node}"));
         let this = &mut self.hosts[host];
         (this.node, this.cluster, this.nonce, this.stalled_until) = (node, cluster, None, self.now);
-        this.directory_id = None;
+        (this.directory_id, this.survey) = (None, None);
         this.disk_state.failing = this.disk_state.broken;
         let config = Config {
             addresses: this.addresses.clone(),
+            zone: self.settings.zone_of(host),
             seed: this.rng.next_u64(),
             // One host never forks, so that the replicas' digests compare both ways.
             inline_work_bytes_max: if host == 1 {
@@ -250,6 +258,7 @@ impl<P: Program> World<P> {
         if self.process(host, incarnation).is_some() {
             let wall = self.hosts[host].clock.wall(self.now);
             self.inject(host, Input::WallClock(wall));
+            self.locate_members(host);
             self.queue.schedule(self.now + SECOND * 9 / 10, Event::WallClock { host, incarnation });
         }
     }
@@ -426,6 +435,7 @@ impl<P: Program> World<P> {
         self.hosts[host].token = self.last_id + 1;
         self.last_id += 1;
         self.hosts[host].nonce = None;
+        self.hosts[host].survey = None;
         if self.hosts[host].process.take().is_some() {
             self.close_links_of(host, notify);
             self.close_clients_of(host);

@@ -8,12 +8,10 @@ use storage::Op;
 
 impl<P: Program> World<P> {
     pub(super) fn bootstrap_or_join(&mut self, host: usize) {
-        if host == 0 && self.host_of.is_empty() {
+        let has_list = !self.settings.config.initial_members.is_empty();
+        if host == 0 && self.host_of.is_empty() && !has_list {
             let cluster = random_u128(&mut self.hosts[host].rng);
-            let addresses = self.hosts[host].addresses.clone();
-            let ops = P::bootstrap(&Config { addresses, ..self.settings.config.clone() }, cluster);
-            self.log(|| format!("host {host} bootstraps the cluster"));
-            return self.start_with_identity(host, &ops, Vec::new());
+            return self.create_cluster(host, cluster);
         }
         let this = &self.hosts[host];
         if self.settings.bugs.wiped_keeps_node_id && this.node != NodeId::NONE {
@@ -26,9 +24,19 @@ impl<P: Program> World<P> {
             return self.start_with_identity(host, &ops, peers);
         }
         let this = &mut self.hosts[host];
-        this.nonce = Some(*this.directory_id.get_or_insert_with(|| random_u128(&mut this.rng)));
+        let nonce = *this.directory_id.get_or_insert_with(|| random_u128(&mut this.rng));
+        this.nonce = Some(nonce);
         let token = this.token;
-        self.send_join(host, token);
+        if has_list { self.begin_formation(host, nonce) } else { self.send_join(host, token) }
+    }
+
+    pub(super) fn create_cluster(&mut self, host: usize, cluster: u128) {
+        let (addresses, zone) = (self.hosts[host].addresses.clone(), self.settings.zone_of(host));
+        let ops = P::bootstrap(&Config { addresses, zone, ..self.settings.config.clone() }, cluster);
+        self.log(|| format!("host {host} bootstraps the cluster"));
+        // An earlier cluster may have lost its only disk while it was forming.
+        (self.elections, self.logs, self.digests) = Default::default();
+        self.start_with_identity(host, &ops, Vec::new());
     }
 
     /// Writes the node's identity to disk and starts the process.
@@ -49,9 +57,10 @@ impl<P: Program> World<P> {
 
     pub(super) fn send_join(&mut self, host: usize, token: u64) {
         let hosts = self.hosts.len();
-        let first = self.settings.engines.get(&host).map(|first| self.hosts[*first].node);
         let this = &mut self.hosts[host];
-        let Some(nonce) = this.nonce.filter(|_| token == this.token) else { return };
+        if this.nonce.is_none() || token != this.token {
+            return;
+        }
         self.queue.schedule(self.now + SECOND, Event::SendJoin { host, token });
         let target = loop {
             let target = this.next_target;
@@ -60,7 +69,19 @@ impl<P: Program> World<P> {
                 break target;
             }
         };
-        let request = JoinRequest { nonce, addresses: this.addresses.clone(), host: first };
+        self.request_admission(host, target);
+    }
+
+    pub(super) fn request_admission(&mut self, host: usize, target: usize) {
+        let first = self.settings.engines.get(&host).map(|first| self.hosts[*first].node);
+        let this = &self.hosts[host];
+        let (Some(nonce), token) = (this.nonce, this.token) else { return };
+        let request = JoinRequest {
+            nonce,
+            addresses: this.addresses.clone(),
+            host: first,
+            zone: self.settings.zone_of(host),
+        };
         if first != Some(NodeId::NONE) && !this.is_paused() && self.is_open(host, target) {
             let at = self.now + self.rngs.network.between(1, 5) * MILLI;
             self.queue.schedule(at, Event::JoinRequest { host: target, joiner: host, token, request });
@@ -83,7 +104,9 @@ impl<P: Program> World<P> {
         let hosts = self.hosts.len() as u64;
         let (token, joiner) = (ticket / hosts, (ticket % hosts) as usize);
         if self.is_open(host, joiner) {
-            let at = self.now + self.rngs.network.between(1, 5) * MILLI;
+            // Now and then, an admission outlives its cluster.
+            let is_late = self.hosts[joiner].survey.is_some() && self.rngs.network.chance(1, 2);
+            let at = self.now + self.rngs.network.between(1, if is_late { 400 } else { 5 }) * MILLI;
             self.queue.schedule(at, Event::JoinReply { host: joiner, token, reply });
         }
     }
@@ -93,6 +116,11 @@ impl<P: Program> World<P> {
             return;
         }
         match reply {
+            JoinReply::Accepted { cluster, .. }
+                if self.hosts[host]
+                    .survey
+                    .as_ref()
+                    .is_some_and(|survey| !survey.formation.accepts(cluster)) => {}
             JoinReply::Accepted { cluster, node, peers } => {
                 self.log(|| format!("host {host} joins as node {node}"));
                 let ops = P::join(cluster, node, &peers);

@@ -78,6 +78,11 @@ impl<P: Program> World<P> {
         self.links.pairs[self.links.pair(a, b)].is_open()
     }
 
+    /// The time that one message takes between two hosts.
+    pub(super) fn latency(&mut self, a: usize, b: usize) -> u64 {
+        self.links.pairs[self.links.pair(a, b)].latency(&mut self.rngs.network)
+    }
+
     pub(super) fn set_peers(&mut self, host: usize, peers: &[PeerAddress]) {
         let home = |peer: &PeerAddress| {
             let host = self.hosts.iter().position(|host| host.addresses.peer == peer.address)?;

@@ -3,6 +3,7 @@
 use base::{Core, GroupId, Index, NodeId, Time, UnixMillis};
 use node::Node;
 use node::api::{Config, Effect, Input, PeerAddress};
+use node::formation::Answer;
 use node::status::model::GroupStatus;
 use storage::{Op, Recovery};
 
@@ -32,6 +33,11 @@ pub trait Program: Core<Input = Input, Effect = Effect> + Sized {
     fn has_partial_repair(&self) -> bool;
     /// The reasons why it isn't ready; empty if it is.
     fn not_ready(&self, now: Time) -> Vec<String>;
+
+    /// Its answer to an empty initial member.
+    fn formation_answer(&self, cluster: u128, _now: Time) -> Answer {
+        Answer::Member { cluster, is_cut_off: false }
+    }
     /// Its view of every group, one line each, for diagnostics.
     fn describe(&self, now: Time) -> Vec<String>;
 }
@@ -73,11 +79,11 @@ impl Program for Node {
 
     fn not_ready(&self, now: Time) -> Vec<String> {
         let overview = self.status(now);
-        match (overview.ready, overview.not_ready.is_empty()) {
-            (true, _) => Vec::new(),
-            (false, true) => vec!["no reason given".into()],
-            (false, false) => overview.not_ready,
-        }
+        [overview.not_ready, overview.changes].concat()
+    }
+
+    fn formation_answer(&self, cluster: u128, now: Time) -> Answer {
+        Answer::of_member(cluster, &self.status(now))
     }
 
     fn describe(&self, now: Time) -> Vec<String> {

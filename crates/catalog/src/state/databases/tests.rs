@@ -15,7 +15,9 @@ fn cluster_of(nodes: u32) -> Catalog {
         let addresses = Addresses { peer: format!("10.0.0.{host}:16379"), ..Addresses::default() };
         apply(
             &mut catalog,
-            CatalogCommand::AddNode { request: JoinRequest { host: None, nonce: host.into(), addresses } },
+            CatalogCommand::AddNode {
+                request: JoinRequest { zone: None, host: None, nonce: host.into(), addresses },
+            },
         );
     }
     catalog

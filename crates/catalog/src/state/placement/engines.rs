@@ -2,6 +2,7 @@
 //! at most one between engines, and a replica stays on its engine unless balance requires a move.
 
 use super::{Placement, Plan};
+use crate::state::topology::Topology;
 use base::{GroupId, NodeId, ReplicaId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,6 +14,8 @@ pub struct Hosts {
     pub engines: BTreeMap<NodeId, Vec<NodeId>>,
     /// The host of every additional engine, including removed ones.
     pub host_of: BTreeMap<NodeId, NodeId>,
+    /// The zones of the hosts, and which are dead.
+    pub topology: Topology,
 }
 
 impl Hosts {

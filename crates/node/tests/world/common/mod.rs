@@ -348,8 +348,12 @@ impl World {
         let number = self.members.len() as u64 + 1;
         let ticket = self.next_ticket;
         self.next_ticket += 1;
-        let request =
-            JoinRequest { nonce: u128::from(number), addresses: addresses(number), host: host.map(NodeId) };
+        let request = JoinRequest {
+            zone: None,
+            nonce: u128::from(number),
+            addresses: addresses(number),
+            host: host.map(NodeId),
+        };
         self.member(1).inbox.push(Input::Join { ticket, request });
         self.until("the joining node is accepted", |world| world.join_replies.contains_key(&ticket));
         let Some(JoinReply::Accepted { cluster, node, peers }) = self.join_replies.remove(&ticket) else {
@@ -562,7 +566,7 @@ impl World {
                 .members
                 .values()
                 .filter_map(|member| member.node.as_ref())
-                .all(|node| node.status(world.now).ready)
+                .all(|node| node.status(world.now).is_settled())
         });
     }
 
@@ -750,7 +754,13 @@ impl World {
             }
             Effect::Log(level, text) => member.logs.push((level, text)),
             Effect::PurgeMemory => {}
-            Effect::Stopped => member.stopped = true,
+            Effect::Stopped => {
+                member.stopped = true;
+                if member.node.as_ref().is_some_and(|node| node.status(self.now).removed) {
+                    member.exit_reason = Some(node::REMOVED.into());
+                    return true;
+                }
+            }
             Effect::Fatal(why) if why.starts_with("this node was removed") => {
                 member.exit_reason = Some(why);
                 return true;

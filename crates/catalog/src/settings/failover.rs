@@ -1,0 +1,127 @@
+//! Cluster-wide settings of failover: how clients are led to a healthy node, and when a dead node's replicas
+//! are rebuilt.
+
+use super::ClusterParameter;
+use crate::settings::parse::integer;
+use crate::state::Catalog;
+use base::Duration;
+
+/// The failover settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failover {
+    /// `on-no-quorum`.
+    pub on_no_quorum: OnNoQuorum,
+    /// `cluster-emulation`.
+    pub emulation: ClusterEmulation,
+    /// `sentinel-names`: the names that SENTINEL MASTERS always lists.
+    pub sentinel_names: Vec<String>,
+    /// `dead-node-timeout`: a node that is silent for this long has its replicas rebuilt. Zero disables that.
+    pub dead_node_timeout: Duration,
+}
+
+/// What happens to a connection whose command fails in an outage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnNoQuorum {
+    /// It gets the error. A node that is cut off then closes it, if it has named its library.
+    #[default]
+    Auto,
+    /// It is closed in place of the error.
+    Disconnect,
+    /// It gets the error, and stays open.
+    Error,
+}
+
+/// How much of Redis Cluster a node presents.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ClusterEmulation {
+    /// A standalone server that also answers CLUSTER.
+    #[default]
+    Auto,
+    /// A master of the shards that it leads.
+    Yes,
+    /// A standalone server.
+    No,
+}
+
+impl Default for Failover {
+    fn default() -> Self {
+        Self {
+            on_no_quorum: OnNoQuorum::default(),
+            emulation: ClusterEmulation::default(),
+            sentinel_names: vec!["mymaster".into(), "sihai".into()],
+            dead_node_timeout: Duration::from_secs(300),
+        }
+    }
+}
+
+/// The name of [`Failover::dead_node_timeout`], whose value is in milliseconds.
+pub const DEAD_NODE_TIMEOUT: &str = "dead-node-timeout";
+/// Below this, an election would count as a death. It also catches a value that was meant as seconds.
+const DEAD_NODE_TIMEOUT_MS_MIN: u64 = 1_000;
+
+type Choices<T> = [(&'static str, T); 3];
+
+const ON_NO_QUORUM: Choices<OnNoQuorum> =
+    [("auto", OnNoQuorum::Auto), ("disconnect", OnNoQuorum::Disconnect), ("error", OnNoQuorum::Error)];
+const EMULATION: Choices<ClusterEmulation> =
+    [("auto", ClusterEmulation::Auto), ("yes", ClusterEmulation::Yes), ("no", ClusterEmulation::No)];
+
+/// The failover parameters.
+pub static PARAMETERS: [ClusterParameter<Failover>; 4] = [
+    ClusterParameter {
+        key: "on-no-quorum",
+        alias: "",
+        read: |value| choose(ON_NO_QUORUM, value).map(|_| value.to_ascii_lowercase()),
+        show: |failover| name_of(ON_NO_QUORUM, failover.on_no_quorum),
+        set: |failover, value| failover.on_no_quorum = choose(ON_NO_QUORUM, value).unwrap_or_default(),
+    },
+    ClusterParameter {
+        key: "cluster-emulation",
+        alias: "",
+        read: |value| choose(EMULATION, value).map(|_| value.to_ascii_lowercase()),
+        show: |failover| name_of(EMULATION, failover.emulation),
+        set: |failover, value| failover.emulation = choose(EMULATION, value).unwrap_or_default(),
+    },
+    ClusterParameter {
+        key: "sentinel-names",
+        alias: "",
+        read: |value| Ok(names(value).join(" ")),
+        show: |failover| failover.sentinel_names.join(" "),
+        set: |failover, value| failover.sentinel_names = names(value),
+    },
+    ClusterParameter {
+        key: DEAD_NODE_TIMEOUT,
+        alias: "",
+        read: |value| match integer(value, 0, i32::MAX as u64)? {
+            1..DEAD_NODE_TIMEOUT_MS_MIN => Err(format!(
+                "argument must be 0 (never), or at least {DEAD_NODE_TIMEOUT_MS_MIN} milliseconds"
+            )),
+            millis => Ok(millis.to_string()),
+        },
+        show: |failover| failover.dead_node_timeout.as_millis().to_string(),
+        set: |failover, value| failover.dead_node_timeout = Duration::from_millis(value.parse().unwrap_or(0)),
+    },
+];
+
+/// Reads the failover settings from the catalog.
+pub fn from_catalog(catalog: &Catalog) -> Failover {
+    super::from_catalog(&PARAMETERS, catalog)
+}
+
+fn choose<T: Copy>(choices: Choices<T>, value: &str) -> Result<T, String> {
+    match choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(value)) {
+        Some((_, choice)) => Ok(*choice),
+        None => Err(format!(
+            "argument(s) must be one of the following: {}",
+            choices.map(|(name, _)| name).join(", ")
+        )),
+    }
+}
+
+fn name_of<T: PartialEq>(choices: Choices<T>, chosen: T) -> String {
+    choices.iter().filter(|(_, choice)| *choice == chosen).map(|(name, _)| *name).collect()
+}
+
+fn names(value: &str) -> Vec<String> {
+    value.replace(',', " ").split_whitespace().map(String::from).collect()
+}

@@ -1,0 +1,28 @@
+//! Specs of SENTINEL: the subcommands with which clients find a node. The gateway handles them.
+//!
+//! Unlike Redis Sentinel's, they aren't in `@admin`: they only describe, and applications' users need them.
+
+use crate::spec::{Categories, Flags as F, Group, Scope, Spec};
+
+const fn sentinel(id: u16, name: &'static str, arity: i32, summary: &'static str) -> Spec {
+    Spec::new(id, name, arity, Group::Server, Scope::Node)
+        .category(Categories::CONNECTION)
+        .flags(&[F::NOSCRIPT, F::STALE])
+        .docs("2.8.4", "O(N) for N nodes", summary)
+}
+
+/// The commands of this family.
+pub const SPECS: &[Spec] = &[Spec::new(980, "sentinel", -2, Group::Server, Scope::Node)
+    .docs("2.8.4", "Depends on the subcommand.", "Names a healthy node to Sentinel clients.")
+    .with_subcommands(SUBCOMMANDS)];
+
+const SUBCOMMANDS: &[Spec] = &[
+    sentinel(981, "sentinel|get-master-addr-by-name", 3, "<name>: returns the address of a healthy node."),
+    sentinel(982, "sentinel|master", 3, "<name>: describes that node."),
+    sentinel(983, "sentinel|masters", 2, "Describes that node under each known name."),
+    sentinel(984, "sentinel|replicas", 3, "<name>: describes the other nodes."),
+    sentinel(985, "sentinel|slaves", 3, "<name>: the same as REPLICAS."),
+    sentinel(986, "sentinel|sentinels", 3, "<name>: describes all nodes but this one."),
+    sentinel(987, "sentinel|myid", 2, "Returns this node's id."),
+    sentinel(988, "sentinel|help", 2, "Explains the subcommands."),
+];

@@ -1,0 +1,297 @@
+//! The state of one connection.
+
+use super::ReplySlot;
+use super::failure::Failure;
+use crate::multi::MultiState;
+use base::{DatabaseIndex, GroupId, Time};
+use catalog::acl::permissions::Access;
+use command::Spec;
+use env::api::ClientId;
+use resp::Protocol;
+use resp::request::Reader;
+use smallvec::SmallVec;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// One connection.
+#[derive(Debug)]
+pub(crate) struct Client {
+    /// The driver's id for the connection.
+    pub(crate) id: ClientId,
+    /// The client's address.
+    pub(crate) address: String,
+    /// The address isn't a loopback address.
+    pub(crate) is_remote: bool,
+    /// When it connected.
+    pub(crate) since: Time,
+    /// When it last sent a command.
+    pub(crate) last_command_at: Time,
+    /// The command it sent last, for CLIENT LIST.
+    pub(crate) last_command: &'static str,
+    /// The RESP version.
+    pub(crate) protocol: Protocol,
+    /// The selected database.
+    pub(crate) database: DatabaseIndex,
+    /// CLIENT SETNAME.
+    pub(crate) name: Vec<u8>,
+    /// CLIENT SETINFO LIB-NAME and LIB-VER.
+    pub(crate) library: (Vec<u8>, Vec<u8>),
+    /// If false, only commands that need no authentication are allowed.
+    pub(crate) authenticated: bool,
+    /// The current ACL user; the default user before authentication.
+    pub(crate) user: Arc<Access>,
+    /// Authenticated as a user without restrictions, so ACL checks are skipped.
+    pub(crate) unrestricted: bool,
+    /// CLIENT REPLY OFF or SKIP.
+    pub(crate) reply_mode: ReplyMode,
+    /// CLIENT NO-EVICT.
+    pub(crate) no_evict: bool,
+    /// CLIENT NO-TOUCH. It is reported but has no effect.
+    pub(crate) no_touch: bool,
+    /// The connection closes after its last reply, and no more input is parsed.
+    pub(crate) closing: bool,
+    /// The client has closed its sending side. The connection closes once all its commands are answered.
+    pub(super) input_closed: bool,
+    /// Parsing is suspended until the pending commands are answered, so that later commands can't overtake
+    /// them (a ReadIndex read, for example).
+    pub(crate) suspended: bool,
+    /// The batch that orders all pending commands, if their shards don't. The next command joins it or waits.
+    pub(crate) batch: Option<Batch>,
+    /// More input follows the command being dispatched.
+    pub(crate) has_more: bool,
+    /// Its last pipeline had commands that `Batch::Alone` and `Batch::Local` can't take.
+    pub(crate) prefers_pipeline: bool,
+    /// The sequence number of its last write.
+    pub(super) last_write: u64,
+    pub(super) failure: Option<Box<Failure>>,
+    /// Backpressure: reading has stopped because of too many pending commands, too many pending bytes, or too
+    /// much output.
+    pub(super) throttled: bool,
+    /// The total size of the commands accepted since the reply queue was last empty.
+    pub(super) pending_bytes: usize,
+    /// Received and not yet parsed.
+    pub(crate) input: Vec<u8>,
+    /// The start time of the command being parsed: its arrival, or the completion of the last command that it
+    /// waited for.
+    pub(crate) arrived: Time,
+    /// The RESP parser.
+    pub(super) reader: Reader,
+    /// Bytes that the driver could not yet hand to the socket.
+    pub(crate) backlog: usize,
+    /// The size of a reply in the backlog that by itself exceeds the output limit. It is added to the limit.
+    pub(super) oversized_bytes: usize,
+    /// The options sent with REPLCONF.
+    pub(crate) replconf: ReplConf,
+    /// The size of the CLIENT INFO or CLIENT LIST command being executed, for `argv-mem`; otherwise 0.
+    pub(crate) argv_bytes: usize,
+    /// The command being dispatched.
+    pub(crate) current: &'static Spec,
+    /// The reply state of `current`.
+    pub(crate) reply_state: ReplyState,
+    /// The client has subscriptions, so the pub/sub output limits apply.
+    pub(crate) subscribed: bool,
+    /// The client receives the replication stream, so the replica output limits apply.
+    pub(crate) is_replica: bool,
+    /// Since when the output has exceeded the soft limit.
+    pub(super) soft_since: Option<Time>,
+    /// MULTI and WATCH state.
+    pub(crate) transaction: MultiState,
+    pub(super) output: Vec<u8>,
+    /// The buffer for pushes between `hold_pushes` and `release_pushes`.
+    pub(super) held_pushes: Option<Vec<u8>>,
+    /// A multipart reply is being assembled, and nothing is sent until it is complete.
+    pub(super) assembling: bool,
+    pub(super) queue: VecDeque<ReplySlot>,
+    /// The total size of the ready replies in `queue`.
+    pub(super) queued_bytes: usize,
+    /// The sequence number of the first entry in `queue`.
+    pub(super) first: u64,
+    /// The number of tracked entries in `queue`.
+    pub(super) tracked: u32,
+    /// The number of pending commands per group.
+    pub(super) pending_by_group: SmallVec<[(GroupId, u32); 4]>,
+    pub(super) dirty: bool,
+}
+
+/// The batch in which a connection's commands are in flight together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Batch {
+    /// The transaction batch with this id.
+    Transactions(u64),
+    /// The connection's script queue, which runs them in order.
+    Scripts,
+    /// One transaction, or a single command.
+    Pipeline,
+    /// Reads, each on one shard.
+    Reads,
+    /// Commands on shards that have no other member, and so commit in the order of this node's WAL.
+    Alone,
+    /// Commands on the local group.
+    Local,
+}
+
+/// The reply state of the command being dispatched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplyState {
+    /// No reply and no ticket yet.
+    Unanswered,
+    /// Answered at once.
+    Replied {
+        /// The reply was an error.
+        failed: bool,
+    },
+    /// Has a ticket, and will be answered later.
+    Pending,
+}
+
+/// The options that a SYNC or PSYNC client has sent with REPLCONF.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ReplConf {
+    /// `capa eof`: it accepts an RDB file that ends with a mark, in place of a length prefix.
+    pub(crate) capa_eof: bool,
+    /// `rdb-only`: it wants no replication stream after the snapshot.
+    pub(crate) rdb_only: bool,
+    /// `listening-port`, if announced.
+    pub(crate) port: Option<u16>,
+    /// The RDB version that it has requested or is known to read.
+    pub(crate) version: Option<u16>,
+}
+
+/// The CLIENT REPLY mode.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ReplyMode {
+    /// Send all replies.
+    #[default]
+    On,
+    /// Send no replies.
+    Off,
+    /// Skip the current command's reply.
+    SkipThis,
+    /// Skip the next command's reply.
+    SkipNext,
+}
+
+impl Client {
+    pub(super) fn new(id: ClientId, address: String, now: Time, user: Arc<Access>, reader: Reader) -> Self {
+        let authenticated = user.user().is_open();
+        Self {
+            id,
+            address,
+            is_remote: false,
+            since: now,
+            last_command_at: now,
+            last_command: "NULL",
+            protocol: Protocol::Resp2,
+            database: DatabaseIndex(0),
+            name: Vec::new(),
+            library: (Vec::new(), Vec::new()),
+            authenticated,
+            unrestricted: authenticated && user.is_unrestricted(),
+            user,
+            reply_mode: ReplyMode::On,
+            no_evict: false,
+            no_touch: false,
+            closing: false,
+            input_closed: false,
+            suspended: false,
+            batch: None,
+            has_more: false,
+            prefers_pipeline: false,
+            last_write: 0,
+            failure: None,
+            throttled: false,
+            pending_bytes: 0,
+            input: Vec::new(),
+            arrived: now,
+            reader,
+            backlog: 0,
+            oversized_bytes: 0,
+            replconf: ReplConf::default(),
+            argv_bytes: 0,
+            current: &command::table::COMMANDS[0],
+            reply_state: ReplyState::Unanswered,
+            subscribed: false,
+            is_replica: false,
+            soft_since: None,
+            transaction: MultiState::default(),
+            output: Vec::new(),
+            held_pushes: None,
+            assembling: false,
+            queue: VecDeque::new(),
+            queued_bytes: 0,
+            first: 0,
+            tracked: 0,
+            pending_by_group: SmallVec::new(),
+            dirty: false,
+        }
+    }
+
+    /// The number of entries in the reply queue.
+    pub(crate) fn pending(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// True if this client has a command pending at `group`.
+    #[inline]
+    pub(crate) fn has_pending_at(&self, group: GroupId) -> bool {
+        !self.queue.is_empty() && self.pending_by_group.iter().any(|(at, count)| *at == group && *count > 0)
+    }
+
+    /// The number of tracked replies that haven't been sent.
+    pub(crate) fn tracked_in_flight(&self) -> u32 {
+        self.tracked
+    }
+
+    /// The capacity of the output buffer.
+    pub(super) fn output_capacity(&self) -> usize {
+        self.output.capacity()
+    }
+
+    /// The memory that this connection uses.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let waiting: usize = self.queue.iter().map(ReplySlot::bytes).sum();
+        size_of::<Self>()
+            + self.input.capacity()
+            + self.argv_bytes
+            + self.transaction.bytes()
+            + waiting
+            + self.output_capacity()
+            + self.backlog
+    }
+
+    /// Output bytes that haven't reached the socket.
+    pub(crate) fn output_bytes(&self) -> usize {
+        self.output.len() + self.backlog
+    }
+
+    /// `output_bytes` plus the ready replies that wait in the queue.
+    pub(super) fn unsent_bytes(&self) -> usize {
+        self.output_bytes() + self.queued_bytes
+    }
+
+    /// True if the client has closed its sending side.
+    pub(crate) fn is_input_closed(&self) -> bool {
+        self.input_closed
+    }
+
+    /// True if nothing more will be sent, so the connection can close.
+    pub(super) fn is_done(&self) -> bool {
+        // A suspended or throttled client may have more commands to parse. Any other has at most an
+        // incomplete one.
+        let parsed = self.input_closed && !self.suspended && !self.throttled;
+        self.queue.is_empty() && (self.closing || parsed)
+    }
+
+    pub(super) fn add_pending(&mut self, group: GroupId) {
+        match self.pending_by_group.iter_mut().find(|(at, _)| *at == group) {
+            Some((_, count)) => *count += 1,
+            None => self.pending_by_group.push((group, 1)),
+        }
+    }
+
+    pub(super) fn remove_pending(&mut self, group: GroupId) {
+        if let Some((_, count)) = self.pending_by_group.iter_mut().find(|(at, _)| *at == group) {
+            *count -= 1;
+        }
+    }
+}

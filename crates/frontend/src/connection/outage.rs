@@ -1,0 +1,179 @@
+//! Connections during an outage (`on-no-quorum`). Client libraries look for another node when a connection
+//! breaks, but not after an error reply, so a node that is cut off closes theirs.
+//!
+//! Under `auto`, a command that is executed has its reply before its connection closes, so a library that
+//! resends unanswered commands repeats none. Under `disconnect` it may.
+
+use super::{Client, ReplyMode, ReplySlot};
+use crate::frontend::Frontend;
+use base::{Duration, Time};
+use bytes::Bytes;
+use catalog::settings::failover::OnNoQuorum;
+use catalog::state::databases::is_consistent;
+use command::Scope;
+use coordinator::commit::pipeline::stops_pipeline;
+use env::api::ClientId;
+use env::request::ReplyTicket;
+use multiraft::Outage;
+use shard::errors::RequestError;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How long a refused connection is left for its next command to find it broken. A pool replaces one that it
+/// finds closed without telling its caller, who would stay with this node.
+const CLOSE_DELAY: Duration = Duration::from_millis(500);
+/// The library whose cluster client reloads its map only when it can't reconnect.
+const NODE_REDIS: &[u8] = b"node-redis";
+
+/// The connections that an outage has failed.
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    policy: OnNoQuorum,
+    /// Those that wait for their other replies.
+    refused: BTreeSet<ClientId>,
+    /// Those that are closed at their next input, or at this time.
+    close_at: BTreeMap<ClientId, Time>,
+    /// Whether a connection of [`NODE_REDIS`] was refused in the current outage.
+    has_refused_node_redis: bool,
+}
+
+impl Refusals {
+    /// Notes a reply. Returns whether the connection must close in its place.
+    #[inline]
+    pub(super) fn observe(&mut self, client: &Client, reply: &[u8]) -> bool {
+        reply.first() == Some(&b'-') && self.observe_error(client, reply)
+    }
+
+    #[cold]
+    fn observe_error(&mut self, client: &Client, reply: &[u8]) -> bool {
+        let is_outage =
+            stops_pipeline(reply) && RequestError::from_resp(Bytes::copy_from_slice(reply)).is_outage();
+        self.has_refused_node_redis |= is_outage && client.library.0.starts_with(NODE_REDIS);
+        if is_outage && self.policy == OnNoQuorum::Auto {
+            self.refused.insert(client.id);
+        }
+        is_outage && self.policy == OnNoQuorum::Disconnect && !client.assembling
+    }
+
+    /// Whether input from this client must close its connection instead of being executed.
+    #[inline]
+    pub(super) fn closes_on_input(&self, client: ClientId) -> bool {
+        self.close_at.contains_key(&client)
+    }
+}
+
+impl Client {
+    /// Closes the connection after the replies before position `at` of its queue. Later ones are dropped,
+    /// since the client would take them for the missing one.
+    pub(super) fn disconnect_at(&mut self, at: usize) {
+        (self.closing, self.reply_mode) = (true, ReplyMode::Off);
+        for entry in self.queue.iter_mut().skip(at) {
+            match entry {
+                ReplySlot::Pending { muted, .. } => *muted = true,
+                ReplySlot::Ready { reply, .. } => self.queued_bytes -= std::mem::take(reply).len(),
+            }
+        }
+    }
+}
+
+impl Frontend<'_> {
+    /// Adopts the catalog's `on-no-quorum`.
+    pub fn refresh_outage_policy(&mut self) {
+        self.connections.refusals.policy = self.raft.view().failover.on_no_quorum;
+    }
+
+    /// Whether a client is in a consistent database. The others don't suffer from an outage.
+    pub(crate) fn needs_quorum(&self, client: &Client) -> bool {
+        self.raft.database(client.database).is_none_or(is_consistent)
+    }
+
+    /// Closes a connection that has just named its library, if only a failed handshake makes that fail over.
+    pub(crate) fn refuse_reconnection(&mut self, slot: u32) {
+        let is_refused = self.connections.refusals.has_refused_node_redis
+            && self
+                .connections
+                .at(slot)
+                .is_some_and(|client| client.library.0.starts_with(NODE_REDIS) && self.fails_over(client));
+        if let Some(client) = self.connections.get(slot).filter(|client| is_refused && !client.assembling) {
+            client.disconnect_at(client.pending());
+        }
+    }
+
+    /// Schedules the closing of refused connections whose commands are all answered.
+    pub(crate) fn schedule_refused_clients(&mut self) {
+        if self.connections.refusals.refused.is_empty() {
+            return;
+        }
+        for id in std::mem::take(&mut self.connections.refusals.refused) {
+            let client = self.connections.slot(id).and_then(|slot| self.connections.at(slot));
+            let Some(client) =
+                client.filter(|client| self.raft.outage().is_some() && self.fails_over(client))
+            else {
+                continue;
+            };
+            if client.pending() > 0 || client.suspended || client.throttled {
+                self.connections.refusals.refused.insert(id);
+            } else {
+                self.connections.refusals.close_at.insert(id, self.env.now() + CLOSE_DELAY);
+            }
+        }
+    }
+
+    /// Closes the refused connections that are due, and ends the waits of clients that could fail over.
+    pub(crate) fn tick_outage(&mut self) {
+        self.connections.refusals.has_refused_node_redis &= self.raft.outage().is_some();
+        let now = self.env.now();
+        let due = self.connections.refusals.close_at.extract_if(.., |_, at| *at <= now);
+        for (id, _) in due.collect::<Vec<_>>() {
+            self.connections.slot(id).into_iter().for_each(|slot| self.close_after_reply(slot));
+        }
+        // By then, the commands that can't have been executed have had NOQUORUM.
+        let grace = self.env.silence_timeout();
+        let Some(outage) = self.raft.outage().filter(|outage| now.since(outage.since) >= grace) else {
+            return;
+        };
+        let waiting = self.connections.iter().filter(|client| {
+            (client.pending() > 0 || client.subscribed)
+                && now.since(client.last_command_at) >= grace
+                && self.fails_over(client)
+        });
+        for id in waiting.map(|client| client.id).collect::<Vec<_>>() {
+            self.end_wait(id, outage);
+        }
+    }
+
+    fn fails_over(&self, client: &Client) -> bool {
+        let reconnects = match self.connections.refusals.policy {
+            OnNoQuorum::Auto => !client.library.0.is_empty(),
+            OnNoQuorum::Disconnect => true,
+            OnNoQuorum::Error => false,
+        };
+        reconnects && self.needs_quorum(client)
+    }
+
+    /// Answers a client's commands in flight as their timeout would, only sooner.
+    fn end_wait(&mut self, id: ClientId, outage: Outage) {
+        let Some(slot) = self.connections.slot(id) else { return };
+        let Some(client) = self.connections.at(slot) else { return };
+        let no_quorum = RequestError::NoQuorum(outage.shard);
+        if client.subscribed && self.connections.refusals.policy == OnNoQuorum::Disconnect {
+            // It misses the other nodes' messages, and sends no command that could fail.
+            return self.close_after_reply(slot);
+        }
+        let is_blocked = self.state.blocked.is_blocked(id);
+        let mut replies = Vec::new();
+        for (sequence, entry) in
+            (client.first..).zip(&client.queue).take(client.pending() - usize::from(is_blocked))
+        {
+            if let ReplySlot::Pending { spec, .. } = entry
+                && (matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster) || spec.name == "exec")
+            {
+                let error = if spec.is_readonly() { &no_quorum } else { &RequestError::Unknown };
+                replies.push((ReplyTicket::new(slot, id, sequence, client.arrived), error.to_resp()));
+            }
+        }
+        for (ticket, reply) in replies {
+            self.connections.reply(ticket, &reply);
+        }
+        self.refuse_blocked_client(id, no_quorum.to_resp());
+    }
+}

@@ -1,0 +1,157 @@
+//! The verdicts of the probes: whether clients should use this node (`/servez`), and whether a rollout may go
+//! on to the next (`/readyz`).
+//!
+//! A starting node is ready once its own replicas are in place. From then on, only a loss of service or of
+//! redundancy counts. Replicas that are being added or moved are reported as changes: they concern all nodes
+//! at once, for as long as the slowest takes.
+
+use super::Inspector;
+use crate::frontend::Frontend;
+use base::{GroupId, Index, ReplicaId};
+use catalog::Catalog;
+use catalog::state::placement::Placement;
+use env::peer::disk_warning;
+use multiraft::replica::Replica;
+
+const STARTING: &str = "the node is starting";
+const DRAINING: &str = "the node is draining, and about to exit";
+const CUT_OFF: &str = "this node reaches no majority of its cluster";
+const LOCAL_LOADING: &str = "this node's local and available databases aren't loaded yet";
+const INITIAL_SYNC: &str = "the initial sync of the available databases isn't complete";
+
+/// The history that readiness depends on.
+#[derive(Debug, Default)]
+pub(crate) struct Readiness {
+    was_ready: bool,
+}
+
+impl Frontend<'_> {
+    pub(crate) fn tick_readiness(&mut self) {
+        if !self.state.readiness.was_ready && !self.state.startup.is_loading() {
+            self.state.readiness.was_ready =
+                self.raft.catalog().is_some_and(|meta| self.inspector().assess_readiness(meta).0.is_empty());
+        }
+    }
+}
+
+impl Inspector<'_> {
+    /// Why clients of consistent databases should use another node.
+    pub(super) fn not_serving(&self) -> Option<&'static str> {
+        self.starting_or_draining().or(self.raft.outage().map(|_| CUT_OFF))
+    }
+
+    /// The same for available databases.
+    pub(super) fn not_serving_available(&self) -> Option<&'static str> {
+        self.starting_or_draining().or_else(|| self.available_reasons().next())
+    }
+
+    /// Why this node isn't ready, and the changes in progress that don't affect that.
+    pub(super) fn assess_readiness(&self, meta: &Catalog) -> (Vec<String>, Vec<String>) {
+        let (mut reasons, mut changes) = (self.node_reasons(meta), Vec::new());
+        for (&group, wanted) in meta.placement() {
+            let findings = [self.check_leader(group), self.check_replica(meta, group, wanted)];
+            for (finding, is_reason) in findings.into_iter().flatten() {
+                if is_reason { reasons.push(finding) } else { changes.push(finding) }
+            }
+        }
+        (reasons, changes)
+    }
+
+    fn starting_or_draining(&self) -> Option<&'static str> {
+        self.state.startup.is_loading().then_some(STARTING).or(self.raft.is_draining().then_some(DRAINING))
+    }
+
+    fn available_reasons(&self) -> impl Iterator<Item = &'static str> {
+        let is_loading = !self.raft.is_serving(self.raft.view().local_group);
+        let is_syncing =
+            !self.available.can_serve_available(self.env) && !self.raft.view().gossip_members.is_empty();
+        is_loading.then_some(LOCAL_LOADING).into_iter().chain(is_syncing.then_some(INITIAL_SYNC))
+    }
+
+    fn node_reasons(&self, meta: &Catalog) -> Vec<String> {
+        let mut reasons = Vec::from_iter(self.starting_or_draining().map(String::from));
+        if let Some(awaited) = meta.awaited_members() {
+            let joined = meta.hosts().engines.len();
+            reasons
+                .push(format!("the cluster is forming: {joined} of {awaited} initial members have joined"));
+        }
+        if !meta.nodes().contains_key(&self.env.me()) {
+            reasons.push("this node's catalog hasn't caught up".into());
+        }
+        if self.env.disk().lacks_space() {
+            reasons.push(disk_warning(self.env.me()));
+        }
+        if self.env.isolated() {
+            reasons.push(
+                "this node was isolated from its peers by DEBUG ISOLATE 1; DEBUG ISOLATE 0 ends that".into(),
+            );
+        }
+        reasons.extend(self.available_reasons().map(String::from));
+        reasons
+    }
+
+    /// A missing leader, and whether it has been missing for longer than a transfer or an election takes.
+    fn check_leader(&self, group: GroupId) -> Option<(String, bool)> {
+        self.raft.leader_of(self.env, group).is_none().then(|| {
+            let since = self.raft.leader_state(group).and_then(|hint| hint.missing_since);
+            let is_long = since.is_some_and(|since| self.env.now().since(since) > self.env.silence_timeout());
+            (
+                format!("{group} has no leader that this node can reach"),
+                is_long || !self.state.readiness.was_ready,
+            )
+        })
+    }
+
+    /// How the local replica differs from its placement, and whether that is a reason not to be ready.
+    fn check_replica(&self, meta: &Catalog, group: GroupId, wanted: &Placement) -> Option<(String, bool)> {
+        let is_starting = !self.state.readiness.was_ready;
+        let own = self.raft.replica(group).filter(|own| !own.raft().membership().voters.is_empty());
+        let Some(own) = own else {
+            let placed = wanted.on_node(self.env.me());
+            return placed.map(|_| (format!("this node's replica of {group} is not here yet"), is_starting));
+        };
+        if own.raft().is_tail_uncertain() {
+            return Some((
+                format!("the end of this node's log of {group} was unreadable, and isn't repaired yet"),
+                true,
+            ));
+        }
+        let membership = own.raft().membership();
+        let (voters, count) = (&membership.voters, wanted.replicas.len());
+        let is_joining = is_starting && self.awaits_own_vote(own, wanted);
+        let mut removed = voters.iter().filter(|voter| meta.is_removed(voter.node));
+        if let Some(first) = removed.clone().next() {
+            // While a removed node runs, its vote is as good as any.
+            let is_gone = removed.any(|voter| !self.env.is_in_contact(voter.node));
+            return Some((
+                format!("{group} still has a voter on {}, which is no longer a member", first.node),
+                is_gone || is_joining,
+            ));
+        }
+        if voters.len() < count || membership.is_joint() {
+            // A group grows from one odd size to the next, so an even one has lost a voter.
+            let has_lost = voters.len().is_multiple_of(2);
+            return Some((
+                format!("{group} has {} of {count} voting replicas", voters.len()),
+                has_lost || is_joining,
+            ));
+        }
+        let awaited = wanted.replicas.iter().find(|replica| !voters.contains(replica))?;
+        Some((format!("a replica of {group} is being built on node {}", awaited.node), is_joining))
+    }
+
+    /// Whether this node should vote in a group, and only has itself to wait for. New voters are promoted
+    /// together, so a silent one holds up the others.
+    fn awaits_own_vote(&self, own: &Replica, wanted: &Placement) -> bool {
+        let membership = own.raft().membership();
+        let mut awaited =
+            wanted.replicas.iter().filter(|replica| membership.is_joint() || !membership.is_voter(**replica));
+        awaited.clone().any(|replica| replica.node == self.env.me())
+            && (own.applied() == Index::ZERO || !awaited.any(|replica| self.is_silent(replica)))
+    }
+
+    fn is_silent(&self, replica: &ReplicaId) -> bool {
+        let peer = self.env.peers().get(&replica.node);
+        peer.is_some_and(|peer| self.env.now().since(peer.last_received()) > self.env.silence_timeout())
+    }
+}

@@ -1,0 +1,113 @@
+//! SENTINEL and its messages, which lead standalone clients to a healthy node.
+//!
+//! Every name stands for the whole cluster. MASTERS and the messages must spell names out, so they use those
+//! of `sentinel-names` and those that this node's clients have asked for.
+
+use crate::connection::reply::CommandResult;
+use crate::frontend::Frontend;
+use command::Spec;
+use status::format::split_address;
+use status::sentinel;
+use std::collections::VecDeque;
+
+/// How many of the names that clients have asked for are remembered, and how long one may be.
+const NAMES_MAX: usize = 64;
+const NAME_BYTES_MAX: usize = 256;
+
+/// This node's state as a sentinel.
+#[derive(Debug, Default)]
+pub(crate) struct Sentinel {
+    /// The most recently used name comes last.
+    names: VecDeque<String>,
+    /// The primary's address that subscribers know of; empty before the first.
+    announced: String,
+    /// Whether any client has sent SENTINEL.
+    is_used: bool,
+    /// Whether subscribers were told that the announced node is down.
+    is_down: bool,
+}
+
+impl Sentinel {
+    fn remember(&mut self, name: &str) {
+        // A message's fields are separated by spaces.
+        if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_whitespace) {
+            return;
+        }
+        self.names.retain(|known| known != name);
+        if self.names.len() == NAMES_MAX {
+            self.names.pop_front();
+        }
+        self.names.push_back(name.to_string());
+    }
+}
+
+impl Frontend<'_> {
+    pub(crate) fn sentinel_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
+        let name = String::from_utf8_lossy(args.get(2).copied().unwrap_or_default());
+        self.state.sentinel.remember(&name);
+        self.state.sentinel.is_used = true;
+        let status = &self.inspector().status(self.env.now());
+        match spec.short_name() {
+            "get-master-addr-by-name" => self.reply(slot, |reply| sentinel::master_address(status, reply)),
+            "master" if status.primary.is_none() => {
+                return Err("NOQUORUM this node knows of no healthy node; ask another".into());
+            }
+            "master" => self.reply(slot, |reply| sentinel::master(status, &name, reply)),
+            "masters" => {
+                let names = self.sentinel_names();
+                self.reply(slot, |reply| {
+                    reply.array(names.len());
+                    names.iter().for_each(|name| sentinel::master(status, name, reply));
+                });
+            }
+            "replicas" | "slaves" => self.reply(slot, |reply| sentinel::replicas(status, reply)),
+            "sentinels" => self.reply(slot, |reply| sentinel::sentinels(status, reply)),
+            "myid" => self.reply(slot, |reply| sentinel::id(status, reply)),
+            _ => return self.reply_help(slot, "sentinel"),
+        }
+        Ok(())
+    }
+
+    /// Tells this node's subscribers when the primary is lost, is back, or is replaced.
+    pub(crate) fn tick_sentinel(&mut self) {
+        let primary = self.raft.primary(self.env).and_then(|node| self.raft.catalog()?.active_member(node));
+        let (address, state) =
+            (primary.map(|member| member.addresses.client.clone()), &mut self.state.sentinel);
+        if state.announced.is_empty() {
+            state.announced = address.unwrap_or_default();
+            return;
+        }
+        let (old, was_down) =
+            (state.announced.clone(), std::mem::replace(&mut state.is_down, address.is_none()));
+        let (old_host, old_port) = split_address(&old);
+        let describe_old = |name: &str| format!("master {name} {old_host} {old_port}");
+        let is_same = address.as_ref() == Some(&old);
+        if is_same == was_down {
+            self.announce(if is_same { "-sdown" } else { "+sdown" }, describe_old);
+        }
+        if let Some(new) = address.filter(|_| !is_same) {
+            let (host, port) = split_address(&new);
+            self.announce("+switch-master", |name| format!("{name} {old_host} {old_port} {host} {port}"));
+            self.announce("+slave", |name| {
+                format!("slave {old} {old_host} {old_port} @ {name} {host} {port}")
+            });
+            self.state.sentinel.announced = new;
+        }
+    }
+
+    fn announce(&mut self, channel: &str, message: impl Fn(&str) -> String) {
+        for name in self.sentinel_names() {
+            self.publish_sentinel_event(
+                channel.as_bytes(),
+                message(&name).as_bytes(),
+                self.state.sentinel.is_used,
+            );
+        }
+    }
+
+    fn sentinel_names(&self) -> Vec<String> {
+        let configured = &self.raft.view().failover.sentinel_names;
+        let asked = self.state.sentinel.names.iter().filter(|name| !configured.contains(name));
+        configured.iter().chain(asked).cloned().collect()
+    }
+}

@@ -1,0 +1,87 @@
+//! Whether clients should use this node, and which node Sentinel clients are sent to.
+//!
+//! Both are advice: any node answers any command correctly, or refuses it. So nodes may disagree for a
+//! moment, and nothing needs fencing.
+
+use crate::groups::MultiRaft;
+use base::{GroupId, NodeId, Time};
+use env::Env;
+
+/// The facts that decide whether this node serves clients.
+#[derive(Debug, Default)]
+pub(crate) struct ServiceState {
+    is_loaded: bool,
+    outage: Option<Outage>,
+    stopping_since: Option<Time>,
+}
+
+/// A period in which this node is cut off from its cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Outage {
+    /// When it was detected.
+    pub since: Time,
+    /// A shard without a majority.
+    pub shard: GroupId,
+}
+
+impl MultiRaft {
+    /// Records that the node no longer answers LOADING.
+    pub fn set_loaded(&mut self) {
+        self.service.is_loaded = true;
+    }
+
+    /// Begins a graceful shutdown: the node transfers its leaderships, and accepts no others.
+    pub fn stop(&mut self, env: &Env) {
+        self.service.stopping_since.get_or_insert(env.now());
+        // Send a heartbeat at once: a successor must know not to transfer leadership back.
+        self.request_heartbeat(env);
+    }
+
+    /// When shutdown began, if it has.
+    pub fn stopping_since(&self) -> Option<Time> {
+        self.service.stopping_since
+    }
+
+    /// Whether shutdown has begun.
+    pub fn is_stopping(&self) -> bool {
+        self.service.stopping_since.is_some()
+    }
+
+    /// Whether the node is about to exit, because it was stopped or removed.
+    pub fn is_draining(&self) -> bool {
+        self.is_stopping() || self.view.removed
+    }
+
+    /// The current outage, as of the last tick.
+    pub fn outage(&self) -> Option<Outage> {
+        self.service.outage
+    }
+
+    /// Whether clients of consistent databases should use `node`, which may be this one.
+    pub fn serves_clients(&self, env: &Env, node: NodeId) -> bool {
+        if node != env.me() {
+            return env.is_peer_serving(node);
+        }
+        self.service.is_loaded && self.service.outage.is_none() && !self.is_draining()
+    }
+
+    /// The node for Sentinel clients: the recorded one while it serves, and otherwise the oldest that does.
+    /// A node that is cut off can't know.
+    pub fn primary(&self, env: &Env) -> Option<NodeId> {
+        let catalog = self.catalog().filter(|_| self.service.outage.is_none())?;
+        let serving = catalog.active().map(|(node, _)| node).filter(|node| self.serves_clients(env, *node));
+        let recorded = catalog.primary();
+        serving.min_by_key(|node| *node != recorded)
+    }
+
+    /// A node that has lost some shards is cut off only if it has also lost the meta group. Otherwise no
+    /// node is better off, and sending all clients away would stop the remaining shards too.
+    pub(crate) fn detect_outage(&mut self, env: &Env) {
+        let mut lost = self.view.shards.iter().copied().filter(|shard| self.lacks_majority(env, *shard));
+        let since = self.service.outage.map_or(env.now(), |outage| outage.since);
+        let shard = lost.next().filter(|_| {
+            !self.reaches_majority(env, GroupId::META) || lost.count() + 1 == self.view.shards.len()
+        });
+        self.service.outage = shard.map(|shard| Outage { since, shard });
+    }
+}

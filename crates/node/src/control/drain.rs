@@ -1,0 +1,61 @@
+//! Graceful shutdown, in two phases. First the node keeps serving, while its leaderships move and load
+//! balancers and Sentinel clients turn away. Then it answers the commands that it has read, and closes its
+//! connections. Each phase has a timeout.
+
+use crate::Node;
+use base::{Duration, Time};
+use env::api::{Effect, Level};
+
+/// How long clients get to read their last replies and close. An exit resets the sockets that have unread
+/// input, which can destroy those replies.
+const LINGER: Duration = Duration::from_millis(100);
+
+/// The phase of a node that is stopping.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Drain {
+    #[default]
+    Serving,
+    Closing {
+        since: Time,
+        busy_at: Time,
+    },
+    Stopped,
+}
+
+impl Node {
+    pub(crate) fn advance_drain(&mut self) {
+        let Some(stopping_since) = self.raft.stopping_since() else { return };
+        let now = self.env.now();
+        if matches!(self.drain, Drain::Serving) && self.has_handed_over(now.since(stopping_since)) {
+            self.drain = Drain::Closing { since: now, busy_at: now };
+        }
+        let Drain::Closing { since, busy_at } = self.drain else { return };
+        self.frontend().close_connections();
+        let is_busy = self.connections.has_unsent_replies()
+            || self.frontend.has_pops_in_flight()
+            || self.coordinator.has_received_runs()
+            || self.raft.replicas().any(|replica| !replica.is_idle());
+        if now.since(since) > self.env.config().request_timeout + LINGER {
+            self.env.log(
+                Level::Warn,
+                "stopping although some requests are unanswered; acknowledged writes are safe",
+            );
+        } else if is_busy {
+            self.drain = Drain::Closing { since, busy_at: now };
+            return;
+        } else if !self.connections.is_empty() && now.since(busy_at) < LINGER {
+            return;
+        }
+        self.drain = Drain::Stopped;
+        self.env.emit(Effect::Stopped);
+    }
+
+    fn has_handed_over(&self, elapsed: Duration) -> bool {
+        let config = self.env.config();
+        let mut groups = self.raft.replicas().map(|replica| replica.raft());
+        let leads = groups.any(|raft| raft.is_leader() && raft.membership().voters.len() > 1);
+        // Without another node, clients have nowhere to go.
+        let awaits_clients = elapsed < config.drain_delay && self.raft.primary(&self.env).is_some();
+        !awaits_clients && (!leads || elapsed > config.request_timeout / 2)
+    }
+}

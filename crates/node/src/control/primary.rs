@@ -1,0 +1,18 @@
+//! Records the node that Sentinel clients are sent to, so that they stay there when its predecessor returns.
+
+use crate::Node;
+use catalog::command::CatalogCommand;
+use catalog::state::setting;
+
+impl Node {
+    /// Runs at every heartbeat.
+    pub(crate) fn tick_primary(&mut self) {
+        let Some(recorded) = self.led_catalog().map(|catalog| catalog.primary()) else { return };
+        if let Some(node) = self.raft.primary(&self.env).filter(|node| *node != recorded) {
+            self.change_catalog(&CatalogCommand::Set {
+                key: setting::PRIMARY.into(),
+                value: node.0.to_string(),
+            });
+        }
+    }
+}

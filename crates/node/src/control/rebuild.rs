@@ -1,0 +1,164 @@
+//! Rebuilds the replicas of a dead host on spare members, after `dead-node-timeout`.
+//!
+//! The meta group's leader only changes the placement. Each group's leader then adds the new replica before
+//! it drops the old one, as in any move, so a host that was wrongly taken for dead costs only the copying.
+//! The host stays a member, because its local databases are nowhere else.
+
+use crate::Node;
+use base::{Duration, GroupId, NodeId, Time};
+use catalog::Catalog;
+use catalog::command::CatalogCommand;
+use catalog::state::ZONES_VERSION;
+use env::api::Level;
+use env::wire::PeerMessage;
+use env::wire::usage::Usage;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The interval between reports, and between the leader's decisions.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// An older report isn't used.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
+/// How long a host must be back before replicas return to it, so that one that keeps crashing gets none.
+const RETURN_DELAY: Duration = Duration::from_secs(30);
+
+/// The inputs of the leader's decisions.
+#[derive(Debug, Default)]
+pub(crate) struct Rebuilds {
+    next: Time,
+    /// When this node was last cut off itself. The silence of others counts from there.
+    cut_off_at: Time,
+    reports: BTreeMap<NodeId, (Time, Usage)>,
+    /// The dead hosts whose lack of a spare has been logged.
+    stranded: BTreeSet<NodeId>,
+}
+
+impl Node {
+    pub(crate) fn handle_usage(&mut self, from: NodeId, usage: Usage) {
+        self.rebuilds.reports.insert(from, (self.env.now(), usage));
+    }
+
+    /// Runs at every heartbeat.
+    pub(crate) fn tick_rebuilds(&mut self) {
+        let now = self.env.now();
+        if self.raft.outage().is_some() {
+            self.rebuilds.cut_off_at = now;
+        }
+        if now < self.rebuilds.next || self.env.cluster_version() < ZONES_VERSION {
+            return;
+        }
+        self.rebuilds.next = now + INTERVAL;
+        self.rebuilds.reports.retain(|_, (at, _)| now.since(*at) <= REPORT_AGE_MAX);
+        self.report_usage();
+        let Some(catalog) = self.led_catalog() else { return };
+        if let Some(&host) = catalog.dead_hosts().iter().find(|host| self.has_returned(**host)) {
+            self.env
+                .log(Level::Info, format!("node {host} is back, and gets its share of the replicas again"));
+            return self.change_catalog(&CatalogCommand::MarkAlive { host });
+        }
+        let (commands, stranded) = self.plan_rebuilds(catalog);
+        for host in stranded.difference(&self.rebuilds.stranded) {
+            let text = format!(
+                "node {host} has been silent for longer than dead-node-timeout, and some of its replicas can't be rebuilt: no other \
+                 node in a suitable zone has room for them. Bring it back, or add a node"
+            );
+            self.env.log(Level::Warn, text);
+        }
+        self.rebuilds.stranded = stranded;
+        for command in commands {
+            if let CatalogCommand::RebuildReplica { group, dead, on } = command {
+                self.env.log(
+                    Level::Warn,
+                    format!("node {} is dead: its replica of {group} is rebuilt on node {on}", dead.node),
+                );
+            }
+            self.change_catalog(&command);
+        }
+    }
+
+    fn report_usage(&mut self) {
+        let is_wanted =
+            self.env.peers().keys().any(|node| !self.env.is_in_contact(*node)) && !self.frontend.is_loading();
+        let Some(leader) = self.raft.leader_of(&self.env, GroupId::META).filter(|_| is_wanted) else {
+            return;
+        };
+        let usage = self.raft.usage(&self.env);
+        if leader == self.env.me() {
+            self.handle_usage(leader, usage)
+        } else {
+            self.env.send(leader, &PeerMessage::Usage(usage))
+        }
+    }
+
+    /// Whether no member has had contact with `node` for the timeout, as far as this one knows.
+    fn is_dead(&self, node: NodeId) -> bool {
+        let timeout = self.raft.view().failover.dead_node_timeout;
+        let since =
+            self.env.peers().get(&node).map(|peer| peer.last_received().max(self.rebuilds.cut_off_at));
+        !timeout.is_zero()
+            && since.is_some_and(|since| self.env.now().since(since) >= timeout)
+            && !self.env.partitioned().contains(&node)
+    }
+
+    fn has_returned(&self, host: NodeId) -> bool {
+        let delay = RETURN_DELAY.min(self.raft.view().failover.dead_node_timeout);
+        let is_steady =
+            self.env.peers().get(&host).is_none_or(|peer| self.env.now().since(peer.up_since()) >= delay);
+        is_steady && self.raft.serves_clients(&self.env, host)
+    }
+
+    /// At most one move for each group, and the dead hosts with a replica that has no place.
+    fn plan_rebuilds(&self, catalog: &Catalog) -> (Vec<CatalogCommand>, BTreeSet<NodeId>) {
+        let (mut commands, mut stranded) = (Vec::new(), BTreeSet::new());
+        let mut capacities = self.capacities(catalog);
+        for (&group, placement) in catalog.placement() {
+            // A group without a leader has nobody to copy from.
+            let Some(bytes) = self.size_of(group) else { continue };
+            for &dead in placement.replicas.iter().filter(|voter| self.is_dead(catalog.host_of(voter.node))) {
+                let spares = catalog.spares_for(group, dead.node);
+                let fitting = capacities
+                    .iter_mut()
+                    .filter(|spare| spares.contains(&spare.node) && spare.free_bytes > bytes);
+                let Some(spare) = fitting.min_by_key(|spare| spare.replicas) else {
+                    stranded.insert(catalog.host_of(dead.node));
+                    continue;
+                };
+                spare.free_bytes -= bytes;
+                spare.replicas += 1;
+                commands.push(CatalogCommand::RebuildReplica { group, dead, on: spare.node });
+                break;
+            }
+        }
+        (commands, stranded)
+    }
+
+    /// The size of a group at its leader.
+    fn size_of(&self, group: GroupId) -> Option<u64> {
+        let (_, usage) = self.rebuilds.reports.get(&self.raft.leader_of(&self.env, group)?)?;
+        usage.shard_bytes.get(&group).copied().or(group.is_meta().then_some(0))
+    }
+
+    fn capacities(&self, catalog: &Catalog) -> Vec<Capacity> {
+        let serving =
+            self.rebuilds.reports.iter().filter(|(node, _)| self.raft.serves_clients(&self.env, **node));
+        let capacities = serving.map(|(&node, (_, usage))| {
+            let held = |usage: &Usage, group| usage.shard_bytes.get(&group).copied().unwrap_or(0);
+            let full = |group| {
+                self.rebuilds.reports.values().map(|(_, usage)| held(usage, group)).max().unwrap_or(0)
+            };
+            let to_come = catalog.replicas_on(node).map(|(group, _)| full(group) - held(usage, group));
+            Capacity {
+                node,
+                free_bytes: to_come.fold(usage.free_bytes, u64::saturating_sub),
+                replicas: catalog.replicas_on(node).count(),
+            }
+        });
+        capacities.collect()
+    }
+}
+
+/// A member's load once the replicas that are placed on it have been built.
+struct Capacity {
+    node: NodeId,
+    free_bytes: u64,
+    replicas: usize,
+}

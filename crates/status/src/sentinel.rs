@@ -1,0 +1,110 @@
+//! The replies of SENTINEL and ROLE, in Redis Sentinel's formats. One healthy node is presented as the
+//! master, the others as its replicas, and all as sentinels.
+
+use crate::format::{node_name, split_address};
+use crate::model::{NodeStatus, Status};
+use resp::Writer;
+
+/// GET-MASTER-ADDR-BY-NAME. After nil, clients ask the next sentinel.
+pub fn master_address(status: &Status, reply: &mut Writer<'_>) {
+    if status.primary.is_none() {
+        return reply.null_array();
+    }
+    let (host, port) = primary_address(status);
+    reply.array(2);
+    reply.text(host);
+    reply.text(&port.to_string());
+}
+
+/// MASTER, and an element of MASTERS. A node that knows no healthy one reports itself, as down.
+pub fn master(status: &Status, name: &str, reply: &mut Writer<'_>) {
+    let Some(node) = status.node(status.primary.unwrap_or(status.me)) else { return reply.map(0) };
+    let others = status.nodes.len() - 1;
+    let more = [
+        ("role-reported", "master".to_string()),
+        ("config-epoch", status.epoch.to_string()),
+        ("num-slaves", others.to_string()),
+        ("num-other-sentinels", others.to_string()),
+        ("quorum", (status.replicas_wanted / 2 + 1).to_string()),
+    ];
+    describe(status, node, name, "master", &more, reply);
+}
+
+/// REPLICAS.
+pub fn replicas(status: &Status, reply: &mut Writer<'_>) {
+    let nodes = status.nodes.iter().filter(|node| Some(node.id) != status.primary);
+    let (host, port) = primary_address(status);
+    reply.array(nodes.clone().count());
+    for node in nodes {
+        let more = [
+            ("master-link-status", if node.not_serving { "err" } else { "ok" }.to_string()),
+            ("master-host", host.to_string()),
+            ("master-port", port.to_string()),
+        ];
+        describe(status, node, &node.addresses.client, "slave", &more, reply);
+    }
+}
+
+/// SENTINELS.
+pub fn sentinels(status: &Status, reply: &mut Writer<'_>) {
+    let nodes = status.nodes.iter().filter(|node| node.id != status.me);
+    reply.array(nodes.clone().count());
+    for node in nodes {
+        describe(status, node, &node_name(status.cluster, node.id), "sentinel", &[], reply);
+    }
+}
+
+/// MYID.
+pub fn id(status: &Status, reply: &mut Writer<'_>) {
+    reply.text(&node_name(status.cluster, status.me));
+}
+
+/// ROLE. A node that clients should leave is a replica without a link, which health checks understand.
+pub fn role(status: &Status, reply: &mut Writer<'_>) {
+    if status.not_serving.is_none() {
+        reply.array(3);
+        reply.text("master");
+        reply.integer(0);
+        // Replication is per shard, so no list of replicas would be true of a whole node.
+        return reply.array(0);
+    }
+    let (host, port) = primary_address(status);
+    reply.array(5);
+    reply.text("slave");
+    reply.text(host);
+    reply.integer(port.into());
+    reply.text("connect");
+    reply.integer(-1);
+}
+
+/// The primary's host and port, or Sentinel's placeholders for an unknown one.
+pub(crate) fn primary_address(status: &Status) -> (&str, u16) {
+    status
+        .primary
+        .and_then(|id| status.node(id))
+        .map_or(("?", 0), |node| split_address(&node.addresses.client))
+}
+
+fn describe(
+    status: &Status,
+    node: &NodeStatus,
+    name: &str,
+    role: &str,
+    more: &[(&str, String)],
+    reply: &mut Writer<'_>,
+) {
+    let (host, port) = split_address(&node.addresses.client);
+    let fields = [
+        ("name", name.to_string()),
+        ("ip", host.to_string()),
+        ("port", port.to_string()),
+        ("runid", node_name(status.cluster, node.id)),
+        ("flags", if node.not_serving { format!("s_down,{role},disconnected") } else { role.to_string() }),
+        ("last-ok-ping-reply", node.silent_ms.to_string()),
+    ];
+    reply.map(fields.len() + more.len());
+    for (field, value) in fields.iter().chain(more) {
+        reply.text(field);
+        reply.text(value);
+    }
+}

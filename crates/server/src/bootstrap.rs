@@ -5,6 +5,10 @@
 mod claims;
 /// Finding members that have moved.
 mod discovery;
+/// The peer port until the node has a cluster.
+mod early_peers;
+/// Forming a cluster from `--initial-members`.
+mod initial_members;
 
 use crate::config::Settings;
 use crate::disk::{self, RealDisk};
@@ -28,6 +32,8 @@ use tokio::task::spawn_local;
 
 /// The length of a new directory's first segment, which holds little more than the node's identity.
 const FIRST_SEGMENT_BYTES: u64 = 256 << 10;
+/// For this long, a joining node lets its peers wait: they would be turned away just before it starts.
+const QUICK_JOIN: base::Duration = base::Duration::from_secs(1);
 /// The disk reserve is an eighth of the space that the node can use, within these bounds.
 const RESERVE_BYTES: RangeInclusive<u64> = 256 << 10..=64 << 20;
 
@@ -109,15 +115,14 @@ async fn bootstrap(settings: &Settings, ports: &Ports, clients_max: usize) -> Re
     })?;
     match plan {
         Plan::Resume(addresses) => Bootstrapped::new(store, recovery, addresses, Vec::new(), early),
-        Plan::Create(addresses) => {
+        Plan::Create(addresses, cluster) => {
             let config = node::Config { addresses: addresses.clone(), ..settings.node.clone() };
-            let (store, recovery) =
-                write_identity(settings, store, Node::bootstrap(&config, crate::random::u128()))?;
+            let (store, recovery) = write_identity(settings, store, Node::bootstrap(&config, cluster))?;
             Bootstrapped::new(store, recovery, addresses, Vec::new(), early)
         }
         Plan::Join(addresses, Admission { cluster, node, peers }) => {
             let (store, recovery) = write_identity(settings, store, Node::join(cluster, node, &peers))?;
-            join::remove_nonce(&settings.dirs[0]);
+            tracing::info!("this is node {node} of cluster {cluster:032x} from now on");
             claims::clear_decision(&settings.dirs[0]);
             Bootstrapped::new(store, recovery, addresses, peers, early)
         }
@@ -128,8 +133,8 @@ async fn bootstrap(settings: &Settings, ports: &Ports, clients_max: usize) -> Re
 enum Plan {
     /// As the member that its directory belongs to.
     Resume(Addresses),
-    /// As the first member of a new cluster.
-    Create(Addresses),
+    /// As the first member of a new cluster with this id.
+    Create(Addresses, u128),
     /// As a new member, which a cluster has admitted.
     Join(Addresses, Admission),
 }
@@ -138,6 +143,9 @@ enum Plan {
 async fn plan(settings: &Settings, ports: &Ports, cluster: Option<u128>) -> Result<Plan, String> {
     if cluster.is_none() && !settings.join.is_empty() {
         return request_join(settings, ports, &settings.join).await;
+    }
+    if cluster.is_none() && !settings.node.initial_members.is_empty() {
+        return initial_members::plan(settings, ports).await;
     }
     let [client, peer, http] = ports.numbers;
     let addresses = settings.addresses(client, peer, http, own_address(settings).await);
@@ -150,14 +158,14 @@ async fn plan(settings: &Settings, ports: &Ports, cluster: Option<u128>) -> Resu
     match (claimant, cluster) {
         (Some(claimant), _) => request_join(settings, ports, &[claimant]).await,
         (None, Some(_)) => Ok(Plan::Resume(addresses)),
-        (None, None) => Ok(Plan::Create(addresses)),
+        (None, None) => Ok(Plan::Create(addresses, crate::random::u128())),
     }
 }
 
 /// Starts the tasks that keep a running node in its cluster.
 pub(crate) async fn watch_membership(engine: Rc<Engine<Node>>, settings: Settings) {
     engine.links().address.replace(settings.node.addresses.peer.clone());
-    for hint in &settings.join {
+    for hint in settings.member_hints() {
         spawn_local(discovery::probe(engine.clone(), hint.clone()));
     }
     if settings.node.guesses_address {
@@ -206,14 +214,24 @@ async fn request_join(settings: &Settings, ports: &Ports, targets: &[String]) ->
     let [client, peer, http] = ports.numbers;
     let host = settings.node.host.as_ref().map(|host| host.node);
     let request = |local| JoinRequest {
-        zone: None,
+        zone: settings.node.zone.clone(),
         nonce,
         addresses: settings.addresses(client, peer, http, local),
         host,
     };
-    let reply = join::join_cluster(targets, &settings.secret, settings.tls.as_deref(), request).await;
+    // Tells nodes that want to join this one that it has no cluster either.
+    let answering = async {
+        tokio::time::sleep(QUICK_JOIN).await;
+        let mut peers = early_peers::EarlyPeers::default();
+        loop {
+            peers.next(settings, ports).await;
+        }
+    };
+    let reply = tokio::select! {
+        reply = join::join_cluster(targets, &settings.secret, settings.tls.as_deref(), request) => reply,
+        never = answering => never,
+    };
     let (admission, addresses) = reply.map_err(|error| error.to_string())?;
-    tracing::info!("this is node {} of cluster {:032x} from now on", admission.node, admission.cluster);
     Ok(Plan::Join(addresses, admission))
 }
 
@@ -226,6 +244,8 @@ fn write_identity(
 ) -> Result<(Store<RealDisk>, Recovery), String> {
     store.write_first(&ops).map_err(|error| format!("the node's identity can't be written: {error}"))?;
     drop(store);
+    join::remove_nonce(&settings.dirs[0]);
+    initial_members::remove_promise(&settings.dirs[0]);
     open_store(settings, settings.segment_bytes)
 }
 
@@ -237,7 +257,7 @@ async fn own_address(settings: &Settings) -> IpAddr {
         return bound;
     }
     let mut towards = None;
-    if let Some(target) = settings.join.first() {
+    if let Some(target) = settings.member_hints().next() {
         towards = peers::resolve(target).await.ok().and_then(|found| found.first().copied());
     }
     let address = ports::reachable(towards, bound);

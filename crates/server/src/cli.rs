@@ -51,6 +51,9 @@ pub enum Command {
     Demo(Demo),
     /// Shows the health of a cluster, as one of its nodes sees it.
     Status(Status),
+    /// Lists, drains and removes the nodes of a cluster.
+    #[command(subcommand)]
+    Node(crate::members::Members),
     /// Creates, lists, describes and drops databases, and sets their consistency modes.
     #[command(after_help = DATABASE_EXAMPLES)]
     Database(Database),
@@ -84,6 +87,7 @@ const SERVE_EXAMPLES: &str = "\
 Examples:
   sihai serve
   sihai serve --port 6380 --dir second --join 127.0.0.1:16379
+  sihai serve --bind 0.0.0.0 --cluster-secret-file secret --initial-members a:16379,b:16379,c:16379
   sihai serve --bind 10.0.0.1 --bind 127.0.0.1 --cluster-secret-file secret --requirepass-file password
   sihai serve --bind 10.0.0.2 --cluster-secret-file secret --join 10.0.0.1:16379 --dir /disk1 --dir /disk2";
 

@@ -12,6 +12,7 @@ pub(crate) mod text;
 mod tls;
 pub(crate) mod values;
 
+pub use addresses::Advertised;
 pub use options::{LogFormat, Options, Tls, Tuning};
 pub use secrets::read_password;
 pub use values::{Memory, Port, Size, Time, YesNo};
@@ -22,6 +23,7 @@ use crate::tls::NodeTls;
 use node::api::{Addresses, PipelineOrder};
 use node::catalog::acl::password::PasswordDigest;
 use node::catalog::seeds::Seeds;
+use node::catalog::state::topology::check_zone;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -31,6 +33,8 @@ use std::sync::Arc;
 pub(crate) const PEER_PORT_OFFSET: u16 = 10_000;
 /// The default HTTP port, relative to the client port.
 pub(crate) const HTTP_PORT_OFFSET: u16 = 2_000;
+/// The default of `--drain-delay`.
+const DRAIN_DELAY: base::Duration = base::Duration::from_secs(1);
 
 /// Validated settings.
 #[derive(Clone, Debug)]
@@ -54,8 +58,10 @@ pub struct Settings {
     pub engines: Option<u16>,
     /// Peer addresses of members to join through.
     pub join: Vec<String>,
-    /// The host name to advertise, if given.
-    pub advertise: Option<String>,
+    /// The client address to advertise, if given. Its host is also that of the other ports.
+    pub advertise: Option<Advertised>,
+    /// The peer address to advertise, if given.
+    pub advertise_peer: Option<Advertised>,
     /// The cluster secret.
     pub secret: Secret,
     /// The certificate and its settings, if TLS is on.
@@ -127,15 +133,19 @@ impl Options {
         let [client, peer, http] = self.ports()?.map(|port| SocketAddr::new(main, port));
         let http_bind = addresses::bind(&self.http_bind, addresses::HTTP_BIND)?;
         let http = http_bind.as_ref().map_or(http, |all| SocketAddr::new(all[0], http.port()));
-        let http_access = self.http_access()?;
+        let parse = |flag, given: &Option<String>| {
+            given.as_ref().map(|given| Advertised::parse(flag, given)).transpose()
+        };
+        let advertise = parse("--advertise", &self.advertise)?;
+        let advertise_peer = parse("--advertise-peer", &self.advertise_peer)?;
+        let http_access = self.http_access(advertise.as_ref())?;
         if self.engines.is_some_and(|engines| !(1..=ENGINES_MAX).contains(&engines)) {
             return error(format!(
                 "--engines must be between 1 and {ENGINES_MAX}; one for two cores is plenty"
             ));
         }
         let segment_bytes = self.tuning.segment_bytes.map(|size| size.0);
-        let seeds = self.seeds()?;
-        let hold_cluster_version = self.cluster_version_hold.is_some_and(|choice| choice.0);
+        let membership = self.membership()?;
         let dirs = if self.dir.is_empty() { vec![PathBuf::from("sihai-data")] } else { self.dir };
         Ok(Settings {
             dirs: dirs.into_iter().map(values::path).collect(),
@@ -146,16 +156,17 @@ impl Options {
             http_bind,
             http_access,
             engines: self.engines,
-            join: addresses::join(&self.join)?,
-            advertise: addresses::advertise(self.advertise.as_deref())?,
+            join: addresses::members("--join", &self.join)?,
+            advertise,
+            advertise_peer,
             secret,
             segment_bytes: segment_bytes.unwrap_or(storage::Options::default().segment_bytes),
-            node: node::Config {
-                seeds,
-                hold_cluster_version,
-                has_tls: tls.is_some(),
-                ..node_config(self.shards, self.protected_mode, self.tuning)?
-            },
+            node: node_config(
+                node::Config { has_tls: tls.is_some(), ..membership },
+                self.shards,
+                self.protected_mode,
+                self.tuning,
+            )?,
             tls,
             log_level: self.log_level.unwrap_or_else(|| "info".into()),
             log_format: self.log_format.unwrap_or_default(),
@@ -195,13 +206,34 @@ impl Options {
         Ok([port, peer_port, http_port])
     }
 
-    fn http_access(&self) -> Result<HttpAccess, ConfigError> {
-        let own = [self.advertise.as_slice(), &self.bind, &self.http_bind].concat();
+    fn http_access(&self, advertise: Option<&Advertised>) -> Result<HttpAccess, ConfigError> {
+        let advertised = advertise.map(|advertised| advertised.host.clone());
+        let own = [advertised.as_slice(), &self.bind, &self.http_bind].concat();
         Ok(HttpAccess {
             console: self.console.is_none_or(|choice| choice.0),
             auth: self.http_auth.is_some_and(|choice| choice.0),
             needs_certificate: self.tls.tls_auth_clients.is_some_and(|choice| choice.0),
             hosts: addresses::http_hosts(&self.http_host, &own)?,
+        })
+    }
+
+    /// The part of the node's configuration that concerns its place in the cluster.
+    fn membership(&self) -> Result<node::Config, ConfigError> {
+        let initial_members = addresses::initial_members(&self.initial_members)?;
+        if !initial_members.is_empty() && values::items(&self.join).next().is_some() {
+            return error(
+                "give either --initial-members or --join: a node that isn't in the list joins the others",
+            );
+        }
+        let zone = self.zone.as_deref().map(str::trim);
+        zone.map(check_zone).transpose().map_err(|why| format!("--zone can't be used: {why}"))?;
+        Ok(node::Config {
+            seed: crate::random::u64(),
+            seeds: Seeds { members: Some(initial_members.len()).filter(|count| *count > 1), ..self.seeds()? },
+            initial_members,
+            zone: zone.map(String::from),
+            hold_cluster_version: self.cluster_version_hold.is_some_and(|choice| choice.0),
+            ..node::Config::default()
         })
     }
 
@@ -218,6 +250,16 @@ impl Options {
 }
 
 impl Settings {
+    /// Whether the node listens on all addresses, and wasn't told by which it is reached.
+    pub fn guesses_address(&self) -> bool {
+        self.advertise.is_none() && self.advertise_peer.is_none() && self.client.ip().is_unspecified()
+    }
+
+    /// The peer addresses at which other members may be found.
+    pub fn member_hints(&self) -> impl Iterator<Item = &String> {
+        self.join.iter().chain(&self.node.initial_members)
+    }
+
     /// The addresses on which the HTTP port listens.
     pub fn http_addresses(&self) -> &[IpAddr] {
         self.http_bind.as_ref().unwrap_or(&self.bind)
@@ -228,30 +270,36 @@ impl Settings {
     pub fn addresses(&self, client: u16, peer: u16, http: u16, reachable: IpAddr) -> Addresses {
         let bound = self.client.ip();
         let host = match &self.advertise {
-            Some(host) => host.clone(),
+            Some(advertised) => advertised.host.clone(),
             None if bound.is_unspecified() => reachable.to_string(),
             None => bound.to_string(),
         };
-        let host = if host.contains(':') && !host.starts_with('[') { format!("[{host}]") } else { host };
+        let host = Advertised { host, port: None };
         let covers_bound =
             |ip: &IpAddr| *ip == bound || (ip.is_unspecified() && ip.is_ipv4() == bound.is_ipv4());
         let http = match self.http.ip() {
-            _ if self.http_addresses().iter().any(covers_bound) => format!("{host}:{http}"),
+            _ if self.http_addresses().iter().any(covers_bound) => host.address(http),
             any if any.is_unspecified() => {
                 SocketAddr::new(crate::ports::reachable(None, any), http).to_string()
             }
             ip => SocketAddr::new(ip, http).to_string(),
         };
-        Addresses { client: format!("{host}:{client}"), peer: format!("{host}:{peer}"), http }
+        let address = |given: &Option<Advertised>, port| given.as_ref().unwrap_or(&host).address(port);
+        Addresses {
+            client: address(&self.advertise, client),
+            peer: address(&self.advertise_peer, peer),
+            http,
+        }
     }
 }
 
 fn node_config(
+    mut config: node::Config,
     shards: Option<u32>,
     protected_mode: Option<YesNo>,
     tuning: Tuning,
 ) -> Result<node::Config, ConfigError> {
-    let mut config = node::Config { seed: crate::random::u64(), ..node::Config::default() };
+    config.drain_delay = tuning.drain_delay.map_or(DRAIN_DELAY, |time| time.0);
     macro_rules! set {
         ($($field:ident = $value:expr;)*) => { $(if let Some(value) = $value { config.$field = value; })* };
     }

@@ -47,6 +47,9 @@ pub trait NodeCore: Core<Input = Input, Effect = Effect> + 'static {
 pub trait InputSink {
     /// Steps the node with one input. `now` was sampled after the input arrived.
     fn input(&self, now: Time, input: Input);
+
+    /// The node's current status.
+    fn status(&self) -> Status;
 }
 
 /// Why the engine exited.
@@ -361,6 +364,10 @@ impl<C: NodeCore> Engine<C> {
 impl<C: NodeCore> InputSink for Engine<C> {
     fn input(&self, now: Time, input: Input) {
         self.step(now, input);
+    }
+
+    fn status(&self) -> Status {
+        Engine::status(self)
     }
 }
 

@@ -5,11 +5,11 @@ mod descriptors;
 mod permissions;
 
 use crate::clock;
-use crate::config::Settings;
+use crate::config::{Advertised, Settings};
 use crate::disk;
 use crate::machine;
 use crate::ports::Listeners;
-use crate::serve;
+use crate::serve::{self, Exit};
 use base::Time;
 use node::api::PeerAddress;
 use std::net::SocketAddr;
@@ -92,8 +92,9 @@ impl Host {
         let runtime = runtime.map_err(|error| format!("the runtime can't be started: {error}"));
         match runtime.and_then(|runtime| runtime.block_on(serve::run(self, number, listeners, settings))) {
             // The other engines may still be transferring data, or may remain members.
-            Err(why) if why == node::REMOVED && number == 1 => Err(why),
-            Err(why) if why == node::REMOVED => {
+            Ok(Exit::Removed { is_planned: true }) if number == 1 => Ok(()),
+            Ok(Exit::Removed { .. }) if number == 1 => Err(node::REMOVED.into()),
+            Ok(Exit::Removed { .. }) => {
                 tracing::warn!(
                     "this engine was removed from the cluster and has ended: delete {}",
                     dir.display()
@@ -102,7 +103,7 @@ impl Host {
             }
             ended => {
                 self.shutdown.send_replace(true);
-                ended.map_err(|why| with_engine_prefix(number, why))
+                ended.map(drop).map_err(|why| with_engine_prefix(number, why))
             }
         }
     }
@@ -139,18 +140,22 @@ fn engine_count(settings: &Settings) -> Result<u16, String> {
 
 /// Each engine uses the ports that follow those of the previous one.
 fn engine_settings(first: &Settings, number: u16) -> Result<Settings, String> {
-    let shifted = |address: SocketAddr| match address.port() {
-        0 => Ok(address),
-        port => match port.checked_add(number - 1) {
-            Some(port) => Ok(SocketAddr::new(address.ip(), port)),
-            None => Err(format!("there are too few ports above {port}: choose a lower one")),
-        },
+    let shift = |port: u16| match port {
+        0 => Ok(0),
+        port => port
+            .checked_add(number - 1)
+            .ok_or(format!("there are too few ports above {port}: choose a lower one")),
     };
+    let shifted = |address: SocketAddr| shift(address.port()).map(|port| SocketAddr::new(address.ip(), port));
+    let mapped =
+        |given: Advertised| given.port.map(shift).transpose().map(|port| Advertised { port, ..given });
     Ok(Settings {
         dirs: engine_dirs(&first.dirs, number),
         client: shifted(first.client)?,
         peer: shifted(first.peer)?,
         http: shifted(first.http)?,
+        advertise: first.advertise.clone().map(mapped).transpose()?,
+        advertise_peer: first.advertise_peer.clone().map(mapped).transpose()?,
         node: node::Config { seed: crate::random::u64(), ..first.node.clone() },
         ..first.clone()
     })

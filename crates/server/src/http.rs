@@ -8,7 +8,7 @@ use crate::client::in_process::InProcessConnector;
 use crate::config::HttpAccess;
 use crate::ports::BoundPort;
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{RawQuery, Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
@@ -98,6 +98,7 @@ pub fn router(
     let probes = Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
+        .route("/servez", get(servez))
         .with_state(handle.clone());
     let mut routes = report("/metrics", get(metrics), &["INFO", "server"]).merge(report(
         "/status",
@@ -134,11 +135,14 @@ async fn healthz(State(handle): State<StatusHandle>) -> (StatusCode, &'static st
 
 async fn readyz(State(handle): State<StatusHandle>) -> (StatusCode, String) {
     match handle.query().await {
-        // Another node's problem must not take this one out of a load balancer, but it is reported in the
-        // body.
+        // Other nodes' problems and changes in progress leave this one ready, and are reported in the body.
         EngineState::Running(status) if status.ready => (
             StatusCode::OK,
-            status.warnings.iter().fold("ready\n".into(), |text, warning| text + warning + "\n"),
+            status
+                .warnings
+                .iter()
+                .chain(&status.changes)
+                .fold("ready\n".into(), |text, warning| text + warning + "\n"),
         ),
         EngineState::Running(status) if status.not_ready.is_empty() => {
             (StatusCode::SERVICE_UNAVAILABLE, "not ready yet\n".into())
@@ -146,6 +150,25 @@ async fn readyz(State(handle): State<StatusHandle>) -> (StatusCode, String) {
         EngineState::Running(status) => (StatusCode::SERVICE_UNAVAILABLE, status.not_ready.join("\n") + "\n"),
         EngineState::Starting => (StatusCode::SERVICE_UNAVAILABLE, STARTING.into()),
         EngineState::Stuck => (StatusCode::SERVICE_UNAVAILABLE, STUCK.into()),
+    }
+}
+
+async fn servez(State(handle): State<StatusHandle>, RawQuery(query): RawQuery) -> (StatusCode, String) {
+    let needs_quorum =
+        match query.iter().flat_map(|query| query.split('&')).find_map(|pair| pair.strip_prefix("mode=")) {
+            None | Some("consistent") => true,
+            Some("available") => false,
+            Some(_) => return (StatusCode::BAD_REQUEST, "mode must be consistent or available\n".into()),
+        };
+    let reason = match handle.query().await {
+        EngineState::Running(status) if needs_quorum => status.not_serving,
+        EngineState::Running(status) => status.not_serving_available,
+        EngineState::Starting => Some(STARTING),
+        EngineState::Stuck => Some(STUCK),
+    };
+    match reason {
+        None => (StatusCode::OK, "serving\n".into()),
+        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", reason.trim_end())),
     }
 }
 

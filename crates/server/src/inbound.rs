@@ -5,7 +5,7 @@ use crate::clock;
 use crate::engine::InputSink;
 use crate::frame::{self, FrameError, FrameReader};
 use crate::handshake::{self, HANDSHAKE_TIMEOUT, HandshakeError, InboundPeer};
-use crate::join::{self, PendingJoins};
+use crate::join::{self, PendingJoins, survey};
 use crate::peers::Links;
 use crate::ports::Listener;
 use crate::random;
@@ -16,6 +16,7 @@ use base::codec::{Decode, Encode};
 use base::{Duration, NodeId};
 use bytes::Bytes;
 use node::api::{Input, JoinRequest};
+use node::formation::Answer;
 use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
@@ -187,7 +188,7 @@ impl PeerAcceptor {
         }
     }
 
-    /// Serves one join request.
+    /// Serves one join request, or an initial member's query.
     async fn serve_joiner(&self, stream: &mut Stream) -> Result<(), String> {
         let Stream { read, write } = stream;
         let request = timeout(HANDSHAKE_TIMEOUT, read_frame(read))
@@ -198,6 +199,10 @@ impl PeerAcceptor {
             Err(FrameError::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
             request => request.map_err(|error| error.to_string())?,
         };
+        if survey::decode_query(request.clone()).is_ok() {
+            let answer = Answer::of_member(self.links.me().cluster, &self.sink.status());
+            return write_frame(write, &survey::encode_answer(answer)).await;
+        }
         let request = JoinRequest::from(
             join::Request::from_bytes(request).map_err(|error| format!("it can't be read: {error}"))?,
         );
@@ -208,13 +213,8 @@ impl PeerAcceptor {
             _ = read.read_u8() => return Err("it disconnected before the reply".to_string()),
         };
         let Ok(Ok(reply)) = reply else { return Err("no reply is available yet; it will retry".to_string()) };
-        let body = join::Reply(reply).to_bytes();
-        let sent = async {
-            write.write_all(&frame::header(&body)).await?;
-            write.write_all(&body).await?;
-            write.shutdown().await
-        };
-        sent.await.map_err(|error: io::Error| error.to_string())
+        write_frame(write, &join::Reply(reply).to_bytes()).await?;
+        write.shutdown().await.map_err(|error| error.to_string())
     }
 }
 
@@ -232,6 +232,15 @@ impl Drop for HandshakeSlot<'_> {
     fn drop(&mut self) {
         self.0.handshakes.set(self.0.handshakes.get() - 1);
     }
+}
+
+/// Writes the single frame of a join request or reply.
+pub(crate) async fn write_frame(
+    write: &mut (impl tokio::io::AsyncWrite + Unpin),
+    body: &[u8],
+) -> Result<(), String> {
+    write.write_all(&[&frame::header(body)[..], body].concat()).await.map_err(|error| error.to_string())?;
+    write.flush().await.map_err(|error| error.to_string())
 }
 
 /// Reads the single frame of a join request or reply.

@@ -3,21 +3,23 @@
 //! The request carries a random nonce, which is stored in the node's first directory until it belongs to a
 //! cluster. That makes joining idempotent: a crash or a lost reply doesn't create two members.
 
-use crate::frame;
-use crate::handshake::{self, DialRequest, HandshakeError, Secret, get_u128, put_u128};
-use crate::inbound::read_frame;
+pub(crate) mod survey;
+
+use crate::handshake::{self, DialRequest, HandshakeError, Identity, Secret, get_u128, put_u128};
+use crate::inbound::{read_frame, write_frame};
 use crate::peers;
 use crate::random;
+use crate::stream::Stream;
 use crate::tls::NodeTls;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Duration, NodeId};
+use bytes::Bytes;
 use node::api::{Addresses, JoinReply, JoinRequest, PeerAddress};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
-use tokio::io::AsyncWriteExt;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -32,6 +34,8 @@ const REMINDER_ROUNDS: u32 = 20;
 /// The hint for a port that accepts connections but doesn't complete the handshake.
 const PORT_HINT: &str =
     "is that a peer port (by default the client port + 10000), and not the one for clients?";
+/// The diagnosis of a target that is empty too.
+const NO_CLUSTER: &str = "it has no cluster either. For a new cluster, start one node without --join, or all with --initial-members";
 /// The file that stores the nonce.
 const NONCE_FILE: &str = "joining";
 
@@ -121,7 +125,7 @@ pub async fn join_cluster(
 }
 
 /// Why an attempt at one member failed, as a message.
-enum AttemptError {
+pub(crate) enum AttemptError {
     /// A retry may succeed.
     Transient(String),
     /// The member rejected this node's secret.
@@ -134,38 +138,51 @@ impl From<String> for AttemptError {
     }
 }
 
-async fn try_member(
+/// Asks one member for admission.
+pub(crate) async fn try_member(
     target: &str,
     secret: &Secret,
     tls: Option<&NodeTls>,
     request: impl Fn(IpAddr) -> JoinRequest,
 ) -> Result<(JoinReply, Addresses), AttemptError> {
-    let mut stream = peers::connect(target, secret, tls).await.map_err(|error| error.to_string())?;
+    let (mut stream, found) = dial(target, secret, tls).await?;
+    if found.node == NodeId::NONE {
+        return Err(AttemptError::Transient(NO_CLUSTER.into()));
+    }
     let local = stream.local_addr().map_err(|error| error.to_string())?.ip().to_canonical();
-    let secret = &secret.bound_to(&stream);
-    let dialed = handshake::dial(&mut stream, &DialRequest::Joiner, secret, random::bytes()).await;
-    dialed.map_err(|error| match error {
-        HandshakeError::ProofRejected(_) => AttemptError::ProofRejected(error.to_string()),
-        HandshakeError::NotSihai | HandshakeError::Timeout => {
-            AttemptError::Transient(format!("{error}; {PORT_HINT}"))
-        }
-        other => AttemptError::Transient(other.to_string()),
-    })?;
     let request = Request(request(local));
-    let body = request.to_bytes();
-    let exchange = async {
-        stream
-            .write_all(&[&frame::header(&body)[..], &body].concat())
-            .await
-            .map_err(|error| error.to_string())?;
-        read_frame(&mut stream).await.map_err(|error| error.to_string())
-    };
-    let reply = timeout(REPLY_TIMEOUT, exchange)
-        .await
-        .map_err(|_| "it hasn't replied yet (does the cluster have a majority?)".to_string())??;
+    let hint = if request.0.zone.is_some() { " Release 0.1.0 admits no node with --zone" } else { "" };
+    let reply = exchange(&mut stream, &request.to_bytes()).await;
+    let reply = reply.map_err(|error| format!("{error} (does the cluster have a majority?{hint})"))?;
     let Reply(reply) =
         Reply::from_bytes(reply).map_err(|error| format!("its answer can't be read: {error}"))?;
     Ok((reply, request.0.addresses))
+}
+
+/// Connects to a peer port as a node without a cluster. Also returns the identity of the node there.
+pub(crate) async fn dial(
+    target: &str,
+    secret: &Secret,
+    tls: Option<&NodeTls>,
+) -> Result<(Stream, Identity), AttemptError> {
+    let mut stream = peers::connect(target, secret, tls).await.map_err(|error| error.to_string())?;
+    let secret = &secret.bound_to(&stream);
+    match handshake::dial(&mut stream, &DialRequest::Joiner, secret, random::bytes()).await {
+        Ok(found) => Ok((stream, found)),
+        Err(error @ HandshakeError::ProofRejected(_)) => Err(AttemptError::ProofRejected(error.to_string())),
+        Err(error @ (HandshakeError::NotSihai | HandshakeError::Timeout)) => {
+            Err(format!("{error}; {PORT_HINT}").into())
+        }
+        Err(error) => Err(error.to_string().into()),
+    }
+}
+
+async fn exchange(stream: &mut Stream, request: &[u8]) -> Result<Bytes, String> {
+    let exchange = async {
+        write_frame(stream, request).await?;
+        read_frame(stream).await.map_err(|error| error.to_string())
+    };
+    timeout(REPLY_TIMEOUT, exchange).await.map_err(|_| "it hasn't replied yet".to_string())?
 }
 
 /// Returns this directory's join nonce, generating and durably storing one if there is none.
@@ -194,9 +211,12 @@ pub fn remove_nonce(dir: &Path) {
 
 pub(crate) fn write_durably(dir: &Path, path: &Path, text: &str) -> io::Result<()> {
     use std::io::Write;
-    let mut file = std::fs::File::create(path)?;
+    // A crash leaves the old content or the new.
+    let new = path.with_extension("new");
+    let mut file = std::fs::File::create(&new)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
+    std::fs::rename(new, path)?;
     std::fs::File::open(dir)?.sync_all()
 }
 

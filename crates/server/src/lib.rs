@@ -69,6 +69,8 @@ pub mod logging;
 mod long_operations;
 /// Memory, CPU and disk measurements.
 pub mod machine;
+/// `sihai node`: lists, drains and removes members.
+pub mod members;
 /// The output queue of a socket.
 pub mod outgoing;
 /// Outbound links to other nodes.

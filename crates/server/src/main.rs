@@ -30,6 +30,7 @@ fn main() -> ExitCode {
         },
         Command::Completions { shell } => finish(manual::print_completions(shell).map(|()| true)),
         Command::Manual { dir } => finish(manual::write_pages(&dir).map(|()| true)),
+        Command::Node(command) => finish(server::members::run(&command).map(|()| true)),
         Command::Database(arguments) => finish(database::run(&arguments).map(|()| true)),
         Command::Import(arguments) => match import::run(&arguments) {
             Ok(import::Outcome::Incomplete) => ExitCode::from(WITH_EXCEPTIONS),

@@ -27,8 +27,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-/// How long a stopping node may take to transfer its leaderships.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How much longer than its own timeouts a draining node is waited for.
+const STOP_MARGIN: Duration = Duration::from_secs(1);
 /// How often the wall clock is reported and the machine is measured.
 const TICK: Duration = Duration::from_secs(1);
 /// Collecting the status is too expensive to do after every flush.
@@ -38,6 +38,15 @@ impl NodeCore for Node {
     fn status(&self, now: Time) -> Status {
         Node::status(self, now)
     }
+}
+
+/// How an engine has ended, unless it has failed.
+pub(crate) enum Exit {
+    Stopped,
+    /// It is no member any more. A removal is planned if the engine was running, and has handed everything over.
+    Removed {
+        is_planned: bool,
+    },
 }
 
 /// The open ports.
@@ -53,7 +62,7 @@ pub(crate) async fn run(
     number: u16,
     listeners: Listeners,
     mut settings: Settings,
-) -> Result<(), String> {
+) -> Result<Exit, String> {
     let mut signals = Signals::listen()?;
     let (status_handle, client_capacity) = (StatusHandle::default(), host.client_capacity);
     let connector = InProcessConnector::default();
@@ -61,10 +70,10 @@ pub(crate) async fn run(
     let ports = serve_ports(listeners, router)?;
     let node_state = tokio::select! {
         node_state = bootstrap_engine(host, number, &mut settings, &ports) => node_state?,
-        () = wait_for_stop(host, &mut signals) => return Ok(()),
+        () = wait_for_stop(host, &mut signals) => return Ok(Exit::Stopped),
     };
     let Bootstrapped { store, recovery, identity, addresses, peers, early } = node_state;
-    settings.node.guesses_address = settings.advertise.is_none() && settings.client.ip().is_unspecified();
+    settings.node.guesses_address = settings.guesses_address();
     settings.node.addresses = addresses;
     settings.node.clients_max = settings.node.clients_max.min(client_capacity);
     settings.node.clients_os_max = client_capacity;
@@ -117,7 +126,8 @@ pub(crate) async fn run(
     spawn_local(client::accept(engine.clone(), ports.client));
     spawn_local(connector.accept(engine.clone()));
     spawn_local(log_when_ready(engine.clone(), host.started));
-    run_until_exit(host, &engine, exited, &mut signals).await
+    let stop_timeout = settings.node.drain_delay + settings.node.request_timeout * 3 / 2 + STOP_MARGIN;
+    run_until_exit(host, &engine, exited, &mut signals, stop_timeout).await
 }
 
 async fn wait_for_stop(host: &Host, signals: &mut Signals) {
@@ -135,37 +145,39 @@ async fn run_until_exit(
     engine: &Rc<Engine<Node>>,
     mut exited: oneshot::Receiver<ExitReason>,
     signals: &mut Signals,
-) -> Result<(), String> {
+    stop_timeout: Duration,
+) -> Result<Exit, String> {
     tokio::select! {
-        exit = &mut exited => return exit_result(exit.ok()),
+        exit = &mut exited => return exit_result(engine, exit.ok()),
         () = wait_for_stop(host, signals) => {}
     }
     tracing::info!("stopping: transferring this node's leaderships");
     engine.step(clock::now(), Input::Shutdown);
     tokio::select! {
-        exit = timeout(STOP_TIMEOUT, exited) => match exit {
-            Ok(exit) => exit_result(exit.ok()),
+        exit = timeout(stop_timeout, exited) => match exit {
+            Ok(exit) => exit_result(engine, exit.ok()),
             Err(_) => {
                 tracing::warn!(
-                    "the leadership transfer didn't finish within {} s; acknowledged writes are safe, and other nodes take over",
-                    STOP_TIMEOUT.as_secs()
+                    "draining didn't finish within {} s; acknowledged writes are safe, and other nodes take over",
+                    stop_timeout.as_secs()
                 );
-                Ok(())
+                Ok(Exit::Stopped)
             }
         },
         () = signals.next() => {
             tracing::warn!("second stop signal: stopped at once; acknowledged writes are safe");
-            Ok(())
+            Ok(Exit::Stopped)
         }
     }
 }
 
-fn exit_result(exit: Option<ExitReason>) -> Result<(), String> {
+fn exit_result(engine: &Engine<Node>, exit: Option<ExitReason>) -> Result<Exit, String> {
     match exit {
         Some(ExitReason::Stopped) => {
             tracing::info!("stopped");
-            Ok(())
+            Ok(if engine.status().removed { Exit::Removed { is_planned: true } } else { Exit::Stopped })
         }
+        Some(ExitReason::Fatal(why)) if why == node::REMOVED => Ok(Exit::Removed { is_planned: false }),
         Some(ExitReason::Fatal(why)) => Err(why),
         None => Err("the engine exited without reporting a reason".into()),
     }

@@ -40,6 +40,27 @@ pub fn run(arguments: &Status) -> Result<Health, String> {
     Ok(health)
 }
 
+/// The report of the node at `address`.
+pub(crate) fn fetch_report(address: &str, credentials: &Credentials) -> Result<Report, String> {
+    parse(address, &fetch_status(address, credentials, TIMEOUT)?)
+}
+
+/// The same, with each group as its leader reports it, if that answers. A node without a replica knows only
+/// the desired placement.
+pub(crate) fn fetch_leaders_view(address: &str, credentials: &Credentials) -> Result<Report, String> {
+    let mut report = fetch_report(address, credentials)?;
+    for led in fetch_peer_reports(&report, credentials).reports.into_iter().flat_map(|peer| peer.groups) {
+        if let Some(group) = report
+            .groups
+            .get_mut(led.group as usize)
+            .filter(|_| led.own.as_ref().is_some_and(|own| own.leads))
+        {
+            *group = led;
+        }
+    }
+    Ok(report)
+}
+
 fn parse(address: &str, json: &str) -> Result<Report, String> {
     serde_json::from_str(json)
         .map_err(|error| format!("{address} sent a report that this release can't parse: {error}"))
@@ -123,6 +144,7 @@ fn render(mut report: Report, peers: &PeerReports) -> String {
     }
     let _ = writeln!(text, "\n{}", nodes(report));
     let _ = writeln!(text, "{}", shards(report));
+    text += &zones(report);
     text += &available(report);
     let mut seen: Vec<&Report> = peers.reports.iter().chain([report]).collect();
     seen.sort_by_key(|report| report.node);
@@ -144,6 +166,16 @@ fn render(mut report: Report, peers: &PeerReports) -> String {
         duration(Duration::from_millis(report.uptime_ms))
     );
     text
+}
+
+/// Which zones may be lost.
+pub(crate) fn zones(report: &Report) -> String {
+    let rows = report.zones.iter().map(|zone| {
+        let nodes = report.nodes.iter().filter(|node| node.zone.as_ref() == Some(&zone.name));
+        let verdict = if zone.may_be_lost { "yes" } else { "no: a majority depends on it" };
+        [zone.name.clone(), ranges(&nodes.map(|node| node.id).collect::<Vec<_>>()), verdict.to_string()]
+    });
+    if report.zones.is_empty() { String::new() } else { table(["ZONE", "NODES", "MAY BE LOST"], rows) + "\n" }
 }
 
 /// The sync progress and lag of the available databases.
@@ -179,7 +211,7 @@ fn available(report: &Report) -> String {
     text
 }
 
-fn nodes(report: &Report) -> String {
+pub(crate) fn nodes(report: &Report) -> String {
     // The largest lag of each node's replicas; `None` unless all are known.
     let mut lags: BTreeMap<u32, Option<u64>> = BTreeMap::new();
     for replica in report.groups.iter().flat_map(|group| &group.copies) {
@@ -188,6 +220,7 @@ fn nodes(report: &Report) -> String {
     }
     let rows = report.nodes.iter().map(|node| {
         let state = match (node.me, node.linked) {
+            (_, true) if node.serving == Some(false) => "up, not serving".to_string(),
             (true, _) => "up (asked)".to_string(),
             (false, true) => "up".to_string(),
             (false, false) => format!("not linked for {}", duration(Duration::from_millis(node.silent_ms))),

@@ -6,6 +6,8 @@ mod common;
 mod demo;
 #[path = "cluster/jobs.rs"]
 mod jobs;
+#[path = "cluster/members.rs"]
+mod members;
 #[path = "cluster/tls.rs"]
 mod tls;
 

@@ -7,6 +7,7 @@
 use crate::format::{node_name, shards, split_address};
 use crate::model::{GroupStatus, NodeStatus, Status};
 use base::{NodeId, Slot, slot_of};
+use catalog::settings::failover::ClusterEmulation;
 use resp::Writer;
 use std::fmt::Write;
 
@@ -141,6 +142,11 @@ fn serving<'a>(status: &'a Status, shard: &GroupStatus) -> Vec<&'a NodeStatus> {
     let mut serving: Vec<&NodeStatus> =
         replicas.into_iter().filter_map(|replica| status.node(replica.id.node)).collect();
     serving.dedup_by_key(|node| node.id);
+    if status.emulation == ClusterEmulation::Yes {
+        // Clients give each address one role, and would leave a replica out of their sums over the masters.
+        serving.sort_by_key(|node| Some(node.id) != shard.leader && node.not_serving);
+        serving.truncate(1);
+    }
     serving
 }
 

@@ -167,6 +167,7 @@ fn emulated_masters_list_each_key_once() {
     assert_eq!((sizes, listed, scanned), (40, 40, 40));
     assert_eq!(ask(&mut world, 2, "SCAN 0 SLOTS 0 16383 COUNT 100").matches("key:").count(), 40);
     assert!(ask(&mut world, 2, "INFO cluster").contains("cluster_enabled:1"));
+    assert_eq!(ask(&mut world, 2, "CLUSTER SLOTS").matches("10.0.0.").count(), 4, "only the leaders");
     ask(&mut world, 1, "CONFIG SET cluster-emulation no");
     assert_eq!(ask(&mut world, 2, "CLUSTER SLOTS"), "-ERR This instance has cluster support disabled\r\n");
     assert_eq!(ask(&mut world, 2, "DBSIZE"), ":40\r\n");

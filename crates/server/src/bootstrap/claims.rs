@@ -5,27 +5,24 @@
 //! cluster in its old place. A node that has accepted data meanwhile exits, and stays down at this address
 //! until an operator decides. The decision is stored in a file, so that a crash doesn't undo it.
 
+use super::early_peers::{EarlyPeer, EarlyPeers};
 use crate::config::Settings;
 use crate::engine::{Engine, ExitReason};
-use crate::handshake::{self, Claim, Identity, InboundPeer};
+use crate::handshake::Claim;
 use crate::join::write_durably;
-use crate::random;
 use crate::serve::Ports;
-use base::{Duration, NodeId};
+use base::Duration;
 use node::Node;
 use node::status::Status;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::rc::Rc;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// How long an empty node listens before it creates a cluster. Members dial a lost peer at least every two
 /// seconds.
-const LISTEN_TIME: Duration = Duration::from_secs(3);
-/// The limit on concurrent handshakes while listening.
-const HANDSHAKES_MAX: usize = 64;
+pub(super) const LISTEN_TIME: Duration = Duration::from_secs(3);
 /// How often a running node checks whether it is alone: while it starts, and afterwards.
 const CHECK_STARTING: Duration = Duration::from_millis(20);
 const CHECK_RUNNING: Duration = Duration::from_secs(1);
@@ -38,26 +35,11 @@ pub(super) async fn listen(settings: &Settings, ports: &Ports) -> Result<Option<
         "the directory is empty: listening {} s for a cluster that had this address",
         LISTEN_TIME.as_secs()
     );
-    let mut handshakes = JoinSet::new();
+    let mut peers = EarlyPeers::default();
     let listening = async {
         loop {
-            tokio::select! {
-                Ok((socket, address)) = ports.peer.accept(), if handshakes.len() < HANDSHAKES_MAX => {
-                    let (no_identity, secret) = (Identity { cluster: 0, node: NodeId::NONE }, settings.secret.clone());
-                    let stream = ports.peer.establish(socket, address);
-                    // A joining node is disconnected, and retries.
-                    handshakes.spawn_local(async move {
-                        let mut stream = stream.await?;
-                        let secret = secret.bound_to(&stream);
-                        handshake::accept(&mut stream, &no_identity, &secret, random::bytes(), true, |_| false).await.ok()
-                    });
-                }
-                Some(peer) = handshakes.join_next() => {
-                    if let Ok(Some(InboundPeer::Claimant(claim))) = peer {
-                        return claim;
-                    }
-                }
-                else => sleep(CHECK_STARTING).await,
+            if let EarlyPeer::Claimant(claim) = peers.next(settings, ports).await {
+                return claim;
             }
         }
     };

@@ -1,7 +1,8 @@
-//! Parses and validates `--bind`, `--http-bind`, `--http-host`, `--join` and `--advertise`.
+//! Parses and validates the addresses that a node listens on, advertises and dials.
 
 use super::values::items;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::num::NonZeroU16;
 
 /// A flag that takes addresses to listen on, and the flag for their port.
 #[derive(Clone, Copy)]
@@ -56,36 +57,68 @@ fn resolve(host: &str, BindFlags { address: flag, port }: BindFlags) -> Result<I
     })
 }
 
-/// The members to join through, each `HOST:PEERPORT`.
-pub(super) fn join(given: &[String]) -> Result<Vec<String>, String> {
+/// The members that `flag` lists, each `HOST:PEERPORT`.
+pub(super) fn members(flag: &str, given: &[String]) -> Result<Vec<String>, String> {
     const PEER_PORT: &str = "the peer port is the member's client port + 10000 by default";
     let check = |target: &str| {
         if target.contains("://") || target.contains('@') {
             // Not shown: a URL may hold a password.
-            return Err(format!("--join takes HOST:PEERPORT, not a URL; {PEER_PORT}"));
+            return Err(format!("{flag} takes HOST:PEERPORT, not a URL; {PEER_PORT}"));
         }
         match target.rsplit_once(':') {
             Some((host, port)) if is_host(host) && port.parse::<u16>().is_ok_and(|port| port > 0) => {
                 Ok(target.to_string())
             }
-            _ => Err(format!("--join {target} isn't HOST:PEERPORT; {PEER_PORT}")),
+            _ => Err(format!("{flag} {target} isn't HOST:PEERPORT; {PEER_PORT}")),
         }
     };
     items(given).map(check).collect()
 }
 
-/// The host by which others reach this node, if one is given.
-pub(super) fn advertise(given: Option<&str>) -> Result<Option<String>, String> {
-    let Some(host) = given.map(str::trim) else { return Ok(None) };
-    if has_port(host) {
-        return Err(
-            "--advertise takes a host without a port: the ports are those that the node listens on".into()
-        );
+/// The list of `--initial-members`.
+pub(super) fn initial_members(given: &[String]) -> Result<Vec<String>, String> {
+    let all = members("--initial-members", given)?;
+    match all.iter().enumerate().find(|(at, member)| all[..*at].contains(member)) {
+        Some((_, twice)) => Err(format!("--initial-members lists {twice} twice")),
+        None => Ok(all),
     }
-    if !is_host(host) || without_brackets(host).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
-        return Err("--advertise must be a host that other nodes can reach".into());
+}
+
+/// An address by which others reach this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Advertised {
+    /// A name or an IP address, without brackets.
+    pub host: String,
+    /// The port, unless it is the one that the node listens on.
+    pub port: Option<u16>,
+}
+
+impl Advertised {
+    /// Parses the `HOST[:PORT]` of `flag`.
+    pub(crate) fn parse(flag: &str, given: &str) -> Result<Self, String> {
+        let given = given.trim();
+        let split = given.rsplit_once(':').filter(|_| has_port(given));
+        let host = without_brackets(split.map_or(given, |(host, _)| host));
+        let can_be_dialled = match host.split('%').next().unwrap_or_default().parse::<IpAddr>() {
+            Ok(ip) => !ip.is_unspecified() && !ip.is_multicast() && ip != Ipv4Addr::BROADCAST,
+            Err(_) => is_host(host) && !host.contains(':'),
+        };
+        if !can_be_dialled || given.contains('/') {
+            // Not shown: a URL may hold a password.
+            return Err(format!(
+                "{flag} must be a host that others can reach, or HOST:PORT; not a wildcard or a URL"
+            ));
+        }
+        let port = split.map(|(_, port)| port.parse::<NonZeroU16>()).transpose();
+        let port = port.map_err(|_| format!("the port in {flag} must be between 1 and 65535"))?;
+        Ok(Self { host: host.to_string(), port: port.map(NonZeroU16::get) })
     }
-    Ok(Some(host.to_string()))
+
+    /// `HOST:PORT`, for a node that listens on port `listening`.
+    pub(super) fn address(&self, listening: u16) -> String {
+        let (host, port) = (&self.host, self.port.unwrap_or(listening));
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
 }
 
 /// The names under which the console is served: those of `--http-host`, and those among `addresses`.

@@ -42,6 +42,13 @@ pub struct Options {
     /// cluster.
     #[arg(long, value_name = "HOST:PEERPORT", env = "SIHAI_JOIN")]
     pub join: Vec<String>,
+    /// The peer addresses of the nodes that form the cluster, separated by commas. Give every node the same
+    /// list, at every start.
+    #[arg(long, value_name = "HOST:PEERPORT", env = "SIHAI_INITIAL_MEMBERS")]
+    pub initial_members: Vec<String>,
+    /// This node's failure domain. The replicas of a shard are spread over the zones [default: as before].
+    #[arg(long, value_name = "NAME", env = "SIHAI_ZONE")]
+    pub zone: Option<String>,
     /// How many shards a new cluster gets [default: 16].
     #[arg(long, value_name = "N", env = "SIHAI_SHARDS", value_parser = number::<u32>)]
     pub shards: Option<u32>,
@@ -56,10 +63,14 @@ pub struct Options {
     /// before].
     #[arg(long, value_name = "N", env = "SIHAI_ENGINES", value_parser = number::<u16>)]
     pub engines: Option<u16>,
-    /// The host by which others reach this node [default: the first non-loopback --bind, or the address that
-    /// the join used].
-    #[arg(long, value_name = "HOST", env = "SIHAI_ADVERTISE")]
+    /// The host by which others reach this node, and its client port if that is mapped [default: the first
+    /// non-loopback --bind, or the address that the join used].
+    #[arg(long, value_name = "HOST[:PORT]", env = "SIHAI_ADVERTISE")]
     pub advertise: Option<String>,
+    /// The address by which other nodes reach the peer port [default: the host of --advertise, and
+    /// --peer-port].
+    #[arg(long, value_name = "HOST[:PORT]", env = "SIHAI_ADVERTISE_PEER")]
+    pub advertise_peer: Option<String>,
     /// Whether to reject clients from other machines while no password is set [default: yes].
     #[arg(long, value_name = "yes|no", env = "SIHAI_PROTECTED_MODE")]
     pub protected_mode: Option<YesNo>,
@@ -97,6 +108,9 @@ pub struct Tuning {
     /// The longest that a command waits for its result [default: 4500ms].
     #[arg(long, value_name = "TIME", env = "SIHAI_REQUEST_TIMEOUT")]
     pub request_timeout: Option<Time>,
+    /// How long a stopping node keeps serving, so that load balancers and clients can move away [default: 1s].
+    #[arg(long, value_name = "TIME", env = "SIHAI_DRAIN_DELAY")]
+    pub drain_delay: Option<Time>,
     /// A follower that gets no message from its leader for this long, or up to twice this, starts an election
     /// [default: 300ms].
     #[arg(long, value_name = "TIME", env = "SIHAI_ELECTION_TIMEOUT")]
@@ -208,6 +222,13 @@ impl Options {
             maxmemory: first!(maxmemory),
             engines: first!(engines),
             advertise: first!(advertise),
+            advertise_peer: first!(advertise_peer),
+            zone: first!(zone),
+            initial_members: if self.initial_members.is_empty() {
+                other.initial_members
+            } else {
+                self.initial_members
+            },
             protected_mode: first!(protected_mode),
             cluster_secret_file: first!(cluster_secret_file),
             previous_cluster_secret_file: first!(previous_cluster_secret_file),
@@ -217,6 +238,7 @@ impl Options {
             log_format: first!(log_format),
             tuning: Tuning {
                 request_timeout: first!(tuning.request_timeout),
+                drain_delay: first!(tuning.drain_delay),
                 election_timeout: first!(tuning.election_timeout),
                 heartbeat_interval: first!(tuning.heartbeat_interval),
                 lease_reads: first!(tuning.lease_reads),

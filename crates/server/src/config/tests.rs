@@ -115,7 +115,20 @@ fn advertised_addresses_are_reachable() {
     assert_eq!(advertised(&["--bind", "::1"]), "[::1]:1");
     assert_eq!(advertised(&[&secret[..], &["--bind", "0.0.0.0"]].concat()), "10.1.2.3:1");
     assert_eq!(advertised(&["--advertise", "db.example"]), "db.example:1");
-    assert!(rejection(&["--advertise", "0.0.0.0"]).contains("--advertise"));
+    let mapped = resolve(&["--advertise", "[::1]:7501", "--advertise-peer", "db:7502"])
+        .unwrap()
+        .addresses(1, 2, 3, here);
+    assert_eq!([mapped.client, mapped.peer, mapped.http], ["[::1]:7501", "db:7502", "[::1]:3"]);
+    for flag in ["--advertise", "--advertise-peer"] {
+        for bad in
+            ["0.0.0.0", "[::]:1", "224.0.0.1", "db:0", "db:70000", ":1", "db:", "a:1:2", "redis://db", "a b"]
+        {
+            assert!(rejection(&[flag, bad]).contains(flag), "{bad}");
+        }
+    }
+    assert!(rejection(&["--initial-members", "a:1,b:1,a:1"]).contains("a:1 twice"));
+    assert!(rejection(&["--initial-members", "a:1", "--join", "b:1"]).contains("either"));
+    assert!(rejection(&["--zone", "a,b"]).contains("--zone"));
 }
 
 #[test]
@@ -292,7 +305,6 @@ fn several_addresses_are_bound_and_the_one_off_loopback_is_advertised() {
         rejection(&["--bind", "127.0.0.1", "--bind", "10.78.0.1"]).contains("a cluster secret is required")
     );
     assert!(rejection(&["--bind", "127.0.0.1:6379"]).contains("--port"));
-    assert!(rejection(&["--advertise", "db:6379"]).contains("without a port"));
 }
 
 #[test]

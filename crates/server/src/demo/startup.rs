@@ -61,9 +61,7 @@ fn obstacle(report: &Report) -> Option<String> {
         Some(format!("{placed} of {} shards have their replicas", shards().count()))
     } else if leads.iter().any(|count| *count + 1 < share) {
         Some(format!("the nodes lead {leads:?} shards"))
-    } else if !report.ready {
-        Some(format!("{} isn't ready: {}", name(report.node), report.not_ready.join("; ")))
     } else {
-        None
+        report.unsettled().next().map(|reason| format!("{} isn't ready: {reason}", name(report.node)))
     }
 }

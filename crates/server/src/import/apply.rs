@@ -252,8 +252,10 @@ impl<'a> Applier<'a> {
         let mut cursor = b"0".to_vec();
         loop {
             self.flush()?;
+            // With SLOTS, a scan covers all shards under any `cluster-emulation`.
+            let count = BATCH_KEYS.to_string();
             let page = self.send(
-                &[to_command(&[b"SCAN", &cursor, b"COUNT", BATCH_KEYS.to_string().as_bytes()])],
+                &[to_command(&[b"SCAN", &cursor, b"COUNT", count.as_bytes(), b"SLOTS", b"0", b"16383"])],
                 true,
             )?;
             let Some([Frame::Bulk(next), Frame::Array(keys)]) = page[0].elements() else {

@@ -82,7 +82,7 @@ impl Assessment {
 
 /// The problems that a node reports about itself.
 fn problems(report: &Report) -> Vec<String> {
-    let mut problems = report.not_ready.clone();
+    let mut problems: Vec<String> = report.unsettled().cloned().collect();
     if problems.is_empty() && !report.ready {
         problems.push("the node isn't ready".into());
     }

@@ -1,0 +1,107 @@
+//! The queries that initial members send each other, on a joining node's connection. The format is specified
+//! in `docs/formats/handshake.md`.
+
+use super::{AttemptError, dial, exchange};
+use crate::config::Settings;
+use crate::handshake::{get_u128, put_u128};
+use base::NodeId;
+use base::codec::{DecodeError, Decoder, Encoder};
+use bytes::Bytes;
+use node::formation::{Answer, Query};
+
+/// Follows the kinds of join requests.
+const QUERY: u8 = 4;
+const EMPTY: u8 = 3;
+const MEMBER: u8 = 4;
+const OTHER_LIST: u8 = 5;
+
+/// Sends a query to one address.
+pub(crate) async fn ask(target: &str, settings: &Settings, query: &Query) -> Result<Answer, AttemptError> {
+    let (mut stream, found) = dial(target, &settings.secret, settings.tls.as_deref()).await?;
+    match exchange(&mut stream, &encode_query(query)).await {
+        Ok(answer) => {
+            decode_answer(answer).map_err(|error| format!("its answer can't be read: {error}").into())
+        }
+        // Release 0.1.0 knows no queries, but admits nodes.
+        Err(_) if found.node != NodeId::NONE => {
+            Ok(Answer::Member { cluster: found.cluster, is_cut_off: false })
+        }
+        Err(error) => Err(format!("{error} (was it started with --initial-members?)").into()),
+    }
+}
+
+fn encode_query(query: &Query) -> Vec<u8> {
+    let mut bytes = vec![QUERY];
+    let to = &mut Encoder::new(&mut bytes);
+    to.list(query.members.iter());
+    put_cluster(to, query.proposal);
+    bytes
+}
+
+pub(crate) fn decode_query(bytes: Bytes) -> Result<Query, DecodeError> {
+    let from = &mut Decoder::new(bytes);
+    match from.u8()? {
+        QUERY => Ok(Query { members: from.list()?, proposal: get_cluster(from)? }),
+        _ => Err(DecodeError::Invalid("this kind of query")),
+    }
+}
+
+pub(crate) fn encode_answer(answer: Answer) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let to = &mut Encoder::new(&mut bytes);
+    match answer {
+        Answer::Empty { nonce, promise } => {
+            to.u8(EMPTY);
+            put_u128(to, nonce);
+            put_cluster(to, promise);
+        }
+        Answer::Member { cluster, is_cut_off } => {
+            to.u8(MEMBER);
+            put_u128(to, cluster);
+            to.bool(is_cut_off);
+        }
+        Answer::OtherList => to.u8(OTHER_LIST),
+    }
+    bytes
+}
+
+fn decode_answer(bytes: Bytes) -> Result<Answer, DecodeError> {
+    let from = &mut Decoder::new(bytes);
+    match from.u8()? {
+        EMPTY => Ok(Answer::Empty { nonce: get_u128(from)?, promise: get_cluster(from)? }),
+        MEMBER => Ok(Answer::Member { cluster: get_u128(from)?, is_cut_off: from.bool()? }),
+        OTHER_LIST => Ok(Answer::OtherList),
+        _ => Err(DecodeError::Invalid("this kind of answer to a query")),
+    }
+}
+
+fn put_cluster(to: &mut Encoder<'_>, cluster: Option<u128>) {
+    to.bool(cluster.is_some());
+    cluster.into_iter().for_each(|cluster| put_u128(to, cluster));
+}
+
+fn get_cluster(from: &mut Decoder) -> Result<Option<u128>, DecodeError> {
+    from.bool()?.then(|| get_u128(from)).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn encodings_are_pinned() {
+        let seven = &7u128.to_le_bytes()[..];
+        let query = Query { members: vec!["a:1".into()], proposal: Some(7) };
+        assert_eq!(encode_query(&query), [b"\x04\x01\0\0\0\x03\0\0\0a:1\x01", seven].concat());
+        assert_eq!(decode_query(encode_query(&query).into()), Ok(query));
+        for (answer, bytes) in [
+            (Answer::Empty { nonce: 7, promise: None }, [&[3], seven, &[0]].concat()),
+            (Answer::Member { cluster: 7, is_cut_off: true }, [&[4], seven, &[1]].concat()),
+            (Answer::OtherList, vec![5]),
+        ] {
+            assert_eq!(encode_answer(answer), bytes);
+            assert!((0..bytes.len()).all(|end| decode_answer(bytes[..end].to_vec().into()).is_err()));
+            assert_eq!(decode_answer(bytes.into()), Ok(answer));
+        }
+    }
+}

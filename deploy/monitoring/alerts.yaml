@@ -1,0 +1,118 @@
+# Prometheus rules. Scrape every node, with one job for each cluster, whose name begins with `sihai`.
+groups:
+  - name: sihai
+    rules:
+      - alert: SihaiNodeDown
+        expr: up{job=~"sihai.*"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} can't be scraped."
+      - alert: SihaiNoNodeUp
+        expr: max by (job) (up{job=~"sihai.*"}) == 0 or absent(up{job=~"sihai.*"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node can be scraped."
+      - alert: SihaiNoNodeServes
+        expr: max by (job) (sihai_serving) == 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} serves consistent databases. Bring back a majority."
+      - alert: SihaiNodeNotServing
+        expr: sihai_serving == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} doesn't serve. Its /servez gives the reason."
+      - alert: SihaiNodeNotReady
+        expr: sihai_ready == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} isn't ready. Its /readyz gives the reason."
+      - alert: SihaiNodeUnreachable
+        expr: min by (job, node) (sihai_node_linked) == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A peer can't reach node {{ $labels.node }}. One more failure may stop shards."
+      - alert: SihaiSeveralClusters
+        expr: count by (job) (count by (job, cluster) (sihai_info{cluster!=""} and on (job, instance) sihai_loading == 0)) > 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The nodes of {{ $labels.job }} belong to different clusters."
+      - alert: SihaiWritesOnOneDisk
+        expr: max by (job) (sihai_acknowledged_on_disks) < 2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "One disk failure can lose acknowledged writes. Run three nodes."
+      - alert: SihaiZoneHoldsMajority
+        expr: max by (job, zone) (sihai_zone_may_be_lost) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Losing zone {{ $labels.zone }} would stop shards."
+      - alert: SihaiDiskLow
+        expr: sihai_disk_free_bytes < sihai_keyspace_bytes + 2 ^ 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has less free disk space than its data and 1 GiB."
+      - alert: SihaiDiskFull
+        expr: max by (job, node) (sihai_node_disk_full) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of node {{ $labels.node }} is full."
+      - alert: SihaiMirrorFailed
+        expr: sihai_mirrors_degraded > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A data directory of {{ $labels.instance }} has failed."
+      - alert: SihaiMemoryLow
+        expr: sihai_keyspace_bytes / (sihai_memory_limit_bytes > 0) > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses over 90% of the memory that its cap leaves for data."
+      - alert: SihaiMemoryFull
+        expr: max by (job, node) (sihai_node_memory_full) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.node }} is out of memory, so writes that add data get OOM."
+      - alert: SihaiClockSkew
+        expr: max by (job) (abs(sihai_node_clock_ahead_seconds)) > 0.25
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Clocks differ by over 0.25 s. At 0.5 s a node gives up its leaderships."
+      - alert: SihaiCommandsFail
+        expr: sum by (job) (rate(sihai_errors_total{code=~"NOQUORUM|UNKNOWN|OOM"}[2m])) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients keep getting NOQUORUM, UNKNOWN or OOM."
+      - alert: SihaiLeadersUnstable
+        expr: sum by (job) (increase(sihai_elections_won_total[5m])) > 3
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "Leaders keep changing. Look for overload, a slow disk or an unstable network."
+      - alert: SihaiReplicaLags
+        expr: max by (job, node) (sihai_copy_lag_entries) > 10000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica on node {{ $labels.node }} is far behind its leader."
+      - alert: SihaiCertificateExpires
+        expr: sihai_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} has less than 14 days left."

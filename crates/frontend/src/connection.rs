@@ -14,7 +14,6 @@ use env::api::ClientId;
 use env::request::ReplyTicket;
 use failure::Failure;
 use outage::Refusals;
-use resp::request::Reader;
 use shard::error_counts::count_error;
 use shard::state_machine::WallClock;
 use smallvec::SmallVec;
@@ -27,6 +26,7 @@ pub(crate) mod eviction;
 mod failure;
 pub(crate) mod info;
 mod input;
+mod libraries;
 mod multipart;
 mod outage;
 mod output;
@@ -101,15 +101,8 @@ impl Connections {
     }
 
     /// Adds a connection and returns its slot.
-    fn connect(
-        &mut self,
-        id: ClientId,
-        address: String,
-        now: Time,
-        user: Arc<Access>,
-        reader: Reader,
-    ) -> u32 {
-        let client = Client::new(id, address, now, user, reader);
+    fn connect(&mut self, id: ClientId, address: String, now: Time, user: Arc<Access>) -> u32 {
+        let client = Client::new(id, address, now, user);
         let slot = match self.free.pop() {
             Some(slot) => {
                 self.slots[slot as usize] = Some(client.into());

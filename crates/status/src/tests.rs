@@ -336,12 +336,13 @@ fn status_json_is_stable() {
     status.groups[1].replicas.truncate(1);
     let expected = "{\"version\":\"0.1.0\",\"cluster\":\"00000000000000000000000000000abc\",\"node\":1,\"epoch\":3,\
         \"wall_ms\":1700000000000,\"uptime_ms\":90061500,\"ready\":false,\
-        \"not_ready\":[\"node 3 can't be \\\"reached\\\"\"],\"warnings\":[],\"cluster_version\":9,\"cluster_version_hold\":false,\
+        \"not_ready\":[\"node 3 can't be \\\"reached\\\"\"],\"changes\":[],\"draining\":false,\"primary\":1,\"zones\":[],\
+        \"warnings\":[],\"cluster_version\":9,\"cluster_version_hold\":false,\
         \"loading\":false,\"shards\":2,\"copies_wanted\":3,\
         \"copies_held\":1,\"copies_voting\":1,\"acknowledged_on_disks\":1,\
         \"nodes\":[{\"id\":1,\"host\":1,\"me\":true,\"client\":\"10.0.0.1:6379\",\"peer\":\"10.0.0.1:16379\",\
         \"http\":\"10.0.0.1:8379\",\"linked\":true,\"silent_ms\":0,\"leads\":1,\"copies\":3,\"clock_ahead_ms\":null,\
-        \"disk_full\":false,\"memory_full\":false,\"rtt_us\":null}],\
+        \"disk_full\":false,\"memory_full\":false,\"rtt_us\":null,\"zone\":null,\"serving\":true}],\
         \"groups\":[{\"group\":0,\"name\":\"meta\",\"slots\":[],\"leader\":2,\"term\":2,\"copies\":[\
         {\"node\":1,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null},\
         {\"node\":2,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null},\

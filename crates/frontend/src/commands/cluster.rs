@@ -26,8 +26,11 @@ impl Frontend<'_> {
             }
             command => {
                 let Some(client) = self.connections.get(slot) else { return Ok(()) };
-                let protocol = client.protocol;
-                let status = self.inspector().status(self.env.now());
+                let (protocol, needs_one_role) = (client.protocol, client.needs_one_role_per_node());
+                let mut status = self.inspector().status(self.env.now());
+                if needs_one_role {
+                    status.emulation = ClusterEmulation::Yes;
+                }
                 let mut bytes = Vec::new();
                 command.write_reply(&status, &mut Writer::new(&mut bytes, protocol));
                 self.reply(slot, |reply| reply.raw(&bytes));

@@ -172,7 +172,7 @@ pub(crate) enum ReplyMode {
 }
 
 impl Client {
-    pub(super) fn new(id: ClientId, address: String, now: Time, user: Arc<Access>, reader: Reader) -> Self {
+    pub(super) fn new(id: ClientId, address: String, now: Time, user: Arc<Access>) -> Self {
         let authenticated = user.user().is_open();
         Self {
             id,
@@ -203,7 +203,7 @@ impl Client {
             pending_bytes: 0,
             input: Vec::new(),
             arrived: now,
-            reader,
+            reader: Reader::default(),
             backlog: 0,
             oversized_bytes: 0,
             replconf: ReplConf::default(),

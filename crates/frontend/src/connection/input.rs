@@ -6,7 +6,7 @@ use crate::frontend::Frontend;
 use bytes::Bytes;
 use env::api::{ClientId, Effect};
 use resp::Writer;
-use resp::request::{Limits, Progress, ProtocolError, Reader};
+use resp::request::{Limits, Progress, ProtocolError};
 use shard::op::Args;
 
 /// The input that is buffered for a suspended client before reading from its socket stops.
@@ -30,9 +30,8 @@ impl Frontend<'_> {
         }
         self.env.counters_mut().connections += 1;
         let user = self.state.users.default().clone();
-        let reader = Reader::new(Limits { unauthenticated: !self.is_passwordless(), ..Limits::default() });
         let now = self.env.now();
-        let slot = self.connections.connect(id, address, now, user.clone(), reader);
+        let slot = self.connections.connect(id, address, now, user.clone());
         let Some(client) = self.connections.get(slot) else { return };
         client.is_remote = !loopback;
         if self.state.startup.is_loading() {
@@ -95,11 +94,15 @@ impl Frontend<'_> {
     }
 
     fn dispatch_commands(&mut self, slot: u32, data: &[u8]) -> usize {
+        let is_passwordless = self.is_passwordless();
         let Some(client) = self.connections.get(slot).filter(|client| !client.closing) else {
             return data.len();
         };
         let mut reader = std::mem::take(&mut client.reader);
         let mut authenticated = client.authenticated;
+        // The client may have connected before the users were known.
+        reader
+            .set_limits(Limits { unauthenticated: !authenticated && !is_passwordless, ..Limits::default() });
         let mut at = 0;
         let mut prefetched = 0;
         loop {

@@ -21,8 +21,6 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long a refused connection is left for its next command to find it broken. A pool replaces one that it
 /// finds closed without telling its caller, who would stay with this node.
 const CLOSE_DELAY: Duration = Duration::from_millis(500);
-/// The library whose cluster client reloads its map only when it can't reconnect.
-const NODE_REDIS: &[u8] = b"node-redis";
 
 /// The connections that an outage has failed.
 #[derive(Debug, Default)]
@@ -32,8 +30,8 @@ pub(super) struct Refusals {
     refused: BTreeSet<ClientId>,
     /// Those that are closed at their next input, or at this time.
     close_at: BTreeMap<ClientId, Time>,
-    /// Whether a connection of [`NODE_REDIS`] was refused in the current outage.
-    has_refused_node_redis: bool,
+    /// Whether a client that keeps its map was refused in the current outage.
+    refuses_handshakes: bool,
 }
 
 impl Refusals {
@@ -47,7 +45,7 @@ impl Refusals {
     fn observe_error(&mut self, client: &Client, reply: &[u8]) -> bool {
         let is_outage =
             stops_pipeline(reply) && RequestError::from_resp(Bytes::copy_from_slice(reply)).is_outage();
-        self.has_refused_node_redis |= is_outage && client.library.0.starts_with(NODE_REDIS);
+        self.refuses_handshakes |= is_outage && client.keeps_its_map();
         if is_outage && self.policy == OnNoQuorum::Auto {
             self.refused.insert(client.id);
         }
@@ -88,11 +86,11 @@ impl Frontend<'_> {
 
     /// Closes a connection that has just named its library, if only a failed handshake makes that fail over.
     pub(crate) fn refuse_reconnection(&mut self, slot: u32) {
-        let is_refused = self.connections.refusals.has_refused_node_redis
+        let is_refused = self.connections.refusals.refuses_handshakes
             && self
                 .connections
                 .at(slot)
-                .is_some_and(|client| client.library.0.starts_with(NODE_REDIS) && self.fails_over(client));
+                .is_some_and(|client| client.keeps_its_map() && self.fails_over(client));
         if let Some(client) = self.connections.get(slot).filter(|client| is_refused && !client.assembling) {
             client.disconnect_at(client.pending());
         }
@@ -120,7 +118,7 @@ impl Frontend<'_> {
 
     /// Closes the refused connections that are due, and ends the waits of clients that could fail over.
     pub(crate) fn tick_outage(&mut self) {
-        self.connections.refusals.has_refused_node_redis &= self.raft.outage().is_some();
+        self.connections.refusals.refuses_handshakes &= self.raft.outage().is_some();
         let now = self.env.now();
         let due = self.connections.refusals.close_at.extract_if(.., |_, at| *at <= now);
         for (id, _) in due.collect::<Vec<_>>() {

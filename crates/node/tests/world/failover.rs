@@ -69,6 +69,15 @@ fn cut_off_node_closes_only_refused_connections_of_libraries() {
 }
 
 #[test]
+fn client_that_connects_to_a_starting_node_may_send_large_values() {
+    let mut world = World::cluster(1);
+    let node = world.join();
+    let client = world.connect(node);
+    world.until_ready();
+    assert_eq!(world.call_args(client, &["SET", "k", &"x".repeat(100_000)]), "+OK\r\n");
+}
+
+#[test]
 fn node_redis_cannot_reconnect_to_a_node_that_has_refused_it() {
     let mut world = cluster("on-no-quorum auto");
     cut_off(&mut world, 1);
@@ -78,7 +87,9 @@ fn node_redis_cannot_reconnect_to_a_node_that_has_refused_it() {
     assert_eq!(ask(&mut world, 1, hello), "");
     world.heal();
     world.run_for(SECOND);
-    assert_eq!(ask(&mut world, 1, hello), "+OK\r\n");
+    let client = world.connect(1);
+    assert_eq!(world.call(client, hello), "+OK\r\n");
+    assert_eq!(world.call(client, "CLUSTER SLOTS").matches("10.0.0.").count(), 4, "only the leaders");
 }
 
 #[test]

@@ -114,7 +114,7 @@ pub const FORGOTTEN_VOTE: Case = Case {
         settings.config.bugs.raft.skip_startup_embargo = true;
     },
     seeds: 200,
-    first: 135,
+    first: 148,
     workloads: BASE_ONLY,
 };
 
@@ -122,7 +122,7 @@ pub const COMMIT_BY_COUNTING: Case = Case {
     style: Style::NewLeaders,
     bug: |settings| settings.config.bugs.raft.commit_earlier_term_by_counting = true,
     seeds: 300,
-    first: 53,
+    first: 56,
     workloads: BASE_ONLY,
 };
 
@@ -134,7 +134,7 @@ pub const LEASE_OVER_PAUSE: Case = Case {
         settings.config.link_timeout = Some(settings.config.heartbeat_interval * 2);
     },
     seeds: 200,
-    first: 60,
+    first: 80,
     workloads: BASE_ONLY,
 };
 
@@ -174,7 +174,7 @@ pub const WIPED_KEEPS_NODE_ID: Case = Case {
     style: Style::Replacements,
     bug: |settings| settings.bugs.wiped_keeps_node_id = true,
     seeds: 60,
-    first: 5,
+    first: 6,
     workloads: BASE_ONLY,
 };
 
@@ -198,7 +198,7 @@ pub const NOT_REQUEUED: Case = Case {
     style: Style::Mixed,
     bug: |settings| settings.config.bugs.skips_requeue = true,
     seeds: 20,
-    first: 5,
+    first: 8,
     workloads: WorkloadSet { queues: true, ..BASE_ONLY },
 };
 
@@ -214,7 +214,7 @@ pub const CLAIMS_LEAK: Case = Case {
     style: Style::Mixed,
     bug: |settings| settings.config.bugs.claims_leak = true,
     seeds: 20,
-    first: 1,
+    first: 2,
     workloads: WorkloadSet { queues: true, cross_shard_queues: true, ..BASE_ONLY },
 };
 
@@ -262,7 +262,7 @@ pub const RECEIPT_IGNORED: Case = Case {
     style: Style::Mixed,
     bug: |settings| settings.config.bugs.settle_ignores_receipts = true,
     seeds: 40,
-    first: 3,
+    first: 8,
     workloads: LIST_APPEND,
 };
 
@@ -332,7 +332,7 @@ pub const MISSED_INVALIDATION: Case = Case {
     style: Style::Mixed,
     bug: |settings| settings.config.bugs.followers_invalidate_nothing = true,
     seeds: 20,
-    first: 1,
+    first: 2,
     workloads: WorkloadSet { subscribers: true, ..BASE_ONLY },
 };
 

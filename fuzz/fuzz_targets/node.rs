@@ -24,7 +24,10 @@ enum Step<'a> {
 fuzz_target!(|steps: Vec<Step<'_>>| {
     let mut world = World::with(node::Config { shards: 1, ..config() });
     let addresses = Addresses { client: "b:1".into(), peer: "b:2".into(), http: "b:3".into() };
-    world.inject(1, Input::Join { ticket: 1, request: JoinRequest { zone: None, nonce: 2, addresses, host: None } });
+    world.inject(
+        1,
+        Input::Join { ticket: 1, request: JoinRequest { zone: None, nonce: 2, addresses, host: None } },
+    );
     world.run_until_idle();
     world.inject(1, Input::PeerUp { node: NodeId(2) });
     let fuzzed = world.connect(1);

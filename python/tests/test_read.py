@@ -83,3 +83,12 @@ def test_a_read_continues_after_its_node_is_killed(cluster, users):
     keys += [key for batch in batches for key in batch["key"].to_pylist()]
     cluster.start(node)
     assert keys == wanted
+
+
+@pytest.mark.parametrize("emulation", ["yes", "no"])
+def test_reads_everything_under_any_cluster_emulation(cluster, users, emulation):
+    cluster.client(0).config_set("cluster-emulation", emulation)
+    try:
+        assert len(rows(users, QUERY)) == USERS
+    finally:
+        cluster.client(0).config_set("cluster-emulation", "auto")

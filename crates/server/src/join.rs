@@ -3,7 +3,7 @@
 //! The request carries a random nonce, which is stored in the node's first directory until it belongs to a
 //! cluster. That makes joining idempotent: a crash or a lost reply doesn't create two members.
 
-pub(crate) mod survey;
+pub mod survey;
 
 use crate::handshake::{self, DialRequest, HandshakeError, Identity, Secret, get_u128, put_u128};
 use crate::inbound::{read_frame, write_frame};

@@ -30,7 +30,8 @@ pub(crate) async fn ask(target: &str, settings: &Settings, query: &Query) -> Res
     }
 }
 
-fn encode_query(query: &Query) -> Vec<u8> {
+/// Encodes a query.
+pub fn encode_query(query: &Query) -> Vec<u8> {
     let mut bytes = vec![QUERY];
     let to = &mut Encoder::new(&mut bytes);
     to.list(query.members.iter());
@@ -38,7 +39,8 @@ fn encode_query(query: &Query) -> Vec<u8> {
     bytes
 }
 
-pub(crate) fn decode_query(bytes: Bytes) -> Result<Query, DecodeError> {
+/// Decodes a query.
+pub fn decode_query(bytes: Bytes) -> Result<Query, DecodeError> {
     let from = &mut Decoder::new(bytes);
     match from.u8()? {
         QUERY => Ok(Query { members: from.list()?, proposal: get_cluster(from)? }),
@@ -46,7 +48,8 @@ pub(crate) fn decode_query(bytes: Bytes) -> Result<Query, DecodeError> {
     }
 }
 
-pub(crate) fn encode_answer(answer: Answer) -> Vec<u8> {
+/// Encodes an answer.
+pub fn encode_answer(answer: Answer) -> Vec<u8> {
     let mut bytes = Vec::new();
     let to = &mut Encoder::new(&mut bytes);
     match answer {
@@ -65,7 +68,8 @@ pub(crate) fn encode_answer(answer: Answer) -> Vec<u8> {
     bytes
 }
 
-fn decode_answer(bytes: Bytes) -> Result<Answer, DecodeError> {
+/// Decodes an answer.
+pub fn decode_answer(bytes: Bytes) -> Result<Answer, DecodeError> {
     let from = &mut Decoder::new(bytes);
     match from.u8()? {
         EMPTY => Ok(Answer::Empty { nonce: get_u128(from)?, promise: get_cluster(from)? }),

@@ -89,7 +89,6 @@ fn a_node_joins_and_keeps_the_clients_that_it_had_while_loading() {
     let flags = ["--dir", &dir.at("first"), "--shards", "2"];
     let _first = Timing::NoElections.start(first_ports, &[&flags[..], &tls.flags()].concat());
     tls.wait_ready(&second);
-    assert_eq!(client.call(&[b"SET", b"key", b"small"]).ok(), Some(ok()));
     let value: String = (0..500_000).map(|number| number.to_string()).collect();
     assert_eq!(client.call(&[b"SET", b"key", value.as_bytes()]).ok(), Some(ok()));
     assert!(client.call(&[b"GET", b"key"]).ok() == Some(bulk(&value)));

@@ -312,3 +312,24 @@ fn engines_share_their_hosts_replicas_evenly() {
         }
     }
 }
+
+/// Replicas of every release must compute the same placement from one log. The digest is that of cluster version 12.
+#[test]
+fn placement_without_zones_is_pinned() {
+    let (mut rng, mut digest) = (Rng::new(1), 0);
+    for shards in 1..=24 {
+        let mut cluster = Cluster::single_node(shards);
+        for _ in 0..40 {
+            let node = *rng.pick(&Vec::from_iter(cluster.members.clone())).unwrap();
+            match rng.below(5) {
+                0 if cluster.members.len() > 3 => cluster.replace(node),
+                1 | 2 if cluster.members.len() > 2 => cluster.remove(node),
+                _ => cluster.join(),
+            }
+            for replica in cluster.placed.values().flat_map(Placement::all) {
+                digest = crate::digest::fnv1a(digest, &base::codec::Encode::to_bytes(&replica));
+            }
+        }
+    }
+    assert_eq!(digest, 8_227_635_679_972_203_364);
+}

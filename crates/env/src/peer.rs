@@ -329,7 +329,8 @@ impl Env {
         !self.isolated && self.peers.get(&node).is_some_and(|peer| self.is_active(peer))
     }
 
-    /// Whether clients may be sent to `node`. The link's state doesn't count: a reconnect must move no clients.
+    /// Whether clients may be sent to `node`. The link's state doesn't count: a reconnect must move no
+    /// clients.
     pub fn is_peer_serving(&self, node: NodeId) -> bool {
         let is_recent =
             |peer: &Peer| self.now.since(peer.last_received) <= self.silence_timeout() + peer.stalled_for;

@@ -139,8 +139,8 @@ impl Node {
         self.write(GroupId::META, Waiter::None, &Op::Catalog(&command.to_bytes()));
     }
 
-    /// The catalog, if this node leads the meta group and has applied its earlier proposals. After a stall its
-    /// view of the other nodes is stale, so it decides nothing.
+    /// The catalog, if this node leads the meta group and has applied its earlier proposals. After a stall
+    /// its view of the other nodes is stale, so it decides nothing.
     pub(crate) fn led_catalog(&self) -> Option<&Catalog> {
         let leads = self.raft.replica(GroupId::META).is_some_and(|meta| meta.is_serving() && meta.is_idle());
         self.raft.catalog().filter(|_| leads && !self.env.just_resumed())

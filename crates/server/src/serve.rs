@@ -43,7 +43,8 @@ impl NodeCore for Node {
 /// How an engine has ended, unless it has failed.
 pub(crate) enum Exit {
     Stopped,
-    /// It is no member any more. A removal is planned if the engine was running, and has handed everything over.
+    /// It is no member any more. A removal is planned if the engine was running, and has handed everything
+    /// over.
     Removed {
         is_planned: bool,
     },

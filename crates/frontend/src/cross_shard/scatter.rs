@@ -118,7 +118,8 @@ impl Frontend<'_> {
     }
 
     /// The shards that this node leads, if the command is limited to them: under `cluster-emulation yes`,
-    /// clients add up the replies of all nodes. A shard without a leader would be in none, so that is an error.
+    /// clients add up the replies of all nodes. A shard without a leader would be in none, so that is an
+    /// error.
     fn own_shards(
         &self,
         slot: u32,

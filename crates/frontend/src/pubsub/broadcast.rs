@@ -278,8 +278,8 @@ impl Frontend<'_> {
         BroadcastResponse { names: Vec::new(), counts: vec![recipients.len() as u64] }
     }
 
-    /// Sends a sentinel's message to this node's subscribers. Those of all channels get it only if `is_expected`:
-    /// an application that doesn't use Sentinel takes every message for its own.
+    /// Sends a sentinel's message to this node's subscribers. Those of all channels get it only if
+    /// `is_expected`: an application that doesn't use Sentinel takes every message for its own.
     pub(crate) fn publish_sentinel_event(&mut self, channel: &[u8], message: &[u8], is_expected: bool) {
         for (client, pattern) in self.state.subscriptions.recipients(false, channel) {
             if is_expected || pattern.as_deref() != Some(b"*") {

@@ -108,7 +108,7 @@ pub struct Tuning {
     /// The longest that a command waits for its result [default: 4500ms].
     #[arg(long, value_name = "TIME", env = "SIHAI_REQUEST_TIMEOUT")]
     pub request_timeout: Option<Time>,
-    /// How long a stopping node keeps serving, so that load balancers and clients can move away [default: 1s].
+    /// How long a stopping node keeps serving, so that load balancers and clients can leave [default: 1s].
     #[arg(long, value_name = "TIME", env = "SIHAI_DRAIN_DELAY")]
     pub drain_delay: Option<Time>,
     /// A follower that gets no message from its leader for this long, or up to twice this, starts an election

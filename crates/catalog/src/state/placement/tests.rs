@@ -313,7 +313,8 @@ fn engines_share_their_hosts_replicas_evenly() {
     }
 }
 
-/// Replicas of every release must compute the same placement from one log. The digest is that of cluster version 12.
+/// Replicas of every release must compute the same placement from one log. The digest is that of
+/// cluster version 12.
 #[test]
 fn placement_without_zones_is_pinned() {
     let (mut rng, mut digest) = (Rng::new(1), 0);

@@ -35,7 +35,11 @@ mod tests;
 pub mod topology;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = ZONES_VERSION;
+pub const CLUSTER_VERSION: u32 = BACKUP_VERSION;
+
+/// From this version on there are backups, and a restore raises the keys' revisions.
+pub const BACKUP_VERSION: u32 = 14;
+
 /// From this version on there are zones, and the replicas of dead nodes are rebuilt.
 pub const ZONES_VERSION: u32 = 13;
 

@@ -78,6 +78,7 @@ pub fn visit_locks<'a>(
         | Op::Reject(_)
         | Op::Jobs(_)
         | Op::Accumulator(_)
+        | Op::RaiseRevisions(_)
         | Op::Settle(_) => true,
     }
 }

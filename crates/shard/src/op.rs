@@ -94,6 +94,8 @@ pub enum Op<'a> {
     Jobs(Box<JobFences>),
     /// Fetches the partial results of a job. A query, never logged.
     Accumulator(JobId),
+    /// Gives the changes of later entries at least this revision.
+    RaiseRevisions(u64),
 }
 
 impl<'a> Op<'a> {

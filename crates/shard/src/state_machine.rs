@@ -8,7 +8,7 @@
 //! [`StateMachine::apply`] passes each operation through `sessions` (deduplication), [`fences`] and the locks
 //! of `participant` (two-phase commit), and then to `execute`. Available databases go through `crdt`. `read`
 //! serves queries, [`fork`] moves long operations to another thread, and `snapshot` writes and loads the
-//! state.
+//! state. `replay` and [`revisions`] serve restores and recoveries.
 
 #[cfg(feature = "bugs")]
 use crate::bugs::Bugs;
@@ -38,6 +38,8 @@ pub mod jobs;
 mod participant;
 mod read;
 pub mod receipts;
+mod replay;
+pub mod revisions;
 mod sessions;
 mod snapshot;
 #[cfg(test)]
@@ -64,6 +66,8 @@ pub struct StateMachine {
     state: State,
     /// The last entry that was applied.
     pub(crate) applied: Index,
+    /// Added to a log index, it gives the revision of the keys that the entry changes.
+    revision_base: u64,
     /// The group's time. Monotonic, and equal on all replicas at equal `applied`.
     pub(crate) time: UnixMillis,
     /// An upper bound on the time that any read or write sees, until another entry raises it.
@@ -138,6 +142,7 @@ impl StateMachine {
         Self {
             state,
             applied: Index::ZERO,
+            revision_base: 0,
             time: UnixMillis(0),
             time_bound: UnixMillis(0),
             txns: TxnTable::default(),
@@ -274,7 +279,7 @@ impl StateMachine {
         );
         self.applied = index;
         if let State::Shard(keyspace) = &mut self.state {
-            keyspace.set_revision(index.0);
+            keyspace.set_revision(index.0 + self.revision_base);
         }
     }
 }

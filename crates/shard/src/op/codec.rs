@@ -92,6 +92,10 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
             to.push(22);
             put_varint(to, job.0);
         }
+        Op::RaiseRevisions(floor) => {
+            to.push(23);
+            put_varint(to, *floor);
+        }
         Op::Settle(id) => {
             to.push(15);
             encode_request_id(to, *id);
@@ -287,6 +291,7 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
         kind @ 18..=20 => UploadOp::decode(kind, rest).map(Op::Upload),
         21 => Ok(Op::Jobs(Box::new(JobFences::from_bytes(Bytes::copy_from_slice(slice(rest)?))?))),
         22 => Ok(Op::Accumulator(JobId(varint(rest)?))),
+        23 => Ok(Op::RaiseRevisions(varint(rest)?)),
         _ => Err(BadBatch("an operation's kind")),
     }
 }

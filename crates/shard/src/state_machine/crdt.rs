@@ -343,7 +343,7 @@ impl StateMachine {
         if !matches!(batch.next(), Ok(Some((_, Op::Crdt([COMMIT_REPAIR]))))) {
             return true;
         }
-        keyspace.set_revision(entry.index.0);
+        keyspace.set_revision(entry.index.0 + self.revision_base);
         available.commit_repair_step(keyspace, self.time.max(batch.time))
     }
 

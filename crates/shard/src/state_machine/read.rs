@@ -138,10 +138,11 @@ impl StateMachine {
     /// if it doesn't exist.
     fn versions(&mut self, invocation: &Invocation<'_>, now: UnixMillis, to: &mut Vec<u8>) {
         let State::Shard(keyspace) = &mut self.state else { return };
+        let current = keyspace.revision();
         let view = keyspace.database(invocation.database, now);
         for key in &invocation.args[1..] {
             let revision = view.key_info(key).map_or(0, |info| info.revision);
-            let changing = self.in_entry && revision == self.applied.0;
+            let changing = self.in_entry && revision == current;
             to.extend_from_slice(&(if changing { VERSION_CHANGING } else { revision }).to_le_bytes());
         }
     }

@@ -3,6 +3,7 @@
 
 use super::jobs::ShardJobs;
 use super::receipts::Receipts;
+use super::revisions::REVISION_FLOOR_MAX;
 use super::sessions::Session;
 use super::uploads::{UPLOAD_CHUNK, Uploads};
 use super::{State, StateMachine};
@@ -16,9 +17,12 @@ use keyspace::Keyspace;
 use std::collections::{BTreeMap, VecDeque};
 use twophase::TxnTable;
 
-const SNAPSHOT_VERSION: u8 = 5;
+const SNAPSHOT_VERSION: u8 = 6;
 
-/// The format version without jobs. A shard writes the oldest version that holds its state.
+/// The format version without a revision base. A shard writes the oldest version that holds its state.
+const SNAPSHOT_WITHOUT_BASE: u8 = 5;
+
+/// The format version without jobs.
 const SNAPSHOT_WITHOUT_JOBS: u8 = 4;
 
 /// The format version without receipts and uploads.
@@ -42,7 +46,8 @@ impl StateMachine {
         #[cfg(feature = "bugs")]
         let has_uploads = has_uploads && !self.bugs.snapshot_omits_uploads;
         let version = match (has_uploads || !self.receipts.is_empty(), self.fences.is_empty()) {
-            _ if self.jobs.revision() > 0 => SNAPSHOT_VERSION,
+            _ if self.revision_base > 0 => SNAPSHOT_VERSION,
+            _ if self.jobs.revision() > 0 => SNAPSHOT_WITHOUT_BASE,
             (true, _) => SNAPSHOT_WITHOUT_JOBS,
             (false, false) => SNAPSHOT_WITHOUT_RECEIPTS,
             (false, true) => SNAPSHOT_WITHOUT_FENCES,
@@ -82,6 +87,9 @@ impl StateMachine {
                 }
                 if version > SNAPSHOT_WITHOUT_JOBS {
                     self.jobs.encode(&mut to);
+                }
+                if version > SNAPSHOT_WITHOUT_BASE {
+                    to.u64(self.revision_base);
                 }
                 keyspace.begin_snapshot();
             }
@@ -157,8 +165,14 @@ impl StateMachine {
         };
         let has_jobs = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_JOBS;
         let jobs = if has_jobs { ShardJobs::decode(&mut from)? } else { ShardJobs::default() };
+        let has_base = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_BASE;
+        let revision_base = if has_base { from.u64()? } else { 0 };
+        if revision_base > REVISION_FLOOR_MAX {
+            return Err(DecodeError::Invalid("a revision base"));
+        }
         Ok(Self {
             applied,
+            revision_base,
             time,
             time_bound,
             sessions,
@@ -182,7 +196,7 @@ impl StateMachine {
                     None => keyspace.load_chunk(chunk).map_err(|_| BAD_CHUNK)?,
                 }
                 // Otherwise the following entries would find keys with revisions from their future.
-                if keyspace.revision() > self.applied.0 {
+                if keyspace.revision() > self.applied.0 + self.revision_base {
                     return Err(DecodeError::Invalid("a chunk newer than its snapshot's header"));
                 }
                 Ok(())
@@ -212,6 +226,9 @@ impl StateMachine {
         }
         if self.jobs.revision() > 0 {
             self.jobs.encode(&mut to);
+        }
+        if self.revision_base > 0 {
+            to.u64(self.revision_base);
         }
         let state = match &self.state {
             State::Catalog(catalog) => catalog.digest(),

@@ -1,0 +1,41 @@
+//! Key revisions across a restore or a recovery. A key's revision is the log index of its last change, plus
+//! its shard's base. Clients use revisions as fencing tokens, so a cluster that replaces another raises its
+//! bases above every revision that the other can have issued.
+
+use super::{State, StateMachine};
+use base::UnixMillis;
+
+/// The time from which floors count: the beginning of 2026.
+const EPOCH: UnixMillis = UnixMillis(1_767_225_600_000);
+
+/// More entries than a shard commits in a millisecond.
+const ENTRIES_PER_MS: u64 = 128;
+
+/// The least distance from the highest known revision, for a clock that is behind.
+const MARGIN: u64 = 1 << 40;
+
+/// The highest floor. Lua and JavaScript hold integers exactly up to twice as much.
+pub const REVISION_FLOOR_MAX: u64 = 1 << 52;
+
+/// A revision above all that a cluster can have issued until `now`, if `highest` is the highest that is
+/// known. It grows with time, so it also exceeds those of an earlier restore of the same backup.
+pub fn revision_floor(highest: u64, now: UnixMillis) -> u64 {
+    let by_time = EPOCH.until(now).saturating_mul(ENTRIES_PER_MS);
+    highest.saturating_add(MARGIN).saturating_add(by_time).min(REVISION_FLOOR_MAX)
+}
+
+impl StateMachine {
+    /// The revision of the keys that the last applied entry has changed.
+    #[inline]
+    pub fn revision(&self) -> u64 {
+        self.applied.0 + self.revision_base
+    }
+
+    /// Gives all later changes a revision of at least `floor`. Existing keys keep theirs.
+    pub fn raise_revisions(&mut self, floor: u64) {
+        if matches!(self.state, State::Shard(_)) {
+            let base = floor.min(REVISION_FLOOR_MAX).saturating_sub(self.applied.0);
+            self.revision_base = self.revision_base.max(base);
+        }
+    }
+}

@@ -1,7 +1,7 @@
 //! TLS for the three ports and for the subcommands, on rustls.
 //!
-//! [`NodeTls`] holds a process's certificate, and `reload` keeps it current. [`Acceptor`] secures inbound
-//! connections, and [`Connector`] those of the subcommands. All of them end in a `Session`.
+//! `NodeTls` holds a process's certificate, and `reload` keeps it current. `Acceptor` secures inbound
+//! connections, and `Connector` those of the subcommands. All of them end in a `Session`.
 //!
 //! Invariant: files that fail a check are never used, at the start or at a reload.
 

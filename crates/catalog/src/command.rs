@@ -2,6 +2,7 @@
 //! version, and a variant's tag is never reused.
 
 use crate::acl::rules::Rule;
+use crate::backup::BackupChange;
 use crate::jobs::JobChange;
 use crate::member::{Addresses, JoinRequest};
 use crate::state::databases::{Holder, Mode};
@@ -162,6 +163,8 @@ pub enum CatalogCommand {
         /// The host.
         host: NodeId,
     },
+    /// Steers the continuous backup, or takes a step of a restore.
+    Backup(BackupChange),
 }
 
 /// A change to one setting.
@@ -243,6 +246,7 @@ impl CatalogCommand {
             CatalogCommand::SetZone { .. } => 24,
             CatalogCommand::RebuildReplica { .. } => 25,
             CatalogCommand::MarkAlive { .. } => 26,
+            CatalogCommand::Backup(_) => 27,
         }
     }
 }
@@ -319,6 +323,7 @@ impl Encode for CatalogCommand {
                 on.encode(to);
             }
             CatalogCommand::MarkAlive { host } => host.encode(to),
+            CatalogCommand::Backup(change) => change.encode(to),
         }
     }
 }
@@ -376,6 +381,7 @@ impl Decode for CatalogCommand {
                 on: NodeId::decode(from)?,
             },
             26 => CatalogCommand::MarkAlive { host: NodeId::decode(from)? },
+            27 => CatalogCommand::Backup(BackupChange::decode(from)?),
             _ => return Err(DecodeError::Invalid("a catalog command's kind")),
         })
     }

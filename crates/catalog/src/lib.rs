@@ -16,10 +16,12 @@
 //! - [`acl`]: users, their rules, and the permission check.
 //! - [`settings`]: the cluster-wide parameters of CONFIG. [`memory`] has the limits among them.
 //! - [`jobs`]: the definition, state and result of a job.
+//! - [`backup`]: the continuous backup, and the changes that a restore makes.
 //! - [`modes`]: the commands that an available database rejects.
 #![forbid(unsafe_code)]
 
 pub mod acl;
+pub mod backup;
 pub mod command;
 pub mod digest;
 pub mod jobs;

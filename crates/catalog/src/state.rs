@@ -9,6 +9,7 @@
 
 use crate::acl::password::PasswordDigest;
 use crate::acl::{DEFAULT, User};
+use crate::backup::ContinuousBackup;
 use crate::digest::fnv1a;
 use crate::member::Addresses;
 use base::codec::Encode;
@@ -25,6 +26,7 @@ use std::fmt;
 use topology::Topology;
 
 mod apply;
+mod backup;
 pub(crate) mod codec;
 pub mod databases;
 pub mod jobs;
@@ -108,6 +110,7 @@ pub struct Catalog {
     scripts: ScriptStore,
     jobs: JobTable,
     topology: Topology,
+    backup: Option<Box<ContinuousBackup>>,
 }
 
 /// A current or former member.
@@ -206,6 +209,7 @@ impl Catalog {
             scripts: ScriptStore::default(),
             jobs: JobTable::default(),
             topology: Topology::default(),
+            backup: None,
         };
         catalog.place();
         catalog
@@ -460,6 +464,8 @@ pub mod setting {
     pub const PRIMARY: &str = "sentinel-primary";
     /// The number of hosts that a new cluster waits for; unset once it has formed. CONFIG doesn't show it.
     pub const INITIAL_MEMBERS: &str = "initial-members";
+    /// The note of a restore that has not ended. CONFIG doesn't show it.
+    pub(crate) const RESTORE: &str = "restore";
 
     /// The settings on which lease safety depends, fixed at bootstrap. If two nodes differed, even while a
     /// change propagates, one could grant a shorter lease than the other relies on.

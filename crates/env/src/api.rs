@@ -6,6 +6,7 @@
 use crate::request::Waiter;
 use base::{Duration, GroupId, Index, NodeId, UnixMillis};
 use bytes::Bytes;
+use catalog::backup::Location;
 pub use catalog::member::{Addresses, JoinRequest, PeerAddress};
 use catalog::seeds::Seeds;
 use catalog::state::{CLUSTER_VERSION, InitialCluster, Timing};
@@ -127,6 +128,13 @@ pub enum Input {
         /// The result.
         outcome: MigrateOutcome,
     },
+    /// The result of an [`Effect::Archive`].
+    Archived {
+        /// The request's id.
+        id: u64,
+        /// The cause, if it has failed.
+        result: Result<(), String>,
+    },
     /// System statistics that the driver samples periodically, for INFO.
     SystemStats(SystemStats),
     /// Shut down gracefully: transfer all leaderships and answer the commands in flight, then emit
@@ -213,6 +221,8 @@ pub enum Effect {
     /// An operation whose fork is to be run off the thread that steps this node. It must be returned by
     /// [`Input::LongOperationDone`], since its shard may wait for it.
     LongOperation(Box<LongOperation>),
+    /// A request to the store of a continuous backup; completed by [`Input::Archived`].
+    Archive(Box<ArchiveRequest>),
     /// Return the allocator's free memory to the operating system (MEMORY PURGE).
     PurgeMemory,
     /// A log message for the operator.
@@ -222,6 +232,44 @@ pub enum Effect {
     /// The node can't continue, e.g. after a failed fsync. The process must exit with a failure status and
     /// this message.
     Fatal(String),
+}
+
+/// A request to the store of a continuous backup. The driver compresses, encrypts and checksums the objects.
+#[derive(Debug)]
+pub struct ArchiveRequest {
+    /// Unique within this incarnation of the node.
+    pub id: u64,
+    /// The store.
+    pub location: Location,
+    /// The operation.
+    pub action: ArchiveAction,
+}
+
+/// An operation on the store of a continuous backup.
+#[derive(Debug)]
+pub enum ArchiveAction {
+    /// Store an object durably and atomically.
+    Put(Object),
+    /// Fail unless this object is stored.
+    Expect(Object),
+    /// Delete the continuous backups that only a restore to a moment before this one would need.
+    Prune(UnixMillis),
+}
+
+/// An object of a backup.
+#[derive(Clone, Debug)]
+pub struct Object {
+    /// Its name, relative to the location.
+    pub name: String,
+    /// Its content, in pieces so that the node needn't copy them.
+    pub pieces: Vec<Bytes>,
+}
+
+impl Object {
+    /// The size of its content.
+    pub fn bytes(&self) -> usize {
+        self.pieces.iter().map(Bytes::len).sum()
+    }
 }
 
 /// The result of sending commands to another server.
@@ -337,6 +385,8 @@ pub struct Config {
     pub log_segments_max: u32,
     /// The bytes of entries that a group caches in memory for slightly lagging followers.
     pub log_cache_bytes: u64,
+    /// The bytes of applied entries that all replicas together keep until a continuous backup has them.
+    pub backup_backlog_bytes: u64,
     /// The approximate size limit of one append message. It always carries at least one entry, however large.
     pub append_bytes_max: usize,
     /// The size of the pieces into which a large operation is split. At least 1.
@@ -506,6 +556,7 @@ impl Default for Config {
             log_bytes_max: 64 << 20,
             log_segments_max: 4,
             log_cache_bytes: 4 << 20,
+            backup_backlog_bytes: 128 << 20,
             append_bytes_max: 1 << 20,
             piece_bytes: 256 << 10,
             snapshot_chunk_bytes: 256 << 10,

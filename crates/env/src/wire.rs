@@ -17,6 +17,7 @@ use shard::wait::WaitRequest;
 use snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
 use wait::WaitMessage;
 
+pub mod backup;
 pub mod broadcast;
 mod codec;
 pub mod gather;
@@ -189,6 +190,8 @@ pub enum PeerMessage {
     NotServing,
     /// Sent to the meta group's leader while a member is silent.
     Usage(usage::Usage),
+    /// A step of a backup.
+    Backup(Box<backup::BackupMessage>),
     /// Requests a report, for `SIHAI GATHER`.
     Gather(GatherRequest),
     /// A report.

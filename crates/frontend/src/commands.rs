@@ -13,6 +13,7 @@ use std::borrow::Cow;
 
 mod acl;
 mod admin;
+mod backup;
 mod client;
 mod cluster;
 mod config;

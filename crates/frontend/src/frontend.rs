@@ -28,6 +28,7 @@ use crate::sync::stream::ReplicationStream;
 use crate::tracking::TrackingTable;
 use crate::wait::Waits;
 use available::Replicator;
+use backup::Backups;
 use base::{GroupId, Outbox, Time, UnixMillis};
 use coordinator::Coordinator;
 use coordinator::commit::pipeline::Pipeline;
@@ -81,6 +82,7 @@ pub struct Frontend<'a> {
     pub(crate) raft: &'a mut MultiRaft,
     pub(crate) coordinator: &'a mut Coordinator,
     pub(crate) available: &'a mut Replicator,
+    pub(crate) backups: &'a mut Backups,
 }
 
 impl FrontendState {
@@ -150,8 +152,9 @@ impl<'a> Frontend<'a> {
         raft: &'a mut MultiRaft,
         coordinator: &'a mut Coordinator,
         available: &'a mut Replicator,
+        backups: &'a mut Backups,
     ) -> Self {
-        Self { state, connections, env, raft, coordinator, available }
+        Self { state, connections, env, raft, coordinator, available, backups }
     }
 
     /// Periodic work of the connections and of every feature.
@@ -169,6 +172,7 @@ impl<'a> Frontend<'a> {
         self.connections.tick_output();
         self.tick_broadcasts();
         self.tick_exports();
+        self.tick_backups();
         self.tick_followers();
         self.tick_gathers();
         self.tick_history();

@@ -356,7 +356,16 @@ impl Keyspace {
     /// Loads one snapshot chunk. Loading all chunks, in any order, into an empty shard restores the state.
     /// After an error the shard must be discarded.
     pub fn load_chunk(&mut self, chunk: &[u8]) -> Result<(), BadChunk> {
-        self.load_annotated_chunk(chunk, |_, _| Err(BadChunk("an unexpected annotation")))
+        self.load_selected(chunk, |_, _| true)
+    }
+
+    /// Like `load_chunk`, for the keys that `is_wanted` selects.
+    pub fn load_selected(
+        &mut self,
+        chunk: &[u8],
+        is_wanted: impl Fn(DatabaseId, &[u8]) -> bool,
+    ) -> Result<(), BadChunk> {
+        self.load_items(chunk, is_wanted, |_, _| Err(BadChunk("an unexpected annotation")))
     }
 
     /// Like `load_chunk`, but allows annotated strings. Each is passed to `on_annotated`, which may reject
@@ -364,6 +373,15 @@ impl Keyspace {
     pub fn load_annotated_chunk(
         &mut self,
         chunk: &[u8],
+        on_annotated: impl FnMut(DatabaseId, AnnotatedString<'_>) -> Result<(), BadChunk>,
+    ) -> Result<(), BadChunk> {
+        self.load_items(chunk, |_, _| true, on_annotated)
+    }
+
+    fn load_items(
+        &mut self,
+        chunk: &[u8],
+        is_wanted: impl Fn(DatabaseId, &[u8]) -> bool,
         mut on_annotated: impl FnMut(DatabaseId, AnnotatedString<'_>) -> Result<(), BadChunk>,
     ) -> Result<(), BadChunk> {
         let mut reader = Reader::new(chunk)?;
@@ -374,6 +392,7 @@ impl Keyspace {
                 return Err(BadChunk("a key with a later revision than the snapshot"));
             }
             match body {
+                _ if !is_wanted(head.database, head.key) => {}
                 Body::Whole(Value::String(value)) => {
                     let meta = RecordMeta { kind: Kind::String, ..head.meta() };
                     self.load(head.database, Record::new(meta, head.key, &value, &[]))?;

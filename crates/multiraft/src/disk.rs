@@ -7,14 +7,14 @@ use env::Io;
 use env::api::Level;
 use env::request::ReplyTicket;
 use env::wal::{DiskRead, DiskWrite};
-use env::wire::PeerMessage;
+use env::wire::{ChunkId, PeerMessage};
 use raft::Input as RaftInput;
 use std::collections::BTreeSet;
 use storage::{DiskCompletion, Failure, ReadError, Token, WriteError};
 
 const DISK_FULL: &str = "the disk is full but for its reserve; nothing acknowledged is lost, and this node transfers its leaderships if it can. Writes are refused until there is room, except those that add no data (DEL, FLUSHALL)";
 
-/// A disk result that the front end waits for.
+/// A disk result that a layer above waits for.
 #[derive(Debug)]
 pub enum DiskEvent {
     /// All writes before this client's WAITAOF are synced.
@@ -23,6 +23,13 @@ pub enum DiskEvent {
     ExportChunk {
         /// The export.
         job: u64,
+        /// The chunk, unless reading it failed.
+        bytes: Option<Bytes>,
+    },
+    /// A snapshot chunk was read for this node's backup.
+    BackupChunk {
+        /// Its id.
+        id: ChunkId,
         /// The chunk, unless reading it failed.
         bytes: Option<Bytes>,
     },
@@ -112,6 +119,9 @@ impl MultiRaft {
         bytes: Option<Bytes>,
     ) -> Option<DiskEvent> {
         match io.env.disk_reads_mut().remove(&token) {
+            Some(DiskRead::Chunk { to, id }) if to == io.env.me() => {
+                return Some(DiskEvent::BackupChunk { id, bytes });
+            }
             Some(DiskRead::Chunk { to, id }) => io.env.send(to, &PeerMessage::Chunk { id, bytes }),
             Some(DiskRead::Load(group)) => self.handle_snapshot_read(io, group, token, bytes),
             Some(DiskRead::Export(job)) => return Some(DiskEvent::ExportChunk { job, bytes }),

@@ -9,7 +9,7 @@
 //! A write passes `admission` and `locks`, joins the batch here, and is executed in `apply`. `read` serves
 //! reads, `participant` cross-shard transactions, and `wait_queue` and `wakeup` blocking commands. `expiry`
 //! and `membership` make the leader's own proposals, `upload` checks large writes, and `long_operations`
-//! moves slow ones off the engine's thread.
+//! moves slow ones off the engine's thread. `pause` and `backlog` serve backups.
 
 use crate::forward::receiver::SessionState;
 use crate::observers::slow_ops::record_slow_batch;
@@ -40,12 +40,14 @@ use wait_queue::WaitQueue;
 
 mod admission;
 mod apply;
+mod backlog;
 mod expiry;
 pub(crate) mod linked;
 mod locks;
 mod long_operations;
 mod membership;
 mod participant;
+mod pause;
 mod read;
 mod upload;
 pub(crate) mod validation;
@@ -96,6 +98,10 @@ pub struct Replica {
     inflight: VecDeque<Inflight>,
     /// Committed entries, the first of which takes several flushes to apply, or waits for its fork.
     pub(crate) unapplied: VecDeque<Entry>,
+    /// Whether a backup's barrier keeps it from applying entries.
+    pause: pause::Pause,
+    /// The applied entries that a continuous backup may lack.
+    backlog: backlog::Backlog,
     /// When the fork of the last long write was started.
     forked_at: Time,
     reads: BTreeMap<Index, Vec<Read>>,
@@ -157,6 +163,8 @@ impl Replica {
             admission: Admission::default(),
             inflight: VecDeque::new(),
             unapplied: VecDeque::new(),
+            pause: pause::Pause::Off,
+            backlog: backlog::Backlog::default(),
             forked_at: Time::ZERO,
             reads: BTreeMap::new(),
             quorum_reads: BTreeMap::new(),

@@ -69,6 +69,8 @@ pub(crate) struct Shared {
     pub(crate) stream_changes: Vec<AppliedChange>,
     /// Whether a Redis replica is attached to this node's replication stream.
     pub(crate) is_streaming: bool,
+    /// Whether it is known that no continuous backup needs the applied entries.
+    pub(crate) skips_backlog: bool,
 }
 
 /// A replica's context for one call: the environment, the clients and the shared state.

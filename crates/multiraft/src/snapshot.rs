@@ -1,6 +1,6 @@
 //! Snapshots: created here (`create`), fetched from a peer and installed (`fetch`, `install`), loaded from
-//! disk (`load`), repaired (`repair`) and kept for exports (`export`). This module holds their state and
-//! schedules their creation.
+//! disk (`load`), repaired (`repair`) and kept for others to read (`export`, `backup`). This module holds
+//! their state and schedules their creation.
 
 use crate::groups::{MultiRaft, ReplicaSlot};
 use crate::replica::Replica;
@@ -12,6 +12,7 @@ use fetch::ChunkFetcher;
 use install::{PartialSnapshot, SnapshotInstall};
 use storage::SnapshotRecord;
 
+mod backup;
 pub(crate) mod create;
 mod export;
 mod fetch;
@@ -48,6 +49,8 @@ pub(crate) struct Snapshots {
     chunk_served_at: Time,
     /// The snapshot last taken for another node's export.
     lease: Option<SnapshotLease>,
+    /// Until when a full backup needs the newest snapshot, or the one being created.
+    pinned_until: Time,
 }
 
 impl MultiRaft {

@@ -28,6 +28,7 @@ impl Node {
         let io = &mut Io::new(&mut self.env, &mut self.connections);
         self.raft.flush_forwarders(io);
         self.raft.flush_groups(io);
+        self.backups.flush(io, &mut self.raft);
         // A replica may just have prepared an export's barrier. If all snapshots can now begin,
         // `flush_commits` sends the barrier's release in this same round.
         self.frontend().snapshot_at_barrier();

@@ -38,6 +38,7 @@ impl Node {
             Input::Join { ticket, request } => self.handle_join_request(ticket, request),
 
             Input::Disk(completion) => self.handle_disk(completion),
+            Input::Archived { id, result } => self.backups.handle_archived(id, result),
             Input::WallClock(wall) => {
                 self.raft.set_clock(&mut Io::new(&mut self.env, &mut self.connections), wall);
                 self.coordinator.propagate_wall_clock(&self.env);
@@ -59,6 +60,9 @@ impl Node {
         {
             Some(DiskEvent::Synced(ticket)) => self.frontend().handle_local_sync(ticket),
             Some(DiskEvent::ExportChunk { job, bytes }) => self.frontend().handle_export_chunk(job, bytes),
+            Some(DiskEvent::BackupChunk { id, bytes }) => {
+                self.backups.handle_chunk(self.env.me(), id, bytes.as_ref())
+            }
             None => {}
         }
     }
@@ -119,13 +123,15 @@ impl Node {
             | PeerMessage::CancelWait { .. }
             | PeerMessage::WaitRetried { .. }
             | PeerMessage::WantCommitNotify => self.raft.handle_group_message(io, from, message),
-            // Both an export and a replica may be fetching it.
+            // A backup, an export and a replica may all be fetching it.
             PeerMessage::Chunk { id, ref bytes } => {
+                self.backups.handle_chunk(from, id, bytes.as_ref());
                 self.frontend().handle_remote_export_chunk(from, id, bytes.as_ref());
                 let io = &mut Io::new(&mut self.env, &mut self.connections);
                 self.raft.handle_group_message(io, from, message);
             }
 
+            PeerMessage::Backup(message) => self.backups.handle_message(from, *message),
             PeerMessage::Usage(usage) => self.handle_usage(from, usage),
             PeerMessage::Txn(message) => {
                 self.coordinator.handle_txn_message(io, &mut self.raft, from, message)

@@ -5,6 +5,7 @@ use crate::control::drop_database::DatabaseDrops;
 use crate::control::rebuild::Rebuilds;
 use available::Replicator;
 use available::digest::AvailableDigest;
+use backup::Backups;
 use base::codec::Encode;
 use base::{Core, GroupId, Index, NodeId, Outbox, SessionId, Time, UnixMillis};
 use catalog::Catalog;
@@ -29,6 +30,7 @@ pub struct Node {
     pub(crate) raft: MultiRaft,
     pub(crate) coordinator: Coordinator,
     pub(crate) available: Replicator,
+    pub(crate) backups: Backups,
     pub(crate) frontend: FrontendState,
     pub(crate) connections: Connections,
     /// Unanswered join requests, by the driver's ticket.
@@ -68,6 +70,7 @@ impl Node {
             raft,
             coordinator: Coordinator::new(&env),
             available: Replicator::new(&env),
+            backups: Backups::default(),
             frontend: FrontendState::new(now, wall),
             connections,
             env,
@@ -117,6 +120,11 @@ impl Node {
         self.available.has_partial_repair(&self.raft)
     }
 
+    /// The time of the backup's mark that is being confirmed, for checkers.
+    pub fn pending_mark(&self) -> Option<UnixMillis> {
+        self.backups.pending_mark()
+    }
+
     /// Whether any request is being traced on this node.
     pub fn is_tracing(&self) -> bool {
         self.env.tracer().is_on()
@@ -125,8 +133,8 @@ impl Node {
     /// The front end, with the layers below it.
     #[inline]
     pub(crate) fn frontend(&mut self) -> Frontend<'_> {
-        let Self { frontend, connections, env, raft, coordinator, available, .. } = self;
-        Frontend::new(frontend, connections, env, raft, coordinator, available)
+        let Self { frontend, connections, env, raft, coordinator, available, backups, .. } = self;
+        Frontend::new(frontend, connections, env, raft, coordinator, available, backups)
     }
 
     /// Submits a write to a group's leader. The outcome goes to `waiter`.

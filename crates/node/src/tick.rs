@@ -25,6 +25,10 @@ impl Node {
         }
         self.raft.tick(&mut Io::new(&mut self.env, &mut self.connections));
         self.available.tick_retirement(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
+        let (is_starting, has_available) =
+            (self.frontend.is_loading(), self.available.can_serve_available(&self.env));
+        let io = &mut Io::new(&mut self.env, &mut self.connections);
+        self.backups.tick(io, &mut self.raft, is_starting, has_available);
         self.tick_database_drops();
         self.coordinator.tick(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
         self.frontend().handle_coordinator_events();

@@ -66,6 +66,11 @@ pub enum Command {
     Import(Box<Import>),
     #[expect(missing_docs, reason = "as above")]
     Export(Export),
+    /// Takes, lists, verifies and prunes backups, and starts and stops the continuous one.
+    #[command(subcommand)]
+    Backup(crate::backup::arguments::Backup),
+    #[expect(missing_docs, reason = "as above")]
+    Restore(Box<crate::restore::arguments::Arguments>),
     #[expect(missing_docs, reason = "as above")]
     Certs(Certs),
     /// Prints the version and build information.

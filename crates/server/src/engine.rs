@@ -314,6 +314,13 @@ impl<C: NodeCore> Engine<C> {
                     engine.step(clock::now(), Input::LongOperationDone(operation));
                 });
             }
+            Effect::Archive(request) => {
+                let (engine, id) = (self.clone(), request.id);
+                tokio::task::spawn_local(async move {
+                    let result = crate::backup::driver::run(request).await;
+                    engine.step(clock::now(), Input::Archived { id, result });
+                });
+            }
             Effect::PurgeMemory => crate::allocator::purge(),
             Effect::Log(level, text) => match level {
                 Level::Info => tracing::info!("{text}"),

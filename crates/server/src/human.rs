@@ -46,6 +46,12 @@ pub fn duration(time: Duration) -> String {
     }
 }
 
+/// A progress bar with `width` cells: `[###.......]`.
+pub fn bar(done: u64, total: u64, width: usize) -> String {
+    let filled = u128::from(done.min(total)) * width as u128 / u128::from(total.max(1));
+    format!("[{:.<width$}]", "#".repeat(filled as usize))
+}
+
 /// Bytes as escaped text in quotes, truncated if long.
 pub fn quoted(key: &[u8]) -> String {
     const SHOWN_BYTES_MAX: usize = 200;

@@ -7,7 +7,8 @@
 //! - Transport: [`ports`], [`stream`] and [`tls`].
 //! - Background threads: [`disk`] for storage, [`workers`] for scripts, [`http`] for probes, metrics and
 //!   the console.
-//! - Subcommands: [`status`], [`database`], [`check`], [`import`], [`export`], [`certs`], [`demo`].
+//! - Subcommands: [`status`], [`database`], [`check`], [`import`], [`export`], [`backup`], [`restore`],
+//!   [`certs`], [`demo`].
 //!
 //! All clocks, sockets, files and threads live in this crate. Protocol decisions are made in the sans-IO
 //! cores, which the simulator runs too.
@@ -17,6 +18,8 @@
 mod affinity;
 /// Returning free memory to the operating system.
 mod allocator;
+/// `sihai backup`, and the store of a continuous backup.
+pub mod backup;
 /// Creating or joining a cluster.
 mod bootstrap;
 /// `sihai certs`: makes a CA and certificates.
@@ -81,6 +84,8 @@ pub mod ports;
 pub mod random;
 /// Rate-limited log lines about refused connections.
 mod refusal_log;
+/// `sihai restore`: writes a backup into a cluster.
+pub mod restore;
 /// Startup and shutdown of one node.
 pub mod serve;
 /// `sihai status`: reports cluster health.

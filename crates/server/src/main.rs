@@ -36,14 +36,10 @@ fn main() -> ExitCode {
             Ok(import::Outcome::Incomplete) => ExitCode::from(WITH_EXCEPTIONS),
             ended => finish(ended.map(|_| true)),
         },
-        Command::Export(arguments) => match export::export(&arguments) {
-            Ok(false) => ExitCode::from(WITH_EXCEPTIONS),
-            ended => finish(ended),
-        },
-        Command::Job(command) => match job::run(&command) {
-            Ok(false) => ExitCode::from(WITH_EXCEPTIONS),
-            ended => finish(ended),
-        },
+        Command::Export(arguments) => finish_with_exceptions(export::export(&arguments)),
+        Command::Backup(command) => finish_with_exceptions(server::backup::run(&command)),
+        Command::Restore(arguments) => finish_with_exceptions(server::restore::run(&arguments)),
+        Command::Job(command) => finish_with_exceptions(job::run(&command)),
         Command::Certs(arguments) => finish(certs::run(&arguments).map(|()| true)),
         Command::Check(arguments) => finish(check::run(&arguments.dir)),
         Command::Version => {
@@ -87,6 +83,11 @@ fn finish(result: Result<bool, String>) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Like [`finish`], but `Ok(false)` is success with exceptions.
+fn finish_with_exceptions(result: Result<bool, String>) -> ExitCode {
+    if result == Ok(false) { ExitCode::from(WITH_EXCEPTIONS) } else { finish(result) }
 }
 
 /// Writes a message to stderr. It may quote a file's name or a server's reply, which must not control the

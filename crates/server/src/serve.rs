@@ -94,6 +94,7 @@ pub(crate) async fn run(
         let _ = script_done.send(work);
     })
     .map_err(|error| format!("the threads for scripts can't be started: {error}"))?;
+    crate::backup::driver::start();
     let links = Rc::new(Links::new(identity, settings.secret.clone(), settings.tls.clone()));
     links
         .keepalive

@@ -107,7 +107,11 @@ fn call_within(
     credentials: &Credentials,
     args: &[&[u8]],
 ) -> Result<Frame, String> {
-    let mut connection = Connection::to_node(address, credentials, timeout)?;
+    call_on(&mut Connection::to_node(address, credentials, timeout)?, address, args)
+}
+
+/// Like [`call`], on an open connection.
+pub(crate) fn call_on(connection: &mut Connection, address: &str, args: &[&[u8]]) -> Result<Frame, String> {
     let reply =
         connection.call(args).map_err(|error| format!("the connection to {address} broke: {error}"))?;
     if let Some(error) = reply.error() {
@@ -146,6 +150,9 @@ fn render(mut report: Report, peers: &PeerReports) -> String {
     let _ = writeln!(text, "{}", shards(report));
     text += &zones(report);
     text += &available(report);
+    if let Some(backup) = &report.backup {
+        let _ = writeln!(text, "{}", crate::backup::describe(backup));
+    }
     let mut seen: Vec<&Report> = peers.reports.iter().chain([report]).collect();
     seen.sort_by_key(|report| report.node);
     for Report { node, disk, machine, .. } in seen {

@@ -145,6 +145,6 @@ impl TlsSettings {
 }
 
 #[expect(deprecated, reason = "ring has no post-quantum key exchange, but a far shorter build than aws-lc")]
-fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -58,4 +58,8 @@ pub struct Bugs {
     pub silence_counts_as_promise: bool,
     /// An initial member joins a cluster although it has promised itself to another.
     pub promise_is_ignored: bool,
+    /// Shards go on applying entries during a backup's barrier.
+    pub barrier_pauses_nothing: bool,
+    /// A backup's mark counts every transaction that one shard has prepared as committed.
+    pub mark_commits_all_prepared: bool,
 }

@@ -289,6 +289,10 @@ fn sihai(fields: &mut Fields, status: &Status, config: &Config) {
     for (number, warning) in status.warnings.iter().enumerate() {
         fields.field(format_args!("warning_{number}"), warning);
     }
+    if let Some(backup) = &status.backup {
+        fields.field("backup_lag_ms", backup.lag_ms);
+        fields.flag("backup_behind", backup.behind);
+    }
     fields.field("nodes", status.nodes.len());
     fields.field("nodes_linked", status.nodes.iter().filter(|node| node.connected).count());
     fields.field("placement_epoch", status.epoch);
@@ -366,6 +370,6 @@ pub fn lag(peer: &PeerLag) -> String {
 }
 
 /// Replaces line breaks, so that external text can't inject a field.
-fn one_line(text: &str) -> String {
+pub(crate) fn one_line(text: &str) -> String {
     text.replace(['\r', '\n'], " ")
 }

@@ -5,6 +5,7 @@
 //! `#[serde(default)]`, so that the reports of older nodes can still be read. 128-bit ids are hex strings,
 //! because JavaScript numbers can't hold them. Unknown values are `null`.
 
+use crate::backup::BackupStatus;
 use crate::format::{
     acknowledged_on_disks, keyspace_bytes, replica_lag, replicas_held, replicas_voting, zones,
 };
@@ -51,6 +52,9 @@ pub struct Report {
     /// The full disks and reached memory limits of all members.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The continuous backup, if there is one.
+    #[serde(default)]
+    pub backup: Option<BackupStatus>,
     /// The cluster version.
     #[serde(default)]
     pub cluster_version: u32,
@@ -348,6 +352,7 @@ impl Report {
                 .map(|(name, may_be_lost)| Zone { name: name.into(), may_be_lost })
                 .collect(),
             warnings: status.warnings.clone(),
+            backup: status.backup.clone(),
             cluster_version: status.cluster_version,
             cluster_version_hold: status.cluster_version_hold,
             loading: status.loading,

@@ -11,6 +11,7 @@
 //!    [`sentinel`] for SENTINEL, [`gather`] for SIHAI GATHER, [`prometheus`] for the metrics.
 #![forbid(unsafe_code)]
 
+pub mod backup;
 pub mod cluster;
 pub mod format;
 pub mod gather;

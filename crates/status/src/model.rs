@@ -2,6 +2,7 @@
 //! `sihai status`, the readiness probe, the metrics and the console all render this one structure, so they
 //! can't disagree.
 
+use crate::backup::BackupStatus;
 use crate::replication::ReplicationStatus;
 use base::{GroupId, Index, NodeId, ReplicaId, Term, UnixMillis};
 use catalog::member::Addresses;
@@ -54,6 +55,8 @@ pub struct Status {
     pub emulation: ClusterEmulation,
     /// Sentences about the full disks and reached memory limits of all members.
     pub warnings: Vec<String>,
+    /// The continuous backup, if there is one.
+    pub backup: Option<BackupStatus>,
     /// The peers whose messages this node drops (DEBUG DROP).
     pub dropped_peers: Vec<NodeId>,
     /// The cluster version.

@@ -358,6 +358,12 @@ fn system_metrics(page: &mut Page, status: &Status) {
         let help = "When the TLS certificate or its CA expires; absent without TLS.";
         page.gauge("tls_certificate_expiry_timestamp_seconds", help, expiry_s);
     }
+    if let Some(backup) = &status.backup {
+        let help = "The time since the continuous backup's newest restorable moment; absent without one.";
+        page.gauge("backup_lag_seconds", help, seconds(backup.lag_ms, 3));
+        let help = "Whether that is more than ten seconds; absent without a continuous backup.";
+        page.gauge("backup_behind", help, u8::from(backup.behind));
+    }
     let (user, system) = machine.cpu_us;
     page.family(
         "cpu_seconds_total",

@@ -68,6 +68,7 @@ impl Catalog {
                 Ok(CatalogOutcome::Done)
             }
             CatalogCommand::Job(change) => self.change_jobs(change),
+            CatalogCommand::Backup(change) => self.change_backup(change),
             CatalogCommand::SetZone { node, zone } => self.set_zone(node, zone),
             CatalogCommand::RebuildReplica { group, dead, on } => self.rebuild_replica(group, dead, on),
             CatalogCommand::MarkAlive { host } => Ok(self.mark_alive(host)),
@@ -193,7 +194,7 @@ impl Catalog {
         Ok(CatalogOutcome::Replaced { replica: fresh })
     }
 
-    fn set(&mut self, key: String, value: String) -> Result<CatalogOutcome, String> {
+    pub(super) fn set(&mut self, key: String, value: String) -> Result<CatalogOutcome, String> {
         if setting::IMMUTABLE.contains(&key.as_str()) {
             return Err(format!("{key} is settled when a cluster is founded"));
         }

@@ -6,6 +6,7 @@
 use super::{Catalog, Member, MemberState, initial_users, setting};
 use crate::acl::User;
 use crate::acl::password::PasswordDigest;
+use crate::backup::ContinuousBackup;
 use crate::member::Addresses;
 use crate::state::databases::{Closing, DatabaseRecord, DatabaseState, Holder, Mode, Successor};
 use crate::state::jobs::JobTable;
@@ -18,7 +19,11 @@ use routing::SlotMap;
 use std::collections::BTreeMap;
 
 /// The newest version.
-const FORMAT: u8 = 5;
+const FORMAT: u8 = 6;
+
+/// The version without a continuous backup. It is written while there is none.
+const WITHOUT_BACKUP: u8 = 5;
+
 /// The version without zones and dead hosts. It is written while there are none.
 const WITHOUT_TOPOLOGY: u8 = 4;
 
@@ -34,9 +39,10 @@ const WITHOUT_USERS: u8 = 1;
 impl Encode for Catalog {
     fn encode(&self, to: &mut Encoder<'_>) {
         let format = match (self.topology.is_empty(), self.jobs.revision()) {
+            _ if self.backup.is_some() => FORMAT,
             (true, 0) => WITHOUT_JOBS,
             (true, _) => WITHOUT_TOPOLOGY,
-            (false, _) => FORMAT,
+            (false, _) => WITHOUT_BACKUP,
         };
         to.u8(format);
         encode_u128(to, self.cluster);
@@ -77,6 +83,7 @@ impl Encode for Catalog {
             to.option(Some(&self.jobs).filter(|jobs| jobs.revision() > 0));
             self.topology.encode(to);
         }
+        self.backup.iter().for_each(|backup| backup.encode(to));
     }
 }
 
@@ -109,6 +116,7 @@ impl Decode for Catalog {
             scripts: ScriptStore::default(),
             jobs: JobTable::default(),
             topology: Topology::default(),
+            backup: None,
         };
         if format > WITHOUT_USERS {
             catalog.users = decode_map(from, |from| Ok((from.bytes()?, User::decode(from)?)))?;
@@ -124,6 +132,9 @@ impl Decode for Catalog {
         } else if format > WITHOUT_TOPOLOGY {
             catalog.jobs = from.option()?.unwrap_or_default();
             catalog.topology = Topology::decode(from)?;
+        }
+        if format > WITHOUT_BACKUP {
+            catalog.backup = Some(Box::new(ContinuousBackup::decode(from)?));
         }
         catalog.verify().map_err(DecodeError::Invalid)?;
         Ok(catalog)
@@ -286,7 +297,7 @@ pub(crate) fn decode_u128(from: &mut Decoder) -> Result<u128, DecodeError> {
     Ok(u128::from(high) << 64 | u128::from(low))
 }
 
-pub(super) fn encode_map<K, V>(
+pub(crate) fn encode_map<K, V>(
     to: &mut Encoder<'_>,
     map: &BTreeMap<K, V>,
     each: impl Fn(&mut Encoder<'_>, &K, &V),
@@ -298,7 +309,7 @@ pub(super) fn encode_map<K, V>(
 }
 
 /// Decodes a map. Its keys must be strictly ascending, so that the encoding is canonical.
-pub(super) fn decode_map<K: Ord, V>(
+pub(crate) fn decode_map<K: Ord, V>(
     from: &mut Decoder,
     each: impl Fn(&mut Decoder) -> Result<(K, V), DecodeError>,
 ) -> Result<BTreeMap<K, V>, DecodeError> {

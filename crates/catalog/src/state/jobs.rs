@@ -10,7 +10,7 @@ use crate::jobs::{
     KeyFailure, Phase, Report, Verdict,
 };
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{GroupId, JobId, NodeId};
+use base::{DatabaseId, DatabaseIndex, GroupId, JobId, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -225,6 +225,32 @@ impl Catalog {
             result: None,
         };
         self.jobs.jobs.insert(id, job);
+        Ok(())
+    }
+
+    /// Adds a job of a backup under a new id. It can't go on, since the shards' cursors aren't restored.
+    pub(super) fn restore_job(&mut self, database: DatabaseIndex, mut job: Job) -> Result<(), String> {
+        if self.jobs.named(job.name.as_bytes()).is_some() {
+            return Ok(());
+        }
+        if self.jobs.jobs.len() >= JOBS_MAX {
+            return Err(format!(
+                "there are {JOBS_MAX} jobs (jobs-max): JOB DELETE removes those that have ended"
+            ));
+        }
+        self.jobs.has_room_for(job.bytes())?;
+        // No database has the id 0, which suits a job whose database was dropped.
+        let database = self.databases.get(&database).map_or(DatabaseId(0), |record| record.id);
+        let JobDefinition { spec, library, flags } = &*job.definition;
+        let spec = JobSpec { database, ..spec.clone() };
+        job.definition = Arc::new(JobDefinition { spec, library: library.clone(), flags: *flags });
+        if !job.phase.has_ended() {
+            job.phase = Phase::Failed;
+            job.error = Some("ERR it hadn't ended at the moment of the backup that was restored".into());
+        }
+        self.jobs.revision += 1;
+        (job.id, job.epoch) = (JobId(self.jobs.revision), self.jobs.revision);
+        self.jobs.jobs.insert(job.id, job);
         Ok(())
     }
 

@@ -81,6 +81,11 @@ impl ScriptStore {
         self.scripts.get(&sha).map(|(_, text)| text)
     }
 
+    /// The texts of the scripts that were loaded.
+    pub fn texts(&self) -> impl Iterator<Item = &Bytes> {
+        self.scripts.values().map(|(_, text)| text)
+    }
+
     /// How many scripts were loaded, and how many bytes they take.
     pub fn loaded(&self) -> (usize, usize) {
         (self.scripts.len(), self.scripts.values().map(|(_, text)| text.len()).sum())

@@ -262,6 +262,16 @@ const SIHAI: &[Spec] = &[
             "STATUS | HISTORY [<since-unix-ms>] | TRANSACTIONS | SLOWLOG | CLIENTS: collects every node's report, as JSON.",
         )
         .tips(VARYING),
+    server(990, "sihai|backup", -3).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI, F::SKIP_MONITOR]).docs(
+        "7.2.0",
+        "O(N) for N bytes in the reply",
+        "OPEN | READ | START <url> <full-every-ms> <keep-ms> [<option> <value> ...] | STOP: the steps of 'sihai backup'.",
+    ),
+    server(991, "sihai|restore", -3).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI, F::SKIP_SLOWLOG, F::SKIP_MONITOR]).docs(
+        "7.2.0",
+        "O(N) for N bytes in the arguments",
+        "NOTE | REVISIONS <shard> <floor> | CATALOG <change>: the steps of 'sihai restore'.",
+    ),
     server(499, "sihai|help", 2).flags(&[F::LOADING, F::STALE]).docs(
         "7.2.0",
         "O(1)",

@@ -439,6 +439,8 @@ fn command_ids_never_change() {
         (986, "sentinel|sentinels"),
         (987, "sentinel|myid"),
         (988, "sentinel|help"),
+        (990, "sihai|backup"),
+        (991, "sihai|restore"),
     ];
     let pinned: BTreeMap<u16, &str> = pinned.into_iter().collect();
     let table: BTreeMap<u16, &str> = all().map(|spec| (spec.id.0, spec.name)).collect();

@@ -16,7 +16,7 @@ struct Finding {
 
 /// The banner, with the id `health`.
 pub(crate) fn banner(viewer: &Viewer, cluster: &Cluster) -> Markup {
-    let checks = [starting, leaderless, capacity, missing_nodes, broken_links, catching_up];
+    let checks = [starting, leaderless, capacity, missing_nodes, broken_links, catching_up, backup_behind];
     let finding =
         checks.iter().find_map(|check| check(viewer, cluster)).unwrap_or_else(|| healthy(viewer, cluster));
     let language = viewer.language;
@@ -30,6 +30,9 @@ pub(crate) fn banner(viewer: &Viewer, cluster: &Cluster) -> Markup {
                 div { dt { (language.pick("Nodes up", "在线节点")) } dd { (up) small { " / " (cluster.members.len()) } } }
                 div { dt { (language.pick("Shards serving", "可用分片")) } dd { (led) small { " / " (cluster.shards().count()) } } }
                 div { dt { (language.pick("Keys in shards", "分片中的键")) } dd { (keys.map_or("–".into(), format::count)) } }
+                @if let Some(backup) = cluster.base().and_then(|report| report.backup.as_ref()) {
+                    div { dt { (language.pick("Backup age", "备份延迟")) } dd { (format::duration(language, backup.lag_ms)) } }
+                }
             }
         }
     }
@@ -232,6 +235,26 @@ fn catching_up(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
             "This usually passes by itself. It reports: {reason}.",
             "通常会自行恢复。节点报告：{reason}。"
         ),
+    })
+}
+
+fn backup_behind(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
+    let language = viewer.language;
+    let backup = cluster.base()?.backup.as_ref().filter(|backup| backup.behind)?;
+    let lag = format::duration(language, backup.lag_ms);
+    Some(Finding {
+        tone: Tone::Warn,
+        headline: tr!(language, "The continuous backup is {lag} behind.", "持续备份已落后 {lag}。"),
+        advice: match &backup.error {
+            Some(error) => {
+                tr!(language, "Writes go on. It reports: {error}", "写入不受影响。备份报告：{error}")
+            }
+            None => tr!(
+                language,
+                "Writes go on. It is taking a full backup, or its store is slow.",
+                "写入不受影响。它正在进行全量备份，或其存储较慢。"
+            ),
+        },
     })
 }
 

@@ -4,6 +4,7 @@
 //! No protocol's safety depends on the order of messages, and the simulator's lossy links check that. Order
 //! within a flow only avoids retries.
 
+use crate::wire::backup::BackupMessage;
 use crate::wire::{PeerMessage, TxnMessage};
 use base::GroupId;
 use base::codec::{Decode, Decoder};
@@ -19,7 +20,7 @@ pub enum Flow {
     Raft(GroupId),
     /// The requests to one group, and the replies to forwarded ones.
     Requests(GroupId),
-    /// Snapshot chunks.
+    /// Snapshot chunks, and the log entries of a backup.
     Snapshots,
     /// Forwarded scripts, the replies to transactions, and cross-shard reads.
     Transactions,
@@ -51,6 +52,8 @@ impl Flow {
             | PeerMessage::WaitRetried { group, .. }
             | PeerMessage::TraceStart { group, .. }
             | PeerMessage::TraceEvents { group, .. } => Flow::Requests(*group),
+            PeerMessage::Backup(message) if message.is_urgent() => Flow::Heartbeats,
+            PeerMessage::Backup(message) if matches!(**message, BackupMessage::Fetched(_)) => Flow::Snapshots,
             PeerMessage::ChunkRequest(_) | PeerMessage::Chunk { .. } => Flow::Snapshots,
             // A leader drops a run that a later one has overtaken, whatever their groups.
             PeerMessage::RunRequest(_)

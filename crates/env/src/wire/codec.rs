@@ -1,5 +1,6 @@
 //! The encoding of the messages between nodes. A message's first byte is its tag, which is never reused.
 
+use super::backup::BackupMessage;
 use super::broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
 use super::gather::GatherRequest;
 use super::page::{PageId, PageRequest, PageResult};
@@ -188,6 +189,10 @@ impl PeerMessage {
                 to.u8(38);
                 usage.encode(to);
             }
+            PeerMessage::Backup(message) => {
+                to.u8(39);
+                message.encode(to);
+            }
             _ => unreachable!("the caller writes all others"),
         }
     }
@@ -268,6 +273,7 @@ impl Decode for PeerMessage {
             35 => PeerMessage::RunReply(RunReply::decode(from)?),
             37 => PeerMessage::NotServing,
             38 => PeerMessage::Usage(Usage::decode(from)?),
+            39 => PeerMessage::Backup(Box::new(BackupMessage::decode(from)?)),
             21 => PeerMessage::Gossip(gossip::Message::decode(from)?),
             _ => return Err(DecodeError::Invalid("a message between nodes")),
         })

@@ -1,4 +1,5 @@
-//! The SIHAI command: cluster status, the nodes' reports and node removal, which have no Redis equivalent.
+//! The SIHAI command: cluster status, the nodes' reports, node removal and backups, which have no Redis
+//! equivalent.
 
 use super::{CommandResult, is, lossy, syntax};
 use crate::auth::log::Context;
@@ -20,6 +21,8 @@ impl Frontend<'_> {
                 Ok(())
             }
             "gather" => self.gather(slot, &args[2..]),
+            "backup" => self.backup_command(slot, args),
+            "restore" => self.restore_command(slot, args),
             "remove" => self.remove_node(slot, args),
             _ => {
                 let container = command::lookup(b"sihai").expect("SIHAI is in the table");

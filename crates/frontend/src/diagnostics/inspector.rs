@@ -14,6 +14,7 @@ use env::stats::{Counters, TransactionStats};
 use multiraft::MultiRaft;
 use multiraft::replica::Replica;
 use status::Status;
+use status::backup::BackupStatus;
 use status::model::{DatabaseStatus, GroupStatus, LocalReplica, NodeStatus, ReplicaStatus};
 use std::collections::BTreeMap;
 
@@ -95,6 +96,13 @@ impl<'a> Inspector<'a> {
         status
             .warnings
             .extend(status.system.warnings.iter().map(|text| format!("node {}: {text}", status.me)));
+        status.backup = meta.backup().map(|backup| BackupStatus::of(backup, self.env.agreed_wall()));
+        status.warnings.extend(status.backup.as_ref().and_then(BackupStatus::warning));
+        if meta.restore_note().is_some() {
+            status
+                .warnings
+                .push("a restore is running, or was interrupted: the same command resumes it".into());
+        }
         status.primary = self.raft.primary(self.env);
         (status.not_ready, status.changes) = self.assess_readiness(meta);
         status.ready = status.not_ready.is_empty();

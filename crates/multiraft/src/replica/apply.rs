@@ -1,6 +1,7 @@
 //! Applies committed entries in order, and completes the waiters of their operations.
 
 use super::Replica;
+use super::pause::Pause;
 use super::read::{PlacedRead, execute_read};
 use super::wakeup::Executed;
 use crate::key_changes::record_changes;
@@ -16,7 +17,7 @@ use shard::state_machine::ApplyResult;
 use std::collections::VecDeque;
 
 impl Replica {
-    /// Whether committed entries remain to be applied: in the next flush, or after a long write.
+    /// Whether committed entries remain to be applied: in the next flush, or after a long write or a barrier.
     #[inline]
     pub fn is_applying(&self) -> bool {
         !self.unapplied.is_empty()
@@ -43,7 +44,13 @@ impl Replica {
         // are gone, so the commit index is persisted below.
         let has_config_change = entries.iter().any(|entry| matches!(entry.payload, Payload::Config(_)));
         while let Some(entry) = entries.pop_front() {
-            if !self.machine.prepare_apply(&entry) || self.start_long_write(cx, &entry) {
+            if self.pause != Pause::Off {
+                self.pause = Pause::Blocking;
+            }
+            if self.pause != Pause::Off
+                || !self.machine.prepare_apply(&entry)
+                || self.start_long_write(cx, &entry)
+            {
                 entries.push_front(entry);
                 self.unapplied = entries;
                 break;
@@ -84,6 +91,9 @@ impl Replica {
                 for read in first.remove() {
                     self.serve_read(cx, read);
                 }
+            }
+            if !cx.shared.skips_backlog && !self.id().is_local() {
+                self.backlog.push(entry);
             }
         }
         // For the meta group too, so that a node that restarts alone still knows its databases and their

@@ -19,7 +19,7 @@ const WRITES_MAX: usize = 1;
 
 /// For this long after contact with a follower that is catching up, the current snapshot isn't replaced,
 /// unless the log grows too large.
-const CATCH_UP_GRACE: Duration = Duration::from_secs(2);
+pub(super) const CATCH_UP_GRACE: Duration = Duration::from_secs(2);
 
 /// A snapshot being created.
 #[derive(Debug)]
@@ -54,6 +54,7 @@ impl Replica {
         // A follower that needs the current snapshot and the log after it must be able to finish, or it would
         // never catch up.
         let feeds_follower = cx.env.now().since(self.snapshots.chunk_served_at) < CATCH_UP_GRACE
+            || cx.env.now() < self.snapshots.pinned_until
             || self.raft.has_follower_catching_up(cx.env.now(), CATCH_UP_GRACE);
         let busy = feeds_follower && self.log_bytes < (log_bytes_max * 8).max(self.snapshots.bytes * 2);
         // A log that is long only because of uncommitted entries gives a new snapshot nothing to cover.
@@ -61,7 +62,7 @@ impl Replica {
         // Snapshots during an upload would write its pieces again and again, and free little.
         let is_uploading = self.log_bytes < 2 * self.machine.uploads().memory_bytes();
         let wanted = self.snapshots.is_corrupt
-            || (has_advanced && self.snapshots.is_requested)
+            || (has_advanced && self.snapshots.is_requested && cx.env.now() >= self.snapshots.pinned_until)
             || (has_advanced && !busy && !is_uploading && (long || (pinned && self.log_bytes > 0)));
         let due = wanted && cx.env.now() >= cx.shared.snapshot_retry_at && self.can_begin_snapshot();
         if due {
@@ -109,7 +110,7 @@ impl Replica {
         self.snapshots.writer.as_ref().is_some_and(|writer| writer.id == id)
     }
 
-    fn begin_snapshot(&mut self) {
+    pub(super) fn begin_snapshot(&mut self) {
         let index = self.machine.applied();
         let term = self.applied_term;
         let is_clean = self.machine.is_fully_committed();

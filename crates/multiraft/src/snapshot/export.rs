@@ -40,9 +40,9 @@ impl Replica {
             && !self.machine.is_committing_repair()
     }
 
-    /// True if another node's export needs this replica's snapshot.
+    /// True if another node's export, or a full backup, needs this replica's snapshot.
     pub fn has_snapshot_lease(&self, now: Time) -> bool {
-        self.snapshots.lease.is_some_and(|lease| now < lease.until)
+        now < self.snapshots.pinned_until || self.snapshots.lease.is_some_and(|lease| now < lease.until)
     }
 
     /// Grants or renews node `to`'s lease on a snapshot, beginning one if needed. `None` if that isn't

@@ -67,6 +67,7 @@ impl FromStr for Time {
             "s" | "sec" | "second" | "seconds" => Some(1_000),
             "m" | "min" | "minute" | "minutes" => Some(60_000),
             "h" | "hour" | "hours" => Some(3_600_000),
+            "d" | "day" | "days" => Some(86_400_000),
             _ => None,
         };
         match quantity(text, unit_ms) {

@@ -1,6 +1,6 @@
 //! Progress output and the final summary of an import.
 
-use crate::human::{bytes, duration, grouped, keys, quoted};
+use crate::human::{bar, bytes, duration, grouped, keys, quoted};
 use node::rdb::BadValue;
 use node::rdb::file::Skipped;
 use serde::{Deserialize, Serialize};
@@ -11,6 +11,9 @@ use std::time::{Duration, Instant};
 const LINE_EVERY: Duration = Duration::from_millis(200);
 /// How often a progress line is printed when stderr isn't a terminal.
 const LOG_EVERY: Duration = Duration::from_secs(5);
+
+/// Narrow, so that the line fits a terminal of 80 columns as often as possible.
+const BAR_WIDTH: usize = 10;
 
 /// Keys by outcome. Stored in the state file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -145,12 +148,38 @@ impl Progress {
 
     /// Updates the display, at a limited rate.
     pub fn show(&mut self, what: &str, keys_done: u64, bytes_done: u64) {
-        let every = if self.terminal { LINE_EVERY } else { LOG_EVERY };
-        if self.shown.unwrap_or(self.began).elapsed() >= every {
-            self.shown = Some(Instant::now());
-            let line = line(what, self.began.elapsed(), keys_done, bytes_done, self.first, self.total);
-            self.write(&line);
+        self.show_line(what, Some(keys_done), bytes_done);
+    }
+
+    /// Like [`Self::show`], for work that counts no keys and whose total may change.
+    pub fn show_bytes(&mut self, what: &str, bytes_done: u64, total: u64) {
+        self.total = Some(total);
+        self.show_line(what, None, bytes_done);
+    }
+
+    /// Shows how long the work has waited for its first bytes.
+    pub fn show_waiting(&mut self, what: &str) {
+        if self.total.is_none() && self.is_due() {
+            self.write(&format!("{what}: {}", duration(self.began.elapsed())));
         }
+    }
+
+    fn show_line(&mut self, what: &str, keys_done: Option<u64>, bytes_done: u64) {
+        if self.is_due() {
+            let line = line(what, self.began.elapsed(), keys_done, bytes_done, self.first, self.total);
+            let bar =
+                self.total.filter(|_| self.terminal).map(|total| bar(bytes_done, total, BAR_WIDTH) + " ");
+            self.write(&(bar.unwrap_or_default() + &line));
+        }
+    }
+
+    fn is_due(&mut self) -> bool {
+        let every = if self.terminal { LINE_EVERY } else { LOG_EVERY };
+        let is_due = self.shown.unwrap_or(self.began).elapsed() >= every;
+        if is_due {
+            self.shown = Some(Instant::now());
+        }
+        is_due
     }
 
     fn write(&mut self, line: &str) {
@@ -181,14 +210,15 @@ impl Progress {
 fn line(
     what: &str,
     so_far: Duration,
-    keys_done: u64,
+    keys_done: Option<u64>,
     bytes_done: u64,
     first: u64,
     total: Option<u64>,
 ) -> String {
     let seconds = so_far.as_secs_f64().max(0.001);
     let bytes_rate = bytes_done.saturating_sub(first) as f64 / seconds;
-    let mut line = format!("{what}: {}, {}", keys(keys_done), bytes(bytes_done));
+    let keys_done = keys_done.map_or(String::new(), |count| keys(count) + ", ");
+    let mut line = format!("{what}: {keys_done}{}", bytes(bytes_done));
     if let Some(total) = total.filter(|total| *total > 0) {
         let percent = bytes_done as f64 * 100.0 / total as f64;
         line += &format!(" of {} ({percent:.0}%)", bytes(total));
@@ -210,9 +240,12 @@ mod tests {
 
     #[test]
     fn eta_counts_from_the_resume_position() {
-        let half = line("importing", Duration::from_secs(10), 7, 150 << 20, 100 << 20, Some(200 << 20));
+        let half = line("importing", Duration::from_secs(10), Some(7), 150 << 20, 100 << 20, Some(200 << 20));
         assert_eq!(half, "importing: 7 keys, 150.0 MiB of 200.0 MiB (75%), 5.0 MiB/s, 10 s left");
-        assert_eq!(line("copying", Duration::from_secs(1), 1, 10, 0, None), "copying: 1 key, 10 B, 10 B/s");
+        assert_eq!(
+            line("copying", Duration::from_secs(1), Some(1), 10, 0, None),
+            "copying: 1 key, 10 B, 10 B/s"
+        );
     }
 
     #[test]

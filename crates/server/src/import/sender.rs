@@ -73,6 +73,8 @@ pub struct Batch {
     pub database: u64,
     /// The keys.
     pub keys: Vec<Key>,
+    /// Whether all are small strings without a TTL that replace existing keys, so that one MSET writes them.
+    pub as_mset: bool,
 }
 
 /// The result of a batch.
@@ -198,10 +200,42 @@ impl Worker {
             if self.stop.load(Ordering::Relaxed) {
                 return;
             }
-            let outcome = self.deliver(&batch);
+            let outcome = if batch.as_mset { self.deliver_mset(&batch) } else { self.deliver(&batch) };
             if results.send(BatchResult { number: batch.number, outcome }).is_err() {
                 return;
             }
+        }
+    }
+
+    fn deliver_mset(&mut self, batch: &Batch) -> Result<Counts, String> {
+        let mut args: Vec<&[u8]> = vec![b"MSET"];
+        for key in &batch.keys {
+            let Value::String(value) = &key.value else { return self.deliver(batch) };
+            args.extend([&key.key[..], value]);
+        }
+        let (commands, began) = ([args], Instant::now());
+        loop {
+            let replies = self.prepare(batch.database)?.and_then(|()| self.call_all(&commands));
+            let address = &self.target.address;
+            let transient = match replies.map(|replies| classify(&replies[0])) {
+                Ok(ReplyKind::Done | ReplyKind::Exists) => {
+                    return Ok(Counts { imported: batch.keys.len() as u64, ..Counts::default() });
+                }
+                Ok(ReplyKind::Rejected(error)) => {
+                    return Err(format!(
+                        "keys of database {} weren't taken by {address}: {error}",
+                        batch.database
+                    ));
+                }
+                Ok(ReplyKind::Retry(error) | ReplyKind::Unknown(error)) => {
+                    format!("{address} answers: {error}")
+                }
+                Err(transient) => transient,
+            };
+            if began.elapsed() > RETRY_TIMEOUT || self.stop.load(Ordering::Relaxed) {
+                return Err(transient);
+            }
+            std::thread::sleep(RETRY_BACKOFF);
         }
     }
 
@@ -429,7 +463,7 @@ impl Worker {
     }
 
     /// Sends commands as a pipeline. Drops the connection if it breaks.
-    fn call_all(&mut self, commands: &[Command]) -> Result<Vec<Frame>, String> {
+    fn call_all<W: AsRef<[u8]>>(&mut self, commands: &[Vec<W>]) -> Result<Vec<Frame>, String> {
         let Some(connection) = &mut self.connection else { return Err("the connection broke".into()) };
         connection.call_all(commands).map_err(|error| {
             self.connection = None;

@@ -88,16 +88,12 @@ impl ProgressBar {
     }
 
     fn draw(&self, status: &Status, end: &str) {
-        let percent = status.number("percent").min(100) as usize;
-        let bar = "#".repeat(percent * BAR_WIDTH / 100);
+        let percent = status.number("percent").min(100);
+        let bar = crate::human::bar(percent, 100, BAR_WIDTH);
         // Autowrap is off while the line is written, so that a long one can still be redrawn.
         let (before, after) = if self.is_terminal { ("\r\x1b[?7l", "\x1b[K\x1b[?7h") } else { ("", "") };
         // A closed stderr must not stop the command.
-        let _ = write!(
-            std::io::stderr(),
-            "{before}[{bar:.<BAR_WIDTH$}] {percent:>3} %  {}{after}{end}",
-            status.summary()
-        );
+        let _ = write!(std::io::stderr(), "{before}{bar} {percent:>3} %  {}{after}{end}", status.summary());
     }
 }
 

@@ -66,7 +66,7 @@ fn send(address: &str, key: &Key, resumed: bool) -> Result<Counts, String> {
     let credentials = Default::default();
     let target = Target { address: address.into(), credentials, existing: Existing::Fail, resumed };
     let mut pool = SenderPool::new(&target, 1).expect("a thread begins");
-    assert!(pool.send(Batch { number: 0, database: 0, keys: vec![key.clone()] }));
+    assert!(pool.send(Batch { number: 0, database: 0, keys: vec![key.clone()], as_mset: false }));
     pool.finish();
     pool.wait_result().expect("something comes of it").outcome
 }

@@ -96,7 +96,10 @@ impl StateMachine {
                 self.receipts.settle(*id).encode(&mut Encoder::new(&mut self.reply));
             }
             (State::Shard(keyspace), Op::Jobs(fences)) => self.jobs.set_fences(fences, keyspace),
-            (State::Shard(_), Op::RaiseRevisions(floor)) => self.raise_revisions(*floor),
+            (State::Shard(_), Op::RaiseRevisions(floor)) => {
+                self.raise_revisions(*floor);
+                self.reply.extend_from_slice(b"+OK\r\n");
+            }
             (_, Op::Upload(upload)) => self.run_upload_op(upload),
             (_, Op::Reject(reply)) => self.reply.extend_from_slice(reply),
             (_, Op::Fetch(_) | Op::Scan { .. } | Op::Evaluate(_) | Op::Accumulator(_)) => {}

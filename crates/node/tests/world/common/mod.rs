@@ -753,6 +753,7 @@ impl World {
                 member.held_operations.as_mut().unwrap_or(&mut member.inbox).push(done);
             }
             Effect::Log(level, text) => member.logs.push((level, text)),
+            Effect::Archive(_) => panic!("these tests start no continuous backup"),
             Effect::PurgeMemory => {}
             Effect::Stopped => {
                 member.stopped = true;

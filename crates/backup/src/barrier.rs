@@ -1,0 +1,183 @@
+//! Takes a mark. Every leader pauses its shards and reports their positions; once all have, there has been an
+//! instant at which all were paused, and they are released. That costs writers one round trip.
+//!
+//! The mark is void unless every leader then confirms that its state hadn't changed, and that it still led.
+//! The meta group isn't paused, since its followers would show changes that its leader holds back: any change
+//! of the catalog voids the mark instead.
+
+use crate::context::Context;
+use crate::format::{Mark, Owner};
+use base::{GroupId, NodeId, Time, UnixMillis};
+use catalog::state::databases::Mode;
+use env::wire::backup::{BackupMessage, HeldGroup, ReleasedGroup};
+use std::collections::{BTreeMap, BTreeSet};
+use twophase::TxId;
+
+/// The snapshots that a barrier begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Snapshots {
+    /// None.
+    None,
+    /// Those of all groups, and of the local groups of all nodes that answer.
+    All,
+    /// The same, but a local group that refuses is left out.
+    Possible,
+}
+
+/// A barrier in progress.
+#[derive(Debug)]
+pub(crate) struct Barrier {
+    id: u64,
+    snapshots: Snapshots,
+    is_released: bool,
+    deadline: Time,
+    /// The nodes that were asked, and whether for their local groups.
+    nodes: BTreeMap<NodeId, bool>,
+    awaited: BTreeSet<NodeId>,
+    held: BTreeMap<Owner, (NodeId, HeldGroup)>,
+    /// The transactions in doubt that each confirmed group has committed.
+    confirmed: BTreeMap<GroupId, Vec<TxId>>,
+    mark: Mark,
+}
+
+/// The result of a barrier.
+#[derive(Debug)]
+pub(crate) struct Cut {
+    pub(crate) mark: Mark,
+    /// Each group's state, and the node that has it.
+    pub(crate) held: BTreeMap<Owner, (NodeId, HeldGroup)>,
+}
+
+impl Barrier {
+    /// Asks the leaders to pause, unless a group has none: that would delay the others in vain.
+    pub(crate) fn begin(cx: &mut Context, snapshots: Snapshots) -> Result<Self, String> {
+        let catalog = cx.raft.catalog().ok_or("this node doesn't know its cluster yet")?;
+        let mut nodes = BTreeMap::new();
+        for group in catalog.placement().keys() {
+            let leader = cx.raft.leader_of(cx.io.env, *group).filter(|leader| cx.reaches(*leader));
+            nodes.insert(leader.ok_or_else(|| format!("{group} has no leader"))?, false);
+        }
+        for database in catalog.databases().values().filter(|_| snapshots != Snapshots::None) {
+            match database.mode {
+                Mode::Available if cx.has_available => _ = nodes.insert(cx.io.env.me(), true),
+                Mode::Local(home) if cx.reaches(home) => _ = nodes.insert(home, true),
+                _ => {}
+            }
+        }
+        let id = cx.io.env.rng().next_u64();
+        for (&node, &local) in &nodes {
+            cx.send(
+                node,
+                BackupMessage::Hold { barrier: id, snapshots: snapshots != Snapshots::None, local },
+            );
+        }
+        Ok(Self {
+            id,
+            snapshots,
+            is_released: false,
+            deadline: cx.io.env.now() + cx.io.env.config().election_timeout,
+            awaited: nodes.keys().copied().collect(),
+            nodes,
+            held: BTreeMap::new(),
+            confirmed: BTreeMap::new(),
+            mark: Mark::default(),
+        })
+    }
+
+    /// The mark's time, once all groups have been held.
+    pub(crate) fn time(&self) -> Option<UnixMillis> {
+        self.is_released.then_some(self.mark.time)
+    }
+
+    /// Handles a message, if it is a reply to this barrier.
+    pub(crate) fn handle_message(&mut self, cx: &Context, from: NodeId, message: &BackupMessage) {
+        match message {
+            BackupMessage::Held { barrier, groups }
+                if *barrier == self.id && !self.is_released && self.awaited.remove(&from) =>
+            {
+                for held in groups {
+                    let is_local = held.group == cx.raft.view().local_group;
+                    let owner = if is_local { Owner::Node(from) } else { Owner::Group(held.group) };
+                    self.held.insert(owner, (from, held.clone()));
+                }
+            }
+            BackupMessage::Released { barrier, groups }
+                if *barrier == self.id && self.is_released && self.awaited.remove(&from) =>
+            {
+                for ReleasedGroup { group, applied, committed } in groups {
+                    let held = self.held.get(&Owner::Group(*group));
+                    if held.is_some_and(|(node, held)| (*node, held.applied.index) == (from, *applied)) {
+                        self.confirmed.insert(*group, committed.clone());
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes the next step, and returns the result once there is one.
+    pub(crate) fn poll(&mut self, cx: &mut Context) -> Option<Result<Cut, String>> {
+        let result = match self.awaited.first() {
+            Some(_) if cx.io.env.now() < self.deadline => return None,
+            Some(node) => Err(format!("node {node} didn't answer in time")),
+            None if self.is_released => self.finish(),
+            None => Err(self.release(cx).err()?),
+        };
+        if result.is_err() {
+            base::mark!("mark_voided");
+            self.nodes.keys().for_each(|node| cx.send(*node, BackupMessage::Abort(self.id)));
+        }
+        Some(result)
+    }
+
+    fn release(&mut self, cx: &mut Context) -> Result<(), String> {
+        let busy = match self.snapshots {
+            Snapshots::None => "is changing its leader, or executes a long write",
+            _ => "can't take a snapshot now: its last one is being read, or its leader's disk is full",
+        };
+        for group in std::iter::once(&GroupId::META).chain(&cx.raft.view().shards) {
+            let (_, held) = self.held.get(&Owner::Group(*group)).ok_or_else(|| format!("{group} {busy}"))?;
+            self.mark.indexes.push(held.applied.index);
+        }
+        let lacks_local =
+            |(node, local): &(&NodeId, &bool)| **local && !self.held.contains_key(&Owner::Node(**node));
+        if let Some((node, _)) =
+            self.nodes.iter().find(lacks_local).filter(|_| self.snapshots == Snapshots::All)
+        {
+            return Err(format!("node {node} {busy}"));
+        }
+        self.mark.time = cx.io.env.known_wall().ok_or("this node's clock is wrong")?;
+        self.mark.revision = self.held.values().map(|(_, held)| held.revision).max().unwrap_or(0);
+        let in_doubt: BTreeSet<TxId> = self.prepared().map(|(id, _)| *id).collect();
+        let in_doubt = Vec::from_iter(in_doubt);
+        for node in self.nodes.keys() {
+            cx.send(*node, BackupMessage::Release { barrier: self.id, in_doubt: in_doubt.clone() });
+        }
+        self.is_released = true;
+        self.awaited = self.nodes.keys().copied().collect();
+        self.deadline = cx.io.env.now() + cx.io.env.config().election_timeout * 6;
+        Ok(())
+    }
+
+    fn prepared(&self) -> impl Iterator<Item = &(TxId, twophase::Participants)> {
+        self.held.values().flat_map(|(_, held)| &held.prepared)
+    }
+
+    /// Decides the transactions in doubt by the rule of two-phase commit: committed if all shards had prepared.
+    fn finish(&mut self) -> Result<Cut, String> {
+        let mut groups = (0..self.mark.indexes.len() as u32).map(GroupId);
+        if let Some(group) = groups.find(|group| !self.confirmed.contains_key(group)) {
+            return Err(format!("{group} has changed during the barrier"));
+        }
+        let mut votes: BTreeSet<(GroupId, TxId)> = BTreeSet::new();
+        for (_, held) in self.held.values() {
+            let committed = self.confirmed.get(&held.group).into_iter().flatten();
+            votes.extend(held.prepared.iter().map(|(id, _)| id).chain(committed).map(|id| (held.group, *id)));
+        }
+        let committed =
+            self.prepared().filter(|(id, shards)| shards.iter().all(|shard| votes.contains(&(shard, *id))));
+        let committed: BTreeSet<TxId> = committed.map(|(id, _)| *id).collect();
+        let mark = Mark { committed: committed.into_iter().collect(), ..std::mem::take(&mut self.mark) };
+        Ok(Cut { mark, held: std::mem::take(&mut self.held) })
+    }
+}

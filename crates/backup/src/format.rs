@@ -1,0 +1,226 @@
+//! The names and contents of a backup's objects, as `docs/formats/backup.md` specifies them.
+
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{Entry, GroupId, Index, NodeId, Term, UnixMillis};
+use bytes::Bytes;
+use std::fmt;
+use twophase::TxId;
+
+#[cfg(test)]
+mod tests;
+
+/// The object that holds the id of the continuous backup that was started at a location.
+pub const PLAN: &str = "plan";
+/// The last object of a full backup, within its folder.
+pub const MANIFEST: &str = "manifest";
+
+pub(crate) const CONTINUOUS: &str = "continuous";
+pub(crate) const ONCE: &str = "once";
+
+/// One moment of the whole cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Mark {
+    /// Its time.
+    pub time: UnixMillis,
+    /// The last entry of each group, by group.
+    pub indexes: Vec<Index>,
+    /// The transactions that are committed, although some shard has only prepared them. All other prepared
+    /// ones are to be rolled back.
+    pub committed: Vec<TxId>,
+    /// The highest revision that a shard has issued.
+    pub revision: u64,
+}
+
+/// The description of a complete full backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Manifest {
+    /// The cluster's id.
+    pub cluster: u128,
+    /// The moment of its snapshots.
+    pub mark: Mark,
+    /// Its snapshots, the catalog first.
+    pub parts: Vec<Part>,
+    /// The node whose replica of the available databases it has.
+    pub available_from: Option<NodeId>,
+    /// Descriptions of the databases that couldn't be reached.
+    pub omitted: Vec<String>,
+}
+
+/// One snapshot of a full backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Part {
+    /// The group that it is of.
+    pub owner: Owner,
+    /// The number of objects that hold its chunks.
+    pub blocks: u32,
+    /// Their size before compression.
+    pub bytes: u64,
+}
+
+/// The group of a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Owner {
+    /// The meta group or a shard.
+    Group(GroupId),
+    /// This node's local group.
+    Node(NodeId),
+}
+
+/// A piece of the logs of all groups.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Segment {
+    /// The name of the segment that it continues; empty for the first.
+    pub previous: String,
+    /// A mark whose entries are all in this segment or earlier ones.
+    pub mark: Option<Mark>,
+    /// Consecutive encoded entries of each group that has any.
+    pub runs: Vec<(GroupId, Bytes)>,
+}
+
+/// The name of a series: a single full backup, or a log without gaps and the full backups along it.
+pub(crate) fn series_name(kind: &str, time: UnixMillis, random: u64) -> String {
+    format!("{kind}-{}-{:08x}", time.0, random as u32)
+}
+
+/// The folder of a full backup, whose log continues in segment `first_segment`.
+pub(crate) fn full_name(series: &str, time: UnixMillis, first_segment: u64) -> String {
+    format!("{series}/full-{}-{first_segment}", time.0)
+}
+
+/// The name of a segment. The meta group's term keeps a deposed leader from overwriting its successor's.
+pub(crate) fn segment_name(series: &str, number: u64, mark: Option<UnixMillis>, term: Term) -> String {
+    format!("{series}/log/{number:010}-{}-{}", mark.map_or(0, |time| time.0), term.0)
+}
+
+impl Part {
+    /// The name of one of its blocks, in the full backup's folder.
+    pub fn block_name(&self, full: &str, block: u32) -> String {
+        format!("{full}/{}-{block:06}", self.owner)
+    }
+
+    /// The names of all its blocks.
+    pub fn block_names(&self, full: &str) -> Vec<String> {
+        (0..self.blocks).map(|block| self.block_name(full, block)).collect()
+    }
+}
+
+impl fmt::Display for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Group(GroupId::META) => f.write_str("catalog"),
+            Self::Group(group) => write!(f, "shard-{}", group.0),
+            Self::Node(node) => write!(f, "node-{node}"),
+        }
+    }
+}
+
+/// The length prefix of a chunk in a block, or of a run in a segment.
+pub(crate) fn length_of(bytes: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(&(bytes.len() as u32).to_le_bytes())
+}
+
+/// The chunks of a block.
+pub(crate) fn chunks_of(block: Bytes) -> Result<Vec<Bytes>, DecodeError> {
+    decode_all(block)
+}
+
+/// The entries of a run.
+pub(crate) fn entries_of(run: Bytes) -> Result<Vec<Entry>, DecodeError> {
+    decode_all(run)
+}
+
+fn decode_all<T: Decode>(bytes: Bytes) -> Result<Vec<T>, DecodeError> {
+    let mut from = Decoder::new(bytes);
+    std::iter::from_fn(|| (!from.is_empty()).then(|| T::decode(&mut from))).collect()
+}
+
+impl Segment {
+    /// Its encoding, without copying the runs.
+    pub(crate) fn into_pieces(self) -> Vec<Bytes> {
+        let mut header = Vec::new();
+        let mut to = Encoder::new(&mut header);
+        to.str(&self.previous);
+        to.option(self.mark.as_ref());
+        to.u32(self.runs.len() as u32);
+        let runs = self
+            .runs
+            .into_iter()
+            .flat_map(|(group, run)| [Bytes::copy_from_slice(&group.0.to_le_bytes()), length_of(&run), run]);
+        std::iter::once(header.into()).chain(runs).collect()
+    }
+}
+
+impl Decode for Segment {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let (previous, mark) = (from.string()?, from.option()?);
+        let runs = (0..from.u32()?).map(|_| Ok((GroupId(from.u32()?), from.bytes()?)));
+        Ok(Self { previous, mark, runs: runs.collect::<Result<_, DecodeError>>()? })
+    }
+}
+
+impl Encode for Mark {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u64(self.time.0);
+        to.list(self.indexes.iter().map(|index| &index.0));
+        to.list(self.committed.iter());
+        to.u64(self.revision);
+    }
+}
+
+impl Decode for Mark {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self {
+            time: UnixMillis(from.u64()?),
+            indexes: from.list()?.into_iter().map(Index).collect(),
+            committed: from.list()?,
+            revision: from.u64()?,
+        })
+    }
+}
+
+impl Encode for Manifest {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u64(self.cluster as u64);
+        to.u64((self.cluster >> 64) as u64);
+        self.mark.encode(to);
+        to.list(self.parts.iter());
+        to.option(self.available_from.as_ref());
+        to.list(self.omitted.iter());
+    }
+}
+
+impl Decode for Manifest {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self {
+            cluster: u128::from(from.u64()?) | u128::from(from.u64()?) << 64,
+            mark: Mark::decode(from)?,
+            parts: from.list()?,
+            available_from: from.option()?,
+            omitted: from.list()?,
+        })
+    }
+}
+
+impl Encode for Part {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        let (kind, id) = match self.owner {
+            Owner::Group(group) => (1, group.0),
+            Owner::Node(node) => (2, node.0),
+        };
+        to.u8(kind);
+        to.u32(id);
+        to.u32(self.blocks);
+        to.u64(self.bytes);
+    }
+}
+
+impl Decode for Part {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let owner = match from.u8()? {
+            1 => Owner::Group(GroupId(from.u32()?)),
+            2 => Owner::Node(NodeId(from.u32()?)),
+            _ => return Err(DecodeError::Invalid("the kind of a backup's part")),
+        };
+        Ok(Self { owner, blocks: from.u32()?, bytes: from.u64()? })
+    }
+}

@@ -1,0 +1,182 @@
+//! A node's answers to whichever node takes a backup: it pauses for a barrier, pins snapshots, and sends log
+//! entries. A pause ends by this node's own timeout, whatever becomes of the other.
+
+use crate::context::Context;
+use base::{GroupId, Index, NodeId, Time};
+use env::wire::backup::{BackupMessage, HeldGroup, PinnedSnapshot, ReleasedGroup, Run};
+use multiraft::replica::Replica;
+use storage::SnapshotId;
+use twophase::{TxId, TxnStatus};
+
+/// This node's part in the latest barrier.
+#[derive(Debug, Default)]
+pub(crate) struct Participant {
+    barrier: u64,
+    initiator: NodeId,
+    stage: Stage,
+    groups: Vec<(GroupId, SnapshotId)>,
+    has_snapshots: bool,
+}
+
+#[derive(Debug, Default)]
+enum Stage {
+    #[default]
+    Idle,
+    /// The shards are paused, until this time at most.
+    Holding(Time),
+    /// Each group must apply an entry after the given index. That one is proposed after the release, so it
+    /// proves that no other leader had committed anything before.
+    Confirming(Vec<(ReleasedGroup, Index)>),
+}
+
+impl Participant {
+    /// Handles a message, if it is a request.
+    pub(crate) fn handle_message(&mut self, cx: &mut Context, from: NodeId, message: &BackupMessage) {
+        match message {
+            BackupMessage::Hold { barrier, .. } if *barrier == self.barrier => {}
+            &BackupMessage::Hold { barrier, snapshots, local } => {
+                let mut groups = Vec::new();
+                if !matches!(self.stage, Stage::Holding(_)) {
+                    groups = hold(cx, snapshots, local);
+                    *self = Self {
+                        barrier,
+                        initiator: from,
+                        stage: Stage::Holding(cx.io.env.now() + cx.io.env.config().election_timeout),
+                        groups: groups.iter().map(|held| (held.group, held.applied)).collect(),
+                        has_snapshots: snapshots,
+                    };
+                }
+                cx.send(from, BackupMessage::Held { barrier, groups });
+            }
+            BackupMessage::Release { barrier, in_doubt } if *barrier == self.barrier => {
+                self.release(cx, in_doubt)
+            }
+            BackupMessage::Abort(barrier) if *barrier == self.barrier => self.abort(cx),
+            BackupMessage::Pin(snapshots) => {
+                let renew = |&PinnedSnapshot { group, id, .. }| PinnedSnapshot {
+                    group,
+                    id,
+                    state: cx.raft.renew_pin(cx.io.env, group, id),
+                };
+                let states = snapshots.iter().map(renew).collect();
+                cx.send(from, BackupMessage::Pinned(states));
+            }
+            BackupMessage::Fetch(wanted) => {
+                let runs = wanted.iter().map(|run| read_run(cx, run.group, run.first)).collect();
+                cx.send(from, BackupMessage::Fetched(runs));
+            }
+            _ => {}
+        }
+    }
+
+    /// Ends a pause that has lasted too long, or confirms a barrier.
+    pub(crate) fn advance(&mut self, cx: &mut Context) {
+        match &self.stage {
+            Stage::Holding(until) if cx.io.env.now() >= *until => {
+                base::mark!("barrier_timed_out");
+                self.abort(cx);
+            }
+            Stage::Confirming(groups) => {
+                let leading = |group: &ReleasedGroup| self.leader(cx, group.group);
+                if groups.iter().any(|(group, last)| leading(group).is_some_and(|it| it.applied() <= *last)) {
+                    return;
+                }
+                let groups = groups.iter().map(|(group, _)| group).filter(|group| leading(group).is_some());
+                let reply =
+                    BackupMessage::Released { barrier: self.barrier, groups: groups.cloned().collect() };
+                cx.send(self.initiator, reply);
+                self.stage = Stage::Idle;
+            }
+            Stage::Holding(_) | Stage::Idle => {}
+        }
+    }
+
+    /// The replica of a held group, if it still leads in the same term.
+    fn leader<'a>(&self, cx: &'a Context, group: GroupId) -> Option<&'a Replica> {
+        let (_, held) = self.groups.iter().find(|(held, _)| *held == group)?;
+        cx.raft.replica(group).filter(|replica| replica.is_serving() && replica.raft().term() == held.term)
+    }
+
+    fn release(&mut self, cx: &mut Context, in_doubt: &[TxId]) {
+        if !matches!(self.stage, Stage::Holding(_)) {
+            return;
+        }
+        let mut released = Vec::new();
+        for &(group, held) in self.groups.iter().filter(|(group, _)| *group != cx.raft.view().local_group) {
+            let Some(replica) = self.leader(cx, group) else { continue };
+            let is_committed =
+                |id: &&TxId| matches!(replica.machine().txns().status(**id), TxnStatus::Committed(_));
+            let committed = in_doubt.iter().filter(is_committed).copied().collect();
+            let applied = replica.applied();
+            #[cfg(feature = "bugs")]
+            let applied = if cx.io.env.config().bugs.barrier_pauses_nothing { held.index } else { applied };
+            #[cfg(feature = "bugs")]
+            let committed =
+                if cx.io.env.config().bugs.mark_commits_all_prepared { in_doubt.to_vec() } else { committed };
+            if applied == held.index {
+                released.push((ReleasedGroup { group, applied, committed }, replica.raft().last_index()));
+            }
+        }
+        cx.raft.resume_paused(cx.io);
+        released.iter().for_each(|(released, _)| cx.raft.log_tick(cx.io, released.group));
+        self.stage = Stage::Confirming(released);
+    }
+
+    fn abort(&mut self, cx: &mut Context) {
+        self.stage = Stage::Idle;
+        cx.raft.resume_paused(cx.io);
+        for (group, id) in std::mem::take(&mut self.groups).into_iter().filter(|_| self.has_snapshots) {
+            if let Some(replica) = cx.raft.replica_mut(group) {
+                replica.unpin_snapshot(cx.io.env, id);
+            }
+        }
+    }
+}
+
+/// Pauses the shards that this node leads, and describes all groups that take part.
+fn hold(cx: &mut Context, snapshots: bool, local: bool) -> Vec<HeldGroup> {
+    let local_group = cx.raft.view().local_group;
+    let takes_part = |replica: &&Replica| {
+        // A sole voter's waiting entry may belong to a one-phase commit whose other parts are applied.
+        let is_half_applied = replica.is_applying() && replica.raft().membership().voters.len() == 1;
+        replica.is_serving() && !is_half_applied && (local || replica.group() != local_group)
+    };
+    let groups: Vec<GroupId> = cx.raft.replicas().filter(takes_part).map(Replica::group).collect();
+    let mut held = Vec::new();
+    for group in groups {
+        let Some(replica) = cx.raft.replica_mut(group) else { continue };
+        if snapshots && !replica.begin_pinned_snapshot(cx.io.env) {
+            continue;
+        }
+        let (machine, txns) = (replica.machine(), replica.machine().txns());
+        held.push(HeldGroup {
+            group,
+            applied: replica.applied_id(),
+            revision: machine.revision(),
+            bytes: machine.memory_bytes(),
+            prepared: txns.all_prepared().filter_map(|id| Some((id, txns.prepared(id)?.clone()))).collect(),
+        });
+        let pauses = !group.is_meta() && group != local_group;
+        #[cfg(feature = "bugs")]
+        let pauses = pauses && !cx.io.env.config().bugs.barrier_pauses_nothing;
+        if pauses {
+            cx.raft.pause_apply(group);
+        }
+    }
+    held
+}
+
+/// About one object's worth of the local replica's backlog.
+pub(crate) fn read_run(cx: &Context, group: GroupId, first: Index) -> Run {
+    let mut room = cx.object_bytes() as isize;
+    let backlog = cx.raft.replica(group).and_then(|replica| replica.backlog_from(first));
+    let entries = backlog.map(|entries| {
+        let fits = |entry: &&base::Entry| {
+            let had_room = room > 0;
+            room -= entry.weight() as isize;
+            had_room
+        };
+        entries.take_while(fits).cloned().collect()
+    });
+    Run { group, first, entries }
+}

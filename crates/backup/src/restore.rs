@@ -1,0 +1,302 @@
+//! Reads one moment of a backup: first its catalog, then the keys of one part after the other.
+//!
+//! The log is read once, checked for gaps, and sorted by group into a [`Spool`]. A shard's log is then
+//! replayed on the keys that it touches. Only those are in memory, and only for one shard at a time.
+//!
+//! Every error names the object that is missing or damaged.
+
+use crate::footprint::Footprint;
+use crate::format::{MANIFEST, Manifest, Mark, Owner, Part, Segment, chunks_of, entries_of};
+use crate::inventory::{Point, StoredFull, StoredSegment};
+use base::codec::{Decode, Encode, Encoder};
+use base::{DatabaseId, Entry, GroupId, Index};
+use bytes::Bytes;
+use catalog::Catalog;
+use catalog::state::databases::Mode;
+use keyspace::{AssembledKey, Assembler, UndoLog};
+use shard::StateMachine;
+use shard::state_machine::uploads::UPLOAD_CHUNK;
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use twophase::Decision;
+
+/// The size of the chunks in which replayed keys are read out.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// A callback that can stop its caller with an error.
+pub type Visit<'a, T> = &'a mut dyn FnMut(T) -> Result<(), String>;
+
+/// A store of objects.
+pub trait Archive {
+    /// Calls `visit` with the name and content of each object, in order. Fails at the first that is missing
+    /// or damaged, and names it.
+    fn read(
+        &self,
+        names: &[String],
+        visit: &mut dyn FnMut(&str, Bytes) -> Result<(), String>,
+    ) -> Result<(), String>;
+}
+
+/// Temporary space for the log.
+pub trait Spool {
+    /// Appends a piece of a group's log.
+    fn push(&mut self, group: GroupId, run: &[u8]) -> Result<(), String>;
+    /// Calls `visit` with each of a group's pieces, in order.
+    fn read(&self, group: GroupId, visit: Visit<'_, Bytes>) -> Result<(), String>;
+}
+
+/// Checks that segments continue a full backup without a gap.
+#[derive(Debug)]
+pub struct LogReader {
+    first_segment: u64,
+    last: Vec<Index>,
+    names: BTreeSet<String>,
+}
+
+impl LogReader {
+    /// For the log after a full backup.
+    pub fn new(full: &StoredFull, manifest: &Manifest) -> Self {
+        Self {
+            first_segment: full.first_segment,
+            last: manifest.mark.indexes.clone(),
+            names: BTreeSet::new(),
+        }
+    }
+
+    /// Reads the next segment, calls `visit` with each group's new entries, and returns its mark.
+    pub fn read(
+        &mut self,
+        stored: &StoredSegment,
+        content: Bytes,
+        visit: &mut dyn FnMut(GroupId, &[Entry]) -> Result<(), String>,
+    ) -> Result<Option<Mark>, String> {
+        let name = &stored.object.name;
+        let segment = Segment::from_bytes(content).map_err(|error| unreadable(name, error))?;
+        if stored.number > self.first_segment && !self.names.contains(&segment.previous) {
+            return Err(format!("{} is missing", segment.previous));
+        }
+        self.names.insert(name.clone());
+        for (group, run) in segment.runs {
+            let last =
+                self.last.get_mut(group.0 as usize).ok_or_else(|| unreadable(name, "an unknown group"))?;
+            let mut entries = entries_of(run).map_err(|error| unreadable(name, error))?;
+            entries.retain(|entry| entry.index > *last);
+            if !entries.iter().zip(last.0 + 1..).all(|(entry, index)| entry.index.0 == index) {
+                return Err(format!("the entries of {group} after {} are missing before {name}", last.0));
+            }
+            *last = entries.last().map_or(*last, |entry| entry.index);
+            visit(group, &entries)?;
+        }
+        let is_covered = |mark: &Mark| {
+            mark.indexes.len() == self.last.len()
+                && mark.indexes.iter().zip(&self.last).all(|(at, last)| at <= last)
+        };
+        match segment.mark {
+            Some(mark) if !is_covered(&mark) => Err(format!("entries are missing before the mark in {name}")),
+            mark => Ok(mark),
+        }
+    }
+}
+
+/// Reads the manifest of a full backup.
+pub fn read_manifest(archive: &dyn Archive, full: &str) -> Result<Manifest, String> {
+    let mut manifest = Manifest::default();
+    archive.read(&[format!("{full}/{MANIFEST}")], &mut |name, content| {
+        manifest = Manifest::from_bytes(content).map_err(|error| unreadable(name, error))?;
+        Ok(())
+    })?;
+    Ok(manifest)
+}
+
+/// One moment of a backup, ready to be read.
+pub struct Restore<'a> {
+    archive: &'a dyn Archive,
+    spool: &'a dyn Spool,
+    full: String,
+    manifest: Manifest,
+    mark: Mark,
+    /// Whether whole shards are loaded, for checkers to compare.
+    pub loads_everything: bool,
+}
+
+impl<'a> Restore<'a> {
+    /// Reads the manifest and the log of a moment.
+    pub fn open(
+        archive: &'a dyn Archive,
+        spool: &'a mut dyn Spool,
+        point: Point<'_>,
+    ) -> Result<Self, String> {
+        let manifest = read_manifest(archive, &point.full.name)?;
+        let (mut log, mut mark) = (LogReader::new(point.full, &manifest), manifest.mark.clone());
+        let names: Vec<String> = point.segments.iter().map(|segment| segment.object.name.clone()).collect();
+        let (mut segments, mut run) = (point.segments.iter(), Vec::new());
+        archive.read(&names, &mut |name, content| {
+            let stored = segments.next().ok_or_else(|| unreadable(name, "it wasn't asked for"))?;
+            let read = log.read(stored, content, &mut |group, entries| {
+                run.clear();
+                entries.iter().for_each(|entry| entry.encode(&mut Encoder::new(&mut run)));
+                spool.push(group, &run)
+            })?;
+            mark = read.unwrap_or(std::mem::take(&mut mark));
+            Ok(())
+        })?;
+        if mark.time != point.time
+            || mark.indexes.iter().zip(&manifest.mark.indexes).any(|(at, base)| at < base)
+        {
+            return Err(format!("the log after {} has no mark of that time", point.full.name));
+        }
+        Ok(Self { archive, spool, full: point.full.name.clone(), manifest, mark, loads_everything: false })
+    }
+
+    /// The folder of the full backup that it begins with.
+    pub fn full_name(&self) -> &str {
+        &self.full
+    }
+
+    /// The manifest of that backup.
+    pub fn manifest(&self) -> &Manifest {
+        &self.manifest
+    }
+
+    /// The moment.
+    pub fn mark(&self) -> &Mark {
+        &self.mark
+    }
+
+    /// The catalog at that moment.
+    pub fn catalog(&self) -> Result<Catalog, String> {
+        let is_meta = |part: &&Part| part.owner == Owner::Group(GroupId::META);
+        let part = self.manifest.parts.iter().find(is_meta).ok_or_else(|| self.bad("it has no catalog"))?;
+        let mut machine = self.load(part, &mut Footprint::default(), &mut |_| Ok(()))?;
+        self.visit_log(GroupId::META, &mut |entry| self.replay(&mut machine, entry))?;
+        machine.catalog().cloned().ok_or_else(|| self.bad("it has no catalog"))
+    }
+
+    /// Whether a part is the source of a database in this mode.
+    pub fn holds(&self, part: &Part, mode: Mode) -> bool {
+        match (part.owner, mode) {
+            (Owner::Group(group), Mode::Consistent) => !group.is_meta(),
+            (Owner::Node(node), Mode::Available) => self.manifest.available_from == Some(node),
+            (Owner::Node(node), Mode::Local(home)) => node == home,
+            _ => false,
+        }
+    }
+
+    /// Calls `emit` with every key of a part. Those of dropped databases may be among them.
+    pub fn read_keys(&self, part: &Part, emit: Visit<'_, AssembledKey>) -> Result<(), String> {
+        let mut footprint = Footprint::default();
+        let Owner::Group(group) = part.owner else { return self.load(part, &mut footprint, emit).map(drop) };
+        self.visit_log(group, &mut |entry| footprint.add_entry(entry).map_err(|bad| self.too_new(bad.0)))?;
+        if self.loads_everything {
+            footprint.add_everything();
+        }
+        let mut machine = self.load(part, &mut footprint, emit)?;
+        self.visit_log(group, &mut |entry| self.replay(&mut machine, entry))?;
+        for id in machine.txns().all_prepared().collect::<Vec<_>>() {
+            let is_committed = self.mark.committed.contains(&id);
+            machine.resolve_prepared(id, if is_committed { Decision::Commit } else { Decision::Abort });
+        }
+        let keyspace = machine.keyspace_mut().ok_or_else(|| self.bad("a shard holds a catalog"))?;
+        keyspace.begin_snapshot();
+        let mut assembler = Assembler::default();
+        while let Some(chunk) = keyspace.next_chunk(CHUNK_BYTES) {
+            self.assemble(&mut assembler, &chunk, &|_, _| true, emit)?;
+        }
+        Ok(())
+    }
+
+    /// Loads a snapshot's keys within the footprint, and emits the others.
+    fn load(
+        &self,
+        part: &Part,
+        footprint: &mut Footprint,
+        emit: Visit<'_, AssembledKey>,
+    ) -> Result<StateMachine, String> {
+        let (mut loaded, mut assembler) = (None::<StateMachine>, Assembler::default());
+        self.archive.read(&part.block_names(&self.full), &mut |name, block| {
+            for chunk in chunks_of(block).map_err(|error| unreadable(name, error))? {
+                let Some(machine) = &mut loaded else {
+                    let machine =
+                        StateMachine::from_header(chunk).map_err(|error| unreadable(name, error))?;
+                    let undone = machine.txns().undos().flat_map(UndoLog::keys);
+                    undone.for_each(|(database, key)| footprint.add(database, Some(key)));
+                    loaded = Some(machine);
+                    continue;
+                };
+                if chunk.first() == Some(&UPLOAD_CHUNK) {
+                    machine.load_chunk(&chunk).map_err(|error| unreadable(name, error))?;
+                    continue;
+                }
+                if let Some(keyspace) = machine.keyspace_mut().filter(|_| !footprint.is_empty()) {
+                    let is_touched = |database, key: &[u8]| footprint.contains(database, key);
+                    keyspace.load_selected(&chunk, is_touched).map_err(|error| unreadable(name, error))?;
+                }
+                if !footprint.is_everything() {
+                    self.assemble(
+                        &mut assembler,
+                        &chunk,
+                        &|database, key| !footprint.contains(database, key),
+                        emit,
+                    )?;
+                }
+            }
+            Ok(())
+        })?;
+        loaded
+            .filter(|_| assembler.is_empty())
+            .ok_or_else(|| self.bad(format!("{} ends too early", part.owner)))
+    }
+
+    fn assemble(
+        &self,
+        assembler: &mut Assembler,
+        chunk: &[u8],
+        is_wanted: &dyn Fn(DatabaseId, &[u8]) -> bool,
+        emit: Visit<'_, AssembledKey>,
+    ) -> Result<(), String> {
+        let mut emitted = Ok(());
+        let pushed = assembler.push_chunk(chunk, |key| {
+            if emitted.is_ok() && is_wanted(key.database, &key.key) {
+                emitted = emit(key);
+            }
+        });
+        emitted.and(pushed.map_err(|error| self.bad(error)))
+    }
+
+    /// Visits a group's entries between the full backup and the mark.
+    fn visit_log(
+        &self,
+        group: GroupId,
+        visit: &mut dyn FnMut(&Entry) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let last =
+            self.mark.indexes.get(group.0 as usize).ok_or_else(|| self.bad("it has an unknown group"))?;
+        self.spool.read(group, &mut |run| {
+            let entries = entries_of(run)
+                .map_err(|error| format!("the temporary copy of the log is damaged: {error}"))?;
+            entries.iter().filter(|entry| entry.index <= *last).try_for_each(&mut *visit)
+        })
+    }
+
+    fn replay(&self, machine: &mut StateMachine, entry: &Entry) -> Result<(), String> {
+        if entry.index != machine.applied().next() {
+            return Err(self.bad("a snapshot isn't of the manifest's moment"));
+        }
+        machine.replay(entry).map_err(|bad| self.too_new(bad.0))
+    }
+
+    fn bad(&self, why: impl Display) -> String {
+        unreadable(&self.full, why)
+    }
+
+    fn too_new(&self, what: &str) -> String {
+        format!(
+            "the log after {} has an entry that this release can't read ({what}): use a later one",
+            self.full
+        )
+    }
+}
+
+fn unreadable(name: &str, why: impl Display) -> String {
+    format!("{name} can't be decoded: {why}")
+}

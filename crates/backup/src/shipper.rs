@@ -1,0 +1,380 @@
+//! Runs the continuous backup on the meta group's leader: it takes marks, stores segments and full backups,
+//! and records its progress in the catalog, from where the next leader continues.
+//!
+//! Invariant: a segment is stored only once the catalog has recorded the one before. So a deposed leader
+//! leaves at most one that its successor doesn't know, and both continue the same log.
+
+use crate::barrier::{Barrier, Cut, Snapshots};
+use crate::context::{Context, plan_object};
+use crate::format::{CONTINUOUS, full_name, segment_name, series_name};
+use crate::full::Full;
+use crate::tail::Tail;
+use base::codec::Encode;
+use base::{Duration, GroupId, Index, NodeId, Term, Time, UnixMillis};
+use bytes::Bytes;
+use catalog::backup::{BackupChange, BackupPlan, BackupProgress, ContinuousBackup, SeriesProgress};
+use catalog::command::CatalogCommand;
+use env::api::{ArchiveAction, Level, Object};
+use env::request::Waiter;
+use env::wire::ChunkId;
+use env::wire::backup::BackupMessage;
+use shard::op::Op;
+
+/// The time between two marks.
+const MARK_INTERVAL: Duration = Duration::from_secs(2);
+/// The time after a void mark.
+const MARK_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// Void marks are reported once there has been no other for this long.
+const MARK_OVERDUE: Duration = Duration::from_secs(8);
+/// The time after a failure of the store.
+const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The time after a failed full backup. It doubles with every further failure, up to the second value.
+const FULL_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(64));
+/// A full backup is due early when the log since the last is twice its size, and at least this long.
+const LOG_BYTES_MIN: u64 = 4 << 30;
+/// The longest error that the catalog keeps.
+const ERROR_CHARS_MAX: usize = 400;
+
+/// The continuous backup, as this leader runs it.
+#[derive(Debug)]
+pub(crate) struct Shipper {
+    plan: BackupPlan,
+    term: Term,
+    progress: BackupProgress,
+    /// The progress that the catalog has, and the report in flight with its deadline.
+    recorded: BackupProgress,
+    report: Option<(BackupProgress, Time)>,
+    store: Store,
+    barrier: Option<(Barrier, Option<Position>)>,
+    mark_at: Time,
+    marked_at: Time,
+    last_mark: UnixMillis,
+    tail: Option<Tail>,
+    segment: Option<Upload>,
+    full: Option<FullUpload>,
+    full_at: Time,
+    full_failures: u32,
+    errors: Errors,
+}
+
+/// Whether the location is known to be the right one. That is checked again after every failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Store {
+    CheckAt(Time),
+    Checking(u64),
+    Ready,
+}
+
+/// The place in a series at which the barrier of a full backup began.
+#[derive(Debug)]
+struct Position {
+    series: String,
+    segment: u64,
+    collected: Vec<Index>,
+}
+
+/// A segment on its way to the store.
+#[derive(Debug)]
+struct Upload {
+    object: Object,
+    request: Option<u64>,
+    mark: Option<UnixMillis>,
+    shipped: Vec<Index>,
+}
+
+#[derive(Debug)]
+struct FullUpload {
+    full: Full,
+    series: String,
+    began: Time,
+    /// The request in flight, and whether it stores the manifest.
+    request: Option<(u64, bool)>,
+}
+
+/// The last failure of each activity, until it succeeds.
+#[derive(Debug, Default)]
+struct Errors {
+    store: Option<String>,
+    mark: Option<String>,
+    full: Option<String>,
+}
+
+impl Shipper {
+    pub(crate) fn new(backup: &ContinuousBackup, term: Term, now: Time) -> Self {
+        let series = backup.progress.series.as_ref();
+        Self {
+            plan: backup.plan.clone(),
+            term,
+            progress: backup.progress.clone(),
+            recorded: backup.progress.clone(),
+            report: None,
+            store: Store::CheckAt(now),
+            barrier: None,
+            mark_at: now,
+            marked_at: now,
+            last_mark: series
+                .map_or(UnixMillis(0), |series| series.mark_at.max(series.full_at.unwrap_or_default())),
+            tail: series.map(|series| Tail::new(&series.shipped)),
+            segment: None,
+            full: None,
+            full_at: now,
+            full_failures: 0,
+            errors: Errors { store: backup.progress.error.clone(), ..Errors::default() },
+        }
+    }
+
+    /// Takes note of the catalog's state. Returns false if that isn't this shipper's, which must then be
+    /// replaced.
+    pub(crate) fn follow(&mut self, backup: &ContinuousBackup, term: Term, now: Time) -> bool {
+        if let Some((reported, _)) = self.report.take_if(|(reported, _)| *reported == backup.progress) {
+            self.recorded = reported;
+        }
+        (self.plan.full_every_ms, self.plan.keep_ms) = (backup.plan.full_every_ms, backup.plan.keep_ms);
+        let is_late = self.report.as_ref().is_some_and(|(_, deadline)| now >= *deadline);
+        (self.plan.id, self.term) == (backup.plan.id, term) && self.recorded == backup.progress && !is_late
+    }
+
+    /// The time of the mark that is being confirmed.
+    pub(crate) fn pending_mark(&self) -> Option<UnixMillis> {
+        self.barrier.as_ref()?.0.time()
+    }
+
+    pub(crate) fn handle_message(&mut self, cx: &Context, from: NodeId, message: &BackupMessage) {
+        self.barrier.iter_mut().for_each(|(barrier, _)| barrier.handle_message(cx, from, message));
+        self.tail.iter_mut().for_each(|tail| tail.handle_message(cx, from, message));
+        self.full.iter_mut().for_each(|upload| upload.full.handle_message(cx, from, message));
+    }
+
+    pub(crate) fn handle_chunk(&mut self, from: NodeId, id: ChunkId, bytes: Option<&Bytes>) {
+        self.full.iter_mut().for_each(|upload| upload.full.handle_chunk(from, id, bytes));
+    }
+
+    pub(crate) fn handle_archived(&mut self, cx: &mut Context, id: u64, result: &Result<(), String>) {
+        let is_check = self.store == Store::Checking(id);
+        let is_segment =
+            self.segment.as_mut().is_some_and(|upload| upload.request.take_if(|it| *it == id).is_some());
+        let block =
+            self.full.as_mut().and_then(|upload| upload.request.take_if(|(request, _)| *request == id));
+        match result {
+            Err(error) if is_check || is_segment || block.is_some() => {
+                self.store = Store::CheckAt(cx.io.env.now() + STORE_RETRY_INTERVAL);
+                self.errors.store = Some(error.clone());
+                // Its snapshots would keep the nodes' WALs from being compacted.
+                if self.full.is_some() {
+                    self.fail_full(cx, error.clone());
+                }
+            }
+            Ok(()) if is_check => self.store = Store::Ready,
+            Ok(()) if is_segment => self.record_segment(),
+            Ok(()) if block.is_some_and(|(_, is_manifest)| is_manifest) => self.record_full(cx),
+            Ok(()) | Err(_) => {}
+        }
+    }
+
+    pub(crate) fn advance(&mut self, cx: &mut Context) {
+        if matches!(self.store, Store::CheckAt(at) if cx.io.env.now() >= at) {
+            let check = ArchiveAction::Expect(plan_object(&self.plan));
+            self.store = Store::Checking(cx.request(&self.plan.location, check));
+        }
+        self.advance_barrier(cx);
+        self.advance_log(cx);
+        self.advance_full(cx);
+        self.report(cx);
+    }
+
+    fn advance_barrier(&mut self, cx: &mut Context) {
+        if let Some(result) = self.barrier.as_mut().and_then(|(barrier, _)| barrier.poll(cx)) {
+            let position = self.barrier.take().and_then(|(_, position)| position);
+            self.end_barrier(cx, position, result);
+        }
+        // Marks must be in order of time, though the last leader's clock may have been a little ahead.
+        let ahead_ms = cx.io.env.agreed_wall().until(self.last_mark.plus(1));
+        let is_early = (1..=2 * cx.io.env.config().clock_skew_max.as_millis() as u64).contains(&ahead_ms);
+        if self.barrier.is_some() || self.report.is_some() || is_early {
+            return;
+        }
+        if ahead_ms > 0 {
+            self.end_series(cx, "the clock was set back");
+            self.last_mark = UnixMillis(0);
+        }
+        let position = self.position_of_due_full(cx);
+        let has_room = self.tail.as_ref().map_or(self.store == Store::Ready, Tail::has_room_for_mark);
+        let snapshots = match position {
+            Some(_) if self.full_failures < 4 => Snapshots::All,
+            Some(_) => Snapshots::Possible,
+            None if has_room && cx.io.env.now() >= self.mark_at => Snapshots::None,
+            None => return,
+        };
+        match Barrier::begin(cx, snapshots) {
+            Ok(barrier) => self.barrier = Some((barrier, position)),
+            Err(why) => {
+                // Nothing was paused, so a full backup needn't back off.
+                self.full_at = self.full_at.max(cx.io.env.now() + MARK_RETRY_INTERVAL);
+                self.end_barrier(cx, None, Err(why));
+            }
+        }
+    }
+
+    fn position_of_due_full(&self, cx: &Context) -> Option<Position> {
+        let (series, tail) = (self.progress.series.as_ref()?, self.tail.as_ref()?);
+        let is_old = |at: UnixMillis| at.until(cx.io.env.agreed_wall()) >= self.plan.full_every_ms;
+        let is_due =
+            series.full_at.is_none_or(is_old) || series.log_bytes > LOG_BYTES_MIN.max(2 * series.full_bytes);
+        // A store that takes no segments would take no blocks either.
+        let is_possible = self.store == Store::Ready && self.errors.store.is_none();
+        (is_due && is_possible && self.full.is_none() && cx.io.env.now() >= self.full_at).then(|| Position {
+            series: series.name.clone(),
+            segment: self
+                .recorded
+                .series
+                .as_ref()
+                .filter(|it| it.name == series.name)
+                .map_or(0, |it| it.segments),
+            collected: tail.collected(),
+        })
+    }
+
+    fn end_barrier(&mut self, cx: &mut Context, position: Option<Position>, result: Result<Cut, String>) {
+        let now = cx.io.env.now();
+        let cut = match (result, &position) {
+            (Ok(cut), _) => cut,
+            (Err(why), Some(_)) => return self.fail_full(cx, why),
+            (Err(why), None) => {
+                self.mark_at = now + MARK_RETRY_INTERVAL;
+                self.errors.mark = Some(why).filter(|_| now.since(self.marked_at) >= MARK_OVERDUE);
+                return;
+            }
+        };
+        let Cut { mark, .. } = &cut;
+        (self.mark_at, self.marked_at, self.last_mark) = (now + MARK_INTERVAL, now, mark.time);
+        self.errors.mark = None;
+        let tail = self.tail.get_or_insert_with(|| {
+            let name = series_name(CONTINUOUS, mark.time, cx.io.env.rng().next_u64());
+            let shipped = mark.indexes.clone();
+            self.progress.series = Some(SeriesProgress { name, shipped, ..SeriesProgress::default() });
+            Tail::new(&mark.indexes)
+        });
+        tail.push_mark(mark.clone());
+        let Some(Position { series, segment, collected }) = position else { return };
+        // The entries after the snapshots must all be in `segment` or later.
+        if collected.iter().zip(&mark.indexes).any(|(collected, index)| collected > index) {
+            return self.fail_full(cx, "a shard's leader lags behind its followers".into());
+        }
+        let full = Full::new(cx, full_name(&series, mark.time, segment), cut);
+        self.full = Some(FullUpload { full, series, began: now, request: None });
+    }
+
+    fn advance_log(&mut self, cx: &mut Context) {
+        if let Some(Err(group)) = self.tail.as_mut().map(|tail| tail.collect(cx)) {
+            base::mark!("backup_log_has_a_gap");
+            self.end_series(
+                cx,
+                &format!("the nodes have dropped entries of {group} before they were stored"),
+            );
+        }
+        let (Some(series), Some(tail), Store::Ready) = (&self.progress.series, &mut self.tail, self.store)
+        else {
+            return;
+        };
+        if self.segment.is_none()
+            && self
+                .recorded
+                .series
+                .as_ref()
+                .is_some_and(|it| it.name == series.name && it.segments == series.segments)
+            && let Some(segment) = tail.poll_segment(cx.object_bytes(), &series.last_segment)
+        {
+            let mark = segment.mark.as_ref().map(|mark| mark.time);
+            let name = segment_name(&series.name, series.segments, mark, self.term);
+            let object = Object { name, pieces: segment.into_pieces() };
+            self.segment = Some(Upload { object, request: None, mark, shipped: tail.collected() });
+        }
+        if let Some(upload) = self.segment.as_mut().filter(|upload| upload.request.is_none()) {
+            upload.request = Some(cx.request(&self.plan.location, ArchiveAction::Put(upload.object.clone())));
+        }
+    }
+
+    fn record_segment(&mut self) {
+        let (Some(upload), Some(series)) = (self.segment.take(), &mut self.progress.series) else { return };
+        self.errors.store = None;
+        series.segments += 1;
+        series.log_bytes += upload.object.bytes() as u64;
+        (series.last_segment, series.shipped) = (upload.object.name, upload.shipped);
+        series.mark_at = upload.mark.unwrap_or(series.mark_at);
+        if let Some(full_at) = series.full_at {
+            self.progress.restorable_at = Some(full_at.max(series.mark_at));
+        }
+    }
+
+    /// Gives up the log. The next mark begins another series; a full backup in progress is still completed.
+    fn end_series(&mut self, cx: &mut Context, why: &str) {
+        if self.progress.series.take().is_some() {
+            cx.io.env.log(Level::Warn, format!("the continuous backup starts from a new full backup: {why}"));
+        }
+        (self.tail, self.segment, self.mark_at) = (None, None, cx.io.env.now());
+    }
+
+    fn advance_full(&mut self, cx: &mut Context) {
+        let Some(upload) = &mut self.full else { return };
+        if let Err(why) = upload.full.advance(cx) {
+            return self.fail_full(cx, why);
+        }
+        if upload.request.is_none() {
+            let block = upload.full.poll_block().map(|block| (block, false));
+            let next = block.or_else(|| Some((upload.full.manifest_object()?, true)));
+            upload.request = next.map(|(object, is_manifest)| {
+                (cx.request(&self.plan.location, ArchiveAction::Put(object)), is_manifest)
+            });
+        }
+    }
+
+    fn fail_full(&mut self, cx: &Context, why: String) {
+        let backoff = FULL_BACKOFF.0.saturating_mul(1 << self.full_failures.min(16)).min(FULL_BACKOFF.1);
+        self.full_at = cx.io.env.now() + backoff;
+        self.full_failures += 1;
+        // Single barriers fail in the ordinary course of things.
+        if self.full.take().is_some() || self.full_failures > 4 {
+            self.errors.full = Some(format!("a full backup has failed: {why}"));
+        }
+    }
+
+    fn record_full(&mut self, cx: &mut Context) {
+        let Some(FullUpload { full, series, began, .. }) = self.full.take() else { return };
+        let (time, now) = (full.manifest().mark.time, cx.io.env.now());
+        let mut restorable_at = time;
+        if let Some(series) = self.progress.series.as_mut().filter(|current| current.name == series) {
+            (series.full_at, series.full_bytes, series.log_bytes) = (Some(time), full.progress().0, 0);
+            restorable_at = time.max(series.mark_at);
+        }
+        self.progress.restorable_at = Some(restorable_at);
+        // A store that can't keep up mustn't cause one full backup after the other.
+        (self.full_at, self.full_failures, self.errors.full) = (now + now.since(began), 0, None);
+        for database in &full.manifest().omitted {
+            cx.io.env.log(Level::Warn, format!("a full backup leaves out {database}"));
+        }
+        let cutoff = UnixMillis(time.0.saturating_sub(self.plan.keep_ms));
+        cx.request(&self.plan.location, ArchiveAction::Prune(cutoff));
+    }
+
+    fn report(&mut self, cx: &mut Context) {
+        let Errors { store, mark, full } = &self.errors;
+        let error = store.as_ref().or(mark.as_ref()).or(full.as_ref());
+        let error = error.map(|error| error.chars().take(ERROR_CHARS_MAX).collect::<String>());
+        match (&self.progress.error, &error) {
+            (None, Some(error)) => {
+                cx.io.env.log(Level::Warn, format!("the continuous backup is failing: {error}"))
+            }
+            (Some(_), None) => cx.io.env.log(Level::Info, "the continuous backup works again"),
+            _ => {}
+        }
+        self.progress.error = error;
+        // A change of the catalog would void the barrier.
+        if self.report.is_some() || self.barrier.is_some() || self.progress == self.recorded {
+            return;
+        }
+        self.progress.version = self.recorded.version + 1;
+        let report = CatalogCommand::Backup(BackupChange::Report(self.plan.id, self.progress.clone()));
+        cx.raft.write(cx.io, GroupId::META, Waiter::None, &Op::Catalog(&report.to_bytes()));
+        self.report = Some((self.progress.clone(), cx.io.env.now() + cx.io.env.config().request_timeout));
+    }
+}

@@ -1,0 +1,96 @@
+//! The check before a continuous backup starts: this node stores the plan's id, and every member must find
+//! it. So all have the same directory or bucket, working credentials, and the same key.
+
+use crate::context::{Context, plan_object};
+use base::{Duration, NodeId, Time};
+use catalog::backup::BackupPlan;
+use env::api::ArchiveAction;
+use env::request::ReplyTicket;
+use env::wire::backup::BackupMessage;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How long the store and the members may take.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The checks that this node runs for a client, and for other nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Checks {
+    own: Option<Check>,
+    /// The node that has asked, and its plan's id, by request to the store.
+    asked: BTreeMap<u64, (NodeId, u64)>,
+}
+
+#[derive(Debug)]
+struct Check {
+    ticket: ReplyTicket,
+    plan: BackupPlan,
+    /// The request that stores the id.
+    put: u64,
+    awaited: BTreeSet<NodeId>,
+    errors: BTreeMap<NodeId, String>,
+    deadline: Time,
+}
+
+impl Checks {
+    pub(crate) fn begin(
+        &mut self,
+        cx: &mut Context,
+        ticket: ReplyTicket,
+        plan: BackupPlan,
+    ) -> Result<(), String> {
+        if self.own.is_some() {
+            return Err("another start is being checked".into());
+        }
+        let members = cx.raft.catalog().into_iter().flat_map(|catalog| catalog.active());
+        let awaited: BTreeSet<NodeId> = members.map(|(node, _)| node).collect();
+        if let Some(node) = awaited.iter().find(|node| !cx.reaches(**node)) {
+            return Err(format!(
+                "node {node} is down, and every node must reach the location: start it, or remove it"
+            ));
+        }
+        let put = cx.request(&plan.location, ArchiveAction::Put(plan_object(&plan)));
+        let deadline = cx.io.env.now() + TIMEOUT;
+        self.own = Some(Check { ticket, plan, put, awaited, errors: BTreeMap::new(), deadline });
+        Ok(())
+    }
+
+    pub(crate) fn handle_message(&mut self, cx: &mut Context, from: NodeId, message: &BackupMessage) {
+        match (message, &mut self.own) {
+            (BackupMessage::Check(plan), _) => {
+                let request = cx.request(&plan.location, ArchiveAction::Expect(plan_object(plan)));
+                self.asked.insert(request, (from, plan.id));
+            }
+            (BackupMessage::Checked(plan, error), Some(check)) if *plan == check.plan.id => {
+                check.awaited.remove(&from);
+                check.errors.extend(error.clone().map(|error| (from, error)));
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn handle_archived(&mut self, cx: &mut Context, id: u64, result: &Result<(), String>) {
+        if let Some((node, plan)) = self.asked.remove(&id) {
+            cx.send(node, BackupMessage::Checked(plan, result.clone().err()));
+        }
+        let Some(check) = self.own.as_mut().filter(|check| check.put == id) else { return };
+        match result {
+            Ok(()) => {
+                check.awaited.iter().for_each(|node| cx.send(*node, BackupMessage::Check(check.plan.clone())))
+            }
+            Err(error) => {
+                check.awaited.clear();
+                check.errors.insert(cx.io.env.me(), error.clone());
+            }
+        }
+    }
+
+    /// The client whose check has ended, and the plan if all members have passed.
+    pub(crate) fn poll(&mut self, now: Time) -> Option<(ReplyTicket, Result<BackupPlan, String>)> {
+        let check = self.own.take_if(|check| check.awaited.is_empty() || now >= check.deadline)?;
+        let late =
+            check.awaited.iter().map(|node| format!("node {node} got no answer from the location in time"));
+        let errors = check.errors.iter().map(|(node, error)| format!("node {node}: {error}"));
+        let errors: Vec<String> = errors.chain(late).collect();
+        Some((check.ticket, if errors.is_empty() { Ok(check.plan) } else { Err(errors.join("; ")) }))
+    }
+}

@@ -1,0 +1,165 @@
+//! Collects the applied entries of all groups for the next segment. They come from this node's own backlogs
+//! where possible, and otherwise from any replica's.
+
+use crate::context::Context;
+use crate::format::{Mark, Segment};
+use crate::participant::read_run;
+use base::codec::{Encode, Encoder};
+use base::{Duration, GroupId, Index, NodeId, Time};
+use env::wire::backup::{BackupMessage, Run};
+use std::collections::{BTreeMap, VecDeque};
+
+/// Collecting stops at this many objects' worth of bytes. The replicas' backlogs hold the rest.
+const OBJECTS_MAX: usize = 8;
+/// The most marks that wait for a store that is down.
+const MARKS_MAX: usize = 256;
+/// How often other nodes are asked while they have little.
+const FETCH_INTERVAL: Duration = Duration::from_millis(100);
+/// After this long, a request counts as lost.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// Entries are given up after this many refusals in a row: two of each voter.
+const MISSES_MAX: u32 = 6;
+
+/// The entries and marks that aren't in a segment yet.
+#[derive(Debug)]
+pub(crate) struct Tail {
+    /// By group.
+    logs: Vec<Log>,
+    marks: VecDeque<Mark>,
+    /// When each node may be asked again.
+    fetch_at: BTreeMap<NodeId, Time>,
+    /// When the groups without another replica count their next refusal.
+    miss_at: Time,
+}
+
+#[derive(Debug)]
+struct Log {
+    /// The last collected entry.
+    last: Index,
+    run: Vec<u8>,
+    /// Counts the requests that have brought nothing, to choose another replica.
+    turn: usize,
+    misses: u32,
+}
+
+impl Tail {
+    /// Continues after these entries.
+    pub(crate) fn new(shipped: &[Index]) -> Self {
+        let logs = shipped.iter().map(|&last| Log { last, run: Vec::new(), turn: 0, misses: 0 }).collect();
+        Self { logs, marks: VecDeque::new(), fetch_at: BTreeMap::new(), miss_at: Time::ZERO }
+    }
+
+    /// The last collected entry of each group.
+    pub(crate) fn collected(&self) -> Vec<Index> {
+        self.logs.iter().map(|log| log.last).collect()
+    }
+
+    pub(crate) fn has_room_for_mark(&self) -> bool {
+        self.marks.len() < MARKS_MAX
+    }
+
+    pub(crate) fn push_mark(&mut self, mark: Mark) {
+        self.marks.push_back(mark);
+    }
+
+    /// Handles a message, if it brings entries.
+    pub(crate) fn handle_message(&mut self, cx: &Context, from: NodeId, message: &BackupMessage) {
+        let BackupMessage::Fetched(runs) = message else { return };
+        let before = self.bytes();
+        for run in runs {
+            let is_overdue = self.is_awaited(run.group);
+            let Some(log) = self.logs.get_mut(run.group.0 as usize) else { continue };
+            if run.first == log.last.next() && !log.append(run) {
+                log.turn += usize::from(is_overdue || run.entries.is_none());
+                log.misses = if run.entries.is_none() { log.misses + 1 } else { 0 };
+            }
+        }
+        let has_more = self.bytes() - before >= cx.object_bytes();
+        self.fetch_at.insert(from, cx.io.env.now() + if has_more { Duration::ZERO } else { FETCH_INTERVAL });
+    }
+
+    /// Collects more entries. Fails with a group whose next entries no replica has.
+    pub(crate) fn collect(&mut self, cx: &mut Context) -> Result<(), GroupId> {
+        if self.bytes() >= OBJECTS_MAX * cx.object_bytes() {
+            return Ok(());
+        }
+        let now = cx.io.env.now();
+        let counts_misses = now >= self.miss_at;
+        if counts_misses {
+            self.miss_at = now + FETCH_INTERVAL;
+        }
+        let mut requests: BTreeMap<NodeId, Vec<Run>> = BTreeMap::new();
+        for group in (0..self.logs.len() as u32).map(GroupId) {
+            let is_awaited = self.is_awaited(group);
+            let log = &mut self.logs[group.0 as usize];
+            let own = read_run(cx, group, log.last.next());
+            if log.append(&own) || own.entries.is_some() && !is_awaited {
+                continue;
+            }
+            if log.misses >= MISSES_MAX {
+                return Err(group);
+            }
+            let sources = sources_of(cx, group);
+            match sources.get(log.turn % sources.len().max(1)) {
+                Some(node) if self.fetch_at.get(node).is_some_and(|at| now < *at) => {}
+                Some(node) => requests.entry(*node).or_default().push(Run { entries: None, ..own }),
+                // A group that has no leader either may yet get its replicas back.
+                None => {
+                    log.misses +=
+                        u32::from(counts_misses && own.entries.is_none() && cx.raft.is_serving(group))
+                }
+            }
+        }
+        for (node, runs) in requests {
+            self.fetch_at.insert(node, now + FETCH_TIMEOUT);
+            cx.send(node, BackupMessage::Fetch(runs));
+        }
+        Ok(())
+    }
+
+    /// Takes a segment, if a mark is complete or there is enough to fill one.
+    pub(crate) fn poll_segment(&mut self, object_bytes: usize, previous: &str) -> Option<Segment> {
+        let is_complete =
+            |mark: &mut Mark| mark.indexes.iter().zip(&self.logs).all(|(index, log)| log.last >= *index);
+        let mark = self.marks.pop_front_if(is_complete);
+        if mark.is_none() && self.bytes() < object_bytes {
+            return None;
+        }
+        let logs = (0..).map(GroupId).zip(&mut self.logs).filter(|(_, log)| !log.run.is_empty());
+        let runs = logs.map(|(group, log)| (group, std::mem::take(&mut log.run).into())).collect();
+        Some(Segment { previous: previous.into(), mark, runs })
+    }
+
+    fn bytes(&self) -> usize {
+        self.logs.iter().map(|log| log.run.len()).sum()
+    }
+
+    /// Whether a mark needs entries of a group that haven't been collected.
+    fn is_awaited(&self, group: GroupId) -> bool {
+        let needed = self.marks.back().and_then(|mark| mark.indexes.get(group.0 as usize));
+        needed.zip(self.logs.get(group.0 as usize)).is_some_and(|(needed, log)| log.last < *needed)
+    }
+}
+
+impl Log {
+    /// Appends a run that continues the log, and returns whether it had any entries.
+    fn append(&mut self, run: &Run) -> bool {
+        let before = self.last;
+        for entry in run.entries.iter().flatten() {
+            if entry.index == self.last.next() {
+                entry.encode(&mut Encoder::new(&mut self.run));
+                (self.last, self.misses) = (entry.index, 0);
+            }
+        }
+        self.last > before
+    }
+}
+
+/// The other nodes that may have a group's entries, its leader first.
+fn sources_of(cx: &Context, group: GroupId) -> Vec<NodeId> {
+    let leader = cx.raft.leader_of(cx.io.env, group);
+    let placed = cx.raft.catalog().and_then(|catalog| catalog.placement_of(group));
+    let others = placed.into_iter().flat_map(|placed| &placed.replicas).map(|replica| replica.node);
+    let all = leader.into_iter().chain(others.filter(|node| Some(*node) != leader));
+    all.filter(|node| *node != cx.io.env.me() && cx.reaches(*node)).collect()
+}

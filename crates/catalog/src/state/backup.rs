@@ -1,0 +1,98 @@
+//! Applies the catalog changes of backups and restores.
+
+use super::{Catalog, setting};
+use crate::acl::{DEFAULT, USERS_MAX, User};
+use crate::backup::{BackupChange, BackupPlan, BackupProgress, ContinuousBackup};
+use crate::command::CatalogOutcome;
+use crate::settings::upgrade;
+use base::UnixMillis;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+#[cfg(test)]
+mod tests;
+
+impl Catalog {
+    /// The continuous backup, if there is one.
+    pub fn backup(&self) -> Option<&ContinuousBackup> {
+        self.backup.as_deref()
+    }
+
+    /// The note of a restore that has begun and not ended.
+    pub fn restore_note(&self) -> Option<&str> {
+        self.setting(setting::RESTORE)
+    }
+
+    /// The settings that a restore carries into another cluster. The others describe this one.
+    pub fn portable_settings(&self) -> BTreeMap<String, String> {
+        let own = [setting::PRIMARY, setting::INITIAL_MEMBERS, setting::RESTORE, upgrade::VERSION_HOLD];
+        let mut settings = self.settings.clone();
+        settings.retain(|key, _| !own.contains(&key.as_str()) && !setting::IMMUTABLE.contains(&key.as_str()));
+        settings
+    }
+
+    pub(super) fn change_backup(&mut self, change: BackupChange) -> Result<CatalogOutcome, String> {
+        match change {
+            BackupChange::Start(plan, at) => self.start_backup(plan, at)?,
+            BackupChange::Stop => _ = self.backup.take().ok_or("no continuous backup is running")?,
+            BackupChange::Report(plan, progress) => {
+                let backup = self.backup.as_mut().filter(|backup| {
+                    backup.plan.id == plan && backup.progress.version.checked_add(1) == Some(progress.version)
+                });
+                backup.ok_or("the report is out of date")?.progress = progress;
+            }
+            BackupChange::RestoreNote(Some(note)) => _ = self.set(setting::RESTORE.into(), note)?,
+            BackupChange::RestoreNote(None) => _ = self.settings.remove(setting::RESTORE),
+            BackupChange::RestoreJob(database, job) => self.restore_job(database, *job)?,
+            BackupChange::RestoreAccess(settings, users) => {
+                let mut changed = self.clone();
+                changed.restore_access(settings, users)?;
+                *self = changed;
+            }
+        }
+        Ok(CatalogOutcome::Done)
+    }
+
+    fn start_backup(&mut self, plan: BackupPlan, started_at: UnixMillis) -> Result<(), String> {
+        match &mut self.backup {
+            Some(running) if running.plan.location == plan.location => {
+                running.plan = BackupPlan { id: running.plan.id, ..plan };
+            }
+            Some(running) => {
+                return Err(format!(
+                    "a continuous backup to {} is running, with another URL or other options: stop it first",
+                    running.plan.location.url
+                ));
+            }
+            None => {
+                let progress = BackupProgress::default();
+                self.backup = Some(Box::new(ContinuousBackup { plan, started_at, progress }));
+            }
+        }
+        Ok(())
+    }
+
+    fn restore_access(
+        &mut self,
+        settings: BTreeMap<String, String>,
+        mut users: BTreeMap<Bytes, User>,
+    ) -> Result<(), String> {
+        for (key, value) in settings {
+            self.set(key, value)?;
+        }
+        // A restore must neither lock its operator out nor leave the cluster without a password.
+        if let Some(restored) = users.get_mut(DEFAULT).filter(|_| !self.users[DEFAULT].any_password) {
+            let own = &self.users[DEFAULT].passwords;
+            restored.any_password = false;
+            restored.passwords.retain(|password| !own.contains(password));
+            restored.passwords.splice(..0, own.iter().copied());
+        }
+        self.users.extend(users);
+        if self.users.len() > USERS_MAX {
+            return Err(format!("there would be more than {USERS_MAX} users: remove some"));
+        }
+        self.users_epoch += 1;
+        self.settings.remove(setting::RESTORE);
+        Ok(())
+    }
+}

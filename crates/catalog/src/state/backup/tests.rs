@@ -1,0 +1,104 @@
+//! Tests of the catalog changes of backups and restores.
+
+use crate::Catalog;
+use crate::acl::password::PasswordDigest;
+use crate::acl::{DEFAULT, User};
+use crate::backup::{BackupChange, BackupPlan, BackupProgress, Location, SeriesProgress};
+use crate::command::{CatalogCommand, CatalogOutcome};
+use crate::state::InitialCluster;
+use base::codec::{Decode, Encode};
+use base::{Index, UnixMillis};
+use bytes::Bytes;
+
+fn catalog() -> Catalog {
+    Catalog::bootstrap(&InitialCluster::with_shards(1), 7, [1, 2])
+}
+
+fn apply(catalog: &mut Catalog, change: BackupChange) -> bool {
+    let command = CatalogCommand::from_bytes(CatalogCommand::Backup(change).to_bytes()).unwrap();
+    catalog.apply(command) == CatalogOutcome::Done
+}
+
+fn start(id: u64, url: &str, keep_ms: u64) -> BackupChange {
+    let location = Location { url: url.into(), options: [("k".into(), "v".into())].into() };
+    BackupChange::Start(BackupPlan { id, location, full_every_ms: 2, keep_ms }, UnixMillis(9))
+}
+
+fn progress(version: u64) -> BackupProgress {
+    let series = SeriesProgress {
+        name: "s".into(),
+        segments: 1,
+        last_segment: "l".into(),
+        shipped: vec![Index(2)],
+        mark_at: UnixMillis(3),
+        full_at: Some(UnixMillis(4)),
+        full_bytes: 5,
+        log_bytes: 6,
+    };
+    BackupProgress { version, series: Some(series), restorable_at: None, error: Some("e".into()) }
+}
+
+#[test]
+fn only_the_next_report_of_the_running_plan_counts() {
+    let mut catalog = catalog();
+    assert!(apply(&mut catalog, start(1, "/a", 3)));
+    assert!(apply(&mut catalog, BackupChange::Report(1, progress(1))));
+    assert!(!apply(&mut catalog, BackupChange::Report(1, progress(1))));
+    assert!(!apply(&mut catalog, BackupChange::Report(2, progress(2))));
+    assert_eq!(Catalog::from_bytes(catalog.to_bytes()).unwrap(), catalog);
+
+    assert!(!apply(&mut catalog, start(2, "/b", 3)));
+    assert!(apply(&mut catalog, start(2, "/a", 8)));
+    let backup = catalog.backup().unwrap();
+    assert_eq!((backup.plan.id, backup.plan.keep_ms, &backup.progress), (1, 8, &progress(1)));
+
+    assert!(apply(&mut catalog, BackupChange::Stop));
+    assert_eq!(catalog.to_bytes(), self::catalog().to_bytes());
+}
+
+#[test]
+fn a_restore_keeps_the_password_of_its_cluster() {
+    let digest = |byte: &str| PasswordDigest::parse(&byte.repeat(32)).unwrap();
+    let (own, restored) = (digest("01"), digest("02"));
+    let with_password = User { any_password: false, passwords: vec![restored], ..User::unrestricted() };
+    for (user, wanted) in [(User::unrestricted(), vec![own]), (with_password, vec![own, restored])] {
+        let mut catalog = catalog();
+        catalog.set_password(Some(own));
+        assert!(apply(&mut catalog, BackupChange::RestoreNote(Some("half".into()))));
+        let users = [(Bytes::from_static(DEFAULT), user)].into();
+        assert!(apply(&mut catalog, BackupChange::RestoreAccess([].into(), users)));
+        let default = &catalog.users()[DEFAULT];
+        assert_eq!(
+            (default.any_password, &default.passwords, catalog.restore_note()),
+            (false, &wanted, None)
+        );
+    }
+}
+
+#[test]
+fn backup_encodings_are_stable() {
+    let hex = |change| -> String {
+        CatalogCommand::Backup(change).to_bytes().iter().map(|byte| format!("{byte:02x}")).collect()
+    };
+    for (change, wanted) in [
+        (
+            start(1, "/a", 3),
+            "011b01 0100000000000000 020000002f61 01000000 010000006b 0100000076 0200000000000000 \
+             0300000000000000 0900000000000000",
+        ),
+        (BackupChange::Stop, "011b02"),
+        (
+            BackupChange::Report(7, progress(8)),
+            "011b03 0700000000000000 0800000000000000 01 0100000073 0100000000000000 010000006c \
+             01000000 0200000000000000 0300000000000000 01 0400000000000000 0500000000000000 \
+             0600000000000000 00 01 0100000065",
+        ),
+        (BackupChange::RestoreNote(Some("n".into())), "011b04 01 010000006e"),
+        (
+            BackupChange::RestoreAccess([("k".into(), "v".into())].into(), [].into()),
+            "011b06 01000000 010000006b 0100000076 00000000",
+        ),
+    ] {
+        assert_eq!(hex(change), wanted.replace(' ', ""));
+    }
+}

@@ -1,0 +1,278 @@
+//! The messages of backups (`docs/decisions/0040-backup.md`). None is retransmitted: a lost one fails its
+//! barrier, or is made up for by the next round.
+
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{Entry, GroupId, Index};
+use catalog::backup::BackupPlan;
+use storage::SnapshotId;
+use twophase::{Participants, TxId};
+
+/// A message between the node that takes a backup and the others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BackupMessage {
+    /// Pause the shards that you lead.
+    Hold {
+        /// The barrier, by a random number.
+        barrier: u64,
+        /// Begin a snapshot of each group that you lead.
+        snapshots: bool,
+        /// Begin one of your local group, too.
+        local: bool,
+    },
+    /// The reply to `Hold`. A group that can't take part is left out.
+    Held {
+        /// The barrier.
+        barrier: u64,
+        /// The groups, with the meta group and the local group among them.
+        groups: Vec<HeldGroup>,
+    },
+    /// All groups are held: go on.
+    Release {
+        /// The barrier.
+        barrier: u64,
+        /// The transactions that some shard has prepared and not resolved.
+        in_doubt: Vec<TxId>,
+    },
+    /// The reply to `Release`, once each group has committed a later entry under the same leader.
+    Released {
+        /// The barrier.
+        barrier: u64,
+        /// The groups whose state hasn't changed since `Held`.
+        groups: Vec<ReleasedGroup>,
+    },
+    /// This barrier is void: go on, and abandon its snapshots.
+    Abort(u64),
+    /// Keep these snapshots for another moment.
+    Pin(Vec<PinnedSnapshot>),
+    /// The reply to `Pin`, with the snapshots' states.
+    Pinned(Vec<PinnedSnapshot>),
+    /// Send the applied entries of these groups, from the given indexes on.
+    Fetch(Vec<Run>),
+    /// The reply to `Fetch`.
+    Fetched(Vec<Run>),
+    /// Check that you find this plan at its location.
+    Check(BackupPlan),
+    /// The reply to `Check`: the plan's id, and the error if there is one.
+    Checked(u64, Option<String>),
+}
+
+/// A group's state at a barrier.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeldGroup {
+    /// The group.
+    pub group: GroupId,
+    /// Its last applied entry.
+    pub applied: SnapshotId,
+    /// Its highest key revision.
+    pub revision: u64,
+    /// Its memory use, as an estimate of its snapshot's size.
+    pub bytes: u64,
+    /// Its prepared transactions.
+    pub prepared: Vec<(TxId, Participants)>,
+}
+
+/// A group that has kept its state throughout a barrier.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReleasedGroup {
+    /// The group.
+    pub group: GroupId,
+    /// Its last applied entry during the barrier.
+    pub applied: Index,
+    /// The transactions in doubt that it had committed.
+    pub committed: Vec<TxId>,
+}
+
+/// A snapshot of a full backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PinnedSnapshot {
+    /// Its group.
+    pub group: GroupId,
+    /// Its id.
+    pub id: SnapshotId,
+    /// Its state.
+    pub state: SnapshotState,
+}
+
+/// The state of a snapshot of a full backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotState {
+    /// It is being written.
+    Writing,
+    /// It is on disk.
+    Complete {
+        /// The number of its chunks.
+        chunks: u32,
+        /// Their total size.
+        bytes: u64,
+    },
+    /// It was abandoned or replaced.
+    Gone,
+}
+
+/// Consecutive entries of one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Run {
+    /// The group.
+    pub group: GroupId,
+    /// The index of the first.
+    pub first: Index,
+    /// The entries; `None` in a request, or if the replica doesn't have the first any more.
+    pub entries: Option<Vec<Entry>>,
+}
+
+impl BackupMessage {
+    /// Whether shards are paused until it arrives.
+    pub fn is_urgent(&self) -> bool {
+        matches!(self, Self::Hold { .. } | Self::Held { .. } | Self::Release { .. } | Self::Abort(_))
+    }
+}
+
+impl Encode for BackupMessage {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        match self {
+            Self::Hold { barrier, snapshots, local } => {
+                to.u8(1);
+                to.u64(*barrier);
+                to.bool(*snapshots);
+                to.bool(*local);
+            }
+            Self::Held { barrier, groups } => {
+                to.u8(2);
+                to.u64(*barrier);
+                to.list(groups.iter());
+            }
+            Self::Release { barrier, in_doubt } => {
+                to.u8(3);
+                to.u64(*barrier);
+                to.list(in_doubt.iter());
+            }
+            Self::Released { barrier, groups } => {
+                to.u8(4);
+                to.u64(*barrier);
+                to.list(groups.iter());
+            }
+            Self::Abort(barrier) => {
+                to.u8(5);
+                to.u64(*barrier);
+            }
+            Self::Pin(snapshots) | Self::Pinned(snapshots) => {
+                to.u8(if matches!(self, Self::Pin(_)) { 6 } else { 7 });
+                to.list(snapshots.iter());
+            }
+            Self::Fetch(runs) | Self::Fetched(runs) => {
+                to.u8(if matches!(self, Self::Fetch(_)) { 8 } else { 9 });
+                to.list(runs.iter());
+            }
+            Self::Check(plan) => {
+                to.u8(10);
+                plan.encode(to);
+            }
+            Self::Checked(plan, error) => {
+                to.u8(11);
+                to.u64(*plan);
+                to.option(error.as_ref());
+            }
+        }
+    }
+}
+
+impl Decode for BackupMessage {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(match from.u8()? {
+            1 => Self::Hold { barrier: from.u64()?, snapshots: from.bool()?, local: from.bool()? },
+            2 => Self::Held { barrier: from.u64()?, groups: from.list()? },
+            3 => Self::Release { barrier: from.u64()?, in_doubt: from.list()? },
+            4 => Self::Released { barrier: from.u64()?, groups: from.list()? },
+            5 => Self::Abort(from.u64()?),
+            6 => Self::Pin(from.list()?),
+            7 => Self::Pinned(from.list()?),
+            8 => Self::Fetch(from.list()?),
+            9 => Self::Fetched(from.list()?),
+            10 => Self::Check(BackupPlan::decode(from)?),
+            11 => Self::Checked(from.u64()?, from.option()?),
+            _ => return Err(DecodeError::Invalid("a backup message's kind")),
+        })
+    }
+}
+
+impl Encode for HeldGroup {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u32(self.group.0);
+        self.applied.encode(to);
+        to.u64(self.revision);
+        to.u64(self.bytes);
+        to.u32(self.prepared.len() as u32);
+        for (id, participants) in &self.prepared {
+            id.encode(to);
+            participants.encode(to);
+        }
+    }
+}
+
+impl Decode for HeldGroup {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let (group, applied) = (GroupId(from.u32()?), SnapshotId::decode(from)?);
+        let (revision, bytes) = (from.u64()?, from.u64()?);
+        let prepared = (0..from.u32()?).map(|_| Ok((TxId::decode(from)?, Participants::decode(from)?)));
+        Ok(Self { group, applied, revision, bytes, prepared: prepared.collect::<Result<_, DecodeError>>()? })
+    }
+}
+
+impl Encode for ReleasedGroup {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u32(self.group.0);
+        to.u64(self.applied.0);
+        to.list(self.committed.iter());
+    }
+}
+
+impl Decode for ReleasedGroup {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self { group: GroupId(from.u32()?), applied: Index(from.u64()?), committed: from.list()? })
+    }
+}
+
+impl Encode for PinnedSnapshot {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u32(self.group.0);
+        self.id.encode(to);
+        match self.state {
+            SnapshotState::Writing => to.u8(1),
+            SnapshotState::Complete { chunks, bytes } => {
+                to.u8(2);
+                to.u32(chunks);
+                to.u64(bytes);
+            }
+            SnapshotState::Gone => to.u8(3),
+        }
+    }
+}
+
+impl Decode for PinnedSnapshot {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let (group, id) = (GroupId(from.u32()?), SnapshotId::decode(from)?);
+        let state = match from.u8()? {
+            1 => SnapshotState::Writing,
+            2 => SnapshotState::Complete { chunks: from.u32()?, bytes: from.u64()? },
+            3 => SnapshotState::Gone,
+            _ => return Err(DecodeError::Invalid("the state of a snapshot")),
+        };
+        Ok(Self { group, id, state })
+    }
+}
+
+impl Encode for Run {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u32(self.group.0);
+        to.u64(self.first.0);
+        to.bool(self.entries.is_some());
+        self.entries.iter().for_each(|entries| to.list(entries.iter()));
+    }
+}
+
+impl Decode for Run {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let (group, first) = (GroupId(from.u32()?), Index(from.u64()?));
+        Ok(Self { group, first, entries: if from.bool()? { Some(from.list()?) } else { None } })
+    }
+}

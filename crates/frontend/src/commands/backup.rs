@@ -1,0 +1,148 @@
+//! SIHAI BACKUP and SIHAI RESTORE: the steps by which `sihai backup` and `sihai restore` drive a node.
+
+use super::{CommandResult, is, lossy, syntax};
+use crate::frontend::Frontend;
+use base::GroupId;
+use base::codec::Decode;
+use bytes::Bytes;
+use catalog::backup::{BackupChange, BackupPlan, Location};
+use catalog::command::CatalogCommand;
+use catalog::state::BACKUP_VERSION;
+use env::Io;
+use env::request::{ReplyTicket, Waiter};
+use resp::number::parse_integer;
+use resp::{Protocol, Writer};
+use shard::op::Op;
+use std::borrow::Cow;
+
+/// The limit on the total size of a location's URL and options.
+const LOCATION_BYTES_MAX: usize = 16 << 10;
+
+impl Frontend<'_> {
+    pub(super) fn backup_command(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+        self.require_backup_version()?;
+        let Some(client) = self.connections.at(slot).map(|client| client.id) else { return Ok(()) };
+        let failed = |why| format!("ERR the backup can't be taken: {why}");
+        match &args[2..] {
+            [step] if is(step, "open") => {
+                self.backups.open_download(client, self.env.now()).map_err(failed)?;
+                return self.reply_ok(slot);
+            }
+            [step] if is(step, "read") => {
+                let piece = self.backups.read_download(client, self.env.now()).map_err(failed)?;
+                self.reply(slot, |reply| {
+                    let Some(piece) = piece else { return reply.array(0) };
+                    reply.array(5);
+                    reply.bulk(piece.name.as_bytes());
+                    reply.bulk(&piece.bytes);
+                    [piece.is_last.into(), piece.progress.0, piece.progress.1]
+                        .into_iter()
+                        .for_each(|it| reply.count(it));
+                });
+            }
+            [step] if is(step, "stop") => {
+                self.change_catalog(slot, args, &CatalogCommand::Backup(BackupChange::Stop))
+            }
+            [step, url, full_every_ms, keep_ms, options @ ..]
+                if is(step, "start") && options.len() % 2 == 0 =>
+            {
+                if args.iter().map(|arg| arg.len()).sum::<usize>() > LOCATION_BYTES_MAX {
+                    return Err(
+                        format!("ERR a URL and its options take at most {LOCATION_BYTES_MAX} bytes").into()
+                    );
+                }
+                let options = options.chunks(2).map(|pair| (lossy(pair[0]).into(), lossy(pair[1]).into()));
+                let plan = BackupPlan {
+                    id: self.env.rng().next_u64(),
+                    location: Location { url: lossy(url).into(), options: options.collect() },
+                    full_every_ms: number(full_every_ms)?,
+                    keep_ms: number(keep_ms)?,
+                };
+                self.start_backup(slot, args, plan);
+            }
+            _ => return Err(syntax()),
+        }
+        Ok(())
+    }
+
+    pub(super) fn restore_command(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+        self.require_backup_version()?;
+        match &args[2..] {
+            [step] if is(step, "note") => {
+                let note = self.raft.catalog().and_then(|catalog| catalog.restore_note()).map(str::to_owned);
+                self.reply(slot, |reply| reply.bulk_or_null(note.as_deref().map(str::as_bytes)));
+            }
+            [step, shard, floor] if is(step, "revisions") => {
+                let view = self.raft.view();
+                let group = match number(shard)? {
+                    0 => Some(view.local_group),
+                    shard => view.shards.iter().copied().find(|GroupId(id)| u64::from(*id) == shard),
+                };
+                let (group, floor) = (group.ok_or("ERR there is no such shard")?, number(floor)?);
+                let ticket = self.connections.ticket(slot, Some(group));
+                self.connections.suspend_if(slot, true);
+                self.write(group, Waiter::Client(ticket), &Op::RaiseRevisions(floor));
+            }
+            [step, change] if is(step, "catalog") => {
+                let change = BackupChange::from_bytes(Bytes::copy_from_slice(change)).ok();
+                let change =
+                    change.filter(BackupChange::is_of_restore).ok_or("ERR that is no step of a restore")?;
+                // The slow log mustn't show the digests of passwords.
+                self.change_catalog(slot, &args[..3], &CatalogCommand::Backup(change));
+            }
+            _ => return Err(syntax()),
+        }
+        Ok(())
+    }
+
+    /// Ends the backups of clients that have gone, and starts a continuous one whose check has passed.
+    pub(crate) fn tick_backups(&mut self) {
+        self.backups.retain_downloads(|client| self.connections.slot(client).is_some());
+        if let Some((ticket, checked)) = self.backups.poll_check(self.env.now()) {
+            self.finish_start(ticket, checked);
+        }
+    }
+
+    fn start_backup(&mut self, slot: u32, args: &[&[u8]], plan: BackupPlan) {
+        let Some(ticket) = self.await_catalog_change(slot, args) else { return };
+        // A check would overwrite the id by which the running backup recognizes its location.
+        if self.raft.catalog().is_some_and(|catalog| catalog.backup().is_some()) {
+            return self.finish_start(ticket, Ok(plan));
+        }
+        let io = &mut Io::new(self.env, self.connections);
+        if let Err(why) = self.backups.begin_check(io, self.raft, ticket, plan) {
+            self.finish_start(ticket, Err(why));
+        }
+    }
+
+    fn finish_start(&mut self, ticket: ReplyTicket, checked: Result<BackupPlan, String>) {
+        match checked {
+            Ok(plan) => {
+                let start = BackupChange::Start(plan, self.env.agreed_wall());
+                self.change_catalog_for(ticket, &CatalogCommand::Backup(start), None);
+            }
+            Err(why) => {
+                let mut reply = Vec::new();
+                Writer::new(&mut reply, Protocol::Resp2)
+                    .error(format!("ERR the backup wasn't started: {why}"));
+                self.reply_to_catalog_change(ticket, &reply);
+            }
+        }
+    }
+
+    fn require_backup_version(&self) -> CommandResult {
+        match self.env.cluster_version() {
+            BACKUP_VERSION.. => Ok(()),
+            version => Err(format!(
+                "ERR backups and restores need cluster version {BACKUP_VERSION}, and this cluster has {version}: \
+                 finish its upgrade, or use 'sihai export'"
+            )
+            .into()),
+        }
+    }
+}
+
+fn number(arg: &[u8]) -> Result<u64, Cow<'static, str>> {
+    let number = parse_integer(arg).and_then(|number| u64::try_from(number).ok());
+    number.ok_or_else(|| "ERR value is not an integer or out of range".into())
+}

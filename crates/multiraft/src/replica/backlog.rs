@@ -1,0 +1,72 @@
+//! The backlog: applied entries that a replica keeps in memory until a continuous backup has stored them.
+//!
+//! Every replica keeps one, so the backup outlives any single node. It is bounded and independent of the WAL:
+//! a backup that falls behind loses entries, and never delays a write or a compaction.
+
+use super::Replica;
+use crate::groups::{MultiRaft, ReplicaSlot};
+use base::{Entry, Index};
+use std::collections::VecDeque;
+
+/// The newest applied entries, without gaps.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
+    entries: VecDeque<Entry>,
+    bytes: u64,
+}
+
+impl Backlog {
+    pub(super) fn push(&mut self, entry: Entry) {
+        // A snapshot has replaced the state.
+        if self.entries.back().is_some_and(|last| last.index.next() != entry.index) {
+            *self = Self::default();
+        }
+        self.bytes += cost(&entry);
+        self.entries.push_back(entry);
+    }
+
+    /// Drops the oldest entries for as long as `is_excess` holds for the first one and the total size.
+    fn trim(&mut self, is_excess: impl Fn(Index, u64) -> bool) {
+        while let Some(first) = self.entries.pop_front_if(|first| is_excess(first.index, self.bytes)) {
+            self.bytes -= cost(&first);
+        }
+    }
+}
+
+fn cost(entry: &Entry) -> u64 {
+    (size_of::<Entry>() + entry.weight()) as u64
+}
+
+impl Replica {
+    /// The applied entries from `first` on, or `None` if that one has been dropped.
+    pub fn backlog_from(&self, first: Index) -> Option<impl Iterator<Item = &Entry>> {
+        let entries = &self.backlog.entries;
+        let position = match entries.front() {
+            _ if first > self.applied() => entries.len(),
+            Some(oldest) => {
+                first.0.checked_sub(oldest.index.0).filter(|at| *at < entries.len() as u64)? as usize
+            }
+            None => return None,
+        };
+        Some(entries.range(position..))
+    }
+}
+
+impl MultiRaft {
+    /// Drops the entries that a backup has `shipped`, by group, and then the oldest beyond `bytes_max`.
+    pub fn trim_backlogs(&mut self, shipped: &[Index], bytes_max: u64) {
+        self.shared.skips_backlog = bytes_max == 0;
+        let mut total = 0;
+        for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
+            let shipped = shipped.get(replica.group.0 as usize).copied().unwrap_or(Index::ZERO);
+            replica.backlog.trim(|index, _| index <= shipped);
+            total += replica.backlog.bytes;
+        }
+        if total > bytes_max {
+            for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
+                let share = u128::from(replica.backlog.bytes) * u128::from(bytes_max) / u128::from(total);
+                replica.backlog.trim(|_, bytes| u128::from(bytes) > share);
+            }
+        }
+    }
+}

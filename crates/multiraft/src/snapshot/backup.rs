@@ -1,0 +1,73 @@
+//! A replica's side of a full backup: a snapshot at the barrier, which stays pinned until it has been read.
+
+use super::create::{CATCH_UP_GRACE, serve_chunk};
+use crate::groups::MultiRaft;
+use crate::replica::Replica;
+use base::{NodeId, Time};
+use env::Env;
+use env::wire::backup::SnapshotState;
+use env::wire::{ChunkId, PeerMessage};
+use storage::SnapshotId;
+
+impl Replica {
+    /// The id that a snapshot of the current state has.
+    pub fn applied_id(&self) -> SnapshotId {
+        SnapshotId { index: self.machine.applied(), term: self.applied_term }
+    }
+
+    /// Begins a snapshot of the current state in place of any routine one, and pins it. Returns false if
+    /// that isn't possible now, for example while somebody reads the last one.
+    pub fn begin_pinned_snapshot(&mut self, env: &mut Env) -> bool {
+        let (now, served_at) = (env.now(), self.snapshots.chunk_served_at);
+        let is_read = served_at != Time::ZERO && now.since(served_at) < CATCH_UP_GRACE;
+        if is_read || self.has_snapshot_lease(now) || env.disk().lacks_space() || self.is_loading() {
+            return false;
+        }
+        self.postpone_snapshot(env);
+        if self.snapshots.newest.id() != self.applied_id() {
+            if !self.can_begin_snapshot() || self.machine.applied() <= self.raft.snapshot_index() {
+                return false;
+            }
+            self.discard_partial(env);
+            self.begin_snapshot();
+        }
+        self.snapshots.pinned_until = now + CATCH_UP_GRACE;
+        true
+    }
+
+    /// Abandons the snapshot of a barrier that has failed.
+    pub fn unpin_snapshot(&mut self, env: &mut Env, id: SnapshotId) {
+        self.snapshots.pinned_until = Time::ZERO;
+        if self.is_writing_snapshot(id) {
+            self.postpone_snapshot(env);
+        }
+    }
+}
+
+impl MultiRaft {
+    /// Keeps a snapshot for another moment, and returns its state. The WAL grows meanwhile, so the pin ends
+    /// before that takes half of the space that is left.
+    pub fn renew_pin(&mut self, env: &Env, group: base::GroupId, id: SnapshotId) -> SnapshotState {
+        let free_bytes = env.system_stats().disk_free_bytes;
+        let has_room = !env.disk().lacks_space() && (free_bytes == 0 || self.disk.log_bytes < free_bytes);
+        let Some(replica) = self.replica_mut(group).filter(|_| has_room) else { return SnapshotState::Gone };
+        let state = if replica.snapshots.newest.id() == id {
+            let chunks = replica.snapshots.newest.chunks.len() as u32;
+            SnapshotState::Complete { chunks, bytes: replica.snapshots.bytes }
+        } else if replica.is_writing_snapshot(id) {
+            SnapshotState::Writing
+        } else {
+            return SnapshotState::Gone;
+        };
+        replica.snapshots.pinned_until = env.now() + CATCH_UP_GRACE;
+        state
+    }
+
+    /// Requests a chunk of a pinned snapshot. One of this node arrives as `DiskEvent::BackupChunk`.
+    pub fn request_chunk(&self, env: &mut Env, from: NodeId, chunk: ChunkId) {
+        match from == env.me() {
+            true => serve_chunk(env, from, chunk),
+            false => env.send(from, &PeerMessage::ChunkRequest(chunk)),
+        }
+    }
+}

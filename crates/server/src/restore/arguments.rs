@@ -1,0 +1,39 @@
+//! The command line of `sihai restore`. Doc comments on the clap types are the help texts.
+
+use crate::backup::arguments::StoreArgs;
+use crate::backup::moment::Moment;
+use crate::cli::NodeArgs;
+use clap::Args;
+
+const EXAMPLES: &str = "\
+Examples:
+  sihai restore /backups
+  sihai restore s3://bucket/sihai --at 2027-01-31T09:30:00Z --key-file backup.key
+  sihai restore /backups --at -10m --db 0 --into before";
+
+/// Restores a backup into an empty cluster of any size, or one database beside live data.
+///
+/// An interrupted restore is resumed by the same command. It exits with 3 if the backup lacks the keys of a
+/// local or an available database.
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct Arguments {
+    /// The location.
+    #[command(flatten)]
+    pub store: StoreArgs,
+    /// Restore the last moment at or before this time: RFC 3339, or relative as in -10m [default: the newest].
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    pub at: Option<Moment>,
+    /// Restore only the keys of this database of the backup, by name or number.
+    #[arg(long, value_name = "DATABASE")]
+    pub db: Option<String>,
+    /// Put them into this empty database. One that doesn't exist is created.
+    #[arg(long, value_name = "DATABASE", requires = "db")]
+    pub into: Option<String>,
+    /// Only say which moment would be restored.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// The node to connect to, and the credentials.
+    #[command(flatten)]
+    pub node: NodeArgs,
+}

@@ -29,6 +29,7 @@ pub(crate) mod codec;
 pub mod databases;
 pub mod jobs;
 pub mod placement;
+mod recovery;
 pub mod scripts;
 #[cfg(test)]
 mod tests;
@@ -460,6 +461,8 @@ pub mod setting {
     pub const PRIMARY: &str = "sentinel-primary";
     /// The number of hosts that a new cluster waits for; unset once it has formed. CONFIG doesn't show it.
     pub const INITIAL_MEMBERS: &str = "initial-members";
+    /// The ids of the clusters that this one was recovered from. CONFIG doesn't show it.
+    pub const RECOVERED_FROM: &str = "recovered-from";
 
     /// The settings on which lease safety depends, fixed at bootstrap. If two nodes differed, even while a
     /// change propagates, one could grant a shorter lease than the other relies on.

@@ -66,6 +66,8 @@ mod record;
 mod slot;
 /// Incremental point-in-time snapshots.
 mod snapshot;
+/// The long values of a snapshot with unreadable chunks.
+mod split_values;
 /// The entries of one database, in order.
 mod table;
 /// The persistent B+tree behind large collections.
@@ -79,6 +81,7 @@ pub use crate::chunk::BadChunk;
 pub use crate::encodings::{Compact, Encodings};
 pub use crate::keyspace::{Event, Keyspace};
 pub use crate::shared::SharedValue;
+pub use crate::split_values::{Completeness, SplitValues};
 pub use crate::undo::UndoLog;
 pub use crate::view::View;
 

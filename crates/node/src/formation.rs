@@ -134,7 +134,8 @@ impl Formation {
             [] => self.decide_without_cluster(&answers[..self.members.len()]),
             [cluster] => self.decide_with_cluster(cluster, answers, lost_since, now),
             [one, other, ..] => Decision::Refuse(format!(
-                "the initial members belong to different clusters, {one:032x} and {other:032x}: list the members of one"
+                "the initial members belong to different clusters, {one:032x} and {other:032x}: list the members of one. \
+                 After `sihai recover`, stop the members of the old cluster"
             )),
         }
     }
@@ -205,7 +206,8 @@ impl Formation {
             }
             return Decision::Refuse(format!(
                 "{empty} of the {} initial members have empty directories, and the rest of cluster {cluster:032x} has no majority. \
-                 Nothing was changed. Put the directories back, or recover the cluster: see \"A lost majority\" in docs/operations.md",
+                 Nothing was changed. Put the directories back, or run `sihai recover` on the node that is left: see \"A lost majority\" in \
+                 docs/operations.md",
                 self.members.len()
             ));
         }

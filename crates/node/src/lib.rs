@@ -36,4 +36,4 @@ pub use env::peer::flow;
 pub use env::{api, wire};
 pub use keyspace::rdb;
 pub use multiraft::groups::Probe;
-pub use {catalog, resp, shard, status};
+pub use {catalog, recovery, resp, shard, status};

@@ -97,6 +97,11 @@ impl Node {
         Inspector::new(frontend, connections, env, raft, coordinator, available).status(now)
     }
 
+    /// The clusters that this node's was recovered from, once it has a catalog.
+    pub fn former_clusters(&self) -> Vec<u128> {
+        self.raft.catalog().map(Catalog::former_clusters).unwrap_or_default()
+    }
+
     /// Visits the Raft state of every replica, for checkers.
     pub fn probe(&self, visit: &mut dyn FnMut(Probe)) {
         self.raft.probe(visit);

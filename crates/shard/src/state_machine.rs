@@ -8,7 +8,7 @@
 //! [`StateMachine::apply`] passes each operation through `sessions` (deduplication), [`fences`] and the locks
 //! of `participant` (two-phase commit), and then to `execute`. Available databases go through `crdt`. `read`
 //! serves queries, [`fork`] moves long operations to another thread, and `snapshot` writes and loads the
-//! state. `replay` and [`revisions`] serve restores and recoveries.
+//! state. `replay`, `recovery` and [`revisions`] serve restores and recoveries.
 
 #[cfg(feature = "bugs")]
 use crate::bugs::Bugs;
@@ -38,6 +38,7 @@ pub mod jobs;
 mod participant;
 mod read;
 pub mod receipts;
+mod recovery;
 mod replay;
 pub mod revisions;
 mod sessions;

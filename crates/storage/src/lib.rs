@@ -9,6 +9,7 @@
 //!   `mirror`.
 //! - Snapshots: `chunks`, `snapshot`.
 //! - Recovery: `open`, `recovery_scan`, `scan`, `replay`, `index`.
+//! - Stopped nodes: [`mod@check`], [`reader`], `salvage`.
 //!
 //! The store must never report a write as durable before every active mirror has synced it, retry a failed
 //! sync, treat corrupt data as absent, read a clock, draw a random number, or touch a file except through
@@ -38,6 +39,8 @@ mod mirror;
 pub mod op;
 /// Opening a store: crash recovery.
 mod open;
+/// Reads the replicas of a stopped node, without changing them.
+pub mod reader;
 /// Record encoding.
 mod record;
 /// Inspects the directories at startup and finds those with the newest log.
@@ -46,6 +49,8 @@ mod recovery_scan;
 mod replay;
 /// Space that is held back for a full disk.
 mod reserve;
+/// The readable records of damaged replicas.
+mod salvage;
 /// Reads one segment from all mirrors.
 mod scan;
 /// Allocation and recycling of log segments.

@@ -322,13 +322,22 @@ fn repairs(images: &[&[u8]], scan: &Scan) -> Vec<Repair> {
 /// Replays the members' log, taking each record from any mirror that has it intact. With `repair`, rewrites
 /// the records that a mirror lacks.
 pub fn replay<D: Disk>(members: &mut [Candidate<D>], repair: bool, warnings: &mut Vec<Warning>) -> Replay {
+    replay_into(Replay::default(), members, repair, warnings)
+}
+
+/// Like [`replay`], from this initial state.
+pub fn replay_into<D: Disk>(
+    mut replay: Replay,
+    members: &mut [Candidate<D>],
+    repair: bool,
+    warnings: &mut Vec<Warning>,
+) -> Replay {
     let numbers: BTreeSet<u32> = members.iter().flat_map(|member| member.segments.iter().copied()).collect();
     let mut heads = BTreeMap::new();
     for number in &numbers {
         let head = read_head(members, *number);
         heads.insert(*number, head);
     }
-    let mut replay = Replay::default();
     let last = numbers.last().copied();
     for number in numbers {
         let is_last = Some(number) == last;

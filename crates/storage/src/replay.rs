@@ -12,6 +12,7 @@
 use crate::index::{Contents, Group, Location};
 use crate::op::Warning;
 use crate::record::{Body, Copies, Kind, Seal};
+use crate::salvage::Salvage;
 use crate::scan::{Scan, ScannedRecord, SegmentHead};
 use base::{GroupId, Index, Term};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +38,8 @@ pub struct Replay {
     pub records: u64,
     /// The number of batches.
     pub batches: u64,
+    /// The readable records of durable batches, if they are wanted.
+    pub salvage: Option<Salvage>,
     /// Whether a segment has been replayed.
     has_started: bool,
 }
@@ -148,6 +151,11 @@ fn is_fault(item: &ScannedRecord) -> bool {
 }
 
 impl Replay {
+    /// A replay that also collects the records of damaged groups.
+    pub fn with_salvage() -> Self {
+        Self { salvage: Some(Salvage::default()), ..Self::default() }
+    }
+
     fn warn(&mut self, text: String) {
         self.warnings.push(Warning(text));
     }
@@ -229,6 +237,9 @@ impl Replay {
     /// Replays a batch that was durable, so any unreadable record in it is corrupt.
     fn durable_batch(&mut self, segment: u32, batch: &BatchRecords<'_>, is_checkpoint: bool) {
         for item in batch.by_order.values() {
+            if let (Some(salvage), Some(body)) = (&mut self.salvage, &item.body) {
+                salvage.observe(item.header.group, body, location(segment, item));
+            }
             match &item.body {
                 Some(Body::Append(append)) => self.durable_append(segment, item, append),
                 Some(body) => self.control(item.header.group, body),

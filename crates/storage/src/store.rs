@@ -509,7 +509,11 @@ impl<D: Disk> Store<D> {
     }
 }
 
-fn decode_append(group: GroupId, location: Location, bytes: &[u8]) -> Option<crate::record::Append> {
+pub(crate) fn decode_append(
+    group: GroupId,
+    location: Location,
+    bytes: &[u8],
+) -> Option<crate::record::Append> {
     let header = Header::get(bytes)?;
     let payload = &bytes[HEADER_BYTES..];
     let expected = header.kind == Kind::Append

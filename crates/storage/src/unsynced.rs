@@ -186,7 +186,7 @@ impl<D: Disk> Store<D> {
 
 /// The entries of a side file that continue the log, up to the first record that is corrupt or belongs to
 /// another batch.
-fn entries_of(contents: &Contents, seal: Seal, bytes: &Bytes) -> BTreeMap<GroupId, Vec<Entry>> {
+pub(crate) fn entries_of(contents: &Contents, seal: Seal, bytes: &Bytes) -> BTreeMap<GroupId, Vec<Entry>> {
     let mut found: BTreeMap<GroupId, Vec<Entry>> = BTreeMap::new();
     let mut offset = 0;
     while let Some(header) = bytes.get(offset..).and_then(Header::get) {

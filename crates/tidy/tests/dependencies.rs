@@ -30,6 +30,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("coroutine", &[]),
     ("catalog", &[CORES]),
     ("shard", &[CORES, "catalog"]),
+    ("recovery", &[CORES, "catalog", "shard"]),
     ("env", &[CORES, "catalog", "shard"]),
     ("status", &[CORES, "catalog", "env"]),
     ("multiraft", &[CORES, "catalog", "shard", "env"]),

@@ -382,7 +382,7 @@ impl Catalog {
 
     /// The index for a new database if none was given. Indexes are assigned round-robin, so that a client
     /// that still has a dropped database selected doesn't write into a new one.
-    fn free_index(&self) -> Option<DatabaseIndex> {
+    pub(super) fn free_index(&self) -> Option<DatabaseIndex> {
         // Every create and every closing advances the counter. The first index follows the default databases.
         let from = (self.next_database.saturating_sub(1) % u64::from(DATABASES_MAX)) as u32;
         let mut all = (from..DATABASES_MAX).chain(0..from).map(DatabaseIndex);

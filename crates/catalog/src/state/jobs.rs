@@ -73,6 +73,13 @@ impl JobTable {
         self.jobs.entry(id).and_modify(|job| job.error = Some(error));
     }
 
+    /// Fails all jobs that haven't ended, without waiting for fences: no shard may be running.
+    pub(super) fn fail_active(&mut self, error: &str) {
+        for id in self.active().map(|job| job.id).collect::<Vec<_>>() {
+            self.interrupt(id, Phase::Failed, error.into());
+        }
+    }
+
     fn control(&mut self, id: JobId, control: Control) -> Result<CatalogOutcome, String> {
         let job = self.jobs.get_mut(&id).ok_or("no such job")?;
         let (name, state) = (job.name.clone(), job.phase.name());

@@ -138,7 +138,7 @@ impl MultiRaft {
         io.env.log(
             Level::Error,
             format!(
-                "this node's replica of {group} can't be trusted ({reason}): it is out of service and will be rebuilt from the other replicas. If there are none, the group is unavailable; restore the directory"
+                "this node's replica of {group} can't be trusted ({reason}): it is out of service and will be rebuilt from the other replicas. If there are none, the group is unavailable: stop this node and run `sihai recover --dir DIR`, which shows what can be saved"
             ),
         );
         self.record_generation(group, id.generation);

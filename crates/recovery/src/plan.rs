@@ -1,0 +1,241 @@
+//! The plan: which replica each group is recovered from, and what that loses.
+
+use crate::load::{Load, Loaded, ReplicaReport};
+use crate::survivors::Survivors;
+use crate::transactions::{self, History, TornTransaction, Unchecked};
+use crate::{Error, Progress};
+use base::{DatabaseId, DatabaseIndex, GroupId, NodeId};
+use catalog::Catalog;
+use catalog::state::databases::{Mode, is_available, is_consistent};
+use catalog::state::{CLUSTER_VERSION, InitialCluster, Timing};
+use keyspace::Keyspace;
+use shard::StateMachine;
+use shard::state_machine::State;
+use std::collections::BTreeMap;
+use storage::Disk;
+use twophase::{Decision, TxId};
+
+/// The operator's choices.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    /// Ends a shard's log at its first unreadable entry, instead of skipping that.
+    pub stop_at_corruption: bool,
+    /// Injected bugs.
+    #[cfg(feature = "bugs")]
+    pub bugs: crate::Bugs,
+}
+
+/// What a recovery or an export of the survivors will hold.
+#[derive(Debug)]
+pub struct Plan {
+    /// The old cluster's catalog, with the adopted databases.
+    pub catalog: Catalog,
+    /// The replica that it comes from. Without a readable one, it is that of a new cluster.
+    pub meta: Option<ReplicaReport>,
+    /// The chosen replica of every shard; `None` if none survives.
+    pub shards: BTreeMap<GroupId, Option<ReplicaReport>>,
+    /// The survivors' local groups, in the order given.
+    pub local_groups: Vec<ReplicaReport>,
+    /// The node whose replica of the available databases is kept, if one has its CRDT state.
+    pub available_from: Option<NodeId>,
+    /// The databases that have keys but are newer than the catalog.
+    pub adopted: Vec<AdoptedDatabase>,
+    /// The transactions that may be torn, oldest first.
+    pub torn: Vec<TornTransaction>,
+    /// The shards that may lack further transactions, which can't be named.
+    pub unchecked: BTreeMap<GroupId, Unchecked>,
+    /// What storage has found wrong with the directories.
+    pub warnings: Vec<String>,
+    /// Whether a hash field has an expiry time.
+    pub fields_expire: bool,
+    options: Options,
+    decisions: BTreeMap<TxId, Decision>,
+    outcomes_at_gaps: BTreeMap<(GroupId, TxId), Decision>,
+}
+
+/// A database that the catalog doesn't know.
+#[derive(Clone, Debug)]
+pub struct AdoptedDatabase {
+    /// Its id.
+    pub id: DatabaseId,
+    /// Its new index and name. If all indexes are taken, its keys are lost.
+    pub declared: Option<(DatabaseIndex, String)>,
+}
+
+impl Plan {
+    /// The number of open transactions that are committed, and that are rolled back.
+    pub fn open_transactions(&self) -> (usize, usize) {
+        let commits = self.decisions.values().filter(|decision| **decision == Decision::Commit).count();
+        (commits, self.decisions.len() - commits)
+    }
+
+    /// The local databases of members whose local groups don't survive, with those members.
+    pub fn lost_local_databases(&self) -> impl Iterator<Item = (DatabaseId, NodeId)> {
+        let is_lost = |home: NodeId| {
+            self.catalog.active_member(home).is_some() && self.local_groups.iter().all(|own| own.node != home)
+        };
+        self.catalog.databases().values().filter_map(move |record| match record.mode {
+            Mode::Local(home) if is_lost(home) => Some((record.id, home)),
+            _ => None,
+        })
+    }
+
+    /// The id of every node's local group.
+    pub fn local_group(&self) -> GroupId {
+        GroupId(self.shards.keys().last().map_or(0, |last| last.0) + 1)
+    }
+
+    /// The local databases of one node.
+    pub(crate) fn local_databases(&self, node: NodeId) -> impl Iterator<Item = DatabaseId> {
+        let all = self.catalog.databases().values();
+        all.filter(move |record| record.mode == Mode::Local(node)).map(|record| record.id)
+    }
+
+    /// Declares the databases that only the shards and local groups know. Their ids would be given out again.
+    fn adopt_databases(&mut self) {
+        let mut unknown = BTreeMap::new();
+        for report in self.shards.values().flatten().chain(&self.local_groups) {
+            for id in report.keys.keys().filter(|id| !self.catalog.has_allocated_database(**id)) {
+                let mode = match (is_consistent(*id), is_available(*id)) {
+                    (true, _) => Mode::Consistent,
+                    (_, true) => Mode::Available,
+                    _ => Mode::Local(report.node),
+                };
+                unknown.insert(*id, mode);
+            }
+        }
+        for (id, mode) in unknown {
+            self.adopted.push(AdoptedDatabase { id, declared: self.catalog.adopt_database(id, mode) });
+        }
+    }
+}
+
+impl<D: Disk> Survivors<D> {
+    /// Reads everything once, and changes nothing.
+    pub fn plan(&self, options: Options, progress: Progress<'_>) -> Result<Plan, Error> {
+        let (catalog, meta) = self.load_catalog(progress)?;
+        let mut plan = Plan {
+            shards: catalog.slots().groups().into_iter().map(|shard| (shard, None)).collect(),
+            catalog,
+            meta,
+            local_groups: Vec::new(),
+            available_from: None,
+            adopted: Vec::new(),
+            torn: Vec::new(),
+            unchecked: BTreeMap::new(),
+            warnings: self.warnings(),
+            fields_expire: false,
+            options,
+            decisions: BTreeMap::new(),
+            outcomes_at_gaps: BTreeMap::new(),
+        };
+        self.plan_shards(&mut plan, progress)?;
+        for node in self.nodes.iter().filter(|node| node.has(plan.local_group())).collect::<Vec<_>>() {
+            let Loaded { machine, report, .. } = self.load_local_group(&plan, node.id, progress)?;
+            plan.fields_expire |= machine.keyspace().is_some_and(Keyspace::has_expiring_fields);
+            plan.local_groups.push(report);
+        }
+        let with_state = plan.local_groups.iter().filter(|own| own.snapshot.lost.is_empty());
+        plan.available_from = with_state.min_by_key(|own| own.is_damaged()).map(|own| own.node);
+        plan.adopt_databases();
+        Ok(plan)
+    }
+
+    /// Loads a shard as planned, with its transactions resolved. A lost shard is empty.
+    pub(crate) fn load_shard(
+        &self,
+        plan: &Plan,
+        group: GroupId,
+        progress: Progress<'_>,
+    ) -> Result<StateMachine, Error> {
+        let hash_key = plan.catalog.hash_key();
+        let Some(planned) = &plan.shards[&group] else {
+            return Ok(StateMachine::new(State::Shard(Keyspace::new(hash_key))));
+        };
+        let outcome_at_gap = &mut |id| plan.outcomes_at_gaps.get(&(group, id)).copied();
+        let load = Load { group, hash_key, skips_gaps: !plan.options.stop_at_corruption, outcome_at_gap };
+        let mut machine = self.as_planned(self.node(planned.node).load(load, progress)?, planned, group)?;
+        for id in machine.txns().all_prepared().collect::<Vec<_>>() {
+            machine.resolve_prepared(id, plan.decisions[&id]);
+        }
+        Ok(machine)
+    }
+
+    /// Loads one of the plan's local groups.
+    pub(crate) fn reload_local_group(
+        &self,
+        plan: &Plan,
+        planned: &ReplicaReport,
+        progress: Progress<'_>,
+    ) -> Result<StateMachine, Error> {
+        self.as_planned(self.load_local_group(plan, planned.node, progress)?, planned, plan.local_group())
+    }
+
+    fn as_planned(
+        &self,
+        loaded: Loaded,
+        planned: &ReplicaReport,
+        group: GroupId,
+    ) -> Result<StateMachine, Error> {
+        let why = "the disk has returned other data than for the plan; copy the directory to a sound disk";
+        match loaded.report == *planned {
+            true => Ok(loaded.machine),
+            false => Err(self.node(planned.node).unreadable(group, why)),
+        }
+    }
+
+    /// Its log ends at a gap: later CRDT operations build on the missing ones.
+    fn load_local_group(&self, plan: &Plan, node: NodeId, progress: Progress<'_>) -> Result<Loaded, Error> {
+        let (group, hash_key) = (plan.local_group(), plan.catalog.hash_key());
+        self.node(node)
+            .load(Load { group, hash_key, skips_gaps: false, outcome_at_gap: &mut |_| None }, progress)
+    }
+
+    /// Its log ends at a gap: it gives out ids in order, so later databases would get each other's keys.
+    fn load_catalog(&self, progress: Progress<'_>) -> Result<(Catalog, Option<ReplicaReport>), Error> {
+        let (group, hash_key) = (GroupId::META, [0; 2]);
+        if let Some(node) = self.best(group) {
+            let load = Load { group, hash_key, skips_gaps: false, outcome_at_gap: &mut |_| None };
+            let Loaded { machine, report, .. } = node.load(load, progress)?;
+            match machine.catalog() {
+                Some(catalog) if catalog.version() > CLUSTER_VERSION => {
+                    return Err(Error::Version(catalog.version()));
+                }
+                Some(catalog) => return Ok((catalog.clone(), Some(report))),
+                None => {}
+            }
+        }
+        let (shards, hash_key) = self.layout();
+        let cluster = self.nodes.iter().find_map(|node| node.cluster()).unwrap_or_default();
+        let (addresses, timing) = (Default::default(), Timing::default());
+        let initial = InitialCluster { addresses, shards, timing, version: CLUSTER_VERSION };
+        Ok((Catalog::bootstrap(&initial, cluster, hash_key), None))
+    }
+
+    fn plan_shards(&self, plan: &mut Plan, progress: Progress<'_>) -> Result<(), Error> {
+        let mut chosen: Vec<_> = plan.shards.keys().filter_map(|id| Some((*id, self.best(*id)?))).collect();
+        // Damaged logs come last, so that the others can tell the outcomes that their gaps have lost.
+        chosen.sort_by_key(|(group, node)| node.reader.replicas[group].damaged.is_some());
+        let (hash_key, skips_gaps) = (plan.catalog.hash_key(), !plan.options.stop_at_corruption);
+        let mut histories: BTreeMap<GroupId, History> = BTreeMap::new();
+        for (group, node) in chosen {
+            let outcome_at_gap = &mut |id| {
+                // A commit anywhere is final, but a deposed leader may have logged an abort.
+                let outcomes: Vec<Decision> = histories.values().filter_map(|one| one.outcome(id)).collect();
+                let commit = outcomes.iter().find(|outcome| **outcome == Decision::Commit);
+                let outcome = *commit.or(outcomes.first())?;
+                plan.outcomes_at_gaps.insert((group, id), outcome);
+                Some(outcome)
+            };
+            let Loaded { machine, report, history } =
+                node.load(Load { group, hash_key, skips_gaps, outcome_at_gap }, progress)?;
+            plan.fields_expire |= machine.keyspace().is_some_and(Keyspace::has_expiring_fields);
+            plan.shards.insert(group, Some(report));
+            histories.insert(group, history);
+        }
+        let comparison = transactions::compare(&histories, &plan.shards, plan.options);
+        (plan.decisions, plan.torn, plan.unchecked) =
+            (comparison.decisions, comparison.torn, comparison.unchecked);
+        Ok(())
+    }
+}

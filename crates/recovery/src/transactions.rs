@@ -1,0 +1,299 @@
+//! Cross-shard transactions among shards whose logs end at different times. Each shard's [`History`] has the
+//! transactions in its snapshot and its log, also those that the log has garbage-collected since. [`compare`]
+//! decides the prepared ones, and finds those that took effect on only some of their shards.
+//!
+//! Invariant: every torn transaction is either named, or covered by an [`Unchecked`] of a shard that lacks
+//! it.
+
+use crate::load::{ReplicaReport, SnapshotDamage};
+use crate::plan::Options;
+use base::codec::Decode;
+use base::{DatabaseId, Entry, GroupId, Payload, UnixMillis};
+use bytes::Bytes;
+use shard::StateMachine;
+use shard::op::{BadBatch, BatchReader, Op};
+use std::collections::{BTreeMap, BTreeSet};
+use twophase::{Decision, Mode, Operation, Participants, Timestamp, TxId, TxnStatus};
+
+/// A transaction that has taken effect on some shards and may be missing on others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TornTransaction {
+    /// Its id. Transactions that arrived together may share one.
+    pub id: TxId,
+    /// The shards that have it.
+    pub kept: Vec<GroupId>,
+    /// The shards that lack it, or may have aborted it.
+    pub missing: Vec<GroupId>,
+    /// The keys that it writes, as far as a surviving log has them. `None` is a whole database.
+    pub keys: BTreeSet<(DatabaseId, Option<Vec<u8>>)>,
+}
+
+/// Why a shard may lack transactions that can't be named.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unchecked {
+    /// It has no replica.
+    Lost,
+    /// Part of its data is unreadable.
+    Damaged,
+    /// Its log ends while one node held all shards, and one-phase commits leave no record.
+    OnePhase,
+    /// Another shard's snapshot has forgotten the transactions up to `until`, and this shard's log shows only
+    /// that it has seen those up to `from`. It was either idle or behind.
+    Forgotten {
+        /// The beginning of the period; 0 if the shard never had a transaction.
+        from: UnixMillis,
+        /// Its end.
+        until: UnixMillis,
+    },
+}
+
+/// The transactions that one shard has seen. That of a lost shard is empty.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    records: BTreeMap<TxId, Record>,
+    /// Transactions up to here may have been resolved and forgotten before the snapshot.
+    forgotten_through: Timestamp,
+    /// No transaction up to here can be missing: the low watermark of the committed log, before any gap.
+    pub seen_through: Timestamp,
+    /// Whether the group has had one member from the snapshot on.
+    pub was_alone: bool,
+    /// Whether the current entry has a Prepare whose locks are in an upload.
+    has_uploaded_prepare: bool,
+}
+
+#[derive(Debug)]
+struct Record {
+    participants: Participants,
+    state: Option<State>,
+    keys: Vec<(DatabaseId, Option<Vec<u8>>)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Prepared,
+    Resolved(Decision),
+}
+
+/// The result of [`compare`].
+#[derive(Debug, Default)]
+pub(crate) struct Comparison {
+    /// The outcome of every transaction that is prepared on some shard.
+    pub decisions: BTreeMap<TxId, Decision>,
+    pub torn: Vec<TornTransaction>,
+    pub unchecked: BTreeMap<GroupId, Unchecked>,
+}
+
+impl History {
+    pub(crate) fn of_snapshot(machine: &StateMachine, damage: &SnapshotDamage, was_alone: bool) -> Self {
+        let table = machine.txns();
+        let has_header = !damage.lost.contains(&0);
+        let mut history = Self {
+            records: BTreeMap::new(),
+            forgotten_through: if has_header { table.gc_watermark() } else { Timestamp::default() },
+            seen_through: table.low_watermark(),
+            was_alone,
+            has_uploaded_prepare: false,
+        };
+        for (id, participants) in table.records() {
+            history.record(id, participants.clone());
+            history.update(id, machine);
+        }
+        history.read_undo_logs(machine);
+        history
+    }
+
+    /// Applies an entry to the shard, and notes its transactions.
+    pub(crate) fn apply(&mut self, entry: &Entry, machine: &mut StateMachine) -> Result<(), BadBatch> {
+        let touched = self.read_entry(entry);
+        let result = machine.replay(entry);
+        touched.into_iter().for_each(|id| self.update(id, machine));
+        if std::mem::take(&mut self.has_uploaded_prepare) {
+            self.read_undo_logs(machine);
+        }
+        result
+    }
+
+    /// Takes the keys of prepared transactions whose locks are in no entry.
+    fn read_undo_logs(&mut self, machine: &StateMachine) {
+        let prepared: Vec<TxId> = machine.txns().all_prepared().collect();
+        // The undo logs come youngest first.
+        for (id, undo) in prepared.into_iter().rev().zip(machine.txns().undos()) {
+            if let Some(record) = self.records.get_mut(&id).filter(|record| record.keys.is_empty()) {
+                record.keys = undo.keys().map(|(database, key)| (database, Some(key.to_vec()))).collect();
+            }
+        }
+    }
+
+    /// Notes the transactions of an entry that is about to be applied, and returns their ids.
+    fn read_entry(&mut self, entry: &Entry) -> Vec<TxId> {
+        let mut touched = Vec::new();
+        let Payload::Command(batch) = &entry.payload else { return touched };
+        // Applying the entry reports what can't be decoded.
+        let Ok(mut batch) = BatchReader::new(batch) else { return touched };
+        while let Ok(Some((_, op))) = batch.next() {
+            let Op::Txn(operation) = op else { continue };
+            match Operation::from_bytes(Bytes::copy_from_slice(operation)) {
+                Ok(Operation::Prepare(prepare)) => {
+                    self.has_uploaded_prepare |= prepare.locks.is_empty();
+                    let written = prepare.locks.iter().filter(|lock| lock.mode == Mode::Exclusive);
+                    let keys = written.map(|lock| (lock.database, lock.key.as_deref().map(<[u8]>::to_vec)));
+                    self.record(prepare.id, prepare.participants).keys = keys.collect();
+                    touched.push(prepare.id);
+                }
+                Ok(Operation::Resolve { id, participants, decision, .. }) => {
+                    // The same entry may garbage-collect the outcome.
+                    let record = self.record(id, participants);
+                    if record.state == Some(State::Prepared) {
+                        record.state = Some(State::Resolved(decision));
+                    }
+                    touched.push(id);
+                }
+                Ok(Operation::TryAbort { id, participants }) => {
+                    self.record(id, participants);
+                    touched.push(id);
+                }
+                Ok(Operation::AdvanceWatermarks { .. }) | Err(_) => {}
+            }
+        }
+        touched
+    }
+
+    /// Copies a transaction's status from the shard, unless that has no record of it.
+    pub(crate) fn update(&mut self, id: TxId, machine: &StateMachine) {
+        let state = match machine.txns().status(id) {
+            TxnStatus::Prepared(_) => State::Prepared,
+            TxnStatus::Committed(_) => State::Resolved(Decision::Commit),
+            TxnStatus::Aborted(_) => State::Resolved(Decision::Abort),
+            _ => return,
+        };
+        self.records.entry(id).and_modify(|record| record.state = Some(state));
+    }
+
+    /// A transaction's outcome, if this shard has resolved it.
+    pub(crate) fn outcome(&self, id: TxId) -> Option<Decision> {
+        match self.state(id)? {
+            State::Resolved(decision) => Some(decision),
+            State::Prepared => None,
+        }
+    }
+
+    fn state(&self, id: TxId) -> Option<State> {
+        self.records.get(&id)?.state
+    }
+
+    fn record(&mut self, id: TxId, participants: Participants) -> &mut Record {
+        self.records.entry(id).or_insert(Record { participants, state: None, keys: Vec::new() })
+    }
+}
+
+/// Compares the histories of the surviving shards. `reports` has every shard, with `None` for a lost one.
+pub(crate) fn compare(
+    histories: &BTreeMap<GroupId, History>,
+    reports: &BTreeMap<GroupId, Option<ReplicaReport>>,
+    options: Options,
+) -> Comparison {
+    let mut comparison = Comparison::default();
+    let records = histories.values().flat_map(|history| &history.records);
+    let all: BTreeMap<TxId, &Participants> =
+        records.map(|(id, record)| (*id, &record.participants)).collect();
+    for (id, participants) in all {
+        let mut parts = Parts::default();
+        for shard in participants.iter() {
+            let history = histories.get(&shard);
+            let class = match history.and_then(|history| history.state(id)) {
+                Some(State::Prepared) => &mut parts.prepared,
+                Some(State::Resolved(Decision::Commit)) => &mut parts.committed,
+                Some(State::Resolved(Decision::Abort)) => {
+                    parts.is_aborted = true;
+                    &mut parts.missing
+                }
+                None if history.is_some_and(|history| id.timestamp <= history.forgotten_through) => {
+                    &mut parts.forgotten
+                }
+                None => &mut parts.missing,
+            };
+            class.push(shard);
+        }
+        let is_current = |shard: &GroupId| reports[shard].as_ref().is_some_and(ReplicaReport::is_complete);
+        let (decision, missing) = parts.decide(parts.prepared.iter().any(is_current), options);
+        if !parts.prepared.is_empty() {
+            comparison.decisions.insert(id, decision);
+        }
+        if !missing.is_empty() {
+            let kept = participants.iter().filter(|shard| !missing.contains(shard)).collect();
+            let records = participants.iter().filter_map(|shard| histories.get(&shard)?.records.get(&id));
+            let keys = records.flat_map(|record| record.keys.iter().cloned()).collect();
+            comparison.torn.push(TornTransaction { id, kept, missing, keys });
+        }
+    }
+    for (shard, report) in reports.iter().filter(|_| reports.len() > 1) {
+        let cause = unchecked(*shard, report.as_ref(), histories);
+        #[cfg(feature = "bugs")]
+        let cause = cause.filter(|cause| {
+            !(options.bugs.hides_forgotten_transactions && matches!(cause, Unchecked::Forgotten { .. }))
+        });
+        comparison.unchecked.extend(cause.map(|cause| (*shard, cause)));
+    }
+    comparison
+}
+
+/// The shards of one transaction, by what they know of it.
+#[derive(Default)]
+struct Parts {
+    prepared: Vec<GroupId>,
+    committed: Vec<GroupId>,
+    /// Those that have aborted it, or never received it.
+    missing: Vec<GroupId>,
+    /// Those that have resolved it before their snapshots, if they ever had it.
+    forgotten: Vec<GroupId>,
+    is_aborted: bool,
+}
+
+impl Parts {
+    /// The outcome for the shards that have it prepared, and the shards that may then lack it. `is_current`
+    /// says that one of the former has its whole log.
+    #[cfg_attr(not(feature = "bugs"), expect(unused_variables, reason = "only bugs are options here"))]
+    fn decide(&self, is_current: bool, options: Options) -> (Decision, Vec<GroupId>) {
+        #[cfg(feature = "bugs")]
+        if (options.bugs.ignores_resolved_transactions && self.prepared.is_empty())
+            || (options.bugs.commits_every_prepared && self.committed.is_empty())
+        {
+            return (Decision::Commit, Vec::new());
+        }
+        if !self.committed.is_empty() {
+            // A commit has no undo log.
+            return (Decision::Commit, self.missing.clone());
+        }
+        if self.prepared.is_empty() || self.is_aborted {
+            return (Decision::Abort, Vec::new());
+        }
+        match (self.forgotten.is_empty(), self.missing.is_empty()) {
+            (true, true) => (Decision::Commit, Vec::new()),
+            (true, false) => (Decision::Abort, Vec::new()),
+            // A commit is forgotten only once every shard has resolved it.
+            (false, _) if is_current => (Decision::Abort, Vec::new()),
+            // The outcome is lost. Most prepared transactions commit.
+            (false, _) => (Decision::Commit, [&self.missing[..], &self.forgotten].concat()),
+        }
+    }
+}
+
+fn unchecked(
+    shard: GroupId,
+    report: Option<&ReplicaReport>,
+    histories: &BTreeMap<GroupId, History>,
+) -> Option<Unchecked> {
+    let Some(report) = report else { return Some(Unchecked::Lost) };
+    let history = &histories[&shard];
+    let others = histories.iter().filter(|(other, _)| **other != shard);
+    let forgotten = others.map(|(_, other)| other.forgotten_through).max().unwrap_or_default();
+    if report.is_damaged() {
+        Some(Unchecked::Damaged)
+    } else if history.was_alone && !report.is_sole_voter {
+        Some(Unchecked::OnePhase)
+    } else if forgotten > history.seen_through && !report.is_complete() {
+        Some(Unchecked::Forgotten { from: history.seen_through.millis(), until: forgotten.millis() })
+    } else {
+        None
+    }
+}

@@ -1,0 +1,16 @@
+//! Prepares a shard's state for a cluster that replaces the one that wrote it.
+
+use super::StateMachine;
+
+impl StateMachine {
+    /// Drops everything that refers to the old cluster's nodes, transactions, closings and jobs. The new
+    /// catalog may be older than this state, and give out their ids again.
+    ///
+    /// # Panics
+    /// If a transaction is still prepared.
+    pub fn forget_cluster(&mut self) {
+        base::invariant!("all transactions are resolved", self.txns.all_prepared().next().is_none());
+        (self.txns, self.sessions, self.receipts) = Default::default();
+        (self.fences, self.uploads, self.jobs) = Default::default();
+    }
+}

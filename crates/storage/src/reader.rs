@@ -1,0 +1,195 @@
+//! Reads the replicas of a stopped node, damaged ones included, for a recovery or an export.
+//!
+//! A reader never writes: it repairs no mirror, and starts no segment.
+
+use crate::disk::{Disk, DiskFile};
+use crate::error::{OpenError, ReadError};
+use crate::index::Group;
+use crate::mirror::{read_all, segment_name};
+use crate::op::{Identity, SnapshotRecord, Warning};
+use crate::record::HEADER_BYTES;
+use crate::recovery_scan;
+use crate::replay::Replay;
+use crate::salvage::{Salvage, Salvaged, SalvagedRun};
+use crate::snapshot::{self, CHUNK_HEADER_BYTES, ChunkTable, Located};
+use crate::store::decode_append;
+use crate::unsynced::{UNSYNCED_FILE, entries_of};
+use base::{Entry, GroupId, Index, ReplicaId, Term};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::io;
+
+/// The directories of one node, locked for reading.
+#[derive(Debug)]
+pub struct Reader<D> {
+    mirrors: Vec<D>,
+    /// The stale directories, which only stay locked.
+    _others: Vec<D>,
+    /// The node that owns them, unless it never had an identity or that is unreadable.
+    pub identity: Option<Identity>,
+    /// Its replicas.
+    pub replicas: BTreeMap<GroupId, StoredReplica>,
+    /// The problems found.
+    pub warnings: Vec<Warning>,
+}
+
+/// One replica on disk.
+#[derive(Debug)]
+pub struct StoredReplica {
+    /// The replica id.
+    pub id: ReplicaId,
+    /// The last entry that it knew to be committed.
+    pub commit: Index,
+    /// Its snapshot.
+    pub snapshot: Option<SnapshotRecord>,
+    /// The last entry before any corruption, or that of the snapshot. Logs are compared by it.
+    pub last_intact: (Term, Index),
+    /// Whether the end of its log may be lost.
+    pub has_uncertain_tail: bool,
+    /// Why a node wouldn't trust it. Its entries may then have gaps.
+    pub damaged: Option<String>,
+    runs: Vec<SalvagedRun>,
+    /// The entries that were acknowledged before their fsync, and are only in the side file.
+    unsynced: Vec<Entry>,
+}
+
+/// Consecutive entries of a log.
+#[derive(Debug)]
+pub struct EntryRun {
+    /// The term of the entry before them, unless the index has checked it.
+    pub previous_term: Option<Term>,
+    /// The entries. Some may be older than the snapshot.
+    pub entries: Vec<Entry>,
+}
+
+impl<D: Disk> Reader<D> {
+    /// Locks the mirrors of one node, and indexes their log.
+    pub fn open(disks: Vec<D>) -> Result<Self, OpenError> {
+        let mut dirs = recovery_scan::scan_directories(disks)?;
+        let mut warnings = std::mem::take(&mut dirs.warnings);
+        let replay = Replay::with_salvage();
+        let mut replay = recovery_scan::replay_into(replay, &mut dirs.members, false, &mut warnings);
+        if let Some(failure) = recovery_scan::read_failure(&mut dirs.members) {
+            return Err(failure);
+        }
+        if dirs.missing {
+            let text = "an active mirror is missing; it may have newer writes than the others";
+            warnings.push(Warning(text.into()));
+        }
+        let mirrors: Vec<D> = dirs.members.into_iter().map(|member| member.disk).collect();
+        let unsynced = mirrors.iter().filter_map(|disk| {
+            let bytes = read_all(&disk.open(UNSYNCED_FILE).ok()?).ok()?;
+            Some(entries_of(&replay.contents, replay.seal?, &bytes.into()))
+        });
+        let mut unsynced =
+            unsynced.max_by_key(|groups| groups.values().map(Vec::len).sum::<usize>()).unwrap_or_default();
+        let Salvage(mut salvage) = replay.salvage.take().unwrap_or_default();
+        let mut replicas = BTreeMap::new();
+        for (id, group) in &replay.contents.groups {
+            let mut replica = StoredReplica::new(group, unsynced.remove(id).unwrap_or_default());
+            replica.has_uncertain_tail |= dirs.missing;
+            if let Some(salvaged) = salvage.remove(id).filter(|_| group.damaged.is_some()) {
+                let exists = |name: &str| mirrors.iter().any(|disk| disk.open(name).is_ok());
+                replica.extend(salvaged, |record| exists(&snapshot::file_name(*id, record.id())));
+            }
+            replicas.insert(*id, replica);
+        }
+        let _others = dirs.others.into_iter().map(|other| other.disk).collect();
+        Ok(Self { mirrors, _others, identity: replay.contents.identity, replicas, warnings })
+    }
+
+    /// The name of the first directory.
+    pub fn name(&self) -> String {
+        self.mirrors.first().or(self._others.first()).map(Disk::name).unwrap_or_default()
+    }
+
+    /// The chunks of a group's snapshot, in order. `None` is one that is corrupt or missing on every mirror.
+    pub fn chunks(&self, group: GroupId) -> impl Iterator<Item = Result<Option<Bytes>, ReadError>> {
+        let record = self.replicas.get(&group).and_then(|replica| replica.snapshot.clone());
+        let record = record.unwrap_or_default();
+        let name = snapshot::file_name(group, record.id());
+        let open = |disk: &D| {
+            let file = disk.open(&name)?;
+            Ok((ChunkTable::read(&file, group, record.id()).unwrap_or_default(), file))
+        };
+        let files: Vec<io::Result<(ChunkTable, D::File)>> = self.mirrors.iter().map(open).collect();
+        let mut end = 0;
+        record.chunks.into_iter().zip(0..).map(move |(info, number)| {
+            // The table ends at a corrupt header. Chunks are usually in order, and the manifest verifies them.
+            let in_order = Located { offset: end + CHUNK_HEADER_BYTES as u64, info };
+            end = in_order.offset + info.bytes;
+            let mut failure = None;
+            for file in &files {
+                match file {
+                    Ok((table, file)) => {
+                        let located = table.find(number, &info).unwrap_or(in_order);
+                        // A bad sector costs only its chunk.
+                        if let Ok(Some(chunk)) = snapshot::read_chunk(file, located) {
+                            return Ok(Some(chunk));
+                        }
+                    }
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    Err(error) => failure = Some(format!("{name} can't be opened ({error})")),
+                }
+            }
+            failure.map_or(Ok(None), |why| Err(ReadError::Failed(why)))
+        })
+    }
+
+    /// The readable entries of a group, in order.
+    pub fn entries(&self, group: GroupId) -> impl Iterator<Item = Result<EntryRun, ReadError>> {
+        self.replicas.get(&group).into_iter().flat_map(move |replica| {
+            let unsynced = EntryRun { previous_term: None, entries: replica.unsynced.clone() };
+            replica.runs.iter().map(move |run| self.read_run(group, run)).chain([Ok(unsynced)])
+        })
+    }
+
+    fn read_run(&self, group: GroupId, run: &SalvagedRun) -> Result<EntryRun, ReadError> {
+        let SalvagedRun { first, last, previous_term, location } = *run;
+        let name = segment_name(location.segment);
+        let mut buffer = vec![0; HEADER_BYTES + location.payload_bytes as usize];
+        let append = self.mirrors.iter().find_map(|disk| {
+            disk.open(&name).and_then(|file| file.read_at(location.offset, &mut buffer)).ok()?;
+            decode_append(group, location, &buffer)
+        });
+        let failure = || format!("byte {} of {name} could be read once, but not again", location.offset);
+        let mut entries = append.ok_or_else(|| ReadError::Failed(failure()))?.entries;
+        entries.retain(|entry| (first..=last).contains(&entry.index));
+        Ok(EntryRun { previous_term, entries })
+    }
+}
+
+impl StoredReplica {
+    fn new(group: &Group, unsynced: Vec<Entry>) -> Self {
+        let runs = group.runs().iter().map(|run| SalvagedRun {
+            first: run.first,
+            last: run.last,
+            previous_term: None,
+            location: run.location,
+        });
+        let (index, term) = match (unsynced.last(), &group.snapshot) {
+            (Some(last), _) => (last.index, last.term),
+            (None, Some(record)) if !group.is_contiguous() => (record.index, record.term),
+            (None, _) => group.last(),
+        };
+        Self {
+            id: group.replica,
+            commit: group.hard_state.commit,
+            snapshot: group.snapshot.clone(),
+            last_intact: (term, index),
+            has_uncertain_tail: group.uncertain_tail.is_some(),
+            damaged: group.damaged.clone(),
+            runs: runs.collect(),
+            unsynced,
+        }
+    }
+
+    /// Adds what follows the corruption. A snapshot taken since then has replaced the indexed one's file.
+    fn extend(&mut self, salvaged: Salvaged, has_file: impl Fn(&SnapshotRecord) -> bool) {
+        if let Some(newest) = salvaged.snapshots.into_iter().filter(has_file).max_by_key(SnapshotRecord::id) {
+            self.last_intact = self.last_intact.max((newest.term, newest.index));
+            self.snapshot = Some(newest);
+        }
+        self.runs = salvaged.runs;
+    }
+}

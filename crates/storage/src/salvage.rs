@@ -1,0 +1,71 @@
+//! Collects every readable entry and manifest during a replay. The index stops at a group's first corrupt
+//! record, since a replica must not serve over one; a recovery also wants what follows it.
+
+use crate::index::Location;
+use crate::op::SnapshotRecord;
+use crate::record::Body;
+use base::{GroupId, Index, ReplicaId, Term};
+use std::collections::BTreeMap;
+
+/// The readable records of one replica.
+#[derive(Debug, Default)]
+pub struct Salvaged {
+    replica: ReplicaId,
+    /// Its manifests, oldest first.
+    pub snapshots: Vec<SnapshotRecord>,
+    /// Its entries, in order. There may be gaps between runs.
+    pub runs: Vec<SalvagedRun>,
+}
+
+/// Consecutive entries in one record.
+#[derive(Clone, Copy, Debug)]
+pub struct SalvagedRun {
+    /// The first entry.
+    pub first: Index,
+    /// The last entry that no later record has overwritten.
+    pub last: Index,
+    /// The term of the entry before the record's first, if it is still to be checked.
+    pub previous_term: Option<Term>,
+    /// The record.
+    pub location: Location,
+}
+
+/// The readable records of all replicas.
+#[derive(Debug, Default)]
+pub struct Salvage(pub BTreeMap<GroupId, Salvaged>);
+
+impl Salvage {
+    /// Takes the next valid record of a durable batch.
+    pub fn observe(&mut self, group: GroupId, body: &Body, location: Location) {
+        let found = self.0.entry(group).or_default();
+        match body {
+            Body::Create(replica) => *found = Salvaged { replica: *replica, ..Salvaged::default() },
+            Body::Drop => *found = Salvaged::default(),
+            Body::Group(start) => {
+                if found.replica != start.replica {
+                    *found = Salvaged { replica: start.replica, ..Salvaged::default() };
+                }
+                found.snapshots.extend(start.snapshot.clone().filter(|new| !found.snapshots.contains(new)));
+            }
+            Body::Snapshot { record, reset_log } => {
+                found.snapshots.push((**record).clone());
+                if *reset_log {
+                    found.runs.clear();
+                }
+            }
+            Body::Append(append) => {
+                let (Some(first), Some(last)) = (append.entries.first(), append.entries.last()) else {
+                    return;
+                };
+                let (first, last) = (first.index, last.index);
+                found.runs.truncate(found.runs.partition_point(|run| run.first < first));
+                if let Some(run) = found.runs.last_mut() {
+                    run.last = run.last.min(first.prev());
+                }
+                let previous_term = Some(append.previous_term);
+                found.runs.push(SalvagedRun { first, last, previous_term, location });
+            }
+            _ => {}
+        }
+    }
+}

@@ -14,7 +14,7 @@ fuzz_target!(|input: (bool, &[u8])| {
     let secret = if without_secret { Secret::none() } else { Secret::new(&b"nobody guesses this"[..]) };
     let me = Identity { cluster: 7, node: NodeId(1) };
     runtime.block_on(async {
-        let accepted = accept(&mut join(stream, sink()), &me, &secret, [1; 32], false, |_| false).await;
+        let accepted = accept(&mut join(stream, sink()), &me, &secret, [1; 32], &Default::default(), |_| false).await;
         assert!(!accepted.expect_err("nobody knows the secret").to_string().is_empty());
         let member = |link_silent| DialRequest::Member { me: me.clone(), to: NodeId(2), link_silent };
         for request in [DialRequest::Joiner, member(false), member(true)] {

@@ -16,6 +16,8 @@ mod load;
 mod plan;
 mod rebuild;
 mod survivors;
+#[cfg(test)]
+mod tests;
 mod transactions;
 
 pub use error::Error;

@@ -25,6 +25,17 @@ pub struct Options {
     pub bugs: crate::Bugs,
 }
 
+impl Options {
+    /// The options without injected bugs.
+    pub fn new(stop_at_corruption: bool) -> Self {
+        Self {
+            stop_at_corruption,
+            #[cfg(feature = "bugs")]
+            bugs: crate::Bugs::default(),
+        }
+    }
+}
+
 /// What a recovery or an export of the survivors will hold.
 #[derive(Debug)]
 pub struct Plan {

@@ -115,7 +115,7 @@ fn begin_incarnation(machine: &mut StateMachine, origin: Origin) {
 }
 
 /// Writes a group whose only voter is `replica`.
-fn write_group(
+pub(crate) fn write_group(
     store: &mut Store<impl Disk>,
     (group, replica): (GroupId, ReplicaId),
     mut machine: StateMachine,

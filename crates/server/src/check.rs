@@ -40,6 +40,11 @@ fn render(report: &CheckReport) -> String {
         count => format!("{count} things are wrong:"),
     });
     lines.extend(report.faults.iter().map(|fault| format!("  - {fault}")));
+    if !report.is_sound() {
+        lines.push(
+            "If no mirror or other node has a sound copy, `sihai recover` shows what can be saved.".into(),
+        );
+    }
     lines.push(String::new());
     lines.push(match &report.identity {
         Some(identity) => format!("node {} of cluster {:032x}", identity.node, identity.cluster),

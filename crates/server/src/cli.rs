@@ -67,6 +67,8 @@ pub enum Command {
     #[expect(missing_docs, reason = "as above")]
     Export(Export),
     #[expect(missing_docs, reason = "as above")]
+    Recover(crate::recover::arguments::Recover),
+    #[expect(missing_docs, reason = "as above")]
     Certs(Certs),
     /// Prints the version and build information.
     Version,

@@ -18,7 +18,7 @@ use std::thread::JoinHandle;
 use storage::{Disk, DiskCompletion, DiskFile, DiskRequest, LockError, Store};
 
 /// The directory's lock file.
-const LOCK: &str = "lock";
+pub(crate) const LOCK: &str = "lock";
 
 /// A batch takes no further requests once it has this many bytes.
 const BATCH_BYTES_MAX: usize = 16 << 20;
@@ -38,7 +38,7 @@ pub struct RealDisk {
 /// A file in a data directory.
 #[derive(Debug)]
 pub struct RealFile {
-    file: File,
+    pub(crate) file: File,
 }
 
 impl RealDisk {

@@ -10,6 +10,8 @@
 //! The engine must never borrow the core across an await, block (disk I/O and HTTP have their own threads),
 //! or sample the time before the input that it timestamps was received.
 
+mod former_clusters;
+
 use crate::client::{Client, ClientCounts};
 use crate::clock::{self, ClockJumpDetector};
 use crate::connection::send_migration;

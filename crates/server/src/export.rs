@@ -5,6 +5,8 @@
 pub mod arguments;
 /// Files, pipes and standard output.
 mod destination;
+/// From the directory of a stopped node.
+mod offline;
 
 use self::arguments::Export;
 use self::destination::Destination;
@@ -43,6 +45,9 @@ pub fn export(arguments: &Export) -> Result<bool, String> {
         return Err("FILE is a URL: give the node with --addr, and name a file".into());
     }
     let mut destination = Destination::open(&arguments.file, arguments.overwrite)?;
+    if !arguments.dir.is_empty() {
+        return offline::export(arguments, destination);
+    }
     let origin = Origin {
         address: arguments.asked.addr.clone(),
         credentials: arguments.asked.credentials()?,

@@ -159,6 +159,15 @@ pub enum InboundPeer {
     Claimant(Claim),
 }
 
+/// How an acceptor treats the members of other clusters.
+#[derive(Clone, Debug, Default)]
+pub struct OtherClusters {
+    /// Whether their hellos are examined as claims on this address, instead of being rejected at once.
+    pub may_claim: bool,
+    /// The clusters that the acceptor's was recovered from. Their members are rejected with an explanation.
+    pub former: Vec<u128>,
+}
+
 /// Why a handshake failed.
 #[derive(Debug)]
 pub enum HandshakeError {
@@ -179,6 +188,8 @@ pub enum HandshakeError {
         /// This node's cluster.
         ours: u128,
     },
+    /// The dialer belongs to this cluster, from which the acceptor's was recovered.
+    FormerCluster(u128),
     /// The acceptor isn't the node that the dialer expects.
     OtherNode {
         /// The expected node.
@@ -221,6 +232,12 @@ impl fmt::Display for HandshakeError {
             HandshakeError::OtherCluster { theirs, ours } => {
                 write!(f, "it belongs to cluster {theirs:032x}, and this node to cluster {ours:032x}")
             }
+            HandshakeError::FormerCluster(cluster) => write!(
+                f,
+                "cluster {cluster:032x} was replaced by `sihai recover`, and its members can't rejoin. Stop the old \
+                 node, so that no client uses it. `sihai export --dir` saves its data; then start it with an empty \
+                 directory and --join"
+            ),
             HandshakeError::OtherNode { wanted, found } => {
                 write!(f, "node {wanted} was expected, but this address has node {found}")
             }
@@ -335,14 +352,13 @@ pub async fn send_address(stream: &mut (impl AsyncWrite + Unpin), address: &str)
 }
 
 /// The acceptor's side of the handshake. Returns the authenticated peer, and sends a rejected one the reason.
-/// `nonce` must be random, and `was_removed` identifies removed members. A node that `is_alone` examines
-/// hellos from other clusters instead of rejecting them at once.
+/// `nonce` must be random, and `was_removed` identifies removed members.
 pub async fn accept(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     me: &Identity,
     secret: &Secret,
     nonce: [u8; NONCE_BYTES],
-    is_alone: bool,
+    others: &OtherClusters,
     was_removed: impl Fn(NodeId) -> bool,
 ) -> Result<InboundPeer, HandshakeError> {
     with_timeout(async {
@@ -352,13 +368,18 @@ pub async fn accept(
         let version = version_of(&hello)?;
         let checked = if version == VERSION {
             stream.read_exact(&mut hello[PREFACE_BYTES..]).await?;
-            check_hello(&hello, me)
+            check_hello(&hello, me).map_err(|error| match error {
+                HandshakeError::OtherCluster { theirs, .. } if others.former.contains(&theirs) => {
+                    HandshakeError::FormerCluster(theirs)
+                }
+                error => error,
+            })
         } else {
             Err(HandshakeError::Version(version))
         };
         let peer = match checked {
             Ok(peer) => peer,
-            Err(HandshakeError::OtherCluster { .. }) if is_alone => {
+            Err(HandshakeError::OtherCluster { .. }) if others.may_claim => {
                 return examine_claim(stream, &hello, me, secret, &nonce).await.map(InboundPeer::Claimant);
             }
             Err(error) => {

@@ -4,6 +4,8 @@
 mod descriptors;
 mod permissions;
 
+pub(crate) use permissions::{is_data_file, restrict_new_files};
+
 use crate::clock;
 use crate::config::{Advertised, Settings};
 use crate::disk;
@@ -37,6 +39,7 @@ pub(crate) struct Host {
 /// Runs all engines until shutdown, or until one fails. The error is a message for the operator.
 pub fn run(settings: &Settings) -> Result<(), String> {
     let started = clock::now();
+    crate::recover::install::refuse_if_pending(&settings.dirs)?;
     let count = engine_count(settings)?;
     let mut settings = settings.clone();
     machine::fit_to_memory_cap(&mut settings, count.into());
@@ -51,7 +54,7 @@ pub fn run(settings: &Settings) -> Result<(), String> {
         );
     }
     let client_capacity = descriptors::clients_per_engine(&settings, count);
-    permissions::restrict_new_files();
+    restrict_new_files();
     for (_, _, settings) in &engines {
         settings.dirs.iter().for_each(|dir| permissions::restrict_existing(dir));
     }

@@ -86,9 +86,8 @@ impl PeerAcceptor {
         let Some(mut stream) = stream.await else { return };
         let (me, secret) = (self.links.me(), &self.links.secret().bound_to(&stream));
         let is_removed = |node| self.links.is_removed(node);
-        let is_alone = self.links.is_alone.get();
-        let accepted =
-            handshake::accept(&mut stream, me, secret, random::bytes(), is_alone, is_removed).await;
+        let others = self.links.other_clusters.borrow().clone();
+        let accepted = handshake::accept(&mut stream, me, secret, random::bytes(), &others, is_removed).await;
         match accepted {
             Ok(InboundPeer::Member(node)) => {
                 drop(slot);

@@ -7,7 +7,7 @@
 //! - Transport: [`ports`], [`stream`] and [`tls`].
 //! - Background threads: [`disk`] for storage, [`workers`] for scripts, [`http`] for probes, metrics and
 //!   the console.
-//! - Subcommands: [`status`], [`database`], [`check`], [`import`], [`export`], [`certs`], [`demo`].
+//! - Subcommands: [`status`], [`database`], [`check`], [`recover`], [`import`], [`export`], [`certs`], [`demo`].
 //!
 //! All clocks, sockets, files and threads live in this crate. Protocol decisions are made in the sans-IO
 //! cores, which the simulator runs too.
@@ -79,6 +79,8 @@ pub mod peers;
 pub mod ports;
 /// The operating system's random number generator.
 pub mod random;
+/// `sihai recover`: makes a new cluster of what is left of one.
+pub mod recover;
 /// Rate-limited log lines about refused connections.
 mod refusal_log;
 /// Startup and shutdown of one node.

@@ -44,6 +44,7 @@ fn main() -> ExitCode {
             Ok(false) => ExitCode::from(WITH_EXCEPTIONS),
             ended => finish(ended),
         },
+        Command::Recover(arguments) => finish(server::recover::run(&arguments).map(|()| true)),
         Command::Certs(arguments) => finish(certs::run(&arguments).map(|()| true)),
         Command::Check(arguments) => finish(check::run(&arguments.dir)),
         Command::Version => {

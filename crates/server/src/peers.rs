@@ -16,7 +16,7 @@
 use crate::clock;
 use crate::engine::InputSink;
 use crate::frame;
-use crate::handshake::{self, Claim, DialRequest, HandshakeError, Identity, Secret};
+use crate::handshake::{self, Claim, DialRequest, HandshakeError, Identity, OtherClusters, Secret};
 use crate::random;
 use crate::stream::{ReadHalf, Stream, WriteHalf, poll_send};
 use crate::tls::NodeTls;
@@ -64,8 +64,8 @@ pub struct Links {
     dirty: RefCell<Vec<Rc<Link>>>,
     /// This node's peer address, for a node that has taken a member's address and must rejoin.
     pub(crate) address: Rc<RefCell<String>>,
-    /// Whether this process is its cluster's only one.
-    pub(crate) is_alone: Cell<bool>,
+    /// How the members of other clusters are treated.
+    pub(crate) other_clusters: RefCell<OtherClusters>,
     /// The latest claim of another cluster on this node's address.
     pub(crate) claim: watch::Sender<Option<Claim>>,
     /// Speaks for the engine while it is stalled.
@@ -122,7 +122,7 @@ impl Links {
             removed: RefCell::default(),
             dirty: RefCell::default(),
             address: Rc::default(),
-            is_alone: Cell::new(false),
+            other_clusters: RefCell::default(),
             claim: watch::Sender::new(None),
             keepalive: Arc::default(),
         }

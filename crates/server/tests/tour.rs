@@ -4,8 +4,7 @@
 mod common;
 
 use common::timing::Timing;
-use common::{Client, Dir, Node, Ports};
-use node::resp::Frame;
+use common::{Client, Dir, Node, Ports, format_reply};
 use std::collections::BTreeMap;
 
 /// A typed line and its expected output.
@@ -34,24 +33,6 @@ fn steps(page: &str) -> Vec<Step> {
         }
     }
     steps
-}
-
-/// A reply as redis-cli shows it.
-fn format_reply(frame: &Frame) -> Vec<String> {
-    match frame {
-        Frame::Simple(text) => vec![String::from_utf8_lossy(text).into_owned()],
-        Frame::Error(text) => vec![format!("(error) {}", String::from_utf8_lossy(text))],
-        Frame::Integer(number) => vec![format!("(integer) {number}")],
-        Frame::Bulk(bytes) => vec![format!("\"{}\"", bytes.escape_ascii())],
-        Frame::Null | Frame::NullArray => vec!["(nil)".into()],
-        Frame::Array(elements) => {
-            let element = |(nth, element): (usize, &Frame)| {
-                format!("{}) {}", nth + 1, format_reply(element).join("\n"))
-            };
-            elements.iter().enumerate().map(element).collect()
-        }
-        other => panic!("the tour has no such answer: {other:?}"),
-    }
 }
 
 /// The tour's nodes, by directory name, and their clients.

@@ -36,6 +36,8 @@ pub mod pipelines;
 pub mod pubsub;
 /// Each queue element is popped exactly once.
 pub mod queues;
+/// A recovery's plan accounts for every torn transaction.
+pub mod recovery;
 /// Replicas at the same applied index have the same state.
 pub mod replicas;
 /// SCAN, KEYS and DBSIZE miss no key.

@@ -12,6 +12,8 @@
 
 /// Safety checkers, one property per file.
 pub mod checkers;
+/// Runs that lose a majority for good, and recover.
+pub mod disaster;
 /// Fault plans and their injection.
 pub mod faults;
 /// The record of all client operations.

@@ -21,6 +21,8 @@ mod hosts;
 mod joins;
 /// Peer links and partitions.
 mod links;
+/// Commands outside the workload, and recovery.
+mod operator;
 /// The interface of the simulated program.
 pub mod program;
 /// The event queue.

@@ -4,6 +4,8 @@
 
 #[path = "scenarios/formation.rs"]
 mod formation;
+#[path = "scenarios/recovery.rs"]
+mod recovery;
 
 use base::GroupId;
 use node::Node;

@@ -4,11 +4,13 @@
 //! Its former peers still dial its address; such a connection is a `Claim`. An empty node then joins their
 //! cluster in its old place. A node that has accepted data meanwhile exits, and stays down at this address
 //! until an operator decides. The decision is stored in a file, so that a crash doesn't undo it.
+//!
+//! A recovered cluster never yields: an operator has given it this address on purpose.
 
 use super::early_peers::{EarlyPeer, EarlyPeers};
 use crate::config::Settings;
 use crate::engine::{Engine, ExitReason};
-use crate::handshake::Claim;
+use crate::handshake::{Claim, OtherClusters};
 use crate::join::write_durably;
 use crate::serve::Ports;
 use base::Duration;
@@ -61,10 +63,11 @@ pub(super) async fn guard(engine: Rc<Engine<Node>>, settings: Settings) {
     loop {
         // No await between this and the decision: nothing is acknowledged in between.
         let status = engine.status();
-        let is_alone = is_alone(&status);
-        engine.links().is_alone.set(is_alone);
+        let former = engine.former_clusters();
+        let may_claim = is_alone(&status) && former.is_empty();
+        engine.links().other_clusters.replace(OtherClusters { may_claim, former });
         let is_starting = status.loading;
-        if let Some(claim) = claim.take_if(|_| !is_starting).filter(|_| is_alone) {
+        if let Some(claim) = claim.take_if(|_| !is_starting).filter(|_| may_claim) {
             let is_single = status.nodes.len() == 1 && settings.engines.unwrap_or(1) == 1;
             return engine.exit(ExitReason::Fatal(resolve_claim(&claim, &settings, &status, is_single)));
         }

@@ -28,6 +28,13 @@ pub(super) async fn probe(engine: Rc<Engine<Node>>, hint: String) {
             let Some(Identity { cluster, node }) = identify(&address, engine.links()).await else { continue };
             if cluster == me.cluster {
                 engine.step(clock::now(), Input::Located(PeerAddress { node, address }));
+            } else if engine.former_clusters().contains(&cluster) {
+                if !std::mem::replace(&mut has_warned, true) {
+                    tracing::error!(
+                        "{hint} still runs a member of the cluster that this one was recovered from: stop it, and start it \
+                         with an empty --dir"
+                    );
+                }
             } else if !std::mem::replace(&mut has_warned, true) {
                 tracing::error!(
                     "this node has NOT joined {hint}: that belongs to cluster {cluster:032x}, and this directory to cluster {:032x}. To \

@@ -1,7 +1,7 @@
 //! The peer port of a node that has no cluster yet.
 
 use crate::config::Settings;
-use crate::handshake::{self, Claim, HANDSHAKE_TIMEOUT, Identity, InboundPeer};
+use crate::handshake::{self, Claim, HANDSHAKE_TIMEOUT, Identity, InboundPeer, OtherClusters};
 use crate::inbound::{HANDSHAKES_MAX, read_frame};
 use crate::join::survey;
 use crate::random;
@@ -48,8 +48,10 @@ impl EarlyPeers {
                 let mut stream = stream.await?;
                 let (nobody, secret) =
                     (Identity { cluster: 0, node: NodeId::NONE }, secret.bound_to(&stream));
+                let others = OtherClusters { may_claim: true, former: Vec::new() };
                 let peer =
-                    handshake::accept(&mut stream, &nobody, &secret, random::bytes(), true, |_| false).await;
+                    handshake::accept(&mut stream, &nobody, &secret, random::bytes(), &others, |_| false)
+                        .await;
                 if let InboundPeer::Claimant(claim) = peer.ok()? {
                     return Some(EarlyPeer::Claimant(claim));
                 }

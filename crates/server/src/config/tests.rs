@@ -260,9 +260,9 @@ async fn links(ours: &Secret, theirs: &Secret) -> bool {
     for _ in 0..ours.key_count() {
         let (mut near, mut far) = tokio::io::duplex(1024);
         let dialing = handshake::dial(&mut near, &DialRequest::Joiner, ours, [1; 32]);
-        if let (Ok(_), Ok(_)) =
-            tokio::join!(dialing, handshake::accept(&mut far, &member, theirs, [2; 32], false, |_| false))
-        {
+        if let (Ok(_), Ok(_)) = tokio::join!(dialing, async {
+            handshake::accept(&mut far, &member, theirs, [2; 32], &Default::default(), |_| false).await
+        }) {
             return true;
         }
     }

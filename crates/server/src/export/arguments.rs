@@ -1,6 +1,7 @@
 //! The command line of `sihai export`.
 
 use crate::cli::NodeArgs;
+use crate::recover::arguments::Sources;
 use clap::Args;
 use node::rdb::file::Writer;
 use std::path::PathBuf;
@@ -9,6 +10,7 @@ const EXPORT_EXAMPLES: &str = "\
 Examples:
   sihai export dump.rdb
   sihai export - | gzip > dump.rdb.gz
+  sihai export --dir data dump.rdb
   sihai export --addr 10.0.0.1:6379 --password-file secret --rdb-version 10 for-redis-7.0.rdb";
 
 /// Writes all keys of a cluster into an RDB file that Redis reads, while the cluster serves.
@@ -17,8 +19,10 @@ Examples:
 /// entirely or not at all. Available and local databases are exported as the connected node has them. The
 /// file appears under its name only when it is complete and synced.
 ///
-/// The exit status is 0 if the file holds everything, 3 if it lacks local databases of other nodes, which are
-/// listed, and 1 if no file was written.
+/// With --dir, it reads the files of a stopped node instead, even damaged ones, and connects to nobody.
+///
+/// The exit status is 0 if the file holds everything, 3 if it lacks local databases of other nodes or data
+/// that is unreadable, which are listed, and 1 if no file was written.
 #[derive(Args, Debug)]
 #[command(after_help = EXPORT_EXAMPLES)]
 pub struct Export {
@@ -36,6 +40,13 @@ pub struct Export {
     /// Replaces the file if it exists.
     #[arg(long)]
     pub overwrite: bool,
+    /// Reads this directory of a stopped node, and changes nothing in it; all of them, if it keeps mirrors.
+    // Not from SIHAI_DIR, which is set where a node runs, and must not turn its backups into failures.
+    #[arg(long, value_name = "DIR", value_delimiter = ',')]
+    pub dir: Vec<PathBuf>,
+    /// What else is read, and how.
+    #[command(flatten)]
+    pub sources: Sources,
 }
 
 fn parse_version(text: &str) -> Result<u16, &'static str> {

@@ -1,5 +1,6 @@
 use super::{
-    Claim, DialRequest, HandshakeError, Identity, InboundPeer, Secret, VERSION, accept, dial, send_address,
+    Claim, DialRequest, HandshakeError, Identity, InboundPeer, OtherClusters, Secret, VERSION, accept, dial,
+    send_address,
 };
 use base::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
@@ -21,8 +22,9 @@ async fn handshake(
     let secret = Secret::new(secret.as_bytes().to_vec());
     let dialing = async move { dial(&mut dialer, &request, &secret, [1; 32]).await };
     let (us, known) = (node(7, 2), Secret::new(&b"open sesame"[..]));
-    let accepting =
-        async move { accept(&mut acceptor, &us, &known, [2; 32], false, |node| node == NodeId(3)).await };
+    let accepting = async move {
+        accept(&mut acceptor, &us, &known, [2; 32], &Default::default(), |node| node == NodeId(3)).await
+    };
     tokio::join!(dialing, accepting)
 }
 
@@ -104,7 +106,8 @@ async fn a_reflected_proof_is_rejected() {
 async fn garbage_is_rejected_at_its_first_bytes() {
     let (mut dialer, mut acceptor) = duplex(1024);
     dialer.write_all(b"GET / HTTP/1.1\r\n").await.expect("there is room");
-    let accepted = accept(&mut acceptor, &node(7, 2), &Secret::none(), [2; 32], false, |_| false).await;
+    let accepted =
+        accept(&mut acceptor, &node(7, 2), &Secret::none(), [2; 32], &Default::default(), |_| false).await;
     assert!(matches!(accepted, Err(HandshakeError::NotSihai)), "{accepted:?}");
 }
 
@@ -112,7 +115,8 @@ async fn garbage_is_rejected_at_its_first_bytes() {
 async fn a_version_mismatch_reports_the_local_version() {
     let (mut dialer, mut acceptor) = duplex(1024);
     dialer.write_all(b"SIHAI\xff\x00").await.expect("there is room");
-    let accepted = accept(&mut acceptor, &node(7, 2), &Secret::none(), [2; 32], false, |_| false).await;
+    let accepted =
+        accept(&mut acceptor, &node(7, 2), &Secret::none(), [2; 32], &Default::default(), |_| false).await;
     assert!(matches!(accepted, Err(HandshakeError::Version(255))), "{accepted:?}");
     drop(acceptor);
     let mut text = Vec::new();
@@ -124,7 +128,8 @@ async fn a_version_mismatch_reports_the_local_version() {
 #[tokio::test(start_paused = true)]
 async fn a_silent_dialer_times_out() {
     let (_dialer, mut acceptor) = duplex(1024);
-    let accepted = accept(&mut acceptor, &node(7, 2), &Secret::none(), [2; 32], false, |_| false).await;
+    let accepted =
+        accept(&mut acceptor, &node(7, 2), &Secret::none(), [2; 32], &Default::default(), |_| false).await;
     assert!(matches!(accepted, Err(HandshakeError::Timeout)), "{accepted:?}");
 }
 
@@ -144,8 +149,9 @@ async fn capture(request: DialRequest) -> String {
     let secret = Secret::new(&b"open sesame"[..]);
     let known = secret.clone();
     let dialing = async move { dial(&mut dialer, &request, &secret, [1; 32]).await };
-    let accepting =
-        async move { accept(&mut acceptor, &node(cluster, 2), &known, [2; 32], false, |_| false).await };
+    let accepting = async move {
+        accept(&mut acceptor, &node(cluster, 2), &known, [2; 32], &Default::default(), |_| false).await
+    };
     let listening = async move {
         let mut captured = String::new();
         for (from_dialer, bytes) in [(true, 64), (false, 60), (true, 32), (false, 33)] {
@@ -183,7 +189,11 @@ async fn claim(secret: &str, address: Option<&str>) -> (HandshakeError, Result<I
         error
     };
     let (us, known) = (node(7, 1), Secret::new(&b"open sesame"[..]));
-    tokio::join!(dialing, async move { accept(&mut acceptor, &us, &known, [2; 32], true, |_| false).await })
+    let others = OtherClusters { may_claim: true, former: Vec::new() };
+    tokio::join!(
+        dialing,
+        async move { accept(&mut acceptor, &us, &known, [2; 32], &others, |_| false).await }
+    )
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ const OTHERS: u32 = 0o007;
 const STICKY: u32 = 0o1000;
 
 /// From now on, only this user can open the files and directories that the process creates.
-pub(super) fn restrict_new_files() {
+pub(crate) fn restrict_new_files() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 
@@ -42,7 +42,8 @@ fn restrict_directory(dir: &Path) -> io::Result<()> {
         let name = name.to_string_lossy();
         if has_format && is_data_file(&name) && entry.file_type()?.is_file() {
             restrict(&entry.path())?;
-        } else if name != "lost+found" && !name.starts_with("engine-") {
+        } else if name != "lost+found" && !name.starts_with("engine-") && !name.starts_with("before-recovery")
+        {
             is_shared = true;
         }
     }
@@ -53,7 +54,8 @@ fn restrict_directory(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn is_data_file(name: &str) -> bool {
+/// Whether a data directory's file of this name is Sihai's.
+pub(crate) fn is_data_file(name: &str) -> bool {
     ["sihai", "sihai-new", "lock", "joining", "claimed", "spare", "ahead", "reserve"].contains(&name)
         || name.starts_with("log-")
         || name.starts_with("snapshot-")

@@ -130,9 +130,10 @@ async fn a_proof_of_the_secret_is_valid_on_its_own_connection_only() {
     let ((mut near, mut far), (other, _)) = (connected(&tls).await, connected(&tls).await);
     let (secret, me) = (Secret::new("a secret"), Identity { cluster: 1, node: base::NodeId(1) });
     let (elsewhere, here) = (secret.bound_to(&other), secret.bound_to(&far));
+    let others = handshake::OtherClusters::default();
     let (_, accepted) = tokio::join!(
         handshake::dial(&mut near, &DialRequest::Joiner, &elsewhere, [1; 32]),
-        handshake::accept(&mut far, &me, &here, [2; 32], false, |_| false)
+        handshake::accept(&mut far, &me, &here, [2; 32], &others, |_| false)
     );
     assert!(matches!(accepted, Err(HandshakeError::Secret)), "{accepted:?}");
 }

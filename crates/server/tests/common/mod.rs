@@ -437,3 +437,21 @@ pub fn bulk(text: &str) -> Frame {
 pub fn ok() -> Frame {
     Frame::Simple(b"OK".to_vec())
 }
+
+/// A reply as redis-cli shows it.
+pub fn format_reply(frame: &Frame) -> Vec<String> {
+    match frame {
+        Frame::Simple(text) => vec![String::from_utf8_lossy(text).into_owned()],
+        Frame::Error(text) => vec![format!("(error) {}", String::from_utf8_lossy(text))],
+        Frame::Integer(number) => vec![format!("(integer) {number}")],
+        Frame::Bulk(bytes) => vec![format!("\"{}\"", bytes.escape_ascii())],
+        Frame::Null | Frame::NullArray => vec!["(nil)".into()],
+        Frame::Array(elements) => {
+            let element = |(nth, element): (usize, &Frame)| {
+                format!("{}) {}", nth + 1, format_reply(element).join("\n"))
+            };
+            elements.iter().enumerate().map(element).collect()
+        }
+        other => panic!("no page shows such a reply: {other:?}"),
+    }
+}

@@ -62,6 +62,21 @@ fn a_data_directory_of_0_1_0_opens_without_loss() {
     check();
 }
 
+#[test]
+fn a_data_directory_of_0_1_0_is_recovered_without_loss() {
+    let (binary, dir) = (Binary::current(), Dir::new("old-recovered"));
+    let data = dir.at("data");
+    copy_directory(&recorded("data"), Path::new(&data));
+    let output = binary.run(&["recover", "--dir", &data, "--accept-data-loss"]);
+    assert_eq!(output.code, Some(0), "{}{}", output.out, output.err);
+    assert!(output.out.contains("1 are committed and 1 rolled back"), "{}", output.out);
+
+    let flags = [&["--dir", &data, "--engines", "2"][..], &Timing::SlowElections.flags()].concat();
+    let mut node = binary.start(Ports::for_engines(ENGINES), &flags);
+    node.wait_ready();
+    assert_contents(&node, &std::fs::read_to_string(recorded("contents.txt")).expect("it is checked in"));
+}
+
 fn open(binary: &Binary, data: &str) -> Node {
     let flags = [&["--dir", data, "--segment-bytes", "1mb"][..], &Timing::SlowElections.flags()].concat();
     let mut node = binary.start(Ports::for_engines(ENGINES), &flags);

@@ -4,8 +4,12 @@
 mod capacity;
 #[path = "../common/mod.rs"]
 mod common;
+/// Lost majorities and corrupt disks.
+mod recovery;
 /// Lost directories and new addresses.
 mod rejoining;
+/// The runbooks of the manual.
+mod runbooks;
 
 use common::{Client, Node, wait_for};
 use node::resp::Frame;
@@ -20,4 +24,20 @@ fn eventually(node: &Node, args: &[&str]) -> Frame {
 
 fn status(node: &Node) -> Option<serde_json::Value> {
     serde_json::from_str(&node.http("/status")?.1).ok()
+}
+
+/// Waits until all nodes have applied what any had committed before. Each must have every group.
+fn wait_replicated(nodes: &[&Node]) {
+    let indexes = |node: &Node, field: &str| -> Option<Vec<u64>> {
+        status(node)?["groups"].as_array()?.iter().map(|group| group["own"][field].as_u64()).collect()
+    };
+    for ahead in nodes {
+        let committed = wait_for("it has every group", || indexes(ahead, "committed"));
+        for node in nodes {
+            wait_for("it has caught up", || {
+                (indexes(node, "applied")?.iter().zip(&committed).all(|(own, most)| own >= most))
+                    .then_some(())
+            });
+        }
+    }
 }

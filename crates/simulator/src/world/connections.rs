@@ -17,6 +17,8 @@ pub(super) struct Connections {
     current: Vec<Option<u64>>,
     /// The connections that their clients have closed, with the client of each.
     closed_by_client: BTreeMap<u64, usize>,
+    /// The operator's connections, with the replies so far.
+    pub(super) operator: BTreeMap<u64, Vec<u8>>,
 }
 
 #[derive(Debug)]
@@ -33,7 +35,12 @@ struct Connection {
 
 impl Connections {
     pub(super) fn new(clients: usize) -> Self {
-        Self { open: BTreeMap::new(), current: vec![None; clients], closed_by_client: BTreeMap::new() }
+        Self {
+            open: BTreeMap::new(),
+            current: vec![None; clients],
+            closed_by_client: BTreeMap::new(),
+            operator: BTreeMap::new(),
+        }
     }
 }
 
@@ -189,7 +196,9 @@ impl<P: Program> World<P> {
     }
 
     pub(super) fn reply(&mut self, host: usize, client: ClientId, bytes: Bytes) {
-        if self.live_host(client.0) == Some(host) {
+        if let Some(replies) = self.connections.operator.get_mut(&client.0) {
+            replies.extend_from_slice(&bytes);
+        } else if self.live_host(client.0) == Some(host) {
             let at = self.arrival(client.0, 1);
             self.queue.schedule(at, Event::Replied { connection: client.0, bytes });
         } else {

@@ -1,0 +1,108 @@
+//! After a recovery, the plan accounts for every torn transfer, and no shard holds a part of an entry.
+//!
+//! Each half of a transfer changes an account's balance and writes a receipt in the same slot, so the receipts
+//! show which halves have survived.
+
+use super::Violation;
+use base::{GroupId, UnixMillis};
+use node::recovery::{Plan, TornTransaction, Unchecked};
+use std::collections::BTreeMap;
+
+const CHECKER: &str = "recovery";
+
+/// A transfer that was sent before the disaster.
+#[derive(Clone, Debug)]
+pub struct Transfer {
+    /// Its number, which names its receipts.
+    pub number: usize,
+    /// Its two accounts, and the change of each.
+    pub halves: [(u64, i64); 2],
+    /// Its gateway's wall clock when it was sent. Its timestamp isn't earlier.
+    pub sent: UnixMillis,
+    /// Whether it was acknowledged so early that the survivors must have it.
+    pub must_survive: bool,
+}
+
+/// The torn transfers that a plan has accounted for.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Torn {
+    /// Those that it names.
+    pub named: usize,
+    /// Those that it says it can't name.
+    pub unnamed: usize,
+}
+
+/// The key of an account's balance.
+pub fn balance_key(account: u64) -> String {
+    format!("{{{account}}}balance")
+}
+
+/// The key of an account's receipt for a transfer.
+pub fn receipt_key(account: u64, transfer: usize) -> String {
+    format!("{{{account}}}receipt-{transfer}")
+}
+
+/// Checks the keys of the recovered cluster, `found`, against the transfers and the plan.
+pub fn check(transfers: &[Transfer], found: &BTreeMap<String, i64>, plan: &Plan) -> (Vec<Violation>, Torn) {
+    let shard_of = |account: u64| plan.catalog.slots().group_of_key(balance_key(account).as_bytes());
+    let report_of = |account: u64| plan.shards[&shard_of(account)].as_ref();
+    let (mut violations, mut torn, mut sums) = (Vec::new(), Torn::default(), BTreeMap::new());
+    // A transaction that only a snapshot remembers is named without its keys, and stands for one transfer.
+    let mut keyless: Vec<&TornTransaction> = plan.torn.iter().filter(|named| named.keys.is_empty()).collect();
+    for Transfer { number, halves, sent, must_survive } in transfers {
+        let (kept, lost): (Vec<_>, Vec<_>) =
+            halves.iter().partition(|(account, _)| found.contains_key(&receipt_key(*account, *number)));
+        for (account, change) in &kept {
+            *sums.entry(*account).or_insert(0) += change;
+        }
+        let is_sound = |(account, _): &(u64, i64)| report_of(*account).is_some_and(|one| !one.is_damaged());
+        if *must_survive && !lost.is_empty() && halves.iter().all(is_sound) {
+            violations
+                .push(Violation::new(CHECKER, format!("transfer {number} was on every disk, and is lost")));
+        }
+        let (&[(kept, _)], &[(lost, _)]) = (&kept[..], &lost[..]) else { continue };
+        let key = Some(receipt_key(kept, *number).into_bytes());
+        let fits = |named: &TornTransaction| {
+            [kept, lost]
+                .map(shard_of)
+                .iter()
+                .all(|shard| named.kept.contains(shard) || named.missing.contains(shard))
+                && named.missing.contains(&shard_of(lost))
+        };
+        if plan.torn.iter().any(|named| fits(named) && named.keys.iter().any(|(_, written)| *written == key))
+        {
+            torn.named += 1;
+        } else if is_covered(plan, shard_of(lost), *sent) {
+            torn.unnamed += 1;
+        } else if let Some(at) =
+            keyless.iter().position(|named| fits(named) && *sent <= named.id.timestamp.millis())
+        {
+            keyless.remove(at);
+            torn.named += 1;
+        } else {
+            let text =
+                format!("transfer {number} is missing on {}, and the plan doesn't say so", shard_of(lost));
+            violations.push(Violation::new(CHECKER, text));
+        }
+    }
+    for account in transfers.iter().flat_map(|transfer| transfer.halves).map(|(account, _)| account) {
+        sums.entry(account).or_insert(0);
+    }
+    for (account, sum) in sums {
+        let balance = found.get(&balance_key(account)).copied().unwrap_or(0);
+        if balance != sum && report_of(account).is_none_or(|report| report.snapshot.lost.is_empty()) {
+            let text = format!("account {account} has {balance}, but its receipts add up to {sum}");
+            violations.push(Violation::new(CHECKER, text));
+        }
+    }
+    (violations, torn)
+}
+
+/// Whether the plan says that `shard` may lack unnamed transactions of this time.
+fn is_covered(plan: &Plan, shard: GroupId, sent: UnixMillis) -> bool {
+    match plan.unchecked.get(&shard) {
+        Some(Unchecked::Forgotten { until, .. }) => sent <= *until,
+        Some(Unchecked::Lost | Unchecked::Damaged | Unchecked::OnePhase) => true,
+        None => false,
+    }
+}

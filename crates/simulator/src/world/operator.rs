@@ -1,0 +1,77 @@
+//! An operator's actions: commands outside the workload, and recovery from a lost majority.
+
+use super::disk::SimDisk;
+use super::{Program, World};
+use crate::workload::codec;
+use base::UnixMillis;
+use node::api::{ClientId, Input};
+use node::recovery::{Options, Plan, Survivors};
+use node::resp::Frame;
+use storage::Store;
+
+/// Commands that were sent on a connection of their own.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Request {
+    host: usize,
+    connection: u64,
+    commands: usize,
+}
+
+impl<P: Program> World<P> {
+    /// Sends commands, whose words are separated by spaces, straight to a host's process.
+    pub(crate) fn request(&mut self, host: usize, commands: &[String]) -> Request {
+        let (connection, mut bytes) = (self.next_id(), Vec::new());
+        for command in commands {
+            codec::put(&mut bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        }
+        self.connections.operator.insert(connection, Vec::new());
+        let client = ClientId(connection);
+        self.inject(host, Input::Connected { client, address: "127.0.0.1:1".into(), loopback: true });
+        self.inject(host, Input::Received { client, bytes: bytes.into() });
+        Request { host, connection, commands: commands.len() }
+    }
+
+    /// The replies, once all have arrived. The connection is then closed.
+    pub(crate) fn poll_replies(&mut self, request: Request) -> Option<Vec<Frame>> {
+        let (mut rest, mut replies) = (&self.connections.operator.get(&request.connection)?[..], Vec::new());
+        while replies.len() < request.commands {
+            let (reply, length) = Frame::parse(rest).expect("a node sends valid replies")?;
+            replies.push(reply);
+            rest = &rest[length..];
+        }
+        self.connections.operator.remove(&request.connection);
+        self.inject(request.host, Input::Closed { client: ClientId(request.connection) });
+        Some(replies)
+    }
+
+    /// What a host's wall clock shows.
+    pub(crate) fn wall_clock(&self, host: usize) -> UnixMillis {
+        self.hosts[host].clock.wall(self.now)
+    }
+
+    /// Recovers the first of `survivors` from the disks of all, and replaces every other host by an empty one.
+    /// No process may be running.
+    pub(crate) fn recover(&mut self, survivors: &[usize], options: Options) -> Result<Plan, String> {
+        let disks = |host: &usize| self.hosts[*host].disks.iter().map(SimDisk::handle).collect();
+        let found =
+            Survivors::open(survivors.iter().map(disks).collect()).map_err(|error| error.to_string())?;
+        let plan = found.plan(options, &mut |_, _| {}).map_err(|error| error.to_string())?;
+        let (host, cluster) = (survivors[0], u128::from(self.rngs.driver.next_u64()));
+        let new: Vec<SimDisk> =
+            (0..self.settings.mirrors).map(|mirror| SimDisk::new(format!("new disk {mirror}"))).collect();
+        let options = storage::Options { segment_bytes: self.settings.segment_bytes, ..Default::default() };
+        let (mut store, _) = Store::open(new.iter().map(SimDisk::handle).collect(), options)
+            .map_err(|error| error.to_string())?;
+        let node = found.rebuild(&plan, &mut store, (cluster, self.wall_clock(host)), &mut |_, _| {});
+        let node = node.map_err(|error| error.to_string())?;
+        drop((store, found));
+        // What a recovery has written must be durable when it returns.
+        new.iter().for_each(|disk| disk.crash(&mut self.rngs.faults));
+        self.log(|| format!("host {host} is recovered as node {node}"));
+        (self.elections, self.logs, self.digests) = Default::default();
+        self.heal();
+        (0..self.hosts.len()).for_each(|host| self.replace(host));
+        self.hosts[host].disks = new;
+        Ok(plan)
+    }
+}

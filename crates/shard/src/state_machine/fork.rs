@@ -109,14 +109,14 @@ impl StateMachine {
         let mut batch = BatchReader::new(batch).ok()?;
         let (time, seed) = (self.time.max(batch.time), seed_of(batch.seed, 0));
         let op = self.long_write(&batch.next().ok()??.1, bytes_max)?;
-        self.fork_op(op, time, seed, Some(entry.index.0))
+        self.fork_op(op, time, seed, Some(entry.index.0 + self.revision_base))
     }
 
     /// Keeps the fork of the next entry, which has run, until that entry is applied.
     pub fn set_fork(&mut self, fork: Box<Fork>) {
         #[cfg(feature = "bugs")]
         if self.bugs.forks_are_not_joined {
-            self.fork = self.fork_op(fork.op, fork.time, fork.seed, Some(self.applied.0 + 1));
+            self.fork = self.fork_op(fork.op, fork.time, fork.seed, Some(self.revision() + 1));
             return self.fork.iter_mut().for_each(|unchanged| unchanged.output.clone_from(&fork.output));
         }
         self.fork = Some(fork);

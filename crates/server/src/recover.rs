@@ -38,7 +38,7 @@ pub fn run(arguments: &Recover) -> Result<(), String> {
             return Ok(());
         }
     }
-    let (survivors, plan) = read(dirs, sources).map_err(|why| format!("{why}. Nothing was changed"))?;
+    let (survivors, plan) = read(dirs, sources).map_err(|why| format!("{why}\nNothing was changed."))?;
     let text = report::plan(&plan);
     println!("{text}");
     if !accept_data_loss {
@@ -48,7 +48,7 @@ pub fn run(arguments: &Recover) -> Result<(), String> {
     let cluster = random::u128();
     let node = build(dirs, &survivors, &plan, cluster).map_err(|why| {
         install::discard(dirs);
-        format!("{why}. The node's files are as they were")
+        format!("{why}\nThe node's files are as they were.")
     })?;
     let kept = install::commit(dirs, &text).and_then(|()| install::finish(dirs))?;
     println!("This is node {node} of the new cluster {cluster:032x} now. {}", report::next_steps(&kept));
@@ -150,6 +150,7 @@ fn build(
         storage::Options { segment_bytes: SEGMENT_BYTES, salt: random::u64() as u32, ..Default::default() };
     let (mut store, _) = Store::open(disks, options).map_err(|error| match error {
         OpenError::Full { .. } => full(),
+        OpenError::Io { error, .. } if error.kind() == std::io::ErrorKind::StorageFull => full(),
         error => error.to_string(),
     })?;
     let node =

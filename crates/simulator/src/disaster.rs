@@ -124,13 +124,15 @@ impl Disaster {
                 commands.push(format!("SET {} {change}", receipt_key(account, number)));
             }
             commands.push("EXEC".into());
-            transfers.push(Transfer { number, halves, sent: world.wall_clock(host), must_survive: false });
-            pending.push((number, world.request(host, &commands)));
+            let (gateway, sent) = (world.node_on(host), world.earliest_node_time(host));
+            transfers.push(Transfer { number, halves, gateway, sent, answered: None, must_survive: false });
+            pending.push((number, host, world.request(host, &commands)));
             let pause_max = if world.now() + 60 * MILLI > self.at { MILLI } else { 50 * MILLI };
             world.run_until(world.now() + rng.below(pause_max));
             let is_safe = self.is_lossless || world.now() + REPLICATION_MAX < lag_begins;
-            pending.retain(|(number, request)| {
+            pending.retain(|(number, host, request)| {
                 let Some(replies) = world.poll_replies(*request) else { return true };
+                transfers[*number].answered = Some(world.latest_node_time(*host));
                 transfers[*number].must_survive = is_safe && matches!(replies.last(), Some(Frame::Array(_)));
                 false
             });

@@ -122,7 +122,7 @@ pub fn torn_transactions(plan: &Plan) -> Vec<String> {
             keys.iter().take(KEYS_SHOWN_MAX).map(|(id, key)| key_name(plan, *id, key.as_deref())).collect();
         names.extend((keys.len() > names.len()).then(|| format!("{} more", keys.len() - names.len())));
         format!(
-            "{id} at {}: kept on {}, may be missing on {}; {}",
+            "{id} at about {}: kept on {}, may be missing on {}; {}",
             date(id.timestamp.millis()),
             shard_list(kept),
             shard_list(missing),
@@ -216,13 +216,12 @@ fn unchecked(plan: &Plan) -> Vec<String> {
     let since = if from.0 == 0 { String::new() } else { format!(" from {}", date(from)) };
     for (shard, cause) in &plan.unchecked {
         let cause = match cause {
-            Unchecked::Lost => "all that wrote to them and to a surviving shard".into(),
-            Unchecked::Damaged => "any with a part in their unreadable data".into(),
+            Unchecked::Lost => "all that had a part there".into(),
+            Unchecked::Damaged => "any with a part in the unreadable data".into(),
             Unchecked::OnePhase => "any from the time when the cluster had one node".into(),
-            Unchecked::Forgotten { .. } => format!(
-                "any{since} until {}, if these shards were behind then and not just idle",
-                date(until)
-            ),
+            Unchecked::Forgotten { .. } => {
+                format!("any{since} until {}, if the replica was behind then and not just idle", date(until))
+            }
         };
         by_cause.entry(cause).or_default().push(*shard);
     }

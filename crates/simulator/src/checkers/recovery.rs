@@ -4,7 +4,7 @@
 //! show which halves have survived.
 
 use super::Violation;
-use base::{GroupId, UnixMillis};
+use base::{GroupId, NodeId, UnixMillis};
 use node::recovery::{Plan, TornTransaction, Unchecked};
 use std::collections::BTreeMap;
 
@@ -17,10 +17,22 @@ pub struct Transfer {
     pub number: usize,
     /// Its two accounts, and the change of each.
     pub halves: [(u64, i64); 2],
-    /// Its gateway's wall clock when it was sent. Its timestamp isn't earlier.
+    /// Its gateway.
+    pub gateway: NodeId,
+    /// The gateway's time when it was sent, or a little less.
     pub sent: UnixMillis,
+    /// Its time once the reply had arrived, or more.
+    pub answered: Option<UnixMillis>,
     /// Whether it was acknowledged so early that the survivors must have it.
     pub must_survive: bool,
+}
+
+impl Transfer {
+    /// Whether its transaction can have this coordinator and timestamp.
+    fn may_have_id(&self, coordinator: NodeId, at: UnixMillis) -> bool {
+        let is_in_time = self.answered.is_none_or(|answered| at <= answered);
+        coordinator == self.gateway && self.sent <= at && is_in_time
+    }
 }
 
 /// The torn transfers that a plan has accounted for.
@@ -47,9 +59,8 @@ pub fn check(transfers: &[Transfer], found: &BTreeMap<String, i64>, plan: &Plan)
     let shard_of = |account: u64| plan.catalog.slots().group_of_key(balance_key(account).as_bytes());
     let report_of = |account: u64| plan.shards[&shard_of(account)].as_ref();
     let (mut violations, mut torn, mut sums) = (Vec::new(), Torn::default(), BTreeMap::new());
-    // A transaction that only a snapshot remembers is named without its keys, and stands for one transfer.
-    let mut keyless: Vec<&TornTransaction> = plan.torn.iter().filter(|named| named.keys.is_empty()).collect();
-    for Transfer { number, halves, sent, must_survive } in transfers {
+    for transfer in transfers {
+        let Transfer { number, halves, sent, must_survive, .. } = transfer;
         let (kept, lost): (Vec<_>, Vec<_>) =
             halves.iter().partition(|(account, _)| found.contains_key(&receipt_key(*account, *number)));
         for (account, change) in &kept {
@@ -69,16 +80,15 @@ pub fn check(transfers: &[Transfer], found: &BTreeMap<String, i64>, plan: &Plan)
                 .all(|shard| named.kept.contains(shard) || named.missing.contains(shard))
                 && named.missing.contains(&shard_of(lost))
         };
-        if plan.torn.iter().any(|named| fits(named) && named.keys.iter().any(|(_, written)| *written == key))
-        {
+        // A transaction that only a snapshot remembers has no keys, and may be a batch of several transfers.
+        let is_it = |named: &TornTransaction| match named.keys.is_empty() {
+            true => transfer.may_have_id(named.id.session.node, named.id.timestamp.millis()),
+            false => named.keys.iter().any(|(_, written)| *written == key),
+        };
+        if plan.torn.iter().any(|named| fits(named) && is_it(named)) {
             torn.named += 1;
         } else if is_covered(plan, shard_of(lost), *sent) {
             torn.unnamed += 1;
-        } else if let Some(at) =
-            keyless.iter().position(|named| fits(named) && *sent <= named.id.timestamp.millis())
-        {
-            keyless.remove(at);
-            torn.named += 1;
         } else {
             let text =
                 format!("transfer {number} is missing on {}, and the plan doesn't say so", shard_of(lost));

@@ -1,13 +1,17 @@
 //! An operator's actions: commands outside the workload, and recovery from a lost majority.
 
+use super::clock::DRIFT_PPM_MAX;
 use super::disk::SimDisk;
-use super::{Program, World};
+use super::{MILLI, Program, World};
 use crate::workload::codec;
-use base::UnixMillis;
+use base::{NodeId, UnixMillis};
 use node::api::{ClientId, Input};
 use node::recovery::{Options, Plan, Survivors};
 use node::resp::Frame;
 use storage::Store;
+
+/// The most that two hosts' wall clocks differ without a fault.
+const WALL_SKEW_MS_MAX: u64 = 200;
 
 /// Commands that were sent on a connection of their own.
 #[derive(Clone, Copy, Debug)]
@@ -44,8 +48,25 @@ impl<P: Program> World<P> {
         Some(replies)
     }
 
+    /// The node that runs on a host, or last ran there.
+    pub(crate) fn node_on(&self, host: usize) -> NodeId {
+        self.hosts[host].node
+    }
+
+    /// The earliest that a host's node can take the time for. It reads the wall clock about once a second,
+    /// and counts on from there by a monotonic clock that drifts.
+    pub(crate) fn earliest_node_time(&self, host: usize) -> UnixMillis {
+        UnixMillis(self.wall_clock(host).0 - DRIFT_PPM_MAX as u64 / 1_000 - 2)
+    }
+
+    /// The latest that a host's hybrid clock can show. It follows other hosts' clocks, and never goes back, so
+    /// the lead of a fast monotonic clock adds up.
+    pub(crate) fn latest_node_time(&self, host: usize) -> UnixMillis {
+        self.wall_clock(host).plus(WALL_SKEW_MS_MAX + self.now / MILLI * DRIFT_PPM_MAX as u64 / 1_000_000)
+    }
+
     /// What a host's wall clock shows.
-    pub(crate) fn wall_clock(&self, host: usize) -> UnixMillis {
+    fn wall_clock(&self, host: usize) -> UnixMillis {
         self.hosts[host].clock.wall(self.now)
     }
 

@@ -19,17 +19,24 @@ fn disaster(seed: u64, hosts: usize) -> Disaster {
     Disaster { settings, faults, at: 6 * SECOND, survivors, flipped_bits: 0, is_lossless: false, options }
 }
 
-/// For `seconds`, host 0 lacks the entries of the shards that host 1 leads.
+/// Host 0 is cut off for the last `seconds`.
+fn cut_off(seed: u64, hosts: usize, seconds: u64) -> Disaster {
+    let fault = Fault::Partition { side: vec![0], both: true, breaks: true };
+    let faults = vec![PlannedFault { at: 5 * SECOND, duration: 60 * SECOND, fault }];
+    Disaster { faults, at: (5 + seconds) * SECOND, ..disaster(seed, hosts) }
+}
+
+/// Two of four hosts have every shard, but those that only host 0 has lag behind the others.
 fn lagging(seed: u64, seconds: u64) -> Disaster {
-    let fault = PlannedFault { at: 5 * SECOND, duration: 60 * SECOND, fault: Fault::PartitionPair(0, 1) };
-    Disaster { faults: vec![fault], at: (5 + seconds) * SECOND, ..disaster(seed, 3) }
+    Disaster { survivors: vec![Survivor::Host(0), Survivor::Host(1)], ..cut_off(seed, 4, seconds) }
 }
 
 /// Long enough for a log to garbage-collect transactions that a lagging shard has never seen. With
 /// `log_bytes_max` small, snapshots forget them too.
 fn lagging_long(seed: u64, log_bytes_max: u64) -> Disaster {
     let mut disaster = lagging(seed, 18);
-    disaster.settings.config.log_bytes_max = log_bytes_max;
+    (disaster.settings.config.log_bytes_max, disaster.settings.config.log_segments_max) =
+        (log_bytes_max, 4_096);
     disaster
 }
 
@@ -62,6 +69,11 @@ fn leader_or_follower_of_three_is_recovered_with_its_open_transactions() {
 }
 
 #[test]
+fn one_of_three_that_was_cut_off_is_recovered_as_it_was_then() {
+    assert!(run_all(3, |seed| cut_off(seed, 3, 2)).iter().all(|one| one.torn.unnamed == 0));
+}
+
+#[test]
 fn transactions_that_a_lagging_survivor_has_torn_are_named() {
     let all = run_all(4, |seed| lagging(seed, 2));
     assert!(all.iter().all(|one| one.torn.unnamed == 0));
@@ -83,15 +95,16 @@ fn plan_says_so_if_snapshots_have_forgotten_torn_transactions() {
 #[test]
 fn second_survivor_makes_up_for_a_lagging_one() {
     let survivors = || vec![Survivor::Host(0), Survivor::Host(2)];
-    let all = run_all(3, |seed| Disaster { survivors: survivors(), is_lossless: true, ..lagging(seed, 2) });
+    let all =
+        run_all(3, |seed| Disaster { survivors: survivors(), is_lossless: true, ..cut_off(seed, 3, 2) });
     assert!(all.iter().all(|one| one.torn.named + one.torn.unnamed == 0));
 }
 
 #[test]
 fn one_or_two_of_five_are_recovered_with_empty_shards_for_the_lost() {
-    for hosts in [&[3][..], &[1, 4], &[2, 3]] {
+    for hosts in [&[3][..], &[1, 4], &[0, 2]] {
         let survivors: Vec<Survivor> = hosts.iter().copied().map(Survivor::Host).collect();
-        let all = run_all(2, |seed| Disaster { survivors: survivors.clone(), ..disaster(seed, 5) });
+        let all = run_all(2, |seed| Disaster { survivors: survivors.clone(), ..cut_off(seed, 5, 1) });
         let has_lost = |one: &Aftermath| one.plan.shards.values().any(Option::is_none) && one.torn.named > 0;
         assert!(hosts.len() > 1 || all.iter().all(has_lost));
     }

@@ -26,6 +26,8 @@ pub struct TornTransaction {
     pub missing: Vec<GroupId>,
     /// The keys that it writes, as far as a surviving log has them. `None` is a whole database.
     pub keys: BTreeSet<(DatabaseId, Option<Vec<u8>>)>,
+    /// The shards that have it, but whose keys are unknown: a snapshot keeps only the outcome.
+    pub without_keys: Vec<GroupId>,
 }
 
 /// Why a shard may lack transactions that can't be named.
@@ -61,11 +63,14 @@ pub(crate) struct History {
     has_uploaded_prepare: bool,
 }
 
+type WrittenKey = (DatabaseId, Option<Vec<u8>>);
+
 #[derive(Debug)]
 struct Record {
     participants: Participants,
     state: Option<State>,
-    keys: Vec<(DatabaseId, Option<Vec<u8>>)>,
+    /// `None` if they are unknown.
+    keys: Option<Vec<WrittenKey>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,8 +123,9 @@ impl History {
         let prepared: Vec<TxId> = machine.txns().all_prepared().collect();
         // The undo logs come youngest first.
         for (id, undo) in prepared.into_iter().rev().zip(machine.txns().undos()) {
-            if let Some(record) = self.records.get_mut(&id).filter(|record| record.keys.is_empty()) {
-                record.keys = undo.keys().map(|(database, key)| (database, Some(key.to_vec()))).collect();
+            if let Some(record) = self.records.get_mut(&id).filter(|record| record.keys.is_none()) {
+                let keys = undo.keys().map(|(database, key)| (database, Some(key.to_vec())));
+                record.keys = Some(keys.chain(undo.flushed().map(|database| (database, None))).collect());
             }
         }
     }
@@ -137,7 +143,9 @@ impl History {
                     self.has_uploaded_prepare |= prepare.locks.is_empty();
                     let written = prepare.locks.iter().filter(|lock| lock.mode == Mode::Exclusive);
                     let keys = written.map(|lock| (lock.database, lock.key.as_deref().map(<[u8]>::to_vec)));
-                    self.record(prepare.id, prepare.participants).keys = keys.collect();
+                    let keys = (!prepare.locks.is_empty()).then(|| keys.collect());
+                    let record = self.record(prepare.id, prepare.participants);
+                    record.keys = record.keys.take().or(keys);
                     touched.push(prepare.id);
                 }
                 Ok(Operation::Resolve { id, participants, decision, .. }) => {
@@ -182,7 +190,7 @@ impl History {
     }
 
     fn record(&mut self, id: TxId, participants: Participants) -> &mut Record {
-        self.records.entry(id).or_insert(Record { participants, state: None, keys: Vec::new() })
+        self.records.entry(id).or_insert(Record { participants, state: None, keys: None })
     }
 }
 
@@ -220,10 +228,11 @@ pub(crate) fn compare(
             comparison.decisions.insert(id, decision);
         }
         if !missing.is_empty() {
-            let kept = participants.iter().filter(|shard| !missing.contains(shard)).collect();
-            let records = participants.iter().filter_map(|shard| histories.get(&shard)?.records.get(&id));
-            let keys = records.flat_map(|record| record.keys.iter().cloned()).collect();
-            comparison.torn.push(TornTransaction { id, kept, missing, keys });
+            let kept: Vec<GroupId> = participants.iter().filter(|shard| !missing.contains(shard)).collect();
+            let keys_on = |shard: GroupId| histories.get(&shard)?.records.get(&id)?.keys.as_ref();
+            let keys = participants.iter().filter_map(keys_on).flatten().cloned().collect();
+            let without_keys = kept.iter().copied().filter(|shard| keys_on(*shard).is_none()).collect();
+            comparison.torn.push(TornTransaction { id, kept, missing, keys, without_keys });
         }
     }
     for (shard, report) in reports.iter().filter(|_| reports.len() > 1) {

@@ -117,21 +117,19 @@ pub fn possible_lag(plan: &Plan) -> Vec<String> {
 
 /// One line for each transaction that may be torn.
 pub fn torn_transactions(plan: &Plan) -> Vec<String> {
-    let line = |TornTransaction { id, kept, missing, keys }: &TornTransaction| {
+    let line = |TornTransaction { id, kept, missing, keys, without_keys }: &TornTransaction| {
         let mut names: Vec<String> =
             keys.iter().take(KEYS_SHOWN_MAX).map(|(id, key)| key_name(plan, *id, key.as_deref())).collect();
         names.extend((keys.len() > names.len()).then(|| format!("{} more", keys.len() - names.len())));
-        format!(
-            "{id} at about {}: kept on {}, may be missing on {}; {}",
-            date(id.timestamp.millis()),
-            shard_list(kept),
-            shard_list(missing),
-            if names.is_empty() {
-                "no log has its keys".into()
-            } else {
-                format!("wrote {}", names.join(", "))
-            }
-        )
+        let (at, kept, missing) = (date(id.timestamp.millis()), shard_list(kept), shard_list(missing));
+        let mut line = format!("{id} at about {at}: kept on {kept}, may be missing on {missing}");
+        if !names.is_empty() {
+            line += &format!("; wrote {}", names.join(", "));
+        }
+        if !without_keys.is_empty() {
+            line += &format!("; no log has its keys on {}", shard_list(without_keys));
+        }
+        line
     };
     plan.torn.iter().map(line).collect()
 }

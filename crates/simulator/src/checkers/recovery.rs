@@ -81,7 +81,7 @@ pub fn check(transfers: &[Transfer], found: &BTreeMap<String, i64>, plan: &Plan)
                 && named.missing.contains(&shard_of(lost))
         };
         // A transaction that only a snapshot remembers has no keys, and may be a batch of several transfers.
-        let is_it = |named: &TornTransaction| match named.keys.is_empty() {
+        let is_it = |named: &TornTransaction| match named.without_keys.contains(&shard_of(kept)) {
             true => transfer.may_have_id(named.id.session.node, named.id.timestamp.millis()),
             false => named.keys.iter().any(|(_, written)| *written == key),
         };

@@ -7,7 +7,8 @@
 //! - Transport: [`ports`], [`stream`] and [`tls`].
 //! - Background threads: [`disk`] for storage, [`workers`] for scripts, [`http`] for probes, metrics and
 //!   the console.
-//! - Subcommands: [`status`], [`database`], [`check`], [`recover`], [`import`], [`export`], [`certs`], [`demo`].
+//! - Subcommands: [`status`], [`database`], [`check`], [`recover`], [`import`], [`export`], [`certs`],
+//!   [`demo`].
 //!
 //! All clocks, sockets, files and threads live in this crate. Protocol decisions are made in the sans-IO
 //! cores, which the simulator runs too.

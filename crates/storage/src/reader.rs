@@ -115,7 +115,8 @@ impl<D: Disk> Reader<D> {
         let files: Vec<io::Result<(ChunkTable, D::File)>> = self.mirrors.iter().map(open).collect();
         let mut end = 0;
         record.chunks.into_iter().zip(0..).map(move |(info, number)| {
-            // The table ends at a corrupt header. Chunks are usually in order, and the manifest verifies them.
+            // The table ends at a corrupt header. Chunks are usually in order, and the manifest verifies
+            // them.
             let in_order = Located { offset: end + CHUNK_HEADER_BYTES as u64, info };
             end = in_order.offset + info.bytes;
             let mut failure = None;

@@ -1,7 +1,7 @@
 //! After a recovery, the plan accounts for every torn transfer, and no shard holds a part of an entry.
 //!
-//! Each half of a transfer changes an account's balance and writes a receipt in the same slot, so the receipts
-//! show which halves have survived.
+//! Each half of a transfer changes an account's balance and writes a receipt in the same slot, so the
+//! receipts show which halves have survived.
 
 use super::Violation;
 use base::{GroupId, NodeId, UnixMillis};

@@ -59,8 +59,8 @@ impl<P: Program> World<P> {
         UnixMillis(self.wall_clock(host).0 - DRIFT_PPM_MAX as u64 / 1_000 - 2)
     }
 
-    /// The latest that a host's hybrid clock can show. It follows other hosts' clocks, and never goes back, so
-    /// the lead of a fast monotonic clock adds up.
+    /// The latest that a host's hybrid clock can show. It follows other hosts' clocks, and never goes back,
+    /// so the lead of a fast monotonic clock adds up.
     pub(crate) fn latest_node_time(&self, host: usize) -> UnixMillis {
         self.wall_clock(host).plus(WALL_SKEW_MS_MAX + self.now / MILLI * DRIFT_PPM_MAX as u64 / 1_000_000)
     }
@@ -70,8 +70,8 @@ impl<P: Program> World<P> {
         self.hosts[host].clock.wall(self.now)
     }
 
-    /// Recovers the first of `survivors` from the disks of all, and replaces every other host by an empty one.
-    /// No process may be running.
+    /// Recovers the first of `survivors` from the disks of all, and replaces every other host by an empty
+    /// one. No process may be running.
     pub(crate) fn recover(&mut self, survivors: &[usize], options: Options) -> Result<Plan, String> {
         let disks = |host: &usize| self.hosts[*host].disks.iter().map(SimDisk::handle).collect();
         let found =

@@ -2,8 +2,7 @@
 //! transactions in its snapshot and its log, also those that the log has garbage-collected since. [`compare`]
 //! decides the prepared ones, and finds those that took effect on only some of their shards.
 //!
-//! Invariant: every torn transaction is either named, or covered by an [`Unchecked`] of a shard that lacks
-//! it.
+//! Invariant: every torn transaction is either named, or covered by an [`Unchecked`] of one of its shards.
 
 use crate::load::{ReplicaReport, SnapshotDamage};
 use crate::plan::Options;

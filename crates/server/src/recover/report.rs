@@ -163,15 +163,17 @@ fn table(plan: &Plan) -> Vec<String> {
 /// What is unreadable of one replica.
 fn damage(plan: &Plan, name: &str, report: &ReplicaReport) -> Vec<String> {
     let (mut lost, snapshot, last) = (Vec::new(), &report.snapshot, report.last.1.0);
-    if !snapshot.lost.is_empty() {
-        let (count, chunks) = (snapshot.lost.len(), snapshot.chunks);
-        lost.push(match snapshot.lost[..] {
-            [0] => "the header of the snapshot is unreadable; transactions that were open then are kept".into(),
-            _ => format!(
-                "{count} of the {chunks} chunks of the snapshot are unreadable. The keys in them are lost, and \
-                 can't be named; later writes find them missing"
-            ),
-        });
+    if snapshot.lost.contains(&0) {
+        let text = "the header of the snapshot is unreadable. Transactions that were open then are kept here, \
+                    even if other shards have rolled them back, and can't be named";
+        lost.push(text.to_string());
+    }
+    let (count, chunks) = (snapshot.lost.iter().filter(|number| **number > 0).count(), snapshot.chunks);
+    if count > 0 {
+        lost.push(format!(
+            "{count} of the {chunks} chunks of the snapshot are unreadable. The keys in them are lost, and \
+             can't be named; later writes find them missing"
+        ));
     }
     for (id, key) in &snapshot.dropped_keys {
         lost.push(format!("{} is lost, since only a part is readable", key_name(plan, *id, Some(key))));

@@ -5,7 +5,7 @@
 
 use super::Violation;
 use base::{GroupId, NodeId, UnixMillis};
-use node::recovery::{Plan, TornTransaction, Unchecked};
+use node::recovery::{Plan, ReplicaReport, TornTransaction, Unchecked};
 use std::collections::BTreeMap;
 
 const CHECKER: &str = "recovery";
@@ -87,7 +87,7 @@ pub fn check(transfers: &[Transfer], found: &BTreeMap<String, i64>, plan: &Plan)
         };
         if plan.torn.iter().any(|named| fits(named) && is_it(named)) {
             torn.named += 1;
-        } else if is_covered(plan, shard_of(lost), *sent) {
+        } else if is_covered(plan, shard_of(lost), *sent) || lacks_undo_logs(report_of(kept)) {
             torn.unnamed += 1;
         } else {
             let text =
@@ -106,6 +106,11 @@ pub fn check(transfers: &[Transfer], found: &BTreeMap<String, i64>, plan: &Plan)
         }
     }
     (violations, torn)
+}
+
+/// Whether the plan says that a snapshot's header is lost, so that its open transactions can't be undone.
+fn lacks_undo_logs(report: Option<&ReplicaReport>) -> bool {
+    report.is_some_and(|report| report.snapshot.lost.contains(&0))
 }
 
 /// Whether the plan says that `shard` may lack unnamed transactions of this time.

@@ -31,6 +31,7 @@ pub(crate) mod codec;
 pub mod databases;
 pub mod jobs;
 pub mod placement;
+mod recovery;
 pub mod scripts;
 #[cfg(test)]
 mod tests;
@@ -466,6 +467,8 @@ pub mod setting {
     pub const INITIAL_MEMBERS: &str = "initial-members";
     /// The note of a restore that has not ended. CONFIG doesn't show it.
     pub(crate) const RESTORE: &str = "restore";
+    /// The ids of the clusters that this one was recovered from. CONFIG doesn't show it.
+    pub const RECOVERED_FROM: &str = "recovered-from";
 
     /// The settings on which lease safety depends, fixed at bootstrap. If two nodes differed, even while a
     /// change propagates, one could grant a shorter lease than the other relies on.

@@ -72,6 +72,8 @@ pub enum Command {
     #[expect(missing_docs, reason = "as above")]
     Restore(Box<crate::restore::arguments::Arguments>),
     #[expect(missing_docs, reason = "as above")]
+    Recover(crate::recover::arguments::Recover),
+    #[expect(missing_docs, reason = "as above")]
     Certs(Certs),
     /// Prints the version and build information.
     Version,

@@ -8,7 +8,7 @@
 //! - Background threads: [`disk`] for storage, [`workers`] for scripts, [`http`] for probes, metrics and
 //!   the console.
 //! - Subcommands: [`status`], [`database`], [`check`], [`import`], [`export`], [`backup`], [`restore`],
-//!   [`certs`], [`demo`].
+//!   [`recover`], [`certs`], [`demo`].
 //!
 //! All clocks, sockets, files and threads live in this crate. Protocol decisions are made in the sans-IO
 //! cores, which the simulator runs too.
@@ -82,6 +82,8 @@ pub mod peers;
 pub mod ports;
 /// The operating system's random number generator.
 pub mod random;
+/// `sihai recover`: makes a new cluster of what is left of one.
+pub mod recover;
 /// Rate-limited log lines about refused connections.
 mod refusal_log;
 /// `sihai restore`: writes a backup into a cluster.

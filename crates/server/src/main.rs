@@ -40,6 +40,7 @@ fn main() -> ExitCode {
         Command::Backup(command) => finish_with_exceptions(server::backup::run(&command)),
         Command::Restore(arguments) => finish_with_exceptions(server::restore::run(&arguments)),
         Command::Job(command) => finish_with_exceptions(job::run(&command)),
+        Command::Recover(arguments) => finish(server::recover::run(&arguments).map(|()| true)),
         Command::Certs(arguments) => finish(certs::run(&arguments).map(|()| true)),
         Command::Check(arguments) => finish(check::run(&arguments.dir)),
         Command::Version => {

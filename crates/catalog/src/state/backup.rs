@@ -25,7 +25,13 @@ impl Catalog {
 
     /// The settings that a restore carries into another cluster. The others describe this one.
     pub fn portable_settings(&self) -> BTreeMap<String, String> {
-        let own = [setting::PRIMARY, setting::INITIAL_MEMBERS, setting::RESTORE, upgrade::VERSION_HOLD];
+        let own = [
+            setting::PRIMARY,
+            setting::INITIAL_MEMBERS,
+            setting::RESTORE,
+            setting::RECOVERED_FROM,
+            upgrade::VERSION_HOLD,
+        ];
         let mut settings = self.settings.clone();
         settings.retain(|key, _| !own.contains(&key.as_str()) && !setting::IMMUTABLE.contains(&key.as_str()));
         settings

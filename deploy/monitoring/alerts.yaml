@@ -116,3 +116,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} has less than 14 days left."
+      - alert: SihaiBackupBehind
+        expr: min by (job) (sihai_backup_behind) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The continuous backup is behind. Run 'sihai status' for the cause."

@@ -202,3 +202,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: sihai, instance: a}
             exp_annotations: {summary: "The certificate of a has less than 14 days left."}
+  - interval: 1m
+    input_series:
+      - {series: 'sihai_backup_behind{job="sihai",instance="a"}', values: 0x29 1x40}
+    alert_rule_test:
+      - {alertname: SihaiBackupBehind, eval_time: 30m}
+      - alertname: SihaiBackupBehind
+        eval_time: 38m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sihai}
+            exp_annotations: {summary: "The continuous backup is behind. Run 'sihai status' for the cause."}

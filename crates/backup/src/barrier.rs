@@ -163,7 +163,7 @@ impl Barrier {
         self.held.values().flat_map(|(_, held)| &held.prepared)
     }
 
-    /// Decides the transactions in doubt by the rule of two-phase commit: committed if all shards had prepared.
+    /// Decides the transactions in doubt as two-phase commit does: committed if all shards had prepared.
     fn finish(&mut self) -> Result<Cut, String> {
         let mut groups = (0..self.mark.indexes.len() as u32).map(GroupId);
         if let Some(group) = groups.find(|group| !self.confirmed.contains_key(group)) {

@@ -4,7 +4,7 @@ use crate::barrier::{Barrier, Snapshots};
 use crate::context::Context;
 use crate::format::{ONCE, full_name, series_name};
 use crate::full::Full;
-use base::{Duration, NodeId, Time};
+use base::{Duration, NodeId, Time, UnixMillis};
 use bytes::{Buf, Bytes};
 use env::api::Object;
 use env::wire::ChunkId;
@@ -56,6 +56,11 @@ enum Stage {
 impl Download {
     pub(crate) fn new(now: Time) -> Self {
         Self { stage: Stage::Waiting(now), began: now, read_at: now, object: None }
+    }
+
+    /// The time of the mark that is being confirmed.
+    pub(crate) fn pending_mark(&self) -> Option<UnixMillis> {
+        if let Stage::Barrier(barrier) = &self.stage { barrier.time() } else { None }
     }
 
     pub(crate) fn handle_message(&mut self, cx: &Context, from: NodeId, message: &BackupMessage) {

@@ -14,6 +14,9 @@ pub const PLAN: &str = "plan";
 /// The last object of a full backup, within its folder.
 pub const MANIFEST: &str = "manifest";
 
+/// The most blocks of one snapshot: several terabytes.
+const BLOCKS_MAX: u32 = 999_999;
+
 pub(crate) const CONTINUOUS: &str = "continuous";
 pub(crate) const ONCE: &str = "once";
 
@@ -221,6 +224,9 @@ impl Decode for Part {
             2 => Owner::Node(NodeId(from.u32()?)),
             _ => return Err(DecodeError::Invalid("the kind of a backup's part")),
         };
-        Ok(Self { owner, blocks: from.u32()?, bytes: from.u64()? })
+        match from.u32()? {
+            blocks @ ..=BLOCKS_MAX => Ok(Self { owner, blocks, bytes: from.u64()? }),
+            _ => Err(DecodeError::Invalid("the number of a part's blocks")),
+        }
     }
 }

@@ -113,9 +113,10 @@ impl Backups {
         });
     }
 
-    /// The time of the continuous backup's mark that is being confirmed, for checkers.
-    pub fn pending_mark(&self) -> Option<UnixMillis> {
-        self.shipper.as_ref()?.pending_mark()
+    /// The times of the marks that are being confirmed, for checkers.
+    pub fn pending_marks(&self) -> Vec<UnixMillis> {
+        let continuous = self.shipper.iter().filter_map(|shipper| shipper.pending_mark());
+        continuous.chain(self.downloads.values().filter_map(Download::pending_mark)).collect()
     }
 
     /// Begins a full backup for a client, in place of its last one.

@@ -68,7 +68,7 @@ impl LogReader {
         &mut self,
         stored: &StoredSegment,
         content: Bytes,
-        visit: &mut dyn FnMut(GroupId, &[Entry]) -> Result<(), String>,
+        mut visit: impl FnMut(GroupId, &[Entry]) -> Result<(), String>,
     ) -> Result<Option<Mark>, String> {
         let name = &stored.object.name;
         let segment = Segment::from_bytes(content).map_err(|error| unreadable(name, error))?;
@@ -132,7 +132,7 @@ impl<'a> Restore<'a> {
         let (mut segments, mut run) = (point.segments.iter(), Vec::new());
         archive.read(&names, &mut |name, content| {
             let stored = segments.next().ok_or_else(|| unreadable(name, "it wasn't asked for"))?;
-            let read = log.read(stored, content, &mut |group, entries| {
+            let read = log.read(stored, content, |group, entries| {
                 run.clear();
                 entries.iter().for_each(|entry| entry.encode(&mut Encoder::new(&mut run)));
                 spool.push(group, &run)

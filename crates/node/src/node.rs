@@ -125,9 +125,9 @@ impl Node {
         self.available.has_partial_repair(&self.raft)
     }
 
-    /// The time of the backup's mark that is being confirmed, for checkers.
-    pub fn pending_mark(&self) -> Option<UnixMillis> {
-        self.backups.pending_mark()
+    /// The times of the backups' marks that are being confirmed, for checkers.
+    pub fn pending_marks(&self) -> Vec<UnixMillis> {
+        self.backups.pending_marks()
     }
 
     /// Whether any request is being traced on this node.

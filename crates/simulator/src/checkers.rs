@@ -6,6 +6,8 @@ use std::fmt;
 
 /// Available databases count every increment, and neither lose nor resurrect set members.
 pub mod available;
+/// Every moment of a backup restores the state of that instant.
+pub mod backups;
 /// Replicas of available databases converge, and their metadata stays bounded.
 pub mod convergence;
 /// Every acknowledged INCR is applied exactly once.
@@ -90,6 +92,7 @@ pub fn check_history(history: &History) -> Vec<Violation> {
         gathers::check,
         pipelines::check,
         keyspace_jobs::check,
+        backups::check,
     ];
     all.iter().flat_map(|check| check(history)).collect()
 }

@@ -8,6 +8,8 @@ use crate::checkers::linearizability::Call;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+/// The continuous backup.
+pub mod backups;
 /// SIHAI GATHER.
 pub mod gathers;
 /// Job queues.
@@ -456,6 +458,8 @@ pub struct History {
     pub keyspace_jobs: keyspace_jobs::KeyspaceJobs,
     /// The pipelines across shards.
     pub pipelines: pipelines::Pipelines,
+    /// The continuous backup.
+    pub backups: backups::Backups,
     /// The time since which all faults and their after-effects are over.
     pub healthy_since: Option<u64>,
     /// The number of commands sent.

@@ -80,6 +80,8 @@ enum Only {
     Pipelines,
     /// Jobs over a database.
     Jobs,
+    /// Backups, with transfers across shards.
+    Backups,
 }
 
 impl Cli {
@@ -96,6 +98,9 @@ impl Cli {
             }
             Some(Only::Gathers) => WorkloadSet { gathers: true, ..WorkloadSet::default() },
             Some(Only::Jobs) => WorkloadSet { keyspace_jobs: true, ..WorkloadSet::default() },
+            Some(Only::Backups) => {
+                WorkloadSet { backups: true, cross_shard_accounts: true, ..WorkloadSet::default() }
+            }
             Some(Only::Pipelines) => {
                 settings.config.pipeline_order = node::api::PipelineOrder::Connection;
                 WorkloadSet { pipelines: true, ..WorkloadSet::default() }

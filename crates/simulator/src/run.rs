@@ -36,6 +36,8 @@ const READS_MAX: u64 = 20 * SECOND;
 const CONVERGENCE_MAX: u64 = 10 * SECOND;
 /// The time allowed for the replicas of available databases to converge once writes have stopped.
 const AGREEMENT_MAX: u64 = 10 * SECOND;
+/// The time allowed for a continuous backup to catch up.
+const BACKUP_MAX: u64 = 20 * SECOND;
 
 /// The result of a run.
 #[derive(Clone, Debug)]
@@ -136,6 +138,8 @@ pub fn settings(seed: u64) -> Settings {
         },
         // Short, or no incarnation would be retired before the run ends.
         delta_lifetime_max: base::Duration::from_secs(1 + seed % 5),
+        // Small enough that an outage of the store leaves a gap in the log.
+        backup_backlog_bytes: if seed % 3 == 1 { 24 << 10 } else { Config::default().backup_backlog_bytes },
         version: "simulated",
         ..Config::default()
     };
@@ -187,6 +191,7 @@ fn workloads(seed: u64, order: PipelineOrder) -> WorkloadSet {
         gathers: rng.chance(1, 2),
         pipelines: rng.chance(1, 2) && order != PipelineOrder::Shard,
         keyspace_jobs: rng.chance(1, 3),
+        backups: rng.chance(1, 3),
     }
 }
 
@@ -239,6 +244,7 @@ fn run_phases<P: Program>(world: &mut World<P>) {
         return;
     }
     world.heal();
+    let healed = world.now();
     check_recovery(world);
     while world.workload.history.commands < COMMANDS_MIN
         && world.violations().is_empty()
@@ -254,6 +260,7 @@ fn run_phases<P: Program>(world: &mut World<P>) {
         world.run_until(now + HEALTHY_LOAD);
     }
     check_final_reads(world);
+    check_backup_catches_up(world, healed);
     check_convergence(world);
     if world.violations().is_empty() {
         check_run_size(world);
@@ -326,6 +333,13 @@ fn check_available_convergence<P: Program>(world: &mut World<P>) {
         replicas.iter().find_map(|replica| convergence::excess_metadata(replica, incarnations, no_loss))
     {
         world.report(Violation::new("available", text));
+    }
+}
+
+/// Checks that a continuous backup can restore a moment after healing.
+fn check_backup_catches_up<P: Program>(world: &mut World<P>, healed: u64) {
+    if !wait(world, BACKUP_MAX, |world| world.is_backed_up_since(healed)) {
+        world.report(Violation::new("progress", "the continuous backup doesn't catch up after healing"));
     }
 }
 

@@ -6,6 +6,8 @@
 pub mod accounts;
 /// Counters and sets in available databases.
 pub mod available;
+/// Backups.
+pub mod backups;
 /// Atomic multi-key writes in an available database.
 pub mod batches;
 /// The state of one client.

@@ -5,6 +5,8 @@
 //! It never reads a real clock or system randomness, and inspects a node's state only for checks and to
 //! target faults.
 
+/// The store of the continuous backup.
+mod archive;
 /// A host's monotonic and wall clocks.
 pub mod clock;
 /// Client connections.
@@ -36,12 +38,13 @@ use crate::checkers::logs::Logs;
 use crate::checkers::replicas::Digests;
 use crate::faults::{Injector, Style};
 use crate::workload::{ClientEffect, Workload, WorkloadSet};
+use archive::Archive;
 use base::{NodeId, Rng};
 use bytes::Bytes;
 use connections::Connections;
 use hosts::Host;
 use links::Links;
-use node::api::{Config, Input, JoinReply, JoinRequest, LongOperation};
+use node::api::{ArchiveRequest, Config, Input, JoinReply, JoinRequest, LongOperation};
 use queue::Queue;
 use std::collections::{BTreeMap, VecDeque};
 use trace::Trace;
@@ -137,6 +140,8 @@ enum Event {
     DiskDone { host: usize, incarnation: u64, batch: u64 },
     /// A long operation has run.
     LongOperationDone { host: usize, incarnation: u64, operation: Box<LongOperation> },
+    /// A request reaches the backup's store.
+    Archive { host: usize, incarnation: u64, request: Box<ArchiveRequest> },
     /// A process reads its wall clock.
     WallClock { host: usize, incarnation: u64 },
     /// Two hosts try to connect.
@@ -187,6 +192,7 @@ pub struct World<P: Program> {
     /// The host on which each node runs, or last ran.
     host_of: BTreeMap<NodeId, usize>,
     links: Links,
+    archive: Archive,
     connections: Connections,
     /// The clients.
     pub workload: Workload,
@@ -227,6 +233,7 @@ impl<P: Program> World<P> {
             interpreter: node::shard::scripting::ScriptRunner::default(),
             host_of: BTreeMap::new(),
             links,
+            archive: Archive::new(settings.seed),
             connections: Connections::new(workload.clients()),
             workload,
             injector,
@@ -329,6 +336,7 @@ impl<P: Program> World<P> {
                     self.inject(host, Input::LongOperationDone(operation));
                 }
             }
+            Event::Archive { host, incarnation, request } => self.handle_archive(host, incarnation, *request),
             Event::WallClock { host, incarnation } => self.read_wall_clock(host, incarnation),
             Event::Dial { pair } => self.handle_dial(pair),
             Event::LinkUp { pair, connection, side } => self.handle_link_up(pair, connection, side),
@@ -367,6 +375,7 @@ impl<P: Program> World<P> {
         self.injector = injector;
         self.heal_links();
         self.heal_hosts();
+        self.set_archive_outage(0);
     }
 
     fn handle_compare(&mut self) {

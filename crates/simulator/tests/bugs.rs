@@ -232,3 +232,13 @@ fn job_that_misses_a_key_of_an_aborted_deletion_is_detected() {
 fn job_that_writes_after_its_pause_is_detected() {
     STOP_WITHOUT_FENCES.assert_detected();
 }
+
+#[test]
+fn mark_without_a_pause_is_detected() {
+    BARRIER_WITHOUT_PAUSE.assert_detected();
+}
+
+#[test]
+fn mark_that_commits_a_partly_prepared_transaction_is_detected() {
+    ALL_PREPARED_COMMITTED.assert_detected();
+}

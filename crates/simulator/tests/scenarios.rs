@@ -2,6 +2,8 @@
 //! short that snapshots are taken constantly. All checkers run, and the cluster must recover after healing.
 //! `bugs.rs` proves that the checkers can fail.
 
+#[path = "scenarios/backups.rs"]
+mod backups;
 #[path = "scenarios/formation.rs"]
 mod formation;
 #[path = "scenarios/recovery.rs"]

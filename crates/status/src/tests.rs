@@ -63,6 +63,7 @@ fn shard(group: u32, slots: &[(u16, u16)], leader: Option<u32>) -> GroupStatus {
 fn sample_status() -> Status {
     let catalog = GroupStatus { local: None, ..shard(0, &[], Some(2)) };
     Status {
+        backup: None,
         changes: Vec::new(),
         not_serving: None,
         not_serving_available: None,

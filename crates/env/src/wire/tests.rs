@@ -5,6 +5,7 @@ use super::{
 use crate::peer::Health;
 use crate::trace::propagation::SpanId;
 use crate::trace::record::{Kind, TraceEvent};
+use crate::wire::backup::{BackupMessage, HeldGroup, PinnedSnapshot, ReleasedGroup, Run, SnapshotState};
 use crate::wire::broadcast::{self, BroadcastRequest, BroadcastResponse, BroadcastSerial};
 use crate::wire::gather::{GatherRequest, Topic};
 use crate::wire::page::{PageId, PageRequest, PageResult};
@@ -14,9 +15,11 @@ use base::codec::{Decode, Encode};
 use base::database::StreamId;
 use base::{DatabaseId, GroupId, Index, NodeId, ReplicaId, SessionId, Term, Time, UnixMillis};
 use bytes::Bytes;
+use catalog::backup::{BackupPlan, Location};
 use catalog::member::{Addresses, PeerAddress};
 use command::blocking::WaitCondition;
 use shard::wait::WaitRequest;
+use storage::SnapshotId;
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -311,9 +314,54 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
     ]
 }
 
+fn backup_examples() -> impl Iterator<Item = (PeerMessage, &'static str)> {
+    let (barrier, group, id) = (7, GroupId(2), SnapshotId { index: Index(9), term: Term(4) });
+    let of_snapshot = "02000000 0900000000000000 0400000000000000";
+    let held = HeldGroup { group, applied: id, revision: 10, bytes: 11, prepared: vec![] };
+    let released = ReleasedGroup { group, applied: Index(9), committed: vec![] };
+    let pinned = |state| PinnedSnapshot { group, id, state };
+    let states = [SnapshotState::Complete { chunks: 1, bytes: 3 }, SnapshotState::Gone];
+    let run = |entries| vec![Run { group, first: Index(9), entries }];
+    let location = Location { url: "/b".into(), options: [("k".into(), "v".into())].into() };
+    let plan = BackupPlan { id: 7, location, full_every_ms: 1, keep_ms: 2 };
+    let seven = "0700000000000000";
+    [
+        (BackupMessage::Hold { barrier, snapshots: true, local: false }, format!("01 {seven} 01 00")),
+        (
+            BackupMessage::Held { barrier, groups: vec![held] },
+            format!("02 {seven} 01000000 {of_snapshot} 0a00000000000000 0b00000000000000 00000000"),
+        ),
+        (BackupMessage::Release { barrier, in_doubt: vec![] }, format!("03 {seven} 00000000")),
+        (
+            BackupMessage::Released { barrier, groups: vec![released] },
+            format!("04 {seven} 01000000 02000000 0900000000000000 00000000"),
+        ),
+        (BackupMessage::Abort(barrier), format!("05 {seven}")),
+        (BackupMessage::Pin(vec![pinned(SnapshotState::Writing)]), format!("06 01000000 {of_snapshot} 01")),
+        (
+            BackupMessage::Pinned(states.map(pinned).into()),
+            format!("07 02000000 {of_snapshot} 02 01000000 0300000000000000 {of_snapshot} 03"),
+        ),
+        (BackupMessage::Fetch(run(None)), "08 01000000 02000000 0900000000000000 00".into()),
+        (
+            BackupMessage::Fetched(run(Some(vec![]))),
+            "09 01000000 02000000 0900000000000000 01 00000000".into(),
+        ),
+        (
+            BackupMessage::Check(plan),
+            format!(
+                "0a {seven} 02000000 2f62 01000000 010000006b 0100000076 0100000000000000 0200000000000000"
+            ),
+        ),
+        (BackupMessage::Checked(7, Some("e".into())), format!("0b {seven} 01 0100000065")),
+    ]
+    .into_iter()
+    .map(|(message, golden)| (PeerMessage::Backup(Box::new(message)), &*format!("27 {golden}").leak()))
+}
+
 #[test]
 fn message_encodings_are_stable() {
-    for (message, golden) in examples() {
+    for (message, golden) in examples().into_iter().chain(backup_examples()) {
         assert_eq!(hex(&message.to_bytes()), golden.replace(' ', ""), "{message:?}");
     }
 }

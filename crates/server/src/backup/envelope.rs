@@ -18,6 +18,15 @@ const LEVEL: i32 = 1;
 const KEY_BYTES_MIN: usize = 32;
 const KEY_FILE_BYTES_MAX: u64 = 64 << 10;
 
+const NOT_ENCRYPTED: &str = "isn't encrypted: leave out --key-file";
+const ENCRYPTED: &str = "is encrypted: give its key with --key-file";
+const OTHER_KEY: &str = "was encrypted with another key";
+
+/// Whether an error says that the key is wrong, rather than the object.
+pub(super) fn blames_key(error: &str) -> bool {
+    [NOT_ENCRYPTED, ENCRYPTED, OTHER_KEY].iter().any(|cause| error.ends_with(cause))
+}
+
 /// The secret of encrypted backups.
 pub struct Key(Vec<u8>);
 
@@ -72,14 +81,13 @@ pub fn open(name: &str, sealed: &[u8], key: Option<&Key>) -> Result<Bytes, Strin
     let mut decrypted;
     let compressed = match (covered.strip_prefix(MAGIC).ok_or_else(damaged)?, key) {
         ([VERSION, 0, body @ ..], None) => body,
-        ([VERSION, 0, ..], Some(_)) => return Err("isn't encrypted: leave out --key-file".into()),
-        ([VERSION, 1, ..], None) => return Err("is encrypted: give its key with --key-file".into()),
+        ([VERSION, 0, ..], Some(_)) => return Err(NOT_ENCRYPTED.into()),
+        ([VERSION, 1, ..], None) => return Err(ENCRYPTED.into()),
         ([VERSION, 1, rest @ ..], Some(key)) => {
             let (salt, body) = rest.split_at_checked(SALT_BYTES).ok_or_else(damaged)?;
             let (key, nonce) = key.of_object(salt);
             decrypted = body.to_vec();
-            key.open_in_place(nonce, Aad::from(name), &mut decrypted)
-                .map_err(|_| "was encrypted with another key")?
+            key.open_in_place(nonce, Aad::from(name), &mut decrypted).map_err(|_| OTHER_KEY)?
         }
         ([version, ..], _) if *version != VERSION => {
             return Err(format!("has format version {version}, which this release can't read"));
@@ -115,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_or_missing_key_is_told_from_damage() {
+    fn a_wrong_or_missing_key_is_not_called_damage() {
         let (key, other) = (Key(vec![7; 32]), Key(vec![8; 32]));
         let sealed = seal("a", &[], Some(&key)).unwrap();
         assert!(open("a", &sealed, Some(&other)).unwrap_err().contains("another key"));

@@ -1,6 +1,7 @@
 //! `sihai backup list`, `verify` and `prune`, which need no cluster.
 
 use super::arguments::Keep;
+use super::envelope::blames_key;
 use super::moment::format;
 use super::store::Store;
 use crate::clock;
@@ -8,7 +9,7 @@ use crate::human::{bytes, grouped, printable};
 use crate::import::report::Progress;
 use crate::status::table;
 use base::UnixMillis;
-use node::backup::inventory::{Inventory, Listed, Series, StoredFull};
+use node::backup::inventory::{Inventory, Listed, Series, StoredFull, StoredSegment};
 use node::backup::restore::{LogReader, read_manifest};
 use node::catalog::backup::Location;
 
@@ -81,11 +82,8 @@ pub(super) fn verify(location: &Location) -> Result<bool, String> {
     match (verifier.faults, inventory.point(UnixMillis(u64::MAX))) {
         (0, None) => Err(format!("there is no complete backup in {}", location.url)),
         (0, Some(newest)) => {
-            let count = fulls().filter(|full| full.is_complete).count();
             let (read, newest) = (bytes(verifier.read_bytes), format(newest.time));
-            println!(
-                "Everything is as it was written: {read} in {count} full backups and their logs, up to {newest}."
-            );
+            println!("Everything is as it was written: {read}, restorable up to {newest}.");
             Ok(fulls().all(|full| full.is_complete))
         }
         (1, _) => Err(format!("1 fault was found in {}", location.url)),
@@ -113,19 +111,24 @@ impl<'a> Verifier<'a> {
 
     /// Verifies a full backup, and the log up to where the next one's begins.
     fn full(&mut self, series: &Series, full: &StoredFull) -> Result<(), String> {
-        let manifest = read_manifest(self.store, &full.name).inspect_err(|why| self.report(why)).ok();
+        let manifest = read_manifest(self.store, &full.name).inspect_err(|why| self.report(why));
+        // All its objects would fail alike.
+        if manifest.as_ref().is_err_and(|why| blames_key(why)) {
+            return Ok(());
+        }
+        let manifest = manifest.ok();
         let blocks: Vec<String> = match &manifest {
             Some(manifest) => manifest.parts.iter().flat_map(|part| part.block_names(&full.name)).collect(),
             None => full.objects[1..].iter().map(|object| object.name.clone()).collect(),
         };
-        self.store.get_each(&blocks, &mut |name, content| {
+        self.store.get_each(&blocks, |name, content| {
             self.count(full.objects.iter().find(|object| object.name == name), content.err());
             Ok(())
         })?;
         // The marks before the next full backup may lie in segments after its first.
         let next = series.fulls.iter().find(|next| next.is_complete && next.time > full.time);
         let log = series.log_of(full);
-        let is_needed = |segment: &node::backup::inventory::StoredSegment| {
+        let is_needed = |segment: &StoredSegment| {
             next.is_none_or(|next| {
                 segment.number <= next.first_segment || segment.mark.is_some_and(|at| at <= next.time)
             })
@@ -134,10 +137,10 @@ impl<'a> Verifier<'a> {
         let names: Vec<String> = log.iter().map(|segment| segment.object.name.clone()).collect();
         let (mut reader, mut segments) =
             (manifest.map(|manifest| LogReader::new(full, &manifest)), log.iter());
-        self.store.get_each(&names, &mut |_, content| {
+        self.store.get_each(&names, |_, content| {
             let Some(segment) = segments.next() else { return Ok(()) };
             let read = content.and_then(|content| match &mut reader {
-                Some(reader) => reader.read(segment, content, &mut |_, _| Ok(())).map(drop),
+                Some(reader) => reader.read(segment, content, |_, _| Ok(())).map(drop),
                 None => Ok(()),
             });
             // After a gap, only the envelopes can be verified.

@@ -96,7 +96,7 @@ impl Store {
     pub(super) fn get_each(
         &self,
         names: &[String],
-        visit: &mut dyn FnMut(&str, Result<Bytes, String>) -> Result<(), String>,
+        mut visit: impl FnMut(&str, Result<Bytes, String>) -> Result<(), String>,
     ) -> Result<(), String> {
         let (sender, results) = sync_channel(1);
         std::thread::scope(|scope| {
@@ -161,7 +161,7 @@ impl Archive for Store {
         names: &[String],
         visit: &mut dyn FnMut(&str, Bytes) -> Result<(), String>,
     ) -> Result<(), String> {
-        self.get_each(names, &mut |name, content| visit(name, content?))
+        self.get_each(names, |name, content| visit(name, content?))
     }
 }
 

@@ -21,7 +21,7 @@ pub struct Arguments {
     /// The location.
     #[command(flatten)]
     pub store: StoreArgs,
-    /// Restore the last moment at or before this time: RFC 3339, or relative as in -10m [default: the newest].
+    /// Restore the last moment at or before this time: RFC 3339, or one like -10m [default: the newest].
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     pub at: Option<Moment>,
     /// Restore only the keys of this database of the backup, by name or number.

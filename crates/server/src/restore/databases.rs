@@ -87,7 +87,7 @@ pub(super) fn prepare(
     Ok(vec![destination(cluster, record, name.as_deref(), index)?])
 }
 
-/// The name under which a database must be declared. SWAPDB can move one without a name beyond the default ones.
+/// The name under which a database must be declared. SWAPDB can move an unnamed one beyond number 15.
 fn name_of(index: u32, record: &DatabaseRecord) -> Option<String> {
     record.name.clone().or_else(|| (index >= DATABASES).then(|| format!("restored-{index}")))
 }

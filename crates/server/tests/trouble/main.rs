@@ -1,9 +1,13 @@
 //! A cluster in trouble, on the real binary.
 
+/// Single backups, their damage, and what a restore refuses.
+mod backups;
 /// Full disks and memory caps.
 mod capacity;
 #[path = "../common/mod.rs"]
 mod common;
+/// Continuous backups, to a directory and to a bucket.
+mod continuous;
 /// Lost majorities and corrupt disks.
 mod recovery;
 /// Lost directories and new addresses.
@@ -11,6 +15,7 @@ mod rejoining;
 /// The runbooks of the manual.
 mod runbooks;
 
+use base::UnixMillis;
 use common::{Client, Node, wait_for};
 use node::resp::Frame;
 
@@ -40,4 +45,15 @@ fn wait_replicated(nodes: &[&Node]) {
             });
         }
     }
+}
+
+fn now() -> UnixMillis {
+    let since = std::time::UNIX_EPOCH.elapsed().expect("it is after 1970");
+    UnixMillis(since.as_millis() as u64)
+}
+
+/// Waits until the continuous backup can restore the present moment.
+fn wait_backed_up(node: &Node) {
+    let now = now().0;
+    wait_for("it is backed up", || (status(node)?["backup"]["restorable_ms"].as_u64()? > now).then_some(()));
 }

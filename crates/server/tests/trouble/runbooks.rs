@@ -8,11 +8,13 @@
 //! | any other | text that the output must contain, in this order; `…` stands for anything |
 //!
 //! A machine is a working directory and a set of loopback ports. Its commands get those ports as their
-//! defaults, and in place of `a.example:6379` and `a.example:16379`.
+//! defaults, and in place of `a.example:6379` and `a.example:16379`. All machines share `/mnt/backups`, and
+//! the time of the examples stands for one that the test chooses.
 
 use crate::common::timing::Timing;
 use crate::common::{Dir, Node, Ports, bulk, exclusive, format_reply, sihai_at, wait_for, wait_voters};
-use crate::eventually;
+use crate::{eventually, now, wait_backed_up};
+use base::UnixMillis;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -26,13 +28,14 @@ struct Machines {
     nodes: BTreeMap<String, Node>,
     ports: BTreeMap<&'static str, Ports>,
     dir: Dir,
+    time: UnixMillis,
 }
 
 impl Machines {
     /// Empty machines, each with the file `cluster.secret`.
     fn new(name: &str) -> Self {
         let ports = MACHINES.map(|machine| (machine, Ports::free())).into();
-        let machines = Self { nodes: BTreeMap::new(), ports, dir: Dir::new(name) };
+        let machines = Self { nodes: BTreeMap::new(), ports, dir: Dir::new(name), time: now() };
         for machine in MACHINES {
             fs::create_dir(machines.home(machine)).expect("it can be written");
             fs::write(machines.home(machine).join("cluster.secret"), "the secret of the members")
@@ -103,7 +106,9 @@ impl Machines {
     }
 
     fn command(&self, machine: &str, typed: &str) -> Command {
-        let mut typed = typed.replace("0.0.0.0", "127.0.0.1");
+        let mut typed =
+            typed.replace("0.0.0.0", "127.0.0.1").replace("/mnt/backups", &self.dir.at("backups"));
+        typed = typed.replace("2027-01-31T09:30:00Z", &server::backup::moment::format(self.time));
         for (name, Ports { client, peer, .. }) in &self.ports {
             typed = typed.replace(&format!("{name}.example:6379"), &format!("127.0.0.1:{client}"));
             typed = typed.replace(&format!("{name}.example:16379"), &format!("127.0.0.1:{peer}"));
@@ -168,4 +173,32 @@ fn two_of_three_are_gone() {
 
     machines.wait_for_three();
     assert_eq!(eventually(machines.node("c"), &["GET", "kept"]), bulk("yes"));
+}
+
+#[test]
+fn undo_a_flushall() {
+    let (_exclusive, mut machines) = (exclusive(), Machines::new("runbook-flushall"));
+    machines.start_three();
+    machines.follow("Backup");
+    eventually(machines.node("a"), &["SET", "greeting", "hello"]);
+    wait_backed_up(machines.node("a"));
+    machines.time = now();
+    eventually(machines.node("a"), &["FLUSHALL"]);
+    wait_backed_up(machines.node("a"));
+
+    machines.follow("Undo a FLUSHALL");
+
+    assert_eq!(eventually(machines.node("c"), &["GET", "greeting"]), bulk("hello"));
+}
+
+#[test]
+fn move_to_more_shards() {
+    let (_exclusive, mut machines) = (exclusive(), Machines::new("runbook-shards"));
+    machines.start_three();
+    eventually(machines.node("a"), &["MSET", "one", "1", "two", "2"]);
+
+    machines.follow("Move to more shards");
+
+    assert_eq!(eventually(machines.node("f"), &["GET", "two"]), bulk("2"));
+    assert_eq!(machines.node("f").status().expect("it serves")["shards"], 32);
 }

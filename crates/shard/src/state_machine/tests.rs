@@ -258,6 +258,21 @@ mod prepared {
     }
 
     #[test]
+    fn raised_revisions_survive_a_snapshot_of_version_6() {
+        let (mut machine, raise) = (shard(), Op::RaiseRevisions(258));
+        let mut encoded = Vec::new();
+        crate::op::encode_op(&mut encoded, &raise);
+        assert_eq!(encoded, [23, 0x82, 0x02]);
+        run(&mut machine, &raise);
+        run(&mut machine, &Op::RaiseRevisions(5));
+        assert_eq!(machine.revision(), 259);
+        machine.begin_snapshot();
+        let header = machine.next_chunk(100).expect("there is a header");
+        assert_eq!((header[0], &header[header.len() - 8..]), (6, &256u64.to_le_bytes()[..]));
+        assert_eq!(StateMachine::from_header(Bytes::from(header)).expect("it is a header").revision(), 259);
+    }
+
+    #[test]
     fn fenced_database_rejects_reads_and_writes() {
         let _mark = base::marks::expect("fenced_database_requested");
         let mut machine = shard();

@@ -20,7 +20,8 @@ pub fn check(history: &History) -> Vec<Violation> {
         .concat()
 }
 
-fn check_pair(kind: &str, pair: usize, calls: &[Call<AccountAction, Pair>]) -> Option<Violation> {
+/// Checks the calls on one pair.
+pub(super) fn check_pair(kind: &str, pair: usize, calls: &[Call<AccountAction, Pair>]) -> Option<Violation> {
     let describe = |indexes: &[usize]| {
         let line = |&call: &usize| {
             let Call { called, returned, action, reply, .. } = &calls[call];

@@ -2,8 +2,8 @@
 
 use super::pool::PoolWorkload;
 use super::{
-    accounts, available, batches, gathers, jobs, keyspace_jobs, leases, list_append, locks, pipelines,
-    queues, subscribers,
+    accounts, available, backups, batches, gathers, jobs, keyspace_jobs, leases, list_append, locks,
+    pipelines, queues, subscribers,
 };
 
 /// The workloads that run in addition to the base clients.
@@ -37,12 +37,14 @@ pub struct WorkloadSet {
     pub pipelines: bool,
     /// Jobs over a database, under conflicting writes.
     pub keyspace_jobs: bool,
+    /// A continuous backup, and single ones.
+    pub backups: bool,
 }
 
 impl WorkloadSet {
     /// The selected workloads, for a cluster of `hosts` hosts.
     pub(super) fn workloads(self, hosts: usize) -> impl Iterator<Item = Box<dyn PoolWorkload>> {
-        let kinds: [(bool, Box<dyn PoolWorkload>); 13] = [
+        let kinds: [(bool, Box<dyn PoolWorkload>); 14] = [
             (self.queues, Box::new(queues::Queues { cross_shard: self.cross_shard_queues })),
             (self.accounts, Box::new(accounts::Accounts::default())),
             (self.cross_shard_accounts, Box::new(accounts::Accounts::cross_shard())),
@@ -56,6 +58,7 @@ impl WorkloadSet {
             (self.gathers, Box::new(gathers::Gathers::default())),
             (self.pipelines, Box::new(pipelines::Pipelines::default())),
             (self.keyspace_jobs, Box::new(keyspace_jobs::KeyspaceJobs::default())),
+            (self.backups, Box::new(backups::Backups::default())),
         ];
         kinds.into_iter().filter_map(|(enabled, kind)| enabled.then_some(kind))
     }

@@ -6,7 +6,7 @@ use super::disk::SimDisk;
 use super::formation::Survey;
 use super::{AvailableDigest, Event, MILLI, Probe, Program, SECOND, Settings, World};
 use crate::checkers::Violation;
-use base::{GroupId, Index, NodeId, Outbox, ReplicaId, Rng};
+use base::{GroupId, Index, NodeId, Outbox, ReplicaId, Rng, UnixMillis};
 use node::api::{
     Addresses, ClientId, Config, Effect, Input, Level, LongOperation, MigrateOutcome, PeerAddress,
 };
@@ -92,6 +92,8 @@ pub(super) struct Process<P> {
     /// The removed nodes, whose connections it rejects.
     pub removed: Vec<NodeId>,
     pub stopping: bool,
+    /// The times of the marks that it was confirming after its last turn.
+    pub marks: Vec<UnixMillis>,
 }
 
 impl<P> Host<P> {
@@ -245,6 +247,7 @@ impl<P: Program> World<P> {
             peers: BTreeMap::new(),
             removed: Vec::new(),
             stopping: false,
+            marks: Vec::new(),
         });
         self.read_wall_clock(host, incarnation);
     }
@@ -299,6 +302,7 @@ impl<P: Program> World<P> {
         let held = std::mem::take(&mut process.held_effects);
         self.run_effects(host, held);
         let effects = self.step(host);
+        self.observe_marks(host);
         let Some(process) = &mut self.hosts[host].process else { return };
         if holds {
             process.held_effects = effects;
@@ -386,6 +390,7 @@ impl<P: Program> World<P> {
                     self.inject(host, Input::ScriptJobDone(work));
                 }
                 Effect::LongOperation(operation) => self.start_long_operation(host, operation),
+                Effect::Archive(request) => self.send_to_archive(host, request),
                 Effect::Log(level, text) => self.log_node_line(host, level, &text),
                 Effect::PurgeMemory => {}
                 Effect::Stopped => return self.handle_stopped(host),
@@ -592,5 +597,6 @@ fn source_of(input: &Input) -> (u8, u64) {
         | Input::Located(_)
         | Input::AddressLost => (4, 0),
         Input::Migrated { job, .. } => (5, *job),
+        Input::Archived { id, .. } => (6, *id),
     }
 }

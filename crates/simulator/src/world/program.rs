@@ -34,6 +34,10 @@ pub trait Program: Core<Input = Input, Effect = Effect> + Sized {
     /// The reasons why it isn't ready; empty if it is.
     fn not_ready(&self, now: Time) -> Vec<String>;
 
+    /// The times of the backups' marks that it is confirming.
+    fn pending_marks(&self) -> Vec<UnixMillis> {
+        Vec::new()
+    }
     /// Its answer to an empty initial member.
     fn formation_answer(&self, cluster: u128, _now: Time) -> Answer {
         Answer::Member { cluster, is_cut_off: false }
@@ -80,6 +84,10 @@ impl Program for Node {
     fn not_ready(&self, now: Time) -> Vec<String> {
         let overview = self.status(now);
         [overview.not_ready, overview.changes].concat()
+    }
+
+    fn pending_marks(&self) -> Vec<UnixMillis> {
+        Node::pending_marks(self)
     }
 
     fn formation_answer(&self, cluster: u128, now: Time) -> Answer {

@@ -2,7 +2,7 @@
 //! different hashes.
 
 use base::{Time, UnixMillis};
-use node::api::{Effect, Input, JoinReply, Level};
+use node::api::{ArchiveAction, Effect, Input, JoinReply, Level};
 use storage::{DiskCompletion, DiskRequest};
 
 /// The running hash.
@@ -79,6 +79,7 @@ impl Trace {
             Input::Shutdown => self.word(12),
             Input::ReadClosed { client } => self.two(13, client.0),
             Input::Migrated { job, .. } => self.two(14, *job),
+            Input::Archived { id, result } => self.two(18 + (u64::from(result.is_ok()) << 8), *id),
         }
     }
 
@@ -145,6 +146,12 @@ impl Trace {
                 self.with(52, level, text.as_bytes());
             }
             Effect::Migrate { job, bytes, .. } => self.with(56, *job, bytes),
+            Effect::Archive(request) => {
+                self.two(59, request.id);
+                if let ArchiveAction::Put(object) = &request.action {
+                    object.pieces.iter().for_each(|piece| self.bytes(piece));
+                }
+            }
             Effect::Stopped => self.word(53),
             Effect::PurgeMemory => {}
             Effect::Fatal(why) => self.with(54, 0, why.as_bytes()),

@@ -8,7 +8,8 @@ use simulator::workload::WorkloadSet;
 use simulator::world::Settings;
 
 /// The checkers of safety properties. Other violations, such as a run that is too small, don't prove a bug.
-const SAFETY_CHECKERS: [&str; 20] = [
+const SAFETY_CHECKERS: [&str; 21] = [
+    "backups",
     "keyspace jobs",
     "pipelines",
     "gathers",
@@ -51,6 +52,7 @@ pub const BASE_ONLY: WorkloadSet = WorkloadSet {
     gathers: false,
     pipelines: false,
     keyspace_jobs: false,
+    backups: false,
 };
 
 /// With cross-shard account transfers.
@@ -373,6 +375,20 @@ pub const STOP_WITHOUT_FENCES: Case = Case {
     ..CURSOR_IN_OWN_ENTRY
 };
 
+pub const BARRIER_WITHOUT_PAUSE: Case = Case {
+    style: Style::PausedLeaders,
+    bug: |settings| settings.config.bugs.barrier_pauses_nothing = true,
+    seeds: 200,
+    first: 1,
+    workloads: WorkloadSet { backups: true, ..CROSS_SHARD },
+};
+
+pub const ALL_PREPARED_COMMITTED: Case = Case {
+    bug: |settings| settings.config.bugs.mark_commits_all_prepared = true,
+    first: 1,
+    ..BARRIER_WITHOUT_PAUSE
+};
+
 /// Every case, by name.
 #[allow(dead_code, reason = "only the example lists the cases")]
 pub const ALL: &[(&str, Case)] = &[
@@ -408,4 +424,6 @@ pub const ALL: &[(&str, Case)] = &[
     ("cursor-in-own-entry", CURSOR_IN_OWN_ENTRY),
     ("undecided-key-missed", UNDECIDED_KEY_MISSED),
     ("stop-without-fences", STOP_WITHOUT_FENCES),
+    ("barrier-without-pause", BARRIER_WITHOUT_PAUSE),
+    ("all-prepared-committed", ALL_PREPARED_COMMITTED),
 ];

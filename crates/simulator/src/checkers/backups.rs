@@ -1,0 +1,148 @@
+//! Backups: every moment that the store offers can be restored, and is the cluster's state at the instant of
+//! its mark. A restored pair of accounts counts as a read at that instant, which must be linearizable, so it
+//! splits no transfer. A write-once key is restored if it was acknowledged before, and not if sent after.
+
+use super::linearizability::Call;
+use super::{Violation, transactions};
+use crate::history::backups::Backups;
+use crate::history::{AccountAction, History, Outcome, Pair};
+use crate::workload::codec;
+use base::{DatabaseId, DatabaseIndex, GroupId};
+use bytes::Bytes;
+use node::backup::format::Owner;
+use node::backup::inventory::Point;
+use node::backup::restore::{Archive, Restore, Spool, Visit};
+use node::rdb::Value;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+/// The reads that are added to a pair's calls at a time, to stay below the linearizability checker's limit.
+const READS_MAX: usize = 16;
+
+/// The shards' keys at one moment.
+type Keys = BTreeMap<(DatabaseId, Vec<u8>), Value>;
+
+/// The strings of database 0 at one moment, and when its mark was taken.
+struct Moment {
+    taken: RangeInclusive<u64>,
+    strings: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+/// Restores every moment, and compares it with the history.
+pub fn check(history: &History) -> Vec<Violation> {
+    let checked = restore_all(&history.backups).and_then(|moments| {
+        moments.iter().try_for_each(|moment| check_write_once(history, moment))?;
+        check_pairs(&history.accounts, codec::account_keys, &moments)?;
+        check_pairs(&history.cross_shard, codec::cross_shard_keys, &moments)
+    });
+    checked.err().map(|text| Violation::new("backups", text)).into_iter().collect()
+}
+
+fn restore_all(backups: &Backups) -> Result<Vec<Moment>, String> {
+    let mut moments = Vec::new();
+    for series in &backups.inventory().series {
+        let mut next = series.newest();
+        while let Some(point) = next {
+            let failed = |why| format!("{} at {}: {why}", series.name, point.time.0);
+            moments.push(restore(backups, point).map_err(failed)?);
+            next = series.point(base::UnixMillis(point.time.0 - 1));
+        }
+    }
+    Ok(moments)
+}
+
+fn restore(backups: &Backups, point: Point<'_>) -> Result<Moment, String> {
+    let taken = backups.marks.get(&point.time).ok_or("no node has taken this mark")?.clone();
+    let mut spool = MemorySpool::default();
+    let mut restore = Restore::open(backups, &mut spool, point)?;
+    let default = restore.catalog()?.database(DatabaseIndex(0)).map(|(id, _)| id);
+    let keys = read_shards(&restore)?;
+    restore.loads_everything = true;
+    if keys != read_shards(&restore)? {
+        return Err("replaying the log on the keys that it touches gives another result than on all".into());
+    }
+    let strings = keys.into_iter().filter_map(|((database, key), value)| match value {
+        Value::String(string) if Some(database) == default => Some((key, string)),
+        _ => None,
+    });
+    Ok(Moment { taken, strings: strings.collect() })
+}
+
+fn read_shards(restore: &Restore<'_>) -> Result<Keys, String> {
+    let mut keys = Keys::new();
+    let parts = restore.manifest().parts.iter();
+    for part in parts.filter(|part| matches!(part.owner, Owner::Group(group) if !group.is_meta())) {
+        restore.read_keys(part, &mut |mut key| {
+            match &mut key.value {
+                Value::Set(members) => members.sort(),
+                Value::Hash(fields) => fields.sort_by(|a, b| a.field.cmp(&b.field)),
+                _ => {}
+            }
+            let twice = keys.insert((key.database, key.key), key.value);
+            twice.map_or(Ok(()), |value| Err(format!("a key is restored twice, first as {value:?}")))
+        })?;
+    }
+    Ok(keys)
+}
+
+fn check_write_once(history: &History, Moment { taken, strings }: &Moment) -> Result<(), String> {
+    for (number, key) in (0..).zip(&history.write_once) {
+        let is_wrong = match strings.contains_key(&codec::write_once_key(number)) {
+            true => key.called > *taken.end() || key.outcome == Outcome::Rejected,
+            false => matches!(key.outcome, Outcome::Done(_)) && key.returned < *taken.start(),
+        };
+        if is_wrong {
+            return Err(format!("the mark at {taken:?} ns is wrong about write-once key {number}: {key:?}"));
+        }
+    }
+    Ok(())
+}
+
+fn check_pairs(
+    pairs: &[Vec<Call<AccountAction, Pair>>],
+    keys: fn(usize) -> [Vec<u8>; 2],
+    moments: &[Moment],
+) -> Result<(), String> {
+    for (pair, calls) in pairs.iter().enumerate() {
+        let read = |Moment { taken, strings }: &Moment| {
+            let balance = |key| strings.get(&key).and_then(|it| str::from_utf8(it).ok()?.parse().ok());
+            let reply = Some(keys(pair).map(|key| balance(key).unwrap_or(0)).into());
+            let (called, returned) = (*taken.start(), Some(*taken.end()));
+            Call { called, returned, action: AccountAction::Read, reply, after: None }
+        };
+        for moments in moments.chunks(READS_MAX) {
+            let calls: Vec<_> = calls.iter().cloned().chain(moments.iter().map(read)).collect();
+            if let Some(violation) = transactions::check_pair("restored accounts", pair, &calls) {
+                return Err(violation.text);
+            }
+        }
+    }
+    Ok(())
+}
+
+impl Archive for Backups {
+    fn read(
+        &self,
+        names: &[String],
+        visit: &mut dyn FnMut(&str, Bytes) -> Result<(), String>,
+    ) -> Result<(), String> {
+        names.iter().try_for_each(|name| {
+            let (content, _) = self.objects.get(name).ok_or_else(|| format!("{name} is missing"))?;
+            visit(name, content.clone())
+        })
+    }
+}
+
+#[derive(Default)]
+struct MemorySpool(BTreeMap<GroupId, Vec<Bytes>>);
+
+impl Spool for MemorySpool {
+    fn push(&mut self, group: GroupId, run: &[u8]) -> Result<(), String> {
+        self.0.entry(group).or_default().push(Bytes::copy_from_slice(run));
+        Ok(())
+    }
+
+    fn read(&self, group: GroupId, visit: Visit<'_, Bytes>) -> Result<(), String> {
+        self.0.get(&group).into_iter().flatten().cloned().try_for_each(visit)
+    }
+}

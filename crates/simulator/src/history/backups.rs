@@ -1,0 +1,38 @@
+//! The continuous backup: what its store holds, and when its marks were taken.
+
+use base::UnixMillis;
+use bytes::Bytes;
+use node::backup::inventory::{Inventory, Listed};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+/// The history of the continuous backup.
+#[derive(Debug, Default)]
+pub struct Backups {
+    /// The stored objects by name, and when each was stored.
+    pub objects: BTreeMap<String, (Bytes, UnixMillis)>,
+    /// When the barrier of each mark was released. That is one instant, unless two nodes have read the same
+    /// time from their clocks.
+    pub marks: BTreeMap<UnixMillis, RangeInclusive<u64>>,
+}
+
+impl Backups {
+    /// The backups in the store.
+    pub fn inventory(&self) -> Inventory {
+        Inventory::new(self.objects.iter().map(|(name, (content, stored_at))| Listed {
+            name: name.clone(),
+            bytes: content.len() as u64,
+            stored_at: *stored_at,
+        }))
+    }
+
+    /// The simulated times of the moments that can be restored, in order.
+    pub fn restorable(&self) -> Vec<u64> {
+        let inventory = self.inventory();
+        let is_stored = |time| inventory.point(time).is_some_and(|point| point.time == time);
+        let marks = self.marks.iter().filter(|(time, _)| is_stored(**time));
+        let mut times: Vec<u64> = marks.map(|(_, taken)| *taken.start()).collect();
+        times.sort_unstable();
+        times
+    }
+}

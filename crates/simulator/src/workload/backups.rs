@@ -1,0 +1,102 @@
+//! An operator, who starts a continuous backup and now and then reads a single one beside it.
+
+use super::pool::{PoolWorkload, Submission};
+use super::{MILLI, codec};
+use crate::history::History;
+use base::UnixMillis;
+use node::resp::Frame;
+
+/// The longest allowed wait for a reply: a start waits for every member to reach the store.
+const REPLY_MAX: u64 = 30_000 * MILLI;
+
+/// The backup workload.
+#[derive(Debug, Default)]
+pub struct Backups {
+    is_started: bool,
+    is_reading: bool,
+    /// The pieces of the object that is being read.
+    object: Vec<u8>,
+}
+
+/// The commands' ids.
+const START: usize = 0;
+const OPEN: usize = 1;
+const READ: usize = 2;
+const PING: usize = 3;
+
+impl PoolWorkload for Backups {
+    fn workers(&self) -> usize {
+        1
+    }
+
+    fn next(&mut self, _: usize, _: u64, _: &mut History, out: &mut Submission) {
+        (out.reply_max, out.think_time) = (REPLY_MAX, out.rng.between(1, 20) * MILLI);
+        let (command, args): (_, &[&[u8]]) = if !self.is_started {
+            (out.timeout, out.think_time) = (Some(2_000 * MILLI), 100 * MILLI);
+            let full_every_ms: &[u8] = if out.rng.chance(1, 2) { b"7000" } else { b"3600000" };
+            let keep_ms: &[u8] = if out.rng.chance(1, 4) { b"10000" } else { b"3600000" };
+            (START, &[b"SIHAI", b"BACKUP", b"START", b"/backups", full_every_ms, keep_ms])
+        } else if self.is_reading {
+            (READ, &[b"SIHAI", b"BACKUP", b"READ"])
+        } else if out.rng.chance(1, 10) {
+            (OPEN, &[b"SIHAI", b"BACKUP", b"OPEN"])
+        } else {
+            out.think_time = 700 * MILLI;
+            (PING, &[b"PING"])
+        };
+        codec::put(&mut out.bytes, args);
+        out.commands.push(command);
+    }
+
+    fn next_final(&mut self, _: usize, _: u64, _: &mut History, _: &mut Submission) {}
+
+    fn final_reads_done(&self, _: &History) -> bool {
+        true
+    }
+
+    fn handle_reply(
+        &mut self,
+        command: usize,
+        frame: Frame,
+        _: u64,
+        history: &mut History,
+    ) -> Result<bool, String> {
+        match (command, frame) {
+            (_, Frame::Error(_)) => {
+                self.handle_disconnect(0);
+                return Ok(false);
+            }
+            (START, _) => self.is_started = true,
+            (OPEN, _) => self.is_reading = true,
+            (READ, Frame::Array(piece)) => self.store(&piece, history)?,
+            (PING, _) => {}
+            (_, other) => return Err(format!("SIHAI BACKUP READ was answered {other:?}")),
+        }
+        Ok(true)
+    }
+
+    fn handle_no_reply(&mut self, _: usize, _: bool, _: u64, _: &mut History) {}
+
+    fn handle_disconnect(&mut self, _: usize) {
+        (self.is_reading, self.object) = (false, Vec::new());
+    }
+
+    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
+}
+
+impl Backups {
+    fn store(&mut self, piece: &[Frame], history: &mut History) -> Result<(), String> {
+        let (name, bytes, is_last) = match piece {
+            [] => return Ok(()),
+            [Frame::Bulk(name), Frame::Bulk(bytes), Frame::Integer(is_last), ..] => (name, bytes, *is_last),
+            other => return Err(format!("SIHAI BACKUP READ was answered {other:?}")),
+        };
+        self.object.extend_from_slice(bytes);
+        if is_last == 1 {
+            let name = String::from_utf8_lossy(name).into_owned();
+            self.is_reading = !name.ends_with(node::backup::format::MANIFEST);
+            history.backups.objects.insert(name, (std::mem::take(&mut self.object).into(), UnixMillis(0)));
+        }
+        Ok(())
+    }
+}

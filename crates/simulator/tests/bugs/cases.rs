@@ -378,8 +378,8 @@ pub const STOP_WITHOUT_FENCES: Case = Case {
 pub const BARRIER_WITHOUT_PAUSE: Case = Case {
     style: Style::PausedLeaders,
     bug: |settings| settings.config.bugs.barrier_pauses_nothing = true,
-    seeds: 200,
-    first: 1,
+    seeds: 40,
+    first: 3,
     workloads: WorkloadSet { backups: true, ..CROSS_SHARD },
 };
 

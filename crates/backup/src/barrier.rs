@@ -13,6 +13,10 @@ use env::wire::backup::{BackupMessage, HeldGroup, ReleasedGroup};
 use std::collections::{BTreeMap, BTreeSet};
 use twophase::TxId;
 
+/// Why a group takes no part in a full backup.
+pub(crate) const NO_SNAPSHOT: &str =
+    "can't take a snapshot now: its last one is being read, or its leader's disk is full";
+
 /// The snapshots that a barrier begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Snapshots {
@@ -133,7 +137,7 @@ impl Barrier {
     fn release(&mut self, cx: &mut Context) -> Result<(), String> {
         let busy = match self.snapshots {
             Snapshots::None => "is changing its leader, or executes a long write",
-            _ => "can't take a snapshot now: its last one is being read, or its leader's disk is full",
+            _ => NO_SNAPSHOT,
         };
         for group in std::iter::once(&GroupId::META).chain(&cx.raft.view().shards) {
             let (_, held) = self.held.get(&Owner::Group(*group)).ok_or_else(|| format!("{group} {busy}"))?;

@@ -142,7 +142,7 @@ fn hold(cx: &mut Context, snapshots: bool, local: bool) -> Vec<HeldGroup> {
         replica.is_serving() && !is_half_applied && (local || replica.group() != local_group)
     };
     let groups: Vec<GroupId> = cx.raft.replicas().filter(takes_part).map(Replica::group).collect();
-    let mut held = Vec::new();
+    let (mut held, has_room) = (Vec::new(), cx.raft.has_room_for_pins(cx.io.env));
     for group in groups {
         let Some(replica) = cx.raft.replica_mut(group) else { continue };
         if snapshots && !replica.begin_pinned_snapshot(cx.io.env) {
@@ -154,6 +154,7 @@ fn hold(cx: &mut Context, snapshots: bool, local: bool) -> Vec<HeldGroup> {
             applied: replica.applied_id(),
             revision: machine.revision(),
             bytes: machine.memory_bytes(),
+            can_snapshot: has_room && replica.can_pin_snapshot(cx.io.env),
             prepared: txns.all_prepared().filter_map(|id| Some((id, txns.prepared(id)?.clone()))).collect(),
         });
         let pauses = !group.is_meta() && group != local_group;

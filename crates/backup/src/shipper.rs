@@ -4,7 +4,7 @@
 //! Invariant: a segment is stored only once the catalog has recorded the one before. So a deposed leader
 //! leaves at most one that its successor doesn't know, and both continue the same log.
 
-use crate::barrier::{Barrier, Cut, Snapshots};
+use crate::barrier::{Barrier, Cut, NO_SNAPSHOT, Snapshots};
 use crate::context::{Context, plan_object};
 use crate::format::{CONTINUOUS, full_name, segment_name, series_name};
 use crate::full::Full;
@@ -28,7 +28,7 @@ const MARK_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const MARK_OVERDUE: Duration = Duration::from_secs(8);
 /// The time after a failure of the store.
 const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The time after a failed full backup. It doubles with every further failure, up to the second value.
+/// The time after a full backup was given up. It doubles with every further one, up to the second value.
 const FULL_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(64));
 /// A full backup is due early when the log since the last is twice its size, and at least this long.
 const LOG_BYTES_MIN: u64 = 4 << 30;
@@ -53,7 +53,12 @@ pub(crate) struct Shipper {
     segment: Option<Upload>,
     full: Option<FullUpload>,
     full_at: Time,
+    /// Whether the last barrier took a mark, and found all groups able to take snapshots. A barrier for a
+    /// full backup abandons their routine snapshots, so none is tried otherwise.
+    may_begin_full: bool,
+    /// The failures in a row, and those of them that came after the barrier.
     full_failures: u32,
+    fulls_given_up: u32,
     errors: Errors,
 }
 
@@ -118,7 +123,9 @@ impl Shipper {
             segment: None,
             full: None,
             full_at: now,
+            may_begin_full: false,
             full_failures: 0,
+            fulls_given_up: 0,
             errors: Errors { store: backup.progress.error.clone(), ..Errors::default() },
         }
     }
@@ -197,7 +204,7 @@ impl Shipper {
             self.end_series(cx, "the clock was set back");
             self.last_mark = UnixMillis(0);
         }
-        let position = self.position_of_due_full(cx);
+        let position = self.position_of_due_full(cx).filter(|_| self.may_begin_full);
         let has_room = self.tail.as_ref().map_or(self.store == Store::Ready, Tail::has_room_for_mark);
         let snapshots = match position {
             Some(_) if self.full_failures < 4 => Snapshots::All,
@@ -207,11 +214,7 @@ impl Shipper {
         };
         match Barrier::begin(cx, snapshots) {
             Ok(barrier) => self.barrier = Some((barrier, position)),
-            Err(why) => {
-                // Nothing was paused, so a full backup needn't back off.
-                self.full_at = self.full_at.max(cx.io.env.now() + MARK_RETRY_INTERVAL);
-                self.end_barrier(cx, None, Err(why));
-            }
+            Err(why) => self.end_barrier(cx, None, Err(why)),
         }
     }
 
@@ -236,6 +239,7 @@ impl Shipper {
 
     fn end_barrier(&mut self, cx: &mut Context, position: Option<Position>, result: Result<Cut, String>) {
         let now = cx.io.env.now();
+        self.may_begin_full = false;
         let cut = match (result, &position) {
             (Ok(cut), _) => cut,
             (Err(why), Some(_)) => return self.fail_full(cx, why),
@@ -255,7 +259,14 @@ impl Shipper {
             Tail::new(&mark.indexes)
         });
         tail.push_mark(mark.clone());
-        let Some(Position { series, segment, collected }) = position else { return };
+        let Some(Position { series, segment, collected }) = position else {
+            let unable = cut.held.values().find(|(_, held)| !held.can_snapshot);
+            self.may_begin_full = unable.is_none();
+            if let Some((_, held)) = unable.filter(|_| self.position_of_due_full(cx).is_some()) {
+                self.fail_full(cx, format!("{} {NO_SNAPSHOT}", held.group));
+            }
+            return;
+        };
         // The entries after the snapshots must all be in `segment` or later.
         if collected.iter().zip(&mark.indexes).any(|(collected, index)| collected > index) {
             return self.fail_full(cx, "a shard's leader lags behind its followers".into());
@@ -329,11 +340,14 @@ impl Shipper {
     }
 
     fn fail_full(&mut self, cx: &Context, why: String) {
-        let backoff = FULL_BACKOFF.0.saturating_mul(1 << self.full_failures.min(16)).min(FULL_BACKOFF.1);
-        self.full_at = cx.io.env.now() + backoff;
+        let had_begun = self.full.take().is_some();
+        if had_begun {
+            let backoff = FULL_BACKOFF.0.saturating_mul(1 << self.fulls_given_up.min(16)).min(FULL_BACKOFF.1);
+            (self.full_at, self.fulls_given_up) = (cx.io.env.now() + backoff, self.fulls_given_up + 1);
+        }
         self.full_failures += 1;
         // Single barriers fail in the ordinary course of things.
-        if self.full.take().is_some() || self.full_failures > 4 {
+        if had_begun || self.full_failures > 4 {
             self.errors.full = Some(format!("a full backup has failed: {why}"));
         }
     }
@@ -348,7 +362,8 @@ impl Shipper {
         }
         self.progress.restorable_at = Some(restorable_at);
         // A store that can't keep up mustn't cause one full backup after the other.
-        (self.full_at, self.full_failures, self.errors.full) = (now + now.since(began), 0, None);
+        self.full_at = now + now.since(began);
+        (self.full_failures, self.fulls_given_up, self.errors.full) = (0, 0, None);
         for database in &full.manifest().omitted {
             cx.io.env.log(Level::Warn, format!("a full backup leaves out {database}"));
         }

@@ -67,6 +67,8 @@ pub struct HeldGroup {
     pub revision: u64,
     /// Its memory use, as an estimate of its snapshot's size.
     pub bytes: u64,
+    /// Whether it could take part in a full backup now.
+    pub can_snapshot: bool,
     /// Its prepared transactions.
     pub prepared: Vec<(TxId, Participants)>,
 }
@@ -201,6 +203,7 @@ impl Encode for HeldGroup {
         self.applied.encode(to);
         to.u64(self.revision);
         to.u64(self.bytes);
+        to.bool(self.can_snapshot);
         to.u32(self.prepared.len() as u32);
         for (id, participants) in &self.prepared {
             id.encode(to);
@@ -212,9 +215,16 @@ impl Encode for HeldGroup {
 impl Decode for HeldGroup {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         let (group, applied) = (GroupId(from.u32()?), SnapshotId::decode(from)?);
-        let (revision, bytes) = (from.u64()?, from.u64()?);
+        let (revision, bytes, can_snapshot) = (from.u64()?, from.u64()?, from.bool()?);
         let prepared = (0..from.u32()?).map(|_| Ok((TxId::decode(from)?, Participants::decode(from)?)));
-        Ok(Self { group, applied, revision, bytes, prepared: prepared.collect::<Result<_, DecodeError>>()? })
+        Ok(Self {
+            group,
+            applied,
+            revision,
+            bytes,
+            can_snapshot,
+            prepared: prepared.collect::<Result<_, DecodeError>>()?,
+        })
     }
 }
 

@@ -317,7 +317,8 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
 fn backup_examples() -> impl Iterator<Item = (PeerMessage, &'static str)> {
     let (barrier, group, id) = (7, GroupId(2), SnapshotId { index: Index(9), term: Term(4) });
     let of_snapshot = "02000000 0900000000000000 0400000000000000";
-    let held = HeldGroup { group, applied: id, revision: 10, bytes: 11, prepared: vec![] };
+    let held =
+        HeldGroup { group, applied: id, revision: 10, bytes: 11, can_snapshot: true, prepared: vec![] };
     let released = ReleasedGroup { group, applied: Index(9), committed: vec![] };
     let pinned = |state| PinnedSnapshot { group, id, state };
     let states = [SnapshotState::Complete { chunks: 1, bytes: 3 }, SnapshotState::Gone];
@@ -329,7 +330,7 @@ fn backup_examples() -> impl Iterator<Item = (PeerMessage, &'static str)> {
         (BackupMessage::Hold { barrier, snapshots: true, local: false }, format!("01 {seven} 01 00")),
         (
             BackupMessage::Held { barrier, groups: vec![held] },
-            format!("02 {seven} 01000000 {of_snapshot} 0a00000000000000 0b00000000000000 00000000"),
+            format!("02 {seven} 01000000 {of_snapshot} 0a00000000000000 0b00000000000000 01 00000000"),
         ),
         (BackupMessage::Release { barrier, in_doubt: vec![] }, format!("03 {seven} 00000000")),
         (

@@ -15,12 +15,17 @@ impl Replica {
         SnapshotId { index: self.machine.applied(), term: self.applied_term }
     }
 
+    /// Whether a pinned snapshot could probably begin now.
+    pub fn can_pin_snapshot(&self, env: &Env) -> bool {
+        let (now, served_at) = (env.now(), self.snapshots.chunk_served_at);
+        let is_read = served_at != Time::ZERO && now.since(served_at) < CATCH_UP_GRACE;
+        !(is_read || self.has_snapshot_lease(now) || env.disk().lacks_space() || self.is_loading())
+    }
+
     /// Begins a snapshot of the current state in place of any routine one, and pins it. Returns false if
     /// that isn't possible now, for example while somebody reads the last one.
     pub fn begin_pinned_snapshot(&mut self, env: &mut Env) -> bool {
-        let (now, served_at) = (env.now(), self.snapshots.chunk_served_at);
-        let is_read = served_at != Time::ZERO && now.since(served_at) < CATCH_UP_GRACE;
-        if is_read || self.has_snapshot_lease(now) || env.disk().lacks_space() || self.is_loading() {
+        if !self.can_pin_snapshot(env) {
             return false;
         }
         self.postpone_snapshot(env);
@@ -31,7 +36,7 @@ impl Replica {
             self.discard_partial(env);
             self.begin_snapshot();
         }
-        self.snapshots.pinned_until = now + CATCH_UP_GRACE;
+        self.snapshots.pinned_until = env.now() + CATCH_UP_GRACE;
         true
     }
 
@@ -45,11 +50,15 @@ impl Replica {
 }
 
 impl MultiRaft {
-    /// Keeps a snapshot for another moment, and returns its state. The WAL grows meanwhile, so the pin ends
-    /// before that takes half of the space that is left.
-    pub fn renew_pin(&mut self, env: &Env, group: base::GroupId, id: SnapshotId) -> SnapshotState {
+    /// Whether snapshots may stay pinned. The WAL grows meanwhile, up to half of the space for it.
+    pub fn has_room_for_pins(&self, env: &Env) -> bool {
         let free_bytes = env.system_stats().disk_free_bytes;
-        let has_room = !env.disk().lacks_space() && (free_bytes == 0 || self.disk.log_bytes < free_bytes);
+        !env.disk().lacks_space() && (free_bytes == 0 || self.disk.log_bytes < free_bytes)
+    }
+
+    /// Keeps a snapshot for another moment, and returns its state.
+    pub fn renew_pin(&mut self, env: &Env, group: base::GroupId, id: SnapshotId) -> SnapshotState {
+        let has_room = self.has_room_for_pins(env);
         let Some(replica) = self.replica_mut(group).filter(|_| has_room) else { return SnapshotState::Gone };
         let state = if replica.snapshots.newest.id() == id {
             let chunks = replica.snapshots.newest.chunks.len() as u32;

@@ -15,7 +15,7 @@ from harness.processes import Process, run, wait_until
 ALERTS = manifests.DEPLOY / "monitoring/alerts.yaml"
 DASHBOARD = manifests.DEPLOY / "monitoring/dashboard.json"
 METRICS = set(re.findall(r"\bsihai_\w+", ALERTS.read_text() + DASHBOARD.read_text()))
-TLS_METRICS = {name for name in METRICS if name.startswith("sihai_tls_")}
+OPTIONAL_METRICS = {name for name in METRICS if name.startswith(("sihai_tls_", "sihai_backup_"))}
 PROMETHEUS = "127.0.0.1:9090"
 
 
@@ -73,19 +73,21 @@ def test_every_metric_exists_and_every_panel_has_data(scraped: Engine) -> None:
         target["expr"] for panel in json.loads(DASHBOARD.read_text())["panels"] for target in panel["targets"]
     ]
     expressions = [each.replace("$job", "sihai").replace("$__rate_interval", "1m") for each in expressions]
-    assert [each for each in [*(METRICS - TLS_METRICS), *expressions] if not query(each)] == []
+    assert [each for each in [*(METRICS - OPTIONAL_METRICS), *expressions] if not query(each)] == []
 
 
-def test_the_tls_metrics_exist(engine: Engine) -> None:
+def test_the_metrics_of_tls_and_backups_exist(engine: Engine) -> None:
     sihai, certs = os.environ["SIHAI"], engine.directory / "certs"
     run(sihai, "certs", "--out", certs, "--host", "127.0.0.1")
     flags = [f"--tls-cert-file={certs}/node.crt", f"--tls-key-file={certs}/node.key", f"--tls-ca-file={certs}/ca.crt"]
     node = Process([sihai, "serve", f"--dir={engine.directory}/data", *flags], engine.directory / "node.log")
     try:
+        fetch("https://127.0.0.1:8379/readyz", "--cacert", f"{certs}/ca.crt")
+        run(sihai, "backup", "start", engine.directory / "backups", "--addr=rediss://127.0.0.1", flags[-1])
         metrics = fetch("https://127.0.0.1:8379/metrics", "--cacert", f"{certs}/ca.crt")
     finally:
         node.kill()
-    assert TLS_METRICS <= set(re.findall(r"^\w+", metrics, re.MULTILINE))
+    assert OPTIONAL_METRICS <= set(re.findall(r"^\w+", metrics, re.MULTILINE))
 
 
 def test_alerts_notice_a_lost_node_and_a_lost_majority(scraped: Engine) -> None:

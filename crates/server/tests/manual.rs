@@ -45,6 +45,7 @@ fn the_monitoring_page_lists_every_metric() {
     let mut client = nodes[0].client();
     let created = client.call(&["DATABASE", "CREATE", "carts", "MODE", "available"]);
     assert!(created.error().is_none(), "{created:?}");
+    assert_eq!(client.call(&["SIHAI", "BACKUP", "START", &dir.at("backups"), "60000", "60000"]), ok());
     assert!(client.call(&["NO-SUCH-COMMAND"]).error().is_some());
     let rows = wait_for("all metrics", || {
         let rows = metric_rows(&nodes[0].http("/metrics")?.1);

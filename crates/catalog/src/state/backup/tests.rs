@@ -58,7 +58,7 @@ fn only_the_next_report_of_the_running_plan_counts() {
 
 #[test]
 fn a_restore_keeps_the_password_of_its_cluster() {
-    let digest = |byte: &str| PasswordDigest::parse(&byte.repeat(32)).unwrap();
+    let digest = |byte: &str| PasswordDigest::from_hex(byte.repeat(32).as_bytes()).unwrap();
     let (own, restored) = (digest("01"), digest("02"));
     let with_password = User { any_password: false, passwords: vec![restored], ..User::unrestricted() };
     for (user, wanted) in [(User::unrestricted(), vec![own]), (with_password, vec![own, restored])] {

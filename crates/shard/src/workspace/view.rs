@@ -76,7 +76,8 @@ impl RecordingView<'_> {
         }
     }
 
-    /// Tracks an overwrite or deletion, which doesn't need the old value.
+    /// Tracks an overwrite or deletion, which doesn't need the old value. It must be certain to happen: from
+    /// now on, whatever the key holds counts as its real value.
     fn track_overwrite(&self, database: DatabaseId, key: &[u8]) {
         self.track_metadata_read(database, key);
         if let Some(loaded) = self.keys.and_then(|keys| keys.get(database, key)) {
@@ -234,12 +235,13 @@ impl Database for RecordingView<'_> {
         if from == to {
             return self.view.rename(from, to);
         }
-        self.track_overwrite(self.database, to);
+        self.track_metadata_read(self.database, to);
         let cross_shard = (!same_shard).then(|| self.serialize(from));
         let existed = self.view.rename(from, to);
         if !existed {
             return false;
         }
+        self.track_overwrite(self.database, to);
         match cross_shard {
             Some((value, expires_at)) => {
                 self.record(to, Action::Put { value: &value, expires_at });
@@ -255,18 +257,20 @@ impl Database for RecordingView<'_> {
         if from == to && into == self.database {
             return self.view.copy(from, into, to);
         }
-        self.track_overwrite(into, to);
+        self.track_metadata_read(into, to);
         let cross_shard = self.layout.slots.group_of_key(from) != self.layout.slots.group_of_key(to);
         let cross_shard = cross_shard.then(|| self.serialize(from));
-        let existed = self.view.copy(from, into, to);
+        if !self.view.copy(from, into, to) {
+            return false;
+        }
+        self.track_overwrite(into, to);
         match cross_shard {
-            _ if !existed => {}
             Some((value, expires_at)) => {
                 self.record_in(into, to, Action::Put { value: &value, expires_at });
             }
             None => self.record(from, Action::Copy { into, to }),
         }
-        existed
+        true
     }
 
     fn exists_in(&self, database: DatabaseId, key: &[u8]) -> bool {
@@ -278,8 +282,9 @@ impl Database for RecordingView<'_> {
         // The effect is logged, so it must be in a form that every release reads.
         let portable = keyspace::rdb::portable_dump(dump);
         let dump = portable.as_deref().unwrap_or(dump);
-        self.track_overwrite(self.database, key);
+        self.track_metadata_read(self.database, key);
         self.view.restore(key, dump, expiry)?;
+        self.track_overwrite(self.database, key);
         if is_available(self.database) && matches!(self.view.kind(key), Some(Kind::List | Kind::Stream)) {
             // Lists and streams can't be replicated as CRDTs.
             self.view.remove(key);

@@ -35,6 +35,7 @@ fn batch_of(entry: &Entry<'_>) -> Option<Vec<u8>> {
         database: DatabaseId(u64::from(database % 3) + 1),
         target: target.map(|target| DatabaseId(u64::from(target % 3) + 1)),
         protocol: if *resp3 { Protocol::Resp3 } else { Protocol::Resp2 },
+        dialect: if database % 5 == 0 { command::Dialect::Redis7 } else { command::Dialect::LATEST },
         args: Args::from_slice(args),
     };
     let mut batch = BatchWriter::default();

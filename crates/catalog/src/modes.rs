@@ -24,6 +24,8 @@ pub(crate) enum Reason {
     SetIfAbsent,
     /// Compare and set.
     CompareAndSet,
+    /// INCREX with a bound.
+    Bound,
     /// WATCH.
     Watch,
     /// Lists.
@@ -47,6 +49,7 @@ impl Reason {
                 "it could succeed on both sides of a network partition, so a lock could be held twice"
             }
             Reason::CompareAndSet => "the compared value may already have changed on another node",
+            Reason::Bound => "increments on several nodes could exceed the bound together",
             Reason::Watch => "a watched key may change on another node without being seen here",
             Reason::List => "a list has one order, and partitioned nodes would each make their own",
             Reason::Stream => {
@@ -93,7 +96,7 @@ pub(crate) fn reason(spec: &Spec, args: &[&[u8]]) -> Option<Reason> {
     // Search only the option positions: data arguments may spell an option too.
     let options = match spec.name {
         "set" => args.get(3..),
-        "delex" | "sort" => args.get(2..),
+        "delex" | "increx" | "sort" => args.get(2..),
         "hsetex" => args.get(2..).map(|rest| {
             let end = rest.iter().position(|arg| is(arg, "fields")).unwrap_or(rest.len());
             &rest[..end]
@@ -112,6 +115,8 @@ pub(crate) fn reason(spec: &Spec, args: &[&[u8]]) -> Option<Reason> {
         "set" | "msetex" if has(&["nx"]) => Some(Reason::SetIfAbsent),
         "hsetex" if has(&["fnx"]) => Some(Reason::SetIfAbsent),
         "set" | "delex" if has(&["ifeq", "ifne", "ifdeq", "ifdne"]) => Some(Reason::CompareAndSet),
+        "delifeq" => Some(Reason::CompareAndSet),
+        "increx" if has(&["lbound", "ubound"]) => Some(Reason::Bound),
         "watch" => Some(Reason::Watch),
         "object|revision" => Some(Reason::Revision),
         // SORT stores a list.

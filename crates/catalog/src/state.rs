@@ -38,7 +38,10 @@ mod tests;
 pub mod topology;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = BACKUP_VERSION;
+pub const CLUSTER_VERSION: u32 = REDIS8_VERSION;
+
+/// From this version on, clients' commands are in the dialect of Redis 8.
+pub const REDIS8_VERSION: u32 = 15;
 
 /// From this version on there are backups, and a restore raises the keys' revisions.
 pub const BACKUP_VERSION: u32 = 14;

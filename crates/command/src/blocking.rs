@@ -29,6 +29,13 @@ pub fn timeout_ms(spec: &Spec, args: &[&[u8]]) -> Option<Option<u64>> {
     }
 }
 
+/// How often a blocked command is retried although its keys haven't changed. XREADGROUP with CLAIM also waits
+/// for pending entries to become idle.
+pub fn retry_interval_ms(spec: &Spec, args: &[&[u8]]) -> Option<u64> {
+    let idle_ms = (spec.name == "xreadgroup").then(|| streams::claim_idle_ms(args))??;
+    Some((idle_ms / 4).clamp(100, 1000))
+}
+
 /// The condition that a blocked command waits for on one of its keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitCondition {

@@ -41,7 +41,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "clusterscan",
         "From Valkey 9.1. Any node continues any cursor. It can't be part of a transaction or a script.",
     ),
-    ("command", "`COMMAND DOCS` has no `arguments` and no `history`."),
+    ("command", "`COMMAND DOCS` has no `history`."),
     (
         "config",
         "Parameters are cluster-wide, per node, read-only or ignored: see \
@@ -106,8 +106,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "multi",
-        "Takes up to 1 GiB of commands (`write-bytes-max`). A whole-database command (`DBSIZE`, \
-         `KEYS`, `FLUSHDB`) can't share a transaction with one that combines keys of several shards \
+        "Takes up to 1 GiB of commands (`write-bytes-max`). `FLUSHDB`, `FLUSHALL` and \
+         `RANDOMKEY` can't share a transaction with a command that combines keys of several shards \
          (`RENAME`, `LMOVE`).",
     ),
     (
@@ -157,7 +157,14 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "Never waits for replicas. Of the disks that are certain to have an acknowledged write, one counts \
          as local and the others as replicas.",
     ),
-    ("xadd", "`~` trims in steps of 100 entries, whatever `stream-node-max-entries` says."),
+    (
+        "xadd",
+        "`~` trims in steps of 100 entries, whatever `stream-node-max-entries` says. There is no `IDMP`.",
+    ),
+    (
+        "xreadgroup",
+        "`CLAIM` looks at all pending entries of the group. A blocked client notices idle ones up to a second late.",
+    ),
     ("xtrim", "`~` trims in steps of 100 entries, whatever `stream-node-max-entries` says."),
 ];
 

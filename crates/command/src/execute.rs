@@ -1,5 +1,6 @@
 //! The `Context` that a handler runs on, and `run`, which calls the handler and writes its error reply.
 
+use crate::Dialect;
 use crate::error::{Error, NilReply};
 use crate::spec::Spec;
 use base::DatabaseId;
@@ -29,6 +30,8 @@ pub struct Context<'a> {
     pub target: Option<DatabaseId>,
     /// The arguments, starting with the command's name. [`resolve`](crate::resolve) has checked the arity.
     pub args: &'a [&'a [u8]],
+    /// Their dialect.
+    pub dialect: Dialect,
     /// The output for the reply.
     pub reply: Writer<'a>,
     /// Seeds the command's random choices. It is logged with the command.
@@ -41,6 +44,11 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// Whether the request may use what Redis 8 and Valkey 9 have added.
+    pub(crate) fn is_redis8(&self) -> bool {
+        self.dialect >= Dialect::Redis8
+    }
+
     /// Emits the keyspace event for a removal from `key`, followed by `del` if that emptied the key.
     pub(crate) fn notify_removal(&mut self, class: EventClass, event: &'static str, key: &[u8]) {
         self.db.notify(class, event, key);

@@ -11,7 +11,9 @@ pub mod admin;
 pub mod bitfields;
 /// Bit operations on strings.
 pub mod bitmaps;
-/// MSETEX, DELEX and DIGEST.
+/// INCREX.
+pub mod bounded_counters;
+/// MSETEX, DELEX, DELIFEQ and DIGEST.
 pub mod conditional;
 /// Connection commands: PING, HELLO, CLIENT and others.
 pub mod connection;
@@ -75,6 +77,7 @@ pub(crate) const FAMILIES: &[&[Spec]] = &[
     strings::SPECS,
     conditional::SPECS,
     counters::SPECS,
+    bounded_counters::SPECS,
     lcs::SPECS,
     bitmaps::SPECS,
     bitfields::SPECS,

@@ -6,6 +6,7 @@ use crate::categories::Category;
 use crate::error::Error;
 use crate::glob;
 use crate::spec::{Begin, Find, Flags, KeyFlags, KeySpec, Spec};
+use crate::syntax;
 use crate::table::{self, COMMANDS};
 use resp::Writer;
 
@@ -196,10 +197,18 @@ fn document(spec: &Spec, reply: &mut Writer<'_>) {
         ("group", spec.group.name()),
         ("complexity", spec.complexity),
     ];
-    reply.map(fields.len() + usize::from(!spec.subcommands.is_empty()));
+    let arguments = syntax::arguments(spec);
+    reply.map(fields.len() + usize::from(!arguments.is_empty()) + usize::from(!spec.subcommands.is_empty()));
     for (name, value) in fields {
         reply.text(name);
         reply.text(value);
+    }
+    if !arguments.is_empty() {
+        reply.text("arguments");
+        reply.array(arguments.len());
+        // Further keys belong to the last spec.
+        let key_specs = &mut (0..).map_while(|nth: usize| Some(nth.min(spec.keys.len().checked_sub(1)?)));
+        arguments.iter().for_each(|argument| argument.write(key_specs, reply));
     }
     if !spec.subcommands.is_empty() {
         reply.text("subcommands");

@@ -23,6 +23,8 @@ pub mod categories;
 pub mod compatibility;
 /// Copies of the elements that a command stores.
 mod copies;
+/// The revisions of the commands' semantics.
+mod dialect;
 /// Command errors, with Redis's messages.
 pub mod error;
 /// The execution context, and `run`.
@@ -46,6 +48,8 @@ mod model;
 pub mod scatter;
 /// Command metadata: name, arity, flags, key specs, scope.
 pub mod spec;
+/// The syntax of each command's arguments.
+mod syntax;
 /// The command table, with lookup by name and by id.
 pub mod table;
 /// Trigonometric functions that give identical results on every machine.
@@ -53,6 +57,7 @@ mod trigonometry;
 /// Estimates of how much data a command walks over.
 pub mod work;
 
+pub use dialect::Dialect;
 pub use error::Error;
 pub use execute::{Context, Execute, run};
 pub use spec::{CommandId, Flags, Scope, Spec};

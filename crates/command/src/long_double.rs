@@ -149,6 +149,23 @@ impl LongDouble {
         self.magnitude != Magnitude::Infinite
     }
 
+    /// The largest finite number.
+    pub const MAX: Self = Self {
+        negative: false,
+        magnitude: Magnitude::Finite { mantissa: u64::MAX, exponent: EXPONENT_MAX - PRECISION as i32 },
+    };
+
+    /// The number with the other sign.
+    pub const fn negated(self) -> Self {
+        Self { negative: !self.negative, ..self }
+    }
+
+    /// Whether it is less than `other`.
+    pub fn is_below(self, other: Self) -> bool {
+        let is_zero = |it: Self| matches!(it.magnitude, Magnitude::Finite { mantissa: 0, .. });
+        self.plus(other.negated()).is_some_and(|difference| difference.negative && !is_zero(difference))
+    }
+
     /// The rounded sum, or `None` for opposite infinities (NaN).
     pub fn plus(self, other: Self) -> Option<Self> {
         let (a, b) = match (self.magnitude, other.magnitude) {

@@ -52,6 +52,7 @@ type Entries = BTreeMap<Vec<u8>, Entry>;
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
     pub(crate) now: UnixMillis,
+    pub(crate) dialect: crate::Dialect,
     selected: Entries,
     other: Entries,
     position: fn(&[u8]) -> ScanPosition,
@@ -78,6 +79,7 @@ impl Model {
         let now = UnixMillis(1_700_000_000_000);
         Self {
             now,
+            dialect: crate::Dialect::LATEST,
             selected: Entries::new(),
             other: Entries::new(),
             position,
@@ -138,11 +140,13 @@ impl Model {
                 return out;
             }
         };
+        let dialect = self.dialect;
         let mut context = Context {
             db: self,
             database: SELECTED_DB,
             target,
             args,
+            dialect,
             reply,
             seed: 7,
             has_waited: false,

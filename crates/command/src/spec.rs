@@ -1,9 +1,11 @@
 //! Command metadata. A `Spec` has the name, arity, flags and key specs as Redis defines them, plus the
 //! `Scope` in which Sihai runs the command. Its methods extract the keys of a request.
 
+use crate::Dialect;
 use crate::args;
 use crate::error::Error;
 use crate::execute::Execute;
+use crate::families::conditional::Comparison;
 use base::DatabaseIndex;
 use base::database::Database;
 use smallvec::SmallVec;
@@ -294,6 +296,8 @@ pub struct Spec {
     pub group: Group,
     /// The Redis version that introduced it.
     pub since: &'static str,
+    /// The first dialect that has it.
+    pub dialect: Dialect,
     /// Its time complexity.
     pub complexity: &'static str,
     /// A one-sentence description.
@@ -320,6 +324,7 @@ impl Spec {
             categories: Categories::NONE,
             group,
             since: "1.0.0",
+            dialect: Dialect::Redis7,
             complexity: "O(1)",
             summary: "",
             tips: &[],
@@ -332,6 +337,11 @@ impl Spec {
     /// Sets the scope to `Scope::Node`.
     pub(crate) const fn at_node(mut self) -> Self {
         self.scope = Scope::Node;
+        self
+    }
+
+    pub(crate) const fn of_redis8(mut self) -> Self {
+        self.dialect = Dialect::Redis8;
         self
     }
 
@@ -420,6 +430,12 @@ impl Spec {
             )
     }
 
+    /// Checks that a request in this dialect may use it.
+    #[inline]
+    pub fn check_dialect(&self, dialect: Dialect) -> Result<(), Error> {
+        if self.dialect <= dialect { Ok(()) } else { Err(Error::NeedsUpgrade(self.name)) }
+    }
+
     /// True if `argc` arguments, including the name, satisfy the arity.
     #[inline]
     pub const fn accepts_argc(&self, argc: usize) -> bool {
@@ -474,7 +490,9 @@ impl Spec {
     fn variable_flags(&self, args: &[&[u8]], flags: KeyFlags) -> KeyFlags {
         let changed = KeyFlags::RW.with(KeyFlags::ACCESS).with(KeyFlags::UPDATE);
         match self.name {
-            "set" if args.iter().skip(3).any(|arg| args::is(arg, "get")) => changed,
+            "set" if args.iter().skip(3).any(|arg| args::is(arg, "get") || Comparison::is_named(arg)) => {
+                changed
+            }
             "set" => KeyFlags::OW.with(KeyFlags::UPDATE),
             "bitfield" if crate::families::bitfields::is_read_only(args) => {
                 KeyFlags::RO.with(KeyFlags::ACCESS)

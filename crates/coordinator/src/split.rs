@@ -88,7 +88,7 @@ impl<'a> Split<'a> {
 
     /// Each shard's part of the command, in shard order.
     pub fn parts(&self, invocation: &Invocation<'_>) -> impl Iterator<Item = (GroupId, Invocation<'_>)> {
-        let Invocation { spec, database, target, protocol, .. } = *invocation;
+        let Invocation { spec, database, target, protocol, dialect, .. } = *invocation;
         self.keys_by_shard().enumerate().map(move |(nth, keys)| {
             let (count, mut args) = (self.counts.get(nth), Args::new());
             args.push(self.args[0]);
@@ -99,7 +99,7 @@ impl<'a> Split<'a> {
             if count.is_some() {
                 args.extend_from_slice(&self.args[2 + 2 * self.keys.len()..]);
             }
-            (keys[0].0, Invocation { spec, database, target, protocol, args })
+            (keys[0].0, Invocation { spec, database, target, protocol, dialect, args })
         })
     }
 
@@ -262,7 +262,14 @@ mod tests {
         let slots = slots();
         let split = Split::of(spec, &args, &slots)?;
         let (database, protocol) = (base::DatabaseId(1), Protocol::Resp2);
-        let invocation = Invocation { spec, database, target: None, protocol, args: Args::new() };
+        let invocation = Invocation {
+            spec,
+            database,
+            target: None,
+            protocol,
+            dialect: command::Dialect::LATEST,
+            args: Args::new(),
+        };
         let text = |(_, part): (_, Invocation<'_>)| String::from_utf8_lossy(&part.args.join(&b' ')).into();
         Some(split.parts(&invocation).map(text).collect())
     }

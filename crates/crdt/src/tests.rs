@@ -151,6 +151,7 @@ fn run(db: &mut dyn Database, line: &str, seed: u64) -> String {
         seed,
         has_waited: false,
         in_script: false,
+        dialect: command::Dialect::LATEST,
     };
     // The reply shows whether it failed.
     let _ = command::run(spec, &mut context);

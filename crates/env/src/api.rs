@@ -315,6 +315,8 @@ pub enum JoinReply {
 pub struct SystemStats {
     /// The operating system's process id.
     pub process_id: u32,
+    /// The operating system's name, release and architecture.
+    pub os: String,
     /// Resident memory of the process.
     pub memory_bytes: u64,
     /// Total memory of the machine.

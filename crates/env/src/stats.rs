@@ -15,6 +15,12 @@ pub struct Counters {
     pub tracking_clients: u64,
     /// The sizes of the tracking table: keys, items and prefixes.
     pub tracking_totals: [u64; 3],
+    /// Subscribers, and the subscribed channels, patterns and sharded channels.
+    pub subscriptions: [u64; 4],
+    /// The current rates of commands, and of bytes from and to clients.
+    pub per_second: [u64; 3],
+    /// The largest size that the data has had.
+    pub peak_bytes: u64,
     /// Connections accepted.
     pub connections: u64,
     /// Connections rejected.

@@ -52,6 +52,8 @@ pub(crate) struct BlockedClients {
     timed_out: VecDeque<(u64, BlockedCommand)>,
     /// The commands that each tick visits: those with an attempt in flight, or without a registration.
     busy: BTreeSet<u64>,
+    /// The commands that are retried periodically: the next time, and the interval.
+    periodic: BTreeMap<u64, (Time, Duration)>,
     waiting: Waiting,
     groups: BTreeMap<GroupId, GroupWaits>,
     next: u64,
@@ -168,6 +170,7 @@ impl BlockedClients {
 
     fn remove(&mut self, id: u64) -> Option<BlockedCommand> {
         self.busy.remove(&id);
+        self.periodic.remove(&id);
         self.commands.remove(&id)
     }
 
@@ -247,6 +250,11 @@ impl Frontend<'_> {
         }
         self.state.blocked.by_client.insert(ticket.client(), id);
         self.state.blocked.commands.insert(id, command);
+        let interval = command::blocking::retry_interval_ms(invocation.spec, &invocation.args);
+        self.state
+            .blocked
+            .periodic
+            .extend(interval.map(Duration::from_millis).map(|it| (id, (now + it, it))));
         if cross_shard || !self.probe_blocked(id, invocation) {
             self.attempt_blocked(id, false);
         }
@@ -313,9 +321,9 @@ impl Frontend<'_> {
         command.woken = woken;
         let (spec, database, protocol, waited) =
             (command.spec, command.database, command.protocol, command.waited);
-        let (owned, client) = (command.args.clone(), command.ticket.client());
+        let (owned, client, dialect) = (command.args.clone(), command.ticket.client(), self.env.dialect());
         if command.cross_shard {
-            let request = OwnedInvocation { spec, database, target: None, protocol, args: owned };
+            let request = OwnedInvocation { spec, database, target: None, protocol, dialect, args: owned };
             let owner = OccOwner::Blocked { id, client, waited };
             let requests = vec![request];
             let run = self.coordinator.start_occ(
@@ -334,7 +342,7 @@ impl Frontend<'_> {
         }
         let Some(group) = command.groups.first().copied() else { return };
         let (args, pops) = (args_of(&owned), command.pops());
-        let invocation = Invocation { spec, database, target: None, protocol, args };
+        let invocation = Invocation { spec, database, target: None, protocol, dialect, args };
         let waiter = Waiter::Blocked { id, client, since, writes: spec.is_write() };
         if !spec.is_write() {
             let op = if waited { Op::Wakeup { token, invocation } } else { Op::Command(invocation) };

@@ -357,7 +357,9 @@ impl Frontend<'_> {
                 )));
             }
         }
-        Ok(Invocation { spec, database, target, protocol, args: Args::from_slice(args) })
+        let dialect = self.env.dialect();
+        spec.check_dialect(dialect).map_err(error_text)?;
+        Ok(Invocation { spec, database, target, protocol, dialect, args: Args::from_slice(args) })
     }
 
     fn submit_write(&mut self, slot: u32, group: GroupId, op: &Op<'_>) {

@@ -14,6 +14,7 @@ use crate::diagnostics::history::History;
 use crate::diagnostics::inspector::readiness::Readiness;
 use crate::diagnostics::inspector::{Inspector, StatsBaseline};
 use crate::diagnostics::monitor::Monitors;
+use crate::diagnostics::rates::Rates;
 use crate::diagnostics::sleep::Sleepers;
 use crate::diagnostics::slowlog::SlowLog;
 use crate::jobs::JobWaiters;
@@ -66,6 +67,7 @@ pub struct FrontendState {
     pub(crate) sleepers: Sleepers,
     pub(crate) stats_baseline: StatsBaseline,
     pub(crate) history: History,
+    pub(crate) rates: Rates,
     pub(crate) gathers: Gathers,
     pub(crate) sentinel: Sentinel,
     pub(crate) readiness: Readiness,
@@ -113,6 +115,7 @@ impl FrontendState {
             sleepers: Sleepers::default(),
             stats_baseline: StatsBaseline::default(),
             history: History::new(now, wall),
+            rates: Rates::default(),
             gathers: Gathers::default(),
             sentinel: Sentinel::default(),
             readiness: Readiness::default(),
@@ -176,6 +179,7 @@ impl<'a> Frontend<'a> {
         self.tick_followers();
         self.tick_gathers();
         self.tick_history();
+        self.tick_rates();
         self.tick_startup();
         self.tick_readiness();
         self.tick_sentinel();

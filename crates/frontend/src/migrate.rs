@@ -374,5 +374,12 @@ impl Frontend<'_> {
 
 fn invocation_of<'a>(spec: &'static Spec, database: DatabaseId, args: &'a [Vec<u8>]) -> Invocation<'a> {
     let args: Args<'a> = args.iter().map(|arg| &arg[..]).collect();
-    Invocation { spec, database, target: None, protocol: Protocol::Resp2, args }
+    Invocation {
+        spec,
+        database,
+        target: None,
+        protocol: Protocol::Resp2,
+        dialect: command::Dialect::Redis7,
+        args,
+    }
 }

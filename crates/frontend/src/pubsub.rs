@@ -58,6 +58,12 @@ impl ClientSubscriptions {
 }
 
 impl Subscriptions {
+    /// The numbers of subscribers, and of subscribed channels, patterns and sharded channels.
+    pub(crate) fn totals(&self) -> [u64; 4] {
+        [self.by_client.len(), self.channels.len(), self.patterns.len(), self.sharded.len()]
+            .map(|it| it as u64)
+    }
+
     fn subscribers(&mut self, kind: Kind) -> &mut Subscribers {
         match kind {
             Kind::Channel => &mut self.channels,

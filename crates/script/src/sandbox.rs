@@ -161,6 +161,7 @@ impl Sandbox {
         let redis = redis::table_for_loading(&sandbox.lua, meter, run_state)?;
         redis.set_metatable(Some(missing.clone()))?;
         let redis = sandbox.read_only_proxy(&redis)?;
+        sandbox.loading.raw_set("server", &redis)?;
         sandbox.loading.raw_set("redis", redis)?;
         sandbox.loading.set_metatable(Some(missing))?;
         if meter.short_runs {
@@ -395,6 +396,8 @@ impl Sandbox {
         for (name, table) in all {
             api.raw_set(name, self.read_only_proxy(&table)?)?;
         }
+        // Valkey's name for it.
+        api.raw_set("server", api.raw_get::<Value>("redis")?)?;
         // All strings share one metatable, which provides their methods.
         let meta: Option<Table> = lua.type_metatable::<LuaString>();
         let meta = meta.map_or_else(|| lua.create_table(), Ok)?;

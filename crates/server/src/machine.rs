@@ -8,11 +8,18 @@ use crate::tls::NodeTls;
 pub use memory_cap::fit_to_memory_cap;
 use node::api::SystemStats;
 use std::path::Path;
+use std::sync::LazyLock;
+
+static OS: LazyLock<String> = LazyLock::new(|| {
+    let kernel = |name| std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();
+    format!("{} {} {}", kernel("ostype").trim(), kernel("osrelease").trim(), std::env::consts::ARCH)
+});
 
 /// Takes a measurement, in a few microseconds. `dir` is the data directory.
 pub fn measure(dir: &Path, tls: Option<&NodeTls>) -> SystemStats {
     SystemStats {
         process_id: std::process::id(),
+        os: OS.clone(),
         memory_bytes: resident_bytes().unwrap_or(0),
         memory_total_bytes: total_bytes(),
         cpu_us: processor_us().unwrap_or((0, 0)),

@@ -361,8 +361,8 @@ fn rewrite_command(
         "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" | "hpersist" | "hsetex" | "hgetex"
         | "hgetdel" => fields::rewrite_named_fields(view, name, args),
         "set" if args.len() == 3 => replayed(vec![argv(args)]),
-        "set" | "setex" | "psetex" => {
-            // The SET may have been conditional.
+        "set" | "setex" | "psetex" | "increx" => {
+            // It may have been conditional.
             let Some(value) = view.string(key).ok()? else { return from_state(argv(&[b"DEL", key])) };
             let until = view.expires_at(key).flatten().map(|at| at.0.to_string());
             from_state(match &until {
@@ -403,6 +403,7 @@ fn rewrite_command(
                 reply => replayed(vec![rewrite_pop(name, args, &reply)?]),
             }
         }
+        "xdelex" | "xackdel" => streams::rewrite_deletion(view, args),
         "xadd" | "xtrim" | "xreadgroup" => streams::rewrite_stream_command(view, name, args, &reply()?),
         _ => None,
     }

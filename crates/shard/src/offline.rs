@@ -87,6 +87,7 @@ impl Dataset {
                     seed: 0,
                     has_waited: false,
                     in_script: false,
+                    dialect: command::Dialect::LATEST,
                 };
                 let result = command::run(spec, &mut context);
                 for (key, at) in lifted {

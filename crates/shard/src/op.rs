@@ -121,6 +121,8 @@ pub struct Invocation<'a> {
     pub target: Option<DatabaseId>,
     /// The protocol version of the reply.
     pub protocol: Protocol,
+    /// The dialect of its arguments.
+    pub dialect: command::Dialect,
     /// The command's name and arguments.
     pub args: Args<'a>,
 }
@@ -139,7 +141,7 @@ impl Invocation<'_> {
             "setex" | "psetex" | "expire" | "pexpire" | "hexpire" | "hpexpire" => true,
             "restore" | "restore-asking" => self.args.get(2).is_some_and(|ttl| *ttl != b"0"),
             "set" => self.args.iter().skip(3).any(is_unit),
-            "getex" | "hgetex" | "hsetex" | "msetex" => self.args.iter().skip(2).any(is_unit),
+            "getex" | "increx" | "hgetex" | "hsetex" | "msetex" => self.args.iter().skip(2).any(is_unit),
             _ => false,
         }
     }

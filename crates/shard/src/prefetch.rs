@@ -173,6 +173,7 @@ mod tests {
                 database: DatabaseId(300),
                 target,
                 protocol: Protocol::Resp3,
+                dialect: command::Dialect::LATEST,
                 args: args.iter().copied().collect(),
             })
         };

@@ -280,7 +280,7 @@ impl Workspace {
         replicas: Option<&dyn Replicas>,
         out: &mut Vec<u8>,
     ) -> Result<bool, Halt> {
-        let Invocation { spec, database, target, protocol, ref args } = *invocation;
+        let Invocation { spec, database, target, protocol, dialect, ref args } = *invocation;
         let (reply_at, writes_before) = (out.len(), self.run.writes.count());
         let mut db = RecordingView {
             view: self.run.keyspace.database(database, self.run.now),
@@ -292,8 +292,17 @@ impl Workspace {
             writes: &mut self.run.writes,
         };
         let (reply, in_script) = (Writer::new(out, protocol), self.in_script);
-        let mut context =
-            command::Context { db: &mut db, database, target, args, reply, seed, has_waited, in_script };
+        let mut context = command::Context {
+            db: &mut db,
+            database,
+            target,
+            args,
+            dialect,
+            reply,
+            seed,
+            has_waited,
+            in_script,
+        };
         // The reply carries any error.
         let _: Result<(), Error> = command::run(spec, &mut context);
         if db.needs_whole_shard.get() {

@@ -103,8 +103,13 @@ fn server(fields: &mut Fields, status: &Status, _: &Config) {
     fields.field("redis_git_sha1", "00000000");
     fields.field("redis_git_dirty", 0);
     fields.field("redis_mode", format::redis_mode(status.emulation));
+    fields.field("os", one_line(&status.system.os));
     fields.field("arch_bits", usize::BITS);
     fields.field("process_id", status.system.process_id);
+    fields.field(
+        "run_id",
+        format_args!("{:016x}{:08x}{:016x}", status.cluster as u64, status.me.0, status.incarnation),
+    );
     if let Some(me) = me {
         fields.field("tcp_port", split_address(&me.addresses.client).1);
     }
@@ -118,6 +123,7 @@ fn clients(fields: &mut Fields, status: &Status, config: &Config) {
     fields.field("maxclients", config.clients_max);
     fields.field("blocked_clients", status.counters.blocked_clients);
     fields.field("tracking_clients", status.counters.tracking_clients);
+    fields.field("pubsub_clients", status.counters.subscriptions[0]);
     let [keys, on_loss] = status.counters.blocking_keys;
     fields.field("total_blocking_keys", keys);
     fields.field("total_blocking_keys_on_nokey", on_loss);
@@ -131,8 +137,15 @@ const EMPTY_REPLICA_BYTES: u64 = 4 << 10;
 fn memory(fields: &mut Fields, status: &Status, _: &Config) {
     let replicas = status.groups.iter().filter(|group| group.local.is_some()).count();
     let empty = replicas as u64 * EMPTY_REPLICA_BYTES;
-    fields.size("used_memory", keyspace_bytes(status) + empty);
-    fields.size("used_memory_rss", status.system.memory_bytes);
+    let (data, resident) = (keyspace_bytes(status), status.system.memory_bytes);
+    let (used, peak) = (data + empty, data.max(status.counters.peak_bytes) + empty);
+    let ratio = |part: u64, whole: u64| part as f64 / whole.max(1) as f64;
+    fields.size("used_memory", used);
+    fields.size("used_memory_rss", resident);
+    fields.size("used_memory_peak", peak);
+    fields.field("used_memory_peak_perc", format_args!("{:.2}%", 100.0 * ratio(used, peak)));
+    fields.field("used_memory_overhead", empty);
+    fields.field("used_memory_dataset", data);
     fields.size("total_system_memory", status.system.memory_total_bytes);
     fields.size("maxmemory", status.memory.bytes);
     fields.field("maxmemory_policy", status.memory.policy.name);
@@ -141,6 +154,8 @@ fn memory(fields: &mut Fields, status: &Status, _: &Config) {
     fields.field("number_of_cached_scripts", scripts.scripts);
     fields.field("number_of_functions", scripts.functions);
     fields.field("number_of_libraries", scripts.libraries);
+    fields.field("mem_fragmentation_ratio", format_args!("{:.2}", ratio(resident, used)));
+    fields.field("mem_fragmentation_bytes", resident.cast_signed() - used.cast_signed());
     fields.field("mem_not_counted_for_evict", empty);
     fields.field("lazyfree_pending_objects", status.counters.lazy_free_pending);
     fields.field("lazyfreed_objects", status.counters.lazy_freed);
@@ -153,9 +168,17 @@ fn persistence(fields: &mut Fields, status: &Status, _: &Config) {
     fields.field("async_loading", 0);
     fields.field("rdb_changes_since_last_save", status.counters.changes);
     fields.field("rdb_bgsave_in_progress", 0);
+    // Every acknowledged write is on disk, as LASTSAVE says too.
+    fields.field("rdb_last_save_time", status.wall.0 / 1000);
+    let disk = if is_disk_full(status) { "err" } else { "ok" };
+    fields.field("rdb_last_bgsave_status", disk);
+    fields.field("rdb_last_bgsave_time_sec", -1);
+    fields.field("rdb_current_bgsave_time_sec", -1);
     fields.field("aof_enabled", 1);
     fields.field("aof_rewrite_in_progress", 0);
-    fields.field("aof_last_write_status", if is_disk_full(status) { "err" } else { "ok" });
+    fields.field("aof_rewrite_scheduled", 0);
+    fields.field("aof_last_bgrewrite_status", disk);
+    fields.field("aof_last_write_status", disk);
     fields.field("aof_current_size", status.log_bytes);
 }
 
@@ -169,12 +192,20 @@ fn stats(fields: &mut Fields, status: &Status, _: &Config) {
     fields.field("total_commands_processed", counters.commands);
     fields.field("total_net_input_bytes", counters.bytes_in);
     fields.field("total_net_output_bytes", counters.bytes_out);
+    let [commands, read, written] = counters.per_second;
+    fields.field("instantaneous_ops_per_sec", commands);
+    fields.field("instantaneous_input_kbps", format_args!("{:.2}", read as f64 / 1024.0));
+    fields.field("instantaneous_output_kbps", format_args!("{:.2}", written as f64 / 1024.0));
     fields.field("rejected_connections", counters.connections_refused);
     fields.field("expired_keys", counters.expired);
     fields.field("evicted_keys", counters.evicted);
     fields.field("evicted_clients", counters.clients_evicted);
     fields.field("keyspace_hits", counters.keyspace_hits);
     fields.field("keyspace_misses", counters.keyspace_misses);
+    let [_, channels, patterns, sharded] = counters.subscriptions;
+    fields.field("pubsub_channels", channels);
+    fields.field("pubsub_patterns", patterns);
+    fields.field("pubsubshard_channels", sharded);
     let [auth, command, key, channel] = counters.access_denied;
     fields.field("acl_access_denied_auth", auth);
     fields.field("acl_access_denied_cmd", command);

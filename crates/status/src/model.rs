@@ -83,6 +83,8 @@ pub struct Status {
     pub mirrors_degraded: Vec<String>,
     /// The wall clock at this moment.
     pub wall: UnixMillis,
+    /// The id of this lifetime of its process.
+    pub incarnation: u64,
     /// Milliseconds since this node started.
     pub uptime_ms: u64,
     /// The release.

@@ -64,6 +64,7 @@ fn sample_status() -> Status {
     let catalog = GroupStatus { local: None, ..shard(0, &[], Some(2)) };
     Status {
         backup: None,
+        incarnation: 9,
         changes: Vec::new(),
         not_serving: None,
         not_serving_available: None,
@@ -133,17 +134,23 @@ fn cluster_reply(command: &[&str], protocol: Protocol) -> String {
 #[test]
 fn info_output_is_stable() {
     let expected = "\
-        # Server|redis_version:7.2.0|redis_git_sha1:00000000|redis_git_dirty:0|redis_mode:standalone|arch_bits:64|process_id:4711|tcp_port:6379|\
+        # Server|redis_version:7.2.0|redis_git_sha1:00000000|redis_git_dirty:0|redis_mode:standalone|os:|arch_bits:64|process_id:4711|\
+        run_id:0000000000000abc000000010000000000000009|tcp_port:6379|\
         server_time_usec:1700000000000000|uptime_in_seconds:90061|uptime_in_days:1||\
-        # Clients|connected_clients:1|maxclients:10000|blocked_clients:0|tracking_clients:0|total_blocking_keys:0|total_blocking_keys_on_nokey:0||\
+        # Clients|connected_clients:1|maxclients:10000|blocked_clients:0|tracking_clients:0|pubsub_clients:0|total_blocking_keys:0|total_blocking_keys_on_nokey:0||\
         # Memory|used_memory:10192|used_memory_human:9.95K|used_memory_rss:3500000|used_memory_rss_human:3.34M|\
+        used_memory_peak:10192|used_memory_peak_human:9.95K|used_memory_peak_perc:100.00%|used_memory_overhead:8192|used_memory_dataset:2000|\
         total_system_memory:8589934592|total_system_memory_human:8.00G|maxmemory:0|maxmemory_human:0B|\
-        maxmemory_policy:noeviction|node_memory_limit:0|node_memory_limit_human:0B|number_of_cached_scripts:3|number_of_functions:2|number_of_libraries:1|mem_not_counted_for_evict:8192|lazyfree_pending_objects:0|lazyfreed_objects:0||\
-        # Persistence|loading:0|async_loading:0|rdb_changes_since_last_save:0|rdb_bgsave_in_progress:0|aof_enabled:1|aof_rewrite_in_progress:0|\
-        aof_last_write_status:ok|aof_current_size:4096||\
+        maxmemory_policy:noeviction|node_memory_limit:0|node_memory_limit_human:0B|number_of_cached_scripts:3|number_of_functions:2|number_of_libraries:1|\
+        mem_fragmentation_ratio:343.41|mem_fragmentation_bytes:3489808|mem_not_counted_for_evict:8192|lazyfree_pending_objects:0|lazyfreed_objects:0||\
+        # Persistence|loading:0|async_loading:0|rdb_changes_since_last_save:0|rdb_bgsave_in_progress:0|rdb_last_save_time:1700000000|\
+        rdb_last_bgsave_status:ok|rdb_last_bgsave_time_sec:-1|rdb_current_bgsave_time_sec:-1|aof_enabled:1|aof_rewrite_in_progress:0|\
+        aof_rewrite_scheduled:0|aof_last_bgrewrite_status:ok|aof_last_write_status:ok|aof_current_size:4096||\
         # Stats|total_connections_received:5|total_commands_processed:70|total_net_input_bytes:0|\
-        total_net_output_bytes:0|rejected_connections:0|expired_keys:0|evicted_keys:0|evicted_clients:0|keyspace_hits:6|\
-        keyspace_misses:0|acl_access_denied_auth:0|acl_access_denied_cmd:0|acl_access_denied_key:0|acl_access_denied_channel:0|tracking_total_keys:0|tracking_total_items:0|tracking_total_prefixes:0|migrate_cached_sockets:0|total_error_replies:3||\
+        total_net_output_bytes:0|instantaneous_ops_per_sec:0|instantaneous_input_kbps:0.00|instantaneous_output_kbps:0.00|\
+        rejected_connections:0|expired_keys:0|evicted_keys:0|evicted_clients:0|keyspace_hits:6|\
+        keyspace_misses:0|pubsub_channels:0|pubsub_patterns:0|pubsubshard_channels:0|\
+        acl_access_denied_auth:0|acl_access_denied_cmd:0|acl_access_denied_key:0|acl_access_denied_channel:0|tracking_total_keys:0|tracking_total_items:0|tracking_total_prefixes:0|migrate_cached_sockets:0|total_error_replies:3||\
         # Replication|role:master|connected_slaves:0|master_repl_offset:16||\
         # CPU|used_cpu_sys:0.250001|used_cpu_user:1.500000||\
         # Modules||\
@@ -338,7 +345,7 @@ fn status_json_is_stable() {
     let expected = "{\"version\":\"0.1.0\",\"cluster\":\"00000000000000000000000000000abc\",\"node\":1,\"epoch\":3,\
         \"wall_ms\":1700000000000,\"uptime_ms\":90061500,\"ready\":false,\
         \"not_ready\":[\"node 3 can't be \\\"reached\\\"\"],\"changes\":[],\"draining\":false,\"primary\":1,\"zones\":[],\
-        \"warnings\":[],\"cluster_version\":9,\"cluster_version_hold\":false,\
+        \"warnings\":[],\"backup\":null,\"cluster_version\":9,\"cluster_version_hold\":false,\
         \"loading\":false,\"shards\":2,\"copies_wanted\":3,\
         \"copies_held\":1,\"copies_voting\":1,\"acknowledged_on_disks\":1,\
         \"nodes\":[{\"id\":1,\"host\":1,\"me\":true,\"client\":\"10.0.0.1:6379\",\"peer\":\"10.0.0.1:16379\",\

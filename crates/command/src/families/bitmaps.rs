@@ -128,6 +128,7 @@ impl BitRange {
 fn bitcount(c: &mut Context<'_>) -> Result<(), Error> {
     let part = match &c.args[2..] {
         [] => BitRange { start: 0, end: -1, in_bits: false },
+        args @ [_] if c.is_redis8() => BitRange::parse(args)?,
         args @ [_, _] | args @ [_, _, _] => BitRange::parse(args)?,
         _ => return Err(Error::Syntax),
     };

@@ -1,5 +1,5 @@
-//! The conditional string commands of Redis 8.4: MSETEX sets several keys with one TTL, DELEX deletes a key
-//! if its value or digest matches, and DIGEST returns that digest.
+//! The conditional string commands: MSETEX sets several keys with one TTL, DELEX and DELIFEQ delete a key
+//! if its value or digest matches, and DIGEST returns that digest. SET shares their `Comparison`.
 
 use super::strings::{SetOptions, put};
 use crate::args::{integer, is};
@@ -35,6 +35,12 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys_at(spec::KEY_READ)
         .docs("8.4.0", "O(N) for N bytes", "Answers the XXH3 digest of a string, as DELEX takes it.")
         .handler(digest),
+    string(20, "delifeq", 3)
+        .of_redis8()
+        .flags(&[F::WRITE, F::FAST])
+        .keys_at(&[spec::at(1, 0, 1, &[K::RM, K::DELETE])])
+        .docs("9.0.0", "O(N) for N bytes compared", "Deletes a key if it holds this string.")
+        .handler(delifeq),
 ];
 
 /// MSETEX numkeys key value … [NX | XX] [EX … | PX … | EXAT … | PXAT … | KEEPTTL].
@@ -60,37 +66,71 @@ fn msetex(c: &mut Context<'_>) -> Result<(), Error> {
     Ok(())
 }
 
+/// IFEQ, IFNE, IFDEQ or IFDNE, with its operand.
+#[derive(Clone, Copy)]
+pub(crate) struct Comparison<'a> {
+    by_digest: bool,
+    wants_equal: bool,
+    operand: &'a [u8],
+}
+
+impl<'a> Comparison<'a> {
+    /// Parses one at the start of `args`.
+    pub(super) fn parse(args: &[&'a [u8]]) -> Option<Self> {
+        let [name, operand, ..] = *args else { return None };
+        let kind = ["ifeq", "ifne", "ifdeq", "ifdne"].iter().position(|kind| is(name, kind))?;
+        Some(Self { by_digest: kind >= 2, wants_equal: kind % 2 == 0, operand })
+    }
+
+    pub(crate) fn is_named(arg: &'a [u8]) -> bool {
+        Self::parse(&[arg, b""]).is_some()
+    }
+
+    /// Whether both have the same name.
+    pub(super) fn is_like(self, other: Self) -> bool {
+        (self.by_digest, self.wants_equal) == (other.by_digest, other.wants_equal)
+    }
+
+    /// A missing value equals nothing.
+    pub(super) fn holds(self, value: Option<&[u8]>) -> Result<bool, Error> {
+        let is_equal = match value {
+            None => false,
+            Some(_) if self.by_digest && self.operand.len() != DIGEST_DIGITS => return Err(BAD_DIGEST),
+            Some(value) if self.by_digest => digest_of(value).eq_ignore_ascii_case(self.operand),
+            Some(value) => value == self.operand,
+        };
+        Ok(is_equal == self.wants_equal)
+    }
+}
+
 /// DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest].
 fn delex(c: &mut Context<'_>) -> Result<(), Error> {
-    let key = c.args[1];
     let applies = match &c.args[2..] {
-        [] => c.db.kind(key).is_some(),
-        [condition, operand] => {
-            let value = c.db.string(key)?;
-            let (by_digest, equal) = match () {
-                () if is(condition, "ifeq") => (false, true),
-                () if is(condition, "ifne") => (false, false),
-                () if is(condition, "ifdeq") => (true, true),
-                () if is(condition, "ifdne") => (true, false),
-                () => return Err(Error::Other("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")),
-            };
-            if by_digest && (operand.len() != DIGEST_DIGITS || !operand.iter().all(u8::is_ascii_hexdigit)) {
-                return Err(Error::Other("ERR digest must be exactly 16 hexadecimal characters"));
+        [] => c.db.kind(c.args[1]).is_some(),
+        condition @ [_, operand] => {
+            let value = c.db.string(c.args[1])?;
+            let comparison = Comparison::parse(condition)
+                .ok_or(Error::Other("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"))?;
+            let is_digest = operand.len() == DIGEST_DIGITS && operand.iter().all(u8::is_ascii_hexdigit);
+            if comparison.by_digest && !is_digest && !c.is_redis8() {
+                return Err(BAD_DIGEST);
             }
-            value.is_some_and(|value| {
-                let same = if by_digest {
-                    digest_of(value).eq_ignore_ascii_case(operand)
-                } else {
-                    value == *operand
-                };
-                same == equal
-            })
+            value.is_some() && comparison.holds(value)?
         }
         _ => return Err(Error::Arity("delex")),
     };
+    delete_if(c, applies)
+}
+
+fn delifeq(c: &mut Context<'_>) -> Result<(), Error> {
+    let applies = c.db.string(c.args[1])? == Some(c.args[2]);
+    delete_if(c, applies)
+}
+
+fn delete_if(c: &mut Context<'_>, applies: bool) -> Result<(), Error> {
     if applies {
-        c.db.remove(key);
-        c.db.notify(EventClass::Generic, "del", key);
+        c.db.remove(c.args[1]);
+        c.db.notify(EventClass::Generic, "del", c.args[1]);
     }
     c.reply.integer(i64::from(applies));
     Ok(())
@@ -103,6 +143,7 @@ fn digest(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 const DIGEST_DIGITS: usize = 16;
+const BAD_DIGEST: Error = Error::Other("ERR digest must be exactly 16 hexadecimal characters");
 
 /// The unseeded 64-bit XXH3 hash, in hexadecimal.
 fn digest_of(value: &[u8]) -> Vec<u8> {
@@ -140,6 +181,41 @@ mod tests {
         ]);
     }
 
+    #[test]
+    fn set_and_delifeq_compare_the_value() {
+        let mut model = Model::new();
+        model.put_list(b"list");
+        model.assert_replies(&[
+            ("SET lock a IFEQ a", "$-1"),
+            ("SET lock abc IFNE a", "+OK"),
+            ("SET lock b IFEQ other GET", "$3 abc"),
+            ("SET lock abc IFDEQ 78AF5F94892F3950 PX 500", "+OK"),
+            ("SET lock b IFDNE 78af5f94892f3950", "$-1"),
+            ("PTTL lock", ":500"),
+            ("SET lock b IFDEQ 78 GET", "-ERR digest must be exactly 16 hexadecimal characters"),
+            ("SET lock b IFEQ abc NX", "-ERR syntax error"),
+            ("SET lock b IFEQ abc IFNE x", "-ERR syntax error"),
+            ("SET list b IFNE a", "-WRONGTYPE Operation against a key holding the wrong kind of value"),
+            ("DELIFEQ lock other", ":0"),
+            ("DELIFEQ lock abc", ":1"),
+        ]);
+    }
+
+    #[test]
+    fn entries_of_the_old_dialect_keep_their_errors() {
+        let mut model = Model::new();
+        model.dialect = crate::Dialect::Redis7;
+        model.assert_replies(&[
+            ("SET k v IFNE a", "-ERR syntax error"),
+            ("DELEX k IFDEQ 78af", "-ERR digest must be exactly 16 hexadecimal characters"),
+            ("BITCOUNT k 1", "-ERR syntax error"),
+            ("ZUNIONSTORE z 1 k AGGREGATE COUNT", "-ERR syntax error"),
+            ("XADD s KEEPREF 1 f v", "-ERR Invalid stream ID specified as stream command argument"),
+            ("XREADGROUP GROUP g c CLAIM 0 STREAMS s >", "-ERR syntax error"),
+            ("EXISTS k z s", ":0"),
+        ]);
+    }
+
     /// The expected digests come from the reference implementation of XXH3.
     #[test]
     fn delex_deletes_only_if_the_condition_holds() {
@@ -160,6 +236,8 @@ mod tests {
             ("DELEX k IFDNE 78AF5F94892F3950", ":0"),
             ("DELEX k IFDEQ 0000000000000000", ":0"),
             ("DELEX k IFDEQ 78AF5F94892F3950", ":1"),
+            ("DELEX k IFDEQ 78af", ":0"),
+            ("SET k abc", "+OK"),
             ("DELEX k IFDEQ 78af", "-ERR digest must be exactly 16 hexadecimal characters"),
             ("DELEX k LIKE a", "-ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"),
             ("DELEX k IFEQ", "-ERR wrong number of arguments for 'delex' command"),

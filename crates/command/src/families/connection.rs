@@ -102,6 +102,11 @@ const CLIENT: &[Spec] = &[
         "O(1)",
         "Keeps the connection when clients take too much memory.",
     ),
+    client(291, "client|capa", -3).docs(
+        "8.0.0",
+        "O(1)",
+        "Takes the capabilities of a client, and needs none.",
+    ),
     client(285, "client|no-touch", 3).docs(
         "7.2.0",
         "O(1)",

@@ -79,6 +79,7 @@ pub(crate) const SPECS: &[Spec] = &[
             node(932, "script|exists", -3)
                 .docs("2.6.0", "O(N) for N scripts", "sha1 …: says which scripts are known.")
                 .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"]),
+            node(937, "script|show", 3).docs("8.0.0", "O(1)", "sha1: returns the source of a script."),
             node(933, "script|flush", -2)
                 .docs("2.6.0", "O(N) for N scripts", "[ASYNC | SYNC]: forgets all scripts, on all nodes.")
                 .tips(ALL_NODES),

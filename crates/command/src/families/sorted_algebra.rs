@@ -1,6 +1,7 @@
 //! Unions, intersections and differences of sorted sets. Plain sets are valid inputs, with a score of 1 for
 //! each member.
 
+use crate::Dialect;
 use crate::args::{float, integer, is};
 use crate::copies::Copies;
 use crate::error::Error;
@@ -69,13 +70,20 @@ enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the sets' weights, whatever the scores are.
+    Count,
 }
 
 impl Aggregate {
+    /// What one set contributes.
+    fn term(self, weight: f64, score: f64) -> f64 {
+        if self == Aggregate::Count { weight } else { weight * score }
+    }
+
     fn of(self, a: f64, b: f64) -> f64 {
         match self {
             // Opposite infinities sum to zero, as in Redis.
-            Aggregate::Sum => normalize_score(a + b),
+            Aggregate::Sum | Aggregate::Count => normalize_score(a + b),
             Aggregate::Min => {
                 if b < a {
                     b
@@ -203,6 +211,8 @@ fn options(args: &[&[u8]], operation: Operation, sets: usize, storing: bool) -> 
                     Aggregate::Min
                 } else if is(how, "max") {
                     Aggregate::Max
+                } else if is(how, "count") {
+                    Aggregate::Count
                 } else {
                     return Err(Error::Syntax);
                 };
@@ -220,7 +230,7 @@ fn options(args: &[&[u8]], operation: Operation, sets: usize, storing: bool) -> 
 /// Parses `args`, starting at numkeys, and computes the result in sorted-set order. Also returns whether
 /// WITHSCORES was given.
 fn result<'a>(
-    db: &'a dyn Database,
+    (db, dialect): (&'a dyn Database, Dialect),
     args: &[&[u8]],
     operation: Operation,
     storing: bool,
@@ -229,6 +239,9 @@ fn result<'a>(
     let (keys, rest) = keys(args, command)?;
     let sets = sets(db, keys)?;
     let options = options(rest, operation, sets.len(), storing)?;
+    if options.aggregate == Aggregate::Count && dialect < Dialect::Redis8 {
+        return Err(Error::Syntax);
+    }
     let weight = |index| options.weights.as_ref().map_or(1.0, |weights| weights[index]);
     let mut sources: Vec<_> = sets
         .iter()
@@ -254,7 +267,7 @@ fn union<'a>(sources: &[Source<'a>], aggregate: Aggregate) -> Scored<'a> {
     let mut compact_at = 0;
     for (index, source) in sources.iter().enumerate() {
         all.extend(source.members.all().into_iter().map(|(member, score)| {
-            ((XxHash3_64::oneshot(member), member), normalize_score(source.weight * score))
+            ((XxHash3_64::oneshot(member), member), normalize_score(aggregate.term(source.weight, score)))
         }));
         // Not only at the end, so that memory follows the result even if a key is given many times.
         if all.len() > compact_at || index + 1 == sources.len() {
@@ -277,10 +290,10 @@ fn intersection<'a>(sources: &[Source<'a>], aggregate: Aggregate) -> Scored<'a> 
     let [smallest, others @ ..] = sources else { return Vec::new() };
     let mut all = smallest.members.all();
     all.retain_mut(|(member, sum)| {
-        *sum = normalize_score(smallest.weight * *sum);
+        *sum = normalize_score(aggregate.term(smallest.weight, *sum));
         for other in others {
             let Some(score) = other.members.score(member) else { return false };
-            *sum = normalize_zero(aggregate.of(*sum, other.weight * score));
+            *sum = normalize_zero(aggregate.of(*sum, aggregate.term(other.weight, score)));
         }
         true
     });
@@ -295,7 +308,7 @@ fn difference<'a>(sources: &[Source<'a>]) -> Scored<'a> {
 }
 
 fn reply(c: &mut Context<'_>, operation: Operation, command: &'static str) -> Result<(), Error> {
-    let (members, with_scores) = result(c.db, &c.args[1..], operation, false, command)?;
+    let (members, with_scores) = result((c.db, c.dialect), &c.args[1..], operation, false, command)?;
     reply_members(&mut c.reply, members.len(), with_scores);
     for (member, score) in &members {
         reply_member(&mut c.reply, member, with_scores.then_some(*score));
@@ -304,7 +317,7 @@ fn reply(c: &mut Context<'_>, operation: Operation, command: &'static str) -> Re
 }
 
 fn put(c: &mut Context<'_>, operation: Operation, command: &'static str) -> Result<(), Error> {
-    let (members, _) = result(c.db, &c.args[2..], operation, true, command)?;
+    let (members, _) = result((c.db, c.dialect), &c.args[2..], operation, true, command)?;
     let copies: Copies = members.iter().map(|(member, _)| *member).collect();
     let members: Scored<'_> = copies.iter().zip(members.iter().map(|(_, score)| *score)).collect();
     store(c, c.args[1], &members, command)

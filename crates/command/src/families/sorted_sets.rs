@@ -356,13 +356,19 @@ fn zscan(c: &mut Context<'_>) -> Result<(), Error> {
         reply_page(&mut c.reply, None, &[]);
         return Ok(());
     };
-    let scan = ElementScan::parse(&c.args[3..])?;
+    let (scan, without_scores) = ElementScan::parse_with(&c.args[3..], "noscores")?;
+    if without_scores && !c.is_redis8() {
+        return Err(Error::Syntax);
+    }
     let mut items = Vec::new();
     let next = set.scan(cursor, scan.count, &mut |member, score| {
         if scan.matches(member) {
-            let mut text = Vec::new();
-            push_double(&mut text, score);
-            items.extend([member.to_vec(), text]);
+            items.push(member.to_vec());
+            if !without_scores {
+                let mut text = Vec::new();
+                push_double(&mut text, score);
+                items.push(text);
+            }
         }
     });
     reply_page(&mut c.reply, next, &items);

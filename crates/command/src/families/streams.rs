@@ -22,10 +22,13 @@ mod ids;
 mod info;
 /// XLEN, XRANGE, XREAD and XREADGROUP.
 mod read;
+/// XDELEX and XACKDEL, and the references of groups to entries.
+mod references;
 
 pub(crate) use ids::newest;
 pub use read::blocking_args;
-pub(crate) use read::wait_conditions;
+pub(crate) use read::{claim_idle_ms, wait_conditions};
+pub use references::deleted_ids;
 
 const fn stream(id: u16, name: &'static str, arity: i32) -> Spec {
     Spec::new(id, name, arity, Group::Stream, Scope::Keys)
@@ -148,6 +151,18 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs("5.0.0", "O(N) for N entries looked at", "Answers which entries a group owes.")
         .tips(VARYING)
         .handler(claims::xpending),
+    stream(698, "xdelex", -5)
+        .of_redis8()
+        .flags(&[F::WRITE, F::FAST])
+        .keys_at(KEY_TRIMMED)
+        .docs("8.2.0", "O(log(N)) for each id and group", "Deletes entries, with regard to the groups.")
+        .handler(references::xdelex),
+    stream(699, "xackdel", -6)
+        .of_redis8()
+        .flags(&[F::WRITE, F::FAST])
+        .keys_at(&[spec::at(1, 0, 1, &[K::RW, K::UPDATE, K::DELETE])])
+        .docs("8.2.0", "O(log(N)) for each id and group", "Acknowledges entries, and deletes them.")
+        .handler(references::xackdel),
     stream(693, "xinfo", -2)
         .docs("5.0.0", "Depends on the subcommand.", "Answers what is known of a stream.")
         .at_node()
@@ -220,5 +235,7 @@ fn wrong_options(arg: &[u8], container: &str) -> Error {
     )
 }
 
+#[cfg(test)]
+mod redis8_tests;
 #[cfg(test)]
 mod tests;

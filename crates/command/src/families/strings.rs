@@ -5,6 +5,7 @@
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
+use crate::families::conditional::Comparison;
 use crate::families::expiry::{Unit, parse_timestamp, parse_ttl, set_and_notify};
 use crate::spec::{self, Group, Scope, Spec};
 use crate::spec::{Flags as F, KeyFlags as K};
@@ -159,7 +160,7 @@ impl<'a> SetOptions<'a> {
     }
 }
 
-/// The TTL option of SET, MSETEX and GETEX.
+/// The TTL option of SET, MSETEX, GETEX and INCREX.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum TtlOption<'a> {
     /// No option was given.
@@ -177,7 +178,7 @@ pub(super) enum TtlOption<'a> {
 
 impl<'a> TtlOption<'a> {
     /// Consumes EX, PX, EXAT or PXAT at `at` and returns the next index, or `None` for any other argument.
-    fn take(&mut self, args: &[&'a [u8]], at: usize) -> Result<Option<usize>, Error> {
+    pub(super) fn take(&mut self, args: &[&'a [u8]], at: usize) -> Result<Option<usize>, Error> {
         let arg = args[at];
         let make: fn(&'a [u8]) -> TtlOption<'a> = if is(arg, "ex") {
             |value| TtlOption::For(Unit::Seconds, value)
@@ -220,7 +221,7 @@ impl<'a> TtlOption<'a> {
     }
 
     /// Parses the time to an absolute expiry. `None` if no time was given.
-    fn at(self, now: UnixMillis, command: &'static str) -> Result<Option<UnixMillis>, Error> {
+    pub(super) fn at(self, now: UnixMillis, command: &'static str) -> Result<Option<UnixMillis>, Error> {
         match self {
             TtlOption::Unspecified | TtlOption::Keep | TtlOption::Persist => Ok(None),
             TtlOption::For(unit, value) => parse_ttl(value, unit, now, command).map(Some),
@@ -237,22 +238,32 @@ fn set(c: &mut Context<'_>) -> Result<(), Error> {
         return Ok(());
     }
     let mut options = SetOptions::default();
-    let mut get = false;
+    let (mut get, mut comparison) = (false, None::<Comparison<'_>>);
     let mut at = 3;
     while let Some(&arg) = c.args.get(at) {
         if is(arg, "get") {
             get = true;
             at += 1;
+        } else if let Some(next) = Comparison::parse(&c.args[at..]).filter(|_| c.is_redis8()) {
+            if comparison.replace(next).is_some_and(|earlier| !earlier.is_like(next)) {
+                return Err(Error::Syntax);
+            }
+            at += 2;
         } else {
             at = options.take(c.args, at)?.ok_or(Error::Syntax)?;
         }
     }
     let SetOptions { condition, ttl } = options;
+    if comparison.is_some() && condition != Condition::Always {
+        return Err(Error::Syntax);
+    }
     let expiry = ttl.expiry(c.db.now(), "set")?;
-    let applies = if get {
+    let applies = if get || comparison.is_some() {
         let value = c.db.string(key)?;
-        c.reply.bulk_or_null(value);
-        condition.holds(|| value.is_some())
+        if get {
+            c.reply.bulk_or_null(value);
+        }
+        comparison.map_or(Ok(condition.holds(|| value.is_some())), |comparison| comparison.holds(value))?
     } else {
         condition.holds(|| c.db.kind(key).is_some())
     };

@@ -439,6 +439,12 @@ fn command_ids_never_change() {
         (986, "sentinel|sentinels"),
         (987, "sentinel|myid"),
         (988, "sentinel|help"),
+        (20, "delifeq"),
+        (37, "increx"),
+        (291, "client|capa"),
+        (698, "xdelex"),
+        (699, "xackdel"),
+        (937, "script|show"),
         (990, "sihai|backup"),
         (991, "sihai|restore"),
     ];

@@ -49,7 +49,14 @@ impl Coordinator {
             page.script.call.keys.iter().map(|key| ((database, key.clone()), FetchLevel::Value)).collect();
         let spec = command::lookup(b"job").expect("JOB is in the table");
         let args = vec![Bytes::from_static(b"job")];
-        let request = OwnedInvocation { spec, database, target: None, protocol: Protocol::Resp3, args };
+        let request = OwnedInvocation {
+            spec,
+            database,
+            target: None,
+            protocol: Protocol::Resp3,
+            dialect: io.env.dialect(),
+            args,
+        };
         let steps = vec![Step { request, kind: StepKind::Page(Box::new(page)) }];
         let run = Run { origin: Origin::Job(id), since: io.env.now(), steps };
         let mut txn = OccTxn::new(TxnKind::Page { locks }, vec![run], io.env);

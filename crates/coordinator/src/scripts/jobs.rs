@@ -78,8 +78,14 @@ impl Coordinator {
         };
         let mut args = vec![Bytes::from_static(b"fcall_ro"), function.clone().into()];
         args.extend(arguments.iter().cloned());
-        let request =
-            OwnedInvocation { spec: command::lookup(&args[0])?, database, target: None, protocol, args };
+        let request = OwnedInvocation {
+            spec: command::lookup(&args[0])?,
+            database,
+            target: None,
+            protocol,
+            dialect: env.dialect(),
+            args,
+        };
         let limits = self.scripts.default_limits.clone();
         let call = Call { keys, arguments, seed: env.rng().next_u64(), protocol, limits, mode };
         let code = ScriptCode {

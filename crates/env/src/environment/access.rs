@@ -38,6 +38,13 @@ impl Env {
         self.cluster_version
     }
 
+    /// The newest dialect of commands that all nodes understand.
+    #[inline]
+    pub fn dialect(&self) -> command::Dialect {
+        let is_upgraded = self.cluster_version >= catalog::state::REDIS8_VERSION;
+        if is_upgraded { command::Dialect::Redis8 } else { command::Dialect::Redis7 }
+    }
+
     /// Sets [`Self::cluster_version`].
     pub fn set_cluster_version(&mut self, value: u32) {
         self.cluster_version = value;

@@ -141,8 +141,14 @@ mod tests {
     fn run_encodings_are_stable() {
         let (group, session) = (GroupId(2), SessionId { node: NodeId(3), incarnation: 5 });
         let (spec, args) = (command::lookup(b"get").expect("there is GET"), Args::from_slice(&[b"g", b"k"]));
-        let get =
-            Invocation { spec, database: DatabaseId(1), target: None, protocol: resp::Protocol::Resp2, args };
+        let get = Invocation {
+            spec,
+            database: DatabaseId(1),
+            target: None,
+            protocol: resp::Protocol::Resp2,
+            dialect: command::Dialect::Redis7,
+            args,
+        };
         let (step, mut steps) = (
             Step { request: OwnedInvocation::of(&get), kind: StepKind::Attempt { has_waited: true } },
             Vec::new(),

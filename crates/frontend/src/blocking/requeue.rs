@@ -66,6 +66,7 @@ fn invocation<'a>(database: DatabaseId, args: Args<'a>) -> Option<Invocation<'a>
         database,
         target: None,
         protocol: Protocol::Resp2,
+        dialect: command::Dialect::Redis7,
         args,
     })
 }

@@ -56,6 +56,19 @@ impl Frontend<'_> {
                 self.attempt_blocked(id, false);
             }
         }
+        self.retry_periodic(now);
+    }
+
+    fn retry_periodic(&mut self, now: Time) {
+        let blocked = &mut self.state.blocked;
+        let mut due = Vec::new();
+        for (id, (at, interval)) in blocked.periodic.iter_mut().filter(|(_, (at, _))| now >= *at) {
+            *at = now + *interval;
+            due.extend(
+                blocked.commands.get(id).filter(|it| it.waited && it.attempt_since.is_none()).map(|_| *id),
+            );
+        }
+        due.into_iter().for_each(|id| self.attempt_blocked(id, true));
     }
 
     /// Ends a client's blocked command, if it has one, with the error of an outage. A pop in flight is

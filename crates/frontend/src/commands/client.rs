@@ -132,6 +132,7 @@ impl Frontend<'_> {
                 client.no_touch = on_off(switch)?;
                 return self.reply_ok(slot);
             }
+            ("capa", _) => return self.reply_ok(slot),
             ("reply", [mode]) => return self.set_reply_mode(slot, mode),
             ("unblock", arguments) => return self.client_unblock(slot, arguments),
             ("pause", [millis, rest @ ..]) => return self.client_pause(slot, millis, rest),

@@ -41,6 +41,7 @@ impl Frontend<'_> {
                     Counters { clients: self.env.counters().clients, ..Counters::default() };
                 self.connections.errors_mut().clear();
                 self.reset_freed();
+                self.state.rates = Default::default();
                 self.state.acl_log.reset_counts();
                 self.connections.stats_mut().clear_calls();
                 return self.reply_ok(slot);

@@ -27,6 +27,12 @@ impl Frontend<'_> {
                 self.check_script(slot, Bytes::copy_from_slice(text));
                 Ok(())
             }
+            ("show", [name]) => {
+                let source = Sha::parse(name).and_then(|sha| self.coordinator.script_source(self.raft, sha));
+                let source = source.ok_or("NOSCRIPT No matching script.")?;
+                self.reply(slot, |reply| reply.bulk(&source));
+                Ok(())
+            }
             ("exists", names) => {
                 let known: Vec<bool> = names
                     .iter()

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::settings::failover::ClusterEmulation;
 use catalog::state::databases::is_consistent;
+use command::Dialect;
 use command::scatter::slots::{SlotScan, cluster_cursor, has_slots_option};
 use command::{Spec, scatter};
 use coordinator::commit::CommitOwner;
@@ -306,13 +307,21 @@ impl Frontend<'_> {
                 return;
             };
             let args = args.iter().map(|arg| &arg[..]).collect();
-            let invocation = Invocation { spec, database, target: None, protocol, args };
+            let invocation =
+                Invocation { spec, database, target: None, protocol, dialect: Dialect::Redis7, args };
             return self.commit_on_all_shards(ticket, &invocation, &databases);
         }
         if matches!(job.stage, Stage::All) && groups.len() > 1 {
             // Read separately, two shards could both show a key that is being renamed, or neither.
             let (since, database) = (job.since(), job.database);
-            let commands = vec![Invocation { spec, database, target: None, protocol, args: args_of(&args) }];
+            let commands = vec![Invocation {
+                spec,
+                database,
+                target: None,
+                protocol,
+                dialect: Dialect::Redis7,
+                args: args_of(&args),
+            }];
             let part = Transaction { commands, ..Transaction::default() };
             let parts = groups.into_iter().map(|group| (group, part.clone())).collect();
             let owner = CommitOwner::Scatter { job: id, is_costly: spec.name == "keys" };
@@ -328,7 +337,14 @@ impl Frontend<'_> {
         for group in groups {
             for database in &databases {
                 let args = args.iter().map(|arg| &arg[..]).collect();
-                let invocation = Invocation { spec, database: *database, target: None, protocol, args };
+                let invocation = Invocation {
+                    spec,
+                    database: *database,
+                    target: None,
+                    protocol,
+                    dialect: Dialect::Redis7,
+                    args,
+                };
                 self.request_scatter_part(id, group, &invocation);
             }
         }
@@ -357,7 +373,11 @@ impl Frontend<'_> {
         let args = job.args.clone();
         let mut args = args_of(&args);
         args[1] = cursor.as_bytes();
-        self.request_scatter_part(id, group, &Invocation { spec, database, target: None, protocol, args });
+        self.request_scatter_part(
+            id,
+            group,
+            &Invocation { spec, database, target: None, protocol, dialect: Dialect::Redis7, args },
+        );
     }
 
     /// Handles one shard's result. An error fails the whole command.

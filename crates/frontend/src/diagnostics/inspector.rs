@@ -74,6 +74,7 @@ impl<'a> Inspector<'a> {
             log_bytes: self.raft.disk().log_bytes,
             mirrors_degraded: self.raft.disk().degraded.clone(),
             wall: self.env.clock().read(now),
+            incarnation: self.env.session().incarnation,
             uptime_ms: now.since(self.state.startup.started()).as_millis() as u64,
             version: self.env.config().version,
             ..Status::default()
@@ -120,7 +121,9 @@ impl<'a> Inspector<'a> {
             blocked_clients: (self.state.blocked.waiting() + self.state.pause.len()) as u64,
             blocking_keys: self.state.blocked.keys(),
             tracking_clients: self.state.tracking.len() as u64,
-
+            subscriptions: self.state.subscriptions.totals(),
+            per_second: self.state.rates.per_second(),
+            peak_bytes: self.state.rates.peak_bytes(),
             tracking_totals: self.state.tracking.totals().map(|total| total as u64),
             commands_by_name: stats
                 .all()

@@ -137,6 +137,7 @@ pub(super) fn is_pipeline_barrier(spec: &Spec) -> bool {
             | "acl|deluser"
             | "script|load"
             | "script|exists"
+            | "script|show"
             | "script|flush"
             | "function|load"
             | "function|delete"

@@ -9,6 +9,7 @@ use crate::scripts::map_reduce::{NOT_IN_MULTI, is_map_reduce};
 use base::{DatabaseIndex, GroupId};
 use catalog::acl::permissions::Denied;
 use catalog::modes::CROSS_MODE;
+use catalog::state::RECEIPTS_VERSION;
 use catalog::state::databases::have_same_mode;
 use command::{Scope, Spec};
 use coordinator::split::{Merge, Split};
@@ -81,7 +82,10 @@ impl Frontend<'_> {
             routes.push(route_of(spec, &args_of(owned), denied).map_err(|error: String| exec_abort(&error))?);
         }
         if let Some(computes) = routes.iter().position(|route| matches!(route, ExecRoute::Optimistic)) {
-            let over_all = queued.commands.iter().zip(denied);
+            // A workspace can list the shards' keys.
+            let can_list = self.env.cluster_version() >= RECEIPTS_VERSION;
+            let is_listing = |spec: &Spec| can_list && matches!(spec.name, "dbsize" | "keys" | "scan");
+            let over_all = queued.commands.iter().zip(denied).filter(|((spec, _), _)| !is_listing(spec));
             let mut over_all =
                 over_all.filter(|((spec, _), denied)| spec.scope == Scope::Cluster && denied.is_none());
             if let Some(((spec, _), _)) = over_all.next() {

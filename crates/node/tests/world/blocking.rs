@@ -207,6 +207,21 @@ fn blocking_works_on_sorted_sets_and_streams() {
 }
 
 #[test]
+fn blocked_group_reader_claims_an_entry_once_it_is_idle() {
+    let mut world = World::cluster(3);
+    let first = world.connect(1);
+    for command in ["XGROUP CREATE s g $ MKSTREAM", "XADD s 1 f v", "XREADGROUP GROUP g c STREAMS s >"] {
+        world.call(first, command);
+    }
+    let reads = ["XREADGROUP", "GROUP", "g", "d", "BLOCK", "0", "CLAIM", "4000", "STREAMS", "s", ">"];
+    let second = blocked_client(&mut world, 2, &reads);
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(world.take(second), "");
+    world.run_for(Duration::from_secs(2));
+    assert!(world.take(second).contains("1-0"));
+}
+
+#[test]
 fn blocked_clients_see_only_a_transactions_final_state() {
     let mut world = World::single();
     let waiting = blocked_client(&mut world, 1, &["BLPOP", "l", "0"]);

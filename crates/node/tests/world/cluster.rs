@@ -588,6 +588,48 @@ fn partial_partition_leaves_all_keys_reachable_from_all_nodes() {
 /// In a rolling upgrade the cluster version rises only once all nodes support it. A node that then returns
 /// with the old release exits with an explanation, because its replicas would diverge.
 #[test]
+fn info_has_current_rates_the_peak_of_memory_and_subscriptions() {
+    let mut world = World::single();
+    let (client, subscriber) = (world.connect(1), world.connect(1));
+    let field = |world: &mut World, name: &str| -> u64 {
+        let info = world.call(client, "INFO");
+        info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok()).expect(name)
+    };
+    world.call(subscriber, "PSUBSCRIBE news.*");
+    world.call(client, "SETRANGE large 1000000 x");
+    for _ in 0..200 {
+        world.send(client, &crate::common::request(&["PING"]));
+        world.run_for(Duration::from_millis(10));
+    }
+    world.take(client);
+    assert!((90..=110).contains(&field(&mut world, "instantaneous_ops_per_sec")));
+    world.call(client, "DEL large");
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(field(&mut world, "instantaneous_ops_per_sec"), 0);
+    assert!(field(&mut world, "used_memory_peak") > field(&mut world, "used_memory") + 900_000);
+    assert_eq!(["pubsub_patterns", "pubsub_channels"].map(|name| field(&mut world, name)), [1, 0]);
+}
+
+#[test]
+fn commands_of_redis_8_wait_for_their_cluster_version_also_in_the_log() {
+    let cluster_version_max = node::catalog::state::REDIS8_VERSION - 1;
+    let mut world = World::with(node::Config { cluster_version_max, ..crate::common::config() });
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "SET k v IFNE other"), "-ERR syntax error\r\n");
+    for command in ["INCREX k", "EVAL return(redis.call('INCREX','k')) 0"] {
+        assert!(world.call(client, command).contains("until the cluster's upgrade is finished"), "{command}");
+    }
+    world.member(1).config.cluster_version_max += 1;
+    world.crash(1);
+    world.restart(1);
+    world.run_for(Duration::from_secs(5));
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "EXISTS k"), ":0\r\n");
+    assert_eq!(world.call(client, "SET k v IFNE other"), "+OK\r\n");
+    assert_eq!(world.call(client, "EVAL return(server.call('DELIFEQ','k','v')) 0"), ":1\r\n");
+}
+
+#[test]
 fn cluster_version_rises_after_the_last_upgrade_and_rejects_old_nodes() {
     let mut world =
         World::cluster_with(3, node::Config { cluster_version_max: 1, ..crate::common::config() });

@@ -342,6 +342,7 @@ fn rejected_write_is_not_executed_by_a_late_duplicate() {
         database: DatabaseId(1),
         target: None,
         protocol: resp::Protocol::Resp2,
+        dialect: command::Dialect::LATEST,
         args: args.into_iter().collect(),
     };
     encode_op(&mut op, &Op::Command(invocation));

@@ -95,6 +95,9 @@ const COMMANDS: &[&str] = &[
     "INCR K",
     "INCRBYFLOAT K 0.1",
     "GETDEL K",
+    "SET K V IFNE V",
+    "DELIFEQ K V",
+    "INCREX K UBOUND 3 EX 1000",
     "GETEX K PX 900000",
     "PERSIST K",
     "PEXPIRE K 700000",
@@ -236,6 +239,28 @@ fn replaying_the_stream_reproduces_the_data() {
         world.run_for(Duration::from_secs(5));
         assert_replay_matches(&mut world, replica, &[0], seed);
     }
+}
+
+#[test]
+fn stream_commands_of_redis_8_are_sent_in_forms_that_redis_7_knows() {
+    let mut world = World::cluster(3);
+    let (client, replica) = (world.connect(1), attach_replica(&mut world, 2));
+    let adds = (1..=6).map(|id| format!("XADD k0 KEEPREF {id} f v;")).collect::<String>();
+    let others = "XGROUP CREATE k0 g 0;XREADGROUP GROUP g c COUNT 4 STREAMS k0 >;XACKDEL k0 g IDS 2 2 6;\
+                  XDELEX k0 DELREF IDS 1 3;XREADGROUP GROUP g d CLAIM 0 COUNT 3 STREAMS k0 >;\
+                  XACKDEL k0 g ACKED IDS 1 4";
+    for command in (adds + others).split(';') {
+        assert!(!world.call(client, command).starts_with('-'), "{command}");
+    }
+    world.run_for(Duration::from_secs(1));
+    let sent = String::from_utf8_lossy(&world.client(replica).bytes).into_owned();
+    for word in ["KEEPREF", "XACKDEL", "XDELEX", "RESTORE"] {
+        assert!(!sent.contains(word), "{word} in {sent}");
+    }
+    world.call(client, "XACK k0 g 5");
+    assert_eq!(world.call(client, "XTRIM k0 MAXLEN 0 ACKED"), ":1\r\n");
+    world.run_for(Duration::from_secs(1));
+    assert_replay_matches(&mut world, replica, &[0], 0);
 }
 
 /// Keys on all shards are written together repeatedly while a snapshot is taken. In the snapshot, all must be

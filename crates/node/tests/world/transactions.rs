@@ -183,15 +183,20 @@ fn whole_database_command_with_a_cross_shard_command_aborts_the_transaction() {
             ("MULTI", "+OK"),
             ("SET a 1", "+QUEUED"),
             ("LMOVE a b LEFT LEFT", "+QUEUED"),
-            ("DBSIZE", "+QUEUED"),
+            ("FLUSHDB", "+QUEUED"),
         ],
     );
     let rejected = world.call(client, "EXEC");
     assert!(
-        rejected.starts_with("-EXECABORT ") && rejected.contains("'dbsize' concerns all keys"),
+        rejected.starts_with("-EXECABORT ") && rejected.contains("'flushdb' concerns all keys"),
         "{rejected}"
     );
     assert_replies(&mut world, client, &[("EXISTS a b", ":0")]);
+
+    for command in ["MSET a 1 c 2", "MULTI", "RENAME a b", "DBSIZE", "KEYS [ab]"] {
+        world.call(client, command);
+    }
+    assert_eq!(world.call(client, "EXEC"), "*3\r\n+OK\r\n:2\r\n*1\r\n$1\r\nb\r\n");
 }
 
 #[test]

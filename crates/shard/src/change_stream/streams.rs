@@ -1,8 +1,8 @@
 //! Stream commands for the replication stream: entries with explicit ids, exact lengths after trimming, and
 //! changes to pending entries lists.
 
-use super::{Argv, Rewritten, argv};
-use base::database::{StreamId, Streams};
+use super::{Argv, Rewritten, argv, is_one_of};
+use base::database::{Direction, StreamId, Streams};
 use keyspace::View;
 use resp::Frame;
 
@@ -24,18 +24,40 @@ pub(super) fn rewrite_stream_command(
             }
             Some(Rewritten { commands, from_state: trims })
         }
+        "xtrim" if args[2..].iter().any(|arg| is_one_of(arg, &["acked", "delref"])) => None,
         "xtrim" => Some(Rewritten { commands: vec![trim_command(view, args[1])?], from_state: true }),
         _ => rewrite_xreadgroup(view, args, reply),
     }
 }
 
-/// The position of XADD's id argument, and whether the command trims the stream.
+/// Rewrites XDELEX or XACKDEL as XACK and XDEL of the named entries that are no longer pending, or gone.
+pub(super) fn rewrite_deletion(view: &View<'_>, args: &[&[u8]]) -> Option<Rewritten> {
+    let (key, ids) = (args[1], command::families::streams::deleted_ids(args)?);
+    let (stream, mut commands) = (view.stream(key).ok()??, Vec::new());
+    let mut push = |head: &[&[u8]], is_there: &dyn Fn(StreamId) -> bool| {
+        let gone = ids.iter().filter(|id| !is_there(**id)).map(|id| format_id(*id).into());
+        let command: Argv = argv(head).into_iter().chain(gone).collect();
+        commands.extend(Some(command).filter(|command| command.len() > head.len()));
+    };
+    stream
+        .walk_groups(&mut |group, _| push(&[b"XACK", key, group], &|id| stream.pending(group, id).is_some()));
+    push(&[b"XDEL", key], &|id| {
+        let mut next = None;
+        stream.walk(id, Direction::Forward, &mut |found, _| next.replace(found).is_some());
+        next == Some(id)
+    });
+    Some(Rewritten { commands, from_state: true })
+}
+
+/// The position of XADD's id argument, and whether the command trims the stream. `None` if the trimming
+/// depends on the groups.
 fn id_of_xadd(args: &[&[u8]]) -> Option<(usize, bool)> {
     let (mut at, mut trims) = (2, false);
     loop {
         let arg = args.get(at)?.to_ascii_lowercase();
         match &arg[..] {
-            b"nomkstream" => at += 1,
+            b"acked" | b"delref" => return None,
+            b"nomkstream" | b"keepref" => at += 1,
             b"limit" => at += 2,
             b"maxlen" | b"minid" => {
                 trims = true;
@@ -72,7 +94,7 @@ fn rewrite_xreadgroup(view: &View<'_>, args: &[&[u8]], reply: &Frame) -> Option<
         let key = key.as_bytes()?;
         let stream = view.stream(key).ok()??;
         for entry in entries.elements()? {
-            let [id, fields] = entry.elements()? else { return None };
+            let [id, fields, ..] = entry.elements()? else { return None };
             let id = id.as_bytes()?;
             // XCLAIM would remove a deleted entry from the pending list; and with NOACK, an entry isn't
             // pending.
@@ -107,7 +129,7 @@ fn arguments_of_xreadgroup<'a>(args: &'a [&'a [u8]]) -> Option<Arguments<'a>> {
     loop {
         match &args.get(at)?.to_ascii_lowercase()[..] {
             b"group" => (names, at) = (Some((*args.get(at + 1)?, *args.get(at + 2)?)), at + 3),
-            b"count" | b"block" => at += 2,
+            b"count" | b"block" | b"claim" => at += 2,
             b"noack" => at += 1,
             b"streams" => {
                 let ((group, consumer), rest) = (names?, &args[at + 1..]);

@@ -8,6 +8,7 @@ use crate::scripting::ScriptRunner;
 use crate::scripting::execute::Place;
 use crate::scripting::host::{ScriptContext, ScriptHost};
 use crate::scripting::step::{Script, StepResult};
+use crate::workspace::OwnedInvocation;
 use crate::workspace::needs::Needs;
 use crate::workspace::{Halt, Workspace};
 use base::codec::Encode;
@@ -22,7 +23,7 @@ impl ScriptRunner {
     pub(crate) fn run_page(
         &mut self,
         mut workspace: Box<Workspace>,
-        page: &Page,
+        (page, request): (&Page, &OwnedInvocation),
         (context, limits): (&Arc<ScriptContext>, &Limits),
         place: &Place,
         missing: &mut Needs,
@@ -36,7 +37,7 @@ impl ScriptRunner {
         let script = Script { call, code: page.script.code.clone(), user: page.script.user.clone() };
         let mut result = Ok(StepResult::default());
         if !script.call.keys.is_empty() {
-            let host = ScriptHost::new(workspace, spec.database, &script, context, place, 0).for_job();
+            let host = ScriptHost::new(workspace, request, &script, context, place, 0).for_job();
             (workspace, result) = self.run_script(&script, host, place, missing);
         }
         let result =

@@ -14,7 +14,7 @@ use base::compact::{self, byte, put_slice, put_varint, varint};
 use base::database::ScanPosition;
 use base::{DatabaseId, JobId, SessionId, Slot, UnixMillis};
 use bytes::Bytes;
-use command::CommandId;
+use command::{CommandId, Dialect};
 use resp::Protocol;
 
 /// Appends an operation.
@@ -207,7 +207,7 @@ pub fn begin_transaction(commands: usize, bytes: usize) -> Vec<u8> {
 pub fn encode_invocation(to: &mut Vec<u8>, invocation: &Invocation<'_>) {
     to.push(1);
     let flags = u8::from(invocation.protocol == Protocol::Resp3) | u8::from(invocation.target.is_some()) << 1;
-    to.push(flags);
+    to.push(flags | u8::from(invocation.dialect == Dialect::Redis8) << 2);
     put_varint(to, u64::from(invocation.spec.id.0));
     put_varint(to, invocation.database.0);
     if let Some(target) = invocation.target {
@@ -350,7 +350,7 @@ fn decode_command<'a>(rest: &mut &'a [u8]) -> Result<Invocation<'a>, BadBatch> {
 
 fn decode_invocation<'a>(rest: &mut &'a [u8]) -> Result<Invocation<'a>, BadBatch> {
     let flags = byte(rest)?;
-    if flags > 3 {
+    if flags > 7 {
         return Err(BadBatch("a command's flags"));
     }
     let id = u16::try_from(varint(rest)?).map_err(|_| BadBatch("a command's number"))?;
@@ -366,7 +366,8 @@ fn decode_invocation<'a>(rest: &mut &'a [u8]) -> Result<Invocation<'a>, BadBatch
         return Err(BadBatch("a command's arguments"));
     }
     let protocol = if flags & 1 == 0 { Protocol::Resp2 } else { Protocol::Resp3 };
-    Ok(Invocation { spec, database, target, protocol, args })
+    let dialect = if flags & 4 == 0 { Dialect::Redis7 } else { Dialect::Redis8 };
+    Ok(Invocation { spec, database, target, protocol, dialect, args })
 }
 
 pub(super) fn narrow(value: u64) -> Result<u32, BadBatch> {

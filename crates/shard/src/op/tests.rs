@@ -14,7 +14,14 @@ use resp::Protocol;
 fn set<'a>(key: &'a [u8], value: &'a [u8]) -> Invocation<'a> {
     let spec = command::lookup(b"set").expect("there is SET");
     let args = Args::from_slice(&[b"set", key, value]);
-    Invocation { spec, database: DatabaseId(1), target: None, protocol: Protocol::Resp3, args }
+    Invocation {
+        spec,
+        database: DatabaseId(1),
+        target: None,
+        protocol: Protocol::Resp3,
+        dialect: command::Dialect::Redis7,
+        args,
+    }
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -88,7 +88,7 @@ impl ScriptRunner {
                 }
                 StepKind::Script(script) => {
                     script.call.limits = limits.clone();
-                    let host = ScriptHost::new(workspace, request.database, script, context, place, nth);
+                    let host = ScriptHost::new(workspace, request, script, context, place, nth);
                     let result;
                     (workspace, result) = self.run_script(script, host, place, &mut missing);
                     result
@@ -96,7 +96,7 @@ impl ScriptRunner {
                 StepKind::Page(page) => {
                     let result;
                     (workspace, result) =
-                        self.run_page(workspace, page, (context, &limits), place, &mut missing);
+                        self.run_page(workspace, (page, request), (context, &limits), place, &mut missing);
                     result
                 }
             };

@@ -78,6 +78,7 @@ impl ScriptContext {
 pub(crate) struct ScriptHost {
     workspace: Box<Workspace>,
     database: DatabaseId,
+    dialect: command::Dialect,
     user: Option<Arc<Access>>,
     read_only: bool,
     allows_oom: bool,
@@ -106,7 +107,7 @@ impl ScriptHost {
     /// The host for the `nth` step of a run.
     pub(crate) fn new(
         mut workspace: Box<Workspace>,
-        database: DatabaseId,
+        request: &OwnedInvocation,
         script: &Script,
         context: &Arc<ScriptContext>,
         place: &Place,
@@ -115,7 +116,8 @@ impl ScriptHost {
         workspace.in_script = true;
         Self {
             workspace,
-            database,
+            database: request.database,
+            dialect: request.dialect,
             user: script.user.clone(),
             read_only: script.code.is_read_only,
             allows_oom: script.code.allows_oom,
@@ -264,10 +266,18 @@ impl ScriptHost {
         args: &[&'a [u8]],
         protocol: Protocol,
     ) -> Result<Invocation<'a>, String> {
+        spec.check_dialect(self.dialect).map_err(|error| error.text().into_owned())?;
         let target = spec.target(args).map_err(|error| error.text().into_owned())?;
         let target = target.map(|index| self.context.database(index)).transpose()?;
         let target = target.filter(|target| *target != self.database);
-        Ok(Invocation { spec, database: self.database, target, protocol, args: Args::from_slice(args) })
+        Ok(Invocation {
+            spec,
+            database: self.database,
+            target,
+            protocol,
+            dialect: self.dialect,
+            args: Args::from_slice(args),
+        })
     }
 
     /// Runs a command that has passed the checks.

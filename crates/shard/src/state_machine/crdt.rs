@@ -172,7 +172,7 @@ impl CrdtState {
         seed: u64,
         to: &mut Vec<u8>,
     ) -> Result<(), Error> {
-        let Invocation { spec, database, target, protocol, ref args } = *invocation;
+        let Invocation { spec, database, target, protocol, dialect, ref args } = *invocation;
         let mut reply = Writer::new(to, protocol);
         if matches!(spec.name, "rename" | "copy") && self.store.has_counter(database, args[1], keyspace) {
             reply.error(COUNTER_MOVE);
@@ -189,6 +189,7 @@ impl CrdtState {
             seed,
             has_waited: false,
             in_script: false,
+            dialect,
         };
         let result = command::run(spec, &mut context);
         if spec.is_readonly() {

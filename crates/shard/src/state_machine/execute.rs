@@ -147,7 +147,7 @@ pub(super) fn run_command(
     seed: u64,
     to: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let Invocation { spec, database, target, protocol, ref args } = *invocation;
+    let Invocation { spec, database, target, protocol, dialect, ref args } = *invocation;
     if let Some(available) = available
         && is_available(database)
     {
@@ -156,8 +156,17 @@ pub(super) fn run_command(
     prefetch_command(keyspace, invocation);
     let mut view = keyspace.database(database, now);
     let reply = Writer::new(to, protocol);
-    let mut context =
-        command::Context { db: &mut view, database, target, args, reply, seed, has_waited, in_script: false };
+    let mut context = command::Context {
+        db: &mut view,
+        database,
+        target,
+        args,
+        dialect,
+        reply,
+        seed,
+        has_waited,
+        in_script: false,
+    };
     let result = command::run(spec, &mut context);
     if spec.is_readonly() {
         record_lookups(&mut view, spec, args);

@@ -55,7 +55,14 @@ mod prepared {
         let spec = command::resolve(args).expect("there is such a command");
         let protocol = resp::Protocol::Resp2;
         let args = Args::from_slice(args);
-        Invocation { spec, database: DatabaseId(1), target: None, protocol, args }
+        Invocation {
+            spec,
+            database: DatabaseId(1),
+            target: None,
+            protocol,
+            dialect: command::Dialect::LATEST,
+            args,
+        }
     }
 
     fn id() -> TxId {

@@ -15,6 +15,8 @@ pub struct OwnedInvocation {
     pub target: Option<DatabaseId>,
     /// The protocol version of the reply.
     pub protocol: resp::Protocol,
+    /// The dialect of its arguments.
+    pub dialect: command::Dialect,
     /// The command's name and arguments.
     pub args: Vec<Bytes>,
 }
@@ -22,16 +24,23 @@ pub struct OwnedInvocation {
 impl OwnedInvocation {
     /// Copies an invocation. Its arguments share one buffer.
     pub fn of(invocation: &Invocation<'_>) -> Self {
-        let Invocation { spec, database, target, protocol, args } = invocation;
+        let Invocation { spec, database, target, protocol, dialect, args } = invocation;
         let mut buffer = Bytes::from(args.concat());
         let args = args.iter().map(|arg| buffer.split_to(arg.len())).collect();
-        Self { spec, database: *database, target: *target, protocol: *protocol, args }
+        Self { spec, database: *database, target: *target, protocol: *protocol, dialect: *dialect, args }
     }
 
     /// Borrows it as an invocation.
     pub fn invocation(&self) -> Invocation<'_> {
-        let Self { spec, database, target, protocol, args } = self;
+        let Self { spec, database, target, protocol, dialect, args } = self;
         let args = args.iter().map(|arg| &arg[..]).collect();
-        Invocation { spec, database: *database, target: *target, protocol: *protocol, args }
+        Invocation {
+            spec,
+            database: *database,
+            target: *target,
+            protocol: *protocol,
+            dialect: *dialect,
+            args,
+        }
     }
 }

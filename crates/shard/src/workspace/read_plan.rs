@@ -32,10 +32,12 @@ pub fn named_keys<'a>(invocation: &Invocation<'a>, small_bytes_max: u32) -> Name
     let reads_metadata =
         matches!(spec.name, "exists" | "type" | "touch" | "ttl" | "pttl" | "expiretime" | "pexpiretime")
             || matches!(spec.name, "expire" | "pexpire" | "expireat" | "pexpireat" | "persist");
+    let compares = matches!(spec.name, "delex" | "delifeq") && args.len() > 2;
     let positions = spec.key_refs(args);
     let mut named = NamedKeys::new();
     for (nth, position) in positions.iter().enumerate() {
-        let is_overwritten = position.flags.has(KeyFlags::OW) || position.flags.has(KeyFlags::RM);
+        let is_overwritten =
+            position.flags.has(KeyFlags::OW) || position.flags.has(KeyFlags::RM) && !compares;
         let key = NamedKey {
             database: *database,
             key: args[position.index],

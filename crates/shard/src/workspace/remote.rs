@@ -117,7 +117,7 @@ impl Workspace {
         seed: u64,
         out: &mut Vec<u8>,
     ) -> Result<(), Halt> {
-        let Invocation { spec, database, protocol, ref args, .. } = *invocation;
+        let Invocation { spec, database, protocol, dialect, ref args, .. } = *invocation;
         let (source, destination) = (args[1], args[2]);
         // Without keys, the command checks its arguments and gives the reply for an absent source.
         let (mut unmoved, mut empty) = (Vec::new(), keyspace::Keyspace::new(self.layout.hash_key));
@@ -125,7 +125,17 @@ impl Workspace {
         let in_script = self.in_script;
         let _ = command::run(
             spec,
-            &mut command::Context { db, database, target: None, args, reply, seed, has_waited, in_script },
+            &mut command::Context {
+                db,
+                database,
+                target: None,
+                args,
+                dialect,
+                reply,
+                seed,
+                has_waited,
+                in_script,
+            },
         );
         let db = self.run.keyspace.database(database, self.run.now);
         let kind = if spec.name == "smove" { Kind::Set } else { Kind::List };
@@ -188,12 +198,13 @@ impl Workspace {
         let group = self.layout.slots.group_of_key(named[0].key);
         let context = self.context_of(group, &named);
         let mut transaction = context.transaction();
-        let Invocation { spec, database, target, protocol, .. } = invocation;
+        let Invocation { spec, database, target, protocol, dialect, .. } = invocation;
         transaction.commands.push(Invocation {
             spec,
             database,
             target,
             protocol,
+            dialect,
             args: Args::from_slice(&invocation.args),
         });
         let evaluation = Evaluation {
@@ -285,6 +296,7 @@ fn part_of<'a>(whole: &Invocation<'_>, args: &[&'a [u8]]) -> Invocation<'a> {
         database: whole.database,
         target: None,
         protocol: whole.protocol,
+        dialect: whole.dialect,
         args: Args::from_slice(args),
     }
 }

@@ -201,7 +201,7 @@ fn request(args: &str, protocol: Protocol) -> OwnedInvocation {
     let spec = command::resolve(&all).unwrap_or_else(|error| panic!("{args:?}: {error}"));
     let target = spec.target(&all).ok().flatten().map(|index| if index.0 == 0 { SELECTED } else { OTHER });
     let target = target.filter(|target| *target != SELECTED);
-    OwnedInvocation { spec, database: SELECTED, target, protocol, args }
+    OwnedInvocation { spec, database: SELECTED, target, protocol, dialect: command::Dialect::LATEST, args }
 }
 
 /// Request templates: K stands for a key, V for a value, N for a number, F for a field or a member, T for a
@@ -217,7 +217,9 @@ ZMPOP 2 K K MIN;ZREMRANGEBYRANK K 0 0;ZREMRANGEBYSCORE K 0 N;ZUNIONSTORE K 2 K K
 ZRANGESTORE K K 0 -1;GEOADD K 13.3 38.1 F;GEOSEARCHSTORE K K FROMLONLAT 13 38 BYRADIUS 500 km;XADD K * F V;XADD K MAXLEN 2 * F V;\
 XTRIM K MAXLEN 1;XDEL K T;XGROUP CREATE K g 0 MKSTREAM;XGROUP DESTROY K g;XGROUP SETID K g 0;XREADGROUP GROUP g c COUNT 2 STREAMS K K > >;\
 XREADGROUP GROUP g d STREAMS K 0;XACK K g T;XCLAIM K g d 0 T;XAUTOCLAIM K g d 0 0;XGROUP DELCONSUMER K g c;XSETID K 9999999-1;\
-SORT K ALPHA STORE K;SORT K BY w_* GET # GET K STORE K;SORT K BY k* ALPHA STORE K;EXPIREAT K 900";
+SORT K ALPHA STORE K;SORT K BY w_* GET # GET K STORE K;SORT K BY k* ALPHA STORE K;EXPIREAT K 900;\
+SET K V IFEQ V;SET K V IFNE V;DELEX K IFEQ V;DELEX K IFNE V;DELIFEQ K V;INCREX K UBOUND 5 PX 700 ENX;XDELEX K DELREF IDS 1 T;\
+XACKDEL K g ACKED IDS 1 T;XTRIM K MAXLEN 1 ACKED;XREADGROUP GROUP g d CLAIM 0 STREAMS K >";
 
 const READS: &str = "GET K;MGET K K K;STRLEN K;GETRANGE K 0 2;BITCOUNT K;PFCOUNT K K;EXISTS K K;TYPE K;TTL K;PTTL K;DUMP K;OBJECT ENCODING K;\
 LRANGE K 0 -1;LLEN K;LPOS K V;SMEMBERS K;SINTER K K;SUNION K K;SDIFF K K;SINTERCARD 2 K K;SRANDMEMBER K 2;SMISMEMBER K F F;\
@@ -386,6 +388,32 @@ fn unfetched_key_is_reported_missing_not_absent() {
         run(&mut workspace, &request("GET k2", Protocol::Resp2)),
         missing(&[("k2", FetchLevel::SmallValue(u32::MAX))])
     );
+}
+
+#[test]
+fn key_keeps_its_value_after_an_overwrite_that_does_not_happen() {
+    for command in
+        ["COPY none k REPLACE", "RENAME none k", "RESTORE k 0 bad REPLACE", "SET k 2 NX", "DELIFEQ k 2"]
+    {
+        let mut shards = Shards::new(16);
+        shards.run(&[request("SET k 1", Protocol::Resp2)], 1, true);
+        let replies = shards.run(&[command, "INCR k"].map(|args| request(args, Protocol::Resp2)), 1, true);
+        assert_eq!(replies[1], b":2\r\n", "{command}");
+    }
+}
+
+#[test]
+fn conditional_deletions_fetch_the_value_that_they_compare() {
+    for (command, compares) in
+        [("DELEX k IFEQ v", true), ("DELIFEQ k v", true), ("SET k w IFEQ v", true), ("DELEX k", false)]
+    {
+        let request = request(command, Protocol::Resp2);
+        assert_eq!(
+            super::read_plan::named_keys(&request.invocation(), 0)[0].needs_value,
+            compares,
+            "{command}"
+        );
+    }
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn set_bits_are_counted() {
         ("BITCOUNT a 100 200", ":0"),
         ("BITCOUNT none", ":0"),
         ("BITCOUNT empty", ":0"),
-        ("BITCOUNT a 0", SYNTAX),
+        ("BITCOUNT a 1", ":22"),
         ("BITCOUNT a 0 1 FOO", SYNTAX),
         ("BITCOUNT a 0 1 BIT x", SYNTAX),
         ("BITCOUNT none x 1", NOT_AN_INTEGER),

@@ -33,6 +33,7 @@ fn seeded(model: &mut Model, seed: u64, request: &str) -> Vec<String> {
         seed,
         has_waited: false,
         in_script: false,
+        dialect: crate::Dialect::LATEST,
     };
     run(spec, &mut context).expect(request);
     let text = |frame: &resp::Frame| String::from_utf8_lossy(frame.as_bytes().expect("a bulk")).into_owned();

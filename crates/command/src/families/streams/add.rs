@@ -1,6 +1,7 @@
 //! Commands that modify a stream's entries or metadata: XADD, XTRIM, XDEL and XSETID.
 
 use super::ids::{self, NewId};
+use super::references::{self, References};
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
@@ -31,13 +32,14 @@ struct Options {
     limit: Option<u64>,
     /// NOMKSTREAM.
     existing_only: bool,
+    references: Option<References>,
 }
 
 impl Options {
     /// Parses options starting at argument 2. Also returns the index of the first argument that isn't an
     /// option.
-    fn parse(args: &[&[u8]], adds: bool) -> Result<(Self, usize), Error> {
-        let mut options = Self::default();
+    fn parse(c: &Context<'_>, adds: bool) -> Result<(Self, usize), Error> {
+        let (args, mut options) = (c.args, Self::default());
         let mut at = 2;
         while let Some(&arg) = args.get(at) {
             let more = args.len() - at - 1;
@@ -53,6 +55,8 @@ impl Options {
                 at += 1;
             } else if adds && is(arg, "nomkstream") {
                 options.existing_only = true;
+            } else if c.is_redis8() && options.references.is_none() && References::parse(arg).is_some() {
+                options.references = References::parse(arg);
             } else if adds {
                 // This must be the id. It is validated before the combination of options.
                 NewId::parse(arg)?;
@@ -101,24 +105,32 @@ impl Options {
         Ok(())
     }
 
-    /// The number of oldest entries to remove.
-    fn trim_count(&self, stream: &dyn Stream) -> usize {
-        let len = stream.len() as u64;
-        let excess = match self.keep {
+    /// The number of entries beyond the threshold.
+    fn excess(&self, stream: &dyn Stream) -> u64 {
+        match self.keep {
             None => 0,
-            Some(Keep::Newest(length)) => len.saturating_sub(length),
+            Some(Keep::Newest(length)) => (stream.len() as u64).saturating_sub(length),
             Some(Keep::From(id)) => stream.count_below(id) as u64,
-        };
+        }
+    }
+
+    /// The most entries that may be removed.
+    fn limit(&self) -> u64 {
+        match self.limit {
+            None if self.approximate => APPROXIMATE_MAX,
+            None | Some(0) => u64::MAX,
+            Some(limit) => limit,
+        }
+    }
+
+    /// The number of oldest entries to remove, regardless of the groups.
+    fn trim_count(&self, stream: &dyn Stream) -> usize {
+        let (len, excess, limit) = (stream.len() as u64, self.excess(stream), self.limit());
         if !self.approximate {
             return excess as usize;
         }
         // Redis removes whole radix-tree nodes, of 100 entries by default. There are no such nodes here, but
         // trimming in the same steps gives the lengths that its users expect.
-        let limit = match self.limit {
-            None => APPROXIMATE_MAX,
-            Some(0) => u64::MAX,
-            Some(limit) => limit,
-        };
         if excess == len && len <= limit {
             return excess as usize;
         }
@@ -130,17 +142,30 @@ impl Options {
 
 /// Trims the stream and emits the keyspace event. Returns the number of entries removed.
 fn trim(c: &mut Context<'_>, key: &[u8], options: &Options) -> Result<usize, Error> {
-    let excess = c.db.stream(key)?.map_or(0, |stream| options.trim_count(stream));
-    if excess > 0 {
-        c.db.stream_trim(key, excess)?;
+    let Some(stream) = c.db.stream(key)? else { return Ok(0) };
+    let removed = match options.references {
+        None | Some(References::Keep) => {
+            let count = options.trim_count(stream);
+            if count > 0 {
+                c.db.stream_trim(key, count)?;
+            }
+            count
+        }
+        Some(references) => {
+            let count = options.excess(stream).min(options.limit()) as usize;
+            let end = if let Some(Keep::From(id)) = options.keep { Some(id) } else { None };
+            references::trim(c.db, key, references, (count, end))?
+        }
+    };
+    if removed > 0 {
         c.db.notify(EventClass::Stream, "xtrim", key);
     }
-    Ok(excess)
+    Ok(removed)
 }
 
 pub(super) fn xadd(c: &mut Context<'_>) -> Result<(), Error> {
     let key = c.args[1];
-    let (options, at) = Options::parse(c.args, true)?;
+    let (options, at) = Options::parse(c, true)?;
     let fields = c.args.get(at + 1..).unwrap_or_default();
     if fields.is_empty() || fields.len() % 2 == 1 {
         return Err(Error::Arity("xadd"));
@@ -173,7 +198,7 @@ pub(super) fn xadd(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 pub(super) fn xtrim(c: &mut Context<'_>) -> Result<(), Error> {
-    let (options, _) = Options::parse(c.args, false)?;
+    let (options, _) = Options::parse(c, false)?;
     let removed = trim(c, c.args[1], &options)?;
     c.reply.count(removed as u64);
     Ok(())

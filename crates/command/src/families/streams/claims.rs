@@ -8,6 +8,7 @@ use crate::execute::Context;
 use base::UnixMillis;
 use base::database::streams::PendingEntry;
 use base::database::{Stream, StreamId};
+use std::collections::BinaryHeap;
 
 /// Milliseconds since the entry was last delivered.
 fn idle_ms(now: UnixMillis, pending: &PendingEntry) -> i64 {
@@ -24,6 +25,27 @@ fn expect_group<'a>(c: &'a Context<'_>, key: &[u8], group: &[u8]) -> Result<&'a 
     c.db.stream(key)?
         .filter(|stream| stream.group(group).is_some())
         .ok_or_else(|| groups::no_key_or_group(key, group))
+}
+
+/// Up to `count` entries that have been pending since `since` or longer, the longest first: the time of each
+/// one's last delivery, its id, and the number of its deliveries.
+pub(super) fn longest_idle(
+    stream: &dyn Stream,
+    group: &[u8],
+    since: UnixMillis,
+    count: usize,
+) -> Vec<(UnixMillis, StreamId, u64)> {
+    let mut found = BinaryHeap::new();
+    stream.walk_pending(group, None, StreamId::MIN, &mut |id, pending| {
+        if pending.delivered_at <= since && ids::exists(stream, id) {
+            found.push((pending.delivered_at, id, pending.deliveries));
+            if found.len() > count {
+                found.pop();
+            }
+        }
+        true
+    });
+    found.into_sorted_vec()
 }
 
 /// The options of XCLAIM.

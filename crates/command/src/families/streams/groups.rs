@@ -38,6 +38,10 @@ fn options(c: &Context<'_>, creates: bool) -> Result<Options, Error> {
             _ => return Err(wrong_options(c.args[1], "XGROUP")),
         };
     }
+    if c.is_redis8() {
+        let added = c.db.stream(c.args[2])?.map_or(0, |stream| stream.info().entries_added);
+        options.entries_read = options.entries_read.map(|read| read.min(added));
+    }
     Ok(options)
 }
 

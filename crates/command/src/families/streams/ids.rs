@@ -109,10 +109,16 @@ pub(super) fn write(reply: &mut Writer<'_>, id: StreamId) {
 
 /// Writes an entry: its id, and its fields with their values.
 pub(super) fn write_entry(reply: &mut Writer<'_>, id: StreamId, fields: Fields<'_>) {
-    reply.array(2);
+    write_entry_with(reply, id, fields, &[]);
+}
+
+/// Writes an entry with further numbers.
+pub(super) fn write_entry_with(reply: &mut Writer<'_>, id: StreamId, fields: Fields<'_>, numbers: &[u64]) {
+    reply.array(2 + numbers.len());
     write(reply, id);
     reply.array(fields.items().count());
     fields.items().for_each(|field| reply.bulk(field));
+    numbers.iter().for_each(|number| reply.count(*number));
 }
 
 /// Writes the entry with this id. Returns false, writing nothing, if it doesn't exist.

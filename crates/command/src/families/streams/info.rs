@@ -2,6 +2,7 @@
 
 use super::counters::Counters;
 use super::{groups as group_errors, ids, read, wrong_options};
+use crate::Dialect;
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
@@ -57,7 +58,7 @@ pub(super) fn stream(c: &mut Context<'_>) -> Result<(), Error> {
             let entries = count.min(stream.len());
             read::write_entries(reply, stream, StreamId::MIN, Direction::Forward, entries);
             reply.text("groups");
-            write_groups_in_full(reply, stream, count);
+            write_groups_in_full(reply, stream, count, c.dialect);
         }
     }
     Ok(())
@@ -106,8 +107,8 @@ fn write_progress(reply: &mut Writer<'_>, counters: &Counters, info: GroupInfo) 
     }
 }
 
-fn write_groups_in_full(reply: &mut Writer<'_>, stream: &dyn Stream, count: usize) {
-    let counters = Counters::of(stream);
+fn write_groups_in_full(reply: &mut Writer<'_>, stream: &dyn Stream, count: usize, dialect: Dialect) {
+    let counters = Counters::of(stream, dialect);
     let groups = all_groups(stream);
     reply.array(groups.len());
     for (group, info) in groups {
@@ -168,7 +169,7 @@ fn write_pending(
 
 pub(super) fn groups(c: &mut Context<'_>) -> Result<(), Error> {
     let stream = c.db.stream(c.args[2])?.ok_or(Error::NoSuchKey)?;
-    let counters = Counters::of(stream);
+    let counters = Counters::of(stream, c.dialect);
     let groups = all_groups(stream);
     c.reply.array(groups.len());
     for (group, info) in groups {

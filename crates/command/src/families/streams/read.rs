@@ -1,12 +1,14 @@
 //! Stream reads: XLEN, XRANGE, XREVRANGE, XREAD, and XREADGROUP's delivery to consumers.
 
 use super::counters::Counters;
-use super::{groups, ids};
-use crate::args::{integer, is};
+use super::{claims, groups, ids};
+use crate::Dialect;
+use crate::args::{at_least, integer, is};
 use crate::blocking::WaitCondition;
 use crate::error::{Error, NilReply};
 use crate::execute::Context;
-use base::database::streams::PendingEntry;
+use base::UnixMillis;
+use base::database::streams::{Fields, PendingEntry};
 use base::database::{Database, Direction, Stream, StreamId};
 use resp::{Protocol, Writer};
 
@@ -78,13 +80,24 @@ struct Options<'a> {
     /// GROUP with its consumer.
     group: Option<(&'a [u8], &'a [u8])>,
     no_ack: bool,
+    /// CLAIM: pending entries that have been idle for this many milliseconds are delivered first.
+    claim: Option<u64>,
+    dialect: Dialect,
     /// The argument index of the first key. The keys are followed by as many ids.
     keys_at: usize,
 }
 
 impl<'a> Options<'a> {
-    fn parse(args: &[&'a [u8]], grouped: bool) -> Result<Self, Error> {
-        let mut options = Self { block: false, count: usize::MAX, group: None, no_ack: false, keys_at: 0 };
+    fn parse(args: &[&'a [u8]], grouped: bool, dialect: Dialect) -> Result<Self, Error> {
+        let mut options = Self {
+            block: false,
+            count: usize::MAX,
+            group: None,
+            no_ack: false,
+            claim: None,
+            dialect,
+            keys_at: 0,
+        };
         let mut at = 1;
         while let Some(&arg) = args.get(at) {
             let more = args.len() - at - 1;
@@ -104,6 +117,10 @@ impl<'a> Options<'a> {
             } else if is(arg, "group") && more >= 2 {
                 options.group = Some((args[at + 1], args[at + 2]));
                 at += 2;
+            } else if is(arg, "claim") && more > 0 && grouped && dialect >= Dialect::Redis8 {
+                let idle_ms = at_least(args[at + 1], 0, "ERR min-idle-time must be a positive integer")?;
+                options.claim = Some(idle_ms as u64);
+                at += 1;
             } else if is(arg, "noack") {
                 options.no_ack = true;
             } else {
@@ -183,7 +200,7 @@ fn resolve_start_id(stream: Option<&dyn Stream>, arg: &[u8]) -> Result<StreamId,
 /// The arguments of an XREAD that starts to block, with `$` and `+` replaced by concrete ids so that retries
 /// keep their original meaning. `None` if there is nothing to replace.
 pub fn blocking_args(db: &dyn Database, args: &[&[u8]]) -> Option<Vec<Vec<u8>>> {
-    let options = Options::parse(args, false).ok()?;
+    let options = Options::parse(args, false, Dialect::LATEST).ok()?;
     let mut replaced = false;
     let mut all: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
     for (at, (key, arg)) in (options.ids_at(args)..).zip(options.pairs(args)) {
@@ -198,7 +215,7 @@ pub fn blocking_args(db: &dyn Database, args: &[&[u8]]) -> Option<Vec<Vec<u8>>> 
 
 /// The wait condition of XREAD or XREADGROUP for each stream. `None` if the arguments are malformed.
 pub(crate) fn wait_conditions(args: &[&[u8]], grouped: bool) -> Option<Vec<WaitCondition>> {
-    let options = Options::parse(args, grouped).ok()?;
+    let options = Options::parse(args, grouped, Dialect::LATEST).ok()?;
     let condition = |(_, arg): (&[u8], &[u8])| match options.group {
         Some((group, _)) if arg == b">" => Some(WaitCondition::Undelivered(group.to_vec())),
         _ => ids::exact(arg, 0).ok().map(WaitCondition::EntryAfter),
@@ -206,8 +223,13 @@ pub(crate) fn wait_conditions(args: &[&[u8]], grouped: bool) -> Option<Vec<WaitC
     options.pairs(args).map(condition).collect()
 }
 
+/// The value of XREADGROUP's option CLAIM.
+pub(crate) fn claim_idle_ms(args: &[&[u8]]) -> Option<u64> {
+    Options::parse(args, true, Dialect::LATEST).ok()?.claim
+}
+
 pub(super) fn xread(c: &mut Context<'_>) -> Result<(), Error> {
-    let options = Options::parse(c.args, false)?;
+    let options = Options::parse(c.args, false, c.dialect)?;
     let mut ready = Vec::new();
     for (key, arg) in options.pairs(c.args) {
         let stream = match c.db.stream(key) {
@@ -291,7 +313,7 @@ fn stream_deleted(c: &Context<'_>, error: Error) -> Error {
 
 /// XREADGROUP creates the consumer and updates its seen time, whether it gets entries or blocks.
 pub(super) fn xreadgroup(c: &mut Context<'_>) -> Result<(), Error> {
-    let options = Options::parse(c.args, true)?;
+    let options = Options::parse(c.args, true, c.dialect)?;
     let Some((group, consumer)) = options.group else { return Err(Error::Syntax) };
     let reads: Vec<(&[u8], GroupRead)> = options
         .pairs(c.args)
@@ -317,7 +339,7 @@ pub(super) fn xreadgroup(c: &mut Context<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Delivers new entries to a consumer. Returns true if there were any.
+/// Delivers new entries to a consumer, after the idle ones that it claims. Returns true if there were any.
 fn deliver_new(
     db: &mut dyn Database,
     out: &mut Writer<'_>,
@@ -328,26 +350,46 @@ fn deliver_new(
     let now = db.now();
     let Some(stream) = db.stream(key)? else { return Ok(false) };
     let Some(mut info) = stream.group(group) else { return Ok(false) };
-    let Some(from) = info.last_delivered.next() else { return Ok(false) };
-    let count = ids::count_within(stream, from, StreamId::MAX).min(options.count);
-    if count == 0 {
+    let idle_since = options.claim.and_then(|idle_ms| now.0.checked_sub(idle_ms));
+    let claimed =
+        idle_since.map(|since| claims::longest_idle(stream, group, UnixMillis(since), options.count));
+    let claimed = claimed.unwrap_or_default();
+    let from = info.last_delivered.next();
+    let unread = from.map_or(0, |from| ids::count_within(stream, from, StreamId::MAX));
+    let count = unread.min(options.count - claimed.len());
+    if count + claimed.len() == 0 {
         return Ok(false);
     }
     begin_stream(out, key);
-    write_entries(out, stream, from, Direction::Forward, count);
-    let counters = Counters::of(stream);
-    let mut delivered = Vec::with_capacity(count);
-    stream.walk(from, Direction::Forward, &mut |id, _| {
-        delivered.push(id);
-        counters.advance(&mut info, id);
-        delivered.len() < count
-    });
-    db.group_put(key, group, info)?;
-    if !options.no_ack {
-        for id in delivered {
-            let pending = PendingEntry { consumer: consumer.to_vec(), delivered_at: now, deliveries: 1 };
-            db.pending_put(key, group, id, pending)?;
-        }
+    out.array(count + claimed.len());
+    let mut write = |id, fields: Fields<'_>, idle_ms, deliveries| match options.claim {
+        None => ids::write_entry(out, id, fields),
+        Some(_) => ids::write_entry_with(out, id, fields, &[idle_ms, deliveries]),
+    };
+    for &(delivered_at, id, deliveries) in &claimed {
+        stream.walk(id, Direction::Forward, &mut |id, fields| {
+            write(id, fields, delivered_at.until(now), deliveries);
+            false
+        });
+    }
+    let mut delivered: Vec<_> =
+        claimed.iter().map(|(_, id, before)| (*id, before.saturating_add(1))).collect();
+    if let Some(from) = from.filter(|_| count > 0) {
+        let (counters, mut left) = (Counters::of(stream, options.dialect), count);
+        stream.walk(from, Direction::Forward, &mut |id, fields| {
+            write(id, fields, 0, 0);
+            delivered.extend((!options.no_ack).then_some((id, 1)));
+            counters.advance(&mut info, id);
+            left -= 1;
+            left > 0
+        });
+        db.group_put(key, group, info)?;
+    }
+    for &(id, deliveries) in &delivered {
+        let pending = PendingEntry { consumer: consumer.to_vec(), delivered_at: now, deliveries };
+        db.pending_put(key, group, id, pending)?;
+    }
+    if !delivered.is_empty() {
         groups::mark_active(db, key, group, consumer)?;
     }
     Ok(true)

@@ -493,8 +493,8 @@ fn group_lag_is_known_unless_deletions_hide_it() {
     expect("XGROUP SETID s g 3", "unknown", "unknown");
     expect("XTRIM s MINID 5", "unknown", "2");
     expect("XGROUP SETID s g 5", "unknown", "1");
-    expect("XGROUP SETID s g 5 ENTRIESREAD 100", "100", "-94");
-    expect("XTRIM s MAXLEN 0", "100", "-94");
+    expect("XGROUP SETID s g 5 ENTRIESREAD 100", "6", "0");
+    expect("XTRIM s MAXLEN 0", "6", "0");
     expect("XGROUP SETID s g 3", "unknown", "0");
 }
 

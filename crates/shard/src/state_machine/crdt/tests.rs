@@ -32,7 +32,17 @@ fn add(machine: &mut StateMachine, member: &[u8]) {
     let spec = command::resolve(&args).expect("there is such a command");
     let args = Args::from_slice(&args);
     let protocol = resp::Protocol::Resp2;
-    write(machine, &Op::Command(Invocation { spec, database: DATABASE, target: None, protocol, args }));
+    write(
+        machine,
+        &Op::Command(Invocation {
+            spec,
+            database: DATABASE,
+            target: None,
+            protocol,
+            dialect: command::Dialect::LATEST,
+            args,
+        }),
+    );
 }
 
 /// Round-trips the state through a snapshot.
@@ -55,7 +65,17 @@ fn inline_metadata_rule_is_logged_and_survives_snapshots() {
         let args: [&[u8]; 3] = [b"set", key, b"v"];
         let spec = command::resolve(&args).expect("there is such a command");
         let (protocol, args) = (resp::Protocol::Resp2, Args::from_slice(&args));
-        write(machine, &Op::Command(Invocation { spec, database: DATABASE, target: None, protocol, args }));
+        write(
+            machine,
+            &Op::Command(Invocation {
+                spec,
+                database: DATABASE,
+                target: None,
+                protocol,
+                dialect: command::Dialect::LATEST,
+                args,
+            }),
+        );
         machine.keyspace().is_some_and(|keyspace| keyspace.is_annotated(DATABASE, key))
     };
     let mut machine = local_group();
@@ -141,7 +161,17 @@ fn expired_keys_can_be_evicted() {
     let args: [&[u8]; 5] = [b"set", b"k", b"v", b"px", b"10"];
     let spec = command::resolve(&args).expect("there is such a command");
     let (protocol, args) = (resp::Protocol::Resp2, Args::from_slice(&args));
-    write(&mut machine, &Op::Command(Invocation { spec, database: DATABASE, target: None, protocol, args }));
+    write(
+        &mut machine,
+        &Op::Command(Invocation {
+            spec,
+            database: DATABASE,
+            target: None,
+            protocol,
+            dialect: command::Dialect::LATEST,
+            args,
+        }),
+    );
     let mut batch = BatchWriter::default();
     let revision = machine.applied.0;
     batch.push(None, &Op::Evict(vec![Evicted { database: DATABASE, key: b"k", revision }]));

@@ -16,7 +16,14 @@ fn shard() -> StateMachine {
 fn command<'a>(args: &[&'a [u8]]) -> Op<'a> {
     let spec = command::resolve(args).expect("there is such a command");
     let (protocol, args) = (resp::Protocol::Resp2, Args::from_slice(args));
-    Op::Command(Invocation { spec, database: DatabaseId(1), target: None, protocol, args })
+    Op::Command(Invocation {
+        spec,
+        database: DatabaseId(1),
+        target: None,
+        protocol,
+        dialect: command::Dialect::LATEST,
+        args,
+    })
 }
 
 fn encoded(op: &Op<'_>) -> Vec<u8> {

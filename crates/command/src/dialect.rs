@@ -1,0 +1,17 @@
+//! The revisions of the commands' semantics. A log entry names its dialect, so that it has the same effect in
+//! every later release: `SET … IFEQ` that was logged as a syntax error stays one when it is replayed.
+
+/// The commands and options that a request may use, and what they do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Dialect {
+    /// Those of release 0.1.0, which follow Redis 7.2. Every node understands it, so commands that a node
+    /// makes up for itself use it.
+    Redis7,
+    /// With the additions and corrections of Redis 8.8 and Valkey 9.1.
+    Redis8,
+}
+
+impl Dialect {
+    /// The newest.
+    pub const LATEST: Self = Self::Redis8;
+}

@@ -1,0 +1,71 @@
+//! Tests of what Redis 8 has added to streams. The expected replies come from Redis 8.8.
+
+use crate::Dialect;
+use crate::model::Model;
+use base::UnixMillis;
+
+/// A stream `s` with entries 1-0 to 5-0. Group `g` has read three of them, and `h` two.
+fn with_groups() -> Model {
+    let mut model = Model::new();
+    model.now = UnixMillis(1000);
+    for ms in 1..=5 {
+        model.exec(&format!("XADD s {ms} f v"));
+    }
+    for (group, count) in [("g", 3), ("h", 2)] {
+        model.exec(&format!("XGROUP CREATE s {group} 0"));
+        model.exec(&format!("XREADGROUP GROUP {group} c COUNT {count} STREAMS s >"));
+    }
+    model
+}
+
+#[test]
+fn acked_deletes_only_what_all_groups_are_done_with() {
+    with_groups().assert_replies(&[
+        ("XDELEX s ACKED IDS 2 1 5", "*2 :2 :2"),
+        ("XACKDEL s g ACKED IDS 3 1 3 5", "*3 :2 :2 :-1"),
+        ("XACKDEL s h ACKED IDS 2 1 1", "*2 :1 :-1"),
+        ("XDELEX s IDS 1 2", "*1 :1"),
+        ("XDELEX s IDS 1 2 DELREF", "*1 :-1"),
+        ("XPENDING s h", "*4 :0 $-1 $-1 *-1"),
+        ("XDELEX none IDS 1 x", "*1 :-1"),
+        ("XDELEX s IDS 2 1", "-ERR The `numids` parameter must match the number of arguments"),
+        ("XDELEX s ACKED DELREF IDS 1 1", "-ERR syntax error"),
+    ]);
+}
+
+#[test]
+fn trimming_spares_or_forgets_pending_entries() {
+    with_groups().assert_replies(&[
+        ("XACK s g 2 3", ":2"),
+        ("XACK s h 2", ":1"),
+        ("XTRIM s MAXLEN 0 ACKED", ":1"),
+        ("XRANGE s 2 2", "*0"),
+        ("XADD s DELREF MINID 4 6 f v", "$3 6-0"),
+        ("XLEN s", ":3"),
+        ("XPENDING s g", "*4 :0 $-1 $-1 *-1"),
+    ]);
+}
+
+#[test]
+fn claim_delivers_the_longest_idle_entries_before_new_ones() {
+    let mut model = with_groups();
+    model.exec("XCLAIM s g c 0 3 IDLE 500 JUSTID");
+    model.exec("XCLAIM s g c 0 2 IDLE 100 JUSTID");
+    model.assert_replies(&[
+        (
+            "XREADGROUP GROUP g d CLAIM 100 COUNT 3 STREAMS s >",
+            "*1 *2 $1 s *3 *4 $3 3-0 *2 $1 f $1 v :500 :1 *4 $3 2-0 *2 $1 f $1 v :100 :1 *4 $3 4-0 *2 $1 f $1 v :0 :0",
+        ),
+        ("XPENDING s g 2 2 9", "*1 *4 $3 2-0 $1 d :0 :2"),
+    ]);
+}
+
+#[test]
+fn lag_leaves_out_entries_that_were_trimmed_unread() {
+    for (dialect, lag) in [(Dialect::Redis7, "lag :3"), (Dialect::Redis8, "lag :1")] {
+        let mut model = with_groups();
+        model.dialect = dialect;
+        model.exec("XTRIM s MAXLEN 1");
+        assert!(model.exec("XINFO GROUPS s").ends_with(lag), "{dialect:?}");
+    }
+}

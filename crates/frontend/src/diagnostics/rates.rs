@@ -1,0 +1,49 @@
+//! The figures of INFO that need sampling: current rates, and the peak of memory.
+
+use crate::frontend::Frontend;
+use base::{Duration, Time};
+use std::collections::VecDeque;
+
+/// As in Redis, a rate is the average over 16 intervals of 100 ms.
+const INTERVAL: Duration = Duration::from_millis(100);
+const INTERVALS: usize = 16;
+
+/// The recent samples.
+#[derive(Debug, Default)]
+pub(crate) struct Rates {
+    /// The totals of commands, bytes read and bytes written.
+    samples: VecDeque<(Time, [u64; 3])>,
+    peak_bytes: u64,
+}
+
+impl Rates {
+    /// Commands, bytes read and bytes written, per second.
+    pub(crate) fn per_second(&self) -> [u64; 3] {
+        let Some(((began, first), (ended, last))) = self.samples.front().zip(self.samples.back()) else {
+            return [0; 3];
+        };
+        let millis = (ended.since(*began).as_millis() as u64).max(1);
+        [0, 1, 2].map(|nth| last[nth].saturating_sub(first[nth]).saturating_mul(1000) / millis)
+    }
+
+    /// The largest size that the data has had.
+    pub(crate) fn peak_bytes(&self) -> u64 {
+        self.peak_bytes
+    }
+}
+
+impl Frontend<'_> {
+    /// Takes a sample, if that is due.
+    pub(crate) fn tick_rates(&mut self) {
+        let (rates, now, counters) = (&mut self.state.rates, self.env.now(), self.env.counters());
+        if rates.samples.back().is_some_and(|(at, _)| now.since(*at) < INTERVAL) {
+            return;
+        }
+        rates.samples.push_back((now, [counters.commands, counters.bytes_in, counters.bytes_out]));
+        if rates.samples.len() > INTERVALS + 1 {
+            rates.samples.pop_front();
+        }
+        let with_data = self.raft.replicas().filter(|replica| !replica.group().is_meta());
+        rates.peak_bytes = rates.peak_bytes.max(with_data.map(|it| it.machine().memory_bytes()).sum());
+    }
+}

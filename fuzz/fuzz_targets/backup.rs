@@ -32,7 +32,11 @@ static RECORDED: std::sync::LazyLock<Objects> = std::sync::LazyLock::new(|| {
 struct Objects(BTreeMap<String, Vec<u8>>);
 
 impl Archive for Objects {
-    fn read(&self, names: &[String], visit: &mut dyn FnMut(&str, Bytes) -> Result<(), String>) -> Result<(), String> {
+    fn read(
+        &self,
+        names: &[String],
+        visit: &mut dyn FnMut(&str, Bytes) -> Result<(), String>,
+    ) -> Result<(), String> {
         names.iter().try_for_each(|name| visit(name, self.0.get(name).ok_or("missing")?.clone().into()))
     }
 }
@@ -65,7 +69,8 @@ fuzz_target!(|input: (Vec<(u8, u16, u8)>, &str, &[u8])| {
         content[at] = byte;
     }
     let names = objects.0.keys().map(String::as_str).chain([name]);
-    let inventory = Inventory::new(names.map(|name| Listed { name: name.into(), bytes: 0, stored_at: UnixMillis(0) }));
+    let inventory =
+        Inventory::new(names.map(|name| Listed { name: name.into(), bytes: 0, stored_at: UnixMillis(0) }));
     inventory.expired(UnixMillis(u64::MAX), UnixMillis(u64::MAX), true);
     let (point, mut spool) = (inventory.point(UnixMillis(u64::MAX)).expect("there is one"), Runs::default());
     let Ok(restore) = Restore::open(&objects, &mut spool, point) else { return };

@@ -12,7 +12,7 @@
 //! | `download` | hands a full backup to a client |
 //! | `start` | checks that all nodes see a location, before a continuous backup starts |
 //! | `shipper`, `tail` | run the continuous backup on the meta group's leader, and collect the logs |
-//! | [`format`] | the names and contents of the objects |
+//! | [`format`](mod@format) | the names and contents of the objects |
 //! | [`inventory`] | finds the restorable moments in a listing, and what retention may delete |
 //! | [`restore`] | turns a moment into a catalog and keys; `footprint` bounds its memory |
 //!

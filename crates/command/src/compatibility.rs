@@ -123,8 +123,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("readonly", "Accepted, and changes nothing: reads stay linearizable."),
     (
         "replconf",
-        "Takes `capa`, `ack`, `listening-port`, `version` and `rdb-only`, and adds `rdb-version`. After \
-         `PSYNC` with `capa eof`, the stream of changes starts at the first `ACK`.",
+        "Takes `capa`, `ack`, `listening-port`, `version`, `rdb-only` and `rdb-filter-only`, and adds \
+         `rdb-version`. After `PSYNC` with `capa eof`, the stream of changes starts at the first `ACK`.",
     ),
     ("replicaof", "Only `NO ONE` is accepted. `sihai import --from` copies another server."),
     ("restore", "Takes dumps of Redis up to 8.8 and of Valkey up to 9.1, except arrays and module values."),

@@ -36,6 +36,11 @@ impl Frontend<'_> {
                 }
             } else if is(option, "rdb-only") {
                 client.replconf.rdb_only = parse_integer(value) == Some(1);
+            } else if is(option, "rdb-filter-only") {
+                if !is(value, "functions") {
+                    return Err(format!("ERR Unrecognized rdb-filter-only option: {}", lossy(value)).into());
+                }
+                client.replconf.functions_only = true;
             } else if is(option, "rdb-version") {
                 let version = parse_integer(value).and_then(|version| u16::try_from(version).ok());
                 let known = version.filter(|version| rdb::file::Writer::for_version(*version).is_some());

@@ -151,6 +151,8 @@ pub(crate) struct ReplConf {
     pub(crate) capa_eof: bool,
     /// `rdb-only`: it wants no replication stream after the snapshot.
     pub(crate) rdb_only: bool,
+    /// `rdb-filter-only functions`: it wants the function libraries, and no keys.
+    pub(crate) functions_only: bool,
     /// `listening-port`, if announced.
     pub(crate) port: Option<u16>,
     /// The RDB version that it has requested or is known to read.

@@ -252,6 +252,9 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(slot) else { return Ok(()) };
         let (id, replconf, index, address) =
             (client.id, client.replconf, client.database, client.address.clone());
+        if replconf.functions_only {
+            return self.export_functions(slot, spec.name == "sync" && replconf.rdb_only);
+        }
         if self.raft.database(index).is_none() {
             return Err(self.raft.missing_database_error(index));
         }
@@ -424,6 +427,20 @@ impl Frontend<'_> {
             let start = [&export.preamble[..], b"$EOF:", &export.eof_mark, b"\r\n"].concat();
             self.connections.push(export.ticket.slot(), |out| out.extend_from_slice(&start));
         }
+        Ok(())
+    }
+
+    /// Sends an RDB file of the function libraries.
+    fn export_functions(&mut self, slot: u32, wants_only_file: bool) -> CommandResult {
+        if !wants_only_file {
+            return Err("ERR rdb-filter-only needs REPLCONF rdb-only 1, and SYNC".into());
+        }
+        let mut writer = Writer::new();
+        for library in self.raft.catalog().into_iter().flat_map(|meta| meta.scripts().libraries()) {
+            writer.function(&library.code);
+        }
+        let file = writer.finish();
+        self.reply(slot, |reply| reply.raw(&[format!("${}\r\n", file.len()).as_bytes(), &file].concat()));
         Ok(())
     }
 

@@ -242,6 +242,25 @@ fn replaying_the_stream_reproduces_the_data() {
 }
 
 #[test]
+fn functions_can_be_fetched_without_the_keys() {
+    let mut world = World::single();
+    let client = world.connect(1);
+    let library = "#!lua name=lib\nredis.register_function('f', function() end)";
+    world.send(client, &request(&["FUNCTION", "LOAD", library]));
+    world.run_for(Duration::from_secs(1));
+    world.take(client);
+    for command in ["SET secret v", "REPLCONF rdb-only 1 rdb-filter-only functions"] {
+        assert_eq!(world.call(client, command), "+OK\r\n");
+    }
+    world.send(client, &request(&["SYNC"]));
+    world.run_for(Duration::from_secs(1));
+    let bytes = &world.client(client).bytes;
+    let (begin, end) = snapshot_range(bytes).expect("the file is complete");
+    let file = String::from_utf8_lossy(&bytes[begin..end]);
+    assert!(file.starts_with("REDIS") && file.contains("name=lib") && !file.contains("secret"), "{file}");
+}
+
+#[test]
 fn stream_commands_of_redis_8_are_sent_in_forms_that_redis_7_knows() {
     let mut world = World::cluster(3);
     let (client, replica) = (world.connect(1), attach_replica(&mut world, 2));

@@ -62,5 +62,5 @@ impl Context<'_, '_> {
 
 /// The object by which a node recognizes the location of a plan.
 pub(crate) fn plan_object(plan: &BackupPlan) -> Object {
-    Object { name: crate::format::PLAN.into(), pieces: vec![plan.id.to_le_bytes().to_vec().into()] }
+    Object { name: format!("{}{:016x}", crate::format::PLANS, plan.id), pieces: Vec::new() }
 }

@@ -9,8 +9,9 @@ use twophase::TxId;
 #[cfg(test)]
 mod tests;
 
-/// The object that holds the id of the continuous backup that was started at a location.
-pub const PLAN: &str = "plan";
+/// The folder with an object for each continuous backup that was started at a location. A shared object
+/// could be overwritten by the late request of a start that has failed.
+pub const PLANS: &str = "plans/";
 /// The last object of a full backup, within its folder.
 pub const MANIFEST: &str = "manifest";
 

@@ -105,7 +105,7 @@ impl Frontend<'_> {
 
     fn start_backup(&mut self, slot: u32, args: &[&[u8]], plan: BackupPlan) {
         let Some(ticket) = self.await_catalog_change(slot, args) else { return };
-        // A check would overwrite the id by which the running backup recognizes its location.
+        // A running backup keeps its id and its location, so there is nothing to check.
         if self.raft.catalog().is_some_and(|catalog| catalog.backup().is_some()) {
             return self.finish_start(ticket, Ok(plan));
         }

@@ -4,7 +4,7 @@
 use super::store::Store;
 use crate::clock;
 use node::api::{ArchiveAction, ArchiveRequest};
-use node::backup::format::PLAN;
+use node::backup::format::PLANS;
 use node::catalog::backup::Location;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
@@ -48,14 +48,10 @@ fn execute(ArchiveRequest { location, action, .. }: &ArchiveRequest) -> Result<(
     let store = store_for(location, action)?;
     match action {
         ArchiveAction::Put(object) => store.put(&object.name, &object.pieces).map(drop),
-        ArchiveAction::Expect(object) => match store.get(&object.name) {
-            Ok(content) if content == object.pieces.concat() => Ok(()),
-            Ok(_) => Err(format!("{} belongs to another continuous backup", location.url)),
-            Err(error) => Err(format!(
-                "{} isn't the place where the backup was started, or it is unreachable: {error}",
-                location.url
-            )),
-        },
+        ArchiveAction::Expect(object) => store.get(&object.name).map(drop).map_err(|error| {
+            let url = &location.url;
+            format!("{url} isn't the place where the backup was started, or it is unreachable: {error}")
+        }),
         ArchiveAction::Prune(cutoff) => {
             let pruned =
                 store.inventory().and_then(|all| store.delete(&all.expired(*cutoff, clock::wall(), false)));
@@ -67,7 +63,7 @@ fn execute(ArchiveRequest { location, action, .. }: &ArchiveRequest) -> Result<(
 /// Every failure is followed by a check, for which the store is opened again. That picks up new credentials.
 fn store_for(location: &Location, action: &ArchiveAction) -> Result<Arc<Store>, String> {
     let last = || LAST.lock().unwrap_or_else(PoisonError::into_inner);
-    let creates = matches!(action, ArchiveAction::Put(object) if object.name == PLAN);
+    let creates = matches!(action, ArchiveAction::Put(object) if object.name.starts_with(PLANS));
     let reopens = creates || matches!(action, ArchiveAction::Expect(_));
     if let Some((_, store)) = last().as_ref().filter(|(opened, _)| opened == location && !reopens) {
         return Ok(store.clone());

@@ -133,6 +133,11 @@ fn a_store_that_is_gone_is_reported_and_writes_go_on() {
     expect(0, &format!("backup start {url} {}", addr(&node)));
     wait_backed_up(&node);
 
+    // Another cluster's start, or a late request of one that has failed, doesn't disturb it.
+    let other = single(&dir, "other", 1);
+    expect(0, &format!("backup start {url} {}", addr(&other)));
+    drop(other);
+
     // As when a share is unmounted.
     fs::rename(&url, dir.at("away")).expect("it is ours");
     fs::write(&url, "").expect("it can be written");

@@ -48,7 +48,12 @@ impl PoolWorkload for Backups {
         out.commands.push(command);
     }
 
-    fn next_final(&mut self, _: usize, _: u64, _: &mut History, _: &mut Submission) {}
+    /// A backup that is left half read would keep the continuous one from taking a full backup.
+    fn next_final(&mut self, worker: usize, now: u64, history: &mut History, out: &mut Submission) {
+        if self.is_reading {
+            self.next(worker, now, history, out);
+        }
+    }
 
     fn final_reads_done(&self, _: &History) -> bool {
         true

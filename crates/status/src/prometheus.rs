@@ -361,7 +361,7 @@ fn system_metrics(page: &mut Page, status: &Status) {
     if let Some(backup) = &status.backup {
         let help = "The time since the continuous backup's newest restorable moment; absent without one.";
         page.gauge("backup_lag_seconds", help, seconds(backup.lag_ms, 3));
-        let help = "Whether that is more than ten seconds; absent without a continuous backup.";
+        let help = "Whether a restore would lose more than ten seconds; absent without a continuous backup.";
         page.gauge("backup_behind", help, u8::from(backup.behind));
     }
     let (user, system) = machine.cpu_us;

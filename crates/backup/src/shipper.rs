@@ -180,7 +180,7 @@ impl Shipper {
 
     pub(crate) fn advance(&mut self, cx: &mut Context) {
         if matches!(self.store, Store::CheckAt(at) if cx.io.env.now() >= at) {
-            let check = ArchiveAction::Expect(plan_object(&self.plan));
+            let check = ArchiveAction::Expect(plan_object(&self.plan).name);
             self.store = Store::Checking(cx.request(&self.plan.location, check));
         }
         self.advance_barrier(cx);

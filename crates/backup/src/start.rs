@@ -1,4 +1,4 @@
-//! The check before a continuous backup starts: this node stores the plan's id, and every member must find
+//! The check before a continuous backup starts: this node stores the plan's object; every member must find
 //! it. So all have the same directory or bucket, working credentials, and the same key.
 
 use crate::context::{Context, plan_object};
@@ -57,7 +57,7 @@ impl Checks {
     pub(crate) fn handle_message(&mut self, cx: &mut Context, from: NodeId, message: &BackupMessage) {
         match (message, &mut self.own) {
             (BackupMessage::Check(plan), _) => {
-                let request = cx.request(&plan.location, ArchiveAction::Expect(plan_object(plan)));
+                let request = cx.request(&plan.location, ArchiveAction::Expect(plan_object(plan).name));
                 self.asked.insert(request, (from, plan.id));
             }
             (BackupMessage::Checked(plan, error), Some(check)) if *plan == check.plan.id => {

@@ -250,8 +250,8 @@ pub struct ArchiveRequest {
 pub enum ArchiveAction {
     /// Store an object durably and atomically.
     Put(Object),
-    /// Fail unless this object is stored.
-    Expect(Object),
+    /// Fail unless an object of this name is stored.
+    Expect(String),
     /// Delete the continuous backups that only a restore to a moment before this one would need.
     Prune(UnixMillis),
 }

@@ -75,7 +75,7 @@ enum Aggregate {
 }
 
 impl Aggregate {
-    /// What one set contributes.
+    /// A member's weighted score in one set.
     fn term(self, weight: f64, score: f64) -> f64 {
         if self == Aggregate::Count { weight } else { weight * score }
     }

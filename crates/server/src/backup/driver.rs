@@ -48,7 +48,7 @@ fn execute(ArchiveRequest { location, action, .. }: &ArchiveRequest) -> Result<(
     let store = store_for(location, action)?;
     match action {
         ArchiveAction::Put(object) => store.put(&object.name, &object.pieces).map(drop),
-        ArchiveAction::Expect(object) => store.get(&object.name).map(drop).map_err(|error| {
+        ArchiveAction::Expect(name) => store.get(name).map(drop).map_err(|error| {
             let url = &location.url;
             format!("{url} isn't the place where the backup was started, or it is unreachable: {error}")
         }),

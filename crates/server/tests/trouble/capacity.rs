@@ -2,7 +2,7 @@
 
 use crate::common::small_disk::SmallDisk;
 use crate::common::{Dir, Node, Ports, bulk, cluster, exclusive, ok, run, wait_for, wait_voters};
-use crate::{eventually, status};
+use crate::eventually;
 use node::resp::Frame;
 use std::process::Command;
 
@@ -28,13 +28,14 @@ fn a_node_with_a_full_disk_leads_nothing_and_is_named() {
     let mut full = disk.node(Ports::free(), &["--join", &format!("127.0.0.1:{}", nodes[0].ports.peer)]);
     full.wait_ready();
     wait_voters(&nodes[0], 3);
-    wait_for("it leads", || status(&nodes[0]).filter(|status| status["nodes"][2]["leads"] != 0));
+    wait_for("it leads", || nodes[0].status().filter(|status| status["nodes"][2]["leads"] != 0));
     let value = "v".repeat(50_000);
     for number in 0..200 {
         assert_eq!(eventually(&nodes[0], &["SET", &format!("key{number}"), &value]), ok());
     }
     wait_for("it leads nothing", || {
-        status(&nodes[0])
+        nodes[0]
+            .status()
             .filter(|status| status["nodes"][2]["leads"] == 0 && status["nodes"][2]["disk_full"] == true)
     });
     let message = "the disk of node 3 is full";

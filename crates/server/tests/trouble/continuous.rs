@@ -3,7 +3,7 @@
 
 use crate::backups::{addr, ask, expect, single};
 use crate::common::{Client, Dir, Node, cluster, exclusive, request, wait_for, wait_voters};
-use crate::{eventually, now, status, wait_backed_up};
+use crate::{eventually, now, wait_backed_up};
 use base::{Rng, UnixMillis};
 use node::resp::Frame;
 use server::backup::moment::{self, Moment};
@@ -141,7 +141,7 @@ fn a_store_that_is_gone_is_reported_and_writes_go_on() {
     // As when a share is unmounted.
     fs::rename(&url, dir.at("away")).expect("it is ours");
     fs::write(&url, "").expect("it can be written");
-    wait_for("it is behind", || (status(&node)?["backup"]["behind"] == true).then_some(()));
+    wait_for("it is behind", || (node.status()?["backup"]["behind"] == true).then_some(()));
     ask(&mut node.client(), "SET during outage");
     assert!(node.http("/metrics").expect("it serves").1.contains("sihai_backup_behind 1"));
     assert!(ask(&mut node.client(), "INFO sihai").contains("is behind"));

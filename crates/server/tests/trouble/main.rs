@@ -27,14 +27,10 @@ fn eventually(node: &Node, args: &[&str]) -> Frame {
     })
 }
 
-fn status(node: &Node) -> Option<serde_json::Value> {
-    serde_json::from_str(&node.http("/status")?.1).ok()
-}
-
 /// Waits until all nodes have applied what any had committed before. Each must have every group.
 fn wait_replicated(nodes: &[&Node]) {
     let indexes = |node: &Node, field: &str| -> Option<Vec<u64>> {
-        status(node)?["groups"].as_array()?.iter().map(|group| group["own"][field].as_u64()).collect()
+        node.status()?["groups"].as_array()?.iter().map(|group| group["own"][field].as_u64()).collect()
     };
     for ahead in nodes {
         let committed = wait_for("it has every group", || indexes(ahead, "committed"));
@@ -55,5 +51,5 @@ fn now() -> UnixMillis {
 /// Waits until the continuous backup can restore the present moment.
 fn wait_backed_up(node: &Node) {
     let now = now().0;
-    wait_for("it is backed up", || (status(node)?["backup"]["restorable_ms"].as_u64()? > now).then_some(()));
+    wait_for("it is backed up", || (node.status()?["backup"]["restorable_ms"].as_u64()? > now).then_some(()));
 }

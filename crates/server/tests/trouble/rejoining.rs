@@ -2,7 +2,7 @@
 //! that serves.
 
 use crate::common::{Dir, Node, Ports, bulk, cluster, cluster_with, exclusive, ok, wait_for, wait_voters};
-use crate::{eventually, status};
+use crate::eventually;
 
 /// Three voters that hold a key, of which the first is then killed and wiped.
 fn wiped_first(dir: &Dir, flags: &[&str]) -> Vec<Node> {
@@ -16,10 +16,10 @@ fn wiped_first(dir: &Dir, flags: &[&str]) -> Vec<Node> {
 
 fn wait_replaced(node: &Node) {
     wait_for("it is node 4 of the old cluster", || {
-        status(node).filter(|status| status["node"] == 4 && status["ready"] == true)
+        node.status().filter(|status| status["node"] == 4 && status["ready"] == true)
     });
     assert_eq!(eventually(node, &["GET", "kept"]), bulk("yes"));
-    assert_eq!(status(node).expect("it answers")["nodes"].as_array().map(Vec::len), Some(3));
+    assert_eq!(node.status().expect("it answers")["nodes"].as_array().map(Vec::len), Some(3));
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn moved(name: &str, hints: &[(usize, Option<usize>)]) {
     for node in &nodes {
         assert_eq!(eventually(node, &["GET", "kept"]), bulk("yes"));
         wait_for("meta has the new addresses, and all are linked", || {
-            let status = status(node)?;
+            let status = node.status()?;
             let mut members = status["nodes"].as_array()?.iter().zip(&wanted);
             members
                 .all(|(member, wanted)| member["peer"] == *wanted && member["linked"] == true)

@@ -80,11 +80,8 @@ impl<P: Program> World<P> {
             ArchiveAction::Put(object) => {
                 backups.objects.insert(object.name, (object.pieces.concat().into(), wall));
             }
-            ArchiveAction::Expect(object) => {
-                let stored = backups.objects.get(&object.name).map(|(content, _)| &content[..]);
-                if stored != Some(&object.pieces.concat()) {
-                    return Err(format!("{} is missing or different", object.name));
-                }
+            ArchiveAction::Expect(name) => {
+                _ = backups.objects.get(&name).ok_or(format!("{name} is missing"))?
             }
             ArchiveAction::Prune(cutoff) => {
                 for expired in backups.inventory().expired(cutoff, wall, false) {

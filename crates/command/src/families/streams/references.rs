@@ -11,7 +11,7 @@ const ABSENT: i64 = -1;
 const DELETED: i64 = 1;
 const STILL_REFERENCED: i64 = 2;
 
-/// What becomes of the groups' references to an entry that is to be deleted.
+/// The deletion policy for entries that consumer groups refer to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum References {
     /// KEEPREF: they stay in the pending lists.

@@ -9,8 +9,12 @@
 
 /// Inline metadata on strings, invisible to commands.
 pub mod annotations;
+/// JSON documents.
+pub mod documents;
 /// Keyspace event classes.
 pub mod events;
+/// Bloom filters.
+pub mod filters;
 /// Hashes.
 pub mod hashes;
 /// Lists.
@@ -22,7 +26,9 @@ pub mod sorted_sets;
 /// Streams and consumer groups.
 pub mod streams;
 
+pub use documents::{Document, Documents};
 pub use events::{EventClass, EventClasses};
+pub use filters::{Filter, Filters};
 pub use hashes::{Hash, Hashes};
 pub use lists::{List, Lists};
 pub use sets::{Set, Sets};
@@ -49,14 +55,28 @@ pub enum Kind {
     SortedSet,
     /// An append-only log with consumer groups.
     Stream,
+    /// A JSON document.
+    Json,
+    /// A Bloom filter.
+    Bloom,
 }
 
 impl Kind {
+    /// All types.
+    pub const ALL: [Self; 8] = [
+        Kind::String,
+        Kind::List,
+        Kind::Set,
+        Kind::Hash,
+        Kind::SortedSet,
+        Kind::Stream,
+        Kind::Json,
+        Kind::Bloom,
+    ];
+
     /// The type with this name, in any case.
     pub fn named(name: &[u8]) -> Option<Self> {
-        [Kind::String, Kind::List, Kind::Set, Kind::Hash, Kind::SortedSet, Kind::Stream]
-            .into_iter()
-            .find(|kind| name.eq_ignore_ascii_case(kind.name().as_bytes()))
+        Self::ALL.into_iter().find(|kind| name.eq_ignore_ascii_case(kind.name().as_bytes()))
     }
 
     /// The reply of TYPE.
@@ -68,7 +88,14 @@ impl Kind {
             Kind::Hash => "hash",
             Kind::SortedSet => "zset",
             Kind::Stream => "stream",
+            Kind::Json => "ReJSON-RL",
+            Kind::Bloom => "MBbloom--",
         }
+    }
+
+    /// Whether concurrent changes of such a value can be merged, so that available databases may hold it.
+    pub const fn is_mergeable(self) -> bool {
+        matches!(self, Kind::String | Kind::Set | Kind::Hash | Kind::SortedSet)
     }
 }
 
@@ -95,6 +122,10 @@ pub enum Expiry {
     /// Expire at this time.
     At(UnixMillis),
 }
+
+/// Clients' cursors are multiples of this, below 2^53. So they have at most 14 significant digits, which is
+/// all that Lua's `tostring` and `cjson` keep of a number.
+pub const CURSOR_STEP: u64 = 100;
 
 /// A scan cursor. Entries are ordered by slot and then by keyed hash, identically on every replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,7 +165,7 @@ pub struct KeyUsage {
 ///
 /// Commands look a value up by key, read it through a view of its type, and modify it with a mutator that
 /// takes the key again. Removing the last element of a list, set, hash or sorted set deletes the key.
-pub trait Database: Lists + Sets + Hashes + SortedSets + Streams {
+pub trait Database: Lists + Sets + Hashes + SortedSets + Streams + Documents + Filters {
     /// The time against which expiry is evaluated.
     fn now(&self) -> UnixMillis;
 

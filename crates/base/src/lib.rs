@@ -34,6 +34,8 @@ pub mod invariant;
 pub mod log;
 /// Coverage marks, which tie a subtle branch to the test that must reach it.
 pub mod marks;
+/// MurmurHash64A.
+pub mod murmur;
 /// Ranges and digests for anti-entropy.
 pub mod range;
 /// Seeded random number generator.

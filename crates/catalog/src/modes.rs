@@ -32,6 +32,10 @@ pub(crate) enum Reason {
     List,
     /// Streams.
     Stream,
+    /// JSON documents.
+    Document,
+    /// Bloom filters.
+    Filter,
     /// SPOP and similar commands, which must hand an element to only one client.
     Pop,
     /// Blocking commands.
@@ -54,6 +58,12 @@ impl Reason {
             Reason::List => "a list has one order, and partitioned nodes would each make their own",
             Reason::Stream => {
                 "a stream has one order and each entry one reader, which partitioned nodes can't agree on"
+            }
+            Reason::Document => {
+                "partitioned nodes could change a value and replace its parent, and one change would be lost"
+            }
+            Reason::Filter => {
+                "partitioned nodes could both call an item new, and their filters would scale differently"
             }
             Reason::Pop => "partitioned nodes could return the same element twice",
             Reason::MoveInScript => "a script can't know whether the key is incremented concurrently",
@@ -125,6 +135,8 @@ pub(crate) fn reason(spec: &Spec, args: &[&[u8]]) -> Option<Reason> {
         _ if spec.flags.has(Flags::BLOCKING) && spec.group != Group::Stream => Some(Reason::Blocking),
         _ if spec.group == Group::List => Some(Reason::List),
         _ if spec.group == Group::Stream => Some(Reason::Stream),
+        _ if spec.group == Group::Json => Some(Reason::Document),
+        _ if spec.group == Group::Bloom => Some(Reason::Filter),
         _ => None,
     }
 }
@@ -158,6 +170,8 @@ mod tests {
             ("BZPOPMIN z 0", Reason::Blocking),
             ("XADD s * f v", Reason::Stream),
             ("XREAD BLOCK 0 STREAMS s 0", Reason::Stream),
+            ("JSON.SET d $ 1", Reason::Document),
+            ("BF.ADD f a", Reason::Filter),
             ("SPOP s", Reason::Pop),
             ("ZPOPMIN z", Reason::Pop),
             ("GETDEL k", Reason::Pop),

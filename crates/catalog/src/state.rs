@@ -38,7 +38,11 @@ mod tests;
 pub mod topology;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = REDIS8_VERSION;
+pub const CLUSTER_VERSION: u32 = TYPES_VERSION;
+
+/// From this version on there are documents and filters, and streams have idempotent producers and released
+/// entries.
+pub const TYPES_VERSION: u32 = 16;
 
 /// From this version on, clients' commands are in the dialect of Redis 8.
 pub const REDIS8_VERSION: u32 = 15;

@@ -47,6 +47,14 @@ pub fn block_seconds(arg: &[u8]) -> Result<Option<u64>, Error> {
 /// time must fit an `i64` of milliseconds.
 const BLOCK_MILLIS_MAX: f64 = (i64::MAX / 2) as f64;
 
+/// Parses a cursor. A large one may be spelled as Lua and JSON spell a double, like `1.2345678901234e+15`.
+pub fn cursor(arg: &[u8]) -> Result<u64, Error> {
+    let exact = str::from_utf8(arg).ok().and_then(|text| text.parse().ok());
+    let large =
+        || float(arg).filter(|number| (1e14..=2f64.powi(53)).contains(number) && number.fract() == 0.0);
+    exact.or_else(|| large().map(|number| number as u64)).ok_or(Error::InvalidCursor)
+}
+
 /// Parses a database number. The caller checks that the database exists.
 pub fn database_index(arg: &[u8]) -> Result<DatabaseIndex, Error> {
     let number = i32::try_from(integer(arg)?).map_err(|_| Error::OutOfRange)?;

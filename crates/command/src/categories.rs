@@ -4,7 +4,7 @@
 use crate::spec::{Categories, Flags, Group, Spec};
 
 /// All category names, in Redis's order.
-pub const NAMES: [&str; 21] = [
+pub const NAMES: [&str; 23] = [
     "keyspace",
     "read",
     "write",
@@ -26,6 +26,8 @@ pub const NAMES: [&str; 21] = [
     "connection",
     "transaction",
     "scripting",
+    "json",
+    "bloom",
 ];
 
 /// One of [`NAMES`].
@@ -74,6 +76,8 @@ impl Category {
             "connection" => category(Categories::CONNECTION),
             "transaction" => in_group(Group::Transactions),
             "scripting" => in_group(Group::Scripting),
+            "json" => in_group(Group::Json),
+            "bloom" => in_group(Group::Bloom),
             _ => false,
         }
     }

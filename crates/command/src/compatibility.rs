@@ -1,5 +1,5 @@
 //! Generates the per-command tables of `docs/compatibility.md` from the command table and a list of
-//! differences from Redis 7.2.
+//! differences from Redis.
 
 use crate::spec::{Group, Scope, Spec};
 use crate::table::COMMANDS;
@@ -28,20 +28,25 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "`TRACKING` follows this node's replicas, so it survives leader changes. A write through the same \
          node is invalidated with its reply, one through another node slightly later, and some twice. For a \
          shard without a replica on the node, every reply is followed by its invalidation. `FLUSHDB` and \
-         `FLUSHALL` may invalidate once per shard. `REDIRECT`, `LIST`, `KILL` and `PAUSE` are per node. \
-         `NO-TOUCH` is accepted and has no effect.",
+         `FLUSHALL` may invalidate once per shard. `REDIRECT` and `PAUSE` are per node. So are `LIST` and \
+         `KILL`, unless [`cluster-emulation`](clients.md#cluster-mode) is `no`. `NO-TOUCH` is accepted and has no \
+         effect.",
     ),
     (
         "cluster",
         "`MOVED` is never sent. The descriptive subcommands work, unless `cluster-emulation` is `no`. Those that \
          move slots or nodes are rejected: placement is automatic. `COUNTKEYSINSLOT` and `GETKEYSINSLOT` \
-         scan all keys of an available or local database.",
+         scan all keys of an available or local database. `SLOT-STATS` has only `key-count`.",
     ),
     (
         "clusterscan",
         "From Valkey 9.1. Any node continues any cursor. It can't be part of a transaction or a script.",
     ),
     ("command", "`COMMAND DOCS` has no `history`."),
+    (
+        "commandlog",
+        "From Valkey. Per node. The entry of a large reply may have only the command's name and first key.",
+    ),
     (
         "config",
         "Parameters are cluster-wide, per node, read-only or ignored: see \
@@ -78,8 +83,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "hgetall",
-        "Fields keep their insertion order up to 64 fields and 2 KiB, whatever `hash-max-listpack-*` says.",
+        "Fields keep their insertion order up to 128 fields, with names and values of up to 127 bytes and 18 KiB \
+         in all, whatever `hash-max-listpack-*` says.",
     ),
+    ("hotkeys", "Covers this node's clients. `CPU` is the time from a command's arrival to its reply."),
     (
         "info",
         "Has the sections and fields that apply here, plus `Transactions` and `Sihai`. Reads by scripts and \
@@ -99,7 +106,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "A key that changes during the transfer isn't deleted, and the reply says so. At most 256 MiB per \
          call.",
     ),
-    ("module", "Modules aren't supported: `LIST` is empty, and loading is rejected."),
+    (
+        "module",
+        "Loading is rejected. `LIST` names `ReJSON` and `bf`, whose JSON and Bloom filters are built in.",
+    ),
     (
         "monitor",
         "Shows the commands of this node's clients, and those of their scripts once they have committed.",
@@ -127,7 +137,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
          `rdb-version`. After `PSYNC` with `capa eof`, the stream of changes starts at the first `ACK`.",
     ),
     ("replicaof", "Only `NO ONE` is accepted. `sihai import --from` copies another server."),
-    ("restore", "Takes dumps of Redis up to 8.8 and of Valkey up to 9.1, except arrays and module values."),
+    (
+        "restore",
+        "Takes dumps of Redis up to 8.8 and of Valkey up to 9.1, except arrays and the values of other modules.",
+    ),
     ("role", "`master`, since every node takes writes; `slave` on a node that is cut off or draining."),
     ("save", "Only resets `rdb_changes_since_last_save`: acknowledged writes are already on disk."),
     ("scan", "Adds `SLOTS from to`: see [commands](commands.md#scan-slots)."),
@@ -159,17 +172,23 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "xadd",
-        "`~` trims in steps of 100 entries, whatever `stream-node-max-entries` says. There is no `IDMP`.",
+        "`~` trims as in `XTRIM`. `IDMPAUTO` has another digest, so it doesn't recognize a message that Redis took.",
     ),
+    ("xinfo", "The fields of idempotent `XADD` and of `XNACK` appear only once those were used."),
+    ("xnack", "Released entries are claimed in the order of their ids."),
     (
         "xreadgroup",
         "`CLAIM` looks at all pending entries of the group. A blocked client notices idle ones up to a second late.",
     ),
-    ("xtrim", "`~` trims in steps of 100 entries, whatever `stream-node-max-entries` says."),
+    (
+        "xtrim",
+        "`~` trims in steps of up to 100 entries or 4 KiB, whatever `stream-node-max-entries` says. A step is no \
+         longer than a `MAXLEN` of 10 or more.",
+    ),
 ];
 
 /// The groups with their headings, in document order.
-const GROUPS: [(Group, &str); 16] = [
+const GROUPS: [(Group, &str); 18] = [
     (Group::String, "Strings"),
     (Group::Bitmap, "Bitmaps"),
     (Group::List, "Lists"),
@@ -179,6 +198,8 @@ const GROUPS: [(Group, &str); 16] = [
     (Group::Geo, "Geo"),
     (Group::Stream, "Streams"),
     (Group::HyperLogLog, "HyperLogLog"),
+    (Group::Json, "JSON"),
+    (Group::Bloom, "Bloom filters"),
     (Group::Generic, "Keys"),
     (Group::PubSub, "Publish and subscribe"),
     (Group::Transactions, "Transactions"),

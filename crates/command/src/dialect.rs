@@ -7,11 +7,13 @@ pub enum Dialect {
     /// Those of release 0.1.0, which follow Redis 7.2. Every node understands it, so commands that a node
     /// makes up for itself use it.
     Redis7,
-    /// With the additions and corrections of Redis 8.8 and Valkey 9.1.
+    /// With the options and corrections of Redis 8.8 and Valkey 9.1 that store nothing new.
     Redis8,
+    /// With the rest: documents, filters, idempotent producers and released entries of streams.
+    Redis8Types,
 }
 
 impl Dialect {
     /// The newest.
-    pub const LATEST: Self = Self::Redis8;
+    pub const LATEST: Self = Self::Redis8Types;
 }

@@ -44,9 +44,9 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Whether the request may use what Redis 8 and Valkey 9 have added.
-    pub(crate) fn is_redis8(&self) -> bool {
-        self.dialect >= Dialect::Redis8
+    /// Whether the request may use what this dialect has added.
+    pub(crate) fn has(&self, dialect: Dialect) -> bool {
+        self.dialect >= dialect
     }
 
     /// Emits the keyspace event for a removal from `key`, followed by `del` if that emptied the key.

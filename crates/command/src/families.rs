@@ -19,10 +19,14 @@ pub mod conditional;
 pub mod connection;
 /// INCR, DECR and their variants.
 pub mod counters;
+/// JSON documents.
+pub mod documents;
 /// Key expiry.
 pub mod expiry;
 /// Hash field expiry.
 pub mod field_expiry;
+/// Bloom filters.
+pub mod filters;
 /// Commands on keys of any type: DEL, RENAME and others.
 pub mod generic;
 /// GEOADD, GEOPOS, GEODIST and GEOHASH.
@@ -69,6 +73,8 @@ pub mod sorted_sets;
 pub mod streams;
 /// Strings: SET, GET, and range commands.
 pub mod strings;
+/// COMMANDLOG and HOTKEYS.
+pub mod traffic;
 /// MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 pub mod transactions;
 
@@ -102,11 +108,14 @@ pub(crate) const FAMILIES: &[&[Spec]] = &[
     pubsub::SPECS,
     streams::SPECS,
     hyperloglog::SPECS,
+    documents::SPECS,
+    filters::SPECS,
     admin::SPECS,
     acl::SPECS,
     scripting::SPECS,
     jobs::SPECS,
     sentinel::SPECS,
+    traffic::SPECS,
 ];
 
 /// The number of commands in each family.

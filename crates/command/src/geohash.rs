@@ -10,6 +10,8 @@ use smallvec::SmallVec;
 use std::f64::consts::PI;
 use std::ops::Range;
 
+pub(crate) mod polygon;
+
 /// The earth's radius, as in Redis.
 const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 /// Half the earth's circumference in the Mercator projection.
@@ -127,6 +129,15 @@ impl Area {
     /// neighbours that the area can overlap, in the order in which Redis scans them.
     pub(crate) fn score_ranges(&self) -> SmallVec<[Range<f64>; 9]> {
         let (longitudes, latitudes) = self.bounds();
+        self.score_ranges_covering(longitudes, latitudes)
+    }
+
+    /// Like [`Area::score_ranges`], for any box around the center.
+    fn score_ranges_covering(
+        &self,
+        longitudes: Range<f64>,
+        latitudes: Range<f64>,
+    ) -> SmallVec<[Range<f64>; 9]> {
         let mut steps = self.steps();
         let mut cell = Cell::containing(self.center, steps);
         // Near a cell's edge or a pole, the area may extend past the neighbours: use larger cells. The four

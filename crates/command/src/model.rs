@@ -2,6 +2,7 @@
 //! events.
 
 use crate::execute::{Context, run};
+use base::database::documents::Json;
 use base::database::{
     BadDump, Database, EventClass, Expiry, KeyInfo, KeyUsage, Kind, ScanPosition, WrongType,
 };
@@ -11,7 +12,9 @@ use resp::{Protocol, Writer};
 use std::collections::BTreeMap;
 use values::{HashValue, ListValue, SetValue, SortedSetValue, StreamValue};
 
-/// The types other than strings.
+/// Documents, and the absence of filters.
+mod documents;
+/// The collection types.
 mod values;
 
 /// The selected database, and a second one for COPY and MOVE.
@@ -32,6 +35,7 @@ pub(crate) enum Value {
     Hash(HashValue),
     SortedSet(SortedSetValue),
     Stream(StreamValue),
+    Json(Json),
 }
 
 impl Value {
@@ -43,6 +47,7 @@ impl Value {
             Value::Hash(_) => Kind::Hash,
             Value::SortedSet(_) => Kind::SortedSet,
             Value::Stream(_) => Kind::Stream,
+            Value::Json(_) => Kind::Json,
         }
     }
 }

@@ -5,14 +5,17 @@
 //!
 //! SCAN's `Cursor` is a position in the order (slot, keyed hash), which is the same on every replica.
 
-use crate::args::{integer, is};
+use crate::Dialect;
+use crate::args::{self, integer, is};
 use crate::error::Error;
 use crate::glob;
 use crate::spec::{Categories, Flags as F, Group, KeyFlags, Scope, Spec, at};
-use base::database::{Database, Kind, ScanPosition};
+use base::database::{CURSOR_STEP, Database, Kind, ScanPosition};
 use base::{Rng, Slot};
 use resp::Writer;
 
+/// CLUSTER SLOT-STATS.
+pub mod slot_stats;
 pub mod slots;
 
 const ALL_SUCCEED: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
@@ -73,32 +76,50 @@ pub(crate) const SPECS: &[Spec] = &[
 /// the same page.
 const DROPPED_BITS: u32 = 25;
 
-/// A SCAN cursor: a slot and the top 39 bits of a hash, in one number.
+/// The bits of a cursor below its slot.
+const HASH_BITS: u32 = u64::BITS - DROPPED_BITS;
+
+/// A SCAN cursor: a slot and the top 39 bits of a hash, in one number. The first [`CURSOR_STEP`] numbers of a
+/// slot all stand for its start, so that one of them is a multiple of that step.
 ///
-/// A page ends at such a position, so (slot, hash) is rounded down by clearing the hash's low 25 bits. 0
-/// means the start in a request and the end in a reply; no page ends at the start.
+/// A page ends at such a position. 0 means the start in a request and the end in a reply; no page ends at the
+/// start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor(pub u64);
 
 impl Cursor {
     /// Parses a client's cursor. Every `u64` is valid.
     pub fn parse(arg: &[u8]) -> Result<Self, Error> {
-        let digits = !arg.is_empty() && arg.iter().all(u8::is_ascii_digit);
-        let text = std::str::from_utf8(arg).ok().filter(|_| digits);
-        text.and_then(|text| text.parse().ok()).map(Self).ok_or(Error::InvalidCursor)
+        if arg.first().is_some_and(u8::is_ascii_digit) {
+            args::cursor(arg).map(Self)
+        } else {
+            Err(Error::InvalidCursor)
+        }
     }
 
     /// The cursor of the bucket that contains `position`.
     pub const fn of(position: ScanPosition) -> Self {
-        Self((position.slot.number() as u64) << (u64::BITS - DROPPED_BITS) | position.hash >> DROPPED_BITS)
+        Self((position.slot.number() as u64) << HASH_BITS | position.hash >> DROPPED_BITS)
+    }
+
+    /// The cursor for a client that resumes at `position`: a multiple of [`CURSOR_STEP`], unless a page of an
+    /// older dialect has ended between two.
+    pub fn for_client(position: ScanPosition) -> Self {
+        let exact = Self::of(position);
+        if exact.rounded().position() == exact.position() { exact.rounded() } else { exact }
+    }
+
+    /// The last multiple of [`CURSOR_STEP`] whose position isn't after this one's.
+    fn rounded(self) -> Self {
+        let start = self.0 >> HASH_BITS << HASH_BITS;
+        Self((self.0 / CURSOR_STEP * CURSOR_STEP).max(start.next_multiple_of(CURSOR_STEP)))
     }
 
     /// The position at which the scan resumes.
     pub const fn position(self) -> ScanPosition {
-        ScanPosition {
-            slot: Slot::of_hash((self.0 >> (u64::BITS - DROPPED_BITS)) as u16),
-            hash: self.0 << DROPPED_BITS,
-        }
+        let is_start = self.0 % (1 << HASH_BITS) < CURSOR_STEP;
+        let hash = if is_start { 0 } else { self.0 << DROPPED_BITS };
+        ScanPosition { slot: Slot::of_hash((self.0 >> HASH_BITS) as u16), hash }
     }
 }
 
@@ -162,7 +183,7 @@ pub struct Page {
 
 /// One shard's step of SCAN: a page of keys starting at `from`. The page ends at a position that a [`Cursor`]
 /// can represent, and always after `from`.
-pub fn scan_page(db: &dyn Database, from: ScanPosition, scan: &Scan<'_>) -> Page {
+pub fn scan_page(db: &dyn Database, from: ScanPosition, scan: &Scan<'_>, dialect: Dialect) -> Page {
     let mut keys = Vec::new();
     let mut visit = |key: &[u8], kind: Kind| {
         if scan.matches(key, kind) {
@@ -176,7 +197,8 @@ pub fn scan_page(db: &dyn Database, from: ScanPosition, scan: &Scan<'_>) -> Page
         base::invariant!("a scan goes forward", next > at);
         // Rounding down to the bucket's start may repeat a key, which SCAN allows, but never skips one. If it
         // would make no progress, extend the page until it does.
-        let rounded = Cursor::of(next).position();
+        let cursor = Cursor::of(next);
+        let rounded = (if dialect >= Dialect::Redis8Types { cursor.rounded() } else { cursor }).position();
         if rounded > from {
             break Some(rounded);
         }
@@ -190,7 +212,7 @@ pub fn scan_page(db: &dyn Database, from: ScanPosition, scan: &Scan<'_>) -> Page
 /// `None` when all shards are done.
 pub fn reply_page(reply: &mut Writer<'_>, next: Option<ScanPosition>, keys: &[Vec<u8>]) {
     reply.array(2);
-    let cursor = next.map_or(Cursor(0), Cursor::of);
+    let cursor = next.map_or(Cursor(0), Cursor::for_client);
     reply.bulk(resp::number::IntegerText::unsigned(cursor.0).as_bytes());
     reply_keys(reply, keys);
 }

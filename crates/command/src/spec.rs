@@ -46,6 +46,10 @@ pub enum Group {
     SortedSet,
     /// Streams.
     Stream,
+    /// JSON documents.
+    Json,
+    /// Bloom filters.
+    Bloom,
     /// HyperLogLog.
     HyperLogLog,
     /// Geospatial indexes.
@@ -77,6 +81,8 @@ impl Group {
             Group::Hash => "hash",
             Group::SortedSet => "sorted-set",
             Group::Stream => "stream",
+            Group::Json => "json",
+            Group::Bloom => "bf",
             Group::HyperLogLog => "hyperloglog",
             Group::Geo => "geo",
             Group::PubSub => "pubsub",
@@ -340,8 +346,8 @@ impl Spec {
         self
     }
 
-    pub(crate) const fn of_redis8(mut self) -> Self {
-        self.dialect = Dialect::Redis8;
+    pub(crate) const fn dialect(mut self, dialect: Dialect) -> Self {
+        self.dialect = dialect;
         self
     }
 

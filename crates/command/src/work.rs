@@ -4,7 +4,8 @@
 //! that skip through a value, count as zero.
 
 use crate::args::{integer, is};
-use crate::spec::{Flags, KeyFlags, Spec};
+use crate::families::documents;
+use crate::spec::{Flags, Group, KeyFlags, Spec};
 use base::database::Database;
 
 /// How a command's work follows from the sizes of the values that it reads.
@@ -18,6 +19,8 @@ enum Walk {
     Product,
     /// It visits the range of ranks that follows its key.
     Ranks,
+    /// It visits what its paths select in documents.
+    Paths,
 }
 
 #[inline]
@@ -34,7 +37,7 @@ fn walk_of(spec: &Spec) -> Option<Walk> {
         }
         "lcs" => Some(Walk::Product),
         "lrange" | "zrange" | "zrevrange" => Some(Walk::Ranks),
-        _ => None,
+        _ => (spec.group == Group::Json).then_some(Walk::Paths),
     }
 }
 
@@ -51,6 +54,7 @@ pub fn walked_bytes(spec: &Spec, args: &[&[u8]], db: &dyn Database) -> u64 {
     let sizes = sources.map(|key| db.key_info(args[key.index]).map_or(0, |info| info.memory_bytes));
     match walk {
         Walk::Sum => sizes.sum(),
+        Walk::Paths => documents::walked_bytes(spec, args, db),
         Walk::Smallest => sizes.min().unwrap_or(0),
         Walk::Product => sizes.fold(1, u64::saturating_mul),
         Walk::Ranks => ranks(args, db).map_or(0, |(count, length)| sizes.sum::<u64>() / length * count),

@@ -152,8 +152,18 @@ test("every type is created and edited, and keeps its TTL", async (t) => {
   await sees(page, ".groups", "workers");
   assert.deepEqual((await call(["XRANGE", "stream", "-", "+"])).map(([, fields]) => fields), [["b", "2", "c", "3"]]);
 
-  for (const key of ["string", "hash", "list", "set", "zset", "stream"]) assert.ok((await call(["TTL", key])) > 0, key);
-  assert.equal(await page.locator(ROWS).count(), 6);
+  await create("ReJSON-RL", { value: '{"b":1}' });
+  await refused(page, { value: "{b" }, "Save", "line 1 column 2");
+  await submit(page, { value: '{"b": 2, "a": []}' }, "Save");
+  assert.equal(await call(["JSON.GET", "ReJSON-RL"]), '{"b":2,"a":[]}');
+
+  await create("MBbloom--", { value: "a" });
+  await add("Add item", { value: "b" });
+  assert.deepEqual(await call(["BF.MEXISTS", "MBbloom--", "a", "b", "c"]), [1, 1, 0]);
+
+  const keys = ["string", "hash", "list", "set", "zset", "stream", "ReJSON-RL", "MBbloom--"];
+  for (const key of keys) assert.ok((await call(["TTL", key])) > 0, key);
+  assert.equal(await page.locator(ROWS).count(), keys.length);
 });
 
 for (const mode of ["consistent", "available"]) {

@@ -340,7 +340,7 @@ impl Database for View<'_> {
     fn restore(&mut self, key: &[u8], dump: &[u8], expiry: Expiry) -> Result<(), BadDump> {
         self.release(key);
         self.keyspace.restore(key, dump, expiry)?;
-        let is_supported = !matches!(self.keyspace.kind(key), Some(Kind::List | Kind::Stream));
+        let is_supported = self.keyspace.kind(key).is_none_or(Kind::is_mergeable);
         if !is_supported {
             self.keyspace.remove(key);
         }

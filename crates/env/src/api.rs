@@ -20,6 +20,21 @@ use storage::{DiskCompletion, DiskRequest};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u64);
 
+/// The limits of one of COMMANDLOG's logs of large commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SizeLogLimits {
+    /// The size from which a command enters it. `None` disables it.
+    pub threshold_bytes: Option<usize>,
+    /// How many commands it keeps.
+    pub entries_max: usize,
+}
+
+impl Default for SizeLogLimits {
+    fn default() -> Self {
+        Self { threshold_bytes: Some(1 << 20), entries_max: 128 }
+    }
+}
+
 /// A shard's operation that would take too long on the thread that steps its node.
 #[derive(Debug)]
 pub struct LongOperation {
@@ -416,6 +431,10 @@ pub struct Config {
     pub slow_log_threshold: Option<Duration>,
     /// How many commands the slow log keeps.
     pub slow_log_entries_max: usize,
+    /// The log of large requests.
+    pub large_requests: SizeLogLimits,
+    /// The log of large replies.
+    pub large_replies: SizeLogLimits,
     /// The threshold of the LATENCY monitor. Zero disables it.
     pub latency_threshold: Duration,
     /// A script that runs for this long is logged. Zero disables it. Scripts block no other client, so none
@@ -572,6 +591,8 @@ impl Default for Config {
             idle_timeout: Duration::ZERO,
             slow_log_threshold: Some(Duration::from_millis(10)),
             slow_log_entries_max: 128,
+            large_requests: SizeLogLimits::default(),
+            large_replies: SizeLogLimits::default(),
             latency_threshold: Duration::ZERO,
             busy_threshold: Duration::from_secs(5),
             client_pending_max: 16_384,

@@ -194,6 +194,13 @@ pub enum PeerMessage {
     Backup(Box<backup::BackupMessage>),
     /// Requests a report, for `SIHAI GATHER`.
     Gather(GatherRequest),
+    /// Asks for a CLIENT LIST or CLIENT KILL. The answer is a `GatherReply`.
+    ClientCommand {
+        /// Identifies the request.
+        request: GatherRequest,
+        /// The command.
+        args: Vec<Bytes>,
+    },
     /// A report.
     GatherReply {
         /// The request.

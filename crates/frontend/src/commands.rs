@@ -4,7 +4,7 @@
 //! `run_node_command` is the entry point. Most handlers reply at once, in pipeline order; catalog changes and
 //! requests to shards or peers reply later.
 //!
-//! Replies and errors follow Redis 7.2. A field that has no true value in Sihai is omitted, never invented.
+//! Replies and errors follow Redis. A field that has no true value in Sihai is omitted, never invented.
 
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
@@ -15,12 +15,16 @@ mod acl;
 mod admin;
 mod backup;
 mod client;
+mod client_filter;
+mod client_list;
 mod cluster;
+mod commandlog;
 mod config;
 mod connection;
 mod database;
 mod debug;
 mod debug_journey;
+mod hotkeys;
 mod latency;
 pub(crate) mod pubsub;
 mod replconf;
@@ -37,7 +41,7 @@ impl Frontend<'_> {
             _ if spec.group == command::spec::Group::PubSub => self.pubsub_command(slot, spec, args),
             "acl" => self.acl_command(slot, spec, args),
             "client" => self.client_command(slot, spec, args),
-            "cluster" => self.cluster_command(slot, args),
+            "cluster" => self.cluster_command(slot, spec, args),
             "clusterscan" => self.cluster_scan(slot, args),
             "sentinel" => self.sentinel_command(slot, spec, args),
             "sihai" => self.sihai_command(slot, spec, args),
@@ -49,6 +53,8 @@ impl Frontend<'_> {
             "function" => self.function_command(slot, spec, args),
             "job" => self.job_command(slot, spec, args),
             "slowlog" => self.slowlog_command(slot, spec, args),
+            "commandlog" => self.commandlog_command(slot, spec, args),
+            "hotkeys" => self.hotkeys_command(slot, spec, args),
             "latency" => self.latency_command(slot, spec, args),
             "database" => self.database_command(slot, spec, args),
             "debug" => self.debug_command(slot, args),
@@ -60,7 +66,7 @@ impl Frontend<'_> {
             "migrate" => self.migrate(slot, spec, args).map_err(Cow::Owned),
             "sync" | "psync" => self.begin_export(slot, spec),
             "replconf" => self.replconf_command(slot, args),
-            "object" | "xgroup" | "xinfo" => self.reply_help(slot, container),
+            "object" | "xgroup" | "xinfo" | "json.debug" => self.reply_help(slot, container),
             _ => self.connection_command(slot, spec, args),
         };
         if let Err(text) = result {

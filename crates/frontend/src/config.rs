@@ -58,6 +58,14 @@ pub(crate) enum ConfigChange {
     SlowLogThreshold(Option<Duration>),
     /// `slowlog-max-len`, of this node.
     SlowLogEntriesMax(usize),
+    /// `commandlog-request-larger-than`, of this node.
+    LargeRequestBytes(Option<usize>),
+    /// `commandlog-reply-larger-than`, of this node.
+    LargeReplyBytes(Option<usize>),
+    /// `commandlog-large-request-max-len`, of this node.
+    LargeRequestsMax(usize),
+    /// `commandlog-large-reply-max-len`, of this node.
+    LargeRepliesMax(usize),
     /// `latency-monitor-threshold`, of this node.
     LatencyThreshold(Duration),
     /// `busy-reply-threshold`, of this node.
@@ -102,6 +110,10 @@ impl ConfigChange {
             Self::IdleTimeout(timeout) => config.idle_timeout = timeout,
             Self::SlowLogThreshold(least) => config.slow_log_threshold = least,
             Self::SlowLogEntriesMax(count) => config.slow_log_entries_max = count,
+            Self::LargeRequestBytes(bytes) => config.large_requests.threshold_bytes = bytes,
+            Self::LargeReplyBytes(bytes) => config.large_replies.threshold_bytes = bytes,
+            Self::LargeRequestsMax(count) => config.large_requests.entries_max = count,
+            Self::LargeRepliesMax(count) => config.large_replies.entries_max = count,
             Self::LatencyThreshold(threshold) => config.latency_threshold = threshold,
             Self::OutputLimits(ref limits) => {
                 for (class, limit) in limits {
@@ -132,6 +144,9 @@ impl Frontend<'_> {
         }
         self.trim_tracking_table();
         self.connections.stats_mut().set_threshold(self.env.config().latency_threshold);
+        let (traffic, config) = (self.connections.traffic(), self.env.config());
+        (traffic.large_requests.limits, traffic.large_replies.limits) =
+            (config.large_requests, config.large_replies);
     }
 
     /// Applies the node-local settings of a CONFIG SET whose cluster-wide ones have been committed.
@@ -167,6 +182,36 @@ const fn settable(name: &'static str, value: Show, set: Read) -> Parameter {
     Parameter { name, value, set: Some(set) }
 }
 
+/// Parses the threshold of a log, which a negative number disables.
+fn threshold<T: TryFrom<i64>>(value: &str) -> Result<Option<T>, String> {
+    let number = value.parse::<i64>().map_err(|_| "argument couldn't be parsed into an integer")?;
+    Ok(T::try_from(number).ok())
+}
+
+fn show_threshold(threshold: Option<impl ToString>) -> String {
+    threshold.map_or("-1".to_string(), |threshold| threshold.to_string())
+}
+
+fn log_length(value: &str) -> Result<usize, String> {
+    integer(value, 0, 1 << 20).map(|count| count as usize)
+}
+
+fn show_slow_threshold(config: &Config, _: &Catalog) -> String {
+    show_threshold(config.slow_log_threshold.map(|least| least.as_micros()))
+}
+
+fn read_slow_threshold(value: &str) -> Result<ConfigChange, String> {
+    Ok(ConfigChange::SlowLogThreshold(threshold(value)?.map(Duration::from_micros)))
+}
+
+fn show_slow_entries_max(config: &Config, _: &Catalog) -> String {
+    config.slow_log_entries_max.to_string()
+}
+
+fn read_slow_entries_max(value: &str) -> Result<ConfigChange, String> {
+    log_length(value).map(ConfigChange::SlowLogEntriesMax)
+}
+
 fn show_busy_threshold(config: &Config, _: &Catalog) -> String {
     config.busy_threshold.as_millis().to_string()
 }
@@ -177,7 +222,7 @@ fn read_busy_threshold(value: &str) -> Result<ConfigChange, String> {
 }
 
 /// Durations are in milliseconds, sizes in bytes.
-const PARAMETERS: [Parameter; 45] = [
+const PARAMETERS: [Parameter; 51] = [
     fixed("acl-pubsub-default", |_, _| "resetchannels".to_string()),
     settable(
         "acllog-max-len",
@@ -199,6 +244,28 @@ const PARAMETERS: [Parameter; 45] = [
         yes_no(failover::from_catalog(meta).emulation == failover::ClusterEmulation::Yes)
     }),
     fixed("command-words-max", |_, _| resp::request::ARGS_MAX.to_string()),
+    settable("commandlog-execution-slower-than", show_slow_threshold, read_slow_threshold),
+    settable(
+        "commandlog-large-reply-max-len",
+        |config, _| config.large_replies.entries_max.to_string(),
+        |value| log_length(value).map(ConfigChange::LargeRepliesMax),
+    ),
+    settable(
+        "commandlog-large-request-max-len",
+        |config, _| config.large_requests.entries_max.to_string(),
+        |value| log_length(value).map(ConfigChange::LargeRequestsMax),
+    ),
+    settable(
+        "commandlog-reply-larger-than",
+        |config, _| show_threshold(config.large_replies.threshold_bytes),
+        |value| threshold(value).map(ConfigChange::LargeReplyBytes),
+    ),
+    settable(
+        "commandlog-request-larger-than",
+        |config, _| show_threshold(config.large_requests.threshold_bytes),
+        |value| threshold(value).map(ConfigChange::LargeRequestBytes),
+    ),
+    settable("commandlog-slow-execution-max-len", show_slow_entries_max, read_slow_entries_max),
     fixed("daemonize", |_, _| "no".to_string()),
     fixed("databases", |_, _| DATABASES.to_string()),
     fixed(setting::ELECTION_TIMEOUT, |_, meta| meta.timing().election_timeout.as_millis().to_string()),
@@ -258,21 +325,8 @@ const PARAMETERS: [Parameter; 45] = [
     fixed("shards", |_, meta| meta.slots().groups().len().to_string()),
     fixed("slave-ignore-maxmemory", |_, _| yes_no(true)),
     fixed("slaveof", |_, _| String::new()),
-    settable(
-        "slowlog-log-slower-than",
-        |config, _| config.slow_log_threshold.map_or("-1".to_string(), |least| least.as_micros().to_string()),
-        |value| match value.parse::<i64>() {
-            Ok(micros) => {
-                Ok(ConfigChange::SlowLogThreshold(u64::try_from(micros).ok().map(Duration::from_micros)))
-            }
-            Err(_) => Err("argument couldn't be parsed into an integer".to_string()),
-        },
-    ),
-    settable(
-        "slowlog-max-len",
-        |config, _| config.slow_log_entries_max.to_string(),
-        |value| integer(value, 0, 1 << 20).map(|count| ConfigChange::SlowLogEntriesMax(count as usize)),
-    ),
+    settable("slowlog-log-slower-than", show_slow_threshold, read_slow_threshold),
+    settable("slowlog-max-len", show_slow_entries_max, read_slow_entries_max),
     fixed("snapshot-chunk-bytes", |config, _| config.snapshot_chunk_bytes.to_string()),
     settable(
         "timeout",

@@ -6,6 +6,7 @@
 //! the driver.
 
 use crate::diagnostics::command_stats::CommandStats;
+use crate::diagnostics::traffic::Traffic;
 use base::{GroupId, Time};
 use catalog::acl::permissions::Access;
 use command::Spec;
@@ -82,6 +83,8 @@ pub struct Connections {
     errors: BTreeMap<String, u64>,
     /// Call counts and latencies per command.
     stats: CommandStats,
+    /// Large commands and hot keys.
+    traffic: Traffic,
     /// The time of the current input.
     now: Time,
     /// Converts `now` to wall time.
@@ -261,7 +264,16 @@ impl Connections {
         let took = if waited { base::Duration::ZERO } else { now.since(ticket.since()) };
         self.stats.record_call(spec, took, failed, || clock.read(now));
         count_error(&mut self.errors, reply);
-        let reply = if *muted { b"" } else { reply };
+        let is_muted = *muted;
+        if self.traffic.observes_reply(reply.len()) {
+            self.traffic.record_late_reply(
+                client,
+                (ticket.sequence(), spec),
+                (took, reply.len()),
+                clock.read(now),
+            );
+        }
+        let reply = if is_muted { b"" } else { reply };
         if at == 0 && !continues {
             client.queue.pop_front();
             client.first += 1;
@@ -274,7 +286,7 @@ impl Connections {
             let mut reply = ReplyBuf::from_slice(reply);
             reply.extend_from_slice(&pushes);
             client.queued_bytes += reply.len();
-            *entry = ReplySlot::Ready { reply, tracked, continues };
+            client.queue[at] = ReplySlot::Ready { reply, tracked, continues };
             if matches!(client.queue.front(), Some(ReplySlot::Ready { .. })) {
                 client.send_ready();
                 mark_dirty(&mut self.dirty, client, ticket.slot());
@@ -377,6 +389,21 @@ impl Connections {
         &mut self.stats
     }
 
+    /// Large commands and hot keys.
+    pub(crate) fn traffic(&mut self) -> &mut Traffic {
+        &mut self.traffic
+    }
+
+    /// Shows a command that was just dispatched to COMMANDLOG and HOTKEYS.
+    #[inline]
+    pub(crate) fn record_traffic(&mut self, slot: u32, args: &[&[u8]]) {
+        let Some(client) = self.slots[slot as usize].as_deref_mut() else { return };
+        let (clock, now) = (&self.clock, self.now);
+        let is_pending = matches!(client.queue.back(), Some(ReplySlot::Pending { .. }));
+        let sequence = is_pending.then(|| client.first + client.queue.len() as u64 - 1);
+        self.traffic.record_command(client, args, sequence, (now, || clock.read(now)));
+    }
+
     /// The number of error replies, by error name.
     pub(crate) fn errors(&self) -> &BTreeMap<String, u64> {
         &self.errors
@@ -416,7 +443,7 @@ impl ReplySink for Connections {
 #[inline]
 fn record_reply(state: &mut ReplyState, reply: &[u8]) {
     if *state != ReplyState::Pending {
-        *state = ReplyState::Replied { failed: reply.first() == Some(&b'-') };
+        *state = ReplyState::Replied { failed: reply.first() == Some(&b'-'), bytes: reply.len() };
     }
 }
 

@@ -43,6 +43,7 @@ impl Frontend<'_> {
         let taken = self.dispatch_command(slot, args);
         if taken {
             self.record_command(slot, args);
+            self.connections.record_traffic(slot, args);
             self.connections.command_done(slot);
             if !self.state.tracking.is_empty() {
                 self.end_caching(slot, args.first().copied().unwrap_or_default());
@@ -56,7 +57,7 @@ impl Frontend<'_> {
     fn record_command(&mut self, slot: u32, args: &[&[u8]]) {
         let now = self.env.now();
         let Some(client) = self.connections.get(slot) else { return };
-        let ReplyState::Replied { failed } = client.reply_state else { return };
+        let ReplyState::Replied { failed, .. } = client.reply_state else { return };
         let (spec, took) = (client.current, now.since(client.arrived));
         let clock = self.env.clock();
         self.connections.stats_mut().record_call(spec, took, failed, || clock.read(now));

@@ -178,6 +178,7 @@ impl<'a> Frontend<'a> {
         self.tick_backups();
         self.tick_followers();
         self.tick_gathers();
+        self.tick_hot_keys();
         self.tick_history();
         self.tick_rates();
         self.tick_startup();

@@ -3,7 +3,8 @@
 //! plus the incomplete values.
 
 use crate::chunk::{BadChunk, Body, Head, Reader};
-use crate::rdb::{GroupValue, StreamValue, Value};
+use crate::rdb::{FilterPart, GroupValue, StreamValue, Value};
+use base::database::documents::Json;
 use base::{DatabaseId, UnixMillis};
 use std::collections::BTreeMap;
 
@@ -92,6 +93,8 @@ fn empty_like(value: &Value) -> Value {
         Value::Hash(_) => Value::Hash(Vec::new()),
         Value::SortedSet(_) => Value::SortedSet(Vec::new()),
         Value::Stream(_) => Value::Stream(StreamValue::default()),
+        Value::Json(_) => Value::Json(Json::Null),
+        Value::Bloom(_) => Value::Bloom(FilterPart::default()),
     }
 }
 
@@ -111,10 +114,20 @@ fn join(whole: &mut Value, part: Value) -> Result<u64, BadChunk> {
             whole.len()
         }
         (Value::Stream(whole), Value::Stream(mut part)) => {
-            whole.info = part.info;
+            (whole.info, whole.deduplication) = (part.info, part.deduplication);
+            whole.recorded.append(&mut part.recorded);
             whole.entries.append(&mut part.entries);
             part.groups.into_iter().for_each(|group| join_group(&mut whole.groups, group));
             whole.entries.len()
+        }
+        (Value::Json(whole), Value::Json(part)) => {
+            *whole = part;
+            1
+        }
+        (Value::Bloom(whole), Value::Bloom(mut part)) if part.offset == whole.bits.len() as u64 => {
+            whole.info = part.info;
+            whole.bits.append(&mut part.bits);
+            whole.bits.len()
         }
         _ => return Err(OTHER_VALUE),
     };

@@ -20,7 +20,7 @@ pub mod keyspace;
 pub mod prefetch;
 /// Values detached from their keys.
 pub mod shared;
-/// Lists, sets, hashes, sorted sets and streams.
+/// The types other than strings.
 mod types;
 /// LRU and LFU access tracking.
 pub mod usage;

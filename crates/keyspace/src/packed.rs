@@ -3,7 +3,7 @@
 //!
 //! | bytes | content |
 //! |---|---|
-//! | 1 | the number of rows (bits 0–6), and whether any row is flagged (bit 7) |
+//! | 1 | the number of rows, less one (bits 0–6), and whether any row is flagged (bit 7) |
 //! | … | the rows (see `rows`), in the same order as in a tree; hash fields in insertion order |
 //!
 //! An empty collection has no bytes. This format exists only in memory.
@@ -18,10 +18,12 @@ mod rows;
 /// A collection with more rows becomes a tree, so that the packed form is never the slower one. Small in
 /// tests, so that they often cross the limit.
 pub(crate) const ROWS_MAX: usize = if cfg!(test) { 8 } else { 127 };
-/// A hash with more fields becomes a tree. Lower than `ROWS_MAX`, because a lookup skips two strings per row.
-const FIELDS_MAX: usize = if cfg!(test) { 7 } else { 64 };
 /// A collection that needs more bytes becomes a tree.
 pub(crate) const BYTES_MAX: usize = if cfg!(test) { 256 } else { 2048 };
+/// The same limits for hashes. Applications rely on the order of the fields in any hash that Redis packs: 128
+/// fields, whose names and values have up to 64 bytes.
+const FIELDS_MAX: usize = if cfg!(test) { 7 } else { 128 };
+const FIELD_BYTES_MAX: usize = if cfg!(test) { 320 } else { 18 << 10 };
 
 const HEAD: usize = 1;
 const COUNT: u8 = 0b0111_1111;
@@ -74,7 +76,7 @@ pub(crate) fn packed_len<'a, R: Row<'a>>(count: usize, rows: impl Iterator<Item 
     let mut len = HEAD;
     for row in rows {
         len += row.packed_len()?;
-        if len > BYTES_MAX {
+        if len > R::BYTES_MAX {
             return None;
         }
     }
@@ -85,7 +87,7 @@ impl Packed {
     /// The number of rows.
     #[inline]
     pub(crate) fn len(&self) -> usize {
-        self.0.first().map_or(0, |head| usize::from(head & COUNT))
+        self.0.first().map_or(0, |head| usize::from(head & COUNT) + 1)
     }
 
     /// Whether any row is flagged; see `Row::is_flagged`.
@@ -183,7 +185,7 @@ impl Packed {
         let Some(added) = packed_len(count, new.iter().copied()).map(|len| len - HEAD) else { return false };
         let before = self.end().start;
         let after = before - (span.end - span.start) + added;
-        if after > BYTES_MAX {
+        if after > R::BYTES_MAX {
             return false;
         }
         let was_flagged = self.is_flagged();
@@ -197,7 +199,7 @@ impl Packed {
         bytes.truncate(after);
         let mut gap = &mut bytes[span.start..span.start + added];
         new.iter().for_each(|row| row.write(&mut gap));
-        bytes[0] = count as u8;
+        bytes[0] = (count - 1) as u8;
         self.0 = bytes.into_boxed_slice();
         if new.iter().any(|row| row.is_flagged()) || was_flagged && self.has_flagged_row::<R::Borrowed<'_>>()
         {

@@ -4,9 +4,9 @@
 /// The position in a value at which writing resumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cursor {
-    /// For streams: 0 for the entries, n for the n-th consumer group.
+    /// For streams: 0 for the entries, n for the n-th consumer group, and one more for the producers.
     pub(crate) group: usize,
-    /// The rank of the next element; for a string, the byte offset.
+    /// The rank of the next element; for a string or a filter, the byte offset.
     pub(crate) rank: usize,
 }
 

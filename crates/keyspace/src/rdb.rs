@@ -5,8 +5,9 @@
 //! keys with their values, and a checksum.
 //!
 //! `read_dump` accepts the output of Redis 2.8 to 8.4; `foreign` adds Redis up to 8.8 and Valkey 9. Output is
-//! version 11, which Redis reads since 7.2. Only hashes with field TTLs need version 12, which it reads since
-//! 7.4. Module values and the arrays of 8.8 aren't supported.
+//! version 11, which Redis reads since 7.2. Hashes with field TTLs need version 12 (7.4), and streams with
+//! released entries or idempotent producers version 14 (8.8). Of the values of modules, JSON documents and
+//! Bloom filters are supported. The arrays of 8.8 aren't.
 //!
 //! Input comes from clients and disks and is untrusted. A reader never panics, rejects anything that a writer
 //! wouldn't produce (duplicate elements, NaN scores, ids out of order), and allocates in proportion to the
@@ -16,12 +17,16 @@
 mod error;
 /// Streaming reader and writer for RDB files.
 pub mod file;
+/// Bloom filters.
+pub(crate) mod filter;
 /// The formats of Redis 8.6 and later, and of Valkey 9.
 mod foreign;
 /// The intset encoding.
 mod intset;
 /// The listpack encoding, used since Redis 5.
 mod listpack;
+/// The values of modules.
+mod module;
 /// Decoding of values.
 mod read;
 /// Streams.
@@ -40,7 +45,7 @@ pub use foreign::{FIELD_EXPIRY_MAX, is_known_version, portable_dump, read_any_du
 pub use read::{read_typed, read_value};
 pub use string::{STRING_BYTES_MAX, integer};
 pub use types::ARRAY as TYPE_ARRAY;
-pub use value::{ConsumerValue, GroupValue, HashField, StreamValue, Value};
+pub use value::{ConsumerValue, FilterPart, GroupValue, HashField, RecordedMessage, StreamValue, Value};
 pub use write::{
     write_hash, write_list, write_set, write_sorted_set, write_stream, write_string_value, write_typed,
     write_value, write_value_for,
@@ -52,10 +57,10 @@ use crc::{CRC_64_REDIS, Crc, Digest, Table};
 pub const VERSION: u16 = 11;
 /// The version that is written on request, for Redis 7.0.
 pub const VERSION_REDIS_7_0: u16 = 10;
-/// The version that is written for hashes with field TTLs, and the newest that `read_dump` accepts. RESTORE
-/// is logged, so all replicas must accept the same dumps.
+/// The version that is written for hashes with field TTLs, and the newest in which `read_dump` accepts every
+/// type. RESTORE is logged, so all replicas must accept the same dumps.
 pub const VERSION_FIELD_EXPIRY: u16 = 12;
-/// The newest Redis version of the format that is read, that of Redis 8.8.
+/// The newest Redis version of the format, that of Redis 8.8.
 pub const VERSION_FILE_MAX: u16 = 14;
 /// The version of Valkey 9, which numbers its versions independently of Redis.
 pub const VERSION_VALKEY: u16 = 80;
@@ -171,7 +176,8 @@ pub fn read_dump(dump: &[u8]) -> Result<Value, BadValue> {
     let (checked, checksum) = dump.split_last_chunk::<8>().ok_or(BadValue::Truncated)?;
     let (mut rest, version) = checked.split_last_chunk::<2>().ok_or(BadValue::Truncated)?;
     let version = u16::from_le_bytes(*version);
-    if version > VERSION_FIELD_EXPIRY {
+    if version > VERSION_FIELD_EXPIRY && (version, rest.first()) != (VERSION_FILE_MAX, Some(&types::STREAM_5))
+    {
         return Err(BadValue::Version(version));
     }
     if u64::from_le_bytes(*checksum) != crc64(checked) {
@@ -187,6 +193,7 @@ pub const DUMP_FOOTER_BYTES: usize = 10;
 /// Appends the dump footer to a typed value. The version is chosen by the type.
 pub fn seal(typed: Vec<u8>) -> Vec<u8> {
     let version = match typed.first() {
+        Some(&types::STREAM_5) => VERSION_FILE_MAX,
         Some(&kind) if kind > types::STREAM_3 => VERSION_FIELD_EXPIRY,
         _ => VERSION,
     };

@@ -351,11 +351,12 @@ fn code_of(kind: Kind) -> u8 {
         Kind::SortedSet => 3,
         Kind::Hash => HASH_CODE,
         Kind::Stream => 5,
+        Kind::Json => 6,
+        Kind::Bloom => 7,
     }
 }
 
 fn kind_of(code: u8) -> Option<Kind> {
-    [Kind::String, Kind::List, Kind::Set, Kind::SortedSet, Kind::Hash, Kind::Stream]
-        .get(usize::from(code))
-        .copied()
+    use Kind::*;
+    [String, List, Set, SortedSet, Hash, Stream, Json, Bloom].get(usize::from(code)).copied()
 }

@@ -7,6 +7,7 @@ use crate::lazy_free::LazyFree;
 use crate::packed;
 use crate::rdb;
 use crate::types::Collection;
+use crate::types::form::Form;
 use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 
@@ -57,6 +58,7 @@ impl SharedValue {
     pub fn copied_bytes(&self) -> u64 {
         match &self.0 {
             Repr::String(value) => value.len() as u64,
+            Repr::Collection(hash @ Collection::Hash(Form::Packed(_))) => hash.cost(),
             Repr::Collection(collection) => collection.cost().min(packed::BYTES_MAX as u64),
         }
     }

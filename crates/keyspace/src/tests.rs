@@ -4,9 +4,12 @@ mod assemble;
 mod bulk;
 mod changed;
 mod collections;
+mod documents;
 mod eviction;
+mod filters;
 mod model;
 mod order;
+mod producers;
 mod snapshots;
 mod types;
 mod undo;
@@ -41,6 +44,21 @@ fn loaded(chunks: &[Vec<u8>]) -> Keyspace {
     }
     keyspace.check();
     keyspace
+}
+
+/// Runs `write` a few times while a snapshot is taken, which must then hold the state from before.
+fn write_during_snapshot(keyspace: &mut Keyspace, mut write: impl FnMut(&mut Keyspace)) {
+    let (before, mut chunks) = ((keyspace.digest(), keyspace.memory_bytes()), Vec::new());
+    keyspace.begin_snapshot();
+    for _ in 0..8 {
+        keyspace.set_revision(keyspace.revision() + 1);
+        write(keyspace);
+        chunks.extend(keyspace.next_chunk(100));
+    }
+    chunks.extend(self::chunks(keyspace, 100));
+    keyspace.check();
+    let loaded = loaded(&chunks);
+    assert_eq!((loaded.digest(), loaded.memory_bytes()), before);
 }
 
 fn scan_all(keyspace: &mut Keyspace, now: UnixMillis) -> Vec<Vec<u8>> {

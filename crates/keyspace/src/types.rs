@@ -1,5 +1,6 @@
-//! The collection types: lists, sets, hashes, sorted sets and streams. Large collections are persistent trees
-//! (`tree`) and small ones are `packed`, so cloning takes bounded time at any size.
+//! The collection types: lists, sets, hashes, sorted sets, streams, JSON documents and Bloom filters. Large
+//! collections are persistent trees (`tree`) and small ones are `packed`, so cloning takes bounded time at
+//! any size.
 
 use crate::chunk::BadChunk;
 use crate::encodings::Encodings;
@@ -10,6 +11,8 @@ use crate::rdb::Value;
 use crate::view::View;
 use base::UnixMillis;
 use base::database::{Kind, WrongType};
+use documents::Stored;
+use filters::FilterValue;
 use form::Form;
 use hashes::HashValue;
 use lists::ListValue;
@@ -19,8 +22,10 @@ use sorted_sets::SortedSetValue;
 use std::hash::Hasher;
 use streams::StreamValue;
 
+pub(crate) mod documents;
+pub(crate) mod filters;
 /// The choice between the packed and the tree form.
-mod form;
+pub(crate) mod form;
 pub(crate) mod hashes;
 pub(crate) mod lists;
 /// Elements looked up by name, ordered by a keyed hash.
@@ -43,6 +48,8 @@ pub(crate) enum Collection {
     Hash(HashValue),
     SortedSet(SortedSetValue),
     Stream(Box<StreamValue>),
+    Json(Box<Stored>),
+    Bloom(Box<FilterValue>),
 }
 
 /// Conversion between `Collection` and one concrete type.
@@ -94,6 +101,8 @@ impl Collection {
             Kind::Hash => HashValue::default().into_collection(),
             Kind::SortedSet => SortedSetValue::default().into_collection(),
             Kind::Stream => StreamValue::default().into_collection(),
+            Kind::Json => Stored::default().into_collection(),
+            Kind::Bloom => FilterValue::default().into_collection(),
         })
     }
 
@@ -118,6 +127,8 @@ impl Collection {
             Collection::Hash(hash) => hash,
             Collection::SortedSet(set) => set,
             Collection::Stream(stream) => &**stream,
+            Collection::Json(document) => &**document,
+            Collection::Bloom(filter) => &**filter,
         }
     }
 
@@ -128,6 +139,8 @@ impl Collection {
             Collection::Hash(hash) => hash,
             Collection::SortedSet(set) => set,
             Collection::Stream(stream) => &mut **stream,
+            Collection::Json(document) => &mut **document,
+            Collection::Bloom(filter) => &mut **filter,
         }
     }
 
@@ -138,6 +151,8 @@ impl Collection {
             Collection::Hash(_) => Kind::Hash,
             Collection::SortedSet(_) => Kind::SortedSet,
             Collection::Stream(_) => Kind::Stream,
+            Collection::Json(_) => Kind::Json,
+            Collection::Bloom(_) => Kind::Bloom,
         }
     }
 

@@ -14,7 +14,7 @@ use crate::usage::access_second;
 use base::database::{
     BadDump, Database, EventClass, Expiry, KeyInfo, KeyUsage, Kind, ScanPosition, WrongType,
 };
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, Slot, UnixMillis};
 use bytes::Bytes;
 
 /// The longest string that OBJECT ENCODING calls `embstr`.
@@ -123,6 +123,14 @@ impl View<'_> {
             (Some(deadline), Some(first)) => Some(deadline.min(first)),
             (deadline, first) => deadline.or(first),
         }
+    }
+
+    /// The slots that have keys, each with their number. Expired keys count until they are removed.
+    pub fn slot_lengths(&self) -> impl Iterator<Item = (Slot, u64)> {
+        let length = |number| Some(self.store().table.slot(Position::of_slot(number))?.len() as u64);
+        (0..Slot::COUNT).filter_map(move |number| {
+            Some((Slot::new(number)?, length(number).filter(|length| *length > 0)?))
+        })
     }
 
     /// Counts a read as a hit or a miss.

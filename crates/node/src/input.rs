@@ -152,6 +152,29 @@ impl Node {
                 self.available.handle_gossip(&self.env, &mut self.raft, from, message)
             }
 
+            PeerMessage::Wakeup { .. }
+            | PeerMessage::Broadcast { .. }
+            | PeerMessage::BroadcastReply { .. }
+            | PeerMessage::Gather(_)
+            | PeerMessage::ClientCommand { .. }
+            | PeerMessage::GatherReply { .. }
+            | PeerMessage::LeaseSnapshot(_)
+            | PeerMessage::SnapshotLeased(..) => self.handle_frontend_message(from, message),
+
+            PeerMessage::TraceStart { group, span } if span.session().node == from => {
+                let now = self.env.now();
+                self.env.tracer_mut().begin_remote(now, group, span);
+            }
+            PeerMessage::TraceEvents { group, span, events } => {
+                self.env.tracer_mut().add_remote(from, group, span, events)
+            }
+
+            PeerMessage::PageRequest(_) | PeerMessage::RunRequest(_) | PeerMessage::TraceStart { .. } => {}
+        }
+    }
+
+    fn handle_frontend_message(&mut self, from: NodeId, message: PeerMessage) {
+        match message {
             PeerMessage::Wakeup { session, id } if session == self.env.session() => {
                 self.frontend().handle_wakeup(id)
             }
@@ -162,6 +185,9 @@ impl Node {
                 self.frontend().handle_broadcast_response(from, id, response)
             }
             PeerMessage::Gather(request) => self.frontend().handle_gather_request(from, request),
+            PeerMessage::ClientCommand { request, args } => {
+                self.frontend().handle_client_command(from, request, &args)
+            }
             PeerMessage::GatherReply { request, report } => {
                 self.frontend().handle_gather_reply(from, request, &report)
             }
@@ -171,19 +197,7 @@ impl Node {
             PeerMessage::SnapshotLeased(request, grant) => {
                 self.frontend().handle_snapshot_lease_grant(from, request, grant)
             }
-
-            PeerMessage::TraceStart { group, span } if span.session().node == from => {
-                let now = self.env.now();
-                self.env.tracer_mut().begin_remote(now, group, span);
-            }
-            PeerMessage::TraceEvents { group, span, events } => {
-                self.env.tracer_mut().add_remote(from, group, span, events)
-            }
-
-            PeerMessage::PageRequest(_)
-            | PeerMessage::RunRequest(_)
-            | PeerMessage::Wakeup { .. }
-            | PeerMessage::TraceStart { .. } => {}
+            _ => {}
         }
     }
 }

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// The Redis version reported to scripts.
-pub(crate) const VERSION: (&str, u32) = ("7.2.0", 0x0007_0200);
+pub(crate) const VERSION: (&str, u32) = ("8.8.0", 0x0008_0800);
 
 /// A reply buffer with more capacity than this is freed after its command.
 const REPLY_BUFFER_BYTES_MAX: usize = 64 << 10;

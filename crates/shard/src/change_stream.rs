@@ -10,16 +10,18 @@ use crate::op::upload::UploadOp;
 use crate::op::{BatchReader, Invocation, Op, Transaction, decode_op};
 use crate::state_machine::{ApplyResult, StateMachine};
 use crate::workspace::write_set::{Action, Mutation};
+use base::database::filters::FilterEdit;
 use base::database::{Database, Expiry, SortedSets};
 use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
-use command::spec::KeyFlags;
+use command::spec::{Group, KeyFlags};
 use keyspace::{ChangedKey, Keyspace, View, rdb};
 use resp::Frame;
 use std::collections::BTreeSet;
 
 pub mod applied;
+mod documents;
 pub mod fields;
 mod streams;
 
@@ -403,6 +405,13 @@ fn rewrite_command(
                 reply => replayed(vec![rewrite_pop(name, args, &reply)?]),
             }
         }
+        // A replica has no use for the state of idempotent XADD, and may not know it.
+        "xcfgset" | "xidmprecord" => replayed(Vec::new()),
+        "xnack" => streams::rewrite_release(view, args),
+        "bf.reserve" | "bf.add" | "bf.madd" | "bf.insert" | "bf.loadchunk" => replayed(vec![argv(args)]),
+        _ if invocation.spec.group == Group::Json => {
+            replayed(documents::rewrite(invocation.spec, args, &reply()?)?)
+        }
         "xdelex" | "xackdel" => streams::rewrite_deletion(view, args),
         "xadd" | "xtrim" | "xreadgroup" => streams::rewrite_stream_command(view, name, args, &reply()?),
         _ => None,
@@ -501,6 +510,7 @@ fn rewrite_action(view: &View<'_>, key: &[u8], action: &Action<'_>) -> Option<Op
         Action::HashRemove { fields } if view.expires_at(key).is_some() => {
             argv(&[&[b"HDEL", key], &fields[..]].concat())
         }
+        Action::FilterEdit { edit: FilterEdit::Add(item) } => argv(&[b"BF.ADD", key, item]),
         Action::SortedSetRemove { members } => argv(&[&[b"ZREM", key], &members[..]].concat()),
         _ => return None,
     };

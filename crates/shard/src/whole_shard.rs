@@ -1,11 +1,13 @@
 //! One shard's part of a command that concerns all keys, such as `DBSIZE`, `KEYS` or `SCAN`.
 
 use crate::op::Invocation;
+use base::Slot;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::{Database, ScanPosition};
 use bytes::Bytes;
 use catalog::digest::fnv1a;
 use command::scatter;
+use keyspace::View;
 use resp::Writer;
 
 /// One shard's result, as encoded between nodes.
@@ -50,6 +52,23 @@ pub(crate) fn run_part(invocation: &Invocation<'_>, db: &dyn Database, seed: u64
     part_of(invocation, db, seed).encode(&mut Encoder::new(to));
 }
 
+/// One shard's part of CLUSTER SLOT-STATS: for each slot with keys, its number and their count.
+pub(crate) fn count_slots(db: &View<'_>, to: &mut Vec<u8>) {
+    let counts: Vec<_> = db.slot_lengths().collect();
+    let mut to = Encoder::new(to);
+    to.u32(counts.len() as u32);
+    for (slot, count) in counts {
+        to.u32(slot.number().into());
+        to.u64(count);
+    }
+}
+
+/// Decodes a shard's part of CLUSTER SLOT-STATS.
+pub fn decode_slot_counts(part: Bytes) -> Result<Vec<(Slot, u64)>, DecodeError> {
+    let mut from = Decoder::new(part);
+    (0..from.u32()?).map(|_| Ok((Slot::of_hash(from.u32()? as u16), from.u64()?))).collect()
+}
+
 /// One shard's part of a read-only command.
 pub(crate) fn part_of(invocation: &Invocation<'_>, db: &dyn Database, seed: u64) -> Part {
     let args = &invocation.args;
@@ -57,7 +76,7 @@ pub(crate) fn part_of(invocation: &Invocation<'_>, db: &dyn Database, seed: u64)
     match invocation.spec.name {
         "scan" => {
             if let Ok(scan) = scatter::Scan::parse(args) {
-                let page = scatter::scan_page(db, scan.cursor.position(), &scan);
+                let page = scatter::scan_page(db, scan.cursor.position(), &scan, invocation.dialect);
                 part.keys = page.keys.into_iter().map(Bytes::from).collect();
                 part.next = page.next;
             }
@@ -78,7 +97,7 @@ pub(crate) fn run_alone(invocation: &Invocation<'_>, db: &dyn Database, seed: u6
     match invocation.spec.name {
         "scan" => match scatter::Scan::parse(args) {
             Ok(scan) => {
-                let page = scatter::scan_page(db, scan.cursor.position(), &scan);
+                let page = scatter::scan_page(db, scan.cursor.position(), &scan, invocation.dialect);
                 scatter::reply_page(&mut writer, page.next, &page.keys);
             }
             Err(error) => writer.error(error),

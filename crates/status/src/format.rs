@@ -3,10 +3,32 @@
 use crate::model::{GroupStatus, NodeStatus, Status};
 use base::{Index, NodeId};
 use catalog::settings::failover::ClusterEmulation;
+use catalog::state::TYPES_VERSION;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The Redis version that is advertised. Clients choose their commands by it.
-pub const REDIS_VERSION: &str = "7.2.0";
+/// The Redis version that is reported. Clients choose their commands by it, so it rises only when the cluster
+/// version allows those.
+pub fn redis_version(cluster_version: u32) -> &'static str {
+    if cluster_version >= TYPES_VERSION { "8.8.0" } else { "7.2.0" }
+}
+
+/// The names and versions of the Redis modules whose types are built in. Tools look for them before they use
+/// those types.
+pub fn modules(cluster_version: u32) -> &'static [(&'static str, u64)] {
+    if cluster_version >= TYPES_VERSION { &[("ReJSON", 80800), ("bf", 80800)] } else { &[] }
+}
+
+/// Writes the reply of MODULE LIST, which is also part of HELLO's.
+pub fn write_modules(cluster_version: u32, reply: &mut resp::Writer<'_>) {
+    reply.array(modules(cluster_version).len());
+    for (name, version) in modules(cluster_version) {
+        reply.map(4);
+        ["name", name, "ver"].into_iter().for_each(|text| reply.text(text));
+        reply.count(*version);
+        ["path", "", "args"].into_iter().for_each(|text| reply.text(text));
+        reply.array(0);
+    }
+}
 
 /// A node's id in Redis Cluster's 40 hex digits: the cluster id, then the node id. It is the same on every
 /// node and across restarts.

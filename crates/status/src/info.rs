@@ -2,8 +2,8 @@
 //! the same; the rest are in sections of Sihai's own.
 
 use crate::format::{
-    self, REDIS_VERSION, acknowledged_on_disks, keyspace_bytes, leaderless, replicas_held, replicas_voting,
-    seconds, split_address,
+    self, acknowledged_on_disks, keyspace_bytes, leaderless, replicas_held, replicas_voting, seconds,
+    split_address,
 };
 use crate::model::{PeerLag, Status};
 use crate::prometheus::{transaction_counters, transaction_gauges};
@@ -22,7 +22,7 @@ const SECTIONS: [(&str, &str, Fill); 15] = [
     ("stats", "Stats", stats),
     ("replication", "Replication", replication),
     ("cpu", "CPU", cpu),
-    ("modules", "Modules", empty_section),
+    ("modules", "Modules", modules),
     ("commandstats", "Commandstats", commandstats),
     ("errorstats", "Errorstats", errorstats),
     ("latencystats", "Latencystats", latencystats),
@@ -98,7 +98,7 @@ fn human(bytes: u64) -> String {
 
 fn server(fields: &mut Fields, status: &Status, _: &Config) {
     let me = status.nodes.iter().find(|node| node.id == status.me);
-    fields.field("redis_version", REDIS_VERSION);
+    fields.field("redis_version", format::redis_version(status.cluster_version));
     // As in a Redis built outside a git repository.
     fields.field("redis_git_sha1", "00000000");
     fields.field("redis_git_dirty", 0);
@@ -262,7 +262,14 @@ fn cpu(fields: &mut Fields, status: &Status, _: &Config) {
     fields.field("used_cpu_user", seconds(user, 6));
 }
 
-fn empty_section(_: &mut Fields, _: &Status, _: &Config) {}
+fn modules(fields: &mut Fields, status: &Status, _: &Config) {
+    for (name, version) in format::modules(status.cluster_version) {
+        fields.field(
+            "module",
+            format_args!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]"),
+        );
+    }
+}
 
 fn commandstats(fields: &mut Fields, status: &Status, _: &Config) {
     for (name, [calls, took_us, rejected, failed], _) in &status.counters.commands_by_name {

@@ -17,8 +17,9 @@ const ALL_ABOVE: &str = "all above";
 const ALLOWED: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("resp", &["base"]),
-    ("command", &["base", "resp"]),
-    ("keyspace", &["base", "command"]),
+    ("json", &["base"]),
+    ("command", &["base", "resp", "json"]),
+    ("keyspace", &["base", "json", "command"]),
     ("routing", &["base"]),
     ("raft", &["base"]),
     ("twophase", &["base"]),

@@ -43,8 +43,8 @@ const RETIRED: &[(&[&str], &str)] = &[
     (&["wary"], "strict"),
 ];
 
-/// Fields that serde maps to JSON keys, which programs depend on.
-const JSON_KEYS: &[&str] = &["heard_ms"];
+/// Names that aren't ours to change: a JSON key that programs depend on, and a trait of serde.
+const FIXED_NAMES: &[&str] = &["heard_ms", "Visitor"];
 
 #[test]
 fn identifiers_and_file_names_have_no_retired_words() {
@@ -72,7 +72,7 @@ fn only_whole_words_are_retired() {
 /// One message for each retired word, singular or plural, in the identifiers of `code`.
 fn violations_in(code: &str) -> impl Iterator<Item = String> {
     let identifiers = code.split(|character: char| !character.is_alphanumeric() && character != '_');
-    identifiers.filter(|identifier| !JSON_KEYS.contains(identifier)).flat_map(|identifier| {
+    identifiers.filter(|identifier| !FIXED_NAMES.contains(identifier)).flat_map(|identifier| {
         words_of(identifier).into_iter().filter_map(move |word| {
             let singular = word.strip_suffix('s').unwrap_or(&word);
             let is_it = |retired: &&str| *retired == word || *retired == singular;

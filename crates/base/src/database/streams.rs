@@ -70,12 +70,57 @@ pub struct ConsumerInfo {
 /// An item of the pending entries list: delivered but not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingEntry {
-    /// The consumer that owns it.
-    pub consumer: Vec<u8>,
+    /// The consumer that owns it; `None` after XNACK has released it.
+    pub consumer: Option<Vec<u8>>,
     /// The time of the last delivery.
     pub delivered_at: UnixMillis,
     /// The number of deliveries.
     pub deliveries: u64,
+}
+
+/// The longest id of a producer (`producer-id-bytes-max`). It is stored with each of its messages.
+pub const PRODUCER_BYTES_MAX: usize = 1024;
+
+/// The settings and counters of idempotent XADD.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Deduplication {
+    /// For how long a message is remembered, from the time in its entry's id.
+    pub duration_s: u64,
+    /// How many messages of one producer are remembered.
+    pub messages_max: u64,
+    /// How many messages were ever recorded.
+    pub added: u64,
+    /// How many duplicates were ever detected.
+    pub duplicates: u64,
+}
+
+/// Redis's defaults.
+impl Default for Deduplication {
+    fn default() -> Self {
+        Self { duration_s: 100, messages_max: 100, added: 0, duplicates: 0 }
+    }
+}
+
+/// Identifies a message of idempotent XADD.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MessageKey<'a> {
+    /// The producer's id.
+    pub producer: &'a [u8],
+    /// The id that the producer has given to the message.
+    pub message: &'a [u8],
+}
+
+/// A change of the state of idempotent XADD.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeduplicationEdit<'a> {
+    /// Sets the duration in seconds and the number of messages, and forgets all messages.
+    Configure(u64, u64),
+    /// Records and counts a message, with the id of its entry.
+    Record(MessageKey<'a>, StreamId),
+    /// Forgets a message.
+    Forget(MessageKey<'a>),
+    /// Counts a duplicate of the entry with this id.
+    CountDuplicate(StreamId),
 }
 
 /// The fields and values of an entry, packed in order. Each is a 4-byte little-endian length and its bytes.
@@ -162,6 +207,15 @@ pub trait Stream {
         from: StreamId,
         visit: &mut dyn FnMut(StreamId, &PendingEntry) -> bool,
     );
+
+    /// The settings and counters of idempotent XADD.
+    fn deduplication(&self) -> Deduplication;
+    /// The id with which a message is recorded, however old it is.
+    fn recorded(&self, message: MessageKey<'_>) -> Option<StreamId>;
+    /// The number of a producer's recorded messages.
+    fn recorded_len(&self, producer: &[u8]) -> usize;
+    /// Visits the recorded messages (only `producer`'s, if given), oldest first, until `visit` returns false.
+    fn walk_recorded(&self, producer: Option<&[u8]>, visit: &mut dyn FnMut(MessageKey<'_>, StreamId) -> bool);
 }
 
 /// Stream operations of a database. A mutator given a missing stream, group or consumer changes nothing and
@@ -184,6 +238,9 @@ pub trait Streams {
     /// Sets the stream's metadata. Returns true if the stream exists.
     fn stream_set_info(&mut self, key: &[u8], info: StreamInfo) -> Result<bool, WrongType>;
 
+    /// Changes the state of idempotent XADD. Returns true if the stream exists.
+    fn stream_deduplicate(&mut self, key: &[u8], edit: DeduplicationEdit<'_>) -> Result<bool, WrongType>;
+
     /// Creates a group or updates its metadata. Returns true if the stream exists.
     fn group_put(&mut self, key: &[u8], group: &[u8], info: GroupInfo) -> Result<bool, WrongType>;
     /// Deletes a group with its consumers and pending entries. Returns true if it existed.
@@ -205,8 +262,8 @@ pub trait Streams {
         group: &[u8],
         consumer: &[u8],
     ) -> Result<Option<usize>, WrongType>;
-    /// Records that an entry was delivered to a consumer, replacing any previous owner. The consumer must
-    /// exist. Returns true on success.
+    /// Records that an entry was delivered to a consumer or released, replacing any previous owner. The
+    /// consumer must exist. Returns true on success.
     fn pending_put(
         &mut self,
         key: &[u8],

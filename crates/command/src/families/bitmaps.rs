@@ -1,5 +1,6 @@
 //! Bit operations on strings. Bit 0 is the most significant bit of the first byte.
 
+use crate::Dialect;
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
@@ -128,7 +129,7 @@ impl BitRange {
 fn bitcount(c: &mut Context<'_>) -> Result<(), Error> {
     let part = match &c.args[2..] {
         [] => BitRange { start: 0, end: -1, in_bits: false },
-        args @ [_] if c.is_redis8() => BitRange::parse(args)?,
+        args @ [_] if c.has(Dialect::Redis8) => BitRange::parse(args)?,
         args @ [_, _] | args @ [_, _, _] => BitRange::parse(args)?,
         _ => return Err(Error::Syntax),
     };

@@ -2,6 +2,7 @@
 
 use super::expiry::set_and_notify;
 use super::strings::TtlOption;
+use crate::Dialect;
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
@@ -12,7 +13,7 @@ use resp::Protocol;
 
 /// This family's entries in the command table.
 pub(crate) const SPECS: &[Spec] = &[Spec::new(37, "increx", -2, Group::String, Scope::Keys)
-    .of_redis8()
+    .dialect(Dialect::Redis8)
     .flags(&[F::WRITE, F::DENYOOM, F::FAST])
     .keys_at(spec::KEY_READ_AND_CHANGED)
     .docs("8.8.0", "O(1)", "Adds to a number within bounds, and sets its time to live.")

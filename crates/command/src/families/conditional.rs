@@ -2,6 +2,7 @@
 //! if its value or digest matches, and DIGEST returns that digest. SET shares their `Comparison`.
 
 use super::strings::{SetOptions, put};
+use crate::Dialect;
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
@@ -36,7 +37,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs("8.4.0", "O(N) for N bytes", "Answers the XXH3 digest of a string, as DELEX takes it.")
         .handler(digest),
     string(20, "delifeq", 3)
-        .of_redis8()
+        .dialect(Dialect::Redis8)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(&[spec::at(1, 0, 1, &[K::RM, K::DELETE])])
         .docs("9.0.0", "O(N) for N bytes compared", "Deletes a key if it holds this string.")
@@ -112,7 +113,7 @@ fn delex(c: &mut Context<'_>) -> Result<(), Error> {
             let comparison = Comparison::parse(condition)
                 .ok_or(Error::Other("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"))?;
             let is_digest = operand.len() == DIGEST_DIGITS && operand.iter().all(u8::is_ascii_hexdigit);
-            if comparison.by_digest && !is_digest && !c.is_redis8() {
+            if comparison.by_digest && !is_digest && !c.has(Dialect::Redis8) {
                 return Err(BAD_DIGEST);
             }
             value.is_some() && comparison.holds(value)?

@@ -1,5 +1,6 @@
 //! Commands on keys of any type: DEL, EXISTS, RENAME, COPY, MOVE, DUMP, RESTORE, OBJECT and others.
 
+use crate::Dialect;
 use crate::args::{database_index, integer, is};
 use crate::error::Error;
 use crate::execute::Context;
@@ -295,6 +296,9 @@ fn restore_options(args: &[&[u8]]) -> Result<RestoreOptions, Error> {
     }
 }
 
+/// The first bytes of the dumps that older dialects refuse: a module's value, and a stream of Redis 8.8.
+const NEW_DUMP_TYPES: [u8; 2] = [7, 27];
+
 fn restore(c: &mut Context<'_>) -> Result<(), Error> {
     let (key, dump) = (c.args[1], c.args[3]);
     let options = restore_options(c.args)?;
@@ -317,7 +321,9 @@ fn restore(c: &mut Context<'_>) -> Result<(), Error> {
     // Remove the old value first, and restore it if the payload turns out to be invalid.
     let before = if taken { c.db.dump(key).map(|dump| (dump, c.db.expires_at(key).flatten())) } else { None };
     c.db.remove(key);
-    if c.db.restore(key, dump, expiry).is_err() {
+    let is_too_new =
+        !c.has(Dialect::Redis8Types) && dump.first().is_some_and(|kind| NEW_DUMP_TYPES.contains(kind));
+    if is_too_new || c.db.restore(key, dump, expiry).is_err() {
         if let Some((dump, until)) = before {
             let restored = c.db.restore(key, &dump, until.map_or(Expiry::Clear, Expiry::At));
             base::invariant!("a dump can be restored", restored.is_ok());

@@ -1,15 +1,18 @@
 //! Area searches: GEOSEARCH and the older GEORADIUS family.
 
+use crate::Dialect;
 use crate::args::{float, integer, is};
 use crate::error::Error;
 use crate::execute::Context;
 use crate::families::geo::{geo, parse_point, point_of, reply_distance, reply_point, unit_m};
 use crate::families::sorted_ranges::{STORED_FROM, store};
 use crate::families::sorted_sets::normalize_zero;
+use crate::geohash::polygon::Polygon;
 use crate::geohash::{Area, Point, Shape};
 use crate::spec::{self, Begin, Find, Flags as F, KeyFlags as K, KeySpec, Spec};
 use crate::table;
 use base::database::{Direction, SortedSet};
+use std::ops::Range;
 
 /// The key spec of a destination key that follows `keyword`.
 const fn store_key_after(keyword: &'static str, from: usize) -> KeySpec {
@@ -87,6 +90,8 @@ struct Request {
     /// FROMMEMBER was given. `center` stays `None` if the key doesn't exist.
     from_member: bool,
     shape: Option<Shape>,
+    /// BYPOLYGON, which excludes a center and a shape.
+    polygon: Option<Polygon>,
     /// The last given unit, in meters.
     unit_m: f64,
     with_distance: bool,
@@ -141,7 +146,8 @@ impl Request {
     }
 
     /// Parses the request. If the key doesn't exist, the arguments are still validated as far as possible.
-    fn parse(variant: Variant, args: &[&[u8]], set: Option<&dyn SortedSet>) -> Result<Self, Error> {
+    fn parse(variant: Variant, c: &Context<'_>, set: Option<&dyn SortedSet>) -> Result<Self, Error> {
+        let args = c.args;
         let mut request = Self { unit_m: 1.0, ..Self::default() };
         let mut at = match variant {
             Variant::Search => 2,
@@ -164,6 +170,9 @@ impl Request {
         };
         while at < args.len() {
             at += match request.take_common_option(variant, &args[at..], at)? {
+                0 if variant.is_search() && is(args[at], "bypolygon") && c.has(Dialect::Redis8Types) => {
+                    request.take_polygon(&args[at + 1..])?
+                }
                 0 if variant.is_search() => request.take_shape(&args[at..], set)?,
                 0 => return Err(Error::Syntax),
                 taken => taken,
@@ -241,6 +250,17 @@ impl Request {
         }
     }
 
+    /// Consumes what follows BYPOLYGON. Returns the number of arguments consumed, with that word.
+    fn take_polygon(&mut self, args: &[&[u8]]) -> Result<usize, Error> {
+        let (count, coordinates) = args.split_first().ok_or(Error::Syntax)?;
+        let count = usize::try_from(integer(count)?).ok().filter(|count| *count >= 3);
+        let pairs = count.and_then(|count| coordinates.as_chunks::<2>().0.get(..count));
+        let pairs = pairs.ok_or(Error::Other("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"))?;
+        let vertices = pairs.iter().map(|[longitude, latitude]| parse_point(longitude, latitude));
+        self.polygon = Some(Polygon::new(vertices.collect::<Result<_, _>>()?));
+        Ok(2 + 2 * pairs.len())
+    }
+
     fn check(&self, variant: Variant, args: &[&[u8]]) -> Result<(), Error> {
         if self.target.is_some() && (self.with_distance || self.with_score || self.with_coord) {
             return Err(Error::Other(if variant == Variant::SearchStore {
@@ -249,8 +269,11 @@ impl Request {
                 "ERR STORE option in GEORADIUS is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
             }));
         }
+        if self.polygon.is_some() && (self.center.is_some() || self.from_member || self.shape.is_some()) {
+            return Err(Error::Syntax);
+        }
         let missing = match variant {
-            _ if !variant.is_search() => None,
+            _ if !variant.is_search() || self.polygon.is_some() => None,
             _ if self.center.is_none() && !self.from_member => Some("FROMMEMBER or FROMLONLAT"),
             _ if self.shape.is_none() => Some("BYRADIUS and BYBOX"),
             _ => None,
@@ -281,11 +304,16 @@ struct Match {
     distance_m: f64,
 }
 
-/// Finds the members in the area, sorted and limited as requested.
-fn find(set: &dyn SortedSet, area: &Area, request: &Request) -> Vec<Match> {
+/// Finds the members in these score ranges that have a distance, sorted and limited as requested.
+fn find(
+    set: &dyn SortedSet,
+    ranges: &[Range<f64>],
+    distance_m: impl Fn(Point) -> Option<f64>,
+    request: &Request,
+) -> Vec<Match> {
     let enough = if request.any { request.count.unwrap_or(usize::MAX) } else { usize::MAX };
     let mut all = Vec::new();
-    for scores in area.score_ranges() {
+    for scores in ranges {
         if all.len() >= enough {
             break;
         }
@@ -294,7 +322,7 @@ fn find(set: &dyn SortedSet, area: &Area, request: &Request) -> Vec<Match> {
                 return false;
             }
             let point = Point::from_score(score);
-            if let Some(distance_m) = area.distance_m(point) {
+            if let Some(distance_m) = distance_m(point) {
                 all.push(Match { member: member.to_vec(), score, point, distance_m });
             }
             all.len() < enough
@@ -314,9 +342,15 @@ fn find(set: &dyn SortedSet, area: &Area, request: &Request) -> Vec<Match> {
 fn search(c: &mut Context<'_>, variant: Variant) -> Result<(), Error> {
     let source = c.args[if variant == Variant::SearchStore { 2 } else { 1 }];
     let set = c.db.sorted_set(source)?;
-    let request = Request::parse(variant, c.args, set)?;
-    let found = match (set, request.center, request.shape) {
-        (Some(set), Some(center), Some(shape)) => find(set, &Area { center, shape }, &request),
+    let request = Request::parse(variant, c, set)?;
+    let found = match (set, request.center.zip(request.shape), &request.polygon) {
+        (Some(set), Some((center, shape)), _) => {
+            let area = Area { center, shape };
+            find(set, &area.score_ranges(), |point| area.distance_m(point), &request)
+        }
+        (Some(set), _, Some(polygon)) => {
+            find(set, &polygon.score_ranges(), |point| polygon.distance_m(point), &request)
+        }
         _ => Vec::new(),
     };
     let Some(target) = request.target else {

@@ -164,7 +164,7 @@ mod tests {
         some.dedup();
         assert_eq!(some, [0, 1, 2, 3, 4]);
         assert_eq!(picks(i64::MAX, 3, 3), [0, 1, 2]);
-        assert_eq!(picks(0, 3, 3), []);
+        assert!(picks(0, 3, 3).is_empty());
     }
 
     #[test]

@@ -19,8 +19,7 @@ pub(crate) struct ElementScan<'a> {
 impl<'a> ElementScan<'a> {
     /// Parses the cursor. Redis parses it before it looks up the key, and the options afterwards.
     pub(crate) fn cursor(arg: &[u8]) -> Result<u64, Error> {
-        let text = std::str::from_utf8(arg).map_err(|_| Error::InvalidCursor)?;
-        text.parse().map_err(|_| Error::InvalidCursor)
+        crate::args::cursor(arg)
     }
 
     /// Parses the options.

@@ -1,6 +1,7 @@
 //! Specs of the node and cluster commands. The gateway handles them, except MEMORY USAGE, which runs at its
 //! key's shard.
 
+use crate::Dialect;
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
@@ -326,6 +327,10 @@ const CLUSTER: &[Spec] = &[
     cluster(519, "cluster|countkeysinslot", 3).docs("3.0.0", "O(N) for N keys", "Counts the keys of a slot."),
     cluster(520, "cluster|getkeysinslot", 4)
         .docs("3.0.0", "O(N) for N keys answered", "Answers keys of a slot.")
+        .tips(VARYING),
+    cluster(811, "cluster|slot-stats", -4)
+        .dialect(Dialect::Redis8Types)
+        .docs("8.2.0", "O(N) for N slots", "Counts the keys of a range of slots, or finds the fullest slots.")
         .tips(VARYING),
     cluster(522, "cluster|myshardid", 2)
         .docs("7.2.0", "O(1)", "Answers the name of the nodes that copy each other.")

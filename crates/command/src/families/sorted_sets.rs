@@ -1,6 +1,7 @@
 //! Sorted-set commands on individual members: adding, removing, scores and ranks. Ranges are in
 //! `sorted_ranges`, pops in `sorted_pops`, and set operations in `sorted_algebra`.
 
+use crate::Dialect;
 use crate::args::{float, is};
 use crate::error::Error;
 use crate::execute::{Context, check_length};
@@ -357,7 +358,7 @@ fn zscan(c: &mut Context<'_>) -> Result<(), Error> {
         return Ok(());
     };
     let (scan, without_scores) = ElementScan::parse_with(&c.args[3..], "noscores")?;
-    if without_scores && !c.is_redis8() {
+    if without_scores && !c.has(Dialect::Redis8) {
         return Err(Error::Syntax);
     }
     let mut items = Vec::new();

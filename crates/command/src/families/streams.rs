@@ -5,6 +5,7 @@
 //! keep their original meaning on a retry, so `blocking_args` replaces them with concrete ids when the wait
 //! begins.
 
+use crate::Dialect;
 use crate::error::Error;
 use crate::spec::{self, Begin, Find, Flags as F, Group, KeyFlags as K, KeySpec, Scope, Spec};
 
@@ -16,6 +17,8 @@ mod claims;
 mod counters;
 /// XGROUP and XACK.
 mod groups;
+/// Idempotent XADD.
+mod idempotence;
 /// Parsing and writing of ids and entries.
 mod ids;
 /// XINFO.
@@ -24,11 +27,15 @@ mod info;
 mod read;
 /// XDELEX and XACKDEL, and the references of groups to entries.
 mod references;
+/// XNACK.
+mod release;
 
+pub use ids::exists as has_entry;
 pub(crate) use ids::newest;
 pub use read::blocking_args;
 pub(crate) use read::{claim_idle_ms, wait_conditions};
 pub use references::deleted_ids;
+pub use release::released_ids;
 
 const fn stream(id: u16, name: &'static str, arity: i32) -> Spec {
     Spec::new(id, name, arity, Group::Stream, Scope::Keys)
@@ -152,17 +159,43 @@ pub(crate) const SPECS: &[Spec] = &[
         .tips(VARYING)
         .handler(claims::xpending),
     stream(698, "xdelex", -5)
-        .of_redis8()
+        .dialect(Dialect::Redis8)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(KEY_TRIMMED)
         .docs("8.2.0", "O(log(N)) for each id and group", "Deletes entries, with regard to the groups.")
         .handler(references::xdelex),
     stream(699, "xackdel", -6)
-        .of_redis8()
+        .dialect(Dialect::Redis8)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(&[spec::at(1, 0, 1, &[K::RW, K::UPDATE, K::DELETE])])
         .docs("8.2.0", "O(log(N)) for each id and group", "Acknowledges entries, and deletes them.")
         .handler(references::xackdel),
+    stream(700, "xnack", -7)
+        .dialect(Dialect::Redis8Types)
+        .flags(&[F::WRITE, F::FAST])
+        .keys_at(spec::KEY_UPDATED)
+        .docs(
+            "8.8.0",
+            "O(log(N)) for each id",
+            "Releases pending entries, so that any consumer can claim them at once.",
+        )
+        .handler(release::xnack),
+    stream(701, "xcfgset", -2)
+        .dialect(Dialect::Redis8Types)
+        .flags(&[F::WRITE, F::FAST])
+        .keys_at(spec::KEY_UPDATED)
+        .docs(
+            "8.6.0",
+            "O(N) for N forgotten messages",
+            "Sets how long idempotent XADD remembers messages, and how many.",
+        )
+        .handler(idempotence::xcfgset),
+    stream(702, "xidmprecord", 5)
+        .dialect(Dialect::Redis8Types)
+        .flags(&[F::WRITE, F::DENYOOM, F::FAST])
+        .keys_at(spec::KEY_UPDATED)
+        .docs("8.6.2", "O(log(N))", "Records an existing entry as a message of idempotent XADD.")
+        .handler(idempotence::xidmprecord),
     stream(693, "xinfo", -2)
         .docs("5.0.0", "Depends on the subcommand.", "Answers what is known of a stream.")
         .at_node()

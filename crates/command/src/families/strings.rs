@@ -2,6 +2,7 @@
 //!
 //! SET and GET are the hottest commands: their handlers borrow everything and don't allocate.
 
+use crate::Dialect;
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
@@ -244,7 +245,7 @@ fn set(c: &mut Context<'_>) -> Result<(), Error> {
         if is(arg, "get") {
             get = true;
             at += 1;
-        } else if let Some(next) = Comparison::parse(&c.args[at..]).filter(|_| c.is_redis8()) {
+        } else if let Some(next) = Comparison::parse(&c.args[at..]).filter(|_| c.has(Dialect::Redis8)) {
             if comparison.replace(next).is_some_and(|earlier| !earlier.is_like(next)) {
                 return Err(Error::Syntax);
             }

@@ -7,7 +7,8 @@ use base::database::lists::{List, Lists};
 use base::database::sets::{Set, Sets};
 use base::database::sorted_sets::{SortedSet, SortedSets};
 use base::database::streams::{
-    ConsumerInfo, Fields, GroupInfo, PendingEntry, Stream, StreamId, StreamInfo, Streams,
+    ConsumerInfo, Deduplication, DeduplicationEdit, Fields, GroupInfo, MessageKey, PendingEntry, Stream,
+    StreamId, StreamInfo, Streams,
 };
 use base::database::{Database, Direction, Expiry, WrongType};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,9 @@ pub(crate) struct StreamValue {
     entries: BTreeMap<StreamId, Vec<u8>>,
     info: StreamInfo,
     groups: BTreeMap<Vec<u8>, Group>,
+    deduplication: Deduplication,
+    /// Id, producer and message.
+    recorded: BTreeSet<(StreamId, Vec<u8>, Vec<u8>)>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -399,7 +403,7 @@ impl SortedSets for Model {
 
 impl Group {
     fn consumer(&self, name: &[u8]) -> Option<ConsumerInfo> {
-        let pending = self.pending.values().filter(|entry| entry.consumer == name).count();
+        let pending = self.pending.values().filter(|entry| entry.consumer.as_deref() == Some(name)).count();
         self.consumers.get(name).map(|info| ConsumerInfo { pending, ..*info })
     }
 }
@@ -445,6 +449,31 @@ impl Stream for StreamValue {
         self.groups.get(group)?.consumer(consumer)
     }
 
+    fn deduplication(&self) -> Deduplication {
+        self.deduplication
+    }
+
+    fn recorded(&self, key: MessageKey<'_>) -> Option<StreamId> {
+        self.recorded
+            .iter()
+            .find(|(_, producer, message)| key == MessageKey { producer, message })
+            .map(|found| found.0)
+    }
+
+    fn recorded_len(&self, producer: &[u8]) -> usize {
+        self.recorded.iter().filter(|found| found.1 == producer).count()
+    }
+
+    fn walk_recorded(
+        &self,
+        producer: Option<&[u8]>,
+        visit: &mut dyn FnMut(MessageKey<'_>, StreamId) -> bool,
+    ) {
+        let mut wanted =
+            self.recorded.iter().filter(|found| producer.is_none_or(|producer| found.1 == producer));
+        let _ = wanted.all(|(id, producer, message)| visit(MessageKey { producer, message }, *id));
+    }
+
     fn walk_consumers(&self, group: &[u8], visit: &mut dyn FnMut(&[u8], ConsumerInfo)) {
         let Some(group) = self.groups.get(group) else { return };
         for name in group.consumers.keys() {
@@ -471,7 +500,7 @@ impl Stream for StreamValue {
         let _ = group
             .pending
             .range(from..)
-            .filter(|(_, entry)| consumer.is_none_or(|consumer| entry.consumer == consumer))
+            .filter(|(_, entry)| consumer.is_none_or(|consumer| entry.consumer.as_deref() == Some(consumer)))
             .all(|(id, entry)| visit(*id, entry));
     }
 }
@@ -542,6 +571,28 @@ impl Streams for Model {
         Ok(self.stream_mut(key)?.map(|stream| stream.info = info).is_some())
     }
 
+    fn stream_deduplicate(&mut self, key: &[u8], edit: DeduplicationEdit<'_>) -> Result<bool, WrongType> {
+        let Some(StreamValue { deduplication, recorded, .. }) = self.stream_mut(key)? else {
+            return Ok(false);
+        };
+        if let DeduplicationEdit::Record(key, _) | DeduplicationEdit::Forget(key) = edit {
+            recorded.retain(|(_, producer, message)| key != MessageKey { producer, message });
+        }
+        match edit {
+            DeduplicationEdit::Configure(duration_s, messages_max) => {
+                *deduplication = Deduplication { duration_s, messages_max, ..*deduplication };
+                recorded.clear();
+            }
+            DeduplicationEdit::Record(key, id) => {
+                recorded.insert((id, key.producer.to_vec(), key.message.to_vec()));
+                deduplication.added += 1;
+            }
+            DeduplicationEdit::Forget(_) => {}
+            DeduplicationEdit::CountDuplicate(_) => deduplication.duplicates += 1,
+        }
+        Ok(true)
+    }
+
     fn group_put(&mut self, key: &[u8], group: &[u8], info: GroupInfo) -> Result<bool, WrongType> {
         let Some(stream) = self.stream_mut(key)? else { return Ok(false) };
         stream.groups.entry(group.to_vec()).or_default().info = info;
@@ -573,7 +624,7 @@ impl Streams for Model {
         let Some(group) = self.group_mut(key, group)? else { return Ok(None) };
         let pending = group.consumer(consumer).map(|info| info.pending);
         group.consumers.remove(consumer);
-        group.pending.retain(|_, entry| entry.consumer != consumer);
+        group.pending.retain(|_, entry| entry.consumer.as_deref() != Some(consumer));
         Ok(pending)
     }
 
@@ -585,7 +636,7 @@ impl Streams for Model {
         pending: PendingEntry,
     ) -> Result<bool, WrongType> {
         let Some(group) = self.group_mut(key, group)? else { return Ok(false) };
-        let known = group.consumers.contains_key(&pending.consumer);
+        let known = pending.consumer.as_ref().is_none_or(|name| group.consumers.contains_key(name));
         if known {
             group.pending.insert(id, pending);
         }

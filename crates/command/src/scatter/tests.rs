@@ -21,7 +21,8 @@ fn full_scan(model: &Model, options: &str) -> Vec<Vec<u8>> {
     let mut cursor = "0".to_owned();
     for _ in 0..10_000 {
         let request = format!("SCAN {cursor} {options}");
-        let page = scan(request.trim()).map(|scan| scan_page(model, scan.cursor.position(), &scan));
+        let page =
+            scan(request.trim()).map(|scan| scan_page(model, scan.cursor.position(), &scan, model.dialect));
         let page = page.expect("a valid request");
         let mut reply = Vec::new();
         reply_page(&mut Writer::new(&mut reply, Protocol::Resp2), page.next, &page.keys);
@@ -89,7 +90,7 @@ fn scan_returns_keys_present_throughout() {
     let mut from = ScanPosition::default();
     let request = scan("SCAN 0 COUNT 3").expect("valid");
     for round in 0.. {
-        let page = scan_page(&model, from, &request);
+        let page = scan_page(&model, from, &request, model.dialect);
         seen.extend(page.keys);
         let Some(next) = page.next else { break };
         from = next;
@@ -156,10 +157,30 @@ fn flushing_leaves_nothing() {
     filled(Model::new(), 10).assert_replies(&[("FLUSHALL SYNC", "+OK"), ("EXISTS key:1", ":0")]);
 }
 
+#[test]
+fn a_scan_survives_cursors_that_lua_has_printed() {
+    // Many keys between two multiples of the step, and at the start of a slot.
+    let crowded = |key: &[u8]| {
+        let bucket = crate::model::scan_position(key).hash % 1000;
+        ScanPosition { slot: Slot::of_hash(16_000 + key.len() as u16), hash: bucket << 25 }
+    };
+    let model = filled(Model::with_positions(crowded), 300);
+    let (mut seen, mut cursor) = (std::collections::BTreeSet::new(), "0".to_string());
+    for _ in 0..300 {
+        let request = format!("SCAN {cursor} COUNT 1");
+        let scan = scan(&request).expect("the cursor is valid");
+        let page = scan_page(&model, scan.cursor.position(), &scan, model.dialect);
+        seen.extend(page.keys);
+        let Some(next) = page.next else { return assert_eq!(seen.len() as u64, model.len()) };
+        cursor = format!("{:.13e}", Cursor::for_client(next).0 as f64).replace('e', "e+");
+    }
+    panic!("the scan doesn't end");
+}
+
 proptest! {
     #[test]
     fn cursor_round_trips_through_position(number in 0u64..1 << 53) {
-        prop_assert_eq!(Cursor::of(Cursor(number).position()), Cursor(number));
+        prop_assert_eq!(Cursor::of(Cursor(number).position()).position(), Cursor(number).position());
         prop_assert_eq!(Cursor::parse(number.to_string().as_bytes()), Ok(Cursor(number)));
     }
 

@@ -60,6 +60,8 @@ async fn key(session: &mut Session<'_>, name: &str, address: &Address) -> Result
     let facts = facts(session, &key, &summary).await?;
     let body = match (summary.kind, &address.item) {
         (Kind::String, _) => string(session, &key, &summary, address).await,
+        (Kind::Json, _) => document(session, &key, address).await,
+        (Kind::Bloom, _) => filter(session, &key, address).await,
         (kind, None) => Ok(table::render(session, kind, &key, address).await),
         (kind, Some(_)) => element(session, kind, &key, address).await,
     };
@@ -118,13 +120,41 @@ async fn string(
     summary: &Summary,
     address: &Address,
 ) -> Result<Markup, Error> {
-    let language = session.language;
     let value = Value::read(session, key, summary.length, address).await?;
+    Ok(editor(session.language, Kind::String, &value, address))
+}
+
+async fn document(session: &mut Session<'_>, key: &[u8], address: &Address) -> Result<Markup, Error> {
+    let value = Value::of(session.call(elements::document_command(key)).await?.bytes(), address);
+    Ok(editor(session.language, Kind::Json, &value, address))
+}
+
+/// A filter can't list its items, so it shows its parameters.
+async fn filter(session: &mut Session<'_>, key: &[u8], address: &Address) -> Result<Markup, Error> {
+    let language = session.language;
+    let mut facts = Vec::new();
+    for (field, title) in [
+        ("CAPACITY", language.pick("Capacity", "容量")),
+        ("FILTERS", language.pick("Layers", "层数")),
+        ("EXPANSION", language.pick("Expansion", "扩容倍数")),
+    ] {
+        let count =
+            session.call(command!["BF.INFO", key, field]).await?.items().first().and_then(Reply::count);
+        facts.push(fact(title, html! { (count.map_or(language.pick("None", "无").into(), format::count)) }));
+    }
+    Ok(html! {
+        div.toolbar { (forms::toggle("add-element", forms::add_title(language, Kind::Bloom))) }
+        (forms::add_element(language, Kind::Bloom, address))
+        dl.facts { @for fact in facts { (fact) } }
+    })
+}
+
+fn editor(language: Language, kind: Kind, value: &Value, address: &Address) -> Markup {
     let fields = html! {
         (value.render(language, html! { (language.pick("Value", "值")) }, address, true))
         @if value.has_editor(address) { div.row { (forms::save(language)) } }
     };
-    Ok(forms::editor(address, Kind::String, &value.digest(), fields))
+    forms::editor(address, kind, &value.digest(), fields)
 }
 
 async fn element(

@@ -90,7 +90,11 @@ pub(super) async fn execute(
         }
         "save" => {
             edit.transact(session).await?;
-            let next = if edit.kind()? == Kind::String { address.clone() } else { address.page(&address.at) };
+            let next = if matches!(edit.kind()?, Kind::String | Kind::Json) {
+                address.clone()
+            } else {
+                address.page(&address.at)
+            };
             (next, language.pick("Saved.", "已保存。"))
         }
         "remove" => {
@@ -145,6 +149,12 @@ impl Edit<'_> {
                 self.require_absent(session, name).await?;
                 Ok(vec![self.insertion()?])
             }
+            _ if kind == Kind::Json => {
+                self.require_seen(&text::digest(
+                    session.call(elements::document_command(key)).await?.bytes(),
+                ))?;
+                Ok(vec![self.insertion()?])
+            }
             _ if kind == Kind::String => {
                 // One byte more than an editor holds, so a longer value can't equal it.
                 let value = session.call(command!["GETRANGE", key, "0", EDIT_BYTES_MAX.to_string()]).await?;
@@ -175,6 +185,8 @@ impl Edit<'_> {
             Kind::Set => command!["SADD", key, self.value()?],
             Kind::SortedSet => command!["ZADD", key, self.score()?, self.value()?],
             Kind::Stream => [command!["XADD", key, "*"], self.entry()?].concat(),
+            Kind::Json => command!["JSON.SET", key, "$", self.value()?],
+            Kind::Bloom => command!["BF.ADD", key, self.value()?],
         })
     }
 
@@ -214,17 +226,20 @@ impl Edit<'_> {
         Ok(vec![command])
     }
 
-    /// Lists and streams are often busy, and an addition overwrites nothing, so they need no transaction.
+    /// Lists, streams and filters are often busy, and an addition overwrites nothing, so they need no
+    /// transaction.
     async fn add(&self, session: &mut Session<'_>) -> Result<(), Error> {
         let command = match self.kind()? {
             Kind::List if self.action == "prepend" => command!["LPUSHX", self.key, self.value()?],
             Kind::List => command!["RPUSHX", self.key, self.value()?],
             Kind::Stream => [command!["XADD", self.key, "NOMKSTREAM", "*"], self.entry()?].concat(),
-            Kind::String => return self.refuse(Refusal::InvalidForm),
+            Kind::Bloom => command!["BF.INSERT", self.key, "NOCREATE", "ITEMS", self.value()?],
+            Kind::String | Kind::Json => return self.refuse(Refusal::InvalidForm),
             _ => return self.transact(session).await,
         };
         match session.call(command).await? {
             Frame::Integer(0) | Frame::Null => self.refuse(Refusal::Gone),
+            Frame::Array(results) => results.into_iter().try_for_each(|result| checked(result).map(drop)),
             _ => Ok(()),
         }
     }

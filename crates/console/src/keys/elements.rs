@@ -2,7 +2,7 @@
 
 use super::address::Address;
 use super::scan::Scan;
-use super::session::{Reply, Session, checked, command};
+use super::session::{Command, Reply, Session, checked, command};
 use super::text::{self, NAME_BYTES_MAX};
 use crate::error::Error;
 use crate::format;
@@ -59,6 +59,11 @@ impl Element {
             Self::Entry { id, .. } => text::digest(id),
         }
     }
+}
+
+/// The command that reads a document as indented text.
+pub(super) fn document_command(key: &[u8]) -> Command {
+    command!["JSON.GET", key, "INDENT", "  ", "NEWLINE", "\n", "SPACE", " "]
 }
 
 /// Whether pages start at an index, rather than at a cursor or an id.
@@ -202,7 +207,7 @@ pub(super) async fn read_named(
     name: Vec<u8>,
 ) -> Result<Option<Element>, Error> {
     Ok(match kind {
-        Kind::String => None,
+        Kind::String | Kind::Json | Kind::Bloom => None,
         Kind::Hash => {
             let commands = [command!["HPTTL", key, "FIELDS", "1", name], command!["HGET", key, name]];
             let mut replies = session.call_all(&commands).await?;

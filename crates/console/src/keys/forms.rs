@@ -109,7 +109,7 @@ pub(super) fn add_title(language: Language, kind: Kind) -> &'static str {
         Kind::Hash => language.pick("Add field", "添加字段"),
         Kind::Set | Kind::SortedSet => language.pick("Add member", "添加成员"),
         Kind::Stream => language.pick("Add entry", "添加消息"),
-        Kind::List | Kind::String => language.pick("Add item", "添加元素"),
+        _ => language.pick("Add item", "添加元素"),
     }
 }
 
@@ -130,6 +130,8 @@ pub(super) fn add_element(language: Language, kind: Kind, address: &Address) -> 
 fn element_fields(language: Language, kind: Kind) -> Markup {
     let title = match kind {
         Kind::Set | Kind::SortedSet => language.pick("Member", "成员"),
+        Kind::Json => language.pick("JSON text", "JSON 文本"),
+        Kind::Bloom => language.pick("Item", "元素"),
         _ => language.pick("Value", "值"),
     };
     let value = html! { label.field.wide { (title) textarea.mono name="value" rows="3" {} } };
@@ -175,7 +177,7 @@ pub(super) fn remove(language: Language, kind: Kind) -> Markup {
         Kind::Hash => language.pick("Remove field", "移除字段"),
         Kind::Set | Kind::SortedSet => language.pick("Remove member", "移除成员"),
         Kind::Stream => language.pick("Remove entry", "移除消息"),
-        Kind::List | Kind::String => language.pick("Remove item", "移除元素"),
+        _ => language.pick("Remove item", "移除元素"),
     };
     let question = tr!(language, "{title}? This can't be undone.", "{title}？此操作无法撤销。");
     html! { button.danger name="action" value="remove" formnovalidate data-confirm=(question) { (title) } }

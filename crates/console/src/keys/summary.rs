@@ -1,6 +1,6 @@
 //! A key's type, TTL and length.
 
-use super::session::{Reply, Session, checked, command};
+use super::session::{Command, Reply, Session, checked, command};
 use super::text::NAME_BYTES_MAX;
 use crate::error::Error;
 use crate::format;
@@ -9,8 +9,8 @@ use base::database::Kind;
 use maud::{Markup, html};
 
 /// The types, in the order in which they are offered.
-pub(super) const KINDS: [Kind; 6] =
-    [Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream];
+pub(super) const KINDS: [Kind; 8] =
+    [Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream, Kind::Json, Kind::Bloom];
 
 /// A key's metadata, without its value.
 #[derive(Clone, Copy)]
@@ -18,7 +18,7 @@ pub(super) struct Summary {
     pub(super) kind: Kind,
     /// `None` if the user may not ask, `Some(None)` if the key doesn't expire.
     pub(super) ttl_ms: Option<Option<u64>>,
-    /// The bytes of a string or the elements of a collection, if the user may ask.
+    /// The bytes of a string or a document, or the elements of a collection, if the user may ask.
     pub(super) length: Option<u64>,
 }
 
@@ -35,7 +35,7 @@ pub(super) async fn read_all(session: &mut Session<'_>, keys: &[&[u8]]) -> Resul
         let ttl_ms = replies[1].error().is_none().then(|| replies[1].count());
         let kind = checked(replies[0].clone()).map(|name| kind_named(&name.text()));
         if let Ok(Some(kind)) = kind {
-            lengths.push(command![length_command(kind), key]);
+            lengths.push(length_command(kind, key));
         }
         lookups.push(kind.map(|kind| kind.map(|kind| Summary { kind, ttl_ms, length: None })));
     }
@@ -55,15 +55,18 @@ pub(super) fn kind_named(name: &str) -> Option<Kind> {
     KINDS.into_iter().find(|kind| kind.name() == name)
 }
 
-fn length_command(kind: Kind) -> &'static str {
-    match kind {
+fn length_command(kind: Kind, key: &[u8]) -> Command {
+    let name = match kind {
         Kind::String => "STRLEN",
         Kind::Hash => "HLEN",
         Kind::List => "LLEN",
         Kind::Set => "SCARD",
         Kind::SortedSet => "ZCARD",
         Kind::Stream => "XLEN",
-    }
+        Kind::Json => return command!["JSON.DEBUG", "MEMORY", key],
+        Kind::Bloom => "BF.CARD",
+    };
+    command![name, key]
 }
 
 pub(super) fn kind_title(language: Language, kind: Kind) -> &'static str {
@@ -74,6 +77,8 @@ pub(super) fn kind_title(language: Language, kind: Kind) -> &'static str {
         Kind::Set => language.pick("Set", "集合"),
         Kind::SortedSet => language.pick("Sorted set", "有序集合"),
         Kind::Stream => language.pick("Stream", "流"),
+        Kind::Json => "JSON",
+        Kind::Bloom => language.pick("Bloom filter", "布隆过滤器"),
     }
 }
 
@@ -96,9 +101,9 @@ impl Summary {
     pub(super) fn size(&self, language: Language) -> Option<String> {
         let length = self.length?;
         let (english, chinese) = match self.kind {
-            Kind::String => return Some(format::bytes(length)),
+            Kind::String | Kind::Json => return Some(format::bytes(length)),
             Kind::Hash => (["field", "fields"], "个字段"),
-            Kind::List => (["item", "items"], "个元素"),
+            Kind::List | Kind::Bloom => (["item", "items"], "个元素"),
             Kind::Set | Kind::SortedSet => (["member", "members"], "个成员"),
             Kind::Stream => (["entry", "entries"], "条消息"),
         };

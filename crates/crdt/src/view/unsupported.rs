@@ -1,9 +1,13 @@
-//! Stubs for lists and streams, which available databases don't support. Every mutator fails.
+//! Stubs for the types that available databases don't support. Every mutator fails.
 
 use super::{
     ConsumerInfo, Fields, GroupInfo, List, Lists, PendingEntry, Stream, StreamId, StreamInfo, Streams, View,
     WrongType,
 };
+use base::database::documents::Edit;
+use base::database::filters::{FilterEdit, FilterError};
+use base::database::streams::DeduplicationEdit;
+use base::database::{Document, Documents, Filter, Filters};
 
 impl Lists for View<'_> {
     fn list(&self, key: &[u8]) -> Result<Option<&dyn List>, WrongType> {
@@ -48,6 +52,10 @@ impl Streams for View<'_> {
         Err(WrongType)
     }
 
+    fn stream_deduplicate(&mut self, _: &[u8], _: DeduplicationEdit<'_>) -> Result<bool, WrongType> {
+        Err(WrongType)
+    }
+
     fn group_put(&mut self, _: &[u8], _: &[u8], _: GroupInfo) -> Result<bool, WrongType> {
         Err(WrongType)
     }
@@ -69,6 +77,26 @@ impl Streams for View<'_> {
     }
 
     fn pending_remove(&mut self, _: &[u8], _: &[u8], _: StreamId) -> Result<bool, WrongType> {
+        Err(WrongType)
+    }
+}
+
+impl Documents for View<'_> {
+    fn document(&self, key: &[u8]) -> Result<Option<&dyn Document>, WrongType> {
+        self.keyspace.document(key)
+    }
+
+    fn document_edit(&mut self, _: &[u8], _: &Edit) -> Result<bool, WrongType> {
+        Err(WrongType)
+    }
+}
+
+impl Filters for View<'_> {
+    fn filter(&self, key: &[u8]) -> Result<Option<&dyn Filter>, WrongType> {
+        self.keyspace.filter(key)
+    }
+
+    fn filter_edit(&mut self, _: &[u8], _: FilterEdit<'_>) -> Result<Result<(), FilterError>, WrongType> {
         Err(WrongType)
     }
 }

@@ -41,8 +41,11 @@ impl Env {
     /// The newest dialect of commands that all nodes understand.
     #[inline]
     pub fn dialect(&self) -> command::Dialect {
-        let is_upgraded = self.cluster_version >= catalog::state::REDIS8_VERSION;
-        if is_upgraded { command::Dialect::Redis8 } else { command::Dialect::Redis7 }
+        match self.cluster_version {
+            catalog::state::TYPES_VERSION.. => command::Dialect::Redis8Types,
+            catalog::state::REDIS8_VERSION => command::Dialect::Redis8,
+            _ => command::Dialect::Redis7,
+        }
     }
 
     /// Sets [`Self::cluster_version`].

@@ -112,17 +112,6 @@ impl PeerMessage {
     /// Encodes the less frequent messages.
     fn encode_rest(&self, to: &mut Encoder<'_>) {
         match self {
-            PeerMessage::TraceStart { group, span } => {
-                to.u8(17);
-                to.u32(group.0);
-                span.encode(to);
-            }
-            PeerMessage::TraceEvents { group, span, events } => {
-                to.u8(18);
-                to.u32(group.0);
-                span.encode(to);
-                to.list(events.iter());
-            }
             PeerMessage::PageRequest(request) => {
                 to.u8(19);
                 request.encode(to);
@@ -167,15 +156,6 @@ impl PeerMessage {
                 to.u8(if matches!(self, PeerMessage::Ping(_)) { 30 } else { 31 });
                 to.u64(sent_at.as_nanos());
             }
-            PeerMessage::Gather(request) => {
-                to.u8(32);
-                request.encode(to);
-            }
-            PeerMessage::GatherReply { request, report } => {
-                to.u8(33);
-                request.encode(to);
-                to.bytes(report);
-            }
             PeerMessage::RunRequest(request) => {
                 to.u8(34);
                 request.encode(to);
@@ -193,7 +173,39 @@ impl PeerMessage {
                 to.u8(39);
                 message.encode(to);
             }
-            _ => unreachable!("the caller writes all others"),
+            _ => self.encode_diagnostics(to),
+        }
+    }
+
+    /// Encodes the messages for traces and reports.
+    fn encode_diagnostics(&self, to: &mut Encoder<'_>) {
+        match self {
+            PeerMessage::TraceStart { group, span } => {
+                to.u8(17);
+                to.u32(group.0);
+                span.encode(to);
+            }
+            PeerMessage::TraceEvents { group, span, events } => {
+                to.u8(18);
+                to.u32(group.0);
+                span.encode(to);
+                to.list(events.iter());
+            }
+            PeerMessage::Gather(request) => {
+                to.u8(32);
+                request.encode(to);
+            }
+            PeerMessage::ClientCommand { request, args } => {
+                to.u8(40);
+                request.encode(to);
+                to.list(args.iter());
+            }
+            PeerMessage::GatherReply { request, report } => {
+                to.u8(33);
+                request.encode(to);
+                to.bytes(report);
+            }
+            _ => unreachable!("the callers write all others"),
         }
     }
 }
@@ -274,6 +286,7 @@ impl Decode for PeerMessage {
             37 => PeerMessage::NotServing,
             38 => PeerMessage::Usage(Usage::decode(from)?),
             39 => PeerMessage::Backup(Box::new(BackupMessage::decode(from)?)),
+            40 => PeerMessage::ClientCommand { request: GatherRequest::decode(from)?, args: from.list()? },
             21 => PeerMessage::Gossip(gossip::Message::decode(from)?),
             _ => return Err(DecodeError::Invalid("a message between nodes")),
         })

@@ -306,6 +306,13 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
             leak(format!("20 {of_gather} 02 0900000000000000")),
         ),
         (PeerMessage::Gather(gather(Topic::Transactions)), leak(format!("20 {of_gather} 03"))),
+        (
+            PeerMessage::ClientCommand {
+                request: gather(Topic::Clients),
+                args: vec![Bytes::from_static(b"id")],
+            },
+            leak(format!("28 {of_gather} 05 01000000 02000000 6964")),
+        ),
         (PeerMessage::Gather(gather(Topic::SlowLog)), leak(format!("20 {of_gather} 04"))),
         (
             PeerMessage::GatherReply { request: gather(Topic::Clients), report: Bytes::from_static(b"[]") },

@@ -15,6 +15,9 @@ impl Frontend<'_> {
                 self.reset_changes();
                 self.reply_ok(slot)
             }
+            ("bgsave", [option]) if is(option, "cancel") => {
+                Err("ERR Background saving is currently not in progress or scheduled".into())
+            }
             ("bgsave", [option]) if !is(option, "schedule") => Err(syntax()),
             ("bgsave", [] | [_]) => {
                 self.reset_changes();
@@ -43,7 +46,8 @@ impl Frontend<'_> {
             }
             ("shutdown", options) => self.shutdown_command(options),
             ("module|list", _) => {
-                self.reply(slot, |reply| reply.array(0));
+                let cluster_version = self.env.cluster_version();
+                self.reply(slot, |reply| status::format::write_modules(cluster_version, reply));
                 Ok(())
             }
             ("module|help", _) => self.reply_help(slot, "module"),
@@ -51,14 +55,14 @@ impl Frontend<'_> {
                 Ok(()) => self.reply_ok(slot),
                 Err(text) => Err(text.into()),
             },
-            _ => Err("ERR there are no modules in Sihai".into()),
+            _ => Err("ERR there are no modules in Sihai; JSON and Bloom filters are built in".into()),
         }
     }
 
     /// Drains and stops the node, as on SIGTERM. As in Redis, the caller gets no reply and sees its
     /// connection close.
     fn shutdown_command(&mut self, options: &[&[u8]]) -> CommandResult {
-        let known = ["nosave", "save", "now", "force", "abort"];
+        let known = ["nosave", "save", "now", "force", "abort", "safe", "failover"];
         if options.iter().any(|arg| !known.iter().any(|known| is(arg, known))) {
             return Err(syntax());
         }

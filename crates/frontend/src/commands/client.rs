@@ -1,98 +1,17 @@
-//! The CLIENT command: lists, configures and closes this node's connections.
+//! The CLIENT command: describes and configures connections. LIST and KILL are in `client_list`.
 
 use super::{CommandResult, is, lossy, on_off, syntax};
 use crate::commands::connection::is_printable;
+use crate::connection::ReplyMode;
 use crate::connection::info::describe;
-use crate::connection::{Client, ReplyMode};
+use crate::diagnostics::traffic::request_bytes;
 use crate::frontend::Frontend;
-use base::Time;
 use bytes::Bytes;
 use command::{Error, Spec};
-use env::api::ClientId;
 use resp::number::parse_integer;
-use std::borrow::Cow;
 
 /// The reply to a client that CLIENT UNBLOCK … ERROR unblocks.
 const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
-
-/// The filters of CLIENT KILL. A connection must match all that are set.
-#[derive(Debug, Default)]
-struct KillFilter {
-    id: Option<u64>,
-    address: Option<Vec<u8>>,
-    local_address: Option<Vec<u8>>,
-    kind: Option<ClientKind>,
-    user: Option<Vec<u8>>,
-    seconds_min: Option<u64>,
-    skip_me: bool,
-}
-
-/// Redis's client types. Peer nodes have their own port and are never listed as clients.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ClientKind {
-    Normal,
-    /// Has subscriptions.
-    Pubsub,
-    /// Receives this node's replication stream.
-    Replica,
-    /// Never matches: a node has no master.
-    Master,
-}
-
-impl ClientKind {
-    fn parse(arg: &[u8]) -> Result<Self, Cow<'static, str>> {
-        match arg.to_ascii_lowercase().as_slice() {
-            b"normal" => Ok(Self::Normal),
-            b"pubsub" => Ok(Self::Pubsub),
-            b"replica" | b"slave" => Ok(Self::Replica),
-            b"master" => Ok(Self::Master),
-            _ => Err(format!("ERR Unknown client type '{}'", lossy(arg)).into()),
-        }
-    }
-}
-
-impl KillFilter {
-    fn parse(args: &[&[u8]]) -> Result<Self, Cow<'static, str>> {
-        let mut filter = Self { skip_me: true, ..Self::default() };
-        let (options, rest) = args.as_chunks::<2>();
-        for [option, value] in options {
-            match option.to_ascii_lowercase().as_slice() {
-                b"id" => filter.id = Some(positive(value, "client-id should be greater than 0")?),
-                b"addr" => filter.address = Some(value.to_vec()),
-                b"laddr" => filter.local_address = Some(value.to_vec()),
-                b"type" => filter.kind = Some(ClientKind::parse(value)?),
-                b"maxage" => filter.seconds_min = Some(positive(value, "maxage should be greater than 0")?),
-                b"user" => filter.user = Some(value.to_vec()),
-                b"skipme" if is(value, "yes") => filter.skip_me = true,
-                b"skipme" if is(value, "no") => filter.skip_me = false,
-                _ => return Err(syntax()),
-            }
-        }
-        if rest.is_empty() { Ok(filter) } else { Err(syntax()) }
-    }
-
-    fn matches(&self, client: &Client, kind: ClientKind, caller: ClientId, local: &str, now: Time) -> bool {
-        !(self.skip_me && client.id == caller)
-            && self.id.is_none_or(|id| id == client.id.0)
-            && self.address.as_ref().is_none_or(|address| address == client.address.as_bytes())
-            && self.local_address.as_ref().is_none_or(|address| address == local.as_bytes())
-            && self.kind.is_none_or(|wanted| wanted == kind)
-            && self.user.as_ref().is_none_or(|user| user[..] == client.user.name()[..])
-            && self.seconds_min.is_none_or(|seconds| now.since(client.since).as_secs() >= seconds)
-    }
-}
-
-/// The size of a command encoded as a RESP request.
-fn request_bytes(args: &[&[u8]]) -> usize {
-    let header = |count: usize| count.checked_ilog10().unwrap_or(0) as usize + 1 + "*\r\n".len();
-    header(args.len()) + args.iter().map(|arg| header(arg.len()) + arg.len() + 2).sum::<usize>()
-}
-
-fn positive(arg: &[u8], error: &str) -> Result<u64, Cow<'static, str>> {
-    let number =
-        parse_integer(arg).and_then(|number| u64::try_from(number).ok()).filter(|number| *number > 0);
-    number.ok_or_else(|| format!("ERR {error}").into())
-}
 
 impl Frontend<'_> {
     pub(super) fn client_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
@@ -100,7 +19,8 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(slot) else { return Ok(()) };
         match (spec.short_name(), &args[2..]) {
             ("id", _) => {
-                let id = client.id.0;
+                let id = client.id;
+                let id = self.public_id(id);
                 self.reply(slot, |reply| reply.count(id));
             }
             ("getname", _) => {
@@ -117,13 +37,13 @@ impl Frontend<'_> {
                 self.clear_argv_bytes(slot);
                 self.reply(slot, |reply| reply.verbatim(*b"txt", text.as_bytes()));
             }
-            ("list", arguments) => {
+            ("list", _) => {
                 client.argv_bytes = request_bytes(args);
-                let listed = self.list_clients(slot, arguments);
+                let listed = self.list_clients(slot, args);
                 self.clear_argv_bytes(slot);
                 return listed;
             }
-            ("kill", arguments) => return self.client_kill(slot, arguments),
+            ("kill", _) => return self.kill_clients(slot, args),
             ("no-evict", [switch]) => {
                 client.no_evict = on_off(switch)?;
                 return self.reply_ok(slot);
@@ -132,7 +52,10 @@ impl Frontend<'_> {
                 client.no_touch = on_off(switch)?;
                 return self.reply_ok(slot);
             }
-            ("capa", _) => return self.reply_ok(slot),
+            ("capa", capabilities) => {
+                client.can_redirect |= capabilities.iter().any(|capability| is(capability, "redirect"));
+                return self.reply_ok(slot);
+            }
             ("reply", [mode]) => return self.set_reply_mode(slot, mode),
             ("unblock", arguments) => return self.client_unblock(slot, arguments),
             ("pause", [millis, rest @ ..]) => return self.client_pause(slot, millis, rest),
@@ -174,33 +97,6 @@ impl Frontend<'_> {
         self.reply_ok(slot)
     }
 
-    fn list_clients(&mut self, slot: u32, arguments: &[&[u8]]) -> CommandResult {
-        let mut ids = None;
-        let mut kind = None;
-        match arguments {
-            [] => {}
-            [by, wanted] if is(by, "type") => kind = Some(ClientKind::parse(wanted)?),
-            [by, given @ ..] if is(by, "id") && !given.is_empty() => {
-                let parsed: Option<Vec<u64>> = given
-                    .iter()
-                    .map(|id| parse_integer(id).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0))
-                    .collect();
-                ids = Some(parsed.ok_or("ERR Invalid client ID")?);
-            }
-            _ => return Err(syntax()),
-        }
-        let now = self.env.now();
-        let mut text = String::new();
-        let of_kind = |client: &&Client| kind.is_none_or(|kind| kind == self.client_kind(client.id));
-        for client in self.connections.iter().filter(of_kind) {
-            if ids.as_ref().is_none_or(|ids| ids.contains(&client.id.0)) {
-                text.push_str(&describe(client, self, now));
-            }
-        }
-        self.reply(slot, |reply| reply.verbatim(*b"txt", text.as_bytes()));
-        Ok(())
-    }
-
     fn clear_argv_bytes(&mut self, slot: u32) {
         if let Some(client) = self.connections.get(slot) {
             client.argv_bytes = 0;
@@ -227,48 +123,6 @@ impl Frontend<'_> {
         self.reply_ok(slot)
     }
 
-    fn client_kind(&self, client: ClientId) -> ClientKind {
-        if self.state.repl_stream.has(client) {
-            ClientKind::Replica
-        } else if self.state.subscriptions.is_subscribed(client) {
-            ClientKind::Pubsub
-        } else {
-            ClientKind::Normal
-        }
-    }
-
-    /// CLIENT KILL. Other connections close at once, the caller's after its reply.
-    fn client_kill(&mut self, slot: u32, arguments: &[&[u8]]) -> CommandResult {
-        let by_address = arguments.len() == 1;
-        let filter = match arguments {
-            [address] => KillFilter { address: Some(address.to_vec()), ..KillFilter::default() },
-            _ => KillFilter::parse(arguments)?,
-        };
-        if let Some(user) = filter.user.as_ref().filter(|user| self.state.users.get(user).is_none()) {
-            return Err(format!("ERR No such user '{}'", lossy(user)).into());
-        }
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
-        let (me, now, local) = (client.id, self.env.now(), &self.env.config().addresses.client);
-        let found = self
-            .connections
-            .iter()
-            .filter(|client| filter.matches(client, self.client_kind(client.id), me, local, now));
-        let found: Vec<ClientId> = found.map(|client| client.id).collect();
-        if by_address && found.is_empty() {
-            return Err("ERR No such client".into());
-        }
-        let count = found.len() as u64;
-        self.reply(slot, |reply| if by_address { reply.ok() } else { reply.count(count) });
-        for id in found {
-            if id == me {
-                self.close_after_reply(slot);
-            } else {
-                self.close_client(id);
-            }
-        }
-        Ok(())
-    }
-
     /// CLIENT UNBLOCK: unblocks a client as if it had timed out, or with an error.
     fn client_unblock(&mut self, slot: u32, arguments: &[&[u8]]) -> CommandResult {
         let error = match arguments {
@@ -279,7 +133,7 @@ impl Frontend<'_> {
             _ => return Err(syntax()),
         };
         let id = parse_integer(arguments[0]).ok_or_else(|| Error::NotAnInteger.text().into_owned())?;
-        let client = u64::try_from(id).ok().map(ClientId);
+        let client = u64::try_from(id).ok().and_then(|id| self.local_id(id));
         let was_blocked = client.is_some_and(|client| self.unblock_client(client, error));
         self.reply(slot, |reply| reply.integer(i64::from(was_blocked)));
         Ok(())

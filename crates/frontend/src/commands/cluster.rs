@@ -4,13 +4,22 @@
 use super::CommandResult;
 use crate::frontend::Frontend;
 use catalog::settings::failover::ClusterEmulation;
+use command::Spec;
 use resp::Writer;
 use status::cluster::ClusterCommand;
 
 impl Frontend<'_> {
-    pub(super) fn cluster_command(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn cluster_command(
+        &mut self,
+        slot: u32,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         if self.raft.view().failover.emulation == ClusterEmulation::No {
             return Err("ERR This instance has cluster support disabled".into());
+        }
+        if spec.short_name() == "slot-stats" {
+            return self.scatter_slot_stats(slot, spec, args);
         }
         let is_cut_off = self.raft.outage().is_some()
             && self.connections.at(slot).is_some_and(|client| self.needs_quorum(client));

@@ -9,7 +9,7 @@ use catalog::state::databases::mode_name;
 use command::{Error, Spec};
 use resp::Protocol;
 use resp::number::parse_integer;
-use status::format::{REDIS_VERSION, redis_mode};
+use status::format::{redis_mode, redis_version, write_modules};
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
@@ -142,14 +142,15 @@ impl Frontend<'_> {
         if let Some(name) = name {
             client.name = name.to_vec();
         }
-        let (id, number) = (client.id.0, if client.protocol == Protocol::Resp3 { 3 } else { 2 });
+        let (id, number) = (client.id, if client.protocol == Protocol::Resp3 { 3 } else { 2 });
         let server_mode = redis_mode(self.raft.view().failover.emulation);
         // Redis clients don't expect this field, so it appears only for databases that aren't consistent.
         let index = client.database;
+        let (id, cluster_version) = (self.public_id(id), self.env.cluster_version());
         let mode = self.raft.database(index).map(mode_name).filter(|mode| *mode != "consistent");
         self.reply(slot, |reply| {
             reply.map(7 + usize::from(mode.is_some()));
-            for (field, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
+            for (field, value) in [("server", "redis"), ("version", redis_version(cluster_version))] {
                 reply.text(field);
                 reply.text(value);
             }
@@ -162,7 +163,7 @@ impl Frontend<'_> {
                 reply.text(value);
             }
             reply.text("modules");
-            reply.array(0);
+            write_modules(cluster_version, reply);
             if let Some(mode) = mode {
                 reply.text("database_mode");
                 reply.text(mode);

@@ -1,4 +1,4 @@
-//! The SLOWLOG and LATENCY commands. Both cover this node only.
+//! The LATENCY command. It covers this node only.
 
 use super::{CommandResult, lossy};
 use crate::diagnostics::command_stats::Spikes;
@@ -6,57 +6,12 @@ use crate::diagnostics::gather::GATHER;
 use crate::frontend::Frontend;
 use base::Duration;
 use command::Spec;
-use env::trace::record::Trace;
-use resp::number::parse_integer;
 use std::fmt::Write;
-
-/// The default number of entries for SLOWLOG GET.
-const SLOWLOG_GET_DEFAULT: usize = 10;
 
 /// The bar heights of LATENCY GRAPH, lowest first.
 const BARS: [char; 4] = ['_', 'o', 'O', '#'];
 
 impl Frontend<'_> {
-    /// SLOWLOG.
-    pub(super) fn slowlog_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
-        match (spec.short_name(), &args[2..]) {
-            ("len", _) => {
-                let count = self.state.slow_log.len();
-                self.reply(slot, |reply| reply.count(count as u64));
-            }
-            ("reset", _) => {
-                self.state.slow_log.clear();
-                return self.reply_ok(slot);
-            }
-            ("get", given @ ([] | [_])) => {
-                let wanted = match given {
-                    [arg, ..] => parse_integer(arg).filter(|count| *count >= -1),
-                    [] => Some(SLOWLOG_GET_DEFAULT as i64),
-                };
-                let wanted = wanted.ok_or("ERR count should be greater than or equal to -1")?;
-                let wanted = usize::try_from(wanted).unwrap_or(usize::MAX);
-                let entries: Vec<(u64, Trace)> = self.state.slow_log.iter().take(wanted).cloned().collect();
-                self.reply(slot, |reply| {
-                    reply.array(entries.len());
-                    for (id, entry) in &entries {
-                        reply.array(6);
-                        reply.count(*id);
-                        reply.count(entry.at_s);
-                        reply.count(entry.took_us);
-                        reply.array(entry.args.len());
-                        entry.args.iter().for_each(|arg| reply.bulk(arg));
-                        reply.text(&entry.address);
-                        reply.bulk(&entry.name);
-                    }
-                });
-            }
-            ("help", _) => return self.reply_help(slot, "slowlog"),
-            _ => return Err(command::Error::Arity(spec.name).text().into_owned().into()),
-        }
-        Ok(())
-    }
-
-    /// LATENCY.
     pub(super) fn latency_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
         match (spec.short_name(), &args[2..]) {
             ("latest", _) => {

@@ -46,11 +46,12 @@ impl Frontend<'_> {
                 let known = version.filter(|version| rdb::file::Writer::for_version(*version).is_some());
                 if known.is_none() {
                     return Err(format!(
-                        "ERR RDB version {} isn't written: {} (Redis 7.0), {} (7.2), {} (7.4) and {} (Valkey 9) are",
+                        "ERR RDB version {} isn't written: {} (Redis 7.0), {} (7.2), {} (7.4), {} (8.8) and {} (Valkey 9) are",
                         lossy(value),
                         rdb::VERSION_REDIS_7_0,
                         rdb::VERSION,
                         rdb::VERSION_FIELD_EXPIRY,
+                        rdb::VERSION_FILE_MAX,
                         rdb::file::Writer::VERSION_VALKEY_9
                     )
                     .into());

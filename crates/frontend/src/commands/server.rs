@@ -8,7 +8,7 @@ use catalog::state::databases::{is_available, is_consistent};
 use command::{Error, Spec};
 use resp::Writer;
 use resp::number::parse_integer;
-use status::format::REDIS_VERSION;
+use status::format::redis_version;
 use status::info::info;
 use std::borrow::Cow;
 
@@ -37,8 +37,12 @@ impl Frontend<'_> {
                 Ok(())
             }
             ("lolwut", _) => {
-                let drawing = command::lolwut::draw(args, REDIS_VERSION, env!("CARGO_PKG_VERSION"))
-                    .map_err(|error| error.text().into_owned())?;
+                let drawing = command::lolwut::draw(
+                    args,
+                    redis_version(self.env.cluster_version()),
+                    env!("CARGO_PKG_VERSION"),
+                )
+                .map_err(|error| error.text().into_owned())?;
                 self.reply(slot, |reply| reply.verbatim(*b"txt", drawing.as_bytes()));
                 Ok(())
             }

@@ -108,7 +108,10 @@ impl Frontend<'_> {
     pub(super) fn set_tracking(&mut self, slot: u32, switch: &[u8], args: &[&[u8]]) -> CommandResult {
         let Some(client) = self.connections.get(slot) else { return Ok(()) };
         let id = client.id;
-        let options = TrackingOptions::parse(args)?;
+        let mut options = TrackingOptions::parse(args)?;
+        // No connection has the id 0.
+        options.tracker.redirect =
+            options.tracker.redirect.map(|id| self.local_id(id.0).unwrap_or(ClientId(0)));
         if let Some(target) = options.tracker.redirect
             && self.connections.open_slot(target).is_none()
         {

@@ -2,6 +2,7 @@
 
 use super::ReplySlot;
 use super::failure::Failure;
+use crate::diagnostics::traffic::Observed;
 use crate::multi::MultiState;
 use base::{DatabaseIndex, GroupId, Time};
 use catalog::acl::permissions::Access;
@@ -48,6 +49,10 @@ pub(crate) struct Client {
     pub(crate) no_evict: bool,
     /// CLIENT NO-TOUCH. It is reported but has no effect.
     pub(crate) no_touch: bool,
+    /// CLIENT CAPA REDIRECT. Only the filters of CLIENT LIST and KILL look at it.
+    pub(crate) can_redirect: bool,
+    /// What COMMANDLOG and HOTKEYS must know of its pending commands.
+    pub(crate) observed: Observed,
     /// The connection closes after its last reply, and no more input is parsed.
     pub(crate) closing: bool,
     /// The client has closed its sending side. The connection closes once all its commands are answered.
@@ -139,6 +144,8 @@ pub(crate) enum ReplyState {
     Replied {
         /// The reply was an error.
         failed: bool,
+        /// The reply's size.
+        bytes: usize,
     },
     /// Has a ticket, and will be answered later.
     Pending,
@@ -193,6 +200,8 @@ impl Client {
             reply_mode: ReplyMode::On,
             no_evict: false,
             no_touch: false,
+            can_redirect: false,
+            observed: Observed::default(),
             closing: false,
             input_closed: false,
             suspended: false,

@@ -1,11 +1,38 @@
-//! A connection's line in CLIENT LIST, CLIENT INFO and ACL LOG.
+//! A connection as clients see it: its id, and its line in CLIENT LIST, CLIENT INFO and ACL LOG.
 
 use super::Client;
 use crate::frontend::Frontend;
 use base::Time;
+use catalog::settings::failover::ClusterEmulation;
 use env::api::ClientId;
 use resp::Protocol;
 use std::fmt::Write;
+
+/// An id that is unique in the cluster is the node's id times this, plus the connection's.
+const IDS_PER_NODE: u64 = 1_000_000_000_000;
+
+impl Frontend<'_> {
+    /// Whether the cluster presents itself as one server, with one list of clients.
+    pub(crate) fn is_one_server(&self) -> bool {
+        self.raft.view().failover.emulation == ClusterEmulation::No
+    }
+
+    /// A connection's id for clients.
+    pub(crate) fn public_id(&self, id: ClientId) -> u64 {
+        if self.is_one_server() { id.0.saturating_add(self.first_id()) } else { id.0 }
+    }
+
+    /// The connection of this node that a client's id may name. One that is unique in the cluster stays valid
+    /// when the setting changes.
+    pub(crate) fn local_id(&self, id: u64) -> Option<ClientId> {
+        let first = if id < IDS_PER_NODE && !self.is_one_server() { 0 } else { self.first_id() };
+        id.checked_sub(first).filter(|id| *id < IDS_PER_NODE).map(ClientId)
+    }
+
+    fn first_id(&self) -> u64 {
+        u64::from(self.env.me().0).saturating_mul(IDS_PER_NODE)
+    }
+}
 
 /// The CLIENT INFO line of a connection, without the newline.
 pub(crate) fn describe_client(frontend: &Frontend<'_>, id: ClientId) -> String {
@@ -18,11 +45,52 @@ pub(crate) fn describe_client(frontend: &Frontend<'_>, id: ClientId) -> String {
 /// One line of CLIENT LIST, with those of Redis's fields that apply here. `fd` is always -1: a node is
 /// sans-IO and has no file descriptors.
 pub(crate) fn describe(client: &Client, frontend: &Frontend<'_>, now: Time) -> String {
+    let (flags, local) = (flags_of(client, frontend), &frontend.env.config().addresses.client);
+    let [channels, patterns, sharded] = frontend.state.subscriptions.counts(client.id);
+    let (output, backlog) = (client.output_bytes() - client.backlog, client.backlog);
+    let spare = client.input.capacity() - client.input.len();
+    let input = client.input.len() + client.argv_bytes;
+    let (queued, capacity) = (client.transaction.bytes(), client.output_capacity());
+    let memory = client.memory_bytes();
+    let events = match (client.throttled, backlog > 0) {
+        (false, false) => "r",
+        (false, true) => "rw",
+        (true, true) => "w",
+        (true, false) => "",
+    };
+    let mut line = String::new();
+    // Writing to a String can't fail.
+    let _ = write!(
+        line,
+        "id={} addr={} laddr={local} fd=-1 name={} age={} idle={} flags={flags} db={} sub={channels} psub={patterns} ssub={sharded} multi={} \
+         qbuf={input} qbuf-free={spare} argv-mem={} multi-mem={queued} rbs={capacity} rbp={capacity} obl={output} oll={} omem={backlog} tot-mem={memory} events={events} cmd={} \
+         user={} redir={} resp={} lib-name={} lib-ver={} watch={}",
+        frontend.public_id(client.id),
+        client.address,
+        String::from_utf8_lossy(&client.name),
+        now.since(client.since).as_secs(),
+        now.since(client.last_command_at).as_secs(),
+        client.database.0,
+        client.transaction.len().map_or(-1, |count| count as i64),
+        client.argv_bytes,
+        client.pending(),
+        client.last_command,
+        escape_user_name(client.user.name()),
+        frontend.redirection(client.id),
+        if client.protocol == Protocol::Resp3 { 3 } else { 2 },
+        String::from_utf8_lossy(&client.library.0),
+        String::from_utf8_lossy(&client.library.1),
+        client.transaction.watched(),
+    );
+    line.push('\n');
+    line
+}
+
+/// The letters of the `flags` field.
+pub(crate) fn flags_of(client: &Client, frontend: &Frontend<'_>) -> String {
     let mut flags = String::new();
-    let local = &frontend.env.config().addresses.client;
     let is_blocked =
         frontend.state.blocked.is_blocked(client.id) || frontend.state.pause.is_waiting(client.id);
-    let [channels, patterns, sharded] = frontend.state.subscriptions.counts(client.id);
     for (set, flag) in [
         (frontend.state.monitors.has(client.id), 'O'),
         (frontend.state.repl_stream.has(client.id), 'S'),
@@ -43,43 +111,7 @@ pub(crate) fn describe(client: &Client, frontend: &Frontend<'_>, now: Time) -> S
     if flags.is_empty() {
         flags.push('N');
     }
-    let (output, backlog) = (client.output_bytes() - client.backlog, client.backlog);
-    let spare = client.input.capacity() - client.input.len();
-    let input = client.input.len() + client.argv_bytes;
-    let (queued, capacity) = (client.transaction.bytes(), client.output_capacity());
-    let memory = client.memory_bytes();
-    let events = match (client.throttled, backlog > 0) {
-        (false, false) => "r",
-        (false, true) => "rw",
-        (true, true) => "w",
-        (true, false) => "",
-    };
-    let mut line = String::new();
-    // Writing to a String can't fail.
-    let _ = write!(
-        line,
-        "id={} addr={} laddr={local} fd=-1 name={} age={} idle={} flags={flags} db={} sub={channels} psub={patterns} ssub={sharded} multi={} \
-         qbuf={input} qbuf-free={spare} argv-mem={} multi-mem={queued} rbs={capacity} rbp={capacity} obl={output} oll={} omem={backlog} tot-mem={memory} events={events} cmd={} \
-         user={} redir={} resp={} lib-name={} lib-ver={} watch={}",
-        client.id.0,
-        client.address,
-        String::from_utf8_lossy(&client.name),
-        now.since(client.since).as_secs(),
-        now.since(client.last_command_at).as_secs(),
-        client.database.0,
-        client.transaction.len().map_or(-1, |count| count as i64),
-        client.argv_bytes,
-        client.pending(),
-        client.last_command,
-        escape_user_name(client.user.name()),
-        frontend.redirection(client.id),
-        if client.protocol == Protocol::Resp3 { 3 } else { 2 },
-        String::from_utf8_lossy(&client.library.0),
-        String::from_utf8_lossy(&client.library.1),
-        client.transaction.watched(),
-    );
-    line.push('\n');
-    line
+    flags
 }
 
 /// Escapes a user name for CLIENT LIST. Unlike a client name, it may contain control characters and non-ASCII

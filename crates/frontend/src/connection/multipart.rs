@@ -78,7 +78,7 @@ impl Connections {
         let Some(client) = self.get(parts.slot) else { return };
         client.join(from);
         let (spec, state) = (client.current, client.reply_state);
-        if let ReplyState::Replied { failed } = state {
+        if let ReplyState::Replied { failed, .. } = state {
             self.record_part(parts, spec, failed);
         }
     }

@@ -16,6 +16,7 @@ use catalog::command::CatalogCommand;
 use catalog::settings::failover::ClusterEmulation;
 use catalog::state::databases::is_consistent;
 use command::Dialect;
+use command::scatter::slot_stats::SlotStats;
 use command::scatter::slots::{SlotScan, cluster_cursor, has_slots_option};
 use command::{Spec, scatter};
 use coordinator::commit::CommitOwner;
@@ -28,7 +29,7 @@ use resp::{Protocol, Writer};
 use shard::errors::RequestError;
 use shard::lock_set::CommitCondition;
 use shard::op::{Invocation, Op, Transaction, args_of, encode_invocation, encode_op};
-use shard::whole_shard::Part;
+use shard::whole_shard::{Part, decode_slot_counts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
@@ -81,6 +82,8 @@ enum Stage {
         /// The number of keys to return; `None` to return only their count.
         wanted: Option<usize>,
     },
+    /// CLUSTER SLOT-STATS, over the slots of these shards. Its parts aren't read atomically.
+    CountingSlots(SlotStats, Vec<GroupId>),
     /// Counting a database's keys before this catalog change ends its incarnation.
     CheckingEmpty(DatabaseIndex, CatalogCommand),
 }
@@ -128,7 +131,7 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> Result<Option<Vec<GroupId>>, RequestError> {
         let is_limited = self.raft.view().failover.emulation == ClusterEmulation::Yes
-            && matches!(spec.name, "dbsize" | "keys" | "scan")
+            && matches!(spec.name, "dbsize" | "keys" | "scan" | "cluster|slot-stats")
             && !has_slots_option(args)
             && self.connections.at(slot).is_some_and(|client| self.needs_quorum(client));
         if !is_limited {
@@ -188,7 +191,7 @@ impl Frontend<'_> {
         };
         let slots = &self.raft.view().slots;
         to.array(2);
-        to.text(&cluster_cursor(scatter::Cursor::of(next), |slot| {
+        to.text(&cluster_cursor(scatter::Cursor::for_client(next), |slot| {
             slots.group_of(slot) == slots.group_of(next.slot)
         }));
         scatter::reply_keys(to, &scanning.keys);
@@ -210,6 +213,46 @@ impl Frontend<'_> {
             };
             self.request_scan_page(job, ScanPosition { slot, hash: 0 });
         }
+    }
+
+    /// Begins a CLUSTER SLOT-STATS of the client's database.
+    pub(crate) fn scatter_slot_stats(
+        &mut self,
+        slot: u32,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
+        let request = spec.check_dialect(self.env.dialect()).and_then(|()| SlotStats::parse(args));
+        let request = request.map_err(|error| error.text().into_owned())?;
+        if !self.connections.at(slot).is_some_and(|client| self.needs_quorum(client)) {
+            return Err("ERR only a consistent database keeps its keys by slot".into());
+        }
+        match self.own_shards(slot, spec, args) {
+            Err(error) => self.reply(slot, |reply| reply.raw(&error.to_resp())),
+            Ok(shards) => {
+                let shards = shards.unwrap_or_else(|| self.raft.view().shards.clone());
+                let stage = Stage::CountingSlots(request, shards.clone());
+                if let Some(job) = self.begin_scatter_job(slot, spec, args, stage) {
+                    self.plan_scatter(job, Some(shards));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn finish_slot_stats(&mut self, job: &ScatterJob) {
+        let Stage::CountingSlots(request, shards) = &job.stage else { return };
+        let counts: Result<Vec<_>, _> = job.parts.values().cloned().map(decode_slot_counts).collect();
+        let Ok(counts) = counts else {
+            return self.finish_scatter(job, &RequestError::UnknownReply.to_resp());
+        };
+        let counts: BTreeMap<Slot, u64> = counts.into_iter().flatten().collect();
+        let slots = (0..Slot::COUNT).filter_map(Slot::new);
+        let own = slots.filter(|slot| shards.contains(&self.raft.view().slots.group_of(*slot)));
+        let mut reply = Vec::new();
+        let all = own.map(|slot| (slot, counts.get(&slot).copied().unwrap_or(0))).collect();
+        request.reply(all, &mut Writer::new(&mut reply, job.protocol));
+        self.finish_scatter(job, &reply);
     }
 
     fn begin_scatter_job(
@@ -376,7 +419,7 @@ impl Frontend<'_> {
         self.request_scatter_part(
             id,
             group,
-            &Invocation { spec, database, target: None, protocol, dialect: Dialect::Redis7, args },
+            &Invocation { spec, database, target: None, protocol, dialect: self.env.dialect(), args },
         );
     }
 
@@ -425,6 +468,9 @@ impl Frontend<'_> {
         }
         if let Some(error) = job.failed.take() {
             return self.finish_scatter(&job, &error);
+        }
+        if matches!(job.stage, Stage::CountingSlots(..)) {
+            return self.finish_slot_stats(&job);
         }
         let mut reply = Vec::new();
         let mut writer = Writer::new(&mut reply, job.protocol);
@@ -476,7 +522,7 @@ impl Frontend<'_> {
                     }
                 }
             }
-            Stage::All | Stage::CheckingEmpty(..) => {
+            Stage::All | Stage::CountingSlots(..) | Stage::CheckingEmpty(..) => {
                 reply_of_parts(job.spec, &mut writer, parts, None, self.env.rng().next_u64());
             }
         }

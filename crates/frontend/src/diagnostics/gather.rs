@@ -1,4 +1,5 @@
-//! SIHAI GATHER: collects every node's report on one topic, over the peer links.
+//! SIHAI GATHER: collects every node's report on one topic, over the peer links. CLIENT LIST and CLIENT
+//! KILL reach the other nodes in the same way.
 //!
 //! It needs no quorum and logs nothing. A peer that is out of contact isn't asked, and one that doesn't reply
 //! in time is left out; for the status, its last report stands in, with its age. Peers' reports are spliced
@@ -40,11 +41,37 @@ struct Gather {
     request: GatherRequest,
     awaited: BTreeSet<NodeId>,
     reports: BTreeMap<NodeId, Bytes>,
+    /// For a command other than SIHAI GATHER: how its reply is written, and in which protocol.
+    merge: Option<(Merge, Protocol)>,
 }
+
+/// Writes a reply from the nodes' reports, which are in the order of their ids.
+pub(crate) type Merge = fn(&[Bytes], &mut Writer<'_>);
 
 impl Frontend<'_> {
     /// Asks the peers for their reports. The client gets its reply when they have arrived.
     pub(crate) fn begin_gather(&mut self, slot: u32, topic: Topic) {
+        let report = self.report(topic);
+        let gather = self.ask_peers(slot, topic, report, PeerMessage::Gather);
+        self.advance_gather(gather);
+    }
+
+    /// Has the peers run a CLIENT LIST or CLIENT KILL, whose result on this node is `report`.
+    pub(crate) fn gather_client_command(&mut self, slot: u32, args: &[&[u8]], report: Bytes, merge: Merge) {
+        let Some(protocol) = self.connections.at(slot).map(|client| client.protocol) else { return };
+        let args: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+        let message = |request| PeerMessage::ClientCommand { request, args: args.clone() };
+        let gather = self.ask_peers(slot, Topic::Clients, report, message);
+        self.advance_gather(Gather { merge: Some((merge, protocol)), ..gather });
+    }
+
+    fn ask_peers(
+        &mut self,
+        slot: u32,
+        topic: Topic,
+        own_report: Bytes,
+        message: impl Fn(GatherRequest) -> PeerMessage,
+    ) -> Gather {
         let (incarnation, id) = (self.env.session().incarnation, self.state.next_job_id());
         let request = GatherRequest { incarnation, id, sent_at: self.env.now(), topic };
         let can_ask = self.env.cluster_version() >= GATHER_VERSION;
@@ -52,11 +79,10 @@ impl Frontend<'_> {
         let awaited: BTreeSet<NodeId> =
             members.filter(|node| can_ask && self.env.is_in_contact(*node)).collect();
         for node in &awaited {
-            self.env.send(*node, &PeerMessage::Gather(request));
+            self.env.send(*node, &message(request));
         }
-        let reports = BTreeMap::from([(self.env.me(), self.report(topic))]);
-        let gather = Gather { ticket: self.connections.ticket(slot, None), request, awaited, reports };
-        self.advance_gather(gather);
+        let reports = BTreeMap::from([(self.env.me(), own_report)]);
+        Gather { ticket: self.connections.ticket(slot, None), request, awaited, reports, merge: None }
     }
 
     /// Replies to a peer's request for a report.
@@ -99,6 +125,11 @@ impl Frontend<'_> {
         if !gather.awaited.is_empty() {
             self.state.gathers.pending.insert(gather.request.id, gather);
             return;
+        }
+        if let Some((merge, protocol)) = gather.merge {
+            let mut reply = Vec::new();
+            merge(&gather.reports.into_values().collect::<Vec<_>>(), &mut Writer::new(&mut reply, protocol));
+            return self.connections.reply(gather.ticket, &reply);
         }
         let fresh = gather.reports.iter().map(|(node, report)| (*node, (0, report)));
         let mut reports: BTreeMap<NodeId, (u64, &Bytes)> = fresh.collect();

@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 const ARGS_MAX: usize = 32;
 
 /// An argument's bytes beyond this length are replaced by their count.
-const ARG_BYTES_MAX: usize = 128;
+pub(super) const ARG_BYTES_MAX: usize = 128;
 
 /// A command that takes this long also causes a warning in the node's log, at most one per second.
 const WARN_THRESHOLD: Duration = Duration::from_secs(1);

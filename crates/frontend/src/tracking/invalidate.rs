@@ -288,11 +288,12 @@ impl Frontend<'_> {
         let Some(slot) = self.connections.slot(id) else { return };
         let Some(client) = self.connections.get(slot) else { return };
         if client.protocol == Protocol::Resp3 {
+            let target = self.public_id(target);
             self.connections.push_after_tracked(slot, |out| {
                 let mut writer = Writer::new(out, Protocol::Resp3);
                 writer.push(2);
                 writer.text("tracking-redir-broken");
-                writer.count(target.0);
+                writer.count(target);
             });
         }
     }
@@ -311,6 +312,6 @@ impl Frontend<'_> {
     /// off.
     pub(crate) fn redirection(&self, id: ClientId) -> i64 {
         let Some(tracker) = self.state.tracking.of(id) else { return -1 };
-        tracker.redirect.map_or(0, |target| target.0 as i64)
+        tracker.redirect.map_or(0, |target| self.public_id(target) as i64)
     }
 }

@@ -6,7 +6,7 @@
 //! | hash field | name length (bits 0–6), has a TTL (bit 7); name; value string; expiry ms (0 or 8) |
 //! | sorted-set member | member string; a small integer score (1), or a tag (1) and 2, 4 or 8 bytes |
 
-use super::{FIELDS_MAX, ROWS_MAX};
+use super::{BYTES_MAX, FIELD_BYTES_MAX, FIELDS_MAX, ROWS_MAX};
 use base::UnixMillis;
 
 /// Longer strings can't be packed.
@@ -24,6 +24,8 @@ const SCORE_F64: u8 = 0xff;
 pub(crate) trait Row<'a>: Copy {
     /// A collection with more rows becomes a tree.
     const COUNT_MAX: usize;
+    /// So does one that needs more bytes.
+    const BYTES_MAX: usize = BYTES_MAX;
     /// The same row type with another lifetime.
     type Borrowed<'b>: Row<'b>;
 
@@ -84,6 +86,7 @@ impl<'a> Row<'a> for &'a [u8] {
 
 impl<'a> Row<'a> for FieldRow<'a> {
     const COUNT_MAX: usize = FIELDS_MAX;
+    const BYTES_MAX: usize = FIELD_BYTES_MAX;
     type Borrowed<'b> = FieldRow<'b>;
 
     #[inline]

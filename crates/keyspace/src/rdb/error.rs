@@ -11,7 +11,7 @@ pub enum BadValue {
     Version(u16),
     /// The checksum doesn't match.
     Checksum,
-    /// The value belongs to a module.
+    /// The value belongs to a module, and isn't a document or a filter that fits the limits.
     Module,
     /// The type of the value isn't known.
     Type(u8),

@@ -3,7 +3,7 @@
 use super::listpack::Element;
 use super::string::{read_number, read_owned, read_string, take_array, take_byte};
 use super::value::{HashField, Value};
-use super::{BadValue, intset, listpack, stream, types, ziplist};
+use super::{BadValue, intset, listpack, module, stream, types, ziplist};
 use base::UnixMillis;
 use std::cmp::Ordering;
 
@@ -65,8 +65,11 @@ pub fn read_value(kind: u8, from: &mut &[u8]) -> Result<Value, BadValue> {
             take_array::<8>(from)?;
             packed_expiring(&listpack::read(&read_string(from)?)?).and_then(hash)
         }
-        types::STREAM_1 | types::STREAM_2 | types::STREAM_3 => stream::read(kind, from).map(Value::Stream),
-        types::MODULE_WITHOUT_END | types::MODULE => Err(BadValue::Module),
+        types::STREAM_1 | types::STREAM_2 | types::STREAM_3 | types::STREAM_5 => {
+            stream::read(kind, from).map(Value::Stream)
+        }
+        types::MODULE => module::read(from),
+        types::MODULE_WITHOUT_END => Err(BadValue::Module),
         unknown => Err(BadValue::Type(unknown)),
     }
 }

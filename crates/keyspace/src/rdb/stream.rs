@@ -8,15 +8,15 @@
 //!           number of preceding elements in this entry
 //! ```
 //!
-//! The stream's metadata and its consumer groups follow the nodes.
+//! The stream's metadata, its consumer groups and its idempotent producers follow the nodes.
 
 use super::listpack::{self, Element, Writer};
 use super::read::{distinct, repeated};
 use super::string::{read_number, read_owned, read_string, take_array, write_number, write_string};
-use super::value::{ConsumerValue, GroupValue, StreamValue};
+use super::value::{ConsumerValue, GroupValue, RecordedMessage, StreamValue};
 use super::{BadValue, types};
 use base::UnixMillis;
-use base::database::streams::{Fields, GroupInfo, PendingEntry, StreamId, StreamInfo};
+use base::database::streams::{Fields, GroupInfo, PRODUCER_BYTES_MAX, PendingEntry, StreamId, StreamInfo};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
@@ -70,25 +70,49 @@ pub fn read(kind: u8, from: &mut &[u8]) -> Result<StreamValue, BadValue> {
         return Err(BadValue::Malformed("a stream with a group twice"));
     }
     if kind >= types::STREAM_4 {
-        skip_producers(from)?;
+        read_producers(&mut stream, from)?;
     }
     Ok(stream)
 }
 
-/// Skips the state that Redis keeps to deduplicate `XADD … IDMP`, which Sihai doesn't support.
-fn skip_producers(from: &mut &[u8]) -> Result<(), BadValue> {
-    let skip_two_numbers = |from: &mut &[u8]| read_id(from).map(drop);
-    // Retention time and size limit.
-    skip_two_numbers(from)?;
+/// Reads the state of idempotent XADD.
+fn read_producers(stream: &mut StreamValue, from: &mut &[u8]) -> Result<(), BadValue> {
+    let state = &mut stream.deduplication;
+    (state.duration_s, state.messages_max) = (read_number(from)?, read_number(from)?);
     for _ in 0..read_number(from)? {
-        read_string(from)?;
+        let producer = read_owned(from)?;
+        if producer.len() > PRODUCER_BYTES_MAX {
+            return Err(BadValue::Malformed("a stream with a producer whose id is too long"));
+        }
         for _ in 0..read_number(from)? {
-            read_string(from)?;
-            read_id(from)?;
+            let (message, id) = (read_owned(from)?, read_id(from)?);
+            stream.recorded.push(RecordedMessage { producer: producer.clone(), id, message });
         }
     }
-    // Counts of added entries and of duplicates.
-    skip_two_numbers(from)
+    (state.added, state.duplicates) = (read_number(from)?, read_number(from)?);
+    stream.recorded.sort_unstable_by(|one, other| one.key().cmp(&other.key()));
+    if !stream.recorded.is_sorted_by(|one, next| one.key() < next.key()) {
+        return Err(BadValue::Malformed("a stream with a message that is recorded twice"));
+    }
+    stream.recorded.sort_unstable();
+    Ok(())
+}
+
+fn write_producers(to: &mut Vec<u8>, stream: &StreamValue) {
+    write_number(to, stream.deduplication.duration_s);
+    write_number(to, stream.deduplication.messages_max);
+    let producers = || stream.recorded.chunk_by(|one, next| one.producer == next.producer);
+    write_number(to, producers().count() as u64);
+    for messages in producers() {
+        write_string(to, &messages[0].producer);
+        write_number(to, messages.len() as u64);
+        for recorded in messages {
+            write_string(to, &recorded.message);
+            write_id(to, recorded.id);
+        }
+    }
+    write_number(to, stream.deduplication.added);
+    write_number(to, stream.deduplication.duplicates);
 }
 
 /// A cursor over listpack elements.
@@ -210,19 +234,15 @@ fn read_group(kind: u8, stream: &StreamValue, from: &mut &[u8]) -> Result<GroupV
     for _ in 0..read_number(from)? {
         let id = id_of(&take_array(from)?);
         let (delivered_at, deliveries) = (read_time(from)?.unwrap_or(UnixMillis(0)), read_number(from)?);
-        let entry = PendingEntry { consumer: Vec::new(), delivered_at, deliveries };
+        let entry = PendingEntry { consumer: None, delivered_at, deliveries };
         if pel.insert(id, (false, entry)).is_some() {
             return Err(BadValue::Malformed("a stream with an entry that is pending twice"));
         }
     }
-    let mut consumers = repeated(from, |from| read_consumer(kind, &mut pel, from))?;
-    // In Redis, entries released by XNACK have no consumer. Here they belong to a consumer with an empty
-    // name, from which they can be claimed in the same way.
-    if kind >= types::STREAM_5
-        && read_consumer_pel(b"", &mut pel, from)? > 0
-        && !consumers.iter().any(|consumer| consumer.name.is_empty())
-    {
-        consumers.insert(0, ConsumerValue { name: Vec::new(), seen_at: UnixMillis(0), active_at: None });
+    let consumers = repeated(from, |from| read_consumer(kind, &mut pel, from))?;
+    if kind >= types::STREAM_5 {
+        // The entries that XNACK has released.
+        read_consumer_pel(None, &mut pel, from)?;
     }
     if !distinct(consumers.iter().map(|consumer| consumer.name.as_slice())) {
         return Err(BadValue::Malformed("a stream with a consumer twice"));
@@ -242,23 +262,22 @@ fn read_consumer(
     let name = read_owned(from)?;
     let seen_at = read_time(from)?.unwrap_or(UnixMillis(0));
     let active_at = if kind >= types::STREAM_3 { read_time(from)? } else { Some(seen_at) };
-    read_consumer_pel(&name, pel, from)?;
+    read_consumer_pel(Some(&name), pel, from)?;
     Ok(ConsumerValue { name, seen_at, active_at })
 }
 
-/// Reads a consumer's pending ids and assigns them to it. Returns their number.
+/// Reads a consumer's pending ids and assigns them to it.
 fn read_consumer_pel(
-    consumer: &[u8],
+    consumer: Option<&[u8]>,
     pel: &mut BTreeMap<StreamId, (bool, PendingEntry)>,
     from: &mut &[u8],
-) -> Result<u64, BadValue> {
-    let count = read_number(from)?;
-    for _ in 0..count {
+) -> Result<(), BadValue> {
+    for _ in 0..read_number(from)? {
         match pel.entry(id_of(&take_array(from)?)) {
             Entry::Occupied(mut entry) if !entry.get().0 => {
                 let (assigned, pending) = entry.get_mut();
                 *assigned = true;
-                pending.consumer = consumer.to_vec();
+                pending.consumer = consumer.map(<[u8]>::to_vec);
             }
             _ => {
                 return Err(BadValue::Malformed(
@@ -267,7 +286,7 @@ fn read_consumer_pel(
             }
         }
     }
-    Ok(count)
+    Ok(())
 }
 
 /// Derives a group's `entries_read` from its last delivered id, where that is possible.
@@ -310,11 +329,12 @@ fn read_time(from: &mut &[u8]) -> Result<Option<UnixMillis>, BadValue> {
     Ok(u64::try_from(ms).ok().map(UnixMillis))
 }
 
-/// Appends a stream. `with_active` includes the consumers' active times.
+/// Appends a stream of type `kind`, and returns that. The types before `STREAM_5` lose the producers, and
+/// have released entries under a consumer with an empty name, from which they can be claimed as well.
 ///
 /// # Panics
 /// If a pending entry refers to an unknown consumer.
-pub fn write(to: &mut Vec<u8>, stream: &StreamValue, with_active: bool) {
+pub fn write(to: &mut Vec<u8>, stream: &StreamValue, kind: u8) -> u8 {
     write_nodes(to, &stream.entries);
     write_number(to, stream.entries.len() as u64);
     write_id(to, stream.info.last_id);
@@ -323,8 +343,12 @@ pub fn write(to: &mut Vec<u8>, stream: &StreamValue, with_active: bool) {
     write_number(to, stream.info.entries_added);
     write_number(to, stream.groups.len() as u64);
     for group in &stream.groups {
-        write_group(to, group, with_active);
+        write_group(to, group, kind);
     }
+    if kind == types::STREAM_5 {
+        write_producers(to, stream);
+    }
+    kind
 }
 
 fn write_nodes(to: &mut Vec<u8>, entries: &[(StreamId, Vec<u8>)]) {
@@ -383,30 +407,37 @@ fn write_node(base: StreamId, entries: &[(StreamId, Vec<u8>)]) -> Vec<u8> {
     node.finish()
 }
 
-fn write_group(to: &mut Vec<u8>, group: &GroupValue, with_active: bool) {
+fn write_group(to: &mut Vec<u8>, group: &GroupValue, kind: u8) {
     write_string(to, &group.name);
     write_id(to, group.info.last_delivered);
     write_number(to, group.info.entries_read.unwrap_or(UNKNOWN));
     write_number(to, group.pending.len() as u64);
-    let mut assigned: BTreeMap<&[u8], Vec<StreamId>> =
-        group.consumers.iter().map(|consumer| (consumer.name.as_slice(), Vec::new())).collect();
+    let mut assigned: BTreeMap<Option<&[u8]>, Vec<StreamId>> = BTreeMap::new();
     for (id, pending) in &group.pending {
         to.extend_from_slice(&id_bytes(*id));
         to.extend_from_slice(&pending.delivered_at.0.to_le_bytes());
         write_number(to, pending.deliveries);
-        let ids = assigned.get_mut(pending.consumer.as_slice());
-        base::invariant!("a pending entry belongs to a consumer of its group", ids.is_some());
-        ids.into_iter().for_each(|ids| ids.push(*id));
+        let owner = pending.consumer.as_deref().or((kind != types::STREAM_5).then_some(b""));
+        assigned.entry(owner).or_default().push(*id);
     }
-    write_number(to, group.consumers.len() as u64);
-    for consumer in &group.consumers {
+    let unnamed = ConsumerValue { name: Vec::new(), seen_at: UnixMillis(0), active_at: None };
+    let lacks_unnamed =
+        assigned.contains_key(&Some(b"")) && group.consumers.iter().all(|consumer| !consumer.name.is_empty());
+    let write_ids = |to: &mut Vec<u8>, ids: Option<Vec<StreamId>>| {
+        write_number(to, ids.as_ref().map_or(0, Vec::len) as u64);
+        ids.into_iter().flatten().for_each(|id| to.extend_from_slice(&id_bytes(id)));
+    };
+    write_number(to, group.consumers.len() as u64 + u64::from(lacks_unnamed));
+    for consumer in lacks_unnamed.then_some(&unnamed).into_iter().chain(&group.consumers) {
         write_string(to, &consumer.name);
         to.extend_from_slice(&consumer.seen_at.0.to_le_bytes());
-        if with_active {
+        if kind >= types::STREAM_3 {
             to.extend_from_slice(&consumer.active_at.map_or(UNKNOWN, |at| at.0).to_le_bytes());
         }
-        let ids = assigned.remove(consumer.name.as_slice()).unwrap_or_default();
-        write_number(to, ids.len() as u64);
-        ids.iter().for_each(|id| to.extend_from_slice(&id_bytes(*id)));
+        write_ids(to, assigned.remove(&Some(&consumer.name[..])));
     }
+    if kind == types::STREAM_5 {
+        write_ids(to, assigned.remove(&None));
+    }
+    base::invariant!("a pending entry belongs to a consumer of its group", assigned.is_empty());
 }

@@ -3,6 +3,7 @@
 
 mod foreign;
 mod golden;
+mod modules;
 mod redis;
 mod rejections;
 mod round_trips;
@@ -37,7 +38,7 @@ pub(super) fn normalized(mut value: Value) -> Value {
                 group.consumers.sort_by(|a, b| a.name.cmp(&b.name));
             }
         }
-        Value::String(_) | Value::List(_) | Value::SortedSet(_) => {}
+        Value::String(_) | Value::List(_) | Value::SortedSet(_) | Value::Json(_) | Value::Bloom(_) => {}
     }
     value
 }
@@ -96,12 +97,14 @@ fn stream(at: u64, idle: bool) -> StreamValue {
     let pack = |spec: &str| Fields::pack(&spec.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     let at = UnixMillis(at);
     let consumer = |name: &str| ConsumerValue { name: bytes(name), seen_at: at, active_at: Some(at) };
-    let pending = |name: &str| PendingEntry { consumer: bytes(name), delivered_at: at, deliveries: 1 };
+    let pending = |name: &str| PendingEntry { consumer: Some(bytes(name)), delivered_at: at, deliveries: 1 };
     let mut consumers = vec![consumer("alice"), consumer("bob")];
     if idle {
         consumers.push(ConsumerValue { active_at: None, ..consumer("idle") });
     }
     StreamValue {
+        deduplication: Default::default(),
+        recorded: Vec::new(),
         entries: vec![(id(1, 1), pack("name ann age 42")), (id(5, 0), pack("other x"))],
         info: StreamInfo { last_id: id(5, 0), max_deleted_id: id(1, 2), entries_added: 3 },
         groups: vec![GroupValue {

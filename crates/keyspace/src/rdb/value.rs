@@ -2,7 +2,9 @@
 
 use base::UnixMillis;
 use base::database::Kind;
-use base::database::streams::{GroupInfo, PendingEntry, StreamId, StreamInfo};
+use base::database::documents::Json;
+use base::database::filters::FilterInfo;
+use base::database::streams::{Deduplication, GroupInfo, MessageKey, PendingEntry, StreamId, StreamInfo};
 
 /// A value.
 #[derive(Clone, Debug, PartialEq)]
@@ -20,6 +22,10 @@ pub enum Value {
     SortedSet(Vec<(Vec<u8>, f64)>),
     /// Entries and groups.
     Stream(StreamValue),
+    /// A document.
+    Json(Json),
+    /// A filter.
+    Bloom(FilterPart),
 }
 
 impl Value {
@@ -32,6 +38,8 @@ impl Value {
             Value::Hash(_) => Kind::Hash,
             Value::SortedSet(_) => Kind::SortedSet,
             Value::Stream(_) => Kind::Stream,
+            Value::Json(_) => Kind::Json,
+            Value::Bloom(_) => Kind::Bloom,
         }
     }
 }
@@ -64,12 +72,42 @@ pub struct StreamValue {
     pub info: StreamInfo,
     /// Groups, with distinct names.
     pub groups: Vec<GroupValue>,
+    /// The settings and counters of idempotent XADD.
+    pub deduplication: Deduplication,
+    /// Its recorded messages, in their order.
+    pub recorded: Vec<RecordedMessage>,
+}
+
+/// A message that idempotent XADD remembers.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RecordedMessage {
+    /// The producer's id.
+    pub producer: Vec<u8>,
+    /// The id of its entry.
+    pub id: StreamId,
+    /// The id that the producer has given to it.
+    pub message: Vec<u8>,
+}
+
+impl RecordedMessage {
+    /// What identifies it.
+    pub fn key(&self) -> MessageKey<'_> {
+        MessageKey { producer: &self.producer, message: &self.message }
+    }
 }
 
 impl StreamValue {
     /// The id of the first entry; zero if there is none.
     pub fn first_id(&self) -> StreamId {
         self.entries.first().map_or(StreamId::MIN, |(id, _)| *id)
+    }
+
+    /// Whether it has state that only the format of Redis 8.8 can hold.
+    pub(super) fn needs_redis_8_8(&self) -> bool {
+        let mut pending = self.groups.iter().flat_map(|group| &group.pending);
+        self.deduplication != Deduplication::default()
+            || !self.recorded.is_empty()
+            || pending.any(|(_, entry)| entry.consumer.is_none())
     }
 }
 
@@ -82,8 +120,8 @@ pub struct GroupValue {
     pub info: GroupInfo,
     /// Its consumers, with distinct names.
     pub consumers: Vec<ConsumerValue>,
-    /// The pending entries list, by ascending id. Each belongs to one of the consumers. The stream entries
-    /// themselves may be deleted.
+    /// The pending entries list, by ascending id. Each belongs to one of the consumers, or to none. The
+    /// stream entries themselves may be deleted.
     pub pending: Vec<(StreamId, PendingEntry)>,
 }
 
@@ -96,4 +134,15 @@ pub struct ConsumerValue {
     pub seen_at: UnixMillis,
     /// The time of its last successful read.
     pub active_at: Option<UnixMillis>,
+}
+
+/// A Bloom filter with some of its bits; usually all. Only snapshots and imports split a large one.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct FilterPart {
+    /// Its layers.
+    pub info: FilterInfo,
+    /// Where `bits` begin, in bytes from the start of the first layer.
+    pub offset: u64,
+    /// The bits.
+    pub bits: Vec<u8>,
 }

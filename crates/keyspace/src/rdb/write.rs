@@ -5,7 +5,7 @@ use super::listpack::Writer;
 use super::read::in_order;
 use super::string::{integer, write_number, write_string};
 use super::value::{HashField, StreamValue, Value};
-use super::{VERSION, intset, stream, types};
+use super::{VERSION, VERSION_FILE_MAX, filter, intset, module, stream, types};
 use base::UnixMillis;
 
 /// Collections within these limits on count and member size are packed. They are Redis's defaults, so Redis
@@ -38,24 +38,28 @@ pub fn write_value(to: &mut Vec<u8>, value: &Value) -> u8 {
             write_sorted_set(to, members.iter().map(|(member, score)| (member.as_slice(), *score)))
         }
         Value::Stream(value) => write_stream(to, value),
+        Value::Json(document) => {
+            module::write_document(to, document);
+            types::MODULE
+        }
+        Value::Bloom(part) => {
+            filter::write(to, part);
+            types::MODULE
+        }
     }
 }
 
 /// Like `write_value`, for a file of this version. Before version 11 there are no listpack sets, and no
-/// active times of stream consumers.
+/// active times of stream consumers. Only version 14 has idempotent producers and released entries.
 pub fn write_value_for(version: u16, to: &mut Vec<u8>, value: &Value) -> u8 {
-    if version >= VERSION {
-        return write_value(to, value);
-    }
     match value {
-        Value::Set(members) if !is_intset(members.iter().map(Vec::as_slice)) => {
+        Value::Set(members) if version < VERSION && !is_intset(members.iter().map(Vec::as_slice)) => {
             write_number(to, members.len() as u64);
             members.iter().for_each(|member| write_string(to, member));
             types::SET
         }
-        Value::Stream(value) => {
-            stream::write(to, value, false);
-            types::STREAM_2
+        Value::Stream(value) if version != VERSION_FILE_MAX => {
+            stream::write(to, value, if version < VERSION { types::STREAM_2 } else { types::STREAM_3 })
         }
         value => write_value(to, value),
     }
@@ -175,8 +179,7 @@ pub fn write_sorted_set<'a>(to: &mut Vec<u8>, members: impl Iterator<Item = (&'a
 /// # Panics
 /// If a pending entry refers to an unknown consumer.
 pub fn write_stream(to: &mut Vec<u8>, value: &StreamValue) -> u8 {
-    stream::write(to, value, true);
-    types::STREAM_3
+    stream::write(to, value, if value.needs_redis_8_8() { types::STREAM_5 } else { types::STREAM_3 })
 }
 
 fn is_small<'a>(count: usize, mut items: impl Iterator<Item = &'a [u8]>) -> bool {

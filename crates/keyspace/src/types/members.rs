@@ -5,6 +5,7 @@
 use crate::position::MemberOrder;
 use crate::prefetch::PREFETCH_BATCH_MAX;
 use crate::tree::{Element, Tree};
+use base::database::CURSOR_STEP;
 use std::cmp::Ordering;
 
 /// A scan of up to this many elements returns all of them at once, whatever its COUNT. Redis does so for
@@ -172,7 +173,7 @@ impl<T: Named> Members<T> {
         let mut left = if is_small { usize::MAX } else { limit.max(1) };
         let mut last = None;
         for element in self.tree.iter_from(start) {
-            let place = element.key() >> DROPPED_BITS;
+            let place = (element.key() >> DROPPED_BITS) / CURSOR_STEP * CURSOR_STEP;
             if left == 0 && last != Some(place) {
                 return Some(place);
             }

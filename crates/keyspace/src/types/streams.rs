@@ -1,4 +1,4 @@
-//! Streams: entries by id, and consumer groups with their pending entries.
+//! Streams: entries by id, consumer groups with their pending entries, and idempotent producers.
 
 use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed};
 use crate::blob::Blob;
@@ -10,16 +10,20 @@ use crate::rdb::Value;
 use crate::tree::{Element, Tree, slot_bytes};
 use crate::view::View;
 use base::database::streams::{
-    ConsumerInfo, Fields, GroupInfo, PendingEntry, Stream, StreamId, StreamInfo, Streams,
+    ConsumerInfo, Deduplication, DeduplicationEdit, Fields, GroupInfo, MessageKey, PendingEntry, Stream,
+    StreamId, StreamInfo, Streams,
 };
 use base::database::{Direction, WrongType};
 use groups::Group;
+use producers::Producers;
 use siphasher::sip::SipHasher13;
 
 /// Consumer groups and pending entries lists.
 mod groups;
 /// Splitting streams into snapshot parts, and digests.
 mod parts;
+/// The messages that idempotent XADD remembers.
+mod producers;
 
 /// An entry.
 #[derive(Clone, Debug)]
@@ -47,6 +51,8 @@ pub(crate) struct StreamValue {
     info: StreamInfo,
     /// By name.
     groups: Tree<Group>,
+    /// Absent until it is first used.
+    producers: Option<Box<Producers>>,
 }
 
 impl StreamValue {
@@ -110,7 +116,8 @@ impl Contents for StreamValue {
     }
 
     fn cost(&self) -> u64 {
-        COLLECTION_BYTES + size_of::<Self>() as u64 + self.entries.bytes() + self.groups.bytes()
+        let producers = self.producers.as_ref().map_or(0, |producers| producers.bytes());
+        COLLECTION_BYTES + size_of::<Self>() as u64 + self.entries.bytes() + self.groups.bytes() + producers
     }
 
     fn normalize(&mut self) {}
@@ -136,7 +143,7 @@ impl Contents for StreamValue {
     }
 
     fn free_some(&mut self, limit: usize) -> bool {
-        if self.entries.free_some(limit) {
+        if self.entries.free_some(limit) || self.producers.as_mut().is_some_and(|all| all.free_some(limit)) {
             return true;
         }
         if self.groups.is_shared() {
@@ -165,6 +172,7 @@ impl Contents for StreamValue {
         );
         self.groups.check(|a, b| a.name() < b.name());
         self.groups.iter().for_each(Group::check);
+        self.producers.iter().for_each(|producers| producers.check());
     }
 }
 
@@ -242,9 +250,35 @@ impl Stream for StreamValue {
             group.walk_pending(consumer, from, visit);
         }
     }
+
+    fn deduplication(&self) -> Deduplication {
+        self.producers.as_ref().map(|producers| producers.state).unwrap_or_default()
+    }
+
+    fn recorded(&self, message: MessageKey<'_>) -> Option<StreamId> {
+        self.producers.as_ref()?.get(message)
+    }
+
+    fn recorded_len(&self, producer: &[u8]) -> usize {
+        self.producers.as_ref().map_or(0, |producers| producers.ranks_of(producer).len())
+    }
+
+    fn walk_recorded(
+        &self,
+        producer: Option<&[u8]>,
+        visit: &mut dyn FnMut(MessageKey<'_>, StreamId) -> bool,
+    ) {
+        self.producers.iter().for_each(|producers| producers.walk(producer, visit));
+    }
 }
 
 impl View<'_> {
+    /// The highest id that this replica has seen idempotent XADD return for a duplicate. An XADD that has
+    /// just returned a higher one has added its entry.
+    pub fn newest_duplicate(&self, key: &[u8]) -> Option<StreamId> {
+        self.typed::<StreamValue>(key).ok()??.producers.as_ref()?.newest_duplicate
+    }
+
     fn edit_group<R: Default>(
         &mut self,
         key: &[u8],
@@ -308,6 +342,14 @@ impl Streams for View<'_> {
             (true, true)
         })?;
         Ok(set.unwrap_or(false))
+    }
+
+    fn stream_deduplicate(&mut self, key: &[u8], edit: DeduplicationEdit<'_>) -> Result<bool, WrongType> {
+        let exists = self.edit(key, false, |stream: &mut StreamValue, _, _| {
+            stream.producers.get_or_insert_default().edit(edit);
+            ((), true)
+        })?;
+        Ok(exists.is_some())
     }
 
     fn group_put(&mut self, key: &[u8], group: &[u8], info: GroupInfo) -> Result<bool, WrongType> {

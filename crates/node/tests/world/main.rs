@@ -33,6 +33,8 @@ mod debug_journey;
 mod delays;
 /// Counterexamples to earlier designs.
 mod design_regressions;
+/// JSON documents and Bloom filters.
+mod documents;
 /// Nodes that host only some shards.
 mod engines;
 /// Keyspace notifications.
@@ -76,6 +78,8 @@ mod snapshots;
 mod streams;
 /// Client-side caching.
 mod tracking;
+/// COMMANDLOG, HOTKEYS, CLUSTER SLOT-STATS, and CLIENT LIST and KILL across nodes.
+mod traffic;
 /// Two-phase commit when the coordinator, a leader or a majority fails.
 mod transaction_recovery;
 /// MULTI, EXEC and WATCH.

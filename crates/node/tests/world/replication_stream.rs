@@ -147,6 +147,17 @@ const COMMANDS: &[&str] = &[
     "BITOP DIFF K K K",
     "XREADGROUP COUNT 1 GROUP g V NOACK STREAMS K >",
     "XREADGROUP GROUP g V STREAMS K 0",
+    "XADD K IDMP p V * f V",
+    r#"JSON.SET K $ {"a":[1,2],"b":{"a":[]},"n":1}"#,
+    r#"JSON.MERGE K $ {"a":[3],"b":null,"n":0.1}"#,
+    "JSON.MSET K $ [0] K $ {}",
+    "JSON.ARRAPPEND K $..a 4",
+    "JSON.ARRPOP K $.a 0",
+    "JSON.NUMINCRBY K $..* 0.1",
+    "JSON.DEL K $.b",
+    "EVAL return{redis.pcall('JSON.NUMINCRBY',KEYS[1],'$.n',1),redis.pcall('BF.ADD',KEYS[2],1)} 2 K K",
+    "BF.INSERT K CAPACITY 2 ITEMS V V V",
+    "BF.ADD K V",
 ];
 
 /// Sends a random one of `commands`, on a small set of keys.
@@ -171,6 +182,8 @@ fn describe_key(world: &mut World, client: Connection, key: &str) -> String {
         "+hash" => (format!("HGETALL {key}"), true),
         "+zset" => (format!("ZRANGE {key} 0 -1 WITHSCORES"), false),
         "+stream" => (format!("XRANGE {key} - +"), false),
+        "+ReJSON-RL" => (format!("JSON.GET {key}"), false),
+        "+MBbloom--" => (format!("DUMP {key}"), false),
         _ => return kind,
     };
     let value = world.call(client, &command);

@@ -49,21 +49,29 @@ fn connection_commands_match_redis() {
 fn hello_negotiates_the_protocol() {
     let mut world = World::single();
     let client = world.connect(1);
-    let fields = "$6\r\nserver\r\n$5\r\nredis\r\n$7\r\nversion\r\n$5\r\n7.2.0\r\n$5\r\nproto\r\n:N\r\n$2\r\nid\r\n:1\r\n\
-        $4\r\nmode\r\n$10\r\nstandalone\r\n$4\r\nrole\r\n$6\r\nmaster\r\n$7\r\nmodules\r\n*0";
+    let fields = "$6\r\nserver\r\n$5\r\nredis\r\n$7\r\nversion\r\n$5\r\n8.8.0\r\n$5\r\nproto\r\n:N\r\n$2\r\nid\r\n:1\r\n\
+        $4\r\nmode\r\n$10\r\nstandalone\r\n$4\r\nrole\r\n$6\r\nmaster\r\n$7\r\nmodules\r\n*2";
+    let hello = |head: &str, protocol: &str, map: &str| {
+        let module = |name: &str| {
+            format!(
+                "{map}\r\n$4\r\nname\r\n{name}\r\n$3\r\nver\r\n:80800\r\n$4\r\npath\r\n$0\r\n\r\n$4\r\nargs\r\n*0"
+            )
+        };
+        [head, &fields.replace(":N", protocol), &module("$6\r\nReJSON"), &module("$2\r\nbf")].join("\r\n")
+    };
     assert_replies(
         &mut world,
         client,
         &[
-            ("HELLO", &format!("*14\r\n{}", fields.replace(":N", ":2"))),
-            ("HELLO 3", &format!("%7\r\n{}", fields.replace(":N", ":3"))),
+            ("HELLO", &hello("*14", ":2", "*8")),
+            ("HELLO 3", &hello("%7", ":3", "%4")),
             ("GET none", "_"),
             ("HELLO 4", "-NOPROTO unsupported protocol version"),
             ("HELLO x", "-ERR Protocol version is not an integer or out of range"),
             ("HELLO 3 foo", "-ERR Syntax error in HELLO option 'foo'"),
             ("HELLO 2 auth a", "-ERR Syntax error in HELLO option 'auth'"),
             ("GET none", "_"),
-            ("HELLO 2 AUTH default any SETNAME me", &format!("*14\r\n{}", fields.replace(":N", ":2"))),
+            ("HELLO 2 AUTH default any SETNAME me", &hello("*14", ":2", "*8")),
             ("CLIENT GETNAME", "$2\r\nme"),
             (
                 "HELLO 3 AUTH foo any SETNAME you",
@@ -444,7 +452,6 @@ fn redis_admin_commands_get_accurate_replies() {
             ("REPLICAOF no one", "+OK"),
             ("SLAVEOF NO ONE", "+OK"),
             ("ROLE", "*3\r\n$6\r\nmaster\r\n:0\r\n*0"),
-            ("MODULE LIST", "*0"),
             ("MODULE LOAD x.so", "-ERR there are no modules in Sihai"),
             ("PFSELFTEST", "+OK"),
             ("SHUTDOWN ABORT", "-ERR No shutdown in progress."),

@@ -32,9 +32,9 @@ pub struct Export {
     /// The node to connect to, and the credentials.
     #[command(flatten)]
     pub asked: NodeArgs,
-    /// The RDB version: 10 for Redis 7.0, 11 for Redis 7.2 and Valkey, 12 for Redis 7.4, 80 for Valkey 9;
-    /// later releases and Sihai read them too. Only 12 and 80 hold hash fields that expire [default: 11, or
-    /// 12 if hash fields expire].
+    /// The RDB version: 10 for Redis 7.0, 11 for Redis 7.2 and Valkey, 12 for Redis 7.4, 14 for Redis 8.8, 80
+    /// for Valkey 9; later releases and Sihai read them too. Only 12, 14 and 80 hold hash fields that expire,
+    /// and only 14 the state of idempotent XADD [default: 11, or 12 if hash fields expire].
     #[arg(long, value_name = "N", value_parser = parse_version)]
     pub rdb_version: Option<u16>,
     /// Replaces the file if it exists.

@@ -2,8 +2,7 @@
 //! executes.
 //!
 //! In that form the name is in upper case, every expiry time is absolute and in milliseconds, and options
-//! stand before `FIELDS`. A write to a type that Sihai lacks is dropped and its key is named. A command that
-//! can't be reproduced exactly is an error.
+//! stand before `FIELDS`. A write to a type that Sihai lacks is dropped and its key is named.
 
 use super::remap::number;
 use super::restore::{Command, to_command};
@@ -13,8 +12,8 @@ use node::rdb::{self, BadValue};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// Writes to the arrays and vector sets of Redis 8. The commands of modules are recognized by the dot in
-/// their names.
+/// Writes to the arrays and vector sets of Redis 8. The commands of other modules are recognized by the dot
+/// in their names.
 const FOREIGN_WRITES: [&[u8]; 10] = [
     b"ARDEL",
     b"ARDELRANGE",
@@ -59,7 +58,7 @@ impl Dialect {
     ) -> Result<Translated, String> {
         command[0].make_ascii_uppercase();
         let commands = match (&command[0][..], &command[1..]) {
-            (name, [key, ..]) if FOREIGN_WRITES.contains(&name) || name.contains(&b'.') => {
+            (name, [key, ..]) if FOREIGN_WRITES.contains(&name) || is_of_other_module(name) => {
                 let reason = format!("written by {}, a command that Sihai lacks", quoted(name));
                 return Ok(Translated { commands: Vec::new(), skipped: self.skip(database, key, &reason) });
             }
@@ -78,11 +77,7 @@ impl Dialect {
                 if from == to { Vec::new() } else { commands }
             }
             (b"FUNCTION", [_, ..]) => function(command)?,
-            (b"XADD" | b"XTRIM", _) => vec![stream_write(command)?],
-            (b"XDELEX", _) => vec![stream_delete(command)?],
-            // These only concern the detection of duplicates by XADD … IDMP.
-            (b"XCFGSET" | b"XIDMPRECORD", _) => Vec::new(),
-            (b"XACKDEL" | b"XNACK", _) => return Err(inexact(&command, "")),
+            (b"XADD" | b"XTRIM", _) => stream_write(command),
             _ => vec![with_absolute_time(command, now)],
         };
         Ok(Translated { commands, skipped: None })
@@ -194,10 +189,14 @@ fn restore(mut command: Command, now: UnixMillis) -> Command {
     command
 }
 
+fn is_of_other_module(name: &[u8]) -> bool {
+    name.contains(&b'.') && !name.starts_with(b"JSON.") && !name.starts_with(b"BF.")
+}
+
 /// Describes the value in a dump, if it is of a type that Sihai lacks.
 fn foreign_type(dump: &[u8]) -> Option<&'static str> {
-    // The type byte alone decides, so the value isn't parsed.
-    match rdb::read_typed(&mut dump.get(..1)?) {
+    // The type byte and a module's id decide, so the value isn't parsed.
+    match rdb::read_typed(&mut &dump[..dump.len().min(10)]) {
         Err(BadValue::Module) => Some("a value of a module"),
         Err(BadValue::Type(rdb::TYPE_ARRAY)) => Some("an array of Redis 8.8"),
         _ => None,
@@ -218,56 +217,40 @@ fn function(mut command: Command) -> Result<Vec<Command>, String> {
     Ok(flushes.then(|| to_command(&[b"FUNCTION", b"FLUSH"])).into_iter().chain(loads).collect())
 }
 
-/// Removes the options of XADD and XTRIM that have no effect on the copy.
-fn stream_write(mut command: Command) -> Result<Command, String> {
-    let (mut trims, mut is_approximate, mut spares_references) = (false, false, true);
-    let mut index = 2;
-    while let Some(option) = command.get(index) {
-        let (length, keep) = match &option.to_ascii_uppercase()[..] {
-            b"NOMKSTREAM" => (1, true),
+/// XADD or XTRIM without the options that only a master may combine in this way. An idempotent XADD, which
+/// has its id by now, becomes an ordinary one, XIDMPRECORD, and then its trimming.
+fn stream_write(mut command: Command) -> Vec<Command> {
+    let (mut trimming, mut message, mut is_approximate) = (to_command(&[b"XTRIM"]), None, false);
+    trimming.extend(command.get(1).cloned());
+    while let Some(option) = command.get(2).map(|option| option.to_ascii_uppercase()) {
+        let mode = command.get(3).map(Vec::as_slice);
+        let length = match &option[..] {
+            b"NOMKSTREAM" | b"KEEPREF" | b"DELREF" | b"ACKED" => 1,
             b"MAXLEN" | b"MINID" => {
-                let mode = command.get(index + 1).map(Vec::as_slice);
-                (trims, is_approximate) = (true, mode == Some(b"~"));
-                (if matches!(mode, Some(b"~" | b"=")) { 3 } else { 2 }, true)
+                is_approximate = mode == Some(b"~");
+                if matches!(mode, Some(b"~" | b"=")) { 3 } else { 2 }
             }
-            // Redis replaces `~` by the exact result and leaves the LIMIT, which is refused without `~`.
-            b"LIMIT" => (2, is_approximate),
-            b"KEEPREF" => (1, false),
-            b"DELREF" | b"ACKED" => {
-                spares_references = false;
-                (1, false)
-            }
-            b"IDMPAUTO" => (2, false),
-            b"IDMP" => (3, false),
+            b"LIMIT" | b"IDMPAUTO" => 2,
+            b"IDMP" => 3,
             _ => break,
         };
-        if keep {
-            index += length;
-        } else {
-            command.drain(index..command.len().min(index + length));
+        let words: Command = command.drain(2..command.len().min(2 + length)).collect();
+        match &option[..] {
+            b"IDMP" => message = Some(words),
+            // Redis replaces `~` by the exact result and leaves the LIMIT, which is refused without `~`. The
+            // digest of IDMPAUTO is another here.
+            b"NOMKSTREAM" | b"KEEPREF" | b"IDMPAUTO" => {}
+            b"LIMIT" if !is_approximate => {}
+            _ => trimming.extend(words),
         }
     }
-    if trims && !spares_references { Err(inexact(&command, " with DELREF or ACKED")) } else { Ok(command) }
-}
-
-/// XDELEX with its default option, KEEPREF, is XDEL.
-fn stream_delete(mut command: Command) -> Result<Command, String> {
-    let is = |arg: &[u8], option: &[u8]| arg.eq_ignore_ascii_case(option);
-    if command.iter().skip(2).any(|arg| is(arg, b"delref") || is(arg, b"acked")) {
-        return Err(inexact(&command, " with DELREF or ACKED"));
-    }
-    let options = command.split_off(command.len().min(2));
-    let mut options = options.into_iter().filter(|arg| !is(arg, b"keepref"));
-    // IDS and their count.
-    options.nth(1);
-    command[0] = b"XDEL".to_vec();
-    command.extend(options);
-    Ok(command)
-}
-
-fn inexact(command: &[Vec<u8>], options: &str) -> String {
-    let key = quoted(command.get(1).map_or(&[], Vec::as_slice));
-    format!("Sihai has no command that does what {}{options} did to {key}", command[0].escape_ascii())
+    let (Some(message), [_, key, id, ..]) = (message, &command[..]) else {
+        command.splice(2.min(command.len())..2.min(command.len()), trimming.into_iter().skip(2));
+        return vec![command];
+    };
+    let record = [to_command(&[b"XIDMPRECORD", key]), message[1..].to_vec(), vec![id.clone()]].concat();
+    let trims = trimming.iter().skip(2).any(|word| word[..1].eq_ignore_ascii_case(b"m"));
+    [command, record].into_iter().chain(trims.then_some(trimming)).collect()
 }
 
 #[cfg(test)]

@@ -5,9 +5,10 @@
 //! import is interrupted.
 
 use base::UnixMillis;
+use base::database::documents::Node;
 use base::database::streams::{Fields, StreamId};
 use node::rdb::file::Key;
-use node::rdb::{Checksum, HashField, StreamValue, Value, write_dump};
+use node::rdb::{Checksum, FilterPart, HashField, StreamValue, Value, write_dump};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Larger values are sent in chunks of about this size, far below a node's limit for one write.
@@ -119,13 +120,16 @@ pub fn approximate_bytes(value: &Value) -> usize {
             let entries: usize = sum(&mut stream.entries.iter().map(|(_, fields)| fields.len()));
             entries + pending
         }
+        Value::Json(document) => document.size() as usize,
+        Value::Bloom(filter) => filter.bits.len(),
     }
 }
 
 /// The length of a value's longest element, which can't be split into chunks.
 pub fn longest_element(value: &Value) -> usize {
     let longest = match value {
-        Value::String(_) => None,
+        Value::String(_) | Value::Bloom(_) => None,
+        Value::Json(document) => Some(document.size() as usize),
         Value::List(elements) | Value::Set(elements) => elements.iter().map(Vec::len).max(),
         Value::Hash(fields) => fields.iter().map(|field| field.field.len() + field.value.len()).max(),
         Value::SortedSet(members) => members.iter().map(|(member, _)| member.len()).max(),
@@ -165,6 +169,17 @@ fn split_value(key: &[u8], value: &Value, chunk_bytes: usize) -> (Value, Vec<Com
             (first, groups.flat_map(|group| hash_commands(key, group)).collect())
         }
         Value::Stream(stream) => split_stream(key, stream, chunk_bytes),
+        Value::Json(_) => (value.clone(), Vec::new()),
+        Value::Bloom(FilterPart { info, offset, bits }) => {
+            let first = Value::Bloom(FilterPart { info: info.clone(), offset: 0, bits: Vec::new() });
+            // A chunk's cursor is one more than the offset of its end.
+            let mut cursor = offset + 1;
+            let load = |chunk: &[u8]| {
+                cursor += chunk.len() as u64;
+                to_command(&[b"BF.LOADCHUNK", key, cursor.to_string().as_bytes(), chunk])
+            };
+            (first, bits.chunks(chunk_bytes).map(load).collect())
+        }
     }
 }
 
@@ -225,7 +240,10 @@ fn split_stream(key: &[u8], stream: &StreamValue, chunk_bytes: usize) -> (Value,
         info.entries_added = entries.len() as u64;
         info.max_deleted_id = Default::default();
     }
-    let first = Value::Stream(StreamValue { entries, info, groups: Vec::new() });
+    let first = {
+        let (deduplication, recorded) = (stream.deduplication, stream.recorded.clone());
+        Value::Stream(StreamValue { entries, info, groups: Vec::new(), deduplication, recorded })
+    };
     let id = |id: StreamId| format!("{}-{}", id.ms, id.sequence).into_bytes();
     let mut rest = Vec::new();
     for (at, fields) in groups.flatten() {
@@ -245,7 +263,12 @@ fn split_stream(key: &[u8], stream: &StreamValue, chunk_bytes: usize) -> (Value,
         for (at, pending) in &group.pending {
             let time = pending.delivered_at.0.to_string();
             let count = pending.deliveries.to_string();
-            let mut claim = to_command(&[b"XCLAIM", key, &group.name, &pending.consumer, b"0", &id(*at)]);
+            let Some(consumer) = &pending.consumer else {
+                let release = to_command(&[b"XNACK", key, &group.name, b"FAIL", b"IDS", b"1", &id(*at)]);
+                rest.push([release, to_command(&[b"RETRYCOUNT", count.as_bytes(), b"FORCE"])].concat());
+                continue;
+            };
+            let mut claim = to_command(&[b"XCLAIM", key, &group.name, consumer, b"0", &id(*at)]);
             claim.extend(to_command(&[
                 b"TIME",
                 time.as_bytes(),

@@ -488,8 +488,8 @@ pub fn classify(frame: &Frame) -> ReplyKind {
     }
 }
 
-/// Sorts a value's members, for comparison. Also clears the activity times of a stream's consumers, which
-/// chunked assembly doesn't preserve.
+/// Sorts a value's members, for comparison. Also clears what chunked assembly doesn't preserve: the activity
+/// times of a stream's consumers.
 pub fn normalize(mut value: Value) -> Value {
     match &mut value {
         Value::Set(members) => members.sort_unstable(),
@@ -503,7 +503,7 @@ pub fn normalize(mut value: Value) -> Value {
                 }
             }
         }
-        Value::String(_) | Value::List(_) | Value::SortedSet(_) => {}
+        Value::String(_) | Value::List(_) | Value::SortedSet(_) | Value::Json(_) | Value::Bloom(_) => {}
     }
     value
 }

@@ -76,7 +76,7 @@ fn long_stream(entries: u64) -> Key {
     let id = |ms| StreamId { ms, sequence: 0 };
     let long = vec![b'x'; 8 << 20];
     let short = (2..entries + 2).map(|ms| (id(ms), Fields::pack(&[b"f", b"v"])));
-    let pending = PendingEntry { consumer: b"c".to_vec(), delivered_at: UnixMillis(5), deliveries: 3 };
+    let pending = PendingEntry { consumer: Some(b"c".to_vec()), delivered_at: UnixMillis(5), deliveries: 3 };
     let group = GroupValue {
         name: b"g".to_vec(),
         info: GroupInfo { last_delivered: id(2), entries_read: Some(2) },
@@ -87,6 +87,7 @@ fn long_stream(entries: u64) -> Key {
         entries: std::iter::once((id(1), Fields::pack(&[b"f", &long]))).chain(short).collect(),
         info: StreamInfo { last_id: id(entries + 1), max_deleted_id: id(0), entries_added: entries + 1 },
         groups: vec![group],
+        ..StreamValue::default()
     };
     key(0, "stream", Value::Stream(stream))
 }

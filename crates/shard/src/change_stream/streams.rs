@@ -2,7 +2,9 @@
 //! changes to pending entries lists.
 
 use super::{Argv, Rewritten, argv, is_one_of};
-use base::database::{Direction, StreamId, Streams};
+use base::database::streams::PendingEntry;
+use base::database::{Database, StreamId, Streams};
+use command::families::streams::{deleted_ids, has_entry, released_ids};
 use keyspace::View;
 use resp::Frame;
 
@@ -15,7 +17,13 @@ pub(super) fn rewrite_stream_command(
 ) -> Option<Rewritten> {
     match name {
         "xadd" => {
-            let (at, trims) = id_of_xadd(args)?;
+            let (at, trims, is_idempotent) = id_of_xadd(args)?;
+            let id = parse_id(reply.as_bytes()?)?;
+            if is_idempotent && view.newest_duplicate(args[1]).is_some_and(|duplicate| id <= duplicate) {
+                // A new entry has the current time. One of this millisecond may be either.
+                return (id.ms < view.now().0)
+                    .then_some(Rewritten { commands: Vec::new(), from_state: false });
+            }
             let mut command = argv(&[args[0], args[1], reply.as_bytes()?]);
             command.extend(argv(&args[at + 1..]));
             let mut commands = vec![command];
@@ -32,7 +40,7 @@ pub(super) fn rewrite_stream_command(
 
 /// Rewrites XDELEX or XACKDEL as XACK and XDEL of the named entries that are no longer pending, or gone.
 pub(super) fn rewrite_deletion(view: &View<'_>, args: &[&[u8]]) -> Option<Rewritten> {
-    let (key, ids) = (args[1], command::families::streams::deleted_ids(args)?);
+    let (key, ids) = (args[1], deleted_ids(args)?);
     let (stream, mut commands) = (view.stream(key).ok()??, Vec::new());
     let mut push = |head: &[&[u8]], is_there: &dyn Fn(StreamId) -> bool| {
         let gone = ids.iter().filter(|id| !is_there(**id)).map(|id| format_id(*id).into());
@@ -41,29 +49,54 @@ pub(super) fn rewrite_deletion(view: &View<'_>, args: &[&[u8]]) -> Option<Rewrit
     };
     stream
         .walk_groups(&mut |group, _| push(&[b"XACK", key, group], &|id| stream.pending(group, id).is_some()));
-    push(&[b"XDEL", key], &|id| {
-        let mut next = None;
-        stream.walk(id, Direction::Forward, &mut |found, _| next.replace(found).is_some());
-        next == Some(id)
-    });
+    push(&[b"XDEL", key], &|id| has_entry(stream, id));
     Some(Rewritten { commands, from_state: true })
 }
 
-/// The position of XADD's id argument, and whether the command trims the stream. `None` if the trimming
-/// depends on the groups.
-fn id_of_xadd(args: &[&[u8]]) -> Option<(usize, bool)> {
-    let (mut at, mut trims) = (2, false);
+/// Rewrites XNACK as claims by a consumer with an empty name, as in the RDB formats that lack it.
+pub(super) fn rewrite_release(view: &View<'_>, args: &[&[u8]]) -> Option<Rewritten> {
+    let (key, group) = (args[1], args[2]);
+    let (stream, mut commands) = (view.stream(key).ok()??, Vec::new());
+    for id in released_ids(args)? {
+        let Some(pending) = stream.pending(group, id) else { continue };
+        // XCLAIM would remove a deleted entry from the pending list.
+        commands.push(has_entry(stream, id).then(|| claim_command(key, group, id, &pending))?);
+    }
+    Some(Rewritten { commands, from_state: true })
+}
+
+/// An XCLAIM that makes an entry pending in exactly this way.
+fn claim_command(key: &[u8], group: &[u8], id: StreamId, pending: &PendingEntry) -> Argv {
+    let (at, count) = (pending.delivered_at.0.to_string(), pending.deliveries.to_string());
+    let mut command = argv(&[b"XCLAIM", key, group, pending.consumer.as_deref().unwrap_or_default(), b"0"]);
+    command.extend(argv(&[
+        format_id(id).as_bytes(),
+        b"TIME",
+        at.as_bytes(),
+        b"RETRYCOUNT",
+        count.as_bytes(),
+    ]));
+    command.extend(argv(&[b"FORCE", b"JUSTID"]));
+    command
+}
+
+/// The position of XADD's id argument, whether the command trims the stream, and whether it is idempotent.
+/// `None` if the trimming depends on the groups.
+fn id_of_xadd(args: &[&[u8]]) -> Option<(usize, bool, bool)> {
+    let (mut at, mut trims, mut is_idempotent) = (2, false, false);
     loop {
         let arg = args.get(at)?.to_ascii_lowercase();
         match &arg[..] {
             b"acked" | b"delref" => return None,
             b"nomkstream" | b"keepref" => at += 1,
             b"limit" => at += 2,
+            b"idmpauto" => (at, is_idempotent) = (at + 2, true),
+            b"idmp" => (at, is_idempotent) = (at + 3, true),
             b"maxlen" | b"minid" => {
                 trims = true;
                 at += if matches!(*args.get(at + 1)?, b"~" | b"=") { 3 } else { 2 };
             }
-            _ => return Some((at, trims)),
+            _ => return Some((at, trims, is_idempotent)),
         }
     }
 }
@@ -95,15 +128,11 @@ fn rewrite_xreadgroup(view: &View<'_>, args: &[&[u8]], reply: &Frame) -> Option<
         let stream = view.stream(key).ok()??;
         for entry in entries.elements()? {
             let [id, fields, ..] = entry.elements()? else { return None };
-            let id = id.as_bytes()?;
+            let id = parse_id(id.as_bytes()?)?;
             // XCLAIM would remove a deleted entry from the pending list; and with NOACK, an entry isn't
             // pending.
-            let Some(pending) = fields.elements().and(stream.pending(group, parse_id(id)?)) else { continue };
-            let (at, count) = (pending.delivered_at.0.to_string(), pending.deliveries.to_string());
-            let mut command =
-                argv(&[b"XCLAIM", key, group, &pending.consumer, b"0", id, b"TIME", at.as_bytes()]);
-            command.extend(argv(&[b"RETRYCOUNT", count.as_bytes(), b"FORCE", b"JUSTID"]));
-            commands.push(command);
+            let Some(pending) = fields.elements().and(stream.pending(group, id)) else { continue };
+            commands.push(claim_command(key, group, id, &pending));
         }
         let info = stream.group(group)?;
         let last = format_id(info.last_delivered);

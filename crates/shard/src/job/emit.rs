@@ -84,6 +84,8 @@ fn kind_written_by(spec: &Spec) -> Option<Kind> {
         Group::Hash => Some(Kind::Hash),
         Group::SortedSet | Group::Geo => Some(Kind::SortedSet),
         Group::Stream => Some(Kind::Stream),
+        Group::Json => Some(Kind::Json),
+        Group::Bloom => Some(Kind::Bloom),
         _ => None,
     }
 }

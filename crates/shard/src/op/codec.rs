@@ -203,11 +203,14 @@ pub fn begin_transaction(commands: usize, bytes: usize) -> Vec<u8> {
     to
 }
 
+/// The dialects, by their numbers in a command's flags.
+const DIALECTS: [Dialect; 3] = [Dialect::Redis7, Dialect::Redis8, Dialect::Redis8Types];
+
 /// Appends a command. Forwarded reads use the same encoding.
 pub fn encode_invocation(to: &mut Vec<u8>, invocation: &Invocation<'_>) {
     to.push(1);
     let flags = u8::from(invocation.protocol == Protocol::Resp3) | u8::from(invocation.target.is_some()) << 1;
-    to.push(flags | u8::from(invocation.dialect == Dialect::Redis8) << 2);
+    to.push(flags | (invocation.dialect as u8) << 2);
     put_varint(to, u64::from(invocation.spec.id.0));
     put_varint(to, invocation.database.0);
     if let Some(target) = invocation.target {
@@ -350,9 +353,7 @@ fn decode_command<'a>(rest: &mut &'a [u8]) -> Result<Invocation<'a>, BadBatch> {
 
 fn decode_invocation<'a>(rest: &mut &'a [u8]) -> Result<Invocation<'a>, BadBatch> {
     let flags = byte(rest)?;
-    if flags > 7 {
-        return Err(BadBatch("a command's flags"));
-    }
+    let dialect = *DIALECTS.get(usize::from(flags >> 2)).ok_or(BadBatch("a command's flags"))?;
     let id = u16::try_from(varint(rest)?).map_err(|_| BadBatch("a command's number"))?;
     let spec = command::by_id(CommandId(id)).ok_or(BadBatch("a command of another release"))?;
     let database = DatabaseId(varint(rest)?);
@@ -366,7 +367,6 @@ fn decode_invocation<'a>(rest: &mut &'a [u8]) -> Result<Invocation<'a>, BadBatch
         return Err(BadBatch("a command's arguments"));
     }
     let protocol = if flags & 1 == 0 { Protocol::Resp2 } else { Protocol::Resp3 };
-    let dialect = if flags & 4 == 0 { Dialect::Redis7 } else { Dialect::Redis8 };
     Ok(Invocation { spec, database, target, protocol, dialect, args })
 }
 

@@ -5,7 +5,7 @@ use super::{State, StateMachine};
 use crate::keyspace_events::notify_misses;
 use crate::op::{FetchKey, FetchLevel, Invocation, Op, Transaction};
 use crate::state_machine::fences::DATABASE_GONE;
-use crate::whole_shard::run_part;
+use crate::whole_shard::{count_slots, run_part};
 use crate::workspace::read_set::{self, FetchedKey, ReadSet, VERSION_CHANGING, WORKSPACE_BYTES_MAX};
 use base::UnixMillis;
 use base::database::{Database, Kind};
@@ -42,6 +42,9 @@ impl StateMachine {
         match &mut self.state {
             State::Shard(keyspace) if invocation.spec.scope == command::Scope::Cluster => {
                 run_part(invocation, &keyspace.database(invocation.database, now), seed, to);
+            }
+            State::Shard(keyspace) if invocation.spec.group == command::spec::Group::Cluster => {
+                count_slots(&keyspace.database(invocation.database, now), to);
             }
             State::Shard(_) if invocation.spec.execute.is_none() => self.versions(invocation, now, to),
             State::Shard(keyspace) => {

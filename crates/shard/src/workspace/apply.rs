@@ -4,7 +4,7 @@
 //! doesn't fit, because a faulty node sent it, is a no-op.
 
 use crate::state_machine::crdt::CrdtState;
-use crate::workspace::write_set::{Action, Mutation};
+use crate::workspace::write_set::{Action, Mutation, edits};
 use base::UnixMillis;
 use base::database::{Database, Expiry};
 use catalog::state::databases::is_available;
@@ -118,6 +118,10 @@ fn replay(db: &mut dyn Database, key: &[u8], action: &Action<'_>) -> Option<()> 
         Action::SortedSetRemove { members } => db.sorted_set_remove(key, members).ok().map(drop),
         Action::HashAdd { field, sum } => db.hash_add(key, field, sum).ok(),
         Action::SortedSetAdd { member, sum } => db.sorted_set_add(key, member, *sum).ok(),
+        Action::DocumentEdit { edit } => {
+            db.document_edit(key, &edits::decode_of_document(edit).ok()?).ok().map(drop)
+        }
+        Action::FilterEdit { edit } => db.filter_edit(key, *edit).ok()?.ok(),
         action => replay_on_stream(db, key, action),
     }
 }
@@ -135,6 +139,7 @@ fn replay_on_stream(db: &mut dyn Database, key: &[u8], action: &Action<'_>) -> O
         Action::StreamRemove { ids } => db.stream_remove(key, ids).ok().map(drop),
         Action::StreamTrim { count } => db.stream_trim(key, usize::try_from(*count).ok()?).ok(),
         Action::StreamSetInfo { info } => db.stream_set_info(key, *info).ok().map(drop),
+        Action::StreamDeduplicate { edit } => db.stream_deduplicate(key, *edit).ok().map(drop),
         Action::GroupPut { group, info } => db.group_put(key, group, *info).ok().map(drop),
         Action::GroupRemove { group } => db.group_remove(key, group).ok().map(drop),
         Action::ConsumerPut { group, consumer, info } => {

@@ -12,6 +12,8 @@ use crate::errors::RequestError;
 use crate::op::{FetchKey, FetchLevel};
 use base::UnixMillis;
 use base::database::Kind;
+use base::database::documents::Json;
+use base::database::filters::{FilterInfo, LayerInfo};
 use bytes::Bytes;
 use keyspace::View;
 use keyspace::rdb::{self, Value};
@@ -173,5 +175,12 @@ fn placeholder(kind: Kind) -> Value {
         }
         Kind::SortedSet => Value::SortedSet(vec![(b"?".to_vec(), 0.0)]),
         Kind::Stream => Value::Stream(rdb::StreamValue::default()),
+        Kind::Json => Value::Json(Json::Null),
+        Kind::Bloom => {
+            let layer =
+                LayerInfo { capacity: 1, count: 0, error_rate: 0.5, bits_per_item: 1.0, hashes: 1, bytes: 8 };
+            let info = FilterInfo { layers: vec![layer], ..FilterInfo::default() };
+            Value::Bloom(rdb::FilterPart { info, offset: 0, bits: Vec::new() })
+        }
     }
 }

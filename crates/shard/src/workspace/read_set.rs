@@ -177,7 +177,5 @@ pub fn decode<'q>(
 }
 
 fn kind_of(code: u8) -> Option<Kind> {
-    [Kind::String, Kind::List, Kind::Set, Kind::Hash, Kind::SortedSet, Kind::Stream]
-        .into_iter()
-        .find(|kind| *kind as u8 == code)
+    Kind::ALL.into_iter().find(|kind| *kind as u8 == code)
 }

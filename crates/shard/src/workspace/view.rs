@@ -9,11 +9,15 @@ use super::keys::KeyTable;
 use super::needs::Needs;
 use super::write_log::WriteLog;
 use crate::op::FetchLevel;
-use crate::workspace::write_set::{Action, Mutation};
-use base::database::streams::{ConsumerInfo, Fields, GroupInfo, PendingEntry, Stream, StreamInfo};
+use crate::workspace::write_set::{Action, Mutation, edits};
+use base::database::documents::Edit;
+use base::database::filters::{FilterEdit, FilterError};
+use base::database::streams::{
+    ConsumerInfo, DeduplicationEdit, Fields, GroupInfo, PendingEntry, Stream, StreamInfo,
+};
 use base::database::{
-    BadDump, Database, EventClass, Expiry, Hash, Hashes, KeyInfo, Kind, List, Lists, ScanPosition, Set, Sets,
-    SortedSet, SortedSets, StreamId, Streams, WrongType,
+    BadDump, Database, Document, Documents, EventClass, Expiry, Filter, Filters, Hash, Hashes, KeyInfo, Kind,
+    List, Lists, ScanPosition, Set, Sets, SortedSet, SortedSets, StreamId, Streams, WrongType,
 };
 use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
@@ -285,8 +289,7 @@ impl Database for RecordingView<'_> {
         self.track_metadata_read(self.database, key);
         self.view.restore(key, dump, expiry)?;
         self.track_overwrite(self.database, key);
-        if is_available(self.database) && matches!(self.view.kind(key), Some(Kind::List | Kind::Stream)) {
-            // Lists and streams can't be replicated as CRDTs.
+        if is_available(self.database) && !self.view.kind(key).is_none_or(Kind::is_mergeable) {
             self.view.remove(key);
             return Err(BadDump);
         }
@@ -465,6 +468,11 @@ impl Streams for RecordingView<'_> {
         self.edit(key, |view| view.stream_set_info(key, info), |existed| existed.then_some(action))
     }
 
+    fn stream_deduplicate(&mut self, key: &[u8], edit: DeduplicationEdit<'_>) -> Result<bool, WrongType> {
+        let action = Action::StreamDeduplicate { edit };
+        self.edit(key, |view| view.stream_deduplicate(key, edit), |existed| existed.then_some(action))
+    }
+
     fn group_put(&mut self, key: &[u8], group: &[u8], info: GroupInfo) -> Result<bool, WrongType> {
         let action = Action::GroupPut { group, info };
         self.edit(key, |view| view.group_put(key, group, info), |existed| existed.then_some(action))
@@ -512,5 +520,33 @@ impl Streams for RecordingView<'_> {
     fn pending_remove(&mut self, key: &[u8], group: &[u8], id: StreamId) -> Result<bool, WrongType> {
         let action = Action::PendingRemove { group, id };
         self.edit(key, |view| view.pending_remove(key, group, id), |removed| removed.then_some(action))
+    }
+}
+
+impl Documents for RecordingView<'_> {
+    fn document(&self, key: &[u8]) -> Result<Option<&dyn Document>, WrongType> {
+        self.track_value_read(self.database, key);
+        self.view.document(key)
+    }
+
+    fn document_edit(&mut self, key: &[u8], edit: &Edit) -> Result<bool, WrongType> {
+        let action = Action::DocumentEdit { edit: &edits::encode_of_document(edit) };
+        self.edit(key, |view| view.document_edit(key, edit), |fits| fits.then_some(action))
+    }
+}
+
+impl Filters for RecordingView<'_> {
+    fn filter(&self, key: &[u8]) -> Result<Option<&dyn Filter>, WrongType> {
+        self.track_value_read(self.database, key);
+        self.view.filter(key)
+    }
+
+    fn filter_edit(
+        &mut self,
+        key: &[u8],
+        edit: FilterEdit<'_>,
+    ) -> Result<Result<(), FilterError>, WrongType> {
+        let action = Action::FilterEdit { edit };
+        self.edit(key, |view| view.filter_edit(key, edit), |result| result.is_ok().then_some(action))
     }
 }

@@ -6,10 +6,12 @@
 
 use crate::op::{BadBatch, slice};
 use base::compact::{byte, put_slice, put_varint, varint};
-use base::database::streams::{ConsumerInfo, Fields, GroupInfo, PendingEntry, StreamInfo};
+use base::database::filters::FilterEdit;
+use base::database::streams::{ConsumerInfo, DeduplicationEdit, Fields, GroupInfo, PendingEntry, StreamInfo};
 use base::database::{EventClass, Expiry, StreamId};
 use base::{DatabaseId, UnixMillis};
 
+pub mod edits;
 #[cfg(test)]
 mod tests;
 
@@ -91,6 +93,12 @@ pub enum Action<'a> {
     HashAdd { field: &'a [u8], sum: &'a [u8] },
     /// Stores the result of incrementing a member's score.
     SortedSetAdd { member: &'a [u8], sum: f64 },
+    /// Changes the state of idempotent XADD.
+    StreamDeduplicate { edit: DeduplicationEdit<'a> },
+    /// Changes a document. The edit stays encoded, so that its values are parsed only when it is applied.
+    DocumentEdit { edit: &'a [u8] },
+    /// Creates or changes a filter.
+    FilterEdit { edit: FilterEdit<'a> },
     /// Emits a keyspace event.
     Notify { class: EventClass, event: &'a str },
 }
@@ -211,6 +219,14 @@ impl<'a> Action<'a> {
                 put_slice(to, member);
                 to.extend_from_slice(&sum.to_bits().to_le_bytes());
             }
+            Action::DocumentEdit { edit } => {
+                to.push(36);
+                put_slice(to, edit);
+            }
+            Action::FilterEdit { edit } => {
+                to.push(37);
+                edits::put_of_filter(to, edit);
+            }
             _ => self.encode_of_stream(to),
         }
     }
@@ -310,10 +326,10 @@ impl<'a> Action<'a> {
                 put_slice(to, consumer);
             }
             Action::PendingPut { group, id, pending } => {
-                to.push(28);
+                to.push(if pending.consumer.is_some() { 28 } else { 34 });
                 put_slice(to, group);
                 put_id(to, *id);
-                put_slice(to, &pending.consumer);
+                pending.consumer.iter().for_each(|consumer| put_slice(to, consumer));
                 put_varint(to, pending.delivered_at.0);
                 put_varint(to, pending.deliveries);
             }
@@ -321,6 +337,10 @@ impl<'a> Action<'a> {
                 to.push(29);
                 put_slice(to, group);
                 put_id(to, *id);
+            }
+            Action::StreamDeduplicate { edit } => {
+                to.push(35);
+                edits::put_of_producers(to, edit);
             }
             _ => unreachable!("the other actions don't concern streams"),
         }
@@ -362,6 +382,8 @@ impl<'a> Action<'a> {
             31 => Action::AddToString { sum: slice(rest)? },
             32 => Action::HashAdd { field: slice(rest)?, sum: slice(rest)? },
             33 => Action::SortedSetAdd { member: slice(rest)?, sum: score(rest)? },
+            36 => Action::DocumentEdit { edit: slice(rest)? },
+            37 => Action::FilterEdit { edit: edits::of_filter(rest)? },
             kind => Self::decode_of_stream(kind, rest)?,
         })
     }
@@ -390,14 +412,15 @@ impl<'a> Action<'a> {
                 Action::ConsumerPut { group, consumer, info: ConsumerInfo { seen_at, active_at, pending: 0 } }
             }
             27 => Action::ConsumerRemove { group: slice(rest)?, consumer: slice(rest)? },
-            28 => {
+            28 | 34 => {
                 let (group, id) = (slice(rest)?, id(rest)?);
-                let consumer = slice(rest)?.to_vec();
+                let consumer = if kind == 28 { Some(slice(rest)?.to_vec()) } else { None };
                 let delivered_at = UnixMillis(varint(rest)?);
                 let pending = PendingEntry { consumer, delivered_at, deliveries: varint(rest)? };
                 Action::PendingPut { group, id, pending }
             }
             29 => Action::PendingRemove { group: slice(rest)?, id: id(rest)? },
+            35 => Action::StreamDeduplicate { edit: edits::of_producers(rest)? },
             _ => return Err(BadBatch("an effect's kind")),
         })
     }

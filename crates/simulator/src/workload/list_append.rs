@@ -1,6 +1,6 @@
 //! Elle's list-append workload: transactions append unique elements to lists in different slots and read
 //! them, so that reads reveal the order of the appends. A transaction is a MULTI, a single command, or one
-//! script of a pipeline.
+//! script of a pipeline. Some lists are JSON documents, whose elements are the names of their members.
 
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
@@ -15,9 +15,22 @@ const TRANSACTIONS: usize = 60;
 /// The most final reads that one pipeline contains.
 const FINAL_READS: usize = 100;
 
-/// Appends each argument to its key, or reads the key where the argument is empty.
-const SCRIPT: &[u8] = b"local replies = {} for i, key in ipairs(KEYS) do replies[i] = ARGV[i] == '' \
-    and redis.call('LRANGE', key, 0, -1) or redis.call('RPUSH', key, ARGV[i]) end return replies";
+/// Runs a command on each key. Each argument has a command's words without the key.
+const SCRIPT: &[u8] = b"local replies = {} for i, key in ipairs(KEYS) do local words = {} \
+    for word in ARGV[i]:gmatch('%S+') do words[#words + 1] = word end \
+    replies[i] = redis.call(words[1], key, unpack(words, 2)) end return replies";
+
+/// The key of an operation, and the other words of its command.
+fn command_of(op: &MicroOp) -> (Vec<u8>, String) {
+    let (MicroOp::Append { key, .. } | MicroOp::Read { key, .. }) = *op;
+    let words = match (op, key % LISTS == 0) {
+        (MicroOp::Append { element, .. }, false) => format!("RPUSH {element}"),
+        (MicroOp::Append { element, .. }, true) => format!(r#"JSON.MERGE $ {{"{element}":0}}"#),
+        (MicroOp::Read { .. }, false) => "LRANGE 0 -1".to_string(),
+        (MicroOp::Read { .. }, true) => "JSON.OBJKEYS".to_string(),
+    };
+    (codec::list_key(key), words)
+}
 
 /// The list-append workload.
 #[derive(Debug, Default)]
@@ -60,29 +73,20 @@ impl ListAppend {
     }
 
     fn put_op(&mut self, worker: usize, op: &MicroOp, purpose: Purpose, out: &mut Submission) {
-        match op {
-            MicroOp::Append { key, element } => {
-                let element = element.to_string().into_bytes();
-                self.put(worker, &[b"RPUSH", &codec::list_key(*key), &element], purpose, out);
-            }
-            MicroOp::Read { key, .. } => {
-                self.put(worker, &[b"LRANGE", &codec::list_key(*key), b"0", b"-1"], purpose, out);
-            }
-        }
+        let (key, words) = command_of(op);
+        let mut args: Vec<&[u8]> = words.split(' ').map(str::as_bytes).collect();
+        args.insert(1, &key);
+        self.put(worker, &args, purpose, out);
     }
 
     /// Sends a new transaction as a script.
     fn put_script(&mut self, worker: usize, now: u64, history: &mut History, out: &mut Submission) {
         let ops: Vec<MicroOp> =
             (0..out.rng.between(1, 4)).map(|_| self.random_op(history.lists, out)).collect();
-        let args_of = |op: &MicroOp| match op {
-            MicroOp::Append { key, element } => (codec::list_key(*key), element.to_string().into_bytes()),
-            MicroOp::Read { key, .. } => (codec::list_key(*key), Vec::new()),
-        };
-        let (keys, arguments): (Vec<_>, Vec<_>) = ops.iter().map(args_of).unzip();
+        let (keys, arguments): (Vec<_>, Vec<_>) = ops.iter().map(command_of).unzip();
         let count = keys.len().to_string();
         let mut args = vec![b"EVAL", SCRIPT, count.as_bytes()];
-        args.extend(keys.iter().chain(&arguments).map(Vec::as_slice));
+        args.extend(keys.iter().map(Vec::as_slice).chain(arguments.iter().map(String::as_bytes)));
         self.put(worker, &args, Purpose::Exec(history.list_txns.len()), out);
         history.list_txns.push(ListTxn { ops, called: now, returned: None, status: Status::Unknown });
     }
@@ -111,7 +115,8 @@ impl ListAppend {
         }
         for (op, reply) in ops.iter_mut().zip(replies) {
             match (op, reply) {
-                (MicroOp::Append { .. }, Frame::Integer(_)) => {}
+                (MicroOp::Append { .. }, Frame::Integer(_) | Frame::Simple(_))
+                | (MicroOp::Read { .. }, Frame::Null) => {}
                 (MicroOp::Read { seen, .. }, Frame::Array(elements)) => {
                     let number = |frame: &Frame| std::str::from_utf8(frame.as_bytes()?).ok()?.parse().ok();
                     let all: Option<Vec<u64>> = elements.iter().map(number).collect();

@@ -30,6 +30,25 @@ fn search_by_radius_and_box() {
     assert!(model.events.is_empty());
 }
 
+/// The replies are Valkey 9.1's. Distances are from the centroid.
+#[test]
+fn search_by_polygon() {
+    Model::new().assert_replies(&[
+        (
+            "GEOADD g 13.361389 38.115556 palermo 15.087269 37.502669 catania 12.5 41.9 rome 14 37.6 inland",
+            ":4",
+        ),
+        (
+            "GEOSEARCH g BYPOLYGON 4 13 37 16 37 16 39 13 39 ASC WITHDIST",
+            "*3 *2 $6 inland $10 63289.2334 *2 $7 catania $10 76454.0837 *2 $7 palermo $11 100405.5658",
+        ),
+        ("GEOSEARCH g BYPOLYGON 5 13 37 14 38 16 37 16 39 13 39 ASC", "*2 $7 catania $7 palermo"),
+        ("GEOSEARCH g BYPOLYGON 2 13 37 16 37", "-ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"),
+        ("GEOSEARCH g FROMMEMBER rome BYPOLYGON 3 13 37 16 37 13 39", "-ERR syntax error"),
+        ("GEOSEARCHSTORE t g BYPOLYGON 4 13 37 16 37 16 39 13 39", ":3"),
+    ]);
+}
+
 #[test]
 fn results_can_be_stored() {
     let mut model = model();

@@ -59,30 +59,9 @@ pub(super) const ZERO_REGISTERS: Registers = [0; REGISTERS];
 const NOT_HLL: Error = Error::Other("WRONGTYPE Key is not a valid HyperLogLog string value.");
 const CORRUPT: Error = Error::Other("INVALIDOBJ Corrupted HLL object detected");
 
-/// MurmurHash64A by Austin Appleby (public domain), independent of the machine's byte order.
-fn hash(bytes: &[u8], seed: u64) -> u64 {
-    const MULTIPLIER: u64 = 0xc6a4_a793_5bd1_e995;
-    const SHIFT: u32 = 47;
-    let mut hash = seed ^ (bytes.len() as u64).wrapping_mul(MULTIPLIER);
-    let (words, rest) = bytes.as_chunks::<8>();
-    for word in words {
-        let mut mixed = u64::from_le_bytes(*word).wrapping_mul(MULTIPLIER);
-        mixed ^= mixed >> SHIFT;
-        hash = (hash ^ mixed.wrapping_mul(MULTIPLIER)).wrapping_mul(MULTIPLIER);
-    }
-    if !rest.is_empty() {
-        let mut word = [0; 8];
-        word[..rest.len()].copy_from_slice(rest);
-        hash = (hash ^ u64::from_le_bytes(word)).wrapping_mul(MULTIPLIER);
-    }
-    hash ^= hash >> SHIFT;
-    hash = hash.wrapping_mul(MULTIPLIER);
-    hash ^ (hash >> SHIFT)
-}
-
 /// The element's register and its value: one more than the number of trailing zeros in the rest of its hash.
 pub(super) fn register_and_value(element: &[u8]) -> (usize, u8) {
-    let hash = hash(element, 0xadc8_3b19);
+    let hash = base::murmur::hash64(element, 0xadc8_3b19);
     let register = hash as usize % REGISTERS;
     let rest = hash >> INDEX_BITS | 1 << HASH_BITS;
     (register, rest.trailing_zeros() as u8 + 1)

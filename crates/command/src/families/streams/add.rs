@@ -1,16 +1,22 @@
 //! Commands that modify a stream's entries or metadata: XADD, XTRIM, XDEL and XSETID.
 
+use super::idempotence::{self, Producer};
 use super::ids::{self, NewId};
 use super::references::{self, References};
+use crate::Dialect;
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
-use base::database::streams::Fields;
-use base::database::{EventClass, Stream, StreamId};
+use base::database::streams::{DeduplicationEdit, Fields};
+use base::database::{Direction, EventClass, Stream, StreamId};
 
-/// Approximate trimming removes whole blocks of this many entries, counted from the first entry ever added,
-/// or else all entries.
+/// Approximate trimming removes whole blocks of up to this many entries, counted from the first entry ever
+/// added, or else all entries.
 const APPROXIMATE_STEP: u64 = 100;
+/// A block is no longer than MAXLEN, but need not be shorter than this.
+const APPROXIMATE_STEP_MIN: u64 = 10;
+/// A block has about this many bytes at most, like a node in Redis.
+const APPROXIMATE_STEP_BYTES: usize = 4096;
 /// The default LIMIT of approximate trimming.
 const APPROXIMATE_MAX: u64 = 100 * APPROXIMATE_STEP;
 
@@ -25,7 +31,7 @@ enum Keep {
 
 /// The options of XTRIM, and of XADD before the id.
 #[derive(Default)]
-struct Options {
+struct Options<'a> {
     keep: Option<Keep>,
     /// `~`
     approximate: bool,
@@ -33,12 +39,13 @@ struct Options {
     /// NOMKSTREAM.
     existing_only: bool,
     references: Option<References>,
+    producer: Option<Producer<'a>>,
 }
 
-impl Options {
+impl<'a> Options<'a> {
     /// Parses options starting at argument 2. Also returns the index of the first argument that isn't an
     /// option.
-    fn parse(c: &Context<'_>, adds: bool) -> Result<(Self, usize), Error> {
+    fn parse(c: &Context<'a>, adds: bool) -> Result<(Self, usize), Error> {
         let (args, mut options) = (c.args, Self::default());
         let mut at = 2;
         while let Some(&arg) = args.get(at) {
@@ -55,8 +62,19 @@ impl Options {
                 at += 1;
             } else if adds && is(arg, "nomkstream") {
                 options.existing_only = true;
-            } else if c.is_redis8() && options.references.is_none() && References::parse(arg).is_some() {
+            } else if c.has(Dialect::Redis8)
+                && options.references.is_none()
+                && References::parse(arg).is_some()
+            {
                 options.references = References::parse(arg);
+            } else if adds
+                && c.has(Dialect::Redis8Types)
+                && let Some((producer, length)) = Producer::parse(&args[at..])
+            {
+                if options.producer.replace(producer).is_some() {
+                    return Err(Error::Other("ERR syntax error, IDMP/IDMPAUTO specified multiple times"));
+                }
+                at += length - 1;
             } else if adds {
                 // This must be the id. It is validated before the combination of options.
                 NewId::parse(arg)?;
@@ -123,10 +141,25 @@ impl Options {
         }
     }
 
+    /// The length of a block, with the oldest entry as a sample of their sizes.
+    fn step(&self, stream: &dyn Stream) -> u64 {
+        let mut step = match self.keep {
+            Some(Keep::Newest(length)) => length.clamp(APPROXIMATE_STEP_MIN, APPROXIMATE_STEP),
+            _ => APPROXIMATE_STEP,
+        };
+        stream.walk(StreamId::MIN, Direction::Forward, &mut |_, fields| {
+            // Redis stores the names of the fields once for each node.
+            let bytes: usize = fields.items().skip(1).step_by(2).map(<[u8]>::len).sum();
+            step = step.min(APPROXIMATE_STEP_BYTES.div_ceil(bytes.max(1)) as u64);
+            false
+        });
+        step
+    }
+
     /// The number of oldest entries to remove, regardless of the groups.
-    fn trim_count(&self, stream: &dyn Stream) -> usize {
+    fn trim_count(&self, stream: &dyn Stream, dialect: Dialect) -> usize {
         let (len, excess, limit) = (stream.len() as u64, self.excess(stream), self.limit());
-        if !self.approximate {
+        if !self.approximate || excess == 0 {
             return excess as usize;
         }
         // Redis removes whole radix-tree nodes, of 100 entries by default. There are no such nodes here, but
@@ -135,17 +168,18 @@ impl Options {
             return excess as usize;
         }
         let removed = stream.info().entries_added.saturating_sub(len);
-        let end = removed.saturating_add(excess.min(limit)) / APPROXIMATE_STEP * APPROXIMATE_STEP;
+        let step = if dialect >= Dialect::Redis8Types { self.step(stream) } else { APPROXIMATE_STEP };
+        let end = removed.saturating_add(excess.min(limit)) / step * step;
         end.saturating_sub(removed) as usize
     }
 }
 
 /// Trims the stream and emits the keyspace event. Returns the number of entries removed.
-fn trim(c: &mut Context<'_>, key: &[u8], options: &Options) -> Result<usize, Error> {
+fn trim(c: &mut Context<'_>, key: &[u8], options: &Options<'_>) -> Result<usize, Error> {
     let Some(stream) = c.db.stream(key)? else { return Ok(0) };
     let removed = match options.references {
         None | Some(References::Keep) => {
-            let count = options.trim_count(stream);
+            let count = options.trim_count(stream, c.dialect);
             if count > 0 {
                 c.db.stream_trim(key, count)?;
             }
@@ -174,7 +208,20 @@ pub(super) fn xadd(c: &mut Context<'_>) -> Result<(), Error> {
     if id == NewId::Exact(StreamId::MIN) {
         return Err(Error::Other("ERR The ID specified in XADD must be greater than 0-0"));
     }
-    let last = match c.db.stream(key)? {
+    if options.producer.is_some() && c.args[at] != b"*" {
+        return Err(Error::Other("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs"));
+    }
+    let mut digest = [0; 16];
+    let message = options.producer.map(|producer| producer.key(fields, &mut digest)).transpose()?;
+    let stream = c.db.stream(key)?;
+    if let Some(id) =
+        stream.zip(message).and_then(|(stream, message)| idempotence::find(stream, message, c.db.now()))
+    {
+        c.db.stream_deduplicate(key, DeduplicationEdit::CountDuplicate(id))?;
+        ids::write(&mut c.reply, id);
+        return Ok(());
+    }
+    let last = match stream {
         None if options.existing_only => {
             c.reply.null();
             return Ok(());
@@ -191,6 +238,7 @@ pub(super) fn xadd(c: &mut Context<'_>) -> Result<(), Error> {
         "ERR The ID specified in XADD is equal or smaller than the target stream top item",
     ))?;
     c.db.stream_append(key, id, Fields::packed(&Fields::pack(fields)))?;
+    message.map(|message| idempotence::record(c.db, key, message, id)).transpose()?;
     c.db.notify(EventClass::Stream, "xadd", key);
     trim(c, key, &options)?;
     ids::write(&mut c.reply, id);

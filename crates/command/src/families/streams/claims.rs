@@ -2,6 +2,7 @@
 //! another consumer.
 
 use super::{groups, ids};
+use crate::Dialect;
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
@@ -10,8 +11,20 @@ use base::database::streams::PendingEntry;
 use base::database::{Stream, StreamId};
 use std::collections::BinaryHeap;
 
-/// Milliseconds since the entry was last delivered.
+/// The delivery count with which XNACK marks an entry that can't be processed.
+pub(super) const DELIVERIES_MAX: u64 = i64::MAX as u64;
+
+/// The delivery count after one more delivery.
+pub(super) fn count_delivery(deliveries: u64, dialect: Dialect) -> u64 {
+    let max = if dialect >= Dialect::Redis8Types { DELIVERIES_MAX } else { u64::MAX };
+    deliveries.saturating_add(1).min(max)
+}
+
+/// Milliseconds since the entry was last delivered; the most possible if it was released.
 fn idle_ms(now: UnixMillis, pending: &PendingEntry) -> i64 {
+    if pending.consumer.is_none() {
+        return i64::MAX;
+    }
     now.0.cast_signed().saturating_sub(pending.delivered_at.0.cast_signed())
 }
 
@@ -21,7 +34,11 @@ fn min_idle(arg: &[u8], otherwise: &'static str) -> Result<i64, Error> {
 }
 
 /// The stream under `key`, if it has this group.
-fn expect_group<'a>(c: &'a Context<'_>, key: &[u8], group: &[u8]) -> Result<&'a dyn Stream, Error> {
+pub(super) fn expect_group<'a>(
+    c: &'a Context<'_>,
+    key: &[u8],
+    group: &[u8],
+) -> Result<&'a dyn Stream, Error> {
     c.db.stream(key)?
         .filter(|stream| stream.group(group).is_some())
         .ok_or_else(|| groups::no_key_or_group(key, group))
@@ -143,14 +160,14 @@ pub(super) fn xclaim(c: &mut Context<'_>) -> Result<(), Error> {
             None if options.force => 1,
             None => continue,
         };
-        let deliveries =
-            options.deliveries.unwrap_or_else(|| deliveries.saturating_add(u64::from(!options.just_ids)));
+        let counted = if options.just_ids { deliveries } else { count_delivery(deliveries, c.dialect) };
+        let deliveries = options.deliveries.unwrap_or(counted);
         let delivered_at = options.delivered_at(now);
         c.db.pending_put(
             key,
             group,
             id,
-            PendingEntry { consumer: consumer.to_vec(), delivered_at, deliveries },
+            PendingEntry { consumer: Some(consumer.to_vec()), delivered_at, deliveries },
         )?;
         claimed.push(id);
     }
@@ -245,8 +262,8 @@ pub(super) fn xautoclaim(c: &mut Context<'_>) -> Result<(), Error> {
         c.db.pending_remove(key, group, *id)?;
     }
     for (id, deliveries) in &found.stale {
-        let deliveries = deliveries.saturating_add(u64::from(!just_ids));
-        let pending = PendingEntry { consumer: consumer.to_vec(), delivered_at: now, deliveries };
+        let deliveries = if just_ids { *deliveries } else { count_delivery(*deliveries, c.dialect) };
+        let pending = PendingEntry { consumer: Some(consumer.to_vec()), delivered_at: now, deliveries };
         c.db.pending_put(key, group, *id, pending)?;
     }
     if !found.stale.is_empty() {
@@ -300,8 +317,8 @@ pub(super) fn xpending(c: &mut Context<'_>) -> Result<(), Error> {
     for (id, pending) in found {
         c.reply.array(4);
         ids::write(&mut c.reply, id);
-        c.reply.bulk(&pending.consumer);
-        c.reply.integer(idle_ms(now, &pending).max(0));
+        c.reply.bulk(pending.consumer.as_deref().unwrap_or_default());
+        c.reply.integer(if pending.consumer.is_some() { idle_ms(now, &pending).max(0) } else { -1 });
         c.reply.count(pending.deliveries);
     }
     Ok(())

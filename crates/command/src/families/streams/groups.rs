@@ -1,6 +1,7 @@
 //! Consumer groups and their consumers: XGROUP and XACK.
 
 use super::{ids, wrong_options};
+use crate::Dialect;
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
@@ -38,7 +39,7 @@ fn options(c: &Context<'_>, creates: bool) -> Result<Options, Error> {
             _ => return Err(wrong_options(c.args[1], "XGROUP")),
         };
     }
-    if c.is_redis8() {
+    if c.has(Dialect::Redis8) {
         let added = c.db.stream(c.args[2])?.map_or(0, |stream| stream.info().entries_added);
         options.entries_read = options.entries_read.map(|read| read.min(added));
     }

@@ -135,7 +135,7 @@ pub(super) fn write_entry_at(reply: &mut Writer<'_>, stream: &dyn Stream, id: St
 }
 
 /// True if an entry with this id exists.
-pub(super) fn exists(stream: &dyn Stream, id: StreamId) -> bool {
+pub fn exists(stream: &dyn Stream, id: StreamId) -> bool {
     first_from(stream, id, Direction::Forward) == Some(id)
 }
 

@@ -1,7 +1,7 @@
 //! XINFO: the state of a stream, its groups and their consumers.
 
 use super::counters::Counters;
-use super::{groups as group_errors, ids, read, wrong_options};
+use super::{groups as group_errors, idempotence, ids, read, wrong_options};
 use crate::Dialect;
 use crate::args::{integer, is};
 use crate::error::Error;
@@ -32,7 +32,8 @@ pub(super) fn stream(c: &mut Context<'_>) -> Result<(), Error> {
     let stream = c.db.stream(c.args[2])?.ok_or(Error::NoSuchKey)?;
     let reply = &mut c.reply;
     let info = stream.info();
-    reply.map(if full.is_some() { 9 } else { 10 });
+    let of_producers = idempotence::info_fields(stream, c.db.now());
+    reply.map(of_producers.len() + if full.is_some() { 9 } else { 10 });
     reply.text("length");
     reply.count(stream.len() as u64);
     // Older clients require these two fields. There is no radix tree here: report the size of Redis's.
@@ -49,6 +50,10 @@ pub(super) fn stream(c: &mut Context<'_>) -> Result<(), Error> {
     reply.count(info.entries_added);
     reply.text("recorded-first-entry-id");
     ids::write(reply, ids::oldest(stream).unwrap_or_default());
+    for (name, value) in of_producers {
+        reply.text(name);
+        reply.count(value);
+    }
     match full {
         None => write_ends(reply, stream),
         Some(count) => {
@@ -112,16 +117,22 @@ fn write_groups_in_full(reply: &mut Writer<'_>, stream: &dyn Stream, count: usiz
     let groups = all_groups(stream);
     reply.array(groups.len());
     for (group, info) in groups {
-        reply.map(7);
+        let (consumers, pending) = (all_consumers(stream, &group), stream.pending_len(&group));
+        let released = pending - consumers.iter().map(|(_, info)| info.pending).sum::<usize>();
+        reply.map(7 + usize::from(released > 0));
         reply.text("name");
         reply.bulk(&group);
         write_progress(reply, &counters, info);
         reply.text("pel-count");
-        reply.count(stream.pending_len(&group) as u64);
+        reply.count(pending as u64);
+        // Clients from before Redis 8.8 may fail on a field that they don't know.
+        if released > 0 {
+            reply.text("nacked-count");
+            reply.count(released as u64);
+        }
         reply.text("pending");
         write_pending(reply, stream, &group, None, count);
         reply.text("consumers");
-        let consumers = all_consumers(stream, &group);
         reply.array(consumers.len());
         for (consumer, info) in consumers {
             reply.map(5);
@@ -160,7 +171,7 @@ fn write_pending(
         reply.array(if consumer.is_some() { 3 } else { 4 });
         ids::write(reply, id);
         if consumer.is_none() {
-            reply.bulk(&pending.consumer);
+            reply.bulk(pending.consumer.as_deref().unwrap_or_default());
         }
         reply.count(pending.delivered_at.0);
         reply.count(pending.deliveries);

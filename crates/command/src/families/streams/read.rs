@@ -327,7 +327,7 @@ pub(super) fn xreadgroup(c: &mut Context<'_>) -> Result<(), Error> {
         served += usize::from(match read {
             GroupRead::New => deliver_new(c.db, &mut out, key, (group, consumer), &options)?,
             GroupRead::Pending(after) => {
-                redeliver_pending(c.db, &mut out, key, (group, consumer), after, options.count)?
+                redeliver_pending(c.db, &mut out, key, (group, consumer), after, &options)?
             }
         });
     }
@@ -372,8 +372,10 @@ fn deliver_new(
             false
         });
     }
-    let mut delivered: Vec<_> =
-        claimed.iter().map(|(_, id, before)| (*id, before.saturating_add(1))).collect();
+    let mut delivered: Vec<_> = claimed
+        .iter()
+        .map(|(_, id, before)| (*id, claims::count_delivery(*before, options.dialect)))
+        .collect();
     if let Some(from) = from.filter(|_| count > 0) {
         let (counters, mut left) = (Counters::of(stream, options.dialect), count);
         stream.walk(from, Direction::Forward, &mut |id, fields| {
@@ -386,7 +388,7 @@ fn deliver_new(
         db.group_put(key, group, info)?;
     }
     for &(id, deliveries) in &delivered {
-        let pending = PendingEntry { consumer: consumer.to_vec(), delivered_at: now, deliveries };
+        let pending = PendingEntry { consumer: Some(consumer.to_vec()), delivered_at: now, deliveries };
         db.pending_put(key, group, id, pending)?;
     }
     if !delivered.is_empty() {
@@ -403,7 +405,7 @@ fn redeliver_pending(
     key: &[u8],
     (group, consumer): (&[u8], &[u8]),
     after: StreamId,
-    count: usize,
+    options: &Options<'_>,
 ) -> Result<bool, Error> {
     let now = db.now();
     let mut entries = Vec::new();
@@ -411,7 +413,7 @@ fn redeliver_pending(
     if let Some(from) = after.next() {
         stream.walk_pending(group, Some(consumer), from, &mut |id, pending| {
             entries.push((id, pending.deliveries));
-            entries.len() < count
+            entries.len() < options.count
         });
     }
     begin_stream(out, key);
@@ -426,8 +428,8 @@ fn redeliver_pending(
         exists
     });
     for (id, deliveries) in entries {
-        let deliveries = deliveries.saturating_add(1);
-        let pending = PendingEntry { consumer: consumer.to_vec(), delivered_at: now, deliveries };
+        let deliveries = claims::count_delivery(deliveries, options.dialect);
+        let pending = PendingEntry { consumer: Some(consumer.to_vec()), delivered_at: now, deliveries };
         db.pending_put(key, group, id, pending)?;
     }
     Ok(true)

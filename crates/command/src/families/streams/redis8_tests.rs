@@ -69,3 +69,61 @@ fn lag_leaves_out_entries_that_were_trimmed_unread() {
         assert!(model.exec("XINFO GROUPS s").ends_with(lag), "{dialect:?}");
     }
 }
+
+#[test]
+fn released_entries_have_no_owner_and_are_claimed_at_once() {
+    with_groups().assert_replies(&[
+        ("XNACK s g SILENT IDS 2 1 4", ":1"),
+        ("XNACK s g FAIL IDS 2 2 4 FORCE", ":2"),
+        ("XNACK s g FATAL IDS 1 3 RETRYCOUNT 7", ":1"),
+        ("XPENDING s g", "*4 :4 $3 1-0 $3 4-0 *0"),
+        ("XPENDING s g - 3 9", "*3 *4 $3 1-0 $0  :-1 :0 *4 $3 2-0 $0  :-1 :1 *4 $3 3-0 $0  :-1 :7"),
+        ("XAUTOCLAIM s g d 999999999 0 COUNT 1 JUSTID", "*3 $3 2-0 *1 $3 1-0 *0"),
+        ("XPENDING s g", "*4 :4 $3 1-0 $3 4-0 *1 *2 $1 d $1 1"),
+    ]);
+}
+
+#[test]
+fn a_message_is_added_once_while_it_is_remembered() {
+    let mut model = with_groups();
+    model.assert_replies(&[
+        ("XCFGSET s IDMP-DURATION 5 IDMP-MAXSIZE 2", "+OK"),
+        ("XADD s IDMP p a * f 1", "$6 1000-0"),
+        ("XADD s IDMP p a * f 2", "$6 1000-0"),
+        ("XADD s IDMP q a * f 1", "$6 1000-1"),
+        ("XADD s IDMPAUTO p * f 1 g 2", "$6 1000-2"),
+        ("XADD s IDMPAUTO p * g 2 f 1", "$6 1000-2"),
+        // The producer's third message pushes out its first.
+        ("XADD s IDMP p c * f 1", "$6 1000-3"),
+        ("XADD s IDMP p a * f 1", "$6 1000-4"),
+        (
+            "XADD s IDMP p a 2000 f 1",
+            "-ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
+        ),
+    ]);
+    for (now, id) in [(5999, "$6 1000-1"), (6000, "$6 6000-0")] {
+        model.now = UnixMillis(now);
+        assert_eq!(model.exec("XADD s IDMP q a * f 1"), id);
+    }
+    model.dialect = Dialect::Redis8;
+    assert!(model.exec("XADD s IDMP p a * f 1").starts_with("-ERR Invalid stream ID"));
+}
+
+/// Redis's bounds depend on its nodes, so these are ours.
+#[test]
+fn approximate_trimming_keeps_short_streams_and_large_entries_near_their_limit() {
+    for (dialect, max, bytes, longest) in [
+        (Dialect::Redis8, 20, 1, 119),
+        (Dialect::LATEST, 20, 1, 39),
+        (Dialect::LATEST, 200, 1, 299),
+        (Dialect::LATEST, 200, 2048, 201),
+    ] {
+        let mut model = Model::new();
+        model.dialect = dialect;
+        let add = format!("XADD s MAXLEN ~ {max} * f {}", "v".repeat(bytes));
+        let lengths: Vec<usize> = (0..500)
+            .map(|_| (model.exec(&add), model.exec("XLEN s")).1[1..].parse().expect("a length"))
+            .collect();
+        assert_eq!((lengths[max..].iter().min(), lengths.iter().max()), (Some(&max), Some(&longest)));
+    }
+}

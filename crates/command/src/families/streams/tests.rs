@@ -142,7 +142,7 @@ fn trimming_keeps_the_newest() {
 }
 
 #[test]
-fn approximate_trimming_takes_whole_hundreds_or_all() {
+fn approximate_trimming_takes_whole_blocks_or_all() {
     let mut model = model();
     for _ in 0..350 {
         model.exec("XADD s * f v");
@@ -150,16 +150,16 @@ fn approximate_trimming_takes_whole_hundreds_or_all() {
     model.assert_replies(&[
         ("XTRIM s MAXLEN ~ 300", ":0"),
         ("XTRIM s MAXLEN ~ 120 LIMIT 150", ":100"),
-        ("XTRIM s MAXLEN ~ 20 LIMIT 0", ":200"),
-        ("XTRIM s MAXLEN ~ 0 LIMIT 10", ":0"),
-        ("XTRIM s MINID ~ 1001", ":50"),
+        ("XTRIM s MAXLEN ~ 20 LIMIT 0", ":220"),
+        ("XTRIM s MAXLEN ~ 0 LIMIT 9", ":0"),
+        ("XTRIM s MINID ~ 1001", ":30"),
         ("XADD s MAXLEN ~ 0 * f v", "$8 1000-350"),
         ("XLEN s", ":0"),
     ]);
     for _ in 351..600 {
         model.exec("XADD s * f v");
     }
-    // Hundreds are counted from the first entry that was ever added.
+    // Blocks are counted from the first entry that was ever added.
     model.assert_replies(&[
         ("XTRIM s MAXLEN 205", ":44"),
         ("XTRIM s MAXLEN ~ 110", ":5"),

@@ -81,7 +81,7 @@ impl Frontend<'_> {
     fn most_recent_clients(&self) -> Clients {
         let now = self.env.now();
         let describe = |client: &Client| gather::Client {
-            id: client.id.0,
+            id: self.public_id(client.id),
             address: client.address.clone(),
             name: short_name(&client.name),
             user: short_name(client.user.name()),

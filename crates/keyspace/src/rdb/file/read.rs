@@ -1,8 +1,8 @@
 //! Streaming reader for RDB files.
 
 use super::super::foreign::{read_versioned, skip_array};
-use super::super::string::{read_number, read_owned, read_string, take, take_array, take_byte};
-use super::super::{BadValue, CRC, VERSION_FILE_MAX, VERSION_VALKEY, Value, types};
+use super::super::string::{read_number, read_owned, take, take_array, take_byte};
+use super::super::{BadValue, CRC, VERSION_FILE_MAX, VERSION_VALKEY, Value, module, types};
 use super::{Item, Key, MAGIC, MAGIC_VALKEY, Skipped, opcodes};
 use base::UnixMillis;
 use crc::{Digest, Table};
@@ -252,8 +252,8 @@ fn read_step(state: State, from: &mut &[u8]) -> Result<Step, BadValue> {
         }
         opcodes::FUNCTION => Step::Item(Item::Function(read_owned(from)?)),
         opcodes::MODULE_DATA => {
-            let module = module_name(read_number(from)?);
-            skip_module(from)?;
+            let module = module::name(read_number(from)?);
+            module::skip_fields(from)?;
             Step::Item(Item::Skipped(Skipped::ModuleData { module }))
         }
         opcodes::AUX => Step::Item(Item::Aux { name: read_owned(from)?, value: read_owned(from)? }),
@@ -296,9 +296,14 @@ fn read_key(version: u16, kind: u8, from: &mut &[u8]) -> Result<Step, BadValue> 
     let key = read_owned(from)?;
     let value = match kind {
         types::MODULE => {
-            let module = module_name(read_number(from)?);
-            skip_module(from)?;
-            KeyValue::Module(module)
+            // Finding the end first spares a value that is still arriving from being parsed in vain.
+            let mut value = *from;
+            let name = module::name(read_number(from)?);
+            module::skip_fields(from)?;
+            match module::read(&mut value) {
+                Err(BadValue::Module) => KeyValue::Module(name),
+                value => KeyValue::Value(value?),
+            }
         }
         types::ARRAY => {
             skip_array(from)?;
@@ -315,24 +320,4 @@ fn read_key(version: u16, kind: u8, from: &mut &[u8]) -> Result<Step, BadValue> 
 /// Times before 1970 become 0; they have expired either way.
 fn time(ms: i64) -> UnixMillis {
     UnixMillis(u64::try_from(ms).unwrap_or(0))
-}
-
-/// A module id is nine characters of six bits each, followed by ten bits of version.
-fn module_name(id: u64) -> String {
-    const CHARACTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    (0..9).rev().map(|place| char::from(CHARACTERS[(id >> (10 + 6 * place)) as usize & 63])).collect()
-}
-
-/// Skips module data, in which each part is preceded by its type.
-fn skip_module(from: &mut &[u8]) -> Result<(), BadValue> {
-    loop {
-        match read_number(from)? {
-            0 => return Ok(()),
-            1 | 2 => _ = read_number(from)?,
-            3 => _ = take(from, 4)?,
-            4 => _ = take(from, 8)?,
-            5 => _ = read_string(from)?,
-            _ => return Err(BadValue::Malformed("data of a module in a form that doesn't exist")),
-        }
-    }
 }

@@ -92,8 +92,7 @@ fn redis_7_2_file_is_read_in_any_chunk_size() {
 
 #[test]
 fn redis_8_6_and_8_8_streams_keep_pending_entries() {
-    for (file, consumers, owners) in [(REDIS_8_6, &["c"][..], ["c", "c"]), (REDIS_8_8, &["", "c"], ["", "c"])]
-    {
+    for (file, owners) in [(REDIS_8_6, [Some(&b"c"[..]); 2]), (REDIS_8_8, [None, Some(b"c")])] {
         let items = read(&unhex(file), 7).expect("Redis wrote it");
         let [.., Item::Key(Key { value: Value::Stream(stream), .. }), tail] = &items[..] else {
             panic!("{items:?}")
@@ -101,14 +100,8 @@ fn redis_8_6_and_8_8_streams_keep_pending_entries() {
         assert_eq!(*tail, Item::Key(key(2, "a", Value::String(b"1".to_vec()))));
         let group = &stream.groups[0];
         assert_eq!(stream.entries.len(), 2);
-        assert!(
-            group
-                .consumers
-                .iter()
-                .map(|consumer| &consumer.name)
-                .eq(consumers.iter().map(|name| name.as_bytes()))
-        );
-        assert!(group.pending.iter().map(|(_, entry)| &entry.consumer).eq(owners.map(str::as_bytes)));
+        assert!(group.consumers.iter().map(|consumer| &consumer.name).eq([b"c"]));
+        assert!(group.pending.iter().map(|(_, entry)| entry.consumer.as_deref()).eq(owners));
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::super::string::{write_number, write_string};
 use super::super::{
-    CRC, HashField, VERSION, VERSION_FIELD_EXPIRY, VERSION_REDIS_7_0, Value, write_value_for,
+    CRC, HashField, VERSION, VERSION_FIELD_EXPIRY, VERSION_FILE_MAX, VERSION_REDIS_7_0, Value,
+    write_value_for,
 };
 use super::{Key, MAGIC, opcodes};
 use crc::{Digest, Table};
@@ -68,10 +69,13 @@ impl Writer {
         Self::of_version(VERSION_FIELD_EXPIRY)
     }
 
-    /// A file of this version, if it is supported: `VERSION_REDIS_7_0`, `VERSION`, `VERSION_FIELD_EXPIRY` or
-    /// `Writer::VERSION_VALKEY_9`.
+    /// A file of this version, if it is supported: `VERSION_REDIS_7_0`, `VERSION`, `VERSION_FIELD_EXPIRY`,
+    /// `VERSION_FILE_MAX` or `Writer::VERSION_VALKEY_9`.
     pub fn for_version(version: u16) -> Option<Self> {
-        let is_written = matches!(version, VERSION_REDIS_7_0..=VERSION_FIELD_EXPIRY | Self::VERSION_VALKEY_9);
+        let is_written = matches!(
+            version,
+            VERSION_REDIS_7_0..=VERSION_FIELD_EXPIRY | VERSION_FILE_MAX | Self::VERSION_VALKEY_9
+        );
         is_written.then(|| Self::of_version(version))
     }
 

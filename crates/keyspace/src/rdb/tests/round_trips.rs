@@ -67,10 +67,11 @@ fn group() -> impl Strategy<Value = GroupValue> {
                 })
                 .collect();
             let assign = |(id, (owner, at, deliveries)): (StreamId, (prop::sample::Index, u64, u64))| {
-                let consumer = consumers.get(owner.index(consumers.len().max(1)))?.name.clone();
-                Some((id, PendingEntry { consumer, delivered_at: UnixMillis(at), deliveries }))
+                let consumer =
+                    consumers.get(owner.index(consumers.len() + 1)).map(|owner| owner.name.clone());
+                (id, PendingEntry { consumer, delivered_at: UnixMillis(at), deliveries })
             };
-            let pending = pending.into_iter().filter_map(assign).collect();
+            let pending = pending.into_iter().map(assign).collect();
             GroupValue { name, info: GroupInfo { last_delivered, entries_read }, consumers, pending }
         },
     )
@@ -86,7 +87,7 @@ fn any_stream() -> impl Strategy<Value = Value> {
             let entries: Vec<_> = entries.into_iter().collect();
             let last_id = entries.last().map_or(some_id, |(last, _)| (*last).max(some_id));
             let info = StreamInfo { last_id, max_deleted_id: some_id, entries_added };
-            Value::Stream(StreamValue { entries, info, groups })
+            Value::Stream(StreamValue { entries, info, groups, ..StreamValue::default() })
         },
     )
 }

@@ -50,7 +50,7 @@ impl Group {
     pub(super) fn remove_consumer(&mut self, consumer: &[u8]) -> Option<usize> {
         self.consumers.remove(consumer)?;
         let before = self.pending.len();
-        self.pending.retain(|_, entry| entry.consumer != consumer);
+        self.pending.retain(|_, entry| entry.consumer.as_deref() != Some(consumer));
         Some(before - self.pending.len())
     }
 }
@@ -64,6 +64,7 @@ impl ModelValue {
             Kind::Hash => ModelValue::Hash(BTreeMap::new()),
             Kind::SortedSet => ModelValue::SortedSet(BTreeMap::new()),
             Kind::Stream => ModelValue::Stream(ModelStream::default()),
+            Kind::Json | Kind::Bloom => unreachable!("they have models of their own"),
         }
     }
 
@@ -255,14 +256,18 @@ fn compare_group(stream: &dyn base::database::Stream, name: &[u8], group: &Group
         let expected: Vec<_> = group.pending.range(from..).map(|(id, entry)| (*id, entry.clone())).collect();
         assert_eq!(pending_of(None, from), expected);
         for consumer in group.consumers.keys() {
-            let of: Vec<_> =
-                expected.iter().filter(|(_, entry)| entry.consumer == *consumer).cloned().collect();
+            let of: Vec<_> = expected
+                .iter()
+                .filter(|(_, entry)| entry.consumer.as_ref() == Some(consumer))
+                .cloned()
+                .collect();
             assert_eq!(pending_of(Some(consumer), from), of);
         }
     }
     let mut consumers = Vec::new();
     stream.walk_consumers(name, &mut |consumer, info| {
-        let pending = group.pending.values().filter(|entry| entry.consumer == consumer).count();
+        let pending =
+            group.pending.values().filter(|entry| entry.consumer.as_deref() == Some(consumer)).count();
         assert_eq!(info, ConsumerInfo { pending, ..group.consumers[consumer] });
         assert_eq!(stream.consumer(name, consumer), Some(info));
         consumers.push(consumer.to_vec());

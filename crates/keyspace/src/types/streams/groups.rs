@@ -10,7 +10,8 @@ use base::database::streams::{ConsumerInfo, GroupInfo, PendingEntry, StreamId};
 #[derive(Clone, Debug)]
 pub(super) struct Pending {
     pub(super) id: StreamId,
-    pub(super) consumer: Blob,
+    /// `None` if it was released.
+    consumer: Option<Blob>,
     pub(super) delivered_at: UnixMillis,
     pub(super) deliveries: u64,
 }
@@ -99,9 +100,13 @@ impl Consumer {
 }
 
 impl Pending {
+    pub(super) fn owner(&self) -> Option<&[u8]> {
+        self.consumer.as_ref().map(Blob::bytes)
+    }
+
     pub(super) fn entry(&self) -> PendingEntry {
         PendingEntry {
-            consumer: self.consumer.bytes().to_vec(),
+            consumer: self.owner().map(<[u8]>::to_vec),
             delivered_at: self.delivered_at,
             deliveries: self.deliveries,
         }
@@ -124,7 +129,9 @@ impl Group {
         if found { Ok(rank) } else { Err(rank) }
     }
 
-    fn with_consumer(&mut self, name: &[u8], change: impl FnOnce(&mut Consumer)) {
+    /// Changes the owner of a pending entry, if it has one.
+    fn with_consumer(&mut self, name: Option<&[u8]>, change: impl FnOnce(&mut Consumer)) {
+        let Some(name) = name else { return };
         let rank = self.locate(name).ok();
         base::invariant!("the consumer of a pending entry exists", rank.is_some());
         if let Some(rank) = rank {
@@ -210,26 +217,29 @@ impl Group {
         let _ = owned.all(|owned| self.find(owned.0).is_some_and(|(_, pending)| visit(pending)));
     }
 
-    /// Records the delivery of an entry. Returns false if the consumer doesn't exist.
+    /// Records the delivery or release of an entry. Returns false if the consumer doesn't exist.
     pub(super) fn put_pending(&mut self, id: StreamId, entry: &PendingEntry) -> bool {
-        let Ok(rank) = self.locate(&entry.consumer) else { return false };
-        let Some(name) = self.consumers.get(rank).map(|consumer| consumer.name.clone()) else { return false };
+        let owner = entry.consumer.as_deref();
+        let name = owner.and_then(|owner| self.find_consumer(owner)).map(|consumer| consumer.name.clone());
+        if name.is_none() && owner.is_some() {
+            return false;
+        }
         let pending =
             Pending { id, consumer: name, delivered_at: entry.delivered_at, deliveries: entry.deliveries };
         match self.find(id).map(|(rank, _)| rank) {
             Some(at) => {
                 let before = self.pending.update(at, |found| std::mem::replace(found, pending));
-                if before.consumer.bytes() == entry.consumer {
+                if before.owner() == owner {
                     return true;
                 }
-                self.with_consumer(before.consumer.bytes(), |consumer| consumer.remove_pending(id));
+                self.with_consumer(before.owner(), |consumer| consumer.remove_pending(id));
             }
             None => {
                 let at = self.rank(id);
                 self.pending.insert(at, pending);
             }
         }
-        self.consumers.update(rank, |consumer| consumer.add_pending(id));
+        self.with_consumer(owner, |consumer| consumer.add_pending(id));
         true
     }
 
@@ -237,7 +247,7 @@ impl Group {
     pub(super) fn remove_pending(&mut self, id: StreamId) -> bool {
         let Some(rank) = self.find(id).map(|(rank, _)| rank) else { return false };
         let pending = self.pending.remove(rank);
-        self.with_consumer(pending.consumer.bytes(), |consumer| consumer.remove_pending(id));
+        self.with_consumer(pending.owner(), |consumer| consumer.remove_pending(id));
         true
     }
 
@@ -271,12 +281,12 @@ impl Group {
     pub(super) fn check(&self) {
         self.pending.check(|a, b| a.id < b.id);
         self.consumers.check(|a, b| a.name.bytes() < b.name.bytes());
-        let mut owned = 0;
+        let mut owned = self.pending.iter().filter(|pending| pending.owner().is_none()).count();
         for consumer in self.consumers.iter() {
             consumer.pending_ids.check(|a, b| a.0 < b.0);
             owned += consumer.pending_ids.len();
             for id in consumer.pending_ids.iter().map(|owned| owned.0) {
-                let pending = self.find(id).map(|(_, pending)| pending.consumer.bytes());
+                let pending = self.find(id).and_then(|(_, pending)| pending.owner());
                 base::invariant!(
                     "a consumer's ids are pending under its name",
                     pending == Some(consumer.name.bytes())

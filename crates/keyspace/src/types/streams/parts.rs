@@ -1,6 +1,6 @@
 //! Splitting streams into snapshot parts, and their digests. Entries come first, then each group with its
-//! consumers and pending entries. Every part repeats the stream's metadata. A part of a group repeats the
-//! group's metadata and the consumers of the pending entries in that part.
+//! consumers and pending entries, and then the recorded messages. Every part repeats the stream's metadata. A
+//! part of a group repeats the group's metadata and the consumers of the pending entries in that part.
 
 use super::groups::{Consumer, Group, Pending};
 use super::{Entry, StreamValue};
@@ -9,7 +9,7 @@ use crate::chunk::BadChunk;
 use crate::part::{Budget, Cursor};
 use crate::rdb;
 use crate::types::digest_bytes;
-use base::database::streams::{ConsumerInfo, GroupInfo, StreamId, StreamInfo};
+use base::database::streams::{ConsumerInfo, Deduplication, GroupInfo, Stream, StreamId, StreamInfo};
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
 
@@ -38,11 +38,11 @@ impl Group {
         }
         let pending = self.pending.iter_from(at - self.consumers.len());
         let taken: Vec<&Pending> =
-            pending.take_while(|pending| budget.take(16 + pending.consumer.bytes().len())).collect();
+            pending.take_while(|pending| budget.take(16 + pending.owner().map_or(0, <[u8]>::len))).collect();
         at += taken.len();
         part.pending = taken.iter().map(|pending| (pending.id, pending.entry())).collect();
         if rank > 0 {
-            let mut owners: Vec<&[u8]> = taken.iter().map(|pending| pending.consumer.bytes()).collect();
+            let mut owners: Vec<&[u8]> = taken.iter().filter_map(|pending| pending.owner()).collect();
             owners.sort_unstable();
             owners.dedup();
             let is_absent = |name: &&[u8]| part.consumers.iter().all(|consumer| consumer.name != *name);
@@ -83,7 +83,10 @@ impl Group {
         digest_numbers(hasher, &[self.pending.len() as u64]);
         for pending in self.pending.iter() {
             digest_id(hasher, pending.id);
-            digest_bytes(hasher, pending.consumer.bytes());
+            match pending.owner() {
+                Some(owner) => digest_bytes(hasher, owner),
+                None => digest_numbers(hasher, &[u64::MAX]),
+            }
             digest_numbers(hasher, &[pending.delivered_at.0, pending.deliveries]);
         }
     }
@@ -96,7 +99,8 @@ impl StreamValue {
         budget_bytes: usize,
     ) -> (rdb::StreamValue, Option<Cursor>) {
         let mut budget = Budget::new(budget_bytes);
-        let mut part = rdb::StreamValue { info: self.info, ..rdb::StreamValue::default() };
+        let (info, deduplication) = (self.info, self.deduplication());
+        let mut part = rdb::StreamValue { info, deduplication, ..rdb::StreamValue::default() };
         let Cursor { mut group, mut rank } = cursor;
         if group == 0 {
             let entries = self.entries.iter_from(rank);
@@ -119,11 +123,24 @@ impl StreamValue {
             }
             (group, rank) = (group + 1, 0);
         }
+        for (key, id) in self.producers.iter().flat_map(|producers| producers.iter_from(rank)) {
+            if !budget.take(16 + key.producer.len() + key.message.len()) {
+                let rank = rank + part.recorded.len();
+                return (part, Some(Cursor { group, rank }));
+            }
+            let (producer, message) = (key.producer.to_vec(), key.message.to_vec());
+            part.recorded.push(rdb::RecordedMessage { producer, id, message });
+        }
         (part, None)
     }
 
     pub(super) fn load_stream_part(&mut self, part: rdb::StreamValue) -> Result<(), BadChunk> {
         self.info = part.info;
+        if part.deduplication != Deduplication::default() || !part.recorded.is_empty() {
+            let producers = self.producers.get_or_insert_default();
+            producers.state = part.deduplication;
+            part.recorded.iter().for_each(|recorded| producers.put(recorded.key(), recorded.id));
+        }
         for (id, fields) in part.entries {
             let rank = self.rank(id);
             if self.entries.get(rank).is_some_and(|entry| entry.id == id) {
@@ -152,6 +169,15 @@ impl StreamValue {
             digest_bytes(hasher, entry.fields.bytes());
         }
         self.groups.iter().for_each(|group| group.digest(hasher));
+        if self.deduplication() != Deduplication::default() {
+            let Deduplication { duration_s, messages_max, added, duplicates } = self.deduplication();
+            digest_numbers(hasher, &[duration_s, messages_max, added, duplicates]);
+        }
+        for (key, id) in self.producers.iter().flat_map(|producers| producers.iter_from(0)) {
+            digest_bytes(hasher, key.producer);
+            digest_bytes(hasher, key.message);
+            digest_id(hasher, id);
+        }
     }
 }
 

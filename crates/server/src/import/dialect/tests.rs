@@ -26,21 +26,15 @@ fn times_become_absolute_and_foreign_options_go() {
         ("HPEXPIREAT h 99999999999999 FIELDS 1 f", "HPEXPIREAT h 70368744177663 FIELDS 1 f"),
         ("HSET h fields 1 f v", "HSET h fields 1 f v"),
         ("RESTORE-ASKING k 2 dump", "RESTORE k 5002 dump ABSTTL"),
-        ("XADD x IDMP p i KEEPREF MAXLEN = 4 LIMIT 9 1-1 limit acked", "XADD x MAXLEN = 4 1-1 limit acked"),
-        ("XADD x ACKED IDMPAUTO p 1-1 f v", "XADD x 1-1 f v"),
+        ("XADD x KEEPREF MAXLEN = 4 LIMIT 9 1-1 limit acked", "XADD x MAXLEN = 4 1-1 limit acked"),
+        ("XADD x IDMP p i MAXLEN = 0 1-1 f v", "XADD x 1-1 f v|XIDMPRECORD x p i 1-1|XTRIM x MAXLEN = 0"),
+        ("XADD x ACKED IDMPAUTO p 1-1 f v", "XADD x ACKED 1-1 f v"),
         ("XTRIM x MINID ~ 4 LIMIT 9", "XTRIM x MINID ~ 4 LIMIT 9"),
-        ("XDELEX x KEEPREF IDS 2 1-1 2-2", "XDEL x 1-1 2-2"),
-        ("XCFGSET x IDMP-DURATION 200", ""),
+        ("xackdel x g DELREF IDS 1 1-1", "XACKDEL x g DELREF IDS 1 1-1"),
+        ("json.set j $ 1", "JSON.SET j $ 1"),
     ];
     for (line, expected) in cases {
         assert_eq!(translate(&mut Dialect::default(), line), Ok((expected.into(), None)), "{line}");
-    }
-}
-
-#[test]
-fn a_command_without_an_exact_equivalent_is_an_error() {
-    for line in ["XTRIM x MAXLEN 3 ACKED", "XDELEX x DELREF IDS 1 1-1", "XACKDEL x g IDS 1 1-1", "XNACK"] {
-        assert!(translate(&mut Dialect::default(), line).is_err(), "{line}");
     }
 }
 
@@ -53,5 +47,5 @@ fn a_skipped_key_is_named_once_and_replaces_the_key_it_is_renamed_to() {
     assert_eq!(translate(&mut dialect, "RENAME a b"), Ok(("DEL b|COPY a b|DEL a".into(), None)));
     assert_eq!(translate(&mut dialect, "COPY b c REPLACE"), Ok(("DEL c|COPY b c".into(), None)));
     assert_eq!(translate(&mut dialect, "RENAME d e"), Ok(("RENAME d e".into(), None)));
-    assert!(matches!(translate(&mut dialect, "json.set j $ 1"), Ok((_, Some(_)))));
+    assert!(matches!(translate(&mut dialect, "ts.add t 1 1"), Ok((_, Some(_)))));
 }

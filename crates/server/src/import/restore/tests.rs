@@ -92,11 +92,16 @@ fn a_stream_gets_its_groups_when_its_entries_are_there() {
         consumers: vec![ConsumerValue { name: b"c".to_vec(), seen_at: UnixMillis(1), active_at: None }],
         pending: vec![(
             id(2),
-            PendingEntry { consumer: b"c".to_vec(), delivered_at: UnixMillis(5), deliveries: 3 },
+            PendingEntry { consumer: Some(b"c".to_vec()), delivered_at: UnixMillis(5), deliveries: 3 },
         )],
     };
     let info = StreamInfo { last_id: id(9), max_deleted_id: id(8), entries_added: 7 };
-    let stream = StreamValue { entries: vec![entry(1), entry(2)], info, groups: vec![group] };
+    let stream = StreamValue {
+        entries: vec![entry(1), entry(2)],
+        info,
+        groups: vec![group],
+        ..StreamValue::default()
+    };
     let (first, rest) = split_value(b"k", &Value::Stream(stream), 10);
     let Value::Stream(first) = first else { panic!("it is a stream") };
     assert_eq!((first.entries.len(), first.info.last_id, first.groups.len()), (1, id(1), 0));

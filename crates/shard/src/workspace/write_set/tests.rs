@@ -1,6 +1,10 @@
-use super::{Action, Mutation};
+use super::{Action, Mutation, edits};
 use crate::workspace::apply;
-use base::database::streams::{ConsumerInfo, Fields, GroupInfo, PendingEntry, StreamInfo};
+use base::database::documents::{Change, Edit, Json};
+use base::database::filters::{FilterEdit, FilterOptions};
+use base::database::streams::{
+    ConsumerInfo, DeduplicationEdit, Fields, GroupInfo, MessageKey, PendingEntry, StreamInfo,
+};
 use base::database::{EventClass, Expiry, StreamId};
 use base::{DatabaseId, UnixMillis};
 
@@ -16,7 +20,7 @@ fn actions() -> Vec<(Action<'static>, &'static str)> {
     let at = Some(UnixMillis(300));
     let info = StreamInfo { last_id: id(5), max_deleted_id: id(4), entries_added: 6 };
     let consumer = ConsumerInfo { seen_at: UnixMillis(7), active_at: Some(UnixMillis(8)), pending: 0 };
-    let pending = PendingEntry { consumer: b"c".to_vec(), delivered_at: UnixMillis(9), deliveries: 3 };
+    let pending = PendingEntry { consumer: Some(b"c".to_vec()), delivered_at: UnixMillis(9), deliveries: 3 };
     vec![
         (Action::Put { value: b"\0\x01v", expires_at: at }, "01 ad02 03 000176"),
         (Action::PutString { value: b"v", expiry: Expiry::Keep }, "02 00 0176"),
@@ -58,6 +62,41 @@ fn actions() -> Vec<(Action<'static>, &'static str)> {
         (Action::SortedSetAdd { member: b"a", sum: 1.5 }, "21 0161 000000000000f83f"),
         (Action::Notify { class: EventClass::List, event: "lpush" }, "1e 10 05 6c70757368"),
     ]
+    .into_iter()
+    .chain(actions_of_version_16())
+    .collect()
+}
+
+fn actions_of_version_16() -> Vec<(Action<'static>, &'static str)> {
+    let (id, key) = (StreamId { ms: 1, sequence: 2 }, MessageKey { producer: b"p", message: b"m" });
+    let released = PendingEntry { consumer: None, delivered_at: UnixMillis(0), deliveries: 3 };
+    let options = FilterOptions { error_rate: 0.25, capacity: 5, expansion: 2, is_scaling: true };
+    vec![
+        (Action::PendingPut { group: b"g", id, pending: released }, "22 0167 01 02 00 03"),
+        (Action::StreamDeduplicate { edit: DeduplicationEdit::Configure(5, 6) }, "23 00 05 06"),
+        (Action::StreamDeduplicate { edit: DeduplicationEdit::Record(key, id) }, "23 01 0170 016d 01 02"),
+        (Action::StreamDeduplicate { edit: DeduplicationEdit::Forget(key) }, "23 02 0170 016d"),
+        (Action::StreamDeduplicate { edit: DeduplicationEdit::CountDuplicate(id) }, "23 03 01 02"),
+        (Action::DocumentEdit { edit: b"\0\0\x03[1]" }, "24 06 00 00 035b315d"),
+        (Action::FilterEdit { edit: FilterEdit::Create(options) }, "25 01 000000000000d03f 05 02"),
+        (Action::FilterEdit { edit: FilterEdit::Add(b"a") }, "25 02 0161"),
+        (Action::FilterEdit { edit: FilterEdit::Load(9, b"a") }, "25 03 09 0161"),
+    ]
+}
+
+#[test]
+fn encodings_of_document_edits_are_stable() {
+    for (change, golden) in [
+        (Change::Put(Json::Bool(true)), "00 0474727565"),
+        (Change::Insert(3, vec![Json::Null]), "01 03 01 046e756c6c"),
+        (Change::Add(b"a".to_vec(), Json::Array(Vec::new())), "02 0161 025b5d"),
+        (Change::Remove(1..4), "03 01 04"),
+        (Change::Append(b"a".to_vec()), "04 0161"),
+    ] {
+        let edit = Edit { at: vec![7, 0], change };
+        assert_eq!(hex(&edits::encode_of_document(&edit)), format!("02 07 00 {golden}").replace(' ', ""));
+        assert_eq!(edits::decode_of_document(&edits::encode_of_document(&edit)), Ok(edit));
+    }
 }
 
 #[test]

@@ -1,0 +1,106 @@
+//! The interface of scalable Bloom filters (Almeida et al., 2007). A filter is a series of layers. Items go
+//! into the last one; when that is full, a larger one with half its error rate follows.
+
+use super::WrongType;
+use alloc::vec::Vec;
+
+/// The most bytes of bits in one filter (`bloom-bytes-max`).
+pub const FILTER_BYTES_MAX: u64 = 512 << 20;
+
+/// The parameters of a new filter.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct FilterOptions {
+    /// The rate of false positives that it should stay below.
+    pub error_rate: f64,
+    /// The number of items in its first layer.
+    pub capacity: u64,
+    /// How many times the capacity of a layer is that of the one before.
+    pub expansion: u32,
+    /// Whether it adds layers.
+    pub is_scaling: bool,
+}
+
+/// A filter without its bits.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct FilterInfo {
+    /// As in [`FilterOptions`].
+    pub expansion: u32,
+    /// Whether it adds layers.
+    pub is_scaling: bool,
+    /// Its layers, oldest first; at least one.
+    pub layers: Vec<LayerInfo>,
+}
+
+impl FilterInfo {
+    /// The number of items that were added.
+    pub fn count(&self) -> u64 {
+        self.layers.iter().map(|layer| layer.count).sum()
+    }
+
+    /// The size of all layers' bits.
+    pub fn bytes(&self) -> u64 {
+        self.layers.iter().map(|layer| layer.bytes).sum()
+    }
+}
+
+/// One layer without its bits.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct LayerInfo {
+    /// The number of items at which it is full.
+    pub capacity: u64,
+    /// The number of its items.
+    pub count: u64,
+    /// Its rate of false positives when it is full.
+    pub error_rate: f64,
+    /// The bits per item that this rate needs.
+    pub bits_per_item: f64,
+    /// How many bits an item sets.
+    pub hashes: u32,
+    /// The size of its bits.
+    pub bytes: u64,
+}
+
+/// A read-only view of a filter.
+pub trait Filter {
+    /// Its parameters and counts.
+    fn info(&self) -> &FilterInfo;
+    /// Whether the item may have been added.
+    fn contains(&self, item: &[u8]) -> bool;
+    /// The chunk of BF.SCANDUMP at this cursor, and the next cursor. The first is 0, and so is the last.
+    fn chunk(&self, cursor: u64) -> (u64, Vec<u8>);
+}
+
+/// A change of a filter.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum FilterEdit<'a> {
+    /// Creates an empty filter.
+    Create(FilterOptions),
+    /// Adds an item, unless the filter seems to contain it.
+    Add(&'a [u8]),
+    /// Loads a result of [`Filter::chunk`]. The first creates the filter.
+    Load(u64, &'a [u8]),
+}
+
+/// Why a [`FilterEdit`] has changed nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FilterError {
+    /// There is no filter.
+    Missing,
+    /// The filter, or the item, exists already.
+    Exists,
+    /// The filter is full, and doesn't scale.
+    Full,
+    /// The filter would exceed [`FILTER_BYTES_MAX`], or need an error rate that no double can express.
+    TooLarge,
+    /// The chunk isn't one of this filter.
+    BadChunk,
+}
+
+/// Filter operations of a database.
+pub trait Filters {
+    /// The filter under `key`.
+    fn filter(&self, key: &[u8]) -> Result<Option<&dyn Filter>, WrongType>;
+    /// Creates or changes a filter.
+    fn filter_edit(&mut self, key: &[u8], edit: FilterEdit<'_>)
+    -> Result<Result<(), FilterError>, WrongType>;
+}

@@ -1,0 +1,138 @@
+//! A write first plans all its edits on the unchanged document, so that it fails without any effect, and then
+//! applies them.
+
+use super::{existing, no_path_or};
+use crate::error::Error;
+use crate::execute::Context;
+use base::database::EventClass;
+use base::database::documents::{Change, DEPTH_MAX, DOCUMENT_BYTES_MAX, Edit, NODE_BYTES, Node, text_size};
+use json::BadJson;
+use json::path::{Match, Path};
+use resp::Writer;
+use std::collections::BTreeMap;
+
+/// The edits of one command in one document.
+pub(super) struct Plan {
+    /// An upper bound on the document's size after them.
+    size: u64,
+    edits: Vec<Edit>,
+}
+
+impl Plan {
+    pub(super) fn new(root: &dyn Node) -> Self {
+        Self { size: root.size(), edits: Vec::new() }
+    }
+
+    /// Adds a change of `target`, if the document stays within its limits. A value may be replaced only once,
+    /// and then nothing in it may be changed.
+    pub(super) fn push(&mut self, target: &Match<'_>, change: Change) -> Result<(), Error> {
+        let (added, removed) = match &change {
+            Change::Put(value) => (value.size(), target.node.size()),
+            Change::Insert(_, values) => (values.iter().map(Node::size).sum(), 0),
+            Change::Add(name, value) => (text_size(name) + value.size(), 0),
+            Change::Append(text) => (text_size(text), NODE_BYTES),
+            Change::Remove(_) => (0, 0),
+        };
+        self.size = self.size + added - removed;
+        let edit = Edit { at: target.at.clone(), change };
+        if self.size > DOCUMENT_BYTES_MAX {
+            return Err(BadJson::TooLarge.into());
+        }
+        if edit.depth() > DEPTH_MAX {
+            return Err(BadJson::TooDeep.into());
+        }
+        self.edits.push(edit);
+        Ok(())
+    }
+
+    /// The edits, in an order in which none moves the target of a later one.
+    pub(super) fn finish(self) -> Vec<Edit> {
+        in_safe_order(self.edits)
+    }
+}
+
+/// Sorts descendants before their ancestors, and the removals from one parent from the back.
+pub(super) fn in_safe_order(mut edits: Vec<Edit>) -> Vec<Edit> {
+    let rank = |edit: &Edit| if let Change::Remove(ranks) = &edit.change { ranks.start } else { usize::MAX };
+    edits.sort_by(|one, other| (&other.at, rank(other)).cmp(&(&one.at, rank(one))));
+    edits
+}
+
+/// The distinct matches that aren't inside another one.
+pub(super) fn outermost(mut matches: Vec<Match<'_>>) -> Vec<Match<'_>> {
+    matches.sort_by(|one, other| one.at.cmp(&other.at));
+    matches.dedup_by(|later, kept| later.at.starts_with(&kept.at));
+    matches
+}
+
+/// Applies planned edits, and emits the event if there are any.
+pub(super) fn apply(
+    c: &mut Context<'_>,
+    key: &[u8],
+    edits: &[Edit],
+    event: &'static str,
+) -> Result<(), Error> {
+    for edit in edits {
+        let fits = c.db.document_edit(key, edit)?;
+        base::invariant!("a planned edit fits its document", fits);
+    }
+    if !edits.is_empty() {
+        c.db.notify(EventClass::Module, event, key);
+    }
+    Ok(())
+}
+
+/// What a command does to one match, and its result; `None` if the match has another type.
+pub(super) type Step<T> = Option<(Vec<Change>, T)>;
+
+/// Changes each match of a path in the command's document, and returns their results. A value that matches
+/// twice is changed once.
+pub(super) fn update<T: Clone>(
+    c: &mut Context<'_>,
+    path: &Path,
+    event: &'static str,
+    mut step: impl FnMut(&dyn Node) -> Result<Step<T>, Error>,
+) -> Result<Vec<Option<T>>, Error> {
+    let root = existing(c.db, c.args[1])?;
+    let (matches, mut plan) = (path.select(root)?, Plan::new(root));
+    let (mut results, mut seen) = (Vec::new(), BTreeMap::new());
+    for found in &matches {
+        if let Some(first) = seen.get(&found.at) {
+            results.extend_from_within(*first..=*first);
+            continue;
+        }
+        seen.insert(&found.at, results.len());
+        let (changes, result) = step(found.node)?.unzip();
+        changes.into_iter().flatten().try_for_each(|change| plan.push(found, change))?;
+        results.push(result);
+    }
+    apply(c, c.args[1], &plan.finish(), event)?;
+    Ok(results)
+}
+
+/// Writes the results of [`update`]; for a legacy path the last, or an error that ends with `otherwise`.
+pub(super) fn reply<T>(
+    c: &mut Context<'_>,
+    path: &Path,
+    results: Vec<Option<T>>,
+    otherwise: &str,
+    write: impl Fn(&mut Writer<'_>, T),
+) -> Result<(), Error> {
+    if path.is_legacy() {
+        write(&mut c.reply, results.into_iter().flatten().last().ok_or_else(|| no_path_or(otherwise))?);
+        return Ok(());
+    }
+    c.reply.array(results.len());
+    for result in results {
+        match result {
+            Some(result) => write(&mut c.reply, result),
+            None => c.reply.null(),
+        }
+    }
+    Ok(())
+}
+
+/// Writes a length.
+pub(super) fn write_length(reply: &mut Writer<'_>, length: usize) {
+    reply.count(length as u64);
+}

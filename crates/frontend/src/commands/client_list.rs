@@ -1,0 +1,83 @@
+//! CLIENT LIST and CLIENT KILL. They cover this node or, under `cluster-emulation no`, every node that
+//! replies in time.
+
+use super::client_filter::ClientFilter;
+use super::{CommandResult, is};
+use crate::connection::info::describe;
+use crate::diagnostics::gather::Merge;
+use crate::frontend::Frontend;
+use base::NodeId;
+use bytes::Bytes;
+use catalog::state::TYPES_VERSION;
+use env::api::ClientId;
+use env::wire::PeerMessage;
+use env::wire::gather::GatherRequest;
+use resp::Writer;
+use shard::op::args_of;
+
+impl Frontend<'_> {
+    pub(super) fn list_clients(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+        let caller = self.connections.at(slot).map(|client| client.id);
+        let report = self.describe_clients(&ClientFilter::parse(args, self)?, caller);
+        self.reply_with_peers(slot, args, report, |reports, reply| {
+            reply.verbatim(*b"txt", &reports.concat())
+        });
+        Ok(())
+    }
+
+    /// Other connections close at once, and the caller's after its reply.
+    pub(super) fn kill_clients(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+        let caller = self.connections.at(slot).map(|client| client.id);
+        let found = self.find_clients(&ClientFilter::parse(args, self)?, caller);
+        let merge: Merge = match args.len() {
+            3 => {
+                |counts, reply| if total(counts) > 0 { reply.ok() } else { reply.error("ERR No such client") }
+            }
+            _ => |counts, reply| reply.count(total(counts)),
+        };
+        self.reply_with_peers(slot, args, found.len().to_string().into(), merge);
+        for id in found {
+            if Some(id) == caller { self.close_after_reply(slot) } else { self.close_client(id) }
+        }
+        Ok(())
+    }
+
+    /// Runs a CLIENT LIST or CLIENT KILL for a peer's client, whose permission that peer has checked.
+    pub fn handle_client_command(&mut self, from: NodeId, request: GatherRequest, args: &[Bytes]) {
+        let args = args_of(args);
+        let report = match args.get(1).map(|name| (name, ClientFilter::parse(&args, self))) {
+            Some((name, Ok(filter))) if is(name, "kill") => {
+                let found = self.find_clients(&filter, None);
+                found.iter().for_each(|id| self.close_client(*id));
+                found.len().to_string().into()
+            }
+            Some((_, Ok(filter))) => self.describe_clients(&filter, None),
+            _ => Bytes::new(),
+        };
+        self.env.send(from, &PeerMessage::GatherReply { request, report });
+    }
+
+    fn describe_clients(&self, filter: &ClientFilter<'_>, caller: Option<ClientId>) -> Bytes {
+        let lines =
+            filter.select(self, caller).into_iter().map(|client| describe(client, self, self.env.now()));
+        lines.collect::<String>().into()
+    }
+
+    fn find_clients(&self, filter: &ClientFilter<'_>, caller: Option<ClientId>) -> Vec<ClientId> {
+        filter.select(self, caller).into_iter().map(|client| client.id).collect()
+    }
+
+    /// Replies with this node's report and, if the cluster is one server, with those of its peers.
+    fn reply_with_peers(&mut self, slot: u32, args: &[&[u8]], report: Bytes, merge: Merge) {
+        if self.is_one_server() && self.env.cluster_version() >= TYPES_VERSION {
+            self.gather_client_command(slot, args, report, merge);
+        } else {
+            self.reply(slot, |reply: &mut Writer<'_>| merge(&[report], reply));
+        }
+    }
+}
+
+/// The sum of the nodes' counts.
+fn total(counts: &[Bytes]) -> u64 {
+    counts.iter().filter_map(|count| str::from_utf8(count).ok()?.parse::<u64>().ok()).sum()
+}

@@ -1,0 +1,140 @@
+//! JSONPath in the dialect of Redis 8.8, which differs from RFC 9535 in its names, its comparisons and its
+//! regular expressions. [`Path::parse`] parses a path, and [`Path::select`] finds its matches.
+//!
+//! A *legacy* path doesn't begin with `$`. It selects in the same way, but commands reply with one result
+//! instead of a list.
+
+use base::database::documents::{Json, Node};
+use regex_lite::Regex;
+use std::cmp::Ordering;
+use std::fmt;
+
+/// The grammar.
+mod parse;
+/// Evaluation.
+mod select;
+
+/// A parsed path.
+#[derive(Debug)]
+pub struct Path {
+    is_legacy: bool,
+    segments: Vec<Segment>,
+}
+
+/// A value that a path has selected.
+pub struct Match<'a> {
+    /// The ranks that lead from the root to it.
+    pub at: Vec<usize>,
+    /// The value.
+    pub node: &'a dyn Node,
+}
+
+/// Why a path has no result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BadPath {
+    /// It is malformed at this offset, where something else is expected.
+    Syntax(usize, &'static str),
+    /// It would visit the document's values too often.
+    TooCostly,
+}
+
+impl fmt::Display for BadPath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            BadPath::Syntax(at, expected) => {
+                write!(f, "invalid JSON path: expected {expected} at position {at}")
+            }
+            BadPath::TooCostly => {
+                write!(f, "the path visits the document's values too often (json-path-steps-max)")
+            }
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Segment {
+    /// `..`: the selector also applies to all descendants.
+    descends: bool,
+    selector: Selector,
+}
+
+#[derive(Debug)]
+enum Selector {
+    Names(Vec<Vec<u8>>),
+    Indexes(Vec<i64>),
+    Slice { start: i64, end: i64, step: usize },
+    All,
+    Filter(Condition),
+}
+
+#[derive(Debug)]
+enum Condition {
+    Any(Vec<Condition>),
+    All(Vec<Condition>),
+    Exists(Term),
+    Equal(Term, Term),
+    Unequal(Term, Term),
+    Ordered(Term, fn(Ordering) -> bool, Term),
+    /// `=~` with a literal pattern.
+    Matches(Term, Regex),
+    /// `=~` with patterns from the document.
+    MatchesTerm(Term, Term),
+}
+
+#[derive(Debug)]
+enum Term {
+    Literal(Json),
+    /// `@…`
+    Relative(Vec<Segment>),
+    /// `$…`
+    Absolute(Vec<Segment>),
+}
+
+impl Path {
+    /// Parses a path of either kind.
+    pub fn parse(text: &[u8]) -> Result<Self, BadPath> {
+        let is_legacy = !matches!(text, [b'$'] | [b'$', b'.' | b'[', ..]);
+        Ok(Self { is_legacy, segments: parse::path(text, is_legacy)? })
+    }
+
+    /// Whether it is a legacy path.
+    pub fn is_legacy(&self) -> bool {
+        self.is_legacy
+    }
+
+    /// Whether it names the whole document.
+    pub fn is_root(&self) -> bool {
+        self.segments.is_empty()
+    }
+
+    /// Whether it consists of single names and indexes, and so has at most one match.
+    pub fn is_singular(&self) -> bool {
+        self.segments.iter().all(|segment| match &segment.selector {
+            Selector::Names(names) => names.len() == 1 && !segment.descends,
+            Selector::Indexes(indexes) => indexes.len() == 1 && !segment.descends,
+            _ => false,
+        })
+    }
+
+    /// The name with which a singular path ends, unless it ends with an index.
+    pub fn last_name(&self) -> Option<&[u8]> {
+        let Selector::Names(names) = &self.segments.last()?.selector else { return None };
+        Some(&names[0])
+    }
+
+    /// The matches in a document, in the order of the path's selectors and of the document.
+    pub fn select<'a>(&self, root: &'a dyn Node) -> Result<Vec<Match<'a>>, BadPath> {
+        select::select(&self.segments, root)
+    }
+
+    /// The matches of the path without its last segment.
+    pub fn select_parents<'a>(&self, root: &'a dyn Node) -> Result<Vec<Match<'a>>, BadPath> {
+        select::select(self.segments.split_last().map_or(&[], |(_, parents)| parents), root)
+    }
+}
+
+/// Compiles a regular expression, if it is valid and of moderate size.
+fn compile(pattern: &[u8]) -> Option<Regex> {
+    const COMPILED_BYTES_MAX: usize = 256 << 10;
+    regex_lite::RegexBuilder::new(str::from_utf8(pattern).ok()?).size_limit(COMPILED_BYTES_MAX).build().ok()
+}

@@ -217,10 +217,11 @@ fn function(mut command: Command) -> Result<Vec<Command>, String> {
     Ok(flushes.then(|| to_command(&[b"FUNCTION", b"FLUSH"])).into_iter().chain(loads).collect())
 }
 
-/// XADD or XTRIM without the options that only a master may combine in this way. An idempotent XADD, which
-/// has its id by now, becomes an ordinary one, XIDMPRECORD, and then its trimming.
+/// XADD or XTRIM without the options that only a master may combine in this way. An idempotent XADD
+/// becomes an ordinary one, XIDMPRECORD, and then its trimming.
 fn stream_write(mut command: Command) -> Vec<Command> {
     let (mut trimming, mut message, mut is_approximate) = (to_command(&[b"XTRIM"]), None, false);
+    let mut is_idempotent = false;
     trimming.extend(command.get(1).cloned());
     while let Some(option) = command.get(2).map(|option| option.to_ascii_uppercase()) {
         let mode = command.get(3).map(Vec::as_slice);
@@ -235,6 +236,7 @@ fn stream_write(mut command: Command) -> Vec<Command> {
             _ => break,
         };
         let words: Command = command.drain(2..command.len().min(2 + length)).collect();
+        is_idempotent |= option.starts_with(b"IDMP");
         match &option[..] {
             b"IDMP" => message = Some(words),
             // Redis replaces `~` by the exact result and leaves the LIMIT, which is refused without `~`. The
@@ -244,12 +246,16 @@ fn stream_write(mut command: Command) -> Vec<Command> {
             _ => trimming.extend(words),
         }
     }
+    // A new entry has its id by now. Redis sends a duplicate too, as it came.
+    if is_idempotent && command.get(2).is_some_and(|id| id == b"*") {
+        return Vec::new();
+    }
     let (Some(message), [_, key, id, ..]) = (message, &command[..]) else {
         command.splice(2.min(command.len())..2.min(command.len()), trimming.into_iter().skip(2));
         return vec![command];
     };
     let record = [to_command(&[b"XIDMPRECORD", key]), message[1..].to_vec(), vec![id.clone()]].concat();
-    let trims = trimming.iter().skip(2).any(|word| word[..1].eq_ignore_ascii_case(b"m"));
+    let trims = trimming.iter().skip(2).any(|word| matches!(word[..], [b'm' | b'M', ..]));
     [command, record].into_iter().chain(trims.then_some(trimming)).collect()
 }
 

@@ -144,7 +144,8 @@ pub(super) fn xidmprecord(c: &mut Context<'_>) -> Result<(), Error> {
     if !ids::exists(stream, id) {
         return Err(Error::Other("ERR No such message in stream"));
     }
-    match find(stream, message, c.db.now()) {
+    // An import replays the command at another time, when the id of a message may have been used again.
+    match find(stream, message, c.db.now().max(UnixMillis(id.ms))) {
         None => record(c.db, c.args[1], message, id)?,
         Some(recorded) if recorded == id => {}
         Some(_) => {

@@ -127,3 +127,14 @@ fn approximate_trimming_keeps_short_streams_and_large_entries_near_their_limit()
         assert_eq!((lengths[max..].iter().min(), lengths.iter().max()), (Some(&max), Some(&longest)));
     }
 }
+
+#[test]
+fn a_replayed_record_replaces_one_that_had_expired_by_its_entrys_time() {
+    with_groups().assert_replies(&[
+        ("XADD s 100001 f v", "$8 100001-0"),
+        ("XIDMPRECORD s p a 1-0", "+OK"),
+        ("XIDMPRECORD s p a 2-0", "-ERR IID already exists for this producer with a different stream ID"),
+        ("XIDMPRECORD s p a 100001-0", "+OK"),
+        ("XADD s IDMP p a * f v", "$8 100001-0"),
+    ]);
+}

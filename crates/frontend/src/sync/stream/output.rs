@@ -37,14 +37,14 @@ impl Output {
 
     /// Appends commands, each with its database if it has one; several become one transaction.
     pub(super) fn push(&mut self, lines: &[(Option<usize>, &Argv)]) {
-        for (place, (database, line)) in lines.iter().enumerate() {
+        if lines.len() > 1 {
+            self.write(&[b"MULTI"]);
+        }
+        for (database, line) in lines {
             let database = database.or(self.selected).unwrap_or_default();
             if self.selected != Some(database) {
                 self.selected = Some(database);
                 self.write(&[&b"SELECT"[..], database.to_string().as_bytes()]);
-            }
-            if place == 0 && lines.len() > 1 {
-                self.write(&[b"MULTI"]);
             }
             let field_expiry = line.first().is_some_and(|name| name == FIELD_EXPIRY_COMMAND);
             self.needs.add(Features { field_expiry, database_max: database });

@@ -137,7 +137,7 @@ fn changes_of_function_libraries_are_streamed() {
     let load = format!("FUNCTION LOAD REPLACE {}", library("a", "g"));
     assert_eq!(
         streamed_commands(&mut world, link),
-        ["SELECT 0", "MULTI", "FUNCTION DELETE a", &load, "EXEC"]
+        ["MULTI", "SELECT 0", "FUNCTION DELETE a", &load, "EXEC"]
     );
     world.send(client, &request(&["FUNCTION", "DUMP"]));
     world.run_for(Duration::from_millis(100));
@@ -186,7 +186,7 @@ fn field_expiry_reaches_servers_that_have_it_and_drops_the_others() {
     for link in [redis.link, valkey.link] {
         let expiry = "HPEXPIREAT h 9000000000000 FIELDS 1 f";
         let wanted =
-            ["SELECT 0", "MULTI", "HSET h f 1", expiry, "EXEC", "MULTI", "HSET h f 1.5", expiry, "EXEC"];
+            ["MULTI", "SELECT 0", "HSET h f 1", expiry, "EXEC", "MULTI", "HSET h f 1.5", expiry, "EXEC"];
         assert_eq!(streamed_commands(&mut world, link), wanted);
     }
     assert!(world.client(old.link).closed && world.take(old.link).is_empty());

@@ -29,6 +29,8 @@ fn times_become_absolute_and_foreign_options_go() {
         ("XADD x KEEPREF MAXLEN = 4 LIMIT 9 1-1 limit acked", "XADD x MAXLEN = 4 1-1 limit acked"),
         ("XADD x IDMP p i MAXLEN = 0 1-1 f v", "XADD x 1-1 f v|XIDMPRECORD x p i 1-1|XTRIM x MAXLEN = 0"),
         ("XADD x ACKED IDMPAUTO p 1-1 f v", "XADD x ACKED 1-1 f v"),
+        ("XADD x MAXLEN 9 IDMP p i * f v", ""),
+        ("XADD x IDMPAUTO p * f v", ""),
         ("XTRIM x MINID ~ 4 LIMIT 9", "XTRIM x MINID ~ 4 LIMIT 9"),
         ("xackdel x g DELREF IDS 1 1-1", "XACKDEL x g DELREF IDS 1 1-1"),
         ("json.set j $ 1", "JSON.SET j $ 1"),

@@ -493,11 +493,13 @@ fn command_ids_never_change() {
         (813, "commandlog|get"),
         (814, "commandlog|len"),
         (815, "commandlog|reset"),
+        (816, "commandlog|help"),
         (817, "hotkeys"),
         (818, "hotkeys|start"),
         (819, "hotkeys|stop"),
         (820, "hotkeys|get"),
         (821, "hotkeys|reset"),
+        (822, "hotkeys|help"),
     ];
     let pinned: BTreeMap<u16, &str> = pinned.into_iter().collect();
     let table: BTreeMap<u16, &str> = all().map(|spec| (spec.id.0, spec.name)).collect();

@@ -230,18 +230,22 @@ impl Contents for Stored {
         false
     }
 
-    fn check(&self, order: MemberOrder) {
-        match self {
-            Stored::Array(elements) => {
-                elements.check(|_, _| true);
-                elements.iter().for_each(|element| element.check(order));
-            }
-            Stored::Object(object) => {
-                object.check();
-                object.iter().for_each(|(_, value)| value.check(order));
-            }
-            _ => {}
+    fn check(&self, _: MemberOrder) {
+        check_node(self);
+    }
+}
+
+fn check_node(node: &Stored) {
+    match node {
+        Stored::Array(elements) => {
+            elements.check(|_, _| true);
+            elements.iter().for_each(check_node);
         }
+        Stored::Object(object) => {
+            object.check();
+            object.iter().for_each(|(_, value)| check_node(value));
+        }
+        _ => {}
     }
 }
 

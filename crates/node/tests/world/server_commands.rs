@@ -452,7 +452,7 @@ fn redis_admin_commands_get_accurate_replies() {
             ("REPLICAOF no one", "+OK"),
             ("SLAVEOF NO ONE", "+OK"),
             ("ROLE", "*3\r\n$6\r\nmaster\r\n:0\r\n*0"),
-            ("MODULE LOAD x.so", "-ERR there are no modules in Sihai"),
+            ("MODULE LOAD x.so", "-ERR there are no modules in Sihai; JSON and Bloom filters are built in"),
             ("PFSELFTEST", "+OK"),
             ("SHUTDOWN ABORT", "-ERR No shutdown in progress."),
             ("SHUTDOWN SAVE NOSAVE", "-ERR syntax error"),

@@ -42,7 +42,7 @@ fuzz_target!(|input: (u16, u8, bool, &[u8])| {
             assert_eq!((&behind[..], whole_behind), (&items[at + 1..], whole));
         }
     }
-    let mut writer = Writer::with_field_expiry();
+    let mut writer = Writer::newest();
     let keys = items.into_iter().filter_map(|item| match item {
         Item::Key(key) => Some(key),
         _ => None,

@@ -51,5 +51,5 @@ pub struct Export {
 
 fn parse_version(text: &str) -> Result<u16, &'static str> {
     let version = text.parse().ok().filter(|version| Writer::for_version(*version).is_some());
-    version.ok_or("the versions are 10, 11, 12 and 80")
+    version.ok_or("the versions are 10, 11, 12, 14 and 80")
 }

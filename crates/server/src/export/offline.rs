@@ -14,7 +14,7 @@ pub(super) fn export(arguments: &Export, mut destination: Destination) -> Result
         Some(version) if plan.fields_expire && version < VERSION_FIELD_EXPIRY => {
             return Err(format!(
                 "fields of hashes expire, and a file of RDB version {version} can't store that; versions \
-                 {VERSION_FIELD_EXPIRY} and 80 can"
+                 {VERSION_FIELD_EXPIRY}, 14 and 80 can"
             ));
         }
         Some(version) => version,

@@ -76,7 +76,7 @@ pub fn replay(
     };
     let skipped = replay.skipped.into_iter().filter(|(database, _)| is_wanted(*database));
     let skipped = skipped.map(|(_, line)| line).collect();
-    let mut writer = Writer::with_field_expiry();
+    let mut writer = Writer::newest();
     replay.libraries.values().for_each(|source| writer.function(source));
     let keys = replay.dataset.into_keys();
     Ok((Box::new(Encoded { keys, writer: Some(writer), ready: Cursor::default() }), skipped))

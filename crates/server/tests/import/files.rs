@@ -169,6 +169,23 @@ fn an_append_only_file_is_replayed_and_omissions_are_reported() {
 }
 
 #[test]
+fn an_append_only_file_keeps_documents_filters_and_a_streams_messages() {
+    let fixture = Fixture::new("import-aof-types");
+    let id = format!("{}-0", in_a_minute().0);
+    let commands = [
+        "JSON.SET d $ [1]",
+        "JSON.ARRAPPEND d $ 2",
+        "BF.ADD f a",
+        &format!("XADD s IDMP p m {id} f v"),
+        "XADD s IDMP p m * f v",
+    ];
+    assert_exit(&import_piped(&fixture, &encoded(&commands)), 0, "3 of 3 keys");
+    assert_eq!(fixture.call(&["JSON.GET", "d"]), bulk("[1,2]"));
+    assert_eq!(fixture.call(&["BF.EXISTS", "f", "a"]), Frame::Integer(1));
+    assert_eq!(fixture.call(&["XADD", "s", "IDMP", "p", "m", "*", "f", "v"]), bulk(&id));
+}
+
+#[test]
 fn an_interrupted_import_of_an_append_only_file_resumes() {
     let fixture = Fixture::new("import-aof-resumed");
     let mut commands = vec![

@@ -69,6 +69,11 @@ impl Writer {
         Self::of_version(VERSION_FIELD_EXPIRY)
     }
 
+    /// A file that loses nothing of any value, which Redis reads since 8.8.
+    pub fn newest() -> Self {
+        Self::of_version(VERSION_FILE_MAX)
+    }
+
     /// A file of this version, if it is supported: `VERSION_REDIS_7_0`, `VERSION`, `VERSION_FIELD_EXPIRY`,
     /// `VERSION_FILE_MAX` or `Writer::VERSION_VALKEY_9`.
     pub fn for_version(version: u16) -> Option<Self> {

@@ -41,12 +41,12 @@ const N: &str = "O(N+M*log(M)) for N members in the cells around the area and M 
 /// This family's entries in the command table.
 pub(crate) const SPECS: &[Spec] = &[
     reader(660, "geosearch", -7)
-        .docs("6.2.0", N, "Answers the members in a circle or a box.")
+        .docs("6.2.0", N, "Answers the members in a circle, a box or a polygon.")
         .handler(|c| search(c, Variant::Search)),
     geo(661, "geosearchstore", -8)
         .flags(&[F::WRITE, F::DENYOOM])
         .keys_at(STORED_FROM)
-        .docs("6.2.0", N, "Stores the members in a circle or a box under another key.")
+        .docs("6.2.0", N, "Stores the members in an area under another key.")
         .handler(|c| search(c, Variant::SearchStore)),
     radius(662, "georadius", -6)
         .keys_at(RADIUS_KEYS)

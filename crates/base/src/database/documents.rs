@@ -1,5 +1,5 @@
-//! The interface of JSON documents. A command reads a document as a tree of [`Node`]s, and changes it with
-//! [`Edit`]s, each of which is as small as the change. Strings and names are UTF-8.
+//! The interface of JSON documents. A command reads a document as a tree of `Node`s, and changes it with
+//! `Edit`s, each of which is as small as the change. Strings and names are UTF-8.
 
 use super::WrongType;
 use alloc::boxed::Box;

@@ -1,5 +1,5 @@
 //! JSONPath in the dialect of Redis 8.8, which differs from RFC 9535 in its names, its comparisons and its
-//! regular expressions. [`Path::parse`] parses a path, and [`Path::select`] finds its matches.
+//! regular expressions. `Path::parse` parses a path, and `Path::select` finds its matches.
 //!
 //! A *legacy* path doesn't begin with `$`. It selects in the same way, but commands reply with one result
 //! instead of a list.

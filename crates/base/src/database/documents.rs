@@ -102,7 +102,7 @@ pub struct Edit {
     pub change: Change,
 }
 
-/// What an [`Edit`] does.
+/// The operation of an [`Edit`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     /// Replaces the value.

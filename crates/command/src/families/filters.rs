@@ -219,7 +219,7 @@ fn existing<'a>(db: &'a dyn Database, key: &[u8]) -> Result<&'a dyn Filter, Erro
 }
 
 fn info(c: &mut Context<'_>) -> Result<(), Error> {
-    /// What Redis counts beside the bits, for the filter and for each layer.
+    /// The overhead that Redis reports, for the filter and for each layer.
     const OVERHEAD_BYTES: (u64, u64) = (32, 64);
     if c.args.len() > 3 {
         return Err(Error::Arity("bf.info"));

@@ -51,7 +51,7 @@ pub(crate) struct Client {
     pub(crate) no_touch: bool,
     /// CLIENT CAPA REDIRECT. Only the filters of CLIENT LIST and KILL look at it.
     pub(crate) can_redirect: bool,
-    /// What COMMANDLOG and HOTKEYS must know of its pending commands.
+    /// The keys of its pending commands, for COMMANDLOG and HOTKEYS.
     pub(crate) observed: Observed,
     /// The connection closes after its last reply, and no more input is parsed.
     pub(crate) closing: bool,

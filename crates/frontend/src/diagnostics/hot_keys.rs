@@ -50,7 +50,7 @@ pub(crate) struct HotKeys {
     rng: Rng,
 }
 
-/// What is known of a command before its reply.
+/// A command's keys and request size, kept until its reply.
 #[derive(Debug)]
 pub(crate) struct Sample {
     /// Its keys in the selected slots, if it is sampled.

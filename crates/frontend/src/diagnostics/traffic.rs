@@ -45,7 +45,7 @@ pub(crate) struct LogEntry {
     pub(crate) name: Vec<u8>,
 }
 
-/// What a connection keeps of its pending commands, which it knows by their sequence numbers.
+/// The keys of a connection's pending commands, by sequence number.
 #[derive(Debug, Default)]
 pub(crate) struct Observed {
     /// The last one that has a single key, and the start of that key.

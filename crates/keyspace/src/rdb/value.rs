@@ -90,7 +90,7 @@ pub struct RecordedMessage {
 }
 
 impl RecordedMessage {
-    /// What identifies it.
+    /// Its producer and message id.
     pub fn key(&self) -> MessageKey<'_> {
         MessageKey { producer: &self.producer, message: &self.message }
     }

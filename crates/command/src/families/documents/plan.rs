@@ -82,7 +82,7 @@ pub(super) fn apply(
     Ok(())
 }
 
-/// What a command does to one match, and its result; `None` if the match has another type.
+/// The changes and the result for one match; `None` if the match has another type.
 pub(super) type Step<T> = Option<(Vec<Change>, T)>;
 
 /// Changes each match of a path in the command's document, and returns their results. A value that matches

@@ -12,7 +12,7 @@ use json::path::{Match, Path};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-/// What JSON.SET may do.
+/// The condition of JSON.SET.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     ReplaceOrAdd,
@@ -169,7 +169,7 @@ fn plan_merge(plan: &mut Plan, target: &Match<'_>, patch: &Json) -> Result<(), E
     })
 }
 
-/// What a patch makes of a value that isn't an object.
+/// The result of a patch on a value that isn't an object.
 fn without_null_members(patch: &Json) -> Json {
     let Json::Object(members) = patch else { return patch.clone() };
     let kept = members.iter().filter(|(_, value)| *value != Json::Null);

@@ -58,7 +58,7 @@ fn duplicate_delivery_is_detected() {
 
 #[test]
 fn reply_to_a_disconnected_client_counts_as_a_pop() {
-    let Outcome::Done(reply) = values(&["{q}1", "0"]) else { return };
+    let Outcome::Done(reply) = values(&["{q}1", "0"]) else { panic!("`values` makes a reply") };
     let mut lost = history(vec![push(1, 200 * S)], &[]);
     assert_violation(&lost, "lost");
     lost.queues.undelivered.push(reply.clone());

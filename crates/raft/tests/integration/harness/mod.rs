@@ -4,7 +4,7 @@
 
 pub mod chaos;
 
-use base::{Core, Entry, HardState, Index, Membership, Outbox, Payload, ReplicaId, Rng, Term};
+use base::{Core, Entry, HardState, Index, Membership, Outbox, ReplicaId, Rng, Term};
 use base::{Duration, Time};
 use bytes::Bytes;
 use raft::{Config, Effect, Input, Message, Raft, Recovered, Role, UncertainTail};

@@ -4,9 +4,9 @@
 use base::{GroupId, UnixMillis};
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use node::backup::inventory::{Inventory, Listed};
-use node::backup::restore::{Archive, Restore, Spool, Visit};
-use server::backup::envelope;
+use backup::inventory::{Inventory, Listed};
+use backup::restore::{Archive, Restore, Spool, Visit};
+use server::archive::envelope;
 use std::collections::BTreeMap;
 
 const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/server/tests/trouble/backup-1");

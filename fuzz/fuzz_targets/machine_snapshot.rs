@@ -6,7 +6,7 @@ use base::Index;
 use bytes::Bytes;
 use fuzz::keyspace_chunk;
 use libfuzzer_sys::fuzz_target;
-use node::shard::{StateMachine};
+use shard::{StateMachine};
 
 fuzz_target!(|input: (&[u8], Vec<(u8, &[u8])>)| {
     let (header, chunks) = input;

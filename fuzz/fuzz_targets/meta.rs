@@ -5,8 +5,8 @@
 use base::codec::{Decode, Encode};
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use node::catalog::{Catalog};
-use node::catalog::command::{CatalogCommand, CatalogOutcome};
+use catalog::{Catalog};
+use catalog::command::{CatalogCommand, CatalogOutcome};
 
 fn reads_back<T: Decode + Encode>(bytes: &[u8]) -> Option<T> {
     let bytes = Bytes::copy_from_slice(bytes);

@@ -7,10 +7,10 @@ use command::CommandId;
 use keyspace::Keyspace;
 use libfuzzer_sys::arbitrary::{self, Arbitrary};
 use libfuzzer_sys::fuzz_target;
-use node::shard::state_machine::{State};
-use node::shard::{StateMachine};
-use node::catalog::{Catalog};
-use node::shard::op::{Args, BatchReader, BatchWriter, Invocation, Op};
+use shard::state_machine::{State};
+use shard::{StateMachine};
+use catalog::{Catalog};
+use shard::op::{Args, BatchReader, BatchWriter, Invocation, Op};
 use resp::{Frame, Protocol};
 
 #[derive(Arbitrary, Debug)]
@@ -67,7 +67,7 @@ fuzz_target!(|entries: Vec<Entry<'_>>| {
             read_back(&batch);
             let index = Index(machine.applied().0 + 1);
             let applied = machine.apply(index, &batch, |_, _, _, outcome| {
-                if let node::shard::state_machine::ApplyResult::Done(reply) = outcome
+                if let shard::state_machine::ApplyResult::Done(reply) = outcome
                     && is_shard
                     && is_command
                     && !reply.is_empty()

@@ -3,9 +3,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use node::rdb::file::{Checkpoint, Item, Reader, Writer};
-use server::import::restore::RestorePlan;
-use server::import::source::Origin;
+use keyspace::rdb::file::{Checkpoint, Item, Reader, Writer};
+use sihai::load::plan::RestorePlan;
+use sihai::origin::Origin;
 
 /// Returns all items, the checkpoint after each, and whether the file was complete.
 fn read(mut reader: Reader, bytes: &[u8], chunk_bytes: usize) -> (Vec<Item>, Vec<Option<Checkpoint>>, bool) {

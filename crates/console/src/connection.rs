@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use futures_util::future::BoxFuture;
-use resp::{Frame, Protocol, Writer};
+use resp::Frame;
 use serde::de::DeserializeOwned;
 use std::io;
 use std::net::SocketAddr;
@@ -61,7 +61,7 @@ impl Connection {
         commands: &[Vec<A>],
     ) -> Result<Vec<Frame>, Error> {
         let mut request = Vec::new();
-        commands.iter().for_each(|args| encode(args, &mut request));
+        commands.iter().for_each(|args| resp::push_command(&mut request, args));
         self.write(&request).await?;
         let mut replies = Vec::with_capacity(commands.len());
         for _ in commands {
@@ -73,7 +73,7 @@ impl Connection {
     /// Sends a command without waiting for its reply.
     pub(crate) async fn send<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<(), Error> {
         let mut request = Vec::new();
-        encode(args, &mut request);
+        resp::push_command(&mut request, args);
         self.write(&request).await
     }
 
@@ -105,10 +105,4 @@ impl Connection {
     async fn write(&mut self, request: &[u8]) -> Result<(), Error> {
         timeout(REPLY_TIMEOUT, self.stream.write_all(request)).await.map(drop).map_err(|_| Error::NoReply)
     }
-}
-
-fn encode<A: AsRef<[u8]>>(args: &[A], request: &mut Vec<u8>) {
-    let mut writer = Writer::new(request, Protocol::Resp2);
-    writer.array(args.len());
-    args.iter().for_each(|arg| writer.bulk(arg.as_ref()));
 }

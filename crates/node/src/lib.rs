@@ -29,11 +29,9 @@ pub use crate::control::decommission::REMOVED;
 pub use crate::node::Node;
 pub use env::api::{Config, Effect, Input};
 
-// Drivers and checkers depend on this crate alone.
+// The types in the interface of `Node`.
 pub use available::digest::AvailableDigest;
 pub use crdt::CrdtStats;
 pub use env::peer::flow;
 pub use env::{api, wire};
-pub use keyspace::rdb;
 pub use multiraft::groups::Probe;
-pub use {backup, catalog, recovery, resp, shard, status};

@@ -24,3 +24,10 @@ pub mod request;
 pub use frame::{Frame, FrameError};
 pub use reply::{Protocol, Writer};
 pub use request::{Limits, Progress, ProtocolError, Reader};
+
+/// Appends a command as a client sends it: an array of bulk strings.
+pub fn push_command<A: AsRef<[u8]>>(to: &mut alloc::vec::Vec<u8>, args: &[A]) {
+    let mut writer = Writer::new(to, Protocol::Resp2);
+    writer.array(args.len());
+    args.iter().for_each(|arg| writer.bulk(arg.as_ref()));
+}

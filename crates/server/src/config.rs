@@ -8,31 +8,30 @@ mod options;
 mod redis_conf;
 mod secrets;
 mod spelling;
-pub(crate) mod text;
 mod tls;
-pub(crate) mod values;
+mod values;
 
 pub use addresses::Advertised;
 pub use options::{LogFormat, Options, Tls, Tuning};
-pub use secrets::read_password;
 pub use values::{Memory, Port, Size, Time, YesNo};
 
 use crate::handshake::Secret;
 use crate::host::ENGINES_MAX;
 use crate::tls::NodeTls;
+use catalog::acl::password::PasswordDigest;
+use catalog::seeds::Seeds;
+use catalog::state::topology::check_zone;
+use client::files;
 use node::api::{Addresses, PipelineOrder};
-use node::catalog::acl::password::PasswordDigest;
-use node::catalog::seeds::Seeds;
-use node::catalog::state::topology::check_zone;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The default peer port, relative to the client port.
-pub(crate) const PEER_PORT_OFFSET: u16 = 10_000;
+pub const PEER_PORT_OFFSET: u16 = 10_000;
 /// The default HTTP port, relative to the client port.
-pub(crate) const HTTP_PORT_OFFSET: u16 = 2_000;
+pub const HTTP_PORT_OFFSET: u16 = 2_000;
 /// The default of `--drain-delay`.
 const DRAIN_DELAY: base::Duration = base::Duration::from_secs(1);
 
@@ -113,7 +112,7 @@ impl Options {
     /// Fills unset options from the `--config` file, and validates the result.
     pub fn resolve(mut self) -> Result<Settings, ConfigError> {
         if let Some(path) = self.config.take() {
-            self = self.or(file::read(&values::path(path))?);
+            self = self.or(file::read(&files::path(path))?);
         }
         self.settings()
     }
@@ -148,7 +147,7 @@ impl Options {
         let membership = self.membership()?;
         let dirs = if self.dir.is_empty() { vec![PathBuf::from("sihai-data")] } else { self.dir };
         Ok(Settings {
-            dirs: dirs.into_iter().map(values::path).collect(),
+            dirs: dirs.into_iter().map(files::path).collect(),
             bind,
             client,
             peer,
@@ -174,7 +173,7 @@ impl Options {
     }
 
     fn secret(&self) -> Result<Secret, ConfigError> {
-        let read = |path: &PathBuf| secrets::read_secret(&values::path(path.clone()));
+        let read = |path: &PathBuf| secrets::read_secret(&files::path(path.clone()));
         match (&self.cluster_secret_file, &self.previous_cluster_secret_file) {
             (Some(current), Some(previous)) => Ok(read(current)?.with_previous(read(previous)?)),
             (Some(current), None) => Ok(read(current)?),
@@ -238,7 +237,7 @@ impl Options {
     }
 
     fn seeds(&self) -> Result<Seeds, ConfigError> {
-        let path = self.requirepass_file.clone().map(values::path);
+        let path = self.requirepass_file.clone().map(files::path);
         let password = path.as_deref().map(secrets::read_new_password).transpose()?;
         Ok(Seeds {
             password: password.as_deref().map(PasswordDigest::of),

@@ -18,7 +18,7 @@ use std::thread::JoinHandle;
 use storage::{Disk, DiskCompletion, DiskFile, DiskRequest, LockError, Store};
 
 /// The directory's lock file.
-pub(crate) const LOCK: &str = "lock";
+pub const LOCK: &str = "lock";
 
 /// A batch takes no further requests once it has this many bytes.
 const BATCH_BYTES_MAX: usize = 16 << 20;
@@ -38,7 +38,13 @@ pub struct RealDisk {
 /// A file in a data directory.
 #[derive(Debug)]
 pub struct RealFile {
-    pub(crate) file: File,
+    file: File,
+}
+
+impl From<File> for RealFile {
+    fn from(file: File) -> Self {
+        Self { file }
+    }
 }
 
 impl RealDisk {
@@ -84,7 +90,7 @@ fn sync_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Renames a file within its directory, and syncs the directory so that the new name survives a power loss.
-pub(crate) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::rename(from, to)?;
     // The parent of a bare file name is the empty path.
     let directory = to.parent().filter(|directory| !directory.as_os_str().is_empty());

@@ -12,17 +12,17 @@
 
 mod former_clusters;
 
-use crate::client::{Client, ClientCounts};
+use crate::clients::{Client, ClientCounts};
 use crate::clock::{self, ClockJumpDetector};
-use crate::connection::send_migration;
 use crate::inbound::PeerAcceptor;
 use crate::join::PendingJoins;
+use crate::migrate::send_migration;
 use crate::peers::Links;
 use base::{Core, Outbox, Time};
 use bytes::BytesMut;
 use node::api::{ClientId, Effect, Input, Level, MigrateOutcome};
-use node::shard::scripting::ScriptJob;
-use node::status::Status;
+use shard::scripting::ScriptJob;
+use status::Status;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -319,7 +319,7 @@ impl<C: NodeCore> Engine<C> {
             Effect::Archive(request) => {
                 let (engine, id) = (self.clone(), request.id);
                 tokio::task::spawn_local(async move {
-                    let result = crate::backup::driver::run(request).await;
+                    let result = crate::archive::driver::run(request).await;
                     engine.step(clock::now(), Input::Archived { id, result });
                 });
             }

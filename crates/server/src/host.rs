@@ -4,7 +4,8 @@
 mod descriptors;
 mod permissions;
 
-pub(crate) use permissions::{is_data_file, restrict_new_files};
+pub(crate) use permissions::is_data_file;
+pub use permissions::restrict_new_files;
 
 use crate::clock;
 use crate::config::{Advertised, Settings};
@@ -39,7 +40,7 @@ pub(crate) struct Host {
 /// Runs all engines until shutdown, or until one fails. The error is a message for the operator.
 pub fn run(settings: &Settings) -> Result<(), String> {
     let started = clock::now();
-    crate::recover::install::refuse_if_pending(&settings.dirs)?;
+    crate::install::refuse_if_pending(&settings.dirs)?;
     let count = engine_count(settings)?;
     let mut settings = settings.clone();
     machine::fit_to_memory_cap(&mut settings, count.into());

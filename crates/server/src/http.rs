@@ -2,9 +2,9 @@
 //! delays the engine. `/healthz` checks liveness by querying the engine with a timeout.
 
 mod activity;
-pub(crate) mod connections;
+pub mod connections;
 
-use crate::client::in_process::InProcessConnector;
+use crate::clients::in_process::InProcessConnector;
 use crate::config::HttpAccess;
 use crate::ports::BoundPort;
 use axum::Router;
@@ -14,7 +14,7 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use console::Console;
-use node::status::Status;
+use status::Status;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -174,11 +174,11 @@ async fn servez(State(handle): State<StatusHandle>, RawQuery(query): RawQuery) -
 
 async fn metrics(State(handle): State<StatusHandle>) -> Response {
     const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
-    render(handle.query().await, PROMETHEUS, node::status::prometheus::metrics)
+    render(handle.query().await, PROMETHEUS, status::prometheus::metrics)
 }
 
 async fn status(State(handle): State<StatusHandle>) -> Response {
-    render(handle.query().await, "application/json", node::status::json::status_json)
+    render(handle.query().await, "application/json", status::json::status_json)
 }
 
 fn render(state: EngineState, kind: &'static str, view: impl Fn(&Status) -> String) -> Response {

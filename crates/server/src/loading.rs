@@ -4,7 +4,7 @@
 use crate::ports::Listener;
 use crate::tls::Establishing;
 use bytes::{Buf, Bytes, BytesMut};
-use node::resp::{Progress, Reader};
+use resp::{Progress, Reader};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub async fn reply_loading(
                     let stream = listener.establish(stream, address);
                     clients.spawn_local(serve_client(stream, address, line.clone(), started.clone()));
                 }
-                Ok((stream, _)) => crate::client::reject(stream),
+                Ok((stream, _)) => crate::clients::reject(stream),
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
             },

@@ -1,7 +1,7 @@
 //! Log setup (to stderr), the panic hook and the startup banner.
 
 use crate::config::{ConfigError, LogFormat, Settings};
-use crate::human::printable;
+use client::human::printable;
 use node::api::Addresses;
 use std::fmt::{self, Write as _};
 use std::io::{IsTerminal, Write as _};

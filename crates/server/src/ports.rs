@@ -53,9 +53,12 @@ impl Listeners {
 
 /// What a port is for, and the flags that move it, for error messages.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Purpose {
+pub struct Purpose {
+    /// Its users, as in "clients".
     pub name: &'static str,
+    /// The flag that sets its number.
     pub port_flag: &'static str,
+    /// The flag that sets its addresses.
     pub address_flag: &'static str,
 }
 
@@ -69,7 +72,7 @@ pub struct BoundPort {
 
 impl BoundPort {
     /// With port 0, the first address gets any free port and the others the same one.
-    pub(crate) fn open(addresses: &[IpAddr], mut port: u16, purpose: Purpose) -> Result<Self, String> {
+    pub fn open(addresses: &[IpAddr], mut port: u16, purpose: Purpose) -> Result<Self, String> {
         let mut sockets = Vec::new();
         // By default `::` takes IPv4 too, and would collide with an IPv4 socket.
         let only_v6 = addresses.iter().any(IpAddr::is_ipv4);
@@ -127,7 +130,7 @@ impl Listener {
     /// Configures an accepted socket, and runs its TLS handshake if the port has TLS. That can take seconds,
     /// so the result must be awaited in the connection's own task.
     pub fn establish(&self, socket: TcpStream, address: SocketAddr) -> Establishing {
-        crate::client::configure_socket(&socket);
+        crate::clients::configure_socket(&socket);
         match &self.tls {
             Some(tls) => Box::pin(tls.clone().establish(socket, address)),
             None => Box::pin(std::future::ready(Some(Stream::plain(socket)))),

@@ -2,8 +2,8 @@
 //! its tasks, and waits for the exit.
 
 use crate::bootstrap::{Bootstrapped, bootstrap_engine};
-use crate::client;
-use crate::client::in_process::InProcessConnector;
+use crate::clients;
+use crate::clients::in_process::InProcessConnector;
 use crate::clock;
 use crate::config::Settings;
 use crate::disk;
@@ -14,15 +14,15 @@ use crate::loading::EarlyClient;
 use crate::machine;
 use crate::peers::Links;
 use crate::ports::{Listener, Listeners};
+use crate::signals::Signals;
 use crate::workers::Workers;
 use base::{Duration, Time};
 use node::Node;
 use node::api::Input;
-use node::shard::scripting::ScriptJob;
-use node::status::Status;
+use shard::scripting::ScriptJob;
+use status::Status;
 use std::path::Path;
 use std::rc::Rc;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -94,7 +94,7 @@ pub(crate) async fn run(
         let _ = script_done.send(work);
     })
     .map_err(|error| format!("the threads for scripts can't be started: {error}"))?;
-    crate::backup::driver::start();
+    crate::archive::driver::start();
     let links = Rc::new(Links::new(identity, settings.secret.clone(), settings.tls.clone()));
     links
         .keepalive
@@ -108,7 +108,7 @@ pub(crate) async fn run(
         links,
         Box::new(move |request| handle.submit(request)),
         Box::new(move |work| workers.submit(work)),
-        client::ClientCounts::new(client_capacity),
+        clients::ClientCounts::new(client_capacity),
     );
     engine.step(clock::now(), Input::WallClock(clock::wall()));
     #[cfg(target_os = "linux")]
@@ -123,9 +123,9 @@ pub(crate) async fn run(
     spawn_local(engine.peer_acceptor().accept(ports.peer));
     spawn_local(crate::bootstrap::watch_membership(engine.clone(), settings.clone()));
     for EarlyClient { stream, address, bytes } in early {
-        client::connect(&engine, stream, address, bytes);
+        clients::connect(&engine, stream, address, bytes);
     }
-    spawn_local(client::accept(engine.clone(), ports.client));
+    spawn_local(clients::accept(engine.clone(), ports.client));
     spawn_local(connector.accept(engine.clone()));
     spawn_local(log_when_ready(engine.clone(), host.started));
     let stop_timeout = settings.node.drain_delay + settings.node.request_timeout * 3 / 2 + STOP_MARGIN;
@@ -246,45 +246,4 @@ async fn log_when_ready(engine: Rc<Engine<Node>>, started: Time) {
         tokio::time::sleep(READY_POLL_INTERVAL).await;
     }
     tracing::info!("ready in {} ms", clock::now().since(started).as_millis());
-}
-
-/// The signals that stop the process.
-pub(crate) struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-    /// SIGHUP; `None` if the process was started with it ignored (`nohup`).
-    hangup: Option<Signal>,
-}
-
-impl Signals {
-    pub(crate) fn listen() -> Result<Self, String> {
-        let listen =
-            |kind| signal(kind).map_err(|error| format!("signal handlers can't be installed: {error}"));
-        Ok(Self {
-            terminate: listen(SignalKind::terminate())?,
-            interrupt: listen(SignalKind::interrupt())?,
-            hangup: (!ignores_hangup()).then(|| listen(SignalKind::hangup())).transpose()?,
-        })
-    }
-
-    pub(crate) async fn next(&mut self) {
-        let hangup = async {
-            match &mut self.hangup {
-                Some(signal) => signal.recv().await,
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-            _ = hangup => {}
-        }
-    }
-}
-
-/// Whether SIGHUP is ignored, according to `/proc`.
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
 }

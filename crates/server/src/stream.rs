@@ -3,7 +3,7 @@
 //! Writes need no flush. One that would block must be repeated with the same bytes first (see
 //! `tls::Session`), as every queue and `write_all` do.
 
-use crate::tls::Session;
+use client::tls::Session;
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};

@@ -1,42 +1,28 @@
-//! TLS for the three ports and for the subcommands, on rustls.
+//! TLS for a node's three ports, on what `client::tls` shares with clients.
 //!
 //! `NodeTls` holds a process's certificate, and `reload` keeps it current. `Acceptor` secures inbound
-//! connections, and `Connector` those of the subcommands. All of them end in a `Session`.
+//! connections, and `NodeTls::dial` outbound ones.
 //!
 //! Invariant: files that fail a check are never used, at the start or at a reload.
 
 mod acceptor;
 mod configs;
-mod connector;
-mod errors;
-pub(crate) mod pem;
 mod reload;
-mod session;
 #[cfg(test)]
 pub(crate) mod tests;
-mod validity;
-mod verifier;
 
 pub use acceptor::{Acceptor, Establishing, Service};
-pub use connector::{Connector, ConnectorOptions};
-pub(crate) use errors::is_not_tls;
-pub(crate) use session::Session;
-pub(crate) use validity::format_date;
-pub(crate) use verifier::Verifier;
 
 use crate::stream::Stream;
+use client::tls::pem::PemFile;
+use client::tls::{HANDSHAKE_TIMEOUT, Session, errors, validity};
 use configs::Configs;
-use pem::PemFile;
 use rustls::ClientConnection;
-use rustls::crypto::CryptoProvider;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// How long a TLS handshake may take.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first byte of every TLS connection. No command, HTTP request or peer handshake begins with it.
 pub(crate) const FIRST_BYTE: u8 = 0x16;
 
@@ -142,9 +128,4 @@ impl TlsSettings {
             ca: PemFile::read("CA", &self.ca_file)?,
         })
     }
-}
-
-#[expect(deprecated, reason = "ring has no post-quantum key exchange, but a far shorter build than aws-lc")]
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -5,7 +5,7 @@
 //! can't be interrupted (an operator on a huge string, the compiler, one slow command), so a supervisor
 //! replaces a worker that stays busy with a killed script.
 
-use node::shard::scripting::{ScriptJob, ScriptRunner};
+use shard::scripting::{ScriptJob, ScriptRunner};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -59,8 +59,8 @@ impl Workers {
 }
 
 /// A unit of work for the pool.
-trait Job: Send + 'static {
-    /// A thread's state between jobs.
+trait Task: Send + 'static {
+    /// A thread's state between tasks.
     type State: Default;
 
     fn run(&mut self, state: &mut Self::State);
@@ -68,7 +68,7 @@ trait Job: Send + 'static {
     fn kill_flag(&self) -> Arc<AtomicBool>;
 }
 
-impl Job for Box<ScriptJob> {
+impl Task for Box<ScriptJob> {
     type State = ScriptRunner;
 
     fn run(&mut self, state: &mut ScriptRunner) {
@@ -81,11 +81,11 @@ impl Job for Box<ScriptJob> {
 }
 
 /// The threads, as the supervisor sees them.
-struct Pool<J, D> {
-    queue: Arc<Mutex<Receiver<J>>>,
+struct Pool<T, D> {
+    queue: Arc<Mutex<Receiver<T>>>,
     done: D,
     workers: Vec<Worker>,
-    /// Threads that end after their present job.
+    /// Threads that end after their present task.
     replaced: Vec<JoinHandle<()>>,
 }
 
@@ -97,15 +97,15 @@ struct Worker {
 /// Shared by a worker and the supervisor.
 #[derive(Default)]
 struct Status {
-    /// The kill flag of the present job.
+    /// The kill flag of the present task.
     killed: Option<Arc<AtomicBool>>,
     /// How many checks have found that flag set.
     overdue_checks: u32,
     is_replaced: bool,
 }
 
-impl<J: Job, D: Fn(J) + Clone + Send + 'static> Pool<J, D> {
-    fn start(count: usize, queue: Receiver<J>, done: D) -> io::Result<Self> {
+impl<T: Task, D: Fn(T) + Clone + Send + 'static> Pool<T, D> {
+    fn start(count: usize, queue: Receiver<T>, done: D) -> io::Result<Self> {
         let queue = Arc::new(Mutex::new(queue));
         let mut pool = Self { queue, done, workers: Vec::new(), replaced: Vec::new() };
         pool.workers = (0..count).map(|at| pool.start_worker(at)).collect::<io::Result<_>>()?;
@@ -129,7 +129,7 @@ impl<J: Job, D: Fn(J) + Clone + Send + 'static> Pool<J, D> {
         self.replaced.retain(|thread| !thread.is_finished());
         for at in 0..self.workers.len() {
             let status = Arc::clone(&self.workers[at].status);
-            // Held to the end, so that the worker can't take its next job between the check and the
+            // Held to the end, so that the worker can't take its next task between the check and the
             // replacement.
             let mut status = lock(&status);
             if !status.killed.as_ref().is_some_and(|killed| killed.load(Ordering::Relaxed)) {
@@ -155,20 +155,20 @@ impl<J: Job, D: Fn(J) + Clone + Send + 'static> Pool<J, D> {
     }
 }
 
-fn serve<J: Job>(queue: &Mutex<Receiver<J>>, status: &Mutex<Status>, done: &impl Fn(J)) {
-    let mut state = J::State::default();
+fn serve<T: Task>(queue: &Mutex<Receiver<T>>, status: &Mutex<Status>, done: &impl Fn(T)) {
+    let mut state = T::State::default();
     loop {
         let next = lock(queue).recv();
-        let Ok(mut job) = next else { return };
-        lock(status).killed = Some(job.kill_flag());
-        let outcome = catch_unwind(AssertUnwindSafe(|| job.run(&mut state)));
+        let Ok(mut task) = next else { return };
+        lock(status).killed = Some(task.kill_flag());
+        let outcome = catch_unwind(AssertUnwindSafe(|| task.run(&mut state)));
         let is_replaced = std::mem::take(&mut *lock(status)).is_replaced;
         match outcome {
-            Ok(()) => done(job),
+            Ok(()) => done(task),
             Err(_) => {
                 // The script had no effect, and its client gets a timeout.
                 tracing::error!("a script made its worker panic; the worker continues with a fresh state");
-                state = J::State::default();
+                state = T::State::default();
             }
         }
         if is_replaced {
@@ -188,14 +188,14 @@ mod tests {
     /// Only catches a hang.
     const DEADLINE: Duration = Duration::from_secs(60);
 
-    /// A job that ignores its kill flag, and runs until the test drops the other end of `release`.
-    struct UninterruptibleJob {
+    /// A task that ignores its kill flag, and runs until the test drops the other end of `release`.
+    struct UninterruptibleTask {
         killed: Arc<AtomicBool>,
         started: Sender<()>,
         release: Receiver<()>,
     }
 
-    impl Job for UninterruptibleJob {
+    impl Task for UninterruptibleTask {
         type State = ();
 
         fn run(&mut self, (): &mut ()) {
@@ -208,21 +208,21 @@ mod tests {
         }
     }
 
-    /// Submits a job and waits until a worker has taken it.
-    fn run(work: &Sender<UninterruptibleJob>) -> (Arc<AtomicBool>, Sender<()>) {
+    /// Submits a task and waits until a worker has taken it.
+    fn run(work: &Sender<UninterruptibleTask>) -> (Arc<AtomicBool>, Sender<()>) {
         let ((started, has_started), (releases, release)) = (channel(), channel());
         let killed = Arc::new(AtomicBool::new(false));
-        work.send(UninterruptibleJob { killed: Arc::clone(&killed), started, release })
+        work.send(UninterruptibleTask { killed: Arc::clone(&killed), started, release })
             .expect("the pool runs");
         has_started.recv_timeout(DEADLINE).expect("a worker is free");
         (killed, releases)
     }
 
     #[test]
-    fn a_worker_that_stays_busy_with_a_killed_job_is_replaced_up_to_a_limit() {
+    fn a_worker_that_stays_busy_with_a_killed_task_is_replaced_up_to_a_limit() {
         let ((work, queue), (finished, has_finished)) = (channel(), channel());
         let mut pool =
-            Pool::start(1, queue, move |_: UninterruptibleJob| _ = finished.send(())).expect("threads");
+            Pool::start(1, queue, move |_: UninterruptibleTask| _ = finished.send(())).expect("threads");
         let mut check = |times: u32| {
             (0..times).for_each(|_| pool.replace_overdue());
             pool.replaced.len()
@@ -231,17 +231,17 @@ mod tests {
         for stuck in 0..=REPLACED_MAX {
             let (killed, release) = run(&work);
             releases.push(release);
-            assert_eq!(check(2 * OVERDUE_CHECKS_MAX), stuck, "a job that isn't killed may take its time");
+            assert_eq!(check(2 * OVERDUE_CHECKS_MAX), stuck, "a task that isn't killed may take its time");
             killed.store(true, Ordering::Relaxed);
             assert_eq!(check(OVERDUE_CHECKS_MAX - 1), stuck, "a killed one has a moment to end");
             assert_eq!(check(1), REPLACED_MAX.min(stuck + 1));
         }
         releases.clear();
         for _ in 0..=REPLACED_MAX {
-            has_finished.recv_timeout(DEADLINE).expect("every job is handed back");
+            has_finished.recv_timeout(DEADLINE).expect("every task is handed back");
         }
         for thread in pool.replaced.drain(..) {
-            thread.join().expect("a replaced worker ends after its job");
+            thread.join().expect("a replaced worker ends after its task");
         }
         run(&work);
     }

@@ -7,8 +7,8 @@ use crate::faults::{Injector, PlannedFault};
 use crate::world::{MILLI, SECOND, Settings, World};
 use base::{GroupId, Rng};
 use node::Node;
-use node::recovery::{Options, Plan};
-use node::resp::Frame;
+use recovery::{Options, Plan};
+use resp::Frame;
 use std::collections::BTreeMap;
 
 const ACCOUNTS: u64 = 12;

@@ -8,7 +8,7 @@ use base::{
 };
 use bytes::Bytes;
 use node::api::{ClientId, Config, Effect, Input, JoinReply, PeerAddress};
-use node::resp::{Limits, Progress, Reader};
+use resp::{Limits, Progress, Reader};
 use std::collections::{BTreeMap, VecDeque};
 use storage::{DiskCompletion, DiskRequest, Durability, Identity, Op, Recovery, Token};
 

@@ -188,7 +188,7 @@ pub struct World<P: Program> {
     queue: Queue,
     hosts: Vec<Host<P>>,
     /// Runs script jobs synchronously. No state carries over from one script to the next.
-    interpreter: node::shard::scripting::ScriptRunner,
+    interpreter: shard::scripting::ScriptRunner,
     /// The host on which each node runs, or last ran.
     host_of: BTreeMap<NodeId, usize>,
     links: Links,
@@ -230,7 +230,7 @@ impl<P: Program> World<P> {
             now: 0,
             queue: Queue::default(),
             hosts: (0..settings.hosts).map(|host| Host::new(host, &settings, &mut hosts_rng)).collect(),
-            interpreter: node::shard::scripting::ScriptRunner::default(),
+            interpreter: shard::scripting::ScriptRunner::default(),
             host_of: BTreeMap::new(),
             links,
             archive: Archive::new(settings.seed),

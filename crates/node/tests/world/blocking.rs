@@ -243,7 +243,7 @@ fn blocked_clients_survive_leader_loss() {
     let slot = base::slot_of(b"l").number();
     let leader = |world: &World, node: u32| {
         let groups = world.status(node).groups;
-        let of_slot = |group: &node::status::model::GroupStatus| {
+        let of_slot = |group: &status::model::GroupStatus| {
             group.slots.iter().any(|(first, last)| (*first..=*last).contains(&slot))
         };
         groups.into_iter().find(of_slot).and_then(|group| group.leader).map(|node| node.0)

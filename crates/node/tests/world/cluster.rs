@@ -2,8 +2,8 @@
 
 use crate::common::{Connection, World, config, request};
 use base::{Duration, GroupId, NodeId};
-use node::status::model::GroupStatus;
 use node::{Config, Input};
+use status::model::GroupStatus;
 use std::collections::BTreeSet;
 
 /// The leader of group `of`, as node 1 sees it.
@@ -612,7 +612,7 @@ fn info_has_current_rates_the_peak_of_memory_and_subscriptions() {
 
 #[test]
 fn commands_of_redis_8_wait_for_their_cluster_version_also_in_the_log() {
-    let cluster_version_max = node::catalog::state::REDIS8_VERSION - 1;
+    let cluster_version_max = catalog::state::REDIS8_VERSION - 1;
     let mut world = World::with(node::Config { cluster_version_max, ..crate::common::config() });
     let client = world.connect(1);
     assert_eq!(world.call(client, "SET k v IFNE other"), "-ERR syntax error\r\n");

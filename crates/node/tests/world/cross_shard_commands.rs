@@ -204,7 +204,7 @@ fn oversized_cross_shard_command_is_rejected_without_effect() {
     // Without pieces, the limit is low enough for a test.
     let mut world = World::with(node::Config {
         shards: 16,
-        cluster_version_max: node::catalog::state::PIECES_VERSION - 1,
+        cluster_version_max: catalog::state::PIECES_VERSION - 1,
         ..config()
     });
     let client = world.connect(1);

@@ -6,8 +6,8 @@ use crate::common::{World, request};
 use base::codec::Encode;
 use base::{DatabaseId, Duration, GroupId, NodeId, ReplicaId, SessionId};
 use node::Input;
-use node::shard::op::{Invocation, Op, encode_op};
 use node::wire::{ForwardOp, ForwardRequest, PeerMessage};
+use shard::op::{Invocation, Op, encode_op};
 use std::collections::BTreeSet;
 
 /// Finds a node other than 1 that leads a shard, and sets a key of that shard to `v`. Returns both.

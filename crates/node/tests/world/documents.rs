@@ -2,8 +2,8 @@
 
 use crate::common::{Connection, World, assert_replies, config, request_of};
 use base::Duration;
+use catalog::state::TYPES_VERSION;
 use node::Config;
-use node::catalog::state::TYPES_VERSION;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -2,11 +2,11 @@
 
 use crate::common::{Connection, World, assert_replies, config, request};
 use base::Duration;
+use catalog::state::GATHER_VERSION;
 use node::Config;
-use node::catalog::state::GATHER_VERSION;
-use node::status::gather::{Clients, Gathered, SlowCommand, Transaction};
-use node::status::json::Report;
 use serde::de::DeserializeOwned;
+use status::gather::{Clients, Gathered, SlowCommand, Transaction};
+use status::json::Report;
 
 mod drop;
 mod history;

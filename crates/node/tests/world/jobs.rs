@@ -4,9 +4,9 @@ mod failures;
 
 use crate::common::{Connection, World, assert_replies, config, receive, request};
 use base::Duration;
+use catalog::state::JOBS_VERSION;
 use node::Config;
-use node::catalog::state::JOBS_VERSION;
-use node::resp::Frame;
+use resp::Frame;
 
 const KEYS: usize = 300;
 

@@ -55,7 +55,7 @@ fn replicas_are_rebuilt_only_where_their_zone_allows() {
     for (dead, votes_left) in [(3, 0), (2, 4)] {
         let mut world = cluster("abcc");
         let safe_zones = |world: &World| {
-            node::status::json::status_json(&world.status(1)).matches("\"may_be_lost\":true").count()
+            status::json::status_json(&world.status(1)).matches("\"may_be_lost\":true").count()
         };
         assert_eq!(([1, 2, 3, 4].map(|node| votes_of(&world, node)), safe_zones(&world)), ([4, 4, 2, 2], 3));
         world.crash(dead);

@@ -3,8 +3,8 @@
 
 use crate::common::{Connection, World, config, receive, request};
 use base::Duration;
+use catalog::state::RECEIPTS_VERSION;
 use node::Config;
-use node::catalog::state::RECEIPTS_VERSION;
 
 const INCR: &str = "return redis.call('INCR', KEYS[1])";
 

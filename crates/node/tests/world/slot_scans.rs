@@ -2,7 +2,7 @@
 
 use crate::common::{Connection, World};
 use base::Duration;
-use node::resp::Frame;
+use resp::Frame;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 

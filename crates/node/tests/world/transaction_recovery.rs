@@ -4,7 +4,7 @@
 use crate::common::{Connection, World, assert_replies, config};
 use base::Duration;
 use node::Config;
-use node::status::model::GroupStatus;
+use status::model::GroupStatus;
 use std::collections::BTreeSet;
 
 /// A key, with the leader and voters of its shard.

@@ -210,7 +210,7 @@ fn forwarded_transaction_executes_once_across_failover() {
         &[("SET {t}n 0", "+OK"), ("WATCH {t}n", "+OK"), ("MULTI", "+OK"), ("INCR {t}n", "+QUEUED")],
     );
     let slot = base::slot_of(b"{t}n").number();
-    let of_slot = |group: &node::status::model::GroupStatus| {
+    let of_slot = |group: &status::model::GroupStatus| {
         group.slots.iter().any(|(first, last)| (*first..=*last).contains(&slot))
     };
     let shard = world.status(1).groups.into_iter().find(of_slot);

@@ -2,8 +2,8 @@
 
 use crate::common::{World, config};
 use base::Duration;
+use catalog::state::CLUSTER_VERSION;
 use node::Config;
-use node::catalog::state::CLUSTER_VERSION;
 
 const OLD: u32 = CLUSTER_VERSION - 1;
 

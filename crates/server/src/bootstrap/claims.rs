@@ -15,7 +15,7 @@ use crate::join::write_durably;
 use crate::serve::Ports;
 use base::Duration;
 use node::Node;
-use node::status::Status;
+use status::Status;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::Path;

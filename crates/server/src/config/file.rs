@@ -2,8 +2,9 @@
 //! `shards = 8` and `shards = "8"` are the same. Errors name a line and a key, and never quote the file: it
 //! may be the wrong file, with a password in it.
 
-use super::{Options, redis_conf, spelling, text};
+use super::{Options, redis_conf, spelling};
 use clap::{Args, Command, FromArgMatches};
+use client::files;
 use std::error::Error;
 use std::path::Path;
 use toml::{Table, Value};
@@ -13,10 +14,10 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Reads and parses the file.
 pub(super) fn read(path: &Path) -> Result<Options, String> {
     let shown = path.display();
-    let bytes = text::read(path, FILE_BYTES_MAX)
+    let bytes = files::read(path, FILE_BYTES_MAX)
         .map_err(|error| format!("the configuration file {shown} can't be read: {error}"))?;
     // A comment in another encoding is harmless; a value in one is rejected below.
-    let text = text::decode(&bytes).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into_owned());
+    let text = files::decode(&bytes).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into_owned());
     Options::from_toml(&text)
         .map_err(|error| format!("the configuration file {shown} can't be used: {error}"))
 }

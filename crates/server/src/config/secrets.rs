@@ -1,19 +1,16 @@
 //! Files with the cluster secret or a password. No error message shows their content.
 
-use super::text;
 use crate::handshake::Secret;
+use client::files::{self, SECRET_BYTES_MAX, read_password};
 use std::path::Path;
 
 /// Shorter secrets can be guessed.
 const SECRET_BYTES_MIN: usize = 16;
-const SECRET_BYTES_MAX: u64 = 64 * 1024;
-/// A longer file can't be a password file.
-const PASSWORD_BYTES_MAX: usize = 4096;
 
 /// Reads the cluster secret, which is text or random bytes.
 pub(super) fn read_secret(path: &Path) -> Result<Secret, String> {
     let shown = path.display();
-    let bytes = text::read(path, SECRET_BYTES_MAX)
+    let bytes = files::read(path, SECRET_BYTES_MAX)
         .map_err(|error| format!("the cluster secret {shown} can't be read: {error}"))?;
     let as_written = bytes.trim_ascii();
     if as_written.len() < SECRET_BYTES_MIN {
@@ -22,25 +19,12 @@ pub(super) fn read_secret(path: &Path) -> Result<Secret, String> {
             as_written.len()
         ));
     }
-    let decoded = text::decode(&bytes);
+    let decoded = files::decode_secret(&bytes);
     let secret = decoded.as_deref().map_or(as_written, |text| text.as_bytes().trim_ascii());
     if secret.is_empty() {
         return Err(format!("the cluster secret {shown} holds only white space"));
     }
     Ok(Secret::new(secret.to_vec()).with_alternative(as_written.to_vec()))
-}
-
-/// Reads a password, without trailing white space.
-pub fn read_password(path: &Path) -> Result<Vec<u8>, String> {
-    let shown = path.display();
-    let bytes = text::read(path, SECRET_BYTES_MAX)
-        .map_err(|error| format!("the password file {shown} can't be read: {error}"))?;
-    let bytes = text::decode(&bytes).map_or(bytes, String::into_bytes);
-    let password = bytes.trim_ascii_end();
-    if password.is_empty() || password.len() > PASSWORD_BYTES_MAX {
-        return Err(format!("the password file {shown} must have one password, and nothing else"));
-    }
-    Ok(password.to_vec())
 }
 
 /// Reads a password that is to be set. A comment or a second line would silently become a part of it, and

@@ -1,7 +1,7 @@
 use super::{ConfigError, LogFormat, Memory, Options, Settings, Size, Time, YesNo};
 use crate::handshake::{self, DialRequest, Identity, Secret};
+use catalog::acl::password::PasswordDigest;
 use clap::{CommandFactory, Parser};
-use node::catalog::acl::password::PasswordDigest;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -29,11 +29,6 @@ fn file(name: &str, content: impl AsRef<[u8]>) -> String {
     let path = crate::test_dir("config").join(name);
     std::fs::write(&path, content).expect("the temporary directory can be written");
     path.to_str().expect("its name is text").to_string()
-}
-
-#[test]
-fn the_flags_are_consistent() {
-    crate::cli::Cli::command().debug_assert();
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Validation of the TLS settings.
 
-use super::{Tls, values};
+use super::Tls;
 use crate::tls::{Mode, NodeTls, TlsSettings};
+use client::files;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ impl Tls {
             );
         }
         let path = |file: &Option<PathBuf>, flag| {
-            file.clone().map(values::path).ok_or_else(|| {
+            file.clone().map(files::path).ok_or_else(|| {
                 format!(
                     "{flag} is missing: TLS needs a certificate, its key and a CA, which sihai certs makes"
                 )

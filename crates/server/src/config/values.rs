@@ -1,7 +1,6 @@
 //! Parsers for the values of settings, the same for flags, environment and file. White space around a value
 //! is ignored.
 
-use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -145,17 +144,4 @@ pub(super) fn number<T: TryFrom<u64>>(text: &str) -> Result<T, &'static str> {
 pub(super) fn items(lists: &[String]) -> impl Iterator<Item = &str> {
     let is_separator = |character: char| character == ',' || character.is_whitespace();
     lists.iter().flat_map(move |list| list.split(is_separator)).filter(|item| !item.is_empty())
-}
-
-/// A path without white space around it, and with `~/` expanded, which no shell does in a file. A path that
-/// exists as it is written is left alone: it may hold a node's data.
-pub(crate) fn path(written: PathBuf) -> PathBuf {
-    let Some(text) = written.to_str().map(str::trim).filter(|text| !text.is_empty() && !written.exists())
-    else {
-        return written;
-    };
-    match (text.strip_prefix("~/"), std::env::home_dir()) {
-        (Some(rest), Some(home)) => home.join(rest),
-        _ => text.into(),
-    }
 }

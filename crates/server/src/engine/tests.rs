@@ -1,7 +1,7 @@
 mod in_process;
 
 use super::{Engine, ExitReason, NodeCore};
-use crate::client::{self, ClientCounts};
+use crate::clients::{self, ClientCounts};
 use crate::handshake::{Identity, Secret};
 use crate::peers::Links;
 use crate::ports::Listener;
@@ -12,8 +12,8 @@ use base::codec::Encode;
 use base::{Core, Duration, NodeId, Outbox, Time};
 use bytes::Bytes;
 use node::api::{ClientId, Effect, Input, PeerAddress};
-use node::status::Status;
 use node::wire::PeerMessage;
+use status::Status;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::net::SocketAddr;

@@ -13,7 +13,7 @@ const OTHERS: u32 = 0o007;
 const STICKY: u32 = 0o1000;
 
 /// From now on, only this user can open the files and directories that the process creates.
-pub(crate) fn restrict_new_files() {
+pub fn restrict_new_files() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 

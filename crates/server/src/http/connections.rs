@@ -6,8 +6,9 @@
 
 use super::activity::{Activity, Tracker};
 use crate::ports::Listener;
-use crate::tls::{Establishing, Session};
+use crate::tls::Establishing;
 use axum::Router;
+use client::tls::Session;
 use console::{Https, RemoteAddress};
 use hyper::Request;
 use hyper::body::Incoming;

@@ -1,7 +1,7 @@
 //! The memory that the system allows this process: the lowest of its cgroups' limits and its resource limits.
 
 use crate::config::Settings;
-use crate::human::bytes;
+use client::human::bytes;
 use rustix::process::{Resource, getrlimit};
 use std::path::Path;
 

@@ -2,8 +2,9 @@
 
 use crate::handshake::Secret;
 use crate::stream::Stream;
-use crate::tls::{Mode, NodeTls, is_not_tls};
+use crate::tls::{Mode, NodeTls};
 use base::Duration;
+use client::tls::errors::is_not_tls;
 use std::io;
 use std::net::SocketAddr;
 use tokio::net::TcpStream;
@@ -48,7 +49,7 @@ async fn connect_resolved(
         }
         match timeout(CONNECT_TIMEOUT, TcpStream::connect(resolved)).await {
             Ok(Ok(stream)) => {
-                crate::client::configure_socket(&stream);
+                crate::clients::configure_socket(&stream);
                 return Ok(stream);
             }
             Ok(Err(error)) => last = error,

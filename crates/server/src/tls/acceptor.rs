@@ -1,9 +1,10 @@
 //! Inbound connections: tells TLS from plain text by the first byte, and runs the handshake. A connection
 //! that fails gets a rate-limited log line, and is closed within a bounded time.
 
-use super::{FIRST_BYTE, HANDSHAKE_TIMEOUT, Mode, NodeTls, Session, errors};
+use super::{FIRST_BYTE, Mode, NodeTls};
 use crate::refusal_log::RefusalLog;
 use crate::stream::Stream;
+use client::tls::{HANDSHAKE_TIMEOUT, Session, errors};
 use rustls::ServerConnection;
 use std::fmt::Display;
 use std::net::SocketAddr;

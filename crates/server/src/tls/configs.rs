@@ -1,14 +1,14 @@
 //! Checks a node's three files against each other, and builds the rustls configurations from them.
 
-use super::pem::PemFile;
-use super::validity::Validity;
-use super::{Service, Verifier, errors, provider};
-use rustls::client::Resumption;
+use super::Service;
+use client::tls::pem::PemFile;
+use client::tls::validity::Validity;
+use client::tls::{Verifier, client_config, identity, provider};
 use rustls::pki_types::CertificateDer;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, NoServerSessionStorage};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, Error, ServerConfig, SupportedProtocolVersion};
+use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 use std::sync::Arc;
 
 /// Nodes need no older version, and their channel binding is defined for this one.
@@ -70,44 +70,6 @@ impl Configs {
             Service::Http => self.http.clone(),
         }
     }
-}
-
-/// A key with its chain. The key's own certificate comes first, wherever the file has it.
-pub(super) fn identity(cert: &PemFile, key: &PemFile) -> Result<Arc<CertifiedKey>, String> {
-    let mut chain = cert.certificates()?;
-    let signer = provider().key_provider.load_private_key(key.private_key()?).map_err(|_| {
-        format!("{key} has an unsupported key: use ECDSA with P-256 or P-384, Ed25519, or RSA of 2048 to 4096 bits")
-    })?;
-    let mut fault = format!("doesn't match {key}");
-    for index in 0..chain.len() {
-        match CertifiedKey::new(vec![chain[index].clone()], signer.clone()).keys_match() {
-            Ok(()) => {
-                chain[..=index].reverse();
-                return Ok(Arc::new(CertifiedKey::new(chain, signer)));
-            }
-            Err(Error::InconsistentKeys(_)) => {}
-            Err(error) => fault = errors::certificate_fault(&error),
-        }
-    }
-    Err(format!("the certificate in {cert} {fault}"))
-}
-
-pub(super) fn client_config(
-    versions: &[&'static SupportedProtocolVersion],
-    verifier: Verifier,
-    identity: Option<Arc<CertifiedKey>>,
-) -> Arc<ClientConfig> {
-    let builder = ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(versions)
-        .expect("the provider has every version")
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
-    let mut config = match identity {
-        Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
-        None => builder.with_no_client_auth(),
-    };
-    config.resumption = Resumption::disabled();
-    Arc::new(config)
 }
 
 fn server_config(

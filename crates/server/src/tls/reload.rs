@@ -3,10 +3,10 @@
 //! It compares contents, so it notices a write in place, a rename and a swapped symbolic link alike. A reload
 //! affects only new connections.
 
+use super::NodeTls;
 use super::configs::Configs;
-use super::validity::{DAY_S, now_s};
-use super::verifier::{server_name, verify_name};
-use super::{NodeTls, errors, format_date};
+use client::tls::validity::{DAY_S, now_s};
+use client::tls::{errors, format_date, server_name, verify_name};
 use std::sync::Arc;
 use std::time::Duration;
 

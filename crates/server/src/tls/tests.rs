@@ -1,17 +1,25 @@
-use super::validity::{DAY_S, Validity, now_s};
 use super::*;
-use crate::certs::{self, Certs};
 use crate::handshake::{self, DialRequest, HandshakeError, Identity, Secret};
+use client::tls::errors::is_not_tls;
+use client::tls::pem;
+use client::tls::validity::{DAY_S, now_s};
+use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use std::fs;
 use std::rc::Rc;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// A CA of its own and a node's certificate, in a directory that is deleted on drop.
-pub(crate) struct TestFiles(PathBuf);
+pub(crate) struct TestFiles(PathBuf, Issuer<'static, KeyPair>);
 
 impl TestFiles {
     pub(crate) fn new() -> Self {
-        let files = Self(crate::test_dir("tls"));
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().expect("it is random"));
+        params.distinguished_name.push(DnType::CommonName, format!("CA {:x}", crate::random::u64()));
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        let ca = params.self_signed(&key).expect("the key fits");
+        let files = Self(crate::test_dir("tls"), Issuer::new(params, key));
+        files.write("ca.crt", pem::encode("CERTIFICATE", ca.der()));
         files.renew(100);
         files
     }
@@ -21,10 +29,16 @@ impl TestFiles {
         NodeTls::load(TlsSettings { cert_file, key_file, ca_file, mode: Mode::Required, auth_clients: false })
     }
 
-    fn renew(&self, days: u16) {
-        let host = vec!["127.0.0.1".into()];
-        certs::run(&Certs { out: self.0.clone(), host, client: false, name: None, days, overwrite: true })
-            .expect("the files are written");
+    /// Writes a new key, and its certificate for this many days.
+    fn renew(&self, days: u64) {
+        let mut params = CertificateParams::new(["127.0.0.1".into()]).expect("it is an address");
+        params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(now_s() + days * DAY_S);
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
+        let key = KeyPair::generate().expect("it is random");
+        let certificate = params.signed_by(&key, &self.1).expect("the key fits");
+        self.write("node.key", pem::encode("PRIVATE KEY", key.serialized_der()));
+        self.write("node.crt", pem::encode("CERTIFICATE", certificate.der()));
     }
 
     fn read(&self, name: &str) -> String {
@@ -103,15 +117,6 @@ fn a_bad_file_is_named_and_the_previous_ones_stay_in_use() {
     files.renew(7);
     assert_eq!(tls.reload(), Ok(()));
     assert_eq!((tls.expiry_s() - now_s()).div_ceil(DAY_S), 7);
-}
-
-#[test]
-fn the_expiry_warning_leaves_time_for_automatic_renewal() {
-    let warning = |days, day| Validity { not_before_s: 0, not_after_s: days * DAY_S }.warning(day * DAY_S);
-    assert_eq!((warning(365, 334), warning(90, 60)), (None, None));
-    assert!(warning(365, 335).is_some_and(|text| text.contains("expires on 1971-01-01 00:00 UTC")));
-    assert!(warning(90, 68).is_some());
-    assert!(warning(90, 91).is_some_and(|text| text.contains("expired on")));
 }
 
 #[tokio::test]

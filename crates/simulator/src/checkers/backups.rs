@@ -7,12 +7,12 @@ use super::{Violation, transactions};
 use crate::history::backups::Backups;
 use crate::history::{AccountAction, History, Outcome, Pair};
 use crate::workload::codec;
+use backup::format::Owner;
+use backup::inventory::Point;
+use backup::restore::{Archive, Restore, Spool, Visit};
 use base::{DatabaseId, DatabaseIndex, GroupId};
 use bytes::Bytes;
-use node::backup::format::Owner;
-use node::backup::inventory::Point;
-use node::backup::restore::{Archive, Restore, Spool, Visit};
-use node::rdb::Value;
+use keyspace::rdb::Value;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 

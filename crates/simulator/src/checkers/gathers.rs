@@ -8,9 +8,9 @@ use super::Violation;
 use crate::history::History;
 use crate::history::gathers::{Gather, Topic};
 use crate::world::MILLI;
-use node::status::gather::{self, Clients, Gathered, SlowCommand, Transaction};
-use node::status::json::Report;
 use serde::de::DeserializeOwned;
+use status::gather::{self, Clients, Gathered, SlowCommand, Transaction};
+use status::json::Report;
 use std::collections::BTreeMap;
 
 /// The longest wait in a healthy cluster: the 300 ms for a peer's lost reply, a tick, and the round trip.

@@ -5,7 +5,7 @@
 
 use super::Violation;
 use base::{GroupId, NodeId, UnixMillis};
-use node::recovery::{Plan, ReplicaReport, TornTransaction, Unchecked};
+use recovery::{Plan, ReplicaReport, TornTransaction, Unchecked};
 use std::collections::BTreeMap;
 
 const CHECKER: &str = "recovery";

@@ -1,8 +1,8 @@
 //! The continuous backup: what its store holds, and when its marks were taken.
 
+use backup::inventory::{Inventory, Listed};
 use base::UnixMillis;
 use bytes::Bytes;
-use node::backup::inventory::{Inventory, Listed};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 

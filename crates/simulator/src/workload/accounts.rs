@@ -7,7 +7,7 @@ use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::checkers::linearizability::Call;
 use crate::history::{AccountAction, History, Outcome, Pair};
-use node::resp::Frame;
+use resp::Frame;
 
 const WORKERS: usize = 4;
 /// The commands per pair. With those in flight and the final read, they stay below the checker's `CALLS_MAX`.
@@ -91,7 +91,7 @@ impl Accounts {
     }
 
     fn put(&mut self, worker: usize, now: u64, args: &[&[u8]], purpose: Purpose, out: &mut Submission) {
-        codec::put(&mut out.bytes, args);
+        resp::push_command(&mut out.bytes, args);
         out.commands.push(self.steps.len());
         self.steps.push(Step { worker, sent: now, purpose });
     }

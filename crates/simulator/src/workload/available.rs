@@ -5,7 +5,7 @@
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::{AvailableAction, AvailableOp, FinalRead, History, Outcome, Reply};
-use node::resp::Frame;
+use resp::Frame;
 use std::collections::BTreeSet;
 
 /// The number of workers whose writes are checked individually.
@@ -64,7 +64,7 @@ fn database_of(worker: usize) -> usize {
 
 impl Available {
     fn put(&mut self, worker: usize, args: &[&[u8]], purpose: Purpose, out: &mut Submission) {
-        codec::put(&mut out.bytes, args);
+        resp::push_command(&mut out.bytes, args);
         out.commands.push(self.steps.len());
         self.steps.push((worker, purpose));
     }

@@ -4,7 +4,7 @@ use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::History;
 use base::UnixMillis;
-use node::resp::Frame;
+use resp::Frame;
 
 /// The longest allowed wait for a reply: a start waits for every member to reach the store.
 const REPLY_MAX: u64 = 30_000 * MILLI;
@@ -44,7 +44,7 @@ impl PoolWorkload for Backups {
             out.think_time = 700 * MILLI;
             (PING, &[b"PING"])
         };
-        codec::put(&mut out.bytes, args);
+        resp::push_command(&mut out.bytes, args);
         out.commands.push(command);
     }
 
@@ -99,7 +99,7 @@ impl Backups {
         self.object.extend_from_slice(bytes);
         if is_last == 1 {
             let name = String::from_utf8_lossy(name).into_owned();
-            self.is_reading = !name.ends_with(node::backup::format::MANIFEST);
+            self.is_reading = !name.ends_with(backup::format::MANIFEST);
             history.backups.objects.insert(name, (std::mem::take(&mut self.object).into(), UnixMillis(0)));
         }
         Ok(())

@@ -5,7 +5,7 @@
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::History;
-use node::resp::Frame;
+use resp::Frame;
 
 const WORKERS: usize = 5;
 /// Sets that always have equal members. They lie in different repair ranges.
@@ -51,7 +51,7 @@ impl PoolWorkload for Batches {
             1 | 2 => (Purpose::Counts, script(COUNT)),
             _ => (Purpose::Difference, vec![b"SDIFF", one, other]),
         };
-        codec::put(&mut out.bytes, &args);
+        resp::push_command(&mut out.bytes, &args);
         out.commands.push(self.steps.len());
         self.steps.push((worker, purpose));
         out.think_time = if self.selected[worker] { out.rng.below(80) } else { 100 } * MILLI;

@@ -2,7 +2,7 @@
 
 use crate::history::Scan;
 use base::Rng;
-use node::resp::{Frame, FrameError};
+use resp::{Frame, FrameError};
 use std::collections::VecDeque;
 
 /// A client. `P` records the purpose of a command.

@@ -2,7 +2,7 @@
 
 use crate::history::{Action, Condition, KeyIndex, Lifetime, Outcome, QUEUES, QueueIndex, Reply};
 use base::Rng;
-use node::resp::Frame;
+use resp::Frame;
 
 /// The name of a key in a family. The hash tag puts the whole family in one slot.
 pub fn family_key(family: usize, key: KeyIndex) -> Vec<u8> {
@@ -133,21 +133,11 @@ pub fn classify(key: &[u8]) -> KeyKind {
     }
 }
 
-/// Appends a command in RESP.
-pub fn put(to: &mut Vec<u8>, args: &[&[u8]]) {
-    to.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
-    for arg in args {
-        to.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-        to.extend_from_slice(arg);
-        to.extend_from_slice(b"\r\n");
-    }
-}
-
 /// Appends a command on a key family. If Redis has several equivalent commands, `rng` picks one.
 pub fn put_action(to: &mut Vec<u8>, family: usize, action: &Action, rng: &mut Rng) {
     let args = args_of(family, action, rng);
     let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-    put(to, &args);
+    resp::push_command(to, &args);
 }
 
 /// A command on a key family as text, for diagnostics.
@@ -267,7 +257,7 @@ pub fn keys_reply(frame: &Frame) -> Option<Vec<Vec<u8>>> {
 mod tests {
     use super::{KeyKind, classify, family_key, outcome_of, write_once_key};
     use crate::history::{Outcome, Reply};
-    use node::resp::Frame;
+    use resp::Frame;
 
     #[test]
     fn keys_are_classified_by_name() {

@@ -4,7 +4,7 @@ use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::History;
 use crate::history::gathers::{Gather, Topic};
-use node::resp::Frame;
+use resp::Frame;
 
 /// The longest allowed wait for a reply: a starting node's wait for its users, and then that for the peers.
 const REPLY_MAX: u64 = 3_000 * MILLI;
@@ -29,7 +29,7 @@ impl PoolWorkload for Gathers {
             3 => (Topic::Clients, "CLIENTS"),
             _ => (Topic::Status, "STATUS"),
         };
-        codec::put(&mut out.bytes, &[b"SIHAI", b"GATHER", name.as_bytes()]);
+        resp::push_command(&mut out.bytes, &[b"SIHAI", b"GATHER", name.as_bytes()]);
         out.commands.push(self.sent.len());
         self.sent.push((topic, now));
         out.reply_max = REPLY_MAX;

@@ -5,7 +5,7 @@ use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::History;
 use crate::history::jobs::{Call, Kind, Status};
-use node::resp::Frame;
+use resp::Frame;
 use std::ops::Range;
 
 /// The number of queues.
@@ -27,7 +27,7 @@ pub struct Jobs {
 }
 
 fn send(kind: Kind, command: &str, now: u64, history: &mut History, out: &mut Submission) {
-    codec::put(&mut out.bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    resp::push_command(&mut out.bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     out.commands.push(history.jobs.calls.len());
     history.jobs.calls.push(Call { kind, host: out.host, called: now, status: Status::Unknown });
 }

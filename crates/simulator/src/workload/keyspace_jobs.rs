@@ -5,7 +5,7 @@ use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::History;
 use crate::history::keyspace_jobs::{BAD_KEY, Job, KEYS, marks};
-use node::resp::Frame;
+use resp::Frame;
 
 const OPERATORS: usize = 2;
 const WRITERS: usize = 2;
@@ -137,7 +137,7 @@ impl KeyspaceJobs {
         };
         for command in commands.lines() {
             let args = command.split(' ').map(|arg| if arg == "library" { LIBRARY } else { arg }.as_bytes());
-            codec::put(&mut out.bytes, &args.collect::<Vec<_>>());
+            resp::push_command(&mut out.bytes, &args.collect::<Vec<_>>());
             out.commands.push(self.commands.len());
             self.commands.push(None);
         }

@@ -5,7 +5,7 @@
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::{History, Outcome, Reply};
-use node::resp::Frame;
+use resp::Frame;
 
 const WORKERS: usize = 3;
 
@@ -58,15 +58,15 @@ impl PoolWorkload for Leases {
             Plan::Acquire => {
                 let token = number(self.steps.len() as u64);
                 let ttl = number(out.rng.between(50, 400));
-                codec::put(&mut out.bytes, &[b"SET", &lock, &token, b"NX", b"PX", &ttl]);
+                resp::push_command(&mut out.bytes, &[b"SET", &lock, &token, b"NX", b"PX", &ttl]);
             }
-            Plan::Read { .. } => codec::put(&mut out.bytes, &[b"GET", &guarded]),
+            Plan::Read { .. } => resp::push_command(&mut out.bytes, &[b"GET", &guarded]),
             Plan::Write { token, count } => {
                 let (token, next) = (number(token as u64), number(count + 1));
-                codec::put(&mut out.bytes, &[b"EVAL", WRITE, b"2", &lock, &guarded, &token, &next]);
+                resp::push_command(&mut out.bytes, &[b"EVAL", WRITE, b"2", &lock, &guarded, &token, &next]);
             }
             Plan::Release { token } => {
-                codec::put(&mut out.bytes, &[b"EVAL", RELEASE, b"1", &lock, &number(token as u64)]);
+                resp::push_command(&mut out.bytes, &[b"EVAL", RELEASE, b"1", &lock, &number(token as u64)]);
             }
         }
         out.commands.push(self.steps.len());

@@ -5,7 +5,7 @@
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::{History, ListTxn, MicroOp, Outcome, Status};
-use node::resp::Frame;
+use resp::Frame;
 
 const WORKERS: usize = 5;
 /// The number of lists in use at a time.
@@ -67,7 +67,7 @@ type Handled = Result<bool, String>;
 
 impl ListAppend {
     fn put(&mut self, worker: usize, args: &[&[u8]], purpose: Purpose, out: &mut Submission) {
-        codec::put(&mut out.bytes, args);
+        resp::push_command(&mut out.bytes, args);
         out.commands.push(self.steps.len());
         self.steps.push(Step { worker, purpose });
     }

@@ -6,7 +6,7 @@
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::{History, LockHold, Outcome, Reply};
-use node::resp::Frame;
+use resp::Frame;
 
 const WORKERS: usize = 4;
 /// After this many failed attempts in a row, a lock counts as left behind by a worker whose command had an
@@ -62,7 +62,7 @@ fn claim_key(lock: usize, worker: &str) -> Option<Vec<u8>> {
 
 impl Locks {
     fn put(&mut self, worker: usize, lock: usize, args: &[&[u8]], out: &mut Submission) {
-        codec::put(&mut out.bytes, args);
+        resp::push_command(&mut out.bytes, args);
         out.commands.push(self.steps.len());
         self.steps.push(Step { worker, lock, plan: self.plans[worker] });
     }

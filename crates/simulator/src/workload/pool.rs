@@ -6,7 +6,7 @@ use super::{ClientEffect, MILLI};
 use crate::checkers::Violation;
 use crate::history::History;
 use base::Rng;
-use node::resp::Frame;
+use resp::Frame;
 use std::fmt;
 
 /// The commands of a pool and the meaning of their replies. The workload assigns each command an id.

@@ -5,7 +5,7 @@
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
 use crate::history::{History, Outcome, Published, Status, Subscriber};
-use node::resp::Frame;
+use resp::Frame;
 
 const WORKERS: usize = 4;
 /// How long each counter is in use.
@@ -52,7 +52,7 @@ enum Purpose {
 
 impl Subscribers {
     fn put(&mut self, worker: usize, command: &str, purpose: Purpose, out: &mut Submission) {
-        codec::put(&mut out.bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        resp::push_command(&mut out.bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         out.commands.push(self.steps.len());
         self.steps.push((worker, purpose));
     }

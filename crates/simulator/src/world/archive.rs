@@ -2,9 +2,9 @@
 //! before or after performing them, and has outages.
 
 use super::{Event, MILLI, Program, SECOND, World};
+use backup::inventory::Series;
 use base::{Rng, UnixMillis};
 use node::api::{ArchiveAction, ArchiveRequest, Input};
-use node::backup::inventory::Series;
 
 /// The store's fault state. Its objects are part of the history.
 #[derive(Debug)]

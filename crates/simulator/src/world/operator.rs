@@ -6,8 +6,8 @@ use super::{MILLI, Program, World};
 use crate::workload::codec;
 use base::{NodeId, UnixMillis};
 use node::api::{ClientId, Input};
-use node::recovery::{Options, Plan, Survivors};
-use node::resp::Frame;
+use recovery::{Options, Plan, Survivors};
+use resp::Frame;
 use storage::Store;
 
 /// The most that two hosts' wall clocks differ without a fault.
@@ -26,7 +26,7 @@ impl<P: Program> World<P> {
     pub(crate) fn request(&mut self, host: usize, commands: &[String]) -> Request {
         let (connection, mut bytes) = (self.next_id(), Vec::new());
         for command in commands {
-            codec::put(&mut bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            resp::push_command(&mut bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         }
         self.connections.operator.insert(connection, Vec::new());
         let client = ClientId(connection);

@@ -4,7 +4,7 @@ use base::{Core, GroupId, Index, NodeId, Time, UnixMillis};
 use node::Node;
 use node::api::{Config, Effect, Input, PeerAddress};
 use node::formation::Answer;
-use node::status::model::GroupStatus;
+use status::model::GroupStatus;
 use storage::{Op, Recovery};
 
 pub use node::{AvailableDigest, Probe};

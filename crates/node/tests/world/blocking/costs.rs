@@ -4,7 +4,7 @@
 use super::{POPPED, blocked_client};
 use crate::common::{Connection, World, config, receive_soon};
 use base::{Duration, NodeId};
-use node::catalog::state::{CLUSTER_VERSION, HANDOVER_VERSION};
+use catalog::state::{CLUSTER_VERSION, HANDOVER_VERSION};
 use node::wire::{ForwardOp, PeerMessage};
 use node::{Config, Input};
 use std::collections::BTreeSet;

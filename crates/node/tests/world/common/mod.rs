@@ -88,7 +88,7 @@ pub struct Member {
     pub config: Config,
     inbox: Vec<Input>,
     disk_queue: Vec<DiskRequest>,
-    interpreter: node::shard::scripting::ScriptRunner,
+    interpreter: shard::scripting::ScriptRunner,
     peers: Vec<PeerAddress>,
     removed: Vec<NodeId>,
     clients: BTreeMap<ClientId, ClientState>,
@@ -177,12 +177,8 @@ pub fn request(args: &[&str]) -> Vec<u8> {
 
 /// Like `request`, with binary arguments.
 pub fn request_of(args: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
-    for arg in args {
-        bytes.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-        bytes.extend_from_slice(arg);
-        bytes.extend_from_slice(b"\r\n");
-    }
+    let mut bytes = Vec::new();
+    resp::push_command(&mut bytes, args);
     bytes
 }
 
@@ -309,7 +305,7 @@ impl World {
             store: None,
             config,
             inbox: Vec::new(),
-            interpreter: node::shard::scripting::ScriptRunner::default(),
+            interpreter: shard::scripting::ScriptRunner::default(),
             disk_queue: Vec::new(),
             peers: Vec::new(),
             removed: Vec::new(),
@@ -436,7 +432,7 @@ impl World {
     }
 
     /// The node's status.
-    pub fn status(&self, node: u32) -> node::status::Status {
+    pub fn status(&self, node: u32) -> status::Status {
         self.node(node).status(self.now)
     }
 
@@ -456,7 +452,7 @@ impl World {
 
     /// Waits until the node leads a shard, and returns a key of that shard.
     pub fn key_led_by(&mut self, node: u32) -> String {
-        let leads = |group: &node::status::model::GroupStatus| group.leader == Some(NodeId(node));
+        let leads = |group: &status::model::GroupStatus| group.leader == Some(NodeId(node));
         self.until("the node leads a shard", |world| world.status(1).groups[1..].iter().any(leads));
         let mut keys = (0..).map(|number| format!("k{number}"));
         keys.find(|key| self.shard_of(key).1 == Some(NodeId(node))).expect("keys are everywhere")

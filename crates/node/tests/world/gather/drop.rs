@@ -3,7 +3,7 @@
 use super::{gather, links, run_ms};
 use crate::available::{assert_converges, world};
 use crate::common::{World, assert_replies};
-use node::status::json::Report;
+use status::json::Report;
 
 /// Cuts (1) or heals (0) both directions of the links between node 3 and the others.
 fn cut_third(world: &mut World, switch: u8) {

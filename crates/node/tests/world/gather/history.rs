@@ -3,8 +3,8 @@
 use super::{gather, links, run_ms};
 use crate::common::{Connection, World, assert_replies, config, request};
 use node::Config;
-use node::status::gather::{Buckets, EventKind, History, SAMPLE_INTERVAL_MS, Sample};
-use node::status::prometheus::metrics;
+use status::gather::{Buckets, EventKind, History, SAMPLE_INTERVAL_MS, Sample};
+use status::prometheus::metrics;
 
 /// The history of the client's own node.
 fn history(world: &mut World, client: Connection, since_ms: u64) -> History {

@@ -3,7 +3,7 @@
 use super::{attach_replica, snapshot_range, streamed_commands};
 use crate::common::{Connection, World, request};
 use base::Duration;
-use node::rdb::file::{Item, Reader};
+use keyspace::rdb::file::{Item, Reader};
 
 const KEYS: usize = 40;
 

@@ -4,8 +4,8 @@
 use super::{attach_replica, streamed_commands};
 use crate::common::{Connection, World, config, request, request_of};
 use base::Duration;
+use keyspace::rdb::{self, Value};
 use node::Config;
-use node::rdb::{self, Value};
 
 const REDIS_7: &str = "REPLCONF capa eof capa psync2";
 const REDIS_8: &str = "REPLCONF capa eof capa psync2 capa rdb-channel-repl";

@@ -1,7 +1,7 @@
 //! The console's connections are clients like any other.
 
 use super::{Fixture, run};
-use crate::client::in_process::InProcessConnector;
+use crate::clients::in_process::InProcessConnector;
 use bytes::Bytes;
 use console::{Connector, Stream};
 use node::api::{ClientId, Effect};

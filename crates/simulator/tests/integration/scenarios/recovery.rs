@@ -1,7 +1,7 @@
 //! Recovery from every kind of surviving minority. Each test also asserts that its seeds reach the case that
 //! it is named for.
 
-use node::recovery::{Bugs, Options, ReplicaReport};
+use recovery::{Bugs, Options, ReplicaReport};
 use simulator::disaster::{Aftermath, Disaster, Survivor};
 use simulator::faults::{Fault, PlannedFault};
 use simulator::run::settings;

@@ -1,0 +1,31 @@
+//! TLS on rustls, as far as clients and nodes share it.
+//!
+//! [`pem`] reads certificates and keys, a [`Verifier`] checks the other side's, and a [`Session`] encrypts one
+//! connection. [`Connector`] puts them together for a client.
+
+mod connector;
+pub mod errors;
+mod identity;
+pub mod pem;
+mod session;
+pub mod validity;
+mod verifier;
+
+pub use connector::{Connector, ConnectorOptions};
+pub use identity::{client_config, identity};
+pub use session::Session;
+pub use validity::format_date;
+pub use verifier::{Verifier, server_name, verify_name};
+
+use rustls::crypto::CryptoProvider;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a node lets a TLS handshake take.
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The cryptography of all connections.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but a far shorter build than aws-lc")]
+pub fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}

@@ -1,0 +1,14 @@
+//! Where backups are stored.
+//!
+//! The node decides what a backup holds (the crate `backup`). This side only stores objects: [`envelope`]
+//! compresses and encrypts them, and [`store`] puts them into a directory or a bucket (`s3`). `driver` does
+//! that for a node's continuous backup; the subcommands use the store directly.
+
+/// Executes a node's requests to the store.
+pub(crate) mod driver;
+/// Compression, encryption and checksums.
+pub mod envelope;
+/// The connection to a bucket.
+mod s3;
+/// The objects at a location.
+pub mod store;

@@ -1,0 +1,109 @@
+//! `sihai backup create`: reads a full backup from a node object by object, and stores it. The manifest is
+//! stored only once all other objects are, so an interrupted backup is never taken for complete.
+
+use super::{TIMEOUT, moment};
+use crate::Exit;
+use crate::cli::NodeArgs;
+use crate::progress::Progress;
+use crate::query::call_on;
+use backup::format::{MANIFEST, Manifest};
+use base::codec::Decode;
+use bytes::Bytes;
+use catalog::backup::Location;
+use client::connection::Connection;
+use client::human::{bytes, duration, printable};
+use node::api::Object;
+use resp::Frame;
+use server::archive::store::Store;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// How many objects are compressed and stored at a time.
+const UPLOADS_MAX: usize = 4;
+/// The pause while the node has nothing to read.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Takes the backup. An exception is that it lacks the databases that were reported.
+pub(super) fn run(location: &Location, node: &NodeArgs) -> Result<Exit, String> {
+    let mut connection = Connection::to_node(&node.addr, &node.credentials()?, TIMEOUT)?;
+    let store = Store::create(location)?;
+    call_on(&mut connection, &node.addr, &[b"SIHAI", b"BACKUP", b"OPEN"])?;
+    let mut progress = Progress::new(0, None);
+    let copied = copy(&store, &mut || read_object(&mut connection, &node.addr, &mut progress));
+    progress.end();
+    let (manifest, stored) = copied
+        .map_err(|why| format!("{why}. There is no backup; 'sihai backup prune' deletes what was stored"))?;
+    println!(
+        "The cluster as of {} is in {}: {}, stored as {}{}. That took {}.",
+        moment::format(manifest.mark.time),
+        location.url,
+        bytes(manifest.parts.iter().map(|part| part.bytes).sum()),
+        bytes(stored),
+        if location.options.contains_key(server::archive::store::option::KEY_FILE) {
+            ", encrypted"
+        } else {
+            ""
+        },
+        duration(progress.elapsed())
+    );
+    for database in &manifest.omitted {
+        eprintln!("NOT in it: {}", printable(database));
+    }
+    Ok(Exit::complete_if(manifest.omitted.is_empty()))
+}
+
+/// Stores objects up to the manifest. Returns that, and the stored size.
+fn copy(store: &Store, next: &mut dyn FnMut() -> Result<Object, String>) -> Result<(Manifest, u64), String> {
+    std::thread::scope(|scope| {
+        let (mut uploads, mut stored) =
+            (VecDeque::<std::thread::ScopedJoinHandle<Result<u64, String>>>::new(), 0);
+        loop {
+            let object = next()?;
+            let is_manifest = object.name.rsplit('/').next() == Some(MANIFEST);
+            let allowed = if is_manifest { 0 } else { UPLOADS_MAX - 1 };
+            for upload in uploads.drain(..uploads.len().saturating_sub(allowed)) {
+                stored += upload.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            }
+            if is_manifest {
+                let manifest = Manifest::from_bytes(object.pieces.concat().into())
+                    .map_err(|error| format!("the node's manifest can't be decoded: {error}"))?;
+                return Ok((manifest, stored + store.put(&object.name, &object.pieces)?));
+            }
+            uploads.push_back(scope.spawn(move || store.put(&object.name, &object.pieces)));
+        }
+    })
+}
+
+fn read_object(
+    connection: &mut Connection,
+    address: &str,
+    progress: &mut Progress,
+) -> Result<Object, String> {
+    let mut pieces = Vec::new();
+    loop {
+        let unexpected = || format!("{address} sent an unexpected reply");
+        let Frame::Array(mut reply) = call_on(connection, address, &[b"SIHAI", b"BACKUP", b"READ"])? else {
+            return Err(unexpected());
+        };
+        match &mut reply[..] {
+            [] => {
+                progress.show_waiting("waiting for the snapshots of the shards");
+                std::thread::sleep(POLL_INTERVAL);
+            }
+            [
+                Frame::Bulk(name),
+                Frame::Bulk(piece),
+                Frame::Integer(is_last),
+                Frame::Integer(done),
+                Frame::Integer(total),
+            ] => {
+                pieces.push(Bytes::from(std::mem::take(piece)));
+                progress.show_bytes("backing up", *done as u64, *total as u64);
+                if *is_last == 1 {
+                    return Ok(Object { name: String::from_utf8_lossy(name).into_owned(), pieces });
+                }
+            }
+            _ => return Err(unexpected()),
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! The demo's nodes and the faults between them, as the console controls them.
+//!
+//! A link is cut by `DEBUG DROP` at both ends. An end that is paused or killed can't be told, and a restart
+//! forgets what it was told, so each node has a set of links that it has yet to learn about.
+
+use super::process::{NodeProcess, State};
+use super::{NODES, name};
+use console::demo::{Action, DemoNode, Process, Supervisor};
+use console::{BoxFuture, Connector, Stream};
+use resp::Frame;
+use resp::push_command;
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How often a node that doesn't serve yet is asked again.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long one reply may take. A starting node without a quorum holds `DEBUG DROP` for two seconds.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long an action may wait for a node; less than the console's timeout for a request.
+const ACTION_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The demo's cluster.
+pub(super) struct Cluster {
+    nodes: Vec<Node>,
+    /// The links that are cut, each with the lower id first.
+    cuts: Mutex<BTreeSet<(u32, u32)>>,
+}
+
+struct Node {
+    id: u32,
+    port: u16,
+    process: Mutex<NodeProcess>,
+    /// The peers whose links have changed since the process was last told. Held while it is being told, so
+    /// that commands arrive in order.
+    unsent: tokio::sync::Mutex<BTreeSet<u32>>,
+}
+
+impl Cluster {
+    /// A cluster whose nodes haven't been started.
+    pub(super) fn new(binary: &Path, folder: &Path, first_port: u16) -> Self {
+        let node = |index: u16| {
+            let (id, port) = (u32::from(index) + 1, first_port + index);
+            let process = NodeProcess::new(binary, folder, id, port, (index > 0).then_some(first_port));
+            Node { id, port, process: Mutex::new(process), unsent: Default::default() }
+        };
+        Self { nodes: (0..NODES).map(node).collect(), cuts: Mutex::default() }
+    }
+
+    /// Kills all nodes. Their data is about to be removed, so a graceful shutdown would only take longer.
+    pub(super) fn stop(&self) {
+        self.nodes.iter().for_each(|node| lock(&node.process).kill());
+    }
+
+    /// Executes a command on a node, waiting while it loads. An error reply is an error.
+    pub(super) async fn call(&self, id: u32, args: &[&str]) -> Result<Frame, String> {
+        let node = self.node(id)?;
+        node.call(args, Instant::now() + ACTION_TIMEOUT)
+            .await?
+            .ok_or_else(|| node.ended())
+            .and_then(|reply| reply.error().map(|error| node.refused(args, &error)).map_or(Ok(reply), Err))
+    }
+
+    fn node(&self, id: u32) -> Result<&Node, String> {
+        self.nodes.iter().find(|node| node.id == id).ok_or_else(|| format!("The demo has no node {id}."))
+    }
+
+    /// Resumes or restarts a node, and waits until it has its cuts and serves.
+    async fn start(&self, node: &Node) -> Result<(), String> {
+        let deadline = Instant::now() + ACTION_TIMEOUT;
+        let before = node.state();
+        let started = match before {
+            State::Ended => lock(&node.process).spawn(),
+            State::Paused => lock(&node.process).resume(),
+            State::Starting | State::Running => Ok(()),
+        };
+        started.map_err(|error| format!("{} can't be started: {error}.", name(node.id)))?;
+        if before == State::Ended {
+            let peers = self.nodes.iter().map(|peer| peer.id);
+            node.unsent.lock().await.extend(peers.filter(|peer| self.is_cut(node.id, *peer)));
+        }
+        let synced = self.send_drops(node, deadline).await;
+        // Any reply will do: a password may have been set.
+        let serves = node.call(&["EXISTS", "demo"], deadline).await;
+        lock(&node.process).mark_started();
+        if node.state() == State::Ended {
+            return Err(node.ended());
+        }
+        synced.and(serves.map(drop))
+    }
+
+    /// Cuts or heals a link. If a running end refuses, the link stays as it was.
+    async fn set_link(&self, a: u32, b: u32, is_cut: bool) -> Result<(), String> {
+        let (a, b) = (self.node(a.min(b))?, self.node(a.max(b))?);
+        if a.id == b.id {
+            return Err("A link needs two different nodes.".into());
+        }
+        let (was_cut, deadline) = (self.is_cut(a.id, b.id), Instant::now() + ACTION_TIMEOUT);
+        let result = self.change_link(a, b, is_cut, deadline).await;
+        if result.is_err() {
+            // The first error is the one that explains.
+            let _ = self.change_link(a, b, was_cut, deadline).await;
+        }
+        result
+    }
+
+    async fn change_link(&self, a: &Node, b: &Node, is_cut: bool, deadline: Instant) -> Result<(), String> {
+        match is_cut {
+            true => lock(&self.cuts).insert((a.id, b.id)),
+            false => lock(&self.cuts).remove(&(a.id, b.id)),
+        };
+        let update_end = async |end: &Node, peer: u32| {
+            end.unsent.lock().await.insert(peer);
+            self.send_drops(end, deadline).await
+        };
+        let (first, second) = tokio::join!(update_end(a, b.id), update_end(b, a.id));
+        first.and(second)
+    }
+
+    /// Tells a node about the links that have changed, unless it is paused or has ended.
+    async fn send_drops(&self, node: &Node, deadline: Instant) -> Result<(), String> {
+        let mut unsent = node.unsent.lock().await;
+        while let Some(&peer) = unsent.first() {
+            let id = peer.to_string();
+            let args = ["DEBUG", "DROP", &id, if self.is_cut(node.id, peer) { "1" } else { "0" }];
+            let Some(reply) = node.call(&args, deadline).await? else { break };
+            if let Some(error) = reply.error() {
+                return Err(node.refused(&args, &error));
+            }
+            unsent.remove(&peer);
+        }
+        Ok(())
+    }
+
+    fn is_cut(&self, a: u32, b: u32) -> bool {
+        lock(&self.cuts).contains(&(a.min(b), a.max(b)))
+    }
+}
+
+impl Supervisor for Cluster {
+    fn nodes(&self) -> Vec<DemoNode> {
+        let describe = |node: &Node| {
+            let process = match node.state() {
+                State::Running => Process::Running,
+                State::Paused => Process::Paused,
+                // The console must not choose a node that would answer LOADING.
+                State::Starting | State::Ended => Process::Killed,
+            };
+            DemoNode { id: node.id, port: node.port, process }
+        };
+        self.nodes.iter().map(describe).collect()
+    }
+
+    fn cuts(&self) -> Vec<(u32, u32)> {
+        lock(&self.cuts).iter().copied().collect()
+    }
+
+    fn apply(&self, action: Action) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            match action {
+                Action::Kill(id) => self.node(id).map(|node| lock(&node.process).kill()),
+                Action::Pause(id) => {
+                    let paused = lock(&self.node(id)?.process).pause();
+                    paused.map_err(|error| format!("{} can't be paused: {error}.", name(id)))
+                }
+                Action::Start(id) => self.start(self.node(id)?).await,
+                Action::Cut(a, b) => self.set_link(a, b, true).await,
+                Action::Heal(a, b) => self.set_link(a, b, false).await,
+            }
+        })
+    }
+}
+
+impl Connector for Cluster {
+    /// The console is served on loopback only, so a node sees the browser for what it is.
+    fn connect(&self, node: Option<u32>, _: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
+        Box::pin(async move {
+            let node = self.node(node.unwrap_or(1)).map_err(io::Error::other)?;
+            // The kernel would accept for a paused node, and the request would wait for its timeout.
+            match node.state() {
+                State::Paused => Err(io::Error::other(format!("{} is paused", name(node.id)))),
+                State::Ended => Err(io::Error::other(format!("{} isn't running", name(node.id)))),
+                State::Starting | State::Running => Ok(Box::new(node.connect().await?) as Box<dyn Stream>),
+            }
+        })
+    }
+}
+
+impl Node {
+    fn state(&self) -> State {
+        lock(&self.process).state()
+    }
+
+    async fn connect(&self) -> io::Result<TcpStream> {
+        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).await?;
+        stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+
+    /// Repeats an idempotent command until the reply isn't LOADING. `None` if the node is paused or ended.
+    async fn call(&self, args: &[&str], deadline: Instant) -> Result<Option<Frame>, String> {
+        while matches!(self.state(), State::Starting | State::Running) {
+            if let Ok(Ok(reply)) = timeout(REPLY_TIMEOUT, self.call_once(args)).await
+                && !reply.error().is_some_and(|error| error.starts_with("LOADING"))
+            {
+                return Ok(Some(reply));
+            }
+            if Instant::now() >= deadline {
+                let (name, log) = (name(self.id), lock(&self.process).log_tail());
+                return Err(format!("{name} doesn't answer. Its log ends with:\n{log}"));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(None)
+    }
+
+    async fn call_once(&self, args: &[&str]) -> io::Result<Frame> {
+        let (mut stream, mut bytes) = (self.connect().await?, Vec::new());
+        push_command(&mut bytes, args);
+        stream.write_all(&bytes).await?;
+        bytes.clear();
+        while stream.read_buf(&mut bytes).await? > 0 {
+            if let Some((reply, _)) =
+                Frame::parse(&bytes).map_err(|error| io::Error::other(error.to_string()))?
+            {
+                return Ok(reply);
+            }
+        }
+        Err(io::ErrorKind::UnexpectedEof.into())
+    }
+
+    fn ended(&self) -> String {
+        format!("{} has ended. Its log ends with:\n{}", name(self.id), lock(&self.process).log_tail())
+    }
+
+    fn refused(&self, args: &[&str], error: &str) -> String {
+        format!("{} has refused {}: {error}", name(self.id), args.join(" "))
+    }
+}
+
+/// No invariant spans a panic, so poisoning means nothing.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,67 @@
+//! Forms the demo's cluster, and shows the progress.
+
+use super::cluster::{Cluster, POLL_INTERVAL};
+use super::{name, say};
+use console::demo::{Action, Supervisor};
+use status::json::{Group, Report};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long the nodes may take to share the shards.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(120);
+/// How often a long wait says what it waits for.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Starts all nodes, and returns when each is ready and leads its share of the shards.
+pub(super) async fn form(cluster: &Cluster) -> Result<(), String> {
+    // One after the other, because ids are assigned in the order of joining.
+    for node in cluster.nodes() {
+        cluster.apply(Action::Start(node.id)).await?;
+        say(&format!("  {} is up, as node {}", name(node.id), node.id));
+    }
+    say("Spreading the shards over the nodes");
+    let started = Instant::now();
+    let mut next_progress = started + PROGRESS_INTERVAL;
+    while let Some(obstacle) = first_obstacle(cluster).await? {
+        if started.elapsed() >= SPREAD_TIMEOUT {
+            return Err(format!("the cluster isn't ready after {} s: {obstacle}", SPREAD_TIMEOUT.as_secs()));
+        }
+        if Instant::now() >= next_progress {
+            say(&format!("  {obstacle}"));
+            next_progress = Instant::now() + PROGRESS_INTERVAL;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Why the cluster isn't ready, as the first node that finds a reason sees it.
+async fn first_obstacle(cluster: &Cluster) -> Result<Option<String>, String> {
+    for node in cluster.nodes() {
+        let reply = cluster.call(node.id, &["SIHAI", "STATUS"]).await?;
+        let report = serde_json::from_slice(reply.as_bytes().unwrap_or_default())
+            .map_err(|error| format!("the status of {} can't be read: {error}", name(node.id)))?;
+        if let Some(obstacle) = obstacle(&report) {
+            return Ok(Some(obstacle));
+        }
+    }
+    Ok(None)
+}
+
+fn obstacle(report: &Report) -> Option<String> {
+    let is_placed = |group: &&Group| {
+        group.copies.len() == report.copies_wanted && group.copies.iter().all(|replica| replica.voter)
+    };
+    let shards = || report.groups.iter().filter(|group| !group.slots.is_empty());
+    let placed = shards().filter(is_placed).count();
+    let led_by = |id| shards().filter(|shard| shard.leader == Some(id)).count();
+    let leads: Vec<usize> = (1..=u32::from(super::NODES)).map(led_by).collect();
+    let share = shards().count() / leads.len();
+    if placed < shards().count() {
+        Some(format!("{placed} of {} shards have their replicas", shards().count()))
+    } else if leads.iter().any(|count| *count + 1 < share) {
+        Some(format!("the nodes lead {leads:?} shards"))
+    } else {
+        report.unsettled().next().map(|reason| format!("{} isn't ready: {reason}", name(report.node)))
+    }
+}

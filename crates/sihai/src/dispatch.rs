@@ -1,0 +1,80 @@
+//! Runs the subcommand that the command line names, and prints its error.
+
+use crate::cli::{Cli, Command, manual};
+use crate::{
+    Exit, backup, certs, check, database, demo, export, import, job, members, recover, restore, status,
+};
+use client::human;
+use server::config::{Options, Settings};
+use server::{host, logging};
+use std::io::Write;
+
+/// Reads the command line and the environment, and does what they say.
+pub fn run() -> Exit {
+    let (cli, warnings) = Cli::read();
+    if !matches!(cli.command, Command::Serve(_) | Command::Demo(_)) {
+        print_warnings(&warnings);
+    }
+    let success = |()| Exit::Success;
+    let result = match cli.command {
+        Command::Serve(options) => serve(*options, &warnings),
+        Command::Demo(arguments) => demo::run(&arguments).map(success),
+        Command::Status(arguments) => status::run(&arguments),
+        Command::Completions { shell } => manual::print_completions(shell).map(success),
+        Command::Manual { dir } => manual::write_pages(&dir).map(success),
+        Command::Node(command) => members::run(&command).map(success),
+        Command::Database(arguments) => database::run(&arguments).map(success),
+        Command::Import(arguments) => import::run(&arguments),
+        Command::Export(arguments) => export::run(&arguments),
+        Command::Backup(command) => backup::run(&command),
+        Command::Restore(arguments) => restore::run(&arguments),
+        Command::Job(command) => job::run(&command),
+        Command::Recover(arguments) => recover::run(&arguments).map(success),
+        Command::Certs(arguments) => certs::run(&arguments).map(success),
+        Command::Check(arguments) => check::run(&arguments.dir),
+        Command::Version => {
+            print_version();
+            Ok(Exit::Success)
+        }
+    };
+    result.unwrap_or_else(|message| {
+        print_error(&message);
+        Exit::Failure
+    })
+}
+
+fn serve(options: Options, warnings: &[String]) -> Result<Exit, String> {
+    let with_log =
+        |settings: Settings| logging::init(&settings.log_level, settings.log_format).map(|()| settings);
+    match options.resolve().and_then(with_log) {
+        Ok(settings) => {
+            logging::stop_on_panic();
+            warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+            host::run(&settings).map(|()| Exit::Success)
+        }
+        Err(error) => {
+            // A misspelled variable may be the cause.
+            print_warnings(warnings);
+            print_error(&error.to_string());
+            Ok(Exit::Usage)
+        }
+    }
+}
+
+fn print_version() {
+    println!("sihai {} ({}, {})", env!("CARGO_PKG_VERSION"), std::env::consts::ARCH, std::env::consts::OS);
+    println!("protocol between nodes: version {}", server::handshake::VERSION);
+    println!("built with debug assertions: {}", if cfg!(debug_assertions) { "yes" } else { "no" });
+}
+
+fn print_warnings(warnings: &[String]) {
+    warnings.iter().for_each(|warning| print_error(&format!("warning: {warning}")));
+}
+
+/// Writes a message to stderr. It may quote a file's name or a server's reply, which must not control the
+/// terminal.
+fn print_error(message: &str) {
+    let lines: Vec<_> = message.lines().map(human::printable).collect();
+    // The exit status still reports the failure if stderr is closed.
+    let _ = writeln!(std::io::stderr(), "sihai: {}", lines.join("\n"));
+}

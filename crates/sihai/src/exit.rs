@@ -1,0 +1,21 @@
+//! The exit statuses of `sihai`, on which scripts depend.
+
+/// How a subcommand has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exit {
+    /// Everything was done.
+    Success = 0,
+    /// It has failed, or found a fault.
+    Failure = 1,
+    /// The flags or the configuration are wrong.
+    Usage = 2,
+    /// It has succeeded, with exceptions that it has reported.
+    WithExceptions = 3,
+}
+
+impl Exit {
+    /// The status of work that has ended without an error, but may have left something out.
+    pub(crate) fn complete_if(is_complete: bool) -> Self {
+        if is_complete { Self::Success } else { Self::WithExceptions }
+    }
+}

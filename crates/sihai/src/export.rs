@@ -1,0 +1,206 @@
+//! `sihai export`: writes all keys of a cluster as an RDB file. The node sends it as a full sync to a
+//! replica, and it is validated on its way to the destination.
+
+/// The command line.
+pub mod arguments;
+/// Files, pipes and standard output.
+mod destination;
+/// From the directory of a stopped node.
+mod offline;
+
+use self::arguments::Export;
+use self::destination::Destination;
+use crate::Exit;
+use crate::origin::{FullSync, Origin};
+use crate::progress::Progress;
+use client::connection::Connection;
+use client::human::{bytes, duration, keys};
+use client::uninterrupted::Uninterrupted;
+use keyspace::rdb::VERSION_FIELD_EXPIRY;
+use keyspace::rdb::file::{Item, Reader};
+use std::io::Read;
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+/// The read buffer size.
+const CHUNK_BYTES: usize = 1 << 20;
+/// How long the node may be silent. While it prepares the snapshots it sends a keepalive every second.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// How often to print that the snapshots are still awaited.
+const WAIT_NOTICE_PERIOD: Duration = Duration::from_secs(5);
+/// The magic word and the version, at the start of a file.
+const HEADER_BYTES: usize = 9;
+
+/// A summary of the exported file.
+#[derive(Default)]
+struct Contents {
+    header: Vec<u8>,
+    keys: u64,
+    bytes: u64,
+    omitted: Vec<String>,
+}
+
+/// Runs the export. An exception is that the file was written but lacks the databases that were reported.
+pub fn run(arguments: &Export) -> Result<Exit, String> {
+    if client::url::is_url(&arguments.file) {
+        return Err("FILE is a URL: give the node with --addr, and name a file".into());
+    }
+    let mut destination = Destination::open(&arguments.file, arguments.overwrite)?;
+    if !arguments.dir.is_empty() {
+        return offline::export(arguments, destination);
+    }
+    let origin = Origin {
+        address: arguments.asked.addr.clone(),
+        credentials: arguments.asked.credentials()?,
+        database: None,
+        version: arguments.rdb_version,
+    };
+    let mut progress = Progress::new(0, None);
+    let mut source = request_file(&origin)?;
+    let copied = copy(&mut source, &mut destination, &mut progress);
+    progress.end();
+    let contents = copied
+        .and_then(|contents| destination.finish().map(|()| contents))
+        .map_err(|why| format!("{why}. {}", destination.after_failure()))?;
+    let report = report(&contents, &destination.name(), origin.version, progress.elapsed());
+    match destination.is_stream() {
+        true => eprintln!("{report}"),
+        false => println!("{report}"),
+    }
+    for database in &contents.omitted {
+        eprintln!("NOT in it: {database}. Export through that node to get it");
+    }
+    Ok(Exit::complete_if(contents.omitted.is_empty()))
+}
+
+/// Requests the file and waits until it starts, which takes as long as the shards need for their snapshots.
+fn request_file(origin: &Origin) -> Result<FullSync, String> {
+    let connection = connect(origin)?;
+    let (began, (waiting, ended)) = (Instant::now(), channel::<()>());
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            while ended.recv_timeout(WAIT_NOTICE_PERIOD) == Err(RecvTimeoutError::Timeout) {
+                eprintln!("waiting for the snapshots of the shards: {}", duration(began.elapsed()));
+            }
+        });
+        let sync = origin.sync(connection, false);
+        drop(waiting);
+        sync
+    })
+}
+
+/// Like [`Origin::connect`], but its errors don't name the flags of `import`.
+fn connect(origin: &Origin) -> Result<Connection, String> {
+    let address = &origin.address;
+    let mut connection = Connection::to_node(address, &origin.credentials, TIMEOUT)?;
+    let pong =
+        connection.call(&[b"PING"]).map_err(|error| format!("the connection to {address} broke: {error}"))?;
+    match pong.error() {
+        Some(error) if error.starts_with("NOAUTH") => {
+            Err(format!("{address} wants a password: --password-file FILE, or SIHAI_AUTH in the environment"))
+        }
+        Some(error) => Err(format!("{address} answers: {error}")),
+        None => Ok(connection),
+    }
+}
+
+/// Copies a file, and parses it on the way.
+fn copy(
+    source: &mut impl Read,
+    destination: &mut Destination,
+    progress: &mut Progress,
+) -> Result<Contents, String> {
+    let mut reader = Reader::new();
+    let mut chunk = vec![0; CHUNK_BYTES];
+    let mut contents = Contents::default();
+    loop {
+        let count = Uninterrupted(&mut *source).read(&mut chunk).map_err(|error| {
+            format!(
+                "the node ended the file too early, at byte {} ({error}); its log says why",
+                contents.bytes
+            )
+        })?;
+        destination.write(&chunk[..count])?;
+        contents.header.extend(chunk[..count].iter().take(HEADER_BYTES - contents.header.len()));
+        contents.bytes += count as u64;
+        if count == 0 {
+            reader.finish();
+        } else {
+            reader.feed(&chunk[..count]);
+        }
+        loop {
+            match reader.next_item() {
+                Ok(Some(Item::Key(_))) => contents.keys += 1,
+                Ok(Some(Item::Aux { name, value })) if name == keyspace::rdb::file::OMITTED_FIELD => {
+                    contents.omitted.push(String::from_utf8_lossy(&value).into_owned());
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => break,
+                Err(error) => {
+                    return Err(format!(
+                        "the received data can't be parsed after byte {}: {error}",
+                        reader.position()
+                    ));
+                }
+            }
+        }
+        progress.show("exporting", contents.keys, contents.bytes);
+        if count == 0 {
+            return Ok(contents);
+        }
+    }
+}
+
+fn report(contents: &Contents, destination: &str, wanted_version: Option<u16>, took: Duration) -> String {
+    let header = String::from_utf8_lossy(&contents.header);
+    let version: u16 = header.trim_start_matches(char::is_alphabetic).parse().unwrap_or_default();
+    let mut report = format!(
+        "{} {} in {destination} ({}, RDB version {version}), all as of one moment after the export began; that took {}\n\
+         Functions are in it, too. Users (ACL LIST), and names and modes of databases (DATABASE LIST), are NOT: such a file has no place \
+         for them",
+        keys(contents.keys),
+        if contents.keys == 1 { "is" } else { "are" },
+        bytes(contents.bytes),
+        duration(took)
+    );
+    if wanted_version.is_none() && version == VERSION_FIELD_EXPIRY {
+        report += "\nFields of hashes expire, so the file needs Redis 7.4 or later, or Sihai; --rdb-version 80 writes one for Valkey 9";
+    }
+    report
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use keyspace::rdb::file::Writer;
+    use std::io::{self, ErrorKind};
+
+    /// Yields one byte at a time, each after an interruption.
+    struct Interrupting<'a> {
+        bytes: &'a [u8],
+        was_interrupted: bool,
+    }
+
+    impl Read for Interrupting<'_> {
+        fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+            self.was_interrupted = !self.was_interrupted;
+            if self.was_interrupted {
+                Err(ErrorKind::Interrupted.into())
+            } else {
+                self.bytes.read(&mut to[..1])
+            }
+        }
+    }
+
+    #[test]
+    fn interrupted_reads_are_retried() {
+        let dir = server::test_dir("export");
+        let (path, file) = (dir.join("dump.rdb"), Writer::with_field_expiry().finish());
+        let mut destination = Destination::open(&path, false).unwrap();
+        let mut source = Interrupting { bytes: &file, was_interrupted: false };
+        copy(&mut source, &mut destination, &mut Progress::new(0, None)).unwrap();
+        destination.finish().unwrap();
+        assert_eq!(std::fs::read(path).unwrap(), file);
+        std::fs::remove_dir_all(dir).unwrap();
+    }
+}

@@ -1,0 +1,149 @@
+//! `sihai import`: loads the keys of a Redis file, or of a running Redis or Redis Cluster, into a running
+//! node.
+//!
+//! Every source becomes an RDB stream: a file (`input`), a replayed append-only file (`aof`), or a server's
+//! full sync to a replica (`live`, `cluster`). `run` reads it and hands its keys to `load`, and progress is
+//! saved next to a file (`state`). With `--follow`, the origin's replication stream comes next (`follow`, `apply`).
+//!
+//! An import never overwrites a key unless asked to, and never exits with status 0 while data are missing.
+
+/// Append-only files.
+mod aof;
+/// Applies an origin's changes to the target.
+mod apply;
+/// The command line.
+pub mod arguments;
+/// The masters of a Redis Cluster.
+mod cluster;
+/// Expiry times while an origin is followed.
+mod deadlines;
+/// Commands of Redis and Valkey in one form.
+mod dialect;
+/// Reads an origin's replication stream.
+mod follow;
+/// Files, pipes and gzip.
+mod input;
+/// The rate limit.
+mod limit;
+/// Copies running servers.
+mod live;
+/// Rewrites commands for `--db` and `--into`.
+mod remap;
+/// Messages about items that can't be taken.
+mod report;
+/// Reads an RDB stream and sends its keys.
+mod run;
+/// Saved progress.
+mod state;
+
+use self::arguments::Import;
+use crate::Exit;
+use crate::load::sender::{Existing, Target};
+use crate::progress::Progress;
+use input::Input;
+use run::Run;
+use serde::{Deserialize, Serialize};
+use state::State;
+use std::path::Path;
+use std::time::Instant;
+
+/// Which source databases are imported, and into which target databases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DbMapping {
+    /// Import only this database.
+    pub only: Option<u64>,
+    /// Import into this database instead of the original one.
+    pub into: Option<u64>,
+}
+
+impl DbMapping {
+    /// The target database for a source database; `None` if it isn't selected.
+    pub fn target_of(&self, database: u64) -> Option<u64> {
+        let wanted = self.only.is_none_or(|only| only == database);
+        wanted.then(|| self.into.unwrap_or(database))
+    }
+
+    /// Whether keys of several databases go into one.
+    pub fn merges(&self) -> bool {
+        self.only.is_none() && self.into.is_some()
+    }
+}
+
+/// Runs the import.
+pub fn run(arguments: &Import) -> Result<Exit, String> {
+    let target = Target {
+        address: arguments.asked.addr.clone(),
+        credentials: arguments.asked.credentials()?,
+        existing: match (arguments.replace, arguments.skip_existing) {
+            (true, _) => Existing::Replace,
+            (false, true) => Existing::Keep,
+            (false, false) => Existing::Fail,
+        },
+        resumed: false,
+    };
+    match (&arguments.file, &arguments.from) {
+        (Some(path), _) => import_file(arguments, target, path),
+        (None, Some(url)) => live::import(arguments, &target, url),
+        (None, None) => Err("name a file, or a running Redis with --from".into()),
+    }
+}
+
+fn import_file(arguments: &Import, mut target: Target, path: &Path) -> Result<Exit, String> {
+    if client::url::is_url(path) {
+        return Err("FILE is a URL: to copy a running Redis, give it with --from".into());
+    }
+    let began = Instant::now();
+    let mapping = DbMapping { only: arguments.db, into: arguments.into };
+    if !arguments.dry_run {
+        // Fail early: replaying an append-only file takes long.
+        target.connect()?;
+    }
+    let mut input = Input::open(path, arguments.state.as_deref(), mapping)?;
+    let state_path = input.state_path.clone().filter(|_| !arguments.dry_run);
+    let earlier = match &state_path {
+        Some(path) if !arguments.restart => earlier_import(path, &target, mapping)?,
+        _ => None,
+    };
+    let reader = input.reader(earlier.as_ref())?;
+    target.resumed = earlier.is_some();
+    let mut progress = Progress::new(reader.position(), input.total_bytes);
+    if let Some(state) = &earlier {
+        let done = client::human::keys(state.counts.imported);
+        progress.print_line(&format!("going on where an earlier import stopped: {done} were in"));
+    }
+    let connections = (!arguments.dry_run).then_some(usize::from(arguments.connections));
+    let mut run = Run::new(&target, mapping, connections, progress)?;
+    if let Some(path) = state_path {
+        run.save_state_to(path, input.stored_bytes, earlier);
+    }
+    input.skipped.iter().for_each(|line| run.report_skipped(line));
+    if let Err(message) = run.pump(&mut input.bytes, reader).and_then(|()| run.finish()) {
+        return Err(run.failed(&message));
+    }
+    run.remove_state();
+    // Added last, so that the state file doesn't hold them: a resumed import finds them again.
+    run.counts.left_out += input.skipped.len() as u64;
+    println!("{}", run.counts.summary(began.elapsed(), arguments.dry_run));
+    Ok(if run.counts.is_incomplete() { Exit::WithExceptions } else { Exit::Success })
+}
+
+/// The saved state of an interrupted import, checked against this target and mapping.
+fn earlier_import(path: &Path, target: &Target, mapping: DbMapping) -> Result<Option<State>, String> {
+    let Some(state) = State::read(path)? else { return Ok(None) };
+    if state.target != target.address || state.choice != mapping {
+        return Err(format!(
+            "{} is of an import into {} with other databases: give the same --addr, --db and --into, or --restart to start over",
+            path.display(),
+            state.target
+        ));
+    }
+    if !state.traces.matches(&mut target.connect()?).map_err(|error| target.failed(&error))? {
+        return Err(format!(
+            "{} says that {} are in already, but they aren't: {} was emptied since then, or is another cluster. Give --restart to start over",
+            path.display(),
+            client::human::keys(state.counts.imported),
+            target.address
+        ));
+    }
+    Ok(Some(state))
+}

@@ -1,0 +1,384 @@
+//! Applies one origin's replication stream to the target, in order.
+//!
+//! Transactions and scripts arrive as their individual commands, and each is applied separately. If one can't
+//! be applied, following ends, because the copy would be inexact.
+
+use super::DbMapping;
+use super::cluster::{self, Master};
+use super::deadlines::{Change, Deadlines, Pass};
+use super::dialect::{Dialect, field_args};
+use super::remap::{number, remap};
+use crate::load::plan::{Command, RestorePlan, to_command};
+use crate::load::sender::Target;
+use base::UnixMillis;
+use client::connection::Connection;
+use client::human::quoted;
+use client::retry::{ErrorKind, Failure, retry};
+use keyspace::rdb::file::Key;
+use resp::Frame;
+use server::clock;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// How many expiry times are read or set in one round trip, and how many keys one SCAN asks for.
+const BATCH_KEYS: usize = 1000;
+
+const INEXACT: &str = "The copy is no longer exact: start over with --replace";
+
+/// The state that the initial copy passes on to following.
+#[derive(Debug, Default)]
+pub struct Tracking {
+    /// The expiry times that were set.
+    pub deadlines: Deadlines,
+    /// Tracks the keys that were skipped.
+    pub dialect: Dialect,
+    /// The target's databases that were written to.
+    pub databases: BTreeSet<u64>,
+    /// How far the target's clock is ahead of this machine's.
+    ahead_ms: u64,
+}
+
+impl Tracking {
+    /// Asks the target for its time, by which keys expire there.
+    pub fn new(target: &Target) -> Result<Self, String> {
+        let reply = target.connect()?.call(&[b"TIME"]).map_err(|error| target.failed(&error))?;
+        let seconds = reply.elements().and_then(|parts| number(parts.first()?.as_bytes()?));
+        let ahead_ms = clock::wall().until(UnixMillis(seconds.unwrap_or(0).saturating_mul(1000)));
+        Ok(Self { ahead_ms, ..Self::default() })
+    }
+
+    /// The later of this machine's time and the target's.
+    pub fn now(&self) -> UnixMillis {
+        clock::wall().plus(self.ahead_ms)
+    }
+}
+
+/// One connection to the target.
+pub struct Applier<'a> {
+    /// Expiry times and skipped keys.
+    pub tracking: Tracking,
+    /// How many commands were applied.
+    pub applied: u64,
+    /// Lines that name skipped keys, until the caller takes them.
+    pub skipped: Vec<String>,
+    /// Whether the stream is between MULTI and EXEC.
+    pub is_in_transaction: bool,
+    target: &'a Target,
+    /// Opened when it is first needed, and again after an error.
+    connection: Option<Connection>,
+    mapping: DbMapping,
+    /// The origin, if it is one master of a cluster.
+    master: Option<&'a Master>,
+    /// The origin's currently selected database.
+    database: u64,
+    /// The database that is selected at the target once `queued` is sent.
+    selected: Option<u64>,
+    queued: Vec<Command>,
+}
+
+impl<'a> Applier<'a> {
+    /// Continues where the initial copy has left `tracking`.
+    pub fn new(
+        target: &'a Target,
+        mapping: DbMapping,
+        master: Option<&'a Master>,
+        mut tracking: Tracking,
+    ) -> Self {
+        tracking.deadlines.begin_following();
+        Self {
+            tracking,
+            applied: 0,
+            skipped: Vec::new(),
+            is_in_transaction: false,
+            target,
+            connection: None,
+            mapping,
+            master,
+            database: 0,
+            selected: None,
+            queued: Vec::new(),
+        }
+    }
+
+    /// Applies the complete commands at the start of `input`. Returns the number of bytes consumed.
+    pub fn apply(&mut self, input: &[u8]) -> Result<usize, String> {
+        let mut at = 0;
+        let mut translated = Ok(());
+        while translated.is_ok() {
+            let found = Frame::parse(&input[at..])
+                .map_err(|error| format!("the origin's replication stream can't be parsed: {error}"))?;
+            let Some((frame, taken)) = found else { break };
+            at += taken;
+            let args = frame.elements().unwrap_or_default().iter().filter_map(Frame::as_bytes);
+            translated = self.translate(args.map(<[u8]>::to_vec).collect());
+        }
+        self.flush()?;
+        self.check_lapse()?;
+        translated.map(|()| at)
+    }
+
+    /// Advances the running pass over the expiry times.
+    pub fn step_pass(&mut self) -> Result<(), String> {
+        self.change_times()?;
+        self.check_lapse()
+    }
+
+    /// Gives all keys and fields the origin's expiry times.
+    pub fn release(&mut self) -> Result<(), String> {
+        self.tracking.deadlines.begin_pass(Pass::Release);
+        while self.tracking.deadlines.is_in_pass() {
+            self.change_times()?;
+        }
+        Ok(())
+    }
+
+    fn check_lapse(&self) -> Result<(), String> {
+        if self.tracking.deadlines.has_lapsed(self.tracking.now()) {
+            let address = &self.target.address;
+            return Err(format!(
+                "the import was held up for minutes, so keys may have expired at {address} that the origin has kept. {INEXACT}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Queues the target's commands for one of the origin.
+    fn translate(&mut self, command: Command) -> Result<(), String> {
+        let Some(name) = command.first() else { return Ok(()) };
+        match (&name.to_ascii_uppercase()[..], self.master) {
+            (b"SELECT", _) => {
+                self.database = command.get(1).and_then(|arg| number(arg)).unwrap_or(self.database);
+                return Ok(());
+            }
+            (b"MULTI", _) => self.is_in_transaction = true,
+            (b"EXEC", _) => self.is_in_transaction = false,
+            (b"RESTORE-ASKING", Some(master)) => {
+                return Err(format!("{}. {INEXACT}", cluster::resharded(&master.origin.address)));
+            }
+            _ => {}
+        }
+        let (database, commands) = remap(self.mapping, self.database, command)?;
+        for command in commands {
+            let now = self.tracking.now();
+            let translated = self.tracking.dialect.translate(self.database, command, now);
+            let translated = translated.map_err(|error| format!("{error}. {INEXACT}"))?;
+            self.skipped.extend(translated.skipped);
+            for command in translated.commands {
+                self.queue(database, command, now)?;
+                self.applied += 1;
+            }
+        }
+        Ok(())
+    }
+
+    fn queue(&mut self, database: u64, mut command: Command, now: UnixMillis) -> Result<(), String> {
+        self.select(database);
+        match (&command[0][..], &command[1..], self.master) {
+            (b"FLUSHDB", _, Some(master)) => return self.delete_keys_of(master, database),
+            (b"FLUSHALL", _, Some(master)) => {
+                let databases = self.tracking.databases.clone();
+                return databases.into_iter().try_for_each(|database| self.delete_keys_of(master, database));
+            }
+            // Every master gets its own copy of these, and the target has one set of libraries.
+            (b"FUNCTION", [load, source], Some(_)) if load == b"LOAD" => {
+                command = to_command(&[b"FUNCTION", b"LOAD", b"REPLACE", source]);
+            }
+            (b"RESTORE", [_, _, _, ..], _) => return self.queue_restore(database, command, now),
+            // The condition held at the origin, or the command wouldn't have been sent. The target has other
+            // times to compare.
+            (b"PEXPIREAT", ..) => command.truncate(3),
+            (b"HPEXPIREAT", ..) => match self.resolve_condition(database, command)? {
+                Some(resolved) => command = resolved,
+                None => return Ok(()),
+            },
+            _ => {}
+        }
+        self.tracking.deadlines.postpone_command(now, database, &mut command);
+        self.queued.push(command);
+        Ok(())
+    }
+
+    /// A dump may hold expiry times of fields, and be larger than one write.
+    fn queue_restore(&mut self, database: u64, mut command: Command, now: UnixMillis) -> Result<(), String> {
+        let value = keyspace::rdb::read_any_dump(&command[3])
+            .map_err(|error| format!("RESTORE {} can't be read: {error}. {INEXACT}", quoted(&command[1])))?;
+        let expires_at = number(&command[2]).filter(|at| *at > 0).map(UnixMillis);
+        let mut key =
+            Key { database, key: command.swap_remove(1), value, expires_at, idle_s: None, frequency: None };
+        self.tracking.deadlines.postpone_key(now, database, &mut key);
+        let plan = RestorePlan::new(&key, true);
+        self.queued.push(plan.first);
+        self.queued.extend(plan.rest);
+        Ok(())
+    }
+
+    /// Rewrites a conditional HPEXPIREAT to name only the fields for which the condition held; `None` if
+    /// there is none.
+    fn resolve_condition(&mut self, database: u64, mut command: Command) -> Result<Option<Command>, String> {
+        let (Some(Range { start: 6, end }), Some(new)) =
+            (field_args(&command), command.get(2).and_then(|at| number(at)))
+        else {
+            return Ok(Some(command));
+        };
+        let condition = command.remove(3).to_ascii_uppercase();
+        // The origin sends the command only if it changed something, but Valkey and Redis 7.4 still list all
+        // fields.
+        if end == 7 {
+            return Ok(Some(command));
+        }
+        self.flush()?;
+        let query = [&to_command(&[b"HPEXPIRETIME", &command[1]]), &command[3..]].concat();
+        let times = self.send(&[query], true)?;
+        let fields = command.split_off(5).into_iter().zip(times[0].elements().unwrap_or_default());
+        let fields = fields.filter_map(|(field, time)| {
+            let old = parse_expiry(time)
+                .map(|at| self.tracking.deadlines.origin_time(database, &command[1], &field, at).0);
+            let holds = match &condition[..] {
+                b"NX" => old.is_none(),
+                b"XX" => old.is_some(),
+                b"GT" => old.is_some_and(|old| new > old),
+                _ => old.is_none_or(|old| new < old),
+            };
+            holds.then_some(field)
+        });
+        let fields: Vec<_> = fields.collect();
+        command[4] = fields.len().to_string().into_bytes();
+        Ok((!fields.is_empty()).then(|| [command, fields].concat()))
+    }
+
+    /// A flush of one master must leave the keys of the others.
+    fn delete_keys_of(&mut self, master: &Master, database: u64) -> Result<(), String> {
+        self.select(database);
+        let mut cursor = b"0".to_vec();
+        loop {
+            self.flush()?;
+            // With SLOTS, a scan covers all shards under any `cluster-emulation`.
+            let count = BATCH_KEYS.to_string();
+            let page = self.send(
+                &[to_command(&[b"SCAN", &cursor, b"COUNT", count.as_bytes(), b"SLOTS", b"0", b"16383"])],
+                true,
+            )?;
+            let Some([Frame::Bulk(next), Frame::Array(keys)]) = page[0].elements() else {
+                return Err(format!("{} gave no page of keys for SCAN. {INEXACT}", self.target.address));
+            };
+            for key in keys
+                .iter()
+                .filter_map(Frame::as_bytes)
+                .filter(|key| master.slots.contains(base::slot_of(key)))
+            {
+                self.queue(database, to_command(&[b"DEL", key]), self.tracking.now())?;
+            }
+            if next == b"0" {
+                return Ok(());
+            }
+            cursor.clone_from(next);
+        }
+    }
+
+    /// One step of the running pass: reads times back, and changes those that are still as the import set
+    /// them.
+    fn change_times(&mut self) -> Result<(), String> {
+        let changes = self.tracking.deadlines.step(self.tracking.now());
+        let by_database = changes.chunk_by(|one, next| one.database == next.database);
+        for changes in by_database.flat_map(|changes| changes.chunks(BATCH_KEYS)) {
+            self.select(changes[0].database);
+            self.flush()?;
+            let queries: Vec<_> =
+                changes.iter().map(|change| expiry_command(change, b"PEXPIRETIME", None)).collect();
+            let times = self.send(&queries, true)?;
+            let is_ours = |(change, time): &(&Change, &Frame)| parse_expiry(time) == Some(change.from);
+            let updates = changes.iter().zip(&times).filter(is_ours);
+            let updates: Vec<_> =
+                updates.map(|(change, _)| expiry_command(change, b"PEXPIREAT", Some(change.to))).collect();
+            self.send(&updates, true)?;
+            for outcome in changes.iter().zip(&times) {
+                self.tracking.deadlines.complete_change(outcome.0.clone(), is_ours(&outcome));
+            }
+        }
+        Ok(())
+    }
+
+    fn select(&mut self, database: u64) {
+        if self.selected.replace(database) != Some(database) {
+            self.tracking.databases.insert(database);
+            self.queued.push(to_command(&[b"SELECT", database.to_string().as_bytes()]));
+        }
+    }
+
+    fn flush(&mut self) -> Result<(), String> {
+        let queued = std::mem::take(&mut self.queued);
+        self.send(&queued, false).map(drop)
+    }
+
+    /// Executes commands in order and returns the replies. A command that fails transiently is retried, but
+    /// not after a later one has taken effect, unless the commands are `idempotent` and independent.
+    fn send(&mut self, commands: &[Command], idempotent: bool) -> Result<Vec<Frame>, String> {
+        if commands.is_empty() {
+            return Ok(Vec::new());
+        }
+        // After an error the connection is dropped, and with it the selected database.
+        let selected = self.selected.take();
+        let mut connection = self.connection.take().map_or_else(|| self.target.connect(), Ok)?;
+        let address = &self.target.address;
+        let mut replies = Vec::with_capacity(commands.len());
+        retry(|deadline| {
+            let left = &commands[replies.len()..];
+            let mut received = connection.call_all(left).map_err(|error| {
+                Failure::Permanent(format!(
+                    "the connection to {address} broke while changes were applied: {error}. {INEXACT}"
+                ))
+            })?;
+            let failure = left.iter().zip(&received).enumerate().find_map(|(at, (command, reply))| {
+                Some((at, reply.error().filter(|error| !is_harmless(command, error))?))
+            });
+            let Some((at, error)) = failure else {
+                replies.append(&mut received);
+                return Ok(());
+            };
+            let is_unexecuted = |reply: &Frame| {
+                reply.error().is_some_and(|error| ErrorKind::of(&error) == ErrorKind::NotExecuted)
+            };
+            let repeatable = idempotent && ErrorKind::of(&error) != ErrorKind::Rejected
+                || received[at..].iter().all(is_unexecuted);
+            let command = quoted(&left[at][..left[at].len().min(2)].join(&b' '));
+            let message = format!("{command} was refused by {address}: {error}. {INEXACT}");
+            if at > 0 {
+                deadline.renew();
+            }
+            replies.extend(received.drain(..at));
+            Err(if repeatable { Failure::Transient(message) } else { Failure::Permanent(message) })
+        })?;
+        (self.connection, self.selected) = (Some(connection), selected);
+        Ok(replies)
+    }
+}
+
+/// Whether an error leaves the copy as the command would have.
+fn is_harmless(command: &[Vec<u8>], error: &str) -> bool {
+    match (&command[0][..], command.get(1).map(Vec::as_slice)) {
+        // The key holds another type by now, so the field's time is gone.
+        (b"HPEXPIRETIME", _) => error.starts_with("WRONGTYPE"),
+        // Another master of the cluster has deleted it first.
+        (b"FUNCTION", Some(b"DELETE")) => error.contains("Library not found"),
+        _ => false,
+    }
+}
+
+/// The command `name` on the key of `change`, or its counterpart on the field.
+fn expiry_command(change: &Change, name: &[u8], time: Option<UnixMillis>) -> Command {
+    let mut command = to_command(&[name, &change.key]);
+    command.extend(time.map(|at| at.0.max(1).to_string().into_bytes()));
+    if let Some(field) = &change.field {
+        command[0].insert(0, b'H');
+        command.extend(to_command(&[b"FIELDS", b"1", field]));
+    }
+    command
+}
+
+/// The time in a reply of PEXPIRETIME, or of HPEXPIRETIME for one field.
+fn parse_expiry(reply: &Frame) -> Option<UnixMillis> {
+    match reply {
+        Frame::Integer(at) => u64::try_from(*at).ok().map(UnixMillis),
+        _ => parse_expiry(reply.elements()?.first()?),
+    }
+}

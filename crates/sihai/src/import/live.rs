@@ -1,0 +1,266 @@
+//! `--from`: copies a running Redis, or all masters of a Redis Cluster at once, each on a thread of its own.
+//!
+//! The threads share only [`Shared`]. The first failure stops them all.
+
+use super::DbMapping;
+use super::apply::{Applier, Tracking};
+use super::arguments::Import;
+use super::cluster::{self, Master};
+use super::follow::{self, Acknowledger};
+use super::run::Run;
+use crate::Exit;
+use crate::load::Counts;
+use crate::load::sender::Target;
+use crate::origin::Origin;
+use crate::progress::Progress;
+use client::connection::{Connection, Credentials};
+use client::human::grouped;
+use client::tls::ConnectorOptions;
+use keyspace::rdb::file::Reader;
+use server::signals::Signals;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+/// How often the masters of a cluster are asked whether their slots have moved.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// A signal this soon after the first is its duplicate, as `timeout` and some shells send one.
+const DUPLICATE_SIGNAL_WITHIN: Duration = Duration::from_secs(1);
+
+/// State that the copies of all origins share.
+#[derive(Debug)]
+pub struct Shared {
+    origins: usize,
+    began: Instant,
+    stop: Arc<AtomicBool>,
+    signals: OnceLock<Result<(), String>>,
+    failure: OnceLock<String>,
+    /// The function libraries that were sent; every master of a cluster has its own copy of them.
+    libraries: Mutex<BTreeSet<Vec<u8>>>,
+    /// How many origins are copied, and the sum of their counts.
+    copied: Mutex<(usize, Counts)>,
+    caught_up: AtomicUsize,
+    is_incomplete: AtomicBool,
+}
+
+impl Shared {
+    fn new(origins: usize) -> Self {
+        Self {
+            origins,
+            began: Instant::now(),
+            stop: Arc::default(),
+            signals: OnceLock::new(),
+            failure: OnceLock::new(),
+            libraries: Mutex::default(),
+            copied: Mutex::default(),
+            caught_up: AtomicUsize::new(0),
+            is_incomplete: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether a signal has come or a copy has failed.
+    pub fn is_stopping(&self) -> bool {
+        self.stop.load(Ordering::Relaxed)
+    }
+
+    /// Whether this library has yet to be sent; the caller then sends it.
+    pub fn claim_library(&self, source: &[u8]) -> bool {
+        self.libraries.lock().unwrap_or_else(PoisonError::into_inner).insert(source.to_vec())
+    }
+
+    /// Records that one origin is caught up with. Returns whether all are.
+    pub fn mark_caught_up(&self) -> bool {
+        self.caught_up.fetch_add(1, Ordering::Relaxed) + 1 == self.origins
+    }
+
+    /// Records that an item was skipped.
+    pub fn mark_incomplete(&self) {
+        self.is_incomplete.store(true, Ordering::Relaxed);
+    }
+
+    /// Adds one origin's counts, and prints the sum after the last.
+    fn add_copied(&self, counts: &Counts, dry_run: bool) {
+        let (origins, sum) = &mut *self.copied.lock().unwrap_or_else(PoisonError::into_inner);
+        *origins += 1;
+        sum.add(counts);
+        if *origins == self.origins {
+            println!("{}", sum.summary(self.began.elapsed(), dry_run));
+        }
+        if counts.is_incomplete() {
+            self.mark_incomplete();
+        }
+    }
+
+    fn fail(&self, error: String) {
+        self.failure.get_or_init(|| error);
+        self.stop.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Copies what `url` names, and follows it if that is asked for.
+pub fn import(arguments: &Import, target: &Target, url: &str) -> Result<Exit, String> {
+    let origin = origin_of(arguments, url)?;
+    let mapping = DbMapping { only: arguments.db.or(origin.database), into: arguments.into };
+    if !arguments.dry_run {
+        // Fail before an origin is made to fork.
+        target.connect()?;
+    }
+    let mut connection = origin.connect()?;
+    let masters = cluster::masters(&origin, &mut connection)?;
+    let shared = Shared::new(masters.as_ref().map_or(1, Vec::len));
+    let import = LiveImport { arguments, target, mapping, shared: &shared };
+    match &masters {
+        None => import.copy(&origin, connection, None).unwrap_or_else(|error| shared.fail(error)),
+        Some(masters) => {
+            drop(connection);
+            import.copy_cluster(masters);
+        }
+    }
+    match shared.failure.into_inner() {
+        Some(error) => Err(error),
+        None if shared.is_incomplete.into_inner() => Ok(Exit::WithExceptions),
+        None => Ok(Exit::Success),
+    }
+}
+
+fn origin_of(arguments: &Import, url: &str) -> Result<Origin, String> {
+    let tls = ConnectorOptions {
+        ca_file: arguments.from_tls_ca_file.clone(),
+        cert_file: arguments.from_tls_cert_file.clone(),
+        key_file: arguments.from_tls_key_file.clone(),
+        any_name: arguments.from_tls_any_name,
+    };
+    let mut origin = Origin::parse(url, &tls)?;
+    if origin.credentials.password.is_some() {
+        eprintln!(
+            "sihai: a password in an argument is seen by everybody on this machine (ps): --from-password-file FILE or \
+             SIHAI_FROM_AUTH in the environment keep it to yourself"
+        );
+    }
+    if origin.credentials.password.is_none() {
+        let login = Credentials::from_file_or_environment(
+            origin.credentials.user.take(),
+            arguments.from_password_file.as_deref(),
+            "SIHAI_FROM_AUTH",
+        )?;
+        origin.credentials = Credentials { tls: origin.credentials.tls, ..login };
+    }
+    Ok(origin)
+}
+
+/// The parameters of all copies.
+#[derive(Clone, Copy)]
+struct LiveImport<'a> {
+    arguments: &'a Import,
+    target: &'a Target,
+    mapping: DbMapping,
+    shared: &'a Shared,
+}
+
+impl LiveImport<'_> {
+    fn copy_cluster(self, masters: &[Master]) {
+        let addresses: Vec<&str> = masters.iter().map(|master| master.origin.address.as_str()).collect();
+        eprintln!("copying all masters of a Redis Cluster: {}", addresses.join(", "));
+        let unassigned = cluster::unassigned(masters);
+        if unassigned > 0 {
+            let slots = grouped(unassigned as u64);
+            eprintln!("NOT taken: any keys of the {slots} slots for which that node knows no master");
+            self.shared.mark_incomplete();
+        }
+        let moved = |change| self.shared.fail(format!("{change}.\nNOT complete: start over with --replace"));
+        std::thread::scope(|scope| {
+            // The channel closes when the last copy has ended.
+            let (running, ended) = channel::<()>();
+            for master in masters {
+                let running = running.clone();
+                scope.spawn(move || {
+                    let origin = &master.origin;
+                    if let Err(error) =
+                        origin.connect().and_then(|connection| self.copy(origin, connection, Some(master)))
+                    {
+                        self.shared.fail(format!("master {}: {error}", origin.address));
+                    }
+                    drop(running);
+                });
+            }
+            drop(running);
+            while ended.recv_timeout(CHECK_EVERY) == Err(RecvTimeoutError::Timeout) {
+                // An unreachable master is queried again, at the latest below.
+                masters.iter().filter_map(|master| master.change().ok().flatten()).for_each(moved);
+            }
+        });
+        if self.shared.failure.get().is_none() {
+            cluster::check(masters).unwrap_or_else(moved);
+        }
+    }
+
+    fn copy(self, origin: &Origin, connection: Connection, master: Option<&Master>) -> Result<(), String> {
+        let Self { arguments, target, mapping, shared } = self;
+        let label = master.map(|master| master.origin.address.as_str());
+        let mut sync = origin.sync(connection, arguments.follow)?;
+        let connections = usize::from(arguments.connections).div_ceil(shared.origins);
+        let progress = Progress::new(0, sync.total_bytes()).labelled(label);
+        let mut run = Run::new(target, mapping, (!arguments.dry_run).then_some(connections), progress)?;
+        run.shared = Some(shared);
+        if arguments.follow {
+            run.tracking = Some(Tracking::new(target)?);
+            shared.signals.get_or_init(|| stop_at_signal(shared.stop.clone())).clone()?;
+        }
+        let copied = run.pump(&mut sync, Reader::new()).and_then(|()| {
+            // Start acknowledging now: the last keys may be in flight for long.
+            let acknowledger = arguments.follow.then(|| Acknowledger::new(&sync)).transpose()?;
+            run.finish()?;
+            Ok(acknowledger)
+        });
+        let copied = copied.map_err(|error| run.failed(&error));
+        if copied.is_ok() {
+            shared.add_copied(&run.counts, arguments.dry_run);
+        }
+        let Some(tracking) = run.tracking.take() else { return copied.map(drop) };
+        drop(run);
+        let mut applier = Applier::new(target, mapping, master, tracking);
+        let mut progress = Progress::new(sync.offset, None).labelled(label);
+        let followed = copied.and_then(|acknowledger| {
+            let acknowledger = acknowledger.expect("an origin that is followed is acknowledged");
+            follow::follow(&mut sync, origin, &acknowledger, &mut applier, &mut progress, shared)
+        });
+        progress.end();
+        // The origin needn't keep changes for this replica while the times are set.
+        drop(sync);
+        let released =
+            applier.release().map_err(|error| format!("some keys expire later than at the origin: {error}"));
+        let offset = match (followed, released) {
+            (Err(error), Err(more)) => return Err(format!("{error}\nBesides, {more}")),
+            (followed, released) => released.and(followed)?,
+        };
+        let label = label.map(|address| format!("{address}: ")).unwrap_or_default();
+        println!("{label}stopped at offset {offset}: {} commands were applied", grouped(applier.applied));
+        Ok(())
+    }
+}
+
+/// Sets `stop` at the first signal, so that following ends in order and keys get their true expiry times. A
+/// second ends the process.
+fn stop_at_signal(stop: Arc<AtomicBool>) -> Result<(), String> {
+    let failed = |error| format!("signal handlers can't be installed: {error}");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let mut signals = {
+        let _runtime = runtime.enter();
+        Signals::listen()?
+    };
+    let wait = move || {
+        runtime.block_on(signals.next());
+        stop.store(true, Ordering::Relaxed);
+        let first = Instant::now();
+        while first.elapsed() < DUPLICATE_SIGNAL_WITHIN {
+            runtime.block_on(signals.next());
+        }
+        eprintln!(
+            "sihai: interrupted again. NOT complete: changes may be missing, and keys may expire later than at the origin"
+        );
+        std::process::exit(1);
+    };
+    std::thread::Builder::new().name("signals".into()).spawn(wait).map(drop).map_err(failed)
+}

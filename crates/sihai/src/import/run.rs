@@ -1,0 +1,429 @@
+//! One pass over an RDB stream: reads its keys, hands them to the connections in batches, and tracks what is
+//! acknowledged.
+
+use super::apply::Tracking;
+use super::live::Shared;
+use super::report::{skipped_line, unreadable};
+use super::state::{Fingerprint, State};
+use super::{DbMapping, limit};
+use crate::load::Counts;
+use crate::load::plan;
+use crate::load::sender::{Batch, BatchResult, Existing, SenderPool, Target};
+use crate::origin::END_MARK_BYTES;
+use crate::progress::Progress;
+use client::human::{grouped, quoted};
+use keyspace::rdb::file::{Checkpoint, Item, Key, Reader};
+use server::clock;
+use std::collections::VecDeque;
+use std::io::Read;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+/// The read buffer size.
+const CHUNK_BYTES: usize = 1 << 20;
+/// A batch is sent when it has this many keys, or this many source bytes.
+const BATCH_KEYS: usize = 512;
+const BATCH_BYTES: u64 = 256 << 10;
+/// How often progress is saved.
+const SAVE_EVERY: Duration = Duration::from_secs(1);
+/// The number of skipped items that are reported individually.
+const SKIPPED_LINES_MAX: u64 = 50;
+
+/// Why reading stopped.
+enum Failure {
+    /// The source is corrupt or unreachable.
+    Source(String),
+    /// The target doesn't accept the keys.
+    Target(String),
+}
+
+/// The file in which progress is saved.
+struct StateFile {
+    path: PathBuf,
+    file_bytes: u64,
+    saved_at: Instant,
+}
+
+/// A batch that is unacknowledged, or follows an unacknowledged one.
+struct Pending {
+    number: u64,
+    mark: Option<Checkpoint>,
+    counts: Counts,
+    sample: Option<(u64, Vec<u8>)>,
+    done: bool,
+}
+
+/// An import in progress.
+pub struct Run<'a> {
+    target: &'a Target,
+    mapping: DbMapping,
+    /// `None` in a dry run.
+    pool: Option<SenderPool>,
+    keys: Vec<Key>,
+    database: u64,
+    /// The source position at which the open batch starts.
+    first_byte: u64,
+    /// The counts since the last batch.
+    found: Counts,
+    next: u64,
+    pending: VecDeque<Pending>,
+    /// Everything before this mark is acknowledged.
+    acknowledged: Option<Checkpoint>,
+    /// The outcome of the keys that are acknowledged without a gap.
+    pub counts: Counts,
+    fingerprint: Fingerprint,
+    skipped_lines: u64,
+    progress: Progress,
+    state_file: Option<StateFile>,
+    /// Set if the origin's changes will be followed.
+    pub tracking: Option<Tracking>,
+    /// Set if the source is a running server.
+    pub shared: Option<&'a Shared>,
+}
+
+impl<'a> Run<'a> {
+    /// Opens this many `connections` to the target; `None` is a dry run.
+    pub fn new(
+        target: &'a Target,
+        mapping: DbMapping,
+        connections: Option<usize>,
+        progress: Progress,
+    ) -> Result<Self, String> {
+        let mut fingerprint = Fingerprint::default();
+        let pool = if let Some(connections) = connections {
+            // Fail before reading anything if the target is unreachable.
+            fingerprint = Fingerprint::of(&mut target.connect()?).map_err(|error| target.failed(&error))?;
+            Some(
+                SenderPool::new(target, connections)
+                    .map_err(|error| format!("a thread can't be started: {error}"))?,
+            )
+        } else {
+            None
+        };
+        Ok(Self {
+            target,
+            mapping,
+            pool,
+            keys: Vec::new(),
+            database: 0,
+            first_byte: 0,
+            found: Counts::default(),
+            next: 0,
+            pending: VecDeque::new(),
+            acknowledged: None,
+            counts: Counts::default(),
+            fingerprint,
+            skipped_lines: 0,
+            progress,
+            state_file: None,
+            tracking: None,
+            shared: None,
+        })
+    }
+
+    /// Saves progress to `path` from now on, and takes over the counts of an `earlier` import.
+    pub fn save_state_to(&mut self, path: PathBuf, file_bytes: u64, earlier: Option<State>) {
+        self.state_file = Some(StateFile { path, file_bytes, saved_at: Instant::now() });
+        if let Some(state) = earlier {
+            (self.counts, self.fingerprint) = (state.counts, state.traces);
+        }
+    }
+
+    /// Reads the whole source and submits its keys.
+    pub fn pump(&mut self, source: &mut dyn Read, mut reader: Reader) -> Result<(), String> {
+        match self.read_all(source, &mut reader) {
+            Ok(()) => Ok(()),
+            Err(Failure::Target(message)) => Err(message),
+            Err(Failure::Source(message)) => {
+                // Import the keys that could be read.
+                let flushed = self.send(reader.checkpoint()).and_then(|()| self.finish());
+                Err(flushed.err().map_or(message.clone(), |error| format!("{message}. Besides, {error}")))
+            }
+        }
+    }
+
+    fn read_all(&mut self, source: &mut dyn Read, reader: &mut Reader) -> Result<(), Failure> {
+        let mut chunk = vec![0; CHUNK_BYTES];
+        let mut mark = reader.checkpoint();
+        self.first_byte = reader.position();
+        loop {
+            let next = reader.next_item();
+            if reader.is_complete() {
+                check_trailer(reader, source).map_err(Failure::Source)?;
+                break;
+            }
+            let item = next.map_err(|error| Failure::Source(unreadable(&error, reader.position())))?;
+            if let Some(item) = item {
+                if self.acknowledged.is_none() && self.next == 0 && self.keys.is_empty() && mark.is_some() {
+                    // Save at once, so that an import that is interrupted from here on is recognized as
+                    // resumed.
+                    self.acknowledged = mark;
+                    if let Err(why) = self.save() {
+                        // A short import needs no state file; a longer one fails at its next save.
+                        self.progress.print_line(&why);
+                    }
+                }
+                self.handle_item(item, mark).map_err(Failure::Target)?;
+                mark = reader.checkpoint();
+                if self.keys.len() >= BATCH_KEYS || reader.position() - self.first_byte >= BATCH_BYTES {
+                    self.send(mark).map_err(Failure::Target)?;
+                    self.first_byte = reader.position();
+                }
+                continue;
+            }
+            if self.shared.is_some_and(Shared::is_stopping) {
+                return Err(Failure::Target("the copy was interrupted".into()));
+            }
+            match source.read(&mut chunk) {
+                Ok(0) => reader.finish(),
+                Ok(count) => reader.feed(&chunk[..count]),
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                Err(error) => {
+                    let position = reader.position();
+                    let message = format!("the source can't be read after byte {position}: {error}");
+                    return Err(Failure::Source(message));
+                }
+            }
+        }
+        self.send(mark).map_err(Failure::Target)
+    }
+
+    /// `mark` is the position before this item.
+    fn handle_item(&mut self, item: Item, mark: Option<Checkpoint>) -> Result<(), String> {
+        match item {
+            Item::Aux { .. } => {}
+            Item::Function(source) => self.load_library(&source)?,
+            Item::Skipped(skipped) => {
+                match skipped.key() {
+                    None => self.found.left_out += 1,
+                    Some((database, key)) => {
+                        self.found.read += 1;
+                        if self.mapping.target_of(database).is_none() {
+                            self.found.unwanted += 1;
+                            return Ok(());
+                        }
+                        self.count_unreadable(key);
+                    }
+                }
+                self.report_skipped(&skipped_line(&skipped));
+            }
+            Item::Key(mut key) => {
+                self.found.read += 1;
+                let Some(database) = self.mapping.target_of(key.database) else {
+                    self.found.unwanted += 1;
+                    return Ok(());
+                };
+                if let Some(tracking) = &mut self.tracking {
+                    tracking.databases.insert(database);
+                    tracking.deadlines.postpone_key(tracking.now(), database, &mut key);
+                }
+                if key.expires_at.is_some_and(|at| at <= clock::wall()) {
+                    self.found.expired += 1;
+                    return Ok(());
+                }
+                let longest = plan::longest_element(&key.value);
+                let longest_max = match longest > limit::ELEMENT_BYTES_SAFE {
+                    true => limit::element_bytes_max(self.pool.is_some().then_some(self.target), database)?,
+                    false => limit::ELEMENT_BYTES_SAFE,
+                };
+                if longest > longest_max {
+                    self.count_unreadable(&key.key);
+                    self.report_skipped(&format!(
+                        "NOT taken: {} of database {}, for one of its elements has {} bytes, and a node takes {} at once",
+                        quoted(&key.key),
+                        key.database,
+                        grouped(longest as u64),
+                        grouped(longest_max as u64)
+                    ));
+                    return Ok(());
+                }
+                if database != self.database && !self.keys.is_empty() {
+                    // The batch ends before this key, which is counted with the next.
+                    let found = std::mem::take(&mut self.found);
+                    self.found = Counts { read: found.read - 1, ..found };
+                    self.send(mark)?;
+                    self.found.read = 1;
+                }
+                self.database = database;
+                self.keys.push(key);
+            }
+        }
+        Ok(())
+    }
+
+    fn count_unreadable(&mut self, key: &[u8]) {
+        self.found.unreadable += 1;
+        if let Some(tracking) = &mut self.tracking {
+            tracking.dialect.mark_skipped(key);
+        }
+    }
+
+    fn load_library(&mut self, source: &[u8]) -> Result<(), String> {
+        if self.pool.is_none() || self.shared.is_some_and(|shared| !shared.claim_library(source)) {
+            return Ok(());
+        }
+        let mut args: Vec<&[u8]> = vec![b"FUNCTION", b"LOAD"];
+        if self.target.existing == Existing::Replace {
+            args.push(b"REPLACE");
+        }
+        args.push(source);
+        let reply = self.target.connect()?.call(&args);
+        let reply = reply.map_err(|error| self.target.failed(&error))?;
+        if let Some(error) = reply.error() {
+            self.found.left_out += 1;
+            let first = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
+            self.report_skipped(&format!("NOT taken: the library of functions {}: {error}", quoted(first)));
+        }
+        Ok(())
+    }
+
+    /// Prints a line about a skipped item, up to `SKIPPED_LINES_MAX` of them.
+    pub fn report_skipped(&mut self, line: &str) {
+        self.skipped_lines += 1;
+        if self.skipped_lines <= SKIPPED_LINES_MAX {
+            self.progress.print_line(line);
+        } else if self.skipped_lines == SKIPPED_LINES_MAX + 1 {
+            self.progress.print_line("NOT taken: more of them, which aren't named but counted");
+        }
+    }
+
+    /// Sends the open batch. Everything before `mark` is in it or in earlier batches.
+    fn send(&mut self, mark: Option<Checkpoint>) -> Result<(), String> {
+        let keys = std::mem::take(&mut self.keys);
+        let counts = std::mem::take(&mut self.found);
+        let number = self.next;
+        self.next += 1;
+        let sample = Fingerprint::choose_sample(self.database, &keys);
+        let mut pending = Pending { number, mark, counts, sample, done: keys.is_empty() };
+        match &self.pool {
+            None => {
+                pending.counts.imported += keys.len() as u64;
+                pending.done = true;
+                self.pending.push_back(pending);
+            }
+            Some(pool) => {
+                let sent = keys.is_empty() || {
+                    let batch = Batch { number, database: self.database, keys, as_mset: false };
+                    pool.send(batch)
+                };
+                self.pending.push_back(pending);
+                if !sent {
+                    return Err("the import's threads have ended".into());
+                }
+            }
+        }
+        while let Some(done) = self.pool.as_ref().and_then(SenderPool::try_result) {
+            self.handle_result(done)?;
+        }
+        self.advance()
+    }
+
+    fn handle_result(&mut self, done: BatchResult) -> Result<(), String> {
+        let counts = done.outcome?;
+        if let Some(pending) = self.pending.iter_mut().find(|pending| pending.number == done.number) {
+            pending.counts.add(&counts);
+            pending.done = true;
+        }
+        Ok(())
+    }
+
+    /// Adds up the batches that are acknowledged without a gap.
+    fn collect_acknowledged(&mut self) {
+        while self.pending.front().is_some_and(|first| first.done)
+            && let Some(first) = self.pending.pop_front()
+        {
+            self.counts.add(&first.counts);
+            self.acknowledged = first.mark.or(self.acknowledged);
+            if let Some(sample) = first.sample {
+                self.fingerprint.add_sample(sample);
+            }
+        }
+    }
+
+    /// Updates the counts and the display, and saves progress periodically.
+    fn advance(&mut self) -> Result<(), String> {
+        self.collect_acknowledged();
+        let (keys, bytes) = (self.counts.imported, self.acknowledged.map_or(0, |mark| mark.position));
+        let what = if self.pool.is_some() { "importing" } else { "reading" };
+        self.progress.show(what, keys, bytes);
+        match &self.state_file {
+            Some(file) if file.saved_at.elapsed() >= SAVE_EVERY => self.save(),
+            _ => Ok(()),
+        }
+    }
+
+    fn save(&mut self) -> Result<(), String> {
+        let (Some(file), Some(mark)) = (&mut self.state_file, self.acknowledged) else { return Ok(()) };
+        file.saved_at = Instant::now();
+        let address = &self.target.address;
+        let state = State::new(mark, file.file_bytes, address, self.mapping, self.counts, &self.fingerprint);
+        state.write(&file.path).map_err(|error| {
+            format!(
+                "the import's progress can't be saved to {}: {error}. --state FILE names another place",
+                file.path.display()
+            )
+        })
+    }
+
+    /// Waits until everything is acknowledged.
+    pub fn finish(&mut self) -> Result<(), String> {
+        if let Some(pool) = &mut self.pool {
+            pool.finish();
+        }
+        while let Some(done) = self.pool.as_ref().and_then(SenderPool::wait_result) {
+            self.handle_result(done)?;
+            self.advance()?;
+        }
+        self.advance()?;
+        self.progress.end();
+        if self.pending.is_empty() { Ok(()) } else { Err("the import's threads have ended too early".into()) }
+    }
+
+    /// Waits for the batches in flight, saves progress, and returns the full error message.
+    pub fn failed(&mut self, message: &str) -> String {
+        if let Some(pool) = &mut self.pool {
+            pool.stop();
+        }
+        while let Some(done) = self.pool.as_ref().and_then(SenderPool::wait_result) {
+            // Only the first error is reported.
+            let _ = self.handle_result(done);
+        }
+        self.collect_acknowledged();
+        let unsaved = self.save().err().map(|error| format!(" Besides, {error}")).unwrap_or_default();
+        self.progress.end();
+        let beyond: u64 = self.pending.iter().map(|pending| pending.counts.imported).sum();
+        let more = if beyond > 0 { format!(" (and {} after a gap)", grouped(beyond)) } else { String::new() };
+        let advice = match (&self.pool, &self.state_file, self.shared) {
+            (None, ..) => "",
+            (_, Some(_), _) => " Run the same command again to resume.",
+            (_, None, None) => " Progress isn't saved for a pipe without --state: start over with --replace.",
+            (_, None, Some(_)) => " A copy of a running Redis can't be resumed: start over with --replace.",
+        };
+        format!("{message}.\nNOT complete: {}{more}.{advice}{unsaved}", self.counts.describe())
+    }
+
+    /// Removes the state file of an import that is done.
+    pub fn remove_state(&mut self) {
+        if let Some(file) = self.state_file.take()
+            && let Err(error) = std::fs::remove_file(&file.path)
+            && error.kind() != std::io::ErrorKind::NotFound
+        {
+            self.progress
+                .print_line(&format!("{} can't be removed: {error}; it can be deleted", file.path.display()));
+        }
+    }
+}
+
+/// Checks the bytes after a complete file. `redis-cli --rdb -` leaves the transfer's end mark there, as it
+/// can't truncate a pipe.
+fn check_trailer(reader: &Reader, source: &mut dyn Read) -> Result<(), String> {
+    let position = reader.position();
+    let mut trailer = Vec::new();
+    let read = reader.rest().chain(source).take(END_MARK_BYTES as u64 + 1).read_to_end(&mut trailer);
+    read.map_err(|error| format!("the source can't be read after byte {position}: {error}"))?;
+    if trailer.is_empty() || trailer.len() == END_MARK_BYTES && trailer.iter().all(u8::is_ascii_alphanumeric)
+    {
+        return Ok(());
+    }
+    Err(format!("the data end at byte {position}, and the bytes behind that can't be read"))
+}

@@ -1,0 +1,170 @@
+//! `sihai job`: loads, starts and follows a job, and sends the other JOB commands.
+
+pub mod arguments;
+mod render;
+
+use crate::Exit;
+use crate::cli::NodeArgs;
+use arguments::{Job, Named, Run};
+use client::connection::{Connection, Credentials};
+use client::retry::{Failure, RETRY_TIMEOUT, retry};
+use client::{files, human};
+use render::{ProgressBar, Status};
+use resp::Frame;
+use std::path::Path;
+use std::time::Duration;
+
+/// Longer than a node's `request-timeout`, so that its own error arrives first.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// A longer file was named by mistake.
+const LIBRARY_BYTES_MAX: u64 = 512 << 20;
+/// The longest wait between two updates of the progress bar, in seconds.
+const WAIT_SECONDS: &[u8] = b"0.2";
+
+/// Runs the subcommand. Keys that a followed job has skipped are exceptions.
+pub fn run(command: &Job) -> Result<Exit, String> {
+    match command {
+        Job::Run(run) => return start(run),
+        Job::Follow(Named { name, asked }) => return Session::open(asked)?.follow(name),
+        Job::List(asked) => print!("{}", render::list(&Session::open(asked)?.call(&[b"JOB", b"LIST"])?)),
+        Job::Status(Named { name, asked }) => {
+            let mut session = Session::open(asked)?;
+            let errors = session.call(&[b"JOB", b"ERRORS", name.as_bytes()])?;
+            print!("{}{}", session.status(name)?.render(), render::errors(&errors));
+        }
+        Job::Pause(named) => control("PAUSE", named, "is paused")?,
+        Job::Resume(named) => control("RESUME", named, "is running")?,
+        Job::Cancel(named) => control("CANCEL", named, "is cancelled")?,
+        Job::Delete(named) => control("DELETE", named, "is deleted")?,
+    }
+    Ok(Exit::Success)
+}
+
+fn control(subcommand: &str, Named { name, asked }: &Named, outcome: &str) -> Result<(), String> {
+    Session::open(asked)?.call(&[b"JOB", subcommand.as_bytes(), name.as_bytes()])?;
+    println!("Job '{name}' {outcome}.");
+    Ok(())
+}
+
+fn start(run: &Run) -> Result<Exit, String> {
+    let (library, name) = (read_library(&run.file)?, run.name());
+    let mut session = Session::open(&run.asked)?;
+    session.database = Some(run.db.clone());
+    session.connection = None;
+    session.retry(&[b"FUNCTION", b"LOAD", b"REPLACE", library.as_bytes()])?;
+    let known = session.status(&name).ok();
+    let args = run.start_command();
+    session.retry(&args.iter().map(String::as_bytes).collect::<Vec<_>>())?;
+    match known {
+        Some(known) => eprintln!(
+            "Job '{name}' exists already and is {}, so nothing new was started. To run it again, use --name, or \
+             `sihai job delete`.",
+            known.text("state")
+        ),
+        None if run.detach => eprintln!("Job '{name}' has started."),
+        None => eprintln!("Job '{name}' has started. Ctrl-C detaches from it; `sihai job cancel` ends it."),
+    }
+    if run.detach { Ok(Exit::Success) } else { session.follow(&name) }
+}
+
+/// Reads a library as editors save it: with a byte order mark, in UTF-16, or with CRLF.
+fn read_library(path: &Path) -> Result<String, String> {
+    let fail = |cause: &dyn std::fmt::Display| format!("{} can't be read: {cause}", path.display());
+    let bytes = files::read(path, LIBRARY_BYTES_MAX).map_err(|error| fail(&error))?;
+    let text = files::decode(&bytes).ok_or_else(|| fail(&"it is neither UTF-8 nor UTF-16"))?;
+    if !text.starts_with("#!") {
+        return Err(format!(
+            "{} must begin with a line that names its library: #!lua name=NAME",
+            path.display()
+        ));
+    }
+    Ok(text)
+}
+
+/// A connection that is opened again when it has broken.
+struct Session {
+    address: String,
+    credentials: Credentials,
+    database: Option<String>,
+    connection: Option<Connection>,
+}
+
+impl Session {
+    fn open(asked: &NodeArgs) -> Result<Self, String> {
+        let mut session = Self {
+            address: asked.addr.clone(),
+            credentials: asked.credentials()?,
+            database: None,
+            connection: None,
+        };
+        session.connection = Some(session.connect()?);
+        Ok(session)
+    }
+
+    fn connect(&self) -> Result<Connection, Failure> {
+        let mut connection =
+            Connection::to_node(&self.address, &self.credentials, TIMEOUT).map_err(Failure::Transient)?;
+        connection.execute(&[b"HELLO", b"3"])?;
+        if let Some(database) = self.database.as_ref().filter(|database| *database != "0") {
+            connection.execute(&[b"SELECT", database.as_bytes()])?;
+        }
+        Ok(connection)
+    }
+
+    fn call(&mut self, args: &[&[u8]]) -> Result<Frame, Failure> {
+        let mut connection = self.connection.take().map_or_else(|| self.connect(), Ok)?;
+        let reply = connection.execute(args);
+        if !matches!(reply, Err(Failure::Transient(_))) {
+            self.connection = Some(connection);
+        }
+        reply
+    }
+
+    /// Calls a command that is safe to repeat, through an election or a restart of the node.
+    fn retry(&mut self, args: &[&[u8]]) -> Result<Frame, String> {
+        let mut has_warned = false;
+        retry(|_| {
+            let reply = self.call(args);
+            if let Err(Failure::Transient(message)) = &reply
+                && !std::mem::replace(&mut has_warned, true)
+            {
+                let seconds = RETRY_TIMEOUT.as_secs();
+                eprintln!("\n{}. Retrying for up to {seconds} s", human::printable(message));
+            }
+            reply
+        })
+    }
+
+    fn status(&mut self, name: &str) -> Result<Status, String> {
+        self.retry(&[b"JOB", b"STATUS", name.as_bytes()]).map(Status)
+    }
+
+    /// Shows the progress until the job stops, and prints its result.
+    fn follow(&mut self, name: &str) -> Result<Exit, String> {
+        let mut bar = ProgressBar::new();
+        let status = loop {
+            self.retry(&[b"JOB", b"WAIT", name.as_bytes(), WAIT_SECONDS])?;
+            let status = self.status(name)?;
+            if !matches!(status.text("state").as_str(), "running" | "cancelling") {
+                break status;
+            }
+            bar.show(&status);
+        };
+        bar.end(&status);
+        let (state, error) = (status.text("state"), status.text("error"));
+        match state.as_str() {
+            "done" => print!("{}", render::result(&self.retry(&[b"JOB", b"RESULT", name.as_bytes()])?)),
+            _ if error.is_empty() => return Err(format!("job '{name}' is {state}")),
+            "paused" => {
+                return Err(format!(
+                    "job '{name}' is paused: {error}\nRemove the cause, then `sihai job resume`"
+                ));
+            }
+            _ => return Err(format!("job '{name}' has {state}: {error}")),
+        }
+        if status.number("skipped") > 0 {
+            eprint!("{}", render::errors(&self.retry(&[b"JOB", b"ERRORS", name.as_bytes()])?));
+        }
+        Ok(Exit::complete_if(status.number("skipped") == 0))
+    }
+}

@@ -1,0 +1,47 @@
+//! The command line of `sihai`, and its subcommands.
+//!
+//! `cli` defines the flags, and [`run`] hands them to a subcommand's module. `serve` starts the driver (the
+//! crate `server`). The other subcommands are clients of a node (the crate `client`), or read the files of a
+//! stopped one. Each returns an [`Exit`], or an error message for the user.
+
+/// `sihai backup`.
+pub mod backup;
+/// `sihai certs`: makes a CA and certificates.
+mod certs;
+/// `sihai check`: verifies a stopped node's files.
+mod check;
+/// The flags.
+mod cli;
+/// `sihai database`: manages databases and their modes.
+mod database;
+/// `sihai demo`: runs four nodes and a console that can break them.
+mod demo;
+/// Chooses the subcommand, and reports its end.
+mod dispatch;
+/// Exit statuses.
+mod exit;
+/// `sihai export`: writes a cluster's data as an RDB file.
+mod export;
+/// `sihai import`: loads a Redis file or copies a running Redis.
+mod import;
+/// `sihai job`.
+mod job;
+/// Writes keys into a running cluster, for `import` and `restore`.
+pub mod load;
+/// `sihai node`: lists, drains and removes members.
+mod members;
+/// Requests a server's full sync, for `import` and `export`.
+pub mod origin;
+/// The progress display of long work.
+mod progress;
+/// Single commands to a node, and its status report.
+mod query;
+/// `sihai recover`: makes a new cluster of what is left of one.
+mod recover;
+/// `sihai restore`: writes a backup into a cluster.
+mod restore;
+/// `sihai status`: reports cluster health.
+mod status;
+
+pub use dispatch::run;
+pub use exit::Exit;

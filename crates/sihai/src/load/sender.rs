@@ -1,0 +1,458 @@
+//! Sends batches of keys to a node over a pool of connections, each with its own thread, and reports each
+//! batch's result.
+//!
+//! Retries are safe: if it is unknown whether a RESTORE took effect (the connection broke, or the node
+//! replied UNKNOWN), the key is sent again, and if it then exists, its value is compared.
+
+use super::Counts;
+use super::plan::{Command, RestorePlan, pipelines, to_command};
+use base::UnixMillis;
+use client::connection::{Connection, Credentials};
+use client::human::quoted;
+use client::retry::{Deadline, ErrorKind, Failure, error_code, retry};
+use keyspace::rdb::file::Key;
+use keyspace::rdb::{Value, read_dump};
+use resp::{Frame, push_command};
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+/// The timeout for one reply. By default a node replies within five seconds.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Queued batches per connection.
+const QUEUED_BATCHES: usize = 2;
+
+/// The policy for keys that already exist.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Existing {
+    /// Fail the import.
+    Fail,
+    /// Keep the existing key.
+    Keep,
+    /// Overwrite it.
+    Replace,
+}
+
+/// The node to import into, and the import's policy.
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// HOST:PORT.
+    pub address: String,
+    /// The credentials for that node.
+    pub credentials: Credentials,
+    /// The policy for existing keys.
+    pub existing: Existing,
+    /// The import is resumed, so an existing key with an identical value may come from its earlier run.
+    pub resumed: bool,
+}
+
+impl Target {
+    /// Opens an authenticated connection.
+    pub fn connect(&self) -> Result<Connection, String> {
+        Connection::to_node(&self.address, &self.credentials, TIMEOUT)
+    }
+
+    /// The error message for a broken connection.
+    pub fn failed(&self, error: &io::Error) -> String {
+        Failure::broken(&self.address, error).into()
+    }
+}
+
+/// Keys of one database.
+#[derive(Debug)]
+pub struct Batch {
+    /// The sequence number.
+    pub number: u64,
+    /// The target database.
+    pub database: u64,
+    /// The keys.
+    pub keys: Vec<Key>,
+    /// Whether all are small strings without a TTL that replace existing keys, so that one MSET writes them.
+    pub as_mset: bool,
+}
+
+/// The result of a batch.
+#[derive(Debug)]
+pub struct BatchResult {
+    /// The batch's sequence number.
+    pub number: u64,
+    /// The counts of its keys, or an error message.
+    pub outcome: Result<Counts, String>,
+}
+
+/// The pool of connections.
+#[derive(Debug)]
+pub struct SenderPool {
+    batches: Option<SyncSender<Batch>>,
+    done: Receiver<BatchResult>,
+    workers: Vec<JoinHandle<()>>,
+    stop: Arc<AtomicBool>,
+}
+
+impl SenderPool {
+    /// Opens `connections` connections.
+    pub fn new(target: &Target, connections: usize) -> io::Result<Self> {
+        let (batches, waiting) = sync_channel(connections * QUEUED_BATCHES);
+        let (results, done) = channel();
+        let waiting = Arc::new(Mutex::new(waiting));
+        let stop = Arc::new(AtomicBool::new(false));
+        let workers = (0..connections).map(|number| {
+            let worker = Worker {
+                target: target.clone(),
+                connection: None,
+                database: None,
+                stop: stop.clone(),
+                request: Vec::new(),
+            };
+            let (waiting, results) = (waiting.clone(), results.clone());
+            std::thread::Builder::new()
+                .name(format!("import-{number}"))
+                .spawn(move || worker.run(&waiting, &results))
+        });
+        let workers = workers.collect::<io::Result<_>>()?;
+        Ok(Self { batches: Some(batches), done, workers, stop })
+    }
+
+    /// Queues a batch, blocking while the queue is full. Returns false if the workers have ended.
+    pub fn send(&self, batch: Batch) -> bool {
+        self.batches.as_ref().is_some_and(|batches| batches.send(batch).is_ok())
+    }
+
+    /// Returns a result if one is ready.
+    pub fn try_result(&self) -> Option<BatchResult> {
+        self.done.try_recv().ok()
+    }
+
+    /// Waits for a result. Returns `None` after [`SenderPool::finish`] once there are no more.
+    pub fn wait_result(&self) -> Option<BatchResult> {
+        self.done.recv().ok()
+    }
+
+    /// Closes the queue.
+    pub fn finish(&mut self) {
+        self.batches = None;
+    }
+
+    /// Stops each worker as soon as its current attempt is complete.
+    pub fn stop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+        self.batches = None;
+    }
+}
+
+impl Drop for SenderPool {
+    fn drop(&mut self) {
+        self.stop();
+        for worker in self.workers.drain(..) {
+            // A panic has already been printed.
+            let _ = worker.join();
+        }
+    }
+}
+
+/// One connection, which reconnects when it breaks.
+struct Worker {
+    target: Target,
+    connection: Option<Connection>,
+    /// The selected database.
+    database: Option<u64>,
+    stop: Arc<AtomicBool>,
+    request: Vec<u8>,
+}
+
+/// A key that isn't confirmed yet.
+struct PendingKey {
+    plan: RestorePlan,
+    at: usize,
+    /// Whether an earlier attempt may have created the key.
+    maybe_sent: bool,
+}
+
+impl Worker {
+    fn run(mut self, waiting: &Mutex<Receiver<Batch>>, results: &Sender<BatchResult>) {
+        loop {
+            let batch = match waiting.lock() {
+                Ok(waiting) => waiting.recv(),
+                Err(_) => return,
+            };
+            let Ok(batch) = batch else { return };
+            if self.stop.load(Ordering::Relaxed) {
+                return;
+            }
+            let outcome = if batch.as_mset { self.deliver_mset(&batch) } else { self.deliver(&batch) };
+            if results.send(BatchResult { number: batch.number, outcome }).is_err() {
+                return;
+            }
+        }
+    }
+
+    fn deliver_mset(&mut self, batch: &Batch) -> Result<Counts, String> {
+        let mut args: Vec<&[u8]> = vec![b"MSET"];
+        for key in &batch.keys {
+            let Value::String(value) = &key.value else { return self.deliver(batch) };
+            args.extend([&key.key[..], value]);
+        }
+        let commands = [args];
+        self.retry(|worker, _| {
+            worker.prepare(batch.database)?;
+            let replies = worker.call_all(&commands)?;
+            let Some(error) = replies[0].error() else {
+                return Ok(Counts { imported: batch.keys.len() as u64, ..Counts::default() });
+            };
+            let address = &worker.target.address;
+            Err(Failure::explained(address, &error, || {
+                format!("keys of database {} weren't taken by {address}: {error}", batch.database)
+            }))
+        })
+    }
+
+    fn deliver(&mut self, batch: &Batch) -> Result<Counts, String> {
+        let replace = self.target.existing == Existing::Replace;
+        let mut counts = Counts::default();
+        let mut items: Vec<PendingKey> = batch
+            .keys
+            .iter()
+            .enumerate()
+            .map(|(at, key)| PendingKey {
+                plan: RestorePlan::new(key, replace),
+                at,
+                maybe_sent: self.target.resumed,
+            })
+            .collect();
+        self.retry(|worker, deadline| {
+            let before = items.len();
+            let result = worker.attempt(batch, &mut items, &mut counts);
+            if items.len() < before {
+                deadline.renew();
+            }
+            result
+        })?;
+        Ok(counts)
+    }
+
+    /// Retries until the pool is stopped.
+    fn retry<T>(
+        &mut self,
+        mut attempt: impl FnMut(&mut Self, &mut Deadline) -> Result<T, Failure>,
+    ) -> Result<T, String> {
+        retry(|deadline| match attempt(self, deadline) {
+            Err(failure) if self.stop.load(Ordering::Relaxed) => Err(Failure::Permanent(failure.into())),
+            result => result,
+        })
+    }
+
+    /// Sends the remaining keys of a batch and removes the completed ones from `items`. Succeeds if none is
+    /// left.
+    fn attempt(
+        &mut self,
+        batch: &Batch,
+        items: &mut Vec<PendingKey>,
+        counts: &mut Counts,
+    ) -> Result<(), Failure> {
+        if items.is_empty() {
+            return Ok(());
+        }
+        self.prepare(batch.database)?;
+        let (replies, mut transient) = self.send_first_commands(items);
+        let mut replies = replies.into_iter();
+        for mut item in std::mem::take(items) {
+            let Some(reply) = replies.next() else {
+                items.push(PendingKey { maybe_sent: true, ..item });
+                continue;
+            };
+            match self.handle_reply(batch, &mut item, &reply) {
+                Ok(true) => counts.imported += 1,
+                Ok(false) if self.target.existing == Existing::Keep => counts.kept += 1,
+                Ok(false) => {
+                    let (key, address) = (&batch.keys[item.at], &self.target.address);
+                    let message = exists_already(key, batch.database, address, item.maybe_sent);
+                    return Err(Failure::Permanent(message));
+                }
+                Err(failure @ Failure::Transient(_)) => {
+                    transient.get_or_insert(failure);
+                    items.push(item);
+                }
+                Err(permanent) => return Err(permanent),
+            }
+        }
+        transient.map_or(Ok(()), Err)
+    }
+
+    /// Pipelines the first command of each key. Returns the replies that arrived, and why the others didn't.
+    fn send_first_commands(&mut self, items: &[PendingKey]) -> (Vec<Frame>, Option<Failure>) {
+        self.request.clear();
+        items.iter().for_each(|item| push_command(&mut self.request, &item.plan.first));
+        let mut replies = Vec::with_capacity(items.len());
+        let mut exchange = || {
+            let connection = self.connection.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+            connection.send(&self.request)?;
+            items.iter().try_for_each(|_| connection.receive().map(|reply| replies.push(reply)))
+        };
+        let failure = exchange().err().map(|error| self.disconnect(&error));
+        (replies, failure)
+    }
+
+    /// Completes a key whose first command got `reply`. Returns false if a different value exists under its
+    /// name.
+    fn handle_reply(&mut self, batch: &Batch, item: &mut PendingKey, reply: &Frame) -> Result<bool, Failure> {
+        let key = &batch.keys[item.at];
+        let error = reply.error();
+        if let Some(error) = error.as_deref().filter(|error| error_code(error) != "BUSYKEY") {
+            item.maybe_sent |= ErrorKind::of(error) == ErrorKind::Unknown;
+            let (address, database) = (&self.target.address, batch.database);
+            return Err(Failure::explained(address, error, || {
+                format!(
+                    "the key {} of database {database} wasn't taken by {address}: {error}",
+                    quoted(&key.key)
+                )
+            }));
+        }
+        let result =
+            if error.is_none() { self.finish_key(item, key) } else { self.compare(key, item.maybe_sent) };
+        result.inspect_err(|_| item.maybe_sent |= !item.plan.rest.is_empty())
+    }
+
+    /// Connects and selects the database, if needed.
+    fn prepare(&mut self, database: u64) -> Result<(), Failure> {
+        if self.connection.is_none() {
+            self.database = None;
+            self.connection = Some(self.target.connect().map_err(Failure::Transient)?);
+        }
+        if self.database == Some(database) {
+            return Ok(());
+        }
+        let reply = self.call(&to_command(&[b"SELECT", database.to_string().as_bytes()]))?;
+        if let Some(error) = reply.error() {
+            let address = &self.target.address;
+            return Err(Failure::explained(address, &error, || {
+                format!(
+                    "{address} has no database {database} for this import: {error}. --db and --into choose one and rename it"
+                )
+            }));
+        }
+        self.database = Some(database);
+        Ok(())
+    }
+
+    /// Completes a key whose first command was executed. Returns false if a different value exists under its
+    /// name.
+    fn finish_key(&mut self, item: &PendingKey, key: &Key) -> Result<bool, Failure> {
+        if self.assemble(&item.plan.rest)? {
+            return Ok(true);
+        }
+        // Delete the unused staging key at once.
+        self.call(&to_command(&[b"DEL", &item.plan.first[1]]))?;
+        self.compare(key, item.maybe_sent)
+    }
+
+    /// Sends the remaining commands of a chunked key. Returns false if the key already exists. After a
+    /// transient failure the key is incomplete and may be retried from the start.
+    fn assemble(&mut self, rest: &[Command]) -> Result<bool, Failure> {
+        for pipeline in pipelines(rest) {
+            let frames = self.call_all(pipeline)?;
+            for (command, frame) in pipeline.iter().zip(&frames) {
+                let rejection = frame.error();
+                let mentions = |what: &str| rejection.as_ref().is_some_and(|error| error.contains(what));
+                match (&command[0][..], frame) {
+                    (b"EXISTS", Frame::Integer(1)) | (b"RENAMENX", Frame::Integer(0)) => return Ok(false),
+                    // The key has expired during assembly.
+                    (b"RENAMENX" | b"RENAME", _) if mentions("no such key") => return Ok(true),
+                    // An available database has no RENAMENX. The key didn't exist a moment ago.
+                    (b"RENAMENX", _) if mentions("available database") => {
+                        let [_, from, to] = &command[..] else { return Ok(false) };
+                        return self.assemble(&[to_command(&[b"RENAME", from, to])]);
+                    }
+                    _ => {}
+                }
+                if let Some(error) = rejection {
+                    return Err(Failure::explained(&self.target.address, &error, || {
+                        let (name, key) = (quoted(&command[0]), quoted(&command[1]));
+                        format!("{name} for {key}, the staging key of a large value, was rejected: {error}")
+                    }));
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether an existing key equals the one that was sent.
+    fn compare(&mut self, key: &Key, maybe_sent: bool) -> Result<bool, Failure> {
+        if !maybe_sent {
+            return Ok(false);
+        }
+        let not_now = || Failure::Transient("a key can't be compared now".into());
+        let dump = match self.call(&to_command(&[b"DUMP", &key.key]))? {
+            Frame::Bulk(dump) => dump,
+            // The key has expired or was deleted meanwhile, so it is sent again.
+            Frame::Null => {
+                return Err(Failure::Transient("a key disappeared before it could be compared".into()));
+            }
+            reply => {
+                let error = reply.error().ok_or_else(not_now)?;
+                return Err(Failure::explained(&self.target.address, &error, || {
+                    format!("DUMP {} was refused: {error}", quoted(&key.key))
+                }));
+            }
+        };
+        let Frame::Integer(expires_at) = self.call(&to_command(&[b"PEXPIRETIME", &key.key]))? else {
+            return Err(not_now());
+        };
+        let same = read_dump(&dump).is_ok_and(|there| normalize(there) == normalize(key.value.clone()));
+        Ok(same && u64::try_from(expires_at).ok() == key.expires_at.map(|at| at.0))
+    }
+
+    /// Sends one command.
+    fn call(&mut self, command: &Command) -> Result<Frame, Failure> {
+        Ok(self.call_all(std::slice::from_ref(command))?.remove(0))
+    }
+
+    /// Sends commands as a pipeline, and returns a reply for each.
+    fn call_all<W: AsRef<[u8]>>(&mut self, commands: &[Vec<W>]) -> Result<Vec<Frame>, Failure> {
+        let connection = self.connection.as_mut().ok_or_else(|| io::ErrorKind::NotConnected.into());
+        connection
+            .and_then(|connection| connection.call_all(commands))
+            .map_err(|error| self.disconnect(&error))
+    }
+
+    /// Drops a connection that has broken.
+    fn disconnect(&mut self, error: &io::Error) -> Failure {
+        self.connection = None;
+        Failure::broken(&self.target.address, error)
+    }
+}
+
+/// Sorts a value's members, for comparison. Also clears what chunked assembly doesn't preserve: the activity
+/// times of a stream's consumers.
+pub fn normalize(mut value: Value) -> Value {
+    match &mut value {
+        Value::Set(members) => members.sort_unstable(),
+        Value::Hash(fields) => fields.sort_unstable_by(|a, b| a.field.cmp(&b.field)),
+        Value::Stream(stream) => {
+            stream.groups.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+            for group in &mut stream.groups {
+                group.consumers.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+                for consumer in &mut group.consumers {
+                    (consumer.seen_at, consumer.active_at) = (UnixMillis(0), None);
+                }
+            }
+        }
+        Value::String(_) | Value::List(_) | Value::SortedSet(_) | Value::Json(_) | Value::Bloom(_) => {}
+    }
+    value
+}
+
+fn exists_already(key: &Key, database: u64, address: &str, maybe_sent: bool) -> String {
+    let detail = if maybe_sent {
+        ", with another value than the one that an interrupted import may have put there"
+    } else {
+        ""
+    };
+    format!(
+        "the key {} exists already in database {database} of {address}{detail}, and was left as it is. --replace would \
+         replace such keys, --skip-existing keep them; what is in already stays in",
+        quoted(&key.key)
+    )
+}

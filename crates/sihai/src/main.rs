@@ -1,0 +1,12 @@
+//! The `sihai` binary.
+
+use std::process::ExitCode;
+
+/// The engine allocates for every key and every batch of replies, which takes a tenth of its time with the
+/// system allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn main() -> ExitCode {
+    ExitCode::from(sihai::run() as u8)
+}

@@ -1,0 +1,217 @@
+//! `sihai node`: lists, drains and removes members, and shows what each of those waits for.
+
+use crate::cli::NodeArgs;
+use crate::query::{call, fetch_leaders_view, fetch_report};
+use clap::{Args, Subcommand};
+use client::connection::{Connection, Credentials};
+use client::human::{duration, printable};
+use status::json::{Group, Node, Report};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval at which unchanged progress is printed again.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The subcommands of `sihai node`.
+#[derive(Debug, Subcommand)]
+pub enum Members {
+    /// Lists the members and zones, and the moves of replicas in progress.
+    List(NodeArgs),
+    /// Stops a node if the others can do without it, after moving its leaderships and clients away.
+    Drain {
+        /// The node's id [default: the node at --addr].
+        id: Option<u32>,
+        /// Stop it even if shards lose their majority.
+        #[arg(long)]
+        force: bool,
+        /// The node to ask, and the timeout.
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Takes a node out of the cluster for good, and waits until its replicas are on other nodes.
+    Remove {
+        /// The node's id.
+        id: u32,
+        /// Remove it even if fewer than three nodes remain, or its local databases are lost.
+        #[arg(long)]
+        force: bool,
+        /// The node to ask, and the timeout.
+        #[command(flatten)]
+        wait: Wait,
+    },
+}
+
+/// The flags of a subcommand that waits.
+#[derive(Args, Debug)]
+pub struct Wait {
+    /// How long to wait without any progress.
+    #[arg(long, value_name = "TIME", default_value = "10m")]
+    timeout: server::config::Time,
+    #[command(flatten)]
+    asked: NodeArgs,
+}
+
+/// Runs a subcommand.
+pub fn run(command: &Members) -> Result<(), String> {
+    match command {
+        Members::List(asked) => list(&fetch_leaders_view(&asked.addr, &asked.credentials()?)?),
+        Members::Drain { id, force, wait } => drain(*id, *force, wait, &wait.asked.credentials()?)?,
+        Members::Remove { id, force, wait } => remove(*id, *force, wait, &wait.asked.credentials()?)?,
+    }
+    Ok(())
+}
+
+fn list(report: &Report) {
+    print!("{}\n{}", crate::status::nodes(report), crate::status::zones(report));
+    if let Some(primary) = report.primary {
+        println!("Sentinel clients are sent to node {primary}.");
+    }
+    let is_growing = |group: &Group| {
+        group.group > 0 && report.copies_wanted > 2 && group.copies.iter().any(|replica| !replica.voter)
+    };
+    if let Some(progress) = moves(report, |group| is_growing(group) || has_removed_voter(report, group)) {
+        println!("{}", printable(&progress));
+    }
+}
+
+fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -> Result<(), String> {
+    let report = fetch_leaders_view(&wait.asked.addr, credentials)?;
+    let node = member(&report, id.unwrap_or(report.node))?;
+    let (id, address) = (node.id, if node.me { &wait.asked.addr } else { &node.client });
+    let there = fetch_report(address, credentials)?;
+    if (&there.cluster, there.node) != (&report.cluster, id) {
+        return Err(format!("another node answers at {address}: give the address of node {id} with --addr"));
+    }
+    if let Some(group) = report.groups.iter().find(|group| !force && depends_on(&report, group, node.host)) {
+        let unfit = report.nodes.iter().filter(|other| other.host != node.host && !is_fit(other));
+        let causes: String =
+            unfit.map(|other| format!("; node {} is down or not serving", other.id)).collect();
+        return Err(format!(
+            "node {id} keeps running: without it, {} would have no majority{causes}. --force stops it anyway",
+            group.name
+        ));
+    }
+    let mut connection = Connection::to_node(address, credentials, CONNECT_TIMEOUT)?;
+    // SHUTDOWN replies only if it fails.
+    connection
+        .send(b"SHUTDOWN\r\nPING\r\n")
+        .map_err(|error| format!("the connection to {address} broke: {error}"))?;
+    if let Some(error) = connection.receive().ok().as_ref().and_then(|reply| reply.error()) {
+        return Err(format!("{address} answers: {error}"));
+    }
+    drop(connection);
+    wait.follow(|| match fetch_report(address, credentials) {
+        // A supervisor has restarted it already.
+        Ok(report) if !report.draining && report.uptime_ms < there.uptime_ms => None,
+        Ok(report) => Some(match member(&report, id).map_or(0, |node| node.leads) {
+            0 => format!("node {id} leads nothing, and waits for its clients to move"),
+            leads => format!("node {id} hands over {leads} leaderships"),
+        }),
+        Err(_) => Connection::open(address, None, CONNECT_TIMEOUT)
+            .is_ok()
+            .then(|| format!("node {id} answers its last commands")),
+    })?;
+    println!("Node {id} is drained and has stopped. It is still a member.");
+    Ok(())
+}
+
+fn remove(id: u32, force: bool, wait: &Wait, credentials: &Credentials) -> Result<(), String> {
+    let report = fetch_report(&wait.asked.addr, credentials)?;
+    let (leaving, staying): (Vec<&Node>, Vec<&Node>) =
+        report.nodes.iter().partition(|node| node.id == id || node.host == id);
+    let mut local =
+        report.databases.iter().filter(|database| leaving.iter().any(|node| database.node == Some(node.id)));
+    if let Some(database) = local.next().filter(|_| !force) {
+        return Err(format!(
+            "node {id} has the only copy of the local database '{}': export and drop that first, or add --force",
+            database.name
+        ));
+    }
+    let number = id.to_string();
+    let mut args: Vec<&[u8]> = vec![b"SIHAI", b"REMOVE", b"NODE", number.as_bytes()];
+    args.extend(force.then_some(&b"FORCE"[..]));
+    call(&wait.asked.addr, credentials, &args)?;
+    eprintln!("node {id} is no longer a member; its replicas move even if this command is interrupted");
+    let own = staying.iter().any(|node| node.me).then_some(&wait.asked.addr);
+    let addresses: Vec<&String> = own.into_iter().chain(staying.iter().map(|node| &node.client)).collect();
+    wait.follow(|| {
+        match addresses.iter().find_map(|address| fetch_leaders_view(address, credentials).ok()) {
+            Some(report) if member(&report, id).is_ok() => {
+                Some(format!("node {} hasn't learned of the removal yet", report.node))
+            }
+            Some(report) => moves(&report, |group| group.own.is_none() || has_removed_voter(&report, group)),
+            None => Some("none of the remaining nodes answers".into()),
+        }
+    })?;
+    println!(
+        "Node {id} is removed, and its replicas are on other nodes. If it is running, it exits by itself."
+    );
+    Ok(())
+}
+
+impl Wait {
+    /// Prints what `progress` returns, until that is `None`.
+    fn follow(&self, mut progress: impl FnMut() -> Option<String>) -> Result<(), String> {
+        let (mut last, mut changed_at, mut printed_at) = (String::new(), Instant::now(), Instant::now());
+        while let Some(line) = progress() {
+            if line != last || printed_at.elapsed() >= REMINDER_INTERVAL {
+                eprintln!("{}", printable(&line));
+                printed_at = Instant::now();
+            }
+            if line != last {
+                (last, changed_at) = (line, Instant::now());
+            } else if changed_at.elapsed() >= self.timeout.0 {
+                return Err(format!("no progress for {}: {line}", duration(self.timeout.0)));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+}
+
+/// How many groups are moving, if any are, and what holds them up.
+fn moves(report: &Report, is_moving: impl Fn(&Group) -> bool) -> Option<String> {
+    let moving: Vec<&Group> = report.groups.iter().filter(|group| is_moving(group)).collect();
+    let mut causes = BTreeSet::new();
+    for group in &moving {
+        if group.leader.is_none() || group.own.is_none() {
+            causes.insert(format!("; {} has no leader that answers", group.name));
+        }
+        for node in group.copies.iter().filter_map(|replica| member(report, replica.node).ok()) {
+            causes.extend((!node.linked).then(|| format!("; node {} is down", node.id)));
+            causes.extend(node.disk_full.then(|| format!("; the disk of node {} is full", node.id)));
+        }
+    }
+    let (count, all) = (moving.len(), report.groups.len());
+    (count > 0)
+        .then(|| format!("{count} of {all} groups still have a replica to move{}", String::from_iter(causes)))
+}
+
+fn has_removed_voter(report: &Report, group: &Group) -> bool {
+    group.copies.iter().any(|replica| replica.voter && member(report, replica.node).is_err())
+}
+
+/// Whether a group has a majority only with `host`. A cluster of one host has no alternative to wait for.
+fn depends_on(report: &Report, group: &Group, host: u32) -> bool {
+    let voters = group.copies.iter().filter(|replica| replica.voter);
+    let nodes = voters.clone().filter_map(|replica| member(report, replica.node).ok());
+    let others = nodes.clone().filter(|node| node.host != host && is_fit(node)).count();
+    report.copies_wanted > 1
+        && group.leader.is_some()
+        && nodes.clone().any(|node| node.host == host)
+        && others <= voters.count() / 2
+}
+
+fn is_fit(node: &Node) -> bool {
+    node.linked && node.serving != Some(false)
+}
+
+fn member(report: &Report, id: u32) -> Result<&Node, String> {
+    report
+        .nodes
+        .iter()
+        .find(|node| node.id == id)
+        .ok_or_else(|| format!("there is no node {id}: `sihai node list` shows the ids"))
+}

@@ -1,0 +1,108 @@
+//! Single commands to a node, and the status reports of a node and its peers.
+
+use client::connection::{Connection, Credentials};
+use client::retry::Failure;
+use resp::Frame;
+use status::json::{Node, Report};
+use std::time::Duration;
+
+/// The timeout for the node named on the command line.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout for the other nodes. Values that they don't report are shown as unknown.
+const OTHERS_TIMEOUT: Duration = Duration::from_secs(1);
+/// The phrase that marks the error message for a LOADING reply.
+pub(crate) const STARTING: &str = "isn't ready to answer";
+
+/// The reports of the other nodes.
+#[derive(Debug, Default)]
+pub(crate) struct PeerReports {
+    pub reports: Vec<Report>,
+    /// The nodes that gave no report, each with the reason.
+    pub failed: Vec<(u32, String)>,
+}
+
+/// The report of the node at `address`.
+pub(crate) fn fetch_report(address: &str, credentials: &Credentials) -> Result<Report, String> {
+    parse(address, &fetch_json(address, credentials)?)
+}
+
+/// The same as JSON.
+pub(crate) fn fetch_json(address: &str, credentials: &Credentials) -> Result<String, String> {
+    fetch_status(address, credentials, TIMEOUT)
+}
+
+/// Like [`fetch_report`], with each group as its leader reports it, if that answers. A node without a replica knows only
+/// the desired placement.
+pub(crate) fn fetch_leaders_view(address: &str, credentials: &Credentials) -> Result<Report, String> {
+    let mut report = fetch_report(address, credentials)?;
+    for led in fetch_peer_reports(&report, credentials).reports.into_iter().flat_map(|peer| peer.groups) {
+        if let Some(group) = report
+            .groups
+            .get_mut(led.group as usize)
+            .filter(|_| led.own.as_ref().is_some_and(|own| own.leads))
+        {
+            *group = led;
+        }
+    }
+    Ok(report)
+}
+
+/// Parses the JSON report that `address` has sent.
+pub(crate) fn parse(address: &str, json: &str) -> Result<Report, String> {
+    serde_json::from_str(json)
+        .map_err(|error| format!("{address} sent a report that this release can't parse: {error}"))
+}
+
+/// Queries the connected nodes for the data that only they have: their readiness, their followers' lag, and
+/// their disks.
+pub(crate) fn fetch_peer_reports(report: &Report, credentials: &Credentials) -> PeerReports {
+    let fetch = |node: &Node| {
+        let other = parse(&node.client, &fetch_status(&node.client, credentials, OTHERS_TIMEOUT)?)?;
+        // A node that hasn't contacted its cluster yet can't report the cluster id.
+        let is_expected =
+            other.node == node.id && (other.cluster == report.cluster || other.nodes.is_empty());
+        if is_expected { Ok(other) } else { Err(format!("another node answers at {}", node.client)) }
+    };
+    std::thread::scope(|scope| {
+        let linked = report.nodes.iter().filter(|node| !node.me && node.linked);
+        let threads: Vec<_> = linked.map(|node| (node.id, scope.spawn(move || fetch(node)))).collect();
+        let mut peers = PeerReports::default();
+        for (node, thread) in threads {
+            match thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+                Ok(report) => peers.reports.push(report),
+                Err(why) => peers.failed.push((node, why)),
+            }
+        }
+        peers
+    })
+}
+
+fn fetch_status(address: &str, credentials: &Credentials, timeout: Duration) -> Result<String, String> {
+    let reply = call_within(timeout, address, credentials, &[b"SIHAI", b"STATUS"])?;
+    let bytes = reply.as_bytes().ok_or_else(|| format!("{address} doesn't seem to be Sihai"))?;
+    Ok(String::from_utf8_lossy(bytes).into_owned())
+}
+
+/// Sends one command to a node and returns its reply. An error reply becomes an error message.
+pub(crate) fn call(address: &str, credentials: &Credentials, args: &[&[u8]]) -> Result<Frame, String> {
+    call_within(TIMEOUT, address, credentials, args)
+}
+
+fn call_within(
+    timeout: Duration,
+    address: &str,
+    credentials: &Credentials,
+    args: &[&[u8]],
+) -> Result<Frame, String> {
+    call_on(&mut Connection::to_node(address, credentials, timeout)?, address, args)
+}
+
+/// Like [`call`], on an open connection.
+pub(crate) fn call_on(connection: &mut Connection, address: &str, args: &[&[u8]]) -> Result<Frame, String> {
+    let reply = connection.call(args).map_err(|error| Failure::broken(address, &error))?;
+    let Some(error) = reply.error() else { return Ok(reply) };
+    Err(match error.split_once(' ') {
+        Some(("LOADING", why)) => format!("the node at {address} {STARTING}: {why}"),
+        _ => Failure::answered(address, &error).into(),
+    })
+}

@@ -1,0 +1,54 @@
+//! The progress of a restore, measured by the objects that it has read.
+
+use crate::progress::Progress;
+use backup::inventory::Point;
+use backup::restore::Archive;
+use bytes::Bytes;
+use server::archive::store::Store;
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+
+/// A store that shows how much of a moment has been read.
+pub(super) struct Metered<'a> {
+    store: &'a Store,
+    sizes: HashMap<&'a str, u64>,
+    pub(super) progress: RefCell<Progress>,
+    read_bytes: Cell<u64>,
+    keys: Cell<u64>,
+}
+
+impl<'a> Metered<'a> {
+    pub(super) fn new(store: &'a Store, point: Point<'a>) -> Self {
+        let objects = point.full.objects.iter().chain(point.segments.iter().map(|segment| &segment.object));
+        let sizes: HashMap<_, _> = objects.map(|object| (object.name.as_str(), object.bytes)).collect();
+        let progress = RefCell::new(Progress::new(0, Some(sizes.values().sum())));
+        Self { store, sizes, progress, read_bytes: Cell::new(0), keys: Cell::new(0) }
+    }
+
+    /// Counts an object as read.
+    pub(super) fn count(&self, name: &str) {
+        self.read_bytes.update(|bytes| bytes + self.sizes.get(name).unwrap_or(&0));
+        self.show();
+    }
+
+    pub(super) fn count_key(&self) {
+        self.keys.update(|keys| keys + 1);
+        if self.keys.get().is_multiple_of(1024) {
+            self.show();
+        }
+    }
+
+    fn show(&self) {
+        self.progress.borrow_mut().show("restoring", self.keys.get(), self.read_bytes.get());
+    }
+}
+
+impl Archive for Metered<'_> {
+    fn read(
+        &self,
+        names: &[String],
+        visit: &mut dyn FnMut(&str, Bytes) -> Result<(), String>,
+    ) -> Result<(), String> {
+        self.store.read(names, &mut |name, content| visit(name, content).inspect(|()| self.count(name)))
+    }
+}

@@ -1,0 +1,58 @@
+//! The log of a restore, sorted by group, in one temporary file. The file has no name, so it goes with the
+//! process.
+
+use backup::restore::{Spool, Visit};
+use base::GroupId;
+use bytes::Bytes;
+use server::random;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+
+/// A spool in the directory for temporary files.
+pub(super) struct FileSpool {
+    file: File,
+    length: u64,
+    /// The offset and length of each group's pieces.
+    pieces: BTreeMap<GroupId, Vec<(u64, usize)>>,
+}
+
+impl FileSpool {
+    pub(super) fn create() -> Result<Self, String> {
+        let path = std::env::temp_dir().join(format!("sihai-restore-{:016x}", random::u64()));
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&path)
+            .map_err(failed)?;
+        std::fs::remove_file(path).map_err(failed)?;
+        Ok(Self { file, length: 0, pieces: BTreeMap::new() })
+    }
+}
+
+impl Spool for FileSpool {
+    fn push(&mut self, group: GroupId, run: &[u8]) -> Result<(), String> {
+        self.file.write_all_at(run, self.length).map_err(failed)?;
+        self.pieces.entry(group).or_default().push((self.length, run.len()));
+        self.length += run.len() as u64;
+        Ok(())
+    }
+
+    fn read(&self, group: GroupId, visit: Visit<'_, Bytes>) -> Result<(), String> {
+        self.pieces.get(&group).into_iter().flatten().try_for_each(|&(offset, length)| {
+            let mut run = vec![0; length];
+            self.file.read_exact_at(&mut run, offset).map_err(failed)?;
+            visit(run.into())
+        })
+    }
+}
+
+fn failed(error: io::Error) -> String {
+    format!(
+        "the log can't be kept in {}: {error}. TMPDIR chooses another directory",
+        std::env::temp_dir().display()
+    )
+}

@@ -1,0 +1,203 @@
+//! `sihai status`: queries a node through its client port and prints the cluster's health, followed by its
+//! nodes, shards and disks.
+
+mod health;
+
+use crate::Exit;
+use crate::cli::{NodeArgs, Status};
+use crate::query::{PeerReports, fetch_json, fetch_peer_reports, parse};
+use client::human::{bytes, duration, printable, table};
+use health::{Assessment, Health};
+use status::json::Report;
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+/// Queries the cluster, prints the report, and with `--check` gives its health as the exit status.
+pub fn run(arguments: &Status) -> Result<Exit, String> {
+    let NodeArgs { addr, .. } = &arguments.asked;
+    let credentials = arguments.asked.credentials()?;
+    let json = fetch_json(addr, &credentials)?;
+    if arguments.json {
+        println!("{json}");
+    }
+    let report = parse(addr, &json)?;
+    let needs_others = arguments.check || !arguments.json;
+    let peers = if needs_others { fetch_peer_reports(&report, &credentials) } else { PeerReports::default() };
+    let health = Assessment::of(&report, &peers).health;
+    if !arguments.json {
+        print!("{}", render(report, &peers));
+    }
+    Ok(match health {
+        Health::Degraded if arguments.check => Exit::WithExceptions,
+        Health::Down if arguments.check => Exit::Failure,
+        _ => Exit::Success,
+    })
+}
+
+/// Only a group's leader knows the lag of its replicas, so missing values are taken from the other reports.
+fn merge_lags(report: &mut Report, peers: &[Report]) {
+    for group in &mut report.groups {
+        let elsewhere = || peers.iter().flat_map(|other| &other.groups).filter(|it| it.group == group.group);
+        for replica in &mut group.copies {
+            let known =
+                elsewhere().flat_map(|group| &group.copies).filter(|known| known.node == replica.node);
+            replica.lag = replica.lag.or_else(|| known.filter_map(|known| known.lag).max());
+        }
+    }
+}
+
+fn render(mut report: Report, peers: &PeerReports) -> String {
+    merge_lags(&mut report, &peers.reports);
+    let report = &report;
+    let Assessment { headline, details, .. } = Assessment::of(report, peers);
+    let mut text = headline + "\n";
+    for line in details {
+        let _ = writeln!(text, "  - {}", printable(&line));
+    }
+    let _ = writeln!(text, "\n{}", nodes(report));
+    let _ = writeln!(text, "{}", shards(report));
+    text += &zones(report);
+    text += &available(report);
+    if let Some(backup) = &report.backup {
+        let _ = writeln!(text, "{}", crate::backup::describe(backup));
+    }
+    let mut seen: Vec<&Report> = peers.reports.iter().chain([report]).collect();
+    seen.sort_by_key(|report| report.node);
+    for Report { node, disk, machine, .. } in seen {
+        let _ = writeln!(
+            text,
+            "Node {node}: log {}, {} free on its disk, {} of memory",
+            bytes(disk.log_bytes),
+            bytes(disk.free_bytes),
+            bytes(machine.memory_bytes)
+        );
+    }
+    let _ = writeln!(
+        text,
+        "Cluster {} · sihai {} · seen from node {}, up {}",
+        printable(&report.cluster),
+        printable(&report.version),
+        report.node,
+        duration(Duration::from_millis(report.uptime_ms))
+    );
+    text
+}
+
+/// Which zones may be lost.
+pub(crate) fn zones(report: &Report) -> String {
+    let rows = report.zones.iter().map(|zone| {
+        let nodes = report.nodes.iter().filter(|node| node.zone.as_ref() == Some(&zone.name));
+        let verdict = if zone.may_be_lost { "yes" } else { "no: a majority depends on it" };
+        [zone.name.clone(), ranges(&nodes.map(|node| node.id).collect::<Vec<_>>()), verdict.to_string()]
+    });
+    if report.zones.is_empty() { String::new() } else { table(["ZONE", "NODES", "MAY BE LOST"], rows) + "\n" }
+}
+
+/// The sync progress and lag of the available databases.
+fn available(report: &Report) -> String {
+    let Some(available) = &report.available else { return String::new() };
+    let mut text = String::new();
+    if let (Some(fetched), Some(all), Some(sources)) =
+        (available.fetched, available.to_fetch, available.sources)
+    {
+        let percent = (fetched.min(all) * 100).checked_div(all).unwrap_or(100);
+        let _ = writeln!(
+            text,
+            "Available databases: fetching what this node has missed from {sources} nodes, {percent}% done"
+        );
+    }
+    for lag in available.copies.iter().filter(|lag| lag.missing.is_some_and(|missing| missing > 0)) {
+        let age = lag
+            .age_ms
+            .map(|age| format!(", the first {} old", duration(Duration::from_millis(age))))
+            .unwrap_or_default();
+        let missing = lag.missing.unwrap_or_default();
+        // A node runs anti-entropy with one peer per second, so this figure may be out of date.
+        let reported = lag
+            .heard_ms
+            .map(|reported| format!(", by what it said {} ago", duration(Duration::from_millis(reported))))
+            .unwrap_or_default();
+        let _ =
+            writeln!(text, "Available databases: node {} lacks {missing} changes{age}{reported}", lag.node);
+    }
+    if !text.is_empty() {
+        text.push('\n');
+    }
+    text
+}
+
+pub(crate) fn nodes(report: &Report) -> String {
+    // The largest lag of each node's replicas; `None` unless all are known.
+    let mut lags: BTreeMap<u32, Option<u64>> = BTreeMap::new();
+    for replica in report.groups.iter().flat_map(|group| &group.copies) {
+        let most = lags.entry(replica.node).or_insert(Some(0));
+        *most = most.zip(replica.lag).map(|(most, lag)| most.max(lag));
+    }
+    let rows = report.nodes.iter().map(|node| {
+        let state = match (node.me, node.linked) {
+            (_, true) if node.serving == Some(false) => "up, not serving".to_string(),
+            (true, _) => "up (asked)".to_string(),
+            (false, true) => "up".to_string(),
+            (false, false) => format!("not linked for {}", duration(Duration::from_millis(node.silent_ms))),
+        };
+        let lag = match lags.get(&node.id).copied().flatten() {
+            None => "?".to_string(),
+            Some(0) => "none".to_string(),
+            Some(lag) => format!("{lag} entries"),
+        };
+        let clock = node.clock_ahead_ms.map_or("-".to_string(), |ahead| format!("{ahead:+} ms"));
+        let (leads, copies) = (node.leads.to_string(), node.copies.to_string());
+        let host = (node.host != node.id).then(|| format!(" (engine of {})", node.host));
+        [
+            format!("{}{}", node.id, host.unwrap_or_default()),
+            state,
+            node.client.clone(),
+            leads,
+            copies,
+            lag,
+            clock,
+        ]
+    });
+    table(["NODE", "STATE", "CLIENTS", "LEADS", "COPIES", "LAG", "CLOCK"], rows)
+}
+
+/// Shards with the same leader and placement share a row.
+fn shards(report: &Report) -> String {
+    type Placement = (Option<u32>, Vec<u32>, Vec<u32>);
+    let mut by_placement: BTreeMap<Placement, Vec<u32>> = BTreeMap::new();
+    for group in report.groups.iter().filter(|group| group.group > 0) {
+        let on = |voter| {
+            group.copies.iter().filter(|replica| replica.voter == voter).map(|replica| replica.node).collect()
+        };
+        by_placement.entry((group.leader, on(true), on(false))).or_default().push(group.group);
+    }
+    let list = |nodes: &[u32]| match nodes {
+        [] => "-".to_string(),
+        nodes => nodes.iter().map(u32::to_string).collect::<Vec<_>>().join(" "),
+    };
+    let rows = by_placement.iter().map(|((leader, voters, learners), shards)| {
+        let leader = leader.map_or("nobody".to_string(), |leader| format!("node {leader}"));
+        [ranges(shards), leader, list(voters), list(learners)]
+    });
+    table(["SHARDS", "LED BY", "COPIES ON", "CATCHING UP"], rows)
+}
+
+/// Formats ascending numbers as ranges: `1-3 5 7-8`.
+fn ranges(numbers: &[u32]) -> String {
+    let mut ranges: Vec<(u32, u32)> = Vec::new();
+    for &number in numbers {
+        match ranges.last_mut() {
+            Some((_, last)) if *last + 1 == number => *last = number,
+            _ => ranges.push((number, number)),
+        }
+    }
+    let shown = ranges.iter().map(|(first, last)| match first == last {
+        true => first.to_string(),
+        false => format!("{first}-{last}"),
+    });
+    shown.collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests;

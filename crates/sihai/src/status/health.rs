@@ -1,0 +1,122 @@
+//! The health assessment of `sihai status`: its first lines, and the exit status of `--check`. Both come from
+//! one place, so they can't disagree.
+
+use crate::query::{PeerReports, STARTING};
+use status::json::{Group, Report};
+
+/// How many problems of another node are shown; querying that node shows them all.
+const REASONS_MAX: usize = 3;
+
+/// A cluster's health, as one of its nodes sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    /// Every shard serves, every node is connected, and none that replied reports a problem.
+    Healthy,
+    /// Every shard serves, but a node is missing, not ready, or out of disk or memory, or a mirror has
+    /// failed.
+    Degraded,
+    /// Some shard doesn't serve through the queried node.
+    Down,
+}
+
+pub(super) struct Assessment {
+    pub health: Health,
+    pub headline: String,
+    pub details: Vec<String>,
+}
+
+impl Assessment {
+    pub fn of(report: &Report, peers: &PeerReports) -> Self {
+        let shards: Vec<&Group> = report.groups.iter().filter(|group| group.group > 0).collect();
+        let lost = shards.iter().filter(|group| group.leader.is_none()).count();
+        let mut details = problems(report);
+        for other in &peers.reports {
+            let mut found = problems(other);
+            if found.len() > REASONS_MAX {
+                let more = found.split_off(REASONS_MAX).len();
+                found.push(format!("and {more} more"));
+            }
+            details.extend(found.iter().map(|problem| format!("node {}: {problem}", other.node)));
+        }
+        // Warnings name their node, and every node repeats them.
+        for warning in [report].into_iter().chain(&peers.reports).flat_map(|report| &report.warnings) {
+            if !details.iter().any(|line| line.ends_with(warning)) {
+                details.push(warning.clone());
+            }
+        }
+        // A connected node may be unreachable from this command (a firewall, protected mode) and still be
+        // healthy.
+        let is_starting = peers.failed.iter().any(|(_, why)| why.contains(STARTING));
+        let (health, headline) = if report.loading || shards.is_empty() {
+            (Health::Down, "The node is starting.".into())
+        } else if lost > 0 {
+            let all = shards.len();
+            (
+                Health::Down,
+                format!(
+                    "{lost} of {all} shards have no leader that this node knows of: their keys can't be used here."
+                ),
+            )
+        } else if !details.is_empty() || is_starting {
+            (Health::Degraded, "Every shard serves, but not all is as it should be:".into())
+        } else if let Some(message) = missing_nodes(report, &shards) {
+            (Health::Degraded, message)
+        } else {
+            (Health::Healthy, healthy_summary(report, &shards))
+        };
+        let failed = peers.failed.iter();
+        details.extend(
+            failed.map(|(node, why)| format!("node {node} is linked, but gave no report of its own: {why}")),
+        );
+        Self { health, headline, details }
+    }
+}
+
+/// The problems that a node reports about itself.
+fn problems(report: &Report) -> Vec<String> {
+    let mut problems: Vec<String> = report.unsettled().cloned().collect();
+    if problems.is_empty() && !report.ready {
+        problems.push("the node isn't ready".into());
+    }
+    let failed = report.disk.degraded.iter();
+    problems.extend(
+        failed.map(|disk| format!("the mirror {disk} has failed: replace it and start the node again")),
+    );
+    problems
+}
+
+/// Describes the missing nodes, if any, and the effect of losing one more.
+fn missing_nodes(report: &Report, shards: &[&Group]) -> Option<String> {
+    let absent: Vec<u32> =
+        report.nodes.iter().filter(|node| !node.me && !node.linked).map(|node| node.id).collect();
+    let names = match &absent[..] {
+        [] => return None,
+        [node] => format!("node {node} isn't"),
+        nodes => format!("nodes {} aren't", nodes.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")),
+    };
+    // A shard is at risk if it has no voter beyond its quorum.
+    let is_at_risk = |group: &&&Group| {
+        let voters = group.copies.iter().filter(|replica| replica.voter);
+        let left = voters.clone().filter(|replica| !absent.contains(&replica.node)).count();
+        left <= voters.count() / 2 + 1
+    };
+    let risk = match shards.iter().filter(is_at_risk).count() {
+        0 => "every shard could still lose one more".to_string(),
+        at_risk if at_risk == shards.len() => "if one more is lost, shards stop".to_string(),
+        at_risk => format!("if one more is lost, some of {at_risk} shards may stop"),
+    };
+    Some(format!("Every shard serves, but {names} linked: {risk}."))
+}
+
+fn healthy_summary(report: &Report, shards: &[&Group]) -> String {
+    let safety = match (report.acknowledged_on_disks, report.nodes.len()) {
+        (0 | 1, 1) => "an acknowledged write is on this node's disk only".to_string(),
+        (0 | 1, _) => "an acknowledged write is on one node's disk".to_string(),
+        (disks, _) => format!("an acknowledged write is on the disks of {disks} nodes"),
+    };
+    let copies = match report.copies_wanted {
+        1 => "one copy".to_string(),
+        copies => format!("{copies} copies"),
+    };
+    format!("All is well: {} shards serve with {copies} each, and {safety}.", shards.len())
+}

@@ -1,0 +1,216 @@
+//! Sending keys, also to nodes that are slow or fail transiently.
+
+use super::following::{Replica, in_a_minute, origin};
+use super::{Fixture, file_of, key, string};
+use crate::common::{run, sihai, wait_for};
+use base::UnixMillis;
+use base::database::streams::{Fields, GroupInfo, PendingEntry, StreamId, StreamInfo};
+use keyspace::rdb::file::Key;
+use keyspace::rdb::{ConsumerValue, GroupValue, StreamValue, Value};
+use rustix::process::{Pid, Signal, kill_process};
+use sihai::load::Counts;
+use sihai::load::sender::{Batch, Existing, SenderPool, Target, normalize};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// The next command of a client; `None` after a disconnect.
+pub fn command(reader: &mut BufReader<TcpStream>) -> Option<Vec<String>> {
+    let mut line = String::new();
+    reader.read_line(&mut line).ok().filter(|count| *count > 0)?;
+    let count: usize = line.trim().strip_prefix('*').and_then(|count| count.parse().ok()).expect("a command");
+    let mut args = Vec::new();
+    for _ in 0..count {
+        line.clear();
+        reader.read_line(&mut line).ok()?;
+        let length: usize = line.trim()[1..].parse().expect("a length");
+        let mut word = vec![0; length + 2];
+        reader.read_exact(&mut word).ok()?;
+        args.push(String::from_utf8_lossy(&word[..length]).into_owned());
+    }
+    Some(args)
+}
+
+/// Serves every connection with `handler`, each on its own thread, until the test ends.
+pub fn serve_others(listener: TcpListener, handler: impl Fn(&[String]) -> String + Send + Sync + 'static) {
+    let handler = Arc::new(handler);
+    std::thread::spawn(move || {
+        for stream in listener.incoming().map_while(Result::ok) {
+            let handler = handler.clone();
+            std::thread::spawn(move || {
+                let mut reader = BufReader::new(stream.try_clone().expect("it is open"));
+                let mut stream = stream;
+                while let Some(args) = command(&mut reader) {
+                    if stream.write_all(handler(&args).as_bytes()).is_err() {
+                        return;
+                    }
+                }
+            });
+        }
+    });
+}
+
+/// Starts a mock node and returns its address.
+fn mock_node(handler: impl Fn(&[String]) -> String + Send + Sync + 'static) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    serve_others(listener, handler);
+    address
+}
+
+/// Sends one key to a node.
+fn send(address: &str, key: &Key, resumed: bool) -> Result<Counts, String> {
+    let credentials = Default::default();
+    let target = Target { address: address.into(), credentials, existing: Existing::Fail, resumed };
+    let mut pool = SenderPool::new(&target, 1).expect("a thread begins");
+    assert!(pool.send(Batch { number: 0, database: 0, keys: vec![key.clone()], as_mset: false }));
+    pool.finish();
+    pool.wait_result().expect("something comes of it").outcome
+}
+
+/// A stream of more than one chunk, with this many entries after the first.
+fn long_stream(entries: u64) -> Key {
+    let id = |ms| StreamId { ms, sequence: 0 };
+    let long = vec![b'x'; 8 << 20];
+    let short = (2..entries + 2).map(|ms| (id(ms), Fields::pack(&[b"f", b"v"])));
+    let pending = PendingEntry { consumer: Some(b"c".to_vec()), delivered_at: UnixMillis(5), deliveries: 3 };
+    let group = GroupValue {
+        name: b"g".to_vec(),
+        info: GroupInfo { last_delivered: id(2), entries_read: Some(2) },
+        consumers: vec![ConsumerValue { name: b"c".to_vec(), seen_at: UnixMillis(7), active_at: None }],
+        pending: vec![(id(2), pending)],
+    };
+    let stream = StreamValue {
+        entries: std::iter::once((id(1), Fields::pack(&[b"f", &long]))).chain(short).collect(),
+        info: StreamInfo { last_id: id(entries + 1), max_deleted_id: id(0), entries_added: entries + 1 },
+        groups: vec![group],
+        ..StreamValue::default()
+    };
+    key(0, "stream", Value::Stream(stream))
+}
+
+#[test]
+fn entries_of_a_long_stream_are_pipelined() {
+    let entries = 100;
+    let waiting = AtomicU64::new(0);
+    let address = mock_node(move |args| match &args[0][..] {
+        // None gets a reply until all have arrived.
+        "XADD" if waiting.fetch_add(1, Ordering::SeqCst) + 1 < entries => String::new(),
+        "XADD" => "+OK\r\n".repeat(entries as usize),
+        _ => "+OK\r\n".into(),
+    });
+    assert_eq!(send(&address, &long_stream(entries), false).map(|counts| counts.imported), Ok(1));
+}
+
+/// A consumer's last-seen time at the target is its creation time, so the comparison must ignore it.
+#[test]
+fn a_resumed_import_recognizes_a_long_stream() {
+    let fixture = Fixture::new("import-stream");
+    let stream = long_stream(5000);
+    for resumed in [false, true] {
+        assert_eq!(send(&fixture.address, &stream, resumed).map(|counts| counts.imported), Ok(1));
+    }
+    assert!(send(&fixture.address, &long_stream(4999), true).is_err(), "another one is there");
+}
+
+#[test]
+fn a_long_stream_keeps_pending_entries_that_were_trimmed_or_deleted() {
+    let fixture = Fixture::new("import-trimmed");
+    let id = |ms| StreamId { ms, sequence: 0 };
+    for (name, deleted) in [("trimmed", vec![]), ("deleted", vec![3, 6])] {
+        let Value::Stream(mut stream) = long_stream(5).value else { panic!("it is a stream") };
+        stream.entries.retain(|(at, _)| !deleted.contains(&at.ms));
+        stream.info.max_deleted_id = id(deleted.last().copied().unwrap_or(0));
+        stream.info.entries_added += 2;
+        let pending = stream.groups[0].pending[0].1.clone();
+        let trimmed = [1, 2].map(|sequence| StreamId { ms: 0, sequence });
+        stream.groups[0].pending =
+            trimmed.into_iter().chain((2..=6).map(id)).map(|at| (at, pending.clone())).collect();
+        let key = key(0, name, Value::Stream(stream));
+        assert_eq!(send(&fixture.address, &key, false).map(|counts| counts.imported), Ok(1));
+        let dump = fixture.call(&["DUMP", name]);
+        let copy = keyspace::rdb::read_dump(dump.as_bytes().expect("it is there")).expect("it is a dump");
+        let (Value::Stream(copy), Value::Stream(stream)) = (normalize(copy), normalize(key.value)) else {
+            panic!("they are streams")
+        };
+        assert_eq!((copy.info, copy.groups), (stream.info, stream.groups), "{name}");
+        assert!(copy.entries == stream.entries, "{name}: the entries differ");
+    }
+}
+
+#[test]
+fn transient_errors_do_not_end_following() {
+    let until = Arc::new(Mutex::new(String::new()));
+    let received = Arc::new(Mutex::new(Vec::new()));
+    let (recorded, failures) = (received.clone(), AtomicU64::new(0));
+    let address = mock_node(move |args| {
+        recorded.lock().expect("nobody panics with it").push(args.join(" "));
+        match &args[0][..] {
+            "RESTORE" => until.lock().expect("nobody panics with it").clone_from(&args[2]),
+            "PEXPIRETIME" if failures.fetch_add(1, Ordering::SeqCst) == 0 => {
+                return "-TRYAGAIN the shard has just got another leader\r\n".into();
+            }
+            "PEXPIRETIME" => return format!(":{}\r\n", until.lock().expect("nobody panics with it")),
+            _ => {}
+        }
+        "+OK\r\n".into()
+    });
+    let soon = in_a_minute();
+    let file = file_of(&[Key { expires_at: Some(soon), ..key(0, "lock", string("v")) }]);
+    let (url, served) = origin(|| file, |_| {}, None);
+    let output = run(&["import", "--addr", &address, "--from", &url, "--follow"]);
+    served.join().expect("it served");
+    let received = received.lock().expect("nobody panics with it");
+    let given = format!("PEXPIREAT lock {}", soon.0);
+    assert!(received.contains(&given), "{received:?}\n{}", output.err);
+}
+
+#[test]
+fn an_import_survives_sigstop_while_awaiting_a_reply() {
+    let (suspend, suspended) = std::sync::mpsc::channel();
+    let suspended = Mutex::new(suspended);
+    let address = mock_node(move |args| {
+        if args[0] == "SET" {
+            let importer = suspended.lock().expect("nobody panics with it").recv().expect("it has begun");
+            for _ in 0..5 {
+                for signal in [Signal::STOP, Signal::CONT] {
+                    std::thread::sleep(Duration::from_millis(20));
+                    kill_process(importer, signal).expect("it is ours");
+                }
+            }
+        }
+        "+OK\r\n".into()
+    });
+    let then = |replica: &mut Replica| replica.send(&["SET k v"]);
+    let (url, _) = origin(|| file_of(&[]), then, None);
+    let mut command = sihai(&["import", "--addr", &address, "--from", &url, "--follow"]);
+    let importer = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the binary runs");
+    suspend.send(Pid::from_child(&importer)).expect("the node waits");
+    let output = importer.wait_with_output().expect("it is ours").stderr;
+    let output = String::from_utf8_lossy(&output);
+    assert!(output.contains("all that it had sent is applied (1 commands)"), "{output}");
+}
+
+/// A Redis disconnects a replica that is silent for a minute.
+#[test]
+fn the_origin_gets_acks_while_keys_are_in_flight() {
+    let acked = Arc::new(AtomicBool::new(false));
+    let observed_ack = acked.clone();
+    let address = mock_node(move |args| {
+        if args[0] == "RESTORE" {
+            wait_for("word to the origin", || observed_ack.load(Ordering::SeqCst).then_some(()));
+        }
+        "+OK\r\n".into()
+    });
+    let then = move |replica: &mut Replica| {
+        replica.receive();
+        acked.store(true, Ordering::SeqCst);
+    };
+    let (url, served) = origin(|| file_of(&[key(0, "k", string("v"))]), then, None);
+    let output = run(&["import", "--addr", &address, "--from", &url, "--follow"]);
+    assert!(output.err.contains("hung up at offset 100"), "{}", output.err);
+    served.join().expect("it served");
+}

@@ -9,7 +9,7 @@ use backup::restore::{Archive, Restore, Spool, Visit};
 use server::archive::envelope;
 use std::collections::BTreeMap;
 
-const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/server/tests/trouble/backup-1");
+const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/sihai/tests/integration/trouble/backup-1");
 
 /// A recorded backup, so that the changes reach the decoders behind the manifest.
 static RECORDED: std::sync::LazyLock<Objects> = std::sync::LazyLock::new(|| {

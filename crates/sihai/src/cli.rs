@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 /// A distributed database that keeps its word, and speaks the Redis protocol.
 #[derive(Debug, Parser)]
-#[command(name = "sihai", version, max_term_width = 110, arg_required_else_help = true)]
+#[command(name = "sihai", version = crate::VERSION, max_term_width = 110, arg_required_else_help = true)]
 pub struct Cli {
     /// The subcommand.
     #[command(subcommand)]

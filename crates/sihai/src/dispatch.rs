@@ -47,7 +47,8 @@ fn serve(options: Options, warnings: &[String]) -> Result<Exit, String> {
     let with_log =
         |settings: Settings| logging::init(&settings.log_level, settings.log_format).map(|()| settings);
     match options.resolve().and_then(with_log) {
-        Ok(settings) => {
+        Ok(mut settings) => {
+            settings.node.version = crate::VERSION;
             logging::stop_on_panic();
             warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
             host::run(&settings).map(|()| Exit::Success)
@@ -62,7 +63,7 @@ fn serve(options: Options, warnings: &[String]) -> Result<Exit, String> {
 }
 
 fn print_version() {
-    println!("sihai {} ({}, {})", env!("CARGO_PKG_VERSION"), std::env::consts::ARCH, std::env::consts::OS);
+    println!("sihai {} ({}, {})", crate::VERSION, std::env::consts::ARCH, std::env::consts::OS);
     println!("protocol between nodes: version {}", server::handshake::VERSION);
     println!("built with debug assertions: {}", if cfg!(debug_assertions) { "yes" } else { "no" });
 }

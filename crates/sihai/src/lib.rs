@@ -45,3 +45,6 @@ mod status;
 
 pub use dispatch::run;
 pub use exit::Exit;
+
+/// The version, with the commit if this isn't a release.
+pub const VERSION: &str = env!("FULL_VERSION");

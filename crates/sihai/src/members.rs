@@ -1,7 +1,7 @@
 //! `sihai node`: lists, drains and removes members, and shows what each of those waits for.
 
 use crate::cli::NodeArgs;
-use crate::query::{call, fetch_leaders_view, fetch_report};
+use crate::query::{call, fetch_leaders_view, fetch_peer_reports, fetch_report, leaders_view};
 use clap::{Args, Subcommand};
 use client::connection::{Connection, Credentials};
 use client::human::{duration, printable};
@@ -56,15 +56,18 @@ pub struct Wait {
 /// Runs a subcommand.
 pub fn run(command: &Members) -> Result<(), String> {
     match command {
-        Members::List(asked) => list(&fetch_leaders_view(&asked.addr, &asked.credentials()?)?),
+        Members::List(asked) => list(&asked.addr, &asked.credentials()?)?,
         Members::Drain { id, force, wait } => drain(*id, *force, wait, &wait.asked.credentials()?)?,
         Members::Remove { id, force, wait } => remove(*id, *force, wait, &wait.asked.credentials()?)?,
     }
     Ok(())
 }
 
-fn list(report: &Report) {
-    print!("{}\n{}", crate::status::nodes(report), crate::status::zones(report));
+fn list(address: &str, credentials: &Credentials) -> Result<(), String> {
+    let report = fetch_report(address, credentials)?;
+    let peers = fetch_peer_reports(&report, credentials);
+    let report = &leaders_view(report, &peers);
+    print!("{}\n{}", crate::status::nodes(report, &peers), crate::status::zones(report));
     if let Some(primary) = report.primary {
         println!("Sentinel clients are sent to node {primary}.");
     }
@@ -74,6 +77,7 @@ fn list(report: &Report) {
     if let Some(progress) = moves(report, |group| is_growing(group) || has_removed_voter(report, group)) {
         println!("{}", printable(&progress));
     }
+    Ok(())
 }
 
 fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -> Result<(), String> {

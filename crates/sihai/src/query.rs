@@ -34,17 +34,23 @@ pub(crate) fn fetch_json(address: &str, credentials: &Credentials) -> Result<Str
 /// Like [`fetch_report`], with each group as its leader reports it, if that answers. A node without a replica knows only
 /// the desired placement.
 pub(crate) fn fetch_leaders_view(address: &str, credentials: &Credentials) -> Result<Report, String> {
-    let mut report = fetch_report(address, credentials)?;
-    for led in fetch_peer_reports(&report, credentials).reports.into_iter().flat_map(|peer| peer.groups) {
+    let report = fetch_report(address, credentials)?;
+    let peers = fetch_peer_reports(&report, credentials);
+    Ok(leaders_view(report, &peers))
+}
+
+/// Replaces each group of `report` by its leader's account of it.
+pub(crate) fn leaders_view(mut report: Report, peers: &PeerReports) -> Report {
+    for led in peers.reports.iter().flat_map(|peer| &peer.groups) {
         if let Some(group) = report
             .groups
             .get_mut(led.group as usize)
             .filter(|_| led.own.as_ref().is_some_and(|own| own.leads))
         {
-            *group = led;
+            *group = led.clone();
         }
     }
-    Ok(report)
+    report
 }
 
 /// Parses the JSON report that `address` has sent.

@@ -55,7 +55,7 @@ fn render(mut report: Report, peers: &PeerReports) -> String {
     for line in details {
         let _ = writeln!(text, "  - {}", printable(&line));
     }
-    let _ = writeln!(text, "\n{}", nodes(report));
+    let _ = writeln!(text, "\n{}", nodes(report, peers));
     let _ = writeln!(text, "{}", shards(report));
     text += &zones(report);
     text += &available(report);
@@ -77,7 +77,7 @@ fn render(mut report: Report, peers: &PeerReports) -> String {
         text,
         "Cluster {} · sihai {} · seen from node {}, up {}",
         printable(&report.cluster),
-        printable(&report.version),
+        printable(report.release()),
         report.node,
         duration(Duration::from_millis(report.uptime_ms))
     );
@@ -127,7 +127,8 @@ fn available(report: &Report) -> String {
     text
 }
 
-pub(crate) fn nodes(report: &Report) -> String {
+/// A row for each member. Only a node itself reports its version.
+pub(crate) fn nodes(report: &Report, peers: &PeerReports) -> String {
     // The largest lag of each node's replicas; `None` unless all are known.
     let mut lags: BTreeMap<u32, Option<u64>> = BTreeMap::new();
     for replica in report.groups.iter().flat_map(|group| &group.copies) {
@@ -148,6 +149,7 @@ pub(crate) fn nodes(report: &Report) -> String {
         };
         let clock = node.clock_ahead_ms.map_or("-".to_string(), |ahead| format!("{ahead:+} ms"));
         let (leads, copies) = (node.leads.to_string(), node.copies.to_string());
+        let own_report = peers.reports.iter().chain([report]).find(|other| other.node == node.id);
         let host = (node.host != node.id).then(|| format!(" (engine of {})", node.host));
         [
             format!("{}{}", node.id, host.unwrap_or_default()),
@@ -157,9 +159,10 @@ pub(crate) fn nodes(report: &Report) -> String {
             copies,
             lag,
             clock,
+            own_report.map_or("?", Report::release).to_string(),
         ]
     });
-    table(["NODE", "STATE", "CLIENTS", "LEADS", "COPIES", "LAG", "CLOCK"], rows)
+    table(["NODE", "STATE", "CLIENTS", "LEADS", "COPIES", "LAG", "CLOCK", "VERSION"], rows)
 }
 
 /// Shards with the same leader and placement share a row.

@@ -5,9 +5,9 @@ use crate::checkers::Violation;
 use crate::checkers::recovery::{self, Torn, Transfer, balance_key, receipt_key};
 use crate::faults::{Injector, PlannedFault};
 use crate::world::{MILLI, SECOND, Settings, World};
+use ::recovery::{Options, Plan};
 use base::{GroupId, Rng};
 use node::Node;
-use recovery::{Options, Plan};
 use resp::Frame;
 use std::collections::BTreeMap;
 

@@ -367,22 +367,19 @@ impl Workload {
             0..=69 if scanning => self.put_scan(client, now, bytes),
             0..=69 => self.put_family(client, now, bytes),
             70..=77 => {
-                resp::push_command(bytes, &[b"INCR", COUNTER]);
+                codec::put(bytes, &[b"INCR", COUNTER]);
                 self.history.counter.push(operation(client, (), now));
                 Purpose::Counter(self.history.counter.len() - 1)
             }
             78..=85 => {
                 let fragment = format!("{}.{client};", self.history.fragments.len()).into_bytes();
-                resp::push_command(bytes, &[b"APPEND", FRAGMENTS, &fragment]);
+                codec::put(bytes, &[b"APPEND", FRAGMENTS, &fragment]);
                 self.history.fragments.push(operation(client, fragment, now));
                 Purpose::Fragment(self.history.fragments.len() - 1)
             }
             86..=95 => {
                 let number = self.history.write_once.len() as u32;
-                resp::push_command(
-                    bytes,
-                    &[b"SET", &codec::write_once_key(number), &durability::value(number)],
-                );
+                codec::put(bytes, &[b"SET", &codec::write_once_key(number), &durability::value(number)]);
                 let outcome = Outcome::Pending;
                 self.history.write_once.push(WriteOnceKey { called: now, returned: 0, outcome, read: None });
                 Purpose::WriteOnce(number)
@@ -390,11 +387,11 @@ impl Workload {
             100..=101 => self.put_ttl_write(now, bytes),
             102..=105 if !self.history.ttl_keys.is_empty() => self.put_ttl_read(bytes),
             96 => {
-                resp::push_command(bytes, &[b"DBSIZE"]);
+                codec::put(bytes, &[b"DBSIZE"]);
                 Purpose::DbSize(0)
             }
             97 => {
-                resp::push_command(bytes, &[b"KEYS", b"*"]);
+                codec::put(bytes, &[b"KEYS", b"*"]);
                 Purpose::Keys
             }
             _ => self.put_scan(client, now, bytes),
@@ -406,7 +403,7 @@ impl Workload {
         let number = self.history.ttl_keys.len();
         let millis = self.rng.between(1_500, 7_000);
         let text = millis.to_string();
-        resp::push_command(bytes, &[b"SET", &codec::ttl_key(number), b"alive", b"PX", text.as_bytes()]);
+        codec::put(bytes, &[b"SET", &codec::ttl_key(number), b"alive", b"PX", text.as_bytes()]);
         let outcome = Outcome::Pending;
         self.history.ttl_keys.push(TtlKey { called: now, returned: 0, outcome, millis, reads: Vec::new() });
         Purpose::TtlWrite(number)
@@ -416,7 +413,7 @@ impl Workload {
     fn put_ttl_read(&mut self, bytes: &mut Vec<u8>) -> Purpose {
         let count = self.history.ttl_keys.len();
         let number = count - 1 - self.rng.below(count.min(12) as u64) as usize;
-        resp::push_command(bytes, &[b"GET", &codec::ttl_key(number)]);
+        codec::put(bytes, &[b"GET", &codec::ttl_key(number)]);
         Purpose::TtlRead(number)
     }
 
@@ -473,7 +470,7 @@ impl Workload {
             },
         });
         let count = self.rng.between(3, 60).to_string();
-        resp::push_command(bytes, &[b"SCAN", &state.cursor, b"COUNT", count.as_bytes()]);
+        codec::put(bytes, &[b"SCAN", &state.cursor, b"COUNT", count.as_bytes()]);
         Purpose::Scan
     }
 
@@ -484,9 +481,9 @@ impl Workload {
                 let action = Action::GetMany((0..FAMILY_KEYS as KeyIndex).collect());
                 codec::put_action(bytes, family, &action, &mut self.rng);
             }
-            Final::Counter => resp::push_command(bytes, &[b"GET", COUNTER]),
-            Final::Fragments => resp::push_command(bytes, &[b"GET", FRAGMENTS]),
-            Final::WriteOnce(number) => resp::push_command(bytes, &[b"GET", &codec::write_once_key(number)]),
+            Final::Counter => codec::put(bytes, &[b"GET", COUNTER]),
+            Final::Fragments => codec::put(bytes, &[b"GET", FRAGMENTS]),
+            Final::WriteOnce(number) => codec::put(bytes, &[b"GET", &codec::write_once_key(number)]),
         }
         self.track(client, Purpose::Final(last), now);
     }

@@ -329,6 +329,11 @@ pub struct Counters {
 }
 
 impl Report {
+    /// The node's version, for people. Release 0.2.0 calls itself 0.1.0, which reported no cluster version.
+    pub fn release(&self) -> &str {
+        if self.version == "0.1.0" && self.cluster_version > 0 { "0.2.0" } else { &self.version }
+    }
+
     /// Why the node isn't ready, and the changes in progress. There are none in a settled cluster.
     pub fn unsettled(&self) -> impl Iterator<Item = &String> {
         self.not_ready.iter().chain(&self.changes)

@@ -237,7 +237,7 @@ fn a_password_is_the_same_however_its_file_was_saved() {
         let path = file("password", content);
         let seeds = resolve(&["--requirepass-file", &path]).expect("it makes sense").node.seeds;
         assert_eq!(seeds.password, Some(PasswordDigest::of("pass wörd".as_bytes())));
-        assert_eq!(super::read_password(path.as_ref()), Ok("pass wörd".into()));
+        assert_eq!(client::files::read_password(path.as_ref()), Ok("pass wörd".into()));
     }
     for content in ["\u{feff}\r\n", "# the password\nhunter2\n"] {
         let message = rejection(&["--requirepass-file", &file("password", content)]);

@@ -23,7 +23,7 @@ pub(super) fn export(arguments: &Export, mut destination: Destination) -> Result
         None => VERSION,
     };
     let mut writer = Writer::for_version(version).expect("the command line allows no other version");
-    writer.aux(b"sihai-ver", env!("CARGO_PKG_VERSION").as_bytes());
+    writer.aux(b"sihai-ver", crate::VERSION.as_bytes());
     let mut size = 0;
     let output = &mut |piece: &[u8]| {
         size += piece.len() as u64;

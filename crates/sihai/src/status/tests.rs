@@ -64,10 +64,10 @@ fn a_healthy_cluster_is_shown_as_one() {
     let wanted = "\
 All is well: 6 shards serve with 3 copies each, and an acknowledged write is on the disks of 2 nodes.
 
-NODE  STATE       CLIENTS        LEADS  COPIES  LAG         CLOCK
-1     up (asked)  10.0.0.1:6379  2      7       none        -
-2     up          10.0.0.2:6379  2      7       none        -3 ms
-3     up          10.0.0.3:6379  2      7       10 entries  -3 ms
+NODE  STATE       CLIENTS        LEADS  COPIES  LAG         CLOCK  VERSION
+1     up (asked)  10.0.0.1:6379  2      7       none        -      0.1.0
+2     up          10.0.0.2:6379  2      7       none        -3 ms  0.1.0
+3     up          10.0.0.3:6379  2      7       10 entries  -3 ms  0.1.0
 
 SHARDS  LED BY  COPIES ON  CATCHING UP
 1-2     node 1  1 2 3      -
@@ -80,6 +80,19 @@ Node 3: log 64.0 MiB, 0 B free on its disk, 0 B of memory
 Cluster 00000000000000000000000000000abc · sihai 0.1.0 · seen from node 1, up 61 s
 ";
     assert_eq!(text, wanted);
+}
+
+#[test]
+fn each_node_is_shown_with_its_own_version() {
+    let upgraded = Status { version: "0.3.0-dev+1a2b3c4d", cluster_version: 16, ..seen_by(1) };
+    // Release 0.2.0 calls itself 0.1.0.
+    let second = Status { cluster_version: 16, ..seen_by(2) };
+    let versions = |peers| -> Vec<String> {
+        let table = super::nodes(&report(&upgraded), &peers);
+        table.lines().filter_map(|row| row.split(' ').next_back()).map(String::from).collect()
+    };
+    assert_eq!(versions(others([second, seen_by(3)])), ["VERSION", "0.3.0-dev+1a2b3c4d", "0.2.0", "0.1.0"]);
+    assert_eq!(versions(PeerReports::default()), ["VERSION", "0.3.0-dev+1a2b3c4d", "?", "?"]);
 }
 
 #[test]

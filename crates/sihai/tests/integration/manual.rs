@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 const METRICS_BEGIN: &str =
-    "<!-- from a running cluster: MANUAL=write cargo test -p sihai --test manual -->\n\n";
+    "<!-- from a running cluster: MANUAL=write cargo test -p sihai --test integration manual:: -->\n\n";
 const METRICS_END: &str = "\n<!-- end of the metrics -->";
 
 /// Metrics that are absent until a peer has reported, or an error was sent.

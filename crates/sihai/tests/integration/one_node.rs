@@ -273,3 +273,14 @@ fn hundreds_of_idle_clients_cost_little() {
     let each = node.memory_bytes().saturating_sub(before) / clients.len() as u64;
     assert!(each < 8 * 1024, "{each} bytes each");
 }
+
+#[test]
+fn the_binary_and_its_node_name_the_same_version() {
+    assert!(sihai::VERSION.starts_with(env!("CARGO_PKG_VERSION")));
+    assert_eq!(run(&["--version"]).out, format!("sihai {}\n", sihai::VERSION));
+    let dir = Dir::new("version");
+    let mut node = Node::start(Ports::free(), &["--dir", &dir.at("data")]);
+    node.wait_ready();
+    let status = run(&["status", "--addr", &format!("127.0.0.1:{}", node.ports.client)]).out;
+    assert!(status.lines().any(|row| row.starts_with("1 ") && row.ends_with(sihai::VERSION)), "{status}");
+}

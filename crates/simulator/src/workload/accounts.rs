@@ -91,7 +91,7 @@ impl Accounts {
     }
 
     fn put(&mut self, worker: usize, now: u64, args: &[&[u8]], purpose: Purpose, out: &mut Submission) {
-        resp::push_command(&mut out.bytes, args);
+        codec::put(&mut out.bytes, args);
         out.commands.push(self.steps.len());
         self.steps.push(Step { worker, sent: now, purpose });
     }

@@ -64,7 +64,7 @@ fn database_of(worker: usize) -> usize {
 
 impl Available {
     fn put(&mut self, worker: usize, args: &[&[u8]], purpose: Purpose, out: &mut Submission) {
-        resp::push_command(&mut out.bytes, args);
+        codec::put(&mut out.bytes, args);
         out.commands.push(self.steps.len());
         self.steps.push((worker, purpose));
     }

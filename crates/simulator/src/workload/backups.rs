@@ -44,7 +44,7 @@ impl PoolWorkload for Backups {
             out.think_time = 700 * MILLI;
             (PING, &[b"PING"])
         };
-        resp::push_command(&mut out.bytes, args);
+        codec::put(&mut out.bytes, args);
         out.commands.push(command);
     }
 

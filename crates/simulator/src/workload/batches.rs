@@ -51,7 +51,7 @@ impl PoolWorkload for Batches {
             1 | 2 => (Purpose::Counts, script(COUNT)),
             _ => (Purpose::Difference, vec![b"SDIFF", one, other]),
         };
-        resp::push_command(&mut out.bytes, &args);
+        codec::put(&mut out.bytes, &args);
         out.commands.push(self.steps.len());
         self.steps.push((worker, purpose));
         out.think_time = if self.selected[worker] { out.rng.below(80) } else { 100 } * MILLI;

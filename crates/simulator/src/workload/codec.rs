@@ -133,11 +133,16 @@ pub fn classify(key: &[u8]) -> KeyKind {
     }
 }
 
+/// Appends a command whose arguments are a mix of literals and vectors.
+pub fn put(to: &mut Vec<u8>, args: &[&[u8]]) {
+    resp::push_command(to, args);
+}
+
 /// Appends a command on a key family. If Redis has several equivalent commands, `rng` picks one.
 pub fn put_action(to: &mut Vec<u8>, family: usize, action: &Action, rng: &mut Rng) {
     let args = args_of(family, action, rng);
     let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-    resp::push_command(to, &args);
+    put(to, &args);
 }
 
 /// A command on a key family as text, for diagnostics.

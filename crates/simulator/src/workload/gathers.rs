@@ -29,7 +29,7 @@ impl PoolWorkload for Gathers {
             3 => (Topic::Clients, "CLIENTS"),
             _ => (Topic::Status, "STATUS"),
         };
-        resp::push_command(&mut out.bytes, &[b"SIHAI", b"GATHER", name.as_bytes()]);
+        codec::put(&mut out.bytes, &[b"SIHAI", b"GATHER", name.as_bytes()]);
         out.commands.push(self.sent.len());
         self.sent.push((topic, now));
         out.reply_max = REPLY_MAX;

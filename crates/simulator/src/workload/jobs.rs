@@ -27,7 +27,7 @@ pub struct Jobs {
 }
 
 fn send(kind: Kind, command: &str, now: u64, history: &mut History, out: &mut Submission) {
-    resp::push_command(&mut out.bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    codec::put(&mut out.bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     out.commands.push(history.jobs.calls.len());
     history.jobs.calls.push(Call { kind, host: out.host, called: now, status: Status::Unknown });
 }

@@ -137,7 +137,7 @@ impl KeyspaceJobs {
         };
         for command in commands.lines() {
             let args = command.split(' ').map(|arg| if arg == "library" { LIBRARY } else { arg }.as_bytes());
-            resp::push_command(&mut out.bytes, &args.collect::<Vec<_>>());
+            codec::put(&mut out.bytes, &args.collect::<Vec<_>>());
             out.commands.push(self.commands.len());
             self.commands.push(None);
         }

@@ -58,15 +58,15 @@ impl PoolWorkload for Leases {
             Plan::Acquire => {
                 let token = number(self.steps.len() as u64);
                 let ttl = number(out.rng.between(50, 400));
-                resp::push_command(&mut out.bytes, &[b"SET", &lock, &token, b"NX", b"PX", &ttl]);
+                codec::put(&mut out.bytes, &[b"SET", &lock, &token, b"NX", b"PX", &ttl]);
             }
-            Plan::Read { .. } => resp::push_command(&mut out.bytes, &[b"GET", &guarded]),
+            Plan::Read { .. } => codec::put(&mut out.bytes, &[b"GET", &guarded]),
             Plan::Write { token, count } => {
                 let (token, next) = (number(token as u64), number(count + 1));
-                resp::push_command(&mut out.bytes, &[b"EVAL", WRITE, b"2", &lock, &guarded, &token, &next]);
+                codec::put(&mut out.bytes, &[b"EVAL", WRITE, b"2", &lock, &guarded, &token, &next]);
             }
             Plan::Release { token } => {
-                resp::push_command(&mut out.bytes, &[b"EVAL", RELEASE, b"1", &lock, &number(token as u64)]);
+                codec::put(&mut out.bytes, &[b"EVAL", RELEASE, b"1", &lock, &number(token as u64)]);
             }
         }
         out.commands.push(self.steps.len());

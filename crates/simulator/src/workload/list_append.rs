@@ -67,7 +67,7 @@ type Handled = Result<bool, String>;
 
 impl ListAppend {
     fn put(&mut self, worker: usize, args: &[&[u8]], purpose: Purpose, out: &mut Submission) {
-        resp::push_command(&mut out.bytes, args);
+        codec::put(&mut out.bytes, args);
         out.commands.push(self.steps.len());
         self.steps.push(Step { worker, purpose });
     }

@@ -62,7 +62,7 @@ fn claim_key(lock: usize, worker: &str) -> Option<Vec<u8>> {
 
 impl Locks {
     fn put(&mut self, worker: usize, lock: usize, args: &[&[u8]], out: &mut Submission) {
-        resp::push_command(&mut out.bytes, args);
+        codec::put(&mut out.bytes, args);
         out.commands.push(self.steps.len());
         self.steps.push(Step { worker, lock, plan: self.plans[worker] });
     }

@@ -28,7 +28,7 @@ impl Pipelines {
     /// Adds a write of set `key` to the newest pipeline.
     fn put_write(&mut self, key: usize, history: &mut History, out: &mut Submission) {
         let id = self.begin_command(Some(key), history, out);
-        resp::push_command(&mut out.bytes, &[b"SADD", KEYS[key], member(id).as_bytes()]);
+        codec::put(&mut out.bytes, &[b"SADD", KEYS[key], member(id).as_bytes()]);
         self.commands.push((id, id));
     }
 
@@ -36,7 +36,7 @@ impl Pipelines {
     fn put_read(&mut self, write: CommandId, history: &mut History, out: &mut Submission) {
         let Some(key) = history.pipelines.sent[write.0].writes[write.1] else { return };
         let id = self.begin_command(None, history, out);
-        resp::push_command(&mut out.bytes, &[b"SISMEMBER", KEYS[key], member(write).as_bytes()]);
+        codec::put(&mut out.bytes, &[b"SISMEMBER", KEYS[key], member(write).as_bytes()]);
         self.commands.push((id, write));
     }
 

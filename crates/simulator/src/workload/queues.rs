@@ -33,7 +33,7 @@ impl Queues {
     fn push(&self, worker: usize, queue: QueueIndex, now: u64, history: &mut History, out: &mut Submission) {
         let calls = &mut history.queues.calls;
         let element = calls.len();
-        resp::push_command(
+        codec::put(
             &mut out.bytes,
             &[b"RPUSH", &codec::queue_key(queue, self.cross_shard), element.to_string().as_bytes()],
         );
@@ -106,7 +106,7 @@ impl Queues {
             args.push(seconds.as_bytes().to_vec());
         }
         let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-        resp::push_command(&mut out.bytes, &args);
+        codec::put(&mut out.bytes, &args);
         out.commands.push(history.queues.calls.len());
         history.queues.calls.push(operation(worker, action, now));
     }
@@ -161,7 +161,7 @@ impl PoolWorkload for Queues {
         }
         for queue in 0..QUEUES as QueueIndex {
             if remaining(history, queue).is_none() {
-                resp::push_command(
+                codec::put(
                     &mut out.bytes,
                     &[b"LRANGE", &codec::queue_key(queue, self.cross_shard), b"0", b"-1"],
                 );

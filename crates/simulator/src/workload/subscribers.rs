@@ -52,7 +52,7 @@ enum Purpose {
 
 impl Subscribers {
     fn put(&mut self, worker: usize, command: &str, purpose: Purpose, out: &mut Submission) {
-        resp::push_command(&mut out.bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        codec::put(&mut out.bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         out.commands.push(self.steps.len());
         self.steps.push((worker, purpose));
     }

@@ -26,7 +26,7 @@ impl<P: Program> World<P> {
     pub(crate) fn request(&mut self, host: usize, commands: &[String]) -> Request {
         let (connection, mut bytes) = (self.next_id(), Vec::new());
         for command in commands {
-            resp::push_command(&mut bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            codec::put(&mut bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         }
         self.connections.operator.insert(connection, Vec::new());
         let client = ClientId(connection);

@@ -8,7 +8,7 @@ use tidy::tree;
 const NO_STD: &[&str] = &["base", "resp", "routing", "raft", "twophase", "gossip", "crdt"];
 
 /// The crates that do I/O or use threads by design, and so have their own clippy.toml.
-const EXEMPT_FROM_BANS: &[&str] = &["console", "coroutine", "server", "tidy"];
+const EXEMPT_FROM_BANS: &[&str] = &["client", "console", "coroutine", "server", "sihai", "tidy"];
 
 #[test]
 fn protocol_crates_are_no_std() {

@@ -40,34 +40,36 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("backup", &[CORES, "catalog", "shard", "env", "multiraft"]),
     ("frontend", &[ALL_ABOVE]),
     ("node", &[ALL_ABOVE]),
+    ("client", &["base", "resp"]),
     ("console", &["base", "resp", "command", "status"]),
-    ("server", &["base", "node", "storage", "console"]),
-    ("simulator", &["base", "node", "storage"]),
+    ("server", &["base", "resp", "storage", "catalog", "shard", "status", "backup", "node", "client", "console"]),
+    ("sihai", &["base", "resp", "storage", "keyspace", "catalog", "shard", "recovery", "status", "backup", "node", "client", "console", "server"]),
+    ("simulator", &["base", "resp", "storage", "keyspace", "catalog", "shard", "recovery", "status", "backup", "node"]),
     ("tidy", &[]),
 ];
 
 /// External crates that access sockets, files, clocks or system randomness, with the crates that may use
 /// them.
 const DRIVERS_ONLY: &[(&str, &[&str])] = &[
-    ("tokio", &["server", "console"]),
+    ("tokio", &["client", "console", "server", "sihai"]),
     ("axum", &["server", "console"]),
     ("hyper", &["server"]),
     ("mio", &["server"]),
-    ("socket2", &["server"]),
-    ("rustls", &["server"]),
-    ("rcgen", &["server"]),
+    ("socket2", &["server", "sihai"]),
+    ("rustls", &["client", "server", "sihai"]),
+    ("rcgen", &["server", "sihai"]),
     ("object_store", &["server"]),
     ("reqwest", &["server"]),
     ("ring", &["server"]),
-    ("chrono", &["server"]),
-    ("time", &["server"]),
-    ("rustix", &["server"]),
+    ("chrono", &["client", "sihai"]),
+    ("time", &["sihai"]),
+    ("rustix", &["server", "sihai"]),
     ("libc", &["server"]),
     ("nix", &["server"]),
     ("getrandom", &["server", "console"]),
     ("rand", &["server"]),
     ("tracing-subscriber", &["server"]),
-    ("clap", &["server", "simulator"]),
+    ("clap", &["server", "sihai", "simulator"]),
 ];
 
 #[test]

@@ -163,7 +163,7 @@ fn two_of_three_are_gone() {
     let (_exclusive, mut machines) = (exclusive(), Machines::new("runbook-majority"));
     machines.start_three();
     eventually(machines.node("a"), &["SET", "kept", "yes"]);
-    crate::wait_replicated(&machines.nodes.values().collect::<Vec<_>>());
+    super::wait_replicated(&machines.nodes.values().collect::<Vec<_>>());
     for lost in ["b", "c"] {
         machines.node(lost).kill();
         fs::remove_dir_all(machines.home(lost).join("data")).expect("it is ours");

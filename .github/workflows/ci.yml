@@ -1,0 +1,63 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  # GitHub sets CI, so `.ci/run` installs what is missing, and fails rather than skip a step.
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    env:
+      # `rust-version` in Cargo.toml. A newer clippy may bring new lints.
+      RUSTUP_TOOLCHAIN: "1.95"
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: Install Rust
+        run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
+        with:
+          init-shell: none
+      - name: Allow the user namespaces in which tests mount small disks
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Check out etcd's Raft tables at the pinned commit
+        run: .ci/etcd-tables "$RUNNER_TEMP/etcd-raft"
+      - run: .ci/run
+        env:
+          SIHAI_ETCD_RAFT: ${{ runner.temp }}/etcd-raft
+
+  packages:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    # As in deploy/Containerfile. The packages need a glibc as new as the builder's, and Debian 12's is older than the runner's.
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: Let git read the checkout, which belongs to the runner's user
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Build the packages, with the profile dist
+        run: packaging/build dist
+      - name: Install the .deb
+        run: |
+          apt-get update
+          apt-get install --yes ./dist/sihai_*.deb
+          sihai --version
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: packages
+          path: dist/
+          if-no-files-found: error

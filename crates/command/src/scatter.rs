@@ -30,18 +30,18 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(&[F::READONLY])
         .docs(
             "2.8.0",
-            "O(1) a call, O(N) for a whole walk over N keys",
-            "Walks over the keys, a page a call.",
+            "O(1) per call, O(N) for a full scan of N keys",
+            "Iterates over the keys, one page per call.",
         )
         .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"]),
     all_shards(193, "keys", 2, Group::Generic)
         .flags(&[F::READONLY])
         .category(Categories::DANGEROUS)
-        .docs("1.0.0", "O(N) for N keys in the database", "Answers all keys that match a pattern.")
+        .docs("1.0.0", "O(N) for N keys in the database", "Returns all keys that match a pattern.")
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"]),
     all_shards(194, "randomkey", 1, Group::Generic)
         .flags(&[F::READONLY])
-        .docs("1.0.0", "O(1)", "Answers a key chosen by chance.")
+        .docs("1.0.0", "O(1)", "Returns a random key.")
         .tips(&["request_policy:all_shards", "response_policy:special", "nondeterministic_output"]),
     all_shards(195, "dbsize", 1, Group::Server)
         .flags(&[F::READONLY, F::FAST])
@@ -56,7 +56,11 @@ pub(crate) const SPECS: &[Spec] = &[
     all_shards(197, "flushall", -1, Group::Server)
         .flags(&[F::WRITE])
         .category(Categories::DANGEROUS)
-        .docs("1.0.0", "O(N) for N keys altogether", "Deletes all keys of all databases.")
+        .docs(
+            "1.0.0",
+            "O(N) for N keys altogether",
+            "Deletes all keys of all databases in the selected one's mode.",
+        )
         .tips(ALL_SUCCEED)
         .handler(flush),
     Spec::new(198, "clusterscan", -2, Group::Cluster, Scope::Node)
@@ -65,7 +69,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys_at(&[at(1, 0, 1, &[KeyFlags::NOT_KEY])])
         .docs(
             "9.1.0",
-            "O(1) a call, O(N) for a whole walk over N keys",
+            "O(1) per call, O(N) for a full scan of N keys",
             "Iterates over the keys of the cluster, or of one slot.",
         )
         .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"]),

@@ -14,7 +14,7 @@ const ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_su
 
 /// This family's entries in the command table.
 pub(crate) const SPECS: &[Spec] = &[Spec::new(464, "acl", -2, Group::Server, Scope::Node)
-    .docs("6.0.0", "Depends on the subcommand.", "Users of the cluster, and what they may do.")
+    .docs("6.0.0", "Depends on the subcommand.", "Manages the cluster's users and their permissions.")
     .with_subcommands(&[
         acl(465, "acl|cat", -2).docs(
             "6.0.0",
@@ -32,12 +32,12 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new(464, "acl", -2, Group::Server, Sco
         acl(468, "acl|genpass", -2).docs(
             "6.0.0",
             "O(1)",
-            "[bits]: makes a password that nobody guesses, of 256 bits if nothing else is said.",
+            "[bits]: generates a random password, of 256 bits by default.",
         ),
         admin(469, "acl|getuser", 3).docs(
             "6.0.0",
             "O(N) for N rules and passwords",
-            "user: says what a user may do.",
+            "user: returns a user's permissions.",
         ),
         admin(470, "acl|list", 2).docs(
             "6.0.0",
@@ -47,21 +47,21 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new(464, "acl", -2, Group::Server, Sco
         admin(471, "acl|load", 2).docs(
             "6.0.0",
             "O(1)",
-            "Refused: users live in the cluster, and there is no file to load them from.",
+            "Rejected: users are stored in the cluster, not in a file.",
         ),
         admin(472, "acl|log", -2).docs(
             "6.0.0",
             "O(N) for N entries",
-            "[count | RESET]: lists what this node has refused to whom, or forgets it.",
+            "[count | RESET]: lists or clears this node's denied commands and logins.",
         ),
         admin(473, "acl|save", 2)
-            .docs("6.0.0", "O(1)", "Nothing is left to do: users are on disk when SETUSER has answered.")
+            .docs("6.0.0", "O(1)", "Does nothing: SETUSER persists users before it replies.")
             .tips(ALL_NODES),
         admin(474, "acl|setuser", -3)
-            .docs("6.0.0", "O(N) for N rules", "user [rule …]: makes a user or changes what it may do.")
+            .docs("6.0.0", "O(N) for N rules", "user [rule …]: creates a user or changes its permissions.")
             .tips(ALL_NODES),
         admin(475, "acl|users", 2).docs("6.0.0", "O(N) for N users", "Lists the names of all users."),
-        acl(476, "acl|whoami", 2).docs("6.0.0", "O(1)", "Answers the connection's user."),
+        acl(476, "acl|whoami", 2).docs("6.0.0", "O(1)", "Returns the connection's user."),
         Spec::new(477, "acl|help", 2, Group::Server, Scope::Node).flags(&[F::LOADING, F::STALE]).docs(
             "6.0.0",
             "O(1)",

@@ -18,12 +18,12 @@ pub(crate) const SPECS: &[Spec] = &[
     bitmap(48, "setbit", 4)
         .flags(&[F::WRITE, F::DENYOOM])
         .keys_at(spec::KEY_READ_AND_CHANGED)
-        .docs("2.2.0", "O(1)", "Sets or clears one bit, and answers what it was.")
+        .docs("2.2.0", "O(1)", "Sets or clears one bit, and returns its old value.")
         .handler(setbit),
     bitmap(49, "getbit", 3)
         .flags(&[F::READONLY, F::FAST])
         .keys_at(spec::KEY_READ)
-        .docs("2.2.0", "O(1)", "Answers one bit.")
+        .docs("2.2.0", "O(1)", "Returns one bit.")
         .handler(getbit),
     bitmap(50, "bitcount", -2)
         .flags(&[F::READONLY])

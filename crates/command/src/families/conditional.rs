@@ -19,22 +19,18 @@ pub(crate) const SPECS: &[Spec] = &[
     string(17, "msetex", -4)
         .flags(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS])
         .keys_at(&[spec::counted(1, 2, &[K::OW, K::UPDATE])])
-        .docs(
-            "8.4.0",
-            "O(N) for N keys",
-            "Makes several keys hold strings, all at once, with one time to live.",
-        )
+        .docs("8.4.0", "O(N) for N keys", "Sets several strings atomically, with one time to live.")
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .handler(msetex),
     string(18, "delex", -2)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(&[spec::at(1, 0, 1, &[K::RM, K::DELETE])])
-        .docs("8.4.0", "O(1), or O(N) for N bytes compared", "Deletes a key, if it holds what is expected.")
+        .docs("8.4.0", "O(1), or O(N) for N bytes compared", "Deletes a key if its value meets a condition.")
         .handler(delex),
     string(19, "digest", 2)
         .flags(&[F::READONLY, F::FAST])
         .keys_at(spec::KEY_READ)
-        .docs("8.4.0", "O(N) for N bytes", "Answers the XXH3 digest of a string, as DELEX takes it.")
+        .docs("8.4.0", "O(N) for N bytes", "Returns the XXH3 digest of a string, as DELEX takes it.")
         .handler(digest),
     string(20, "delifeq", 3)
         .dialect(Dialect::Redis8)

@@ -35,52 +35,52 @@ const ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_su
 pub(crate) const SPECS: &[Spec] = &[
     connection(256, "ping", -1)
         .flags(&[F::FAST])
-        .docs("1.0.0", "O(1)", "Answers PONG, or what it was given.")
+        .docs("1.0.0", "O(1)", "Returns PONG, or its argument.")
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
     connection(257, "echo", 2).flags(&[F::LOADING, F::STALE, F::FAST]).docs(
         "1.0.0",
         "O(1)",
-        "Answers what it was given.",
+        "Returns its argument.",
     ),
     no_auth(258, "hello", -1).docs(
         "6.0.0",
         "O(1)",
-        "Agrees on a version of the protocol, and introduces the client.",
+        "Chooses the protocol version, and may log in and name the client.",
     ),
-    no_auth(259, "auth", -2).docs("1.0.0", "O(1)", "Says who the client is, and proves it."),
+    no_auth(259, "auth", -2).docs("1.0.0", "O(1)", "Logs the connection in as a user."),
     connection(260, "select", 2).flags(&[F::LOADING, F::STALE, F::FAST]).docs(
         "1.0.0",
         "O(1)",
-        "Chooses the database for what follows.",
+        "Chooses the connection's database.",
     ),
     no_auth(261, "quit", -1).docs("1.0.0", "O(1)", "Closes the connection."),
-    no_auth(262, "reset", 1).docs("6.2.0", "O(1)", "Makes the connection as it was when it was new."),
+    no_auth(262, "reset", 1).docs("6.2.0", "O(1)", "Returns the connection to its initial state."),
     connection(263, "readonly", 1).flags(&[F::LOADING, F::STALE, F::FAST]).docs(
         "3.0.0",
         "O(1)",
-        "Taken from cluster clients, and changes nothing: every node returns the latest data.",
+        "Accepted for cluster clients, with no effect: every node returns the latest data.",
     ),
     connection(264, "readwrite", 1).flags(&[F::LOADING, F::STALE, F::FAST]).docs(
         "3.0.0",
         "O(1)",
-        "Taken from cluster clients: the opposite of READONLY.",
+        "Accepted for cluster clients: the opposite of READONLY.",
     ),
     connection(265, "asking", 1).flags(&[F::FAST]).docs(
         "3.0.0",
         "O(1)",
-        "Taken from cluster clients, which never need it here.",
+        "Accepted for cluster clients, with no effect.",
     ),
     Spec::new(272, "client", -2, Group::Connection, Scope::Connection)
-        .docs("2.4.0", "Depends on the subcommand.", "About this connection and others.")
+        .docs("2.4.0", "Depends on the subcommand.", "Inspects and manages connections.")
         .with_subcommands(CLIENT),
 ];
 
 const CLIENT: &[Spec] = &[
-    client(273, "client|id", 2).docs("5.0.0", "O(1)", "Answers the connection's number."),
-    client(274, "client|getname", 2).docs("2.6.9", "O(1)", "Answers the name that the client gave itself."),
+    client(273, "client|id", 2).docs("5.0.0", "O(1)", "Returns the connection's id."),
+    client(274, "client|getname", 2).docs("2.6.9", "O(1)", "Returns the connection's name."),
     client(275, "client|setname", 3).docs("2.6.9", "O(1)", "Names the connection.").tips(ALL_NODES),
     client(276, "client|setinfo", 4)
-        .docs("7.2.0", "O(1)", "Notes the client's library and its version.")
+        .docs("7.2.0", "O(1)", "Records the client's library and its version.")
         .tips(ALL_NODES),
     client(277, "client|info", 2)
         .docs("6.2.0", "O(1)", "Describes this connection.")
@@ -92,46 +92,42 @@ const CLIENT: &[Spec] = &[
     client_admin(280, "client|pause", -3).docs(
         "3.0.0",
         "O(1)",
-        "Lets the commands of all clients of this node wait, or only those that change something.",
+        "Pauses all commands of this node's clients, or only their writes.",
     ),
     client_admin(281, "client|unpause", 2).docs("6.2.0", "O(N) for N paused clients", "Ends CLIENT PAUSE."),
-    client_admin(282, "client|unblock", -3).docs("5.0.0", "O(1)", "Ends the waiting of a blocked client."),
+    client_admin(282, "client|unblock", -3).docs("5.0.0", "O(1)", "Wakes a blocked client."),
     client(283, "client|reply", 3).docs("3.2.0", "O(1)", "Switches replies on or off."),
     client(284, "client|no-evict", 3).flags(&[F::ADMIN]).docs(
         "7.0.0",
         "O(1)",
-        "Keeps the connection when clients take too much memory.",
+        "Exempts the connection from client eviction.",
     ),
     client(291, "client|capa", -3).docs(
         "8.0.0",
         "O(1)",
-        "Takes the capabilities of a client, and needs none.",
+        "Accepts a client's capabilities, of which none is required.",
     ),
     client(285, "client|no-touch", 3).docs(
         "7.2.0",
         "O(1)",
-        "Whether this client's commands count as a use of their keys.",
+        "Accepted, with no effect on the access statistics of keys.",
     ),
     client(286, "client|tracking", -3).docs(
         "6.0.0",
         "O(1)",
-        "Whether this client keeps what it reads, and hears when that changes.",
+        "Turns invalidation messages for client-side caching on or off.",
     ),
     client(287, "client|caching", 3).docs(
         "6.0.0",
         "O(1)",
-        "Whether this client keeps what its next command reads.",
+        "Sets whether the keys of the next command are tracked.",
     ),
     client(288, "client|getredir", 2).docs(
         "6.0.0",
         "O(1)",
-        "Answers who hears of changes in this client's place.",
+        "Returns the id of the client that gets this one's invalidations.",
     ),
-    client(289, "client|trackinginfo", 2).docs(
-        "6.2.0",
-        "O(1)",
-        "Describes how this client hears of changes.",
-    ),
+    client(289, "client|trackinginfo", 2).docs("6.2.0", "O(1)", "Describes this client's tracking settings."),
     connection(290, "client|help", 2).flags(&[F::LOADING, F::STALE]).docs(
         "5.0.0",
         "O(1)",

@@ -34,7 +34,7 @@ const fn document(id: u16, name: &'static str, arity: i32, summary: &'static str
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    document(740, "json.get", -2, "Answers the values at paths, as JSON text.")
+    document(740, "json.get", -2, "Returns the values at paths, as JSON text.")
         .flags(READS)
         .keys_at(spec::KEY_READ)
         .handler(read::get),
@@ -46,7 +46,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(GROWS)
         .keys_at(&[spec::at(1, -1, 3, &[K::RW, K::UPDATE])])
         .handler(write::mset),
-    document(743, "json.mget", -3, "Answers the values at one path in several documents.")
+    document(743, "json.mget", -3, "Returns the values at one path in several documents.")
         .flags(READS)
         .keys_at(&[spec::at(1, -2, 1, &[K::RO, K::ACCESS])])
         .handler(read::mget),
@@ -66,7 +66,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(SHRINKS)
         .keys_at(spec::KEY_REMOVED_FROM)
         .handler(write::clear),
-    document(748, "json.type", -2, "Answers the types of the values at a path.")
+    document(748, "json.type", -2, "Returns the types of the values at a path.")
         .flags(READS)
         .keys_at(spec::KEY_INSPECTED)
         .handler(read::types),
@@ -90,7 +90,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(GROWS)
         .keys_at(spec::KEY_ADDED_TO)
         .handler(scalars::append),
-    document(754, "json.strlen", -2, "Answers the lengths of the strings at a path, in bytes.")
+    document(754, "json.strlen", -2, "Returns the lengths of the strings at a path, in bytes.")
         .flags(READS)
         .keys_at(spec::KEY_INSPECTED)
         .handler(read::string_lengths),
@@ -106,11 +106,11 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(GROWS)
         .keys_at(spec::KEY_ADDED_TO)
         .handler(arrays::insert),
-    document(758, "json.arrlen", -2, "Answers the lengths of the arrays at a path.")
+    document(758, "json.arrlen", -2, "Returns the lengths of the arrays at a path.")
         .flags(READS)
         .keys_at(spec::KEY_INSPECTED)
         .handler(read::array_lengths),
-    document(759, "json.arrpop", -2, "Removes and answers an element of each array at a path.")
+    document(759, "json.arrpop", -2, "Removes and returns an element of each array at a path.")
         .flags(SHRINKS)
         .keys_at(spec::KEY_READ_AND_REMOVED)
         .handler(arrays::pop),
@@ -118,20 +118,20 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(SHRINKS)
         .keys_at(spec::KEY_REMOVED_FROM)
         .handler(arrays::trim),
-    document(761, "json.objkeys", -2, "Answers the names in the objects at a path.")
+    document(761, "json.objkeys", -2, "Returns the names in the objects at a path.")
         .flags(READS)
         .keys_at(spec::KEY_READ)
         .handler(read::names),
-    document(762, "json.objlen", -2, "Answers the numbers of members of the objects at a path.")
+    document(762, "json.objlen", -2, "Returns the numbers of members of the objects at a path.")
         .flags(READS)
         .keys_at(spec::KEY_INSPECTED)
         .handler(read::object_lengths),
-    document(763, "json.resp", -2, "Answers the values at a path, as nested arrays.")
+    document(763, "json.resp", -2, "Returns the values at a path, as nested arrays.")
         .flags(READS)
         .keys_at(spec::KEY_READ)
         .handler(read::resp),
     document(764, "json.debug", -2, "Inspects documents.").at_node().with_subcommands(&[
-        document(765, "json.debug|memory", -3, "Answers the memory that the values at a path take.")
+        document(765, "json.debug|memory", -3, "Returns the memory that the values at a path take.")
             .flags(READS)
             .keys_at(&[spec::at(2, 0, 1, &[K::RO])])
             .handler(read::memory),

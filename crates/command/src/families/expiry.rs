@@ -34,35 +34,35 @@ const fn getter(id: u16, name: &'static str) -> Spec {
 /// This family's entries in the command table.
 pub(crate) const SPECS: &[Spec] = &[
     setter(128, "expire")
-        .docs("1.0.0", "O(1)", "Lets a key live for so many seconds.")
+        .docs("1.0.0", "O(1)", "Sets a key's time to live, in seconds.")
         .handler(|c| set(c, Unit::Seconds, TimeBase::Now, "expire")),
     setter(129, "pexpire")
-        .docs("2.6.0", "O(1)", "Lets a key live for so many milliseconds.")
+        .docs("2.6.0", "O(1)", "Sets a key's time to live, in milliseconds.")
         .handler(|c| set(c, Unit::Millis, TimeBase::Now, "pexpire")),
     setter(130, "expireat")
-        .docs("1.2.0", "O(1)", "Lets a key live until a Unix time in seconds.")
+        .docs("1.2.0", "O(1)", "Makes a key expire at a Unix time in seconds.")
         .handler(|c| set(c, Unit::Seconds, TimeBase::Epoch, "expireat")),
     setter(131, "pexpireat")
-        .docs("2.6.0", "O(1)", "Lets a key live until a Unix time in milliseconds.")
+        .docs("2.6.0", "O(1)", "Makes a key expire at a Unix time in milliseconds.")
         .handler(|c| set(c, Unit::Millis, TimeBase::Epoch, "pexpireat")),
     getter(132, "ttl")
-        .docs("1.0.0", "O(1)", "Answers how many seconds a key has left.")
+        .docs("1.0.0", "O(1)", "Returns how many seconds a key has left.")
         .tips(&["nondeterministic_output"])
         .handler(|c| get(c, Unit::Seconds, TimeBase::Now)),
     getter(133, "pttl")
-        .docs("2.6.0", "O(1)", "Answers how many milliseconds a key has left.")
+        .docs("2.6.0", "O(1)", "Returns how many milliseconds a key has left.")
         .tips(&["nondeterministic_output"])
         .handler(|c| get(c, Unit::Millis, TimeBase::Now)),
     getter(134, "expiretime")
-        .docs("7.0.0", "O(1)", "Answers the Unix time in seconds at which a key expires.")
+        .docs("7.0.0", "O(1)", "Returns the Unix time in seconds at which a key expires.")
         .handler(|c| get(c, Unit::Seconds, TimeBase::Epoch)),
     getter(135, "pexpiretime")
-        .docs("7.0.0", "O(1)", "Answers the Unix time in milliseconds at which a key expires.")
+        .docs("7.0.0", "O(1)", "Returns the Unix time in milliseconds at which a key expires.")
         .handler(|c| get(c, Unit::Millis, TimeBase::Epoch)),
     generic(136, "persist", 2)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_UPDATED)
-        .docs("2.2.0", "O(1)", "Lets a key live until it is deleted.")
+        .docs("2.2.0", "O(1)", "Removes a key's time to live.")
         .handler(persist),
 ];
 

@@ -25,49 +25,47 @@ const N: &str = "O(N) for N fields";
 /// This family's entries in the command table.
 pub(crate) const SPECS: &[Spec] = &[
     setter(592, "hexpire")
-        .docs("7.4.0", N, "Lets fields live for so many seconds.")
+        .docs("7.4.0", N, "Sets the time to live of fields, in seconds.")
         .handler(|c| expire(c, Unit::Seconds, TimeBase::Now, "hexpire")),
     setter(593, "hpexpire")
-        .docs("7.4.0", N, "Lets fields live for so many milliseconds.")
+        .docs("7.4.0", N, "Sets the time to live of fields, in milliseconds.")
         .handler(|c| expire(c, Unit::Millis, TimeBase::Now, "hpexpire")),
     setter(594, "hexpireat")
-        .docs("7.4.0", N, "Lets fields live until a Unix time in seconds.")
+        .docs("7.4.0", N, "Makes fields expire at a Unix time in seconds.")
         .handler(|c| expire(c, Unit::Seconds, TimeBase::Epoch, "hexpireat")),
     setter(595, "hpexpireat")
-        .docs("7.4.0", N, "Lets fields live until a Unix time in milliseconds.")
+        .docs("7.4.0", N, "Makes fields expire at a Unix time in milliseconds.")
         .handler(|c| expire(c, Unit::Millis, TimeBase::Epoch, "hpexpireat")),
     hash(596, "hpersist", -5)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_UPDATED)
-        .docs("7.4.0", N, "Lets fields live until they are deleted.")
+        .docs("7.4.0", N, "Removes the time to live of fields.")
         .handler(hpersist),
     getter(597, "httl")
-        .docs("7.4.0", N, "Answers how many seconds fields have left.")
+        .docs("7.4.0", N, "Returns how many seconds fields have left.")
         .tips(&["nondeterministic_output"])
         .handler(|c| get_ttl(c, Unit::Seconds, TimeBase::Now)),
     getter(598, "hpttl")
-        .docs("7.4.0", N, "Answers how many milliseconds fields have left.")
+        .docs("7.4.0", N, "Returns how many milliseconds fields have left.")
         .tips(&["nondeterministic_output"])
         .handler(|c| get_ttl(c, Unit::Millis, TimeBase::Now)),
     getter(599, "hexpiretime")
-        .docs("7.4.0", N, "Answers the Unix times in seconds at which fields expire.")
+        .docs("7.4.0", N, "Returns the Unix times in seconds at which fields expire.")
         .handler(|c| get_ttl(c, Unit::Seconds, TimeBase::Epoch)),
     getter(600, "hpexpiretime")
-        .docs("7.4.0", N, "Answers the Unix times in milliseconds at which fields expire.")
+        .docs("7.4.0", N, "Returns the Unix times in milliseconds at which fields expire.")
         .handler(|c| get_ttl(c, Unit::Millis, TimeBase::Epoch)),
     hash(601, "hgetdel", -5)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_READ_AND_REMOVED)
-        .docs("8.0.0", N, "Answers the values of fields and takes the fields out.")
+        .docs("8.0.0", N, "Returns the values of fields, and deletes the fields.")
         .handler(hgetdel),
     hash(602, "hgetex", -5)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_READ_AND_CHANGED)
-        .docs("8.0.0", N, "Answers the values of fields and changes how long they live.")
+        .docs("8.0.0", N, "Returns the values of fields, and changes their time to live.")
         .handler(hgetex),
-    setter(603, "hsetex")
-        .docs("8.0.0", N, "Gives fields of a hash values, and says how long they live.")
-        .handler(hsetex),
+    setter(603, "hsetex").docs("8.0.0", N, "Sets fields of a hash, with a time to live.").handler(hsetex),
 ];
 
 /// Whether a time is relative to now or a Unix time.

@@ -24,11 +24,11 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(WRITES)
         .keys_at(spec::KEY_ADDED_TO)
         .handler(reserve),
-    filter(801, "bf.add", 3, "Adds an item, and answers whether it is new.")
+    filter(801, "bf.add", 3, "Adds an item, and returns whether it is new.")
         .flags(WRITES)
         .keys_at(spec::KEY_ADDED_TO)
         .handler(add),
-    filter(802, "bf.madd", -3, "Adds items, and answers which are new.")
+    filter(802, "bf.madd", -3, "Adds items, and returns which are new.")
         .flags(WRITES)
         .keys_at(spec::KEY_ADDED_TO)
         .handler(add_many),
@@ -36,19 +36,19 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(WRITES)
         .keys_at(spec::KEY_ADDED_TO)
         .handler(insert),
-    filter(804, "bf.exists", 3, "Answers whether an item may have been added.")
+    filter(804, "bf.exists", 3, "Returns whether an item may have been added.")
         .flags(READS)
         .keys_at(spec::KEY_READ)
         .handler(exists),
-    filter(805, "bf.mexists", -3, "Answers which items may have been added.")
+    filter(805, "bf.mexists", -3, "Returns which items may have been added.")
         .flags(READS)
         .keys_at(spec::KEY_READ)
         .handler(exist),
-    filter(806, "bf.info", -2, "Answers a filter's capacity, size and counts.")
+    filter(806, "bf.info", -2, "Returns a filter's capacity, size and counts.")
         .flags(READS)
         .keys_at(spec::KEY_INSPECTED)
         .handler(info),
-    filter(807, "bf.card", 2, "Answers how many items were added.")
+    filter(807, "bf.card", 2, "Returns how many items were added.")
         .flags(READS)
         .keys_at(spec::KEY_INSPECTED)
         .handler(cardinality),
@@ -56,7 +56,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(READS)
         .keys_at(spec::KEY_INSPECTED)
         .handler(debug),
-    filter(809, "bf.scandump", 3, "Answers the next chunk of a filter, for BF.LOADCHUNK.")
+    filter(809, "bf.scandump", 3, "Returns the next chunk of a filter, for BF.LOADCHUNK.")
         .flags(READS)
         .keys_at(spec::KEY_READ)
         .handler(scan_dump),

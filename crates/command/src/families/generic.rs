@@ -33,7 +33,7 @@ pub(crate) const SPECS: &[Spec] = &[
     generic(64, "del", -2)
         .flags(&[F::WRITE])
         .keys_at(&[all_keys(&[K::RM, K::DELETE])])
-        .docs("1.0.0", "O(N) for N keys and what they hold", "Deletes keys.")
+        .docs("1.0.0", "O(N) for N keys and their elements", "Deletes keys.")
         .tips(MULTI_SHARD_SUM)
         .handler(del),
     generic(65, "unlink", -2)
@@ -45,23 +45,23 @@ pub(crate) const SPECS: &[Spec] = &[
     generic(66, "exists", -2)
         .flags(&[F::READONLY, F::FAST])
         .keys_at(&[all_keys(&[K::RO])])
-        .docs("1.0.0", "O(N) for N keys", "Counts which of the keys are there.")
+        .docs("1.0.0", "O(N) for N keys", "Counts the given keys that exist.")
         .tips(MULTI_SHARD_SUM)
         .handler(exists),
     generic(67, "type", 2)
         .flags(&[F::READONLY, F::FAST])
         .keys_at(spec::KEY_INSPECTED)
-        .docs("1.0.0", "O(1)", "Answers what type of value a key holds.")
+        .docs("1.0.0", "O(1)", "Returns the type of a key's value.")
         .handler(kind),
     generic(68, "rename", 3)
         .flags(&[F::WRITE])
         .keys_at(&[spec::at(1, 0, 1, &[K::RW, K::ACCESS, K::DELETE]), spec::at(2, 0, 1, &[K::OW, K::UPDATE])])
-        .docs("1.0.0", "O(1)", "Gives a value another key, whatever that held.")
+        .docs("1.0.0", "O(1)", "Renames a key, replacing the destination.")
         .handler(rename),
     generic(69, "renamenx", 3)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(&[spec::at(1, 0, 1, &[K::RW, K::ACCESS, K::DELETE]), spec::at(2, 0, 1, &[K::OW, K::INSERT])])
-        .docs("1.0.0", "O(1)", "Gives a value another key, if that holds nothing.")
+        .docs("1.0.0", "O(1)", "Renames a key, unless the destination exists.")
         .handler(renamenx),
     generic(70, "copy", -3)
         .flags(&[F::WRITE, F::DENYOOM])
@@ -71,25 +71,25 @@ pub(crate) const SPECS: &[Spec] = &[
     generic(71, "move", 3)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_READ_AND_CHANGED)
-        .docs("1.0.0", "O(1)", "Moves a key to another database, if it isn't there.")
+        .docs("1.0.0", "O(1)", "Moves a key to another database, unless it exists there.")
         .handler(move_key),
     generic(72, "touch", -2)
         .flags(&[F::READONLY, F::FAST])
         .keys_at(&[all_keys(&[K::RO])])
-        .docs("3.2.1", "O(N) for N keys", "Notes that keys were used, and counts those that are there.")
+        .docs("3.2.1", "O(N) for N keys", "Marks keys as used, and counts those that exist.")
         .tips(MULTI_SHARD_SUM)
         .handler(touch),
     generic(73, "dump", 2)
         .flags(&[F::READONLY])
         .keys_at(spec::KEY_READ)
-        .docs("2.6.0", "O(N) for a value of size N", "Answers a value in a form that RESTORE takes.")
+        .docs("2.6.0", "O(N) for a value of size N", "Returns a value in a form that RESTORE takes.")
         .tips(&["nondeterministic_output"])
         .handler(dump),
     generic(74, "restore", -4)
         .flags(&[F::WRITE, F::DENYOOM])
         .keys_at(spec::KEY_REPLACED)
         .category(Categories::DANGEROUS)
-        .docs("2.6.0", "O(N) for a value of size N", "Makes a key hold what DUMP answered.")
+        .docs("2.6.0", "O(N) for a value of size N", "Creates a key from the output of DUMP.")
         .handler(restore),
     generic(865, "restore-asking", -4)
         .flags(&[F::WRITE, F::DENYOOM, F::ASKING])
@@ -98,22 +98,22 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs("3.0.0", "O(N) for a value of size N", "RESTORE, as servers of a cluster send it.")
         .handler(restore),
     Spec::new(75, "object", -2, Group::Generic, Scope::Node)
-        .docs("2.2.3", "Depends on the subcommand.", "Answers what is known of a key beside its value.")
+        .docs("2.2.3", "Depends on the subcommand.", "Inspects a key's metadata.")
         .with_subcommands(&[
             object(76, "object|encoding")
-                .docs("2.2.3", "O(1)", "Answers how a value is kept in memory.")
+                .docs("2.2.3", "O(1)", "Returns the name of a value's encoding.")
                 .handler(object_encoding),
             object(77, "object|idletime")
-                .docs("2.2.3", "O(1)", "Answers for how many seconds a key was not used.")
+                .docs("2.2.3", "O(1)", "Returns the seconds since a key was last used.")
                 .handler(object_idletime),
             object(78, "object|refcount")
-                .docs("2.2.3", "O(1)", "Answers how many keys share the value: always one.")
+                .docs("2.2.3", "O(1)", "Returns how many keys share the value: always one.")
                 .handler(object_refcount),
             object(79, "object|freq")
-                .docs("4.0.0", "O(1)", "Answers how often a key is used, where that is counted.")
+                .docs("4.0.0", "O(1)", "Returns a key's access frequency, under an LFU policy.")
                 .handler(object_freq),
             object(81, "object|revision")
-                .docs("7.2.0", "O(1)", "Answers the shard revision of a key's last change: it only grows.")
+                .docs("7.2.0", "O(1)", "Returns the shard revision of a key's last change: it only grows.")
                 .handler(object_revision),
             Spec::new(80, "object|help", 2, Group::Generic, Scope::Node)
                 .category(Categories::KEYSPACE)
@@ -370,7 +370,7 @@ fn object_idletime(c: &mut Context<'_>) -> Result<(), Error> {
 
 /// Access statistics are local to each replica, but a logged command must reply identically on all of them.
 const USAGE_UNAVAILABLE: Error = Error::Other(
-    "ERR how a key is used is known to each copy by itself: run this command outside of a write transaction",
+    "ERR access statistics are kept per replica: run this command outside of a write transaction",
 );
 
 fn object_refcount(c: &mut Context<'_>) -> Result<(), Error> {

@@ -23,20 +23,16 @@ pub(crate) const SPECS: &[Spec] = &[
     geo(656, "geoadd", -5)
         .flags(&[F::WRITE, F::DENYOOM])
         .keys_at(spec::KEY_UPDATED)
-        .docs(
-            "3.2.0",
-            "O(M*log(N)) for M members into N",
-            "Gives members of a sorted set places on the earth.",
-        )
+        .docs("3.2.0", "O(M*log(N)) for M members into N", "Adds members with coordinates to a sorted set.")
         .handler(geoadd),
     reader(657, "geopos", -2)
-        .docs("3.2.0", "O(N) for N members asked for", "Answers where members are.")
+        .docs("3.2.0", "O(N) for N members asked for", "Returns the coordinates of members.")
         .handler(geopos),
     reader(658, "geodist", -4)
-        .docs("3.2.0", "O(1)", "Answers how far two members are apart.")
+        .docs("3.2.0", "O(1)", "Returns how far apart two members are.")
         .handler(geodist),
     reader(659, "geohash", -2)
-        .docs("3.2.0", "O(N) for N members asked for", "Answers where members are, as geohashes.")
+        .docs("3.2.0", "O(N) for N members asked for", "Returns the geohashes of members.")
         .handler(geohash),
 ];
 

@@ -41,7 +41,7 @@ const N: &str = "O(N+M*log(M)) for N members in the cells around the area and M 
 /// This family's entries in the command table.
 pub(crate) const SPECS: &[Spec] = &[
     reader(660, "geosearch", -7)
-        .docs("6.2.0", N, "Answers the members in a circle, a box or a polygon.")
+        .docs("6.2.0", N, "Returns the members in a circle, a box or a polygon.")
         .handler(|c| search(c, Variant::Search)),
     geo(661, "geosearchstore", -8)
         .flags(&[F::WRITE, F::DENYOOM])
@@ -50,17 +50,17 @@ pub(crate) const SPECS: &[Spec] = &[
         .handler(|c| search(c, Variant::SearchStore)),
     radius(662, "georadius", -6)
         .keys_at(RADIUS_KEYS)
-        .docs("3.2.0", N, "Answers or stores the members around a place.")
+        .docs("3.2.0", N, "Returns or stores the members within a radius of a point.")
         .handler(|c| search(c, Variant::Radius { may_store: true })),
     reader(663, "georadius_ro", -6)
-        .docs("3.2.10", N, "Answers the members around a place.")
+        .docs("3.2.10", N, "Returns the members within a radius of a point.")
         .handler(|c| search(c, Variant::Radius { may_store: false })),
     radius(664, "georadiusbymember", -5)
         .keys_at(RADIUS_BY_MEMBER_KEYS)
-        .docs("3.2.0", N, "Answers or stores the members around one of them.")
+        .docs("3.2.0", N, "Returns or stores the members within a radius of a member.")
         .handler(|c| search(c, Variant::RadiusByMember { may_store: true })),
     reader(665, "georadiusbymember_ro", -5)
-        .docs("3.2.10", N, "Answers the members around one of them.")
+        .docs("3.2.10", N, "Returns the members within a radius of a member.")
         .handler(|c| search(c, Variant::RadiusByMember { may_store: false })),
 ];
 

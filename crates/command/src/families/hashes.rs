@@ -34,52 +34,52 @@ const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 pub(crate) const SPECS: &[Spec] = &[
     setter(576, "hset", -4)
         .keys_at(spec::KEY_UPDATED)
-        .docs("2.0.0", "O(N) for N fields", "Gives fields of a hash values.")
+        .docs("2.0.0", "O(N) for N fields", "Sets fields of a hash.")
         .handler(hset),
     setter(577, "hsetnx", 4)
         .keys_at(spec::KEY_ADDED_TO)
-        .docs("2.0.0", "O(1)", "Gives a field of a hash a value if it has none.")
+        .docs("2.0.0", "O(1)", "Sets a field of a hash, unless it exists.")
         .handler(hsetnx),
     setter(578, "hmset", -4)
         .keys_at(spec::KEY_UPDATED)
-        .docs("2.0.0", "O(N) for N fields", "Gives fields of a hash values; the old name of HSET.")
+        .docs("2.0.0", "O(N) for N fields", "Sets fields of a hash; the old name of HSET.")
         .handler(hmset),
     getter(579, "hget", 3)
         .keys_at(spec::KEY_READ)
-        .docs("2.0.0", "O(1)", "Answers the value of a field.")
+        .docs("2.0.0", "O(1)", "Returns the value of a field.")
         .handler(hget),
     getter(580, "hmget", -3)
         .keys_at(spec::KEY_READ)
-        .docs("2.0.0", "O(N) for N fields", "Answers the values of several fields.")
+        .docs("2.0.0", "O(N) for N fields", "Returns the values of several fields.")
         .handler(hmget),
     reader(581, "hgetall", 2)
-        .docs("2.0.0", "O(N) for a hash of N fields", "Answers all fields with their values.")
+        .docs("2.0.0", "O(N) for a hash of N fields", "Returns all fields with their values.")
         .tips(IN_ANY_ORDER)
         .handler(hgetall),
     hash(582, "hdel", -3)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_REMOVED_FROM)
-        .docs("2.0.0", "O(N) for N fields", "Takes fields out of a hash; with the last goes the key.")
+        .docs("2.0.0", "O(N) for N fields", "Deletes fields of a hash, and the key with the last one.")
         .handler(hdel),
     getter(583, "hexists", 3)
         .keys_at(spec::KEY_INSPECTED)
-        .docs("2.0.0", "O(1)", "Answers whether a hash has a field.")
+        .docs("2.0.0", "O(1)", "Returns whether a hash has a field.")
         .handler(hexists),
     getter(584, "hlen", 2)
         .keys_at(spec::KEY_INSPECTED)
         .docs("2.0.0", "O(1), or O(N) for N fields with a time to live", "Counts the fields of a hash.")
         .handler(hlen),
     reader(585, "hkeys", 2)
-        .docs("2.0.0", "O(N) for a hash of N fields", "Answers all fields.")
+        .docs("2.0.0", "O(N) for a hash of N fields", "Returns all fields.")
         .tips(IN_ANY_ORDER)
         .handler(hkeys),
     reader(586, "hvals", 2)
-        .docs("2.0.0", "O(N) for a hash of N fields", "Answers the values of all fields.")
+        .docs("2.0.0", "O(N) for a hash of N fields", "Returns the values of all fields.")
         .tips(IN_ANY_ORDER)
         .handler(hvals),
     getter(587, "hstrlen", 3)
         .keys_at(spec::KEY_INSPECTED)
-        .docs("3.2.0", "O(1)", "Answers how long the value of a field is.")
+        .docs("3.2.0", "O(1)", "Returns the length of a field's value.")
         .handler(hstrlen),
     setter(588, "hincrby", 4)
         .keys_at(spec::KEY_READ_AND_CHANGED)
@@ -90,14 +90,14 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs("2.6.0", "O(1)", "Adds a number to a floating-point number in a field.")
         .handler(hincrbyfloat),
     reader(590, "hrandfield", -2)
-        .docs("6.2.0", "O(N) for N fields answered", "Answers fields chosen by chance.")
+        .docs("6.2.0", "O(N) for N fields returned", "Returns random fields.")
         .tips(NONDETERMINISTIC)
         .handler(hrandfield),
     reader(591, "hscan", -3)
         .docs(
             "2.8.0",
-            "O(1) a call, O(N) for a whole walk over N fields",
-            "Walks over the fields of a hash, a page a call.",
+            "O(1) per call, O(N) for a full scan of N fields",
+            "Iterates over the fields of a hash, one page per call.",
         )
         .tips(NONDETERMINISTIC)
         .handler(hscan),

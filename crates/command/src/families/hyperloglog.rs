@@ -25,7 +25,7 @@ pub(crate) const SPECS: &[Spec] = &[
     hyperloglog(720, "pfadd")
         .flags(&[F::WRITE, F::DENYOOM, F::FAST])
         .keys_at(spec::KEY_ADDED_TO)
-        .docs("2.8.9", "O(1) for each element", "Counts elements in, each once.")
+        .docs("2.8.9", "O(1) for each element", "Adds elements to a HyperLogLog.")
         .handler(pfadd),
     hyperloglog(721, "pfcount")
         .flags(&[F::READONLY])
@@ -33,7 +33,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "2.8.9",
             "O(N) for N keys",
-            "Estimates how many distinct elements were counted in, over all keys.",
+            "Estimates the number of distinct elements in all the keys together.",
         )
         .handler(pfcount),
     hyperloglog(722, "pfmerge")
@@ -42,17 +42,17 @@ pub(crate) const SPECS: &[Spec] = &[
             spec::at(1, 0, 1, &[K::RW, K::ACCESS, K::INSERT]),
             spec::at(2, -1, 1, &[K::RO, K::ACCESS]),
         ])
-        .docs("2.8.9", "O(N) for N keys", "Makes a key hold what several have counted together.")
+        .docs("2.8.9", "O(N) for N keys", "Stores the union of several HyperLogLogs.")
         .handler(pfmerge),
     Spec::new(723, "pfdebug", 3, Group::HyperLogLog, Scope::Keys)
         .flags(&[F::WRITE, F::DENYOOM, F::ADMIN])
         .keys_at(&[spec::at(2, 0, 1, &[K::RW, K::ACCESS])])
-        .docs("2.8.9", "O(N) for N registers", "Shows how a key keeps what it has counted.")
+        .docs("2.8.9", "O(N) for N registers", "Shows the registers or the encoding of a HyperLogLog.")
         .handler(pfdebug),
     Spec::new(724, "pfselftest", 1, Group::HyperLogLog, Scope::Node).flags(&[F::ADMIN]).docs(
         "2.8.9",
         "O(N) for N registers",
-        "Tests that estimates are as good as they should be.",
+        "Tests the accuracy of the estimates.",
     ),
 ];
 

@@ -35,41 +35,41 @@ const fn counted(index: usize) -> KeySpec {
 /// This family's entries in the command table.
 pub(crate) const SPECS: &[Spec] = &[
     push(523, "lpush")
-        .docs("1.0.0", "O(N) for N elements", "Puts elements at the beginning of a list, the last one first.")
+        .docs("1.0.0", "O(N) for N elements", "Pushes elements onto the head of a list, one after the other.")
         .handler(|c| push_elements(c, End::Left, false)),
     push(524, "rpush")
-        .docs("1.0.0", "O(N) for N elements", "Puts elements at the end of a list.")
+        .docs("1.0.0", "O(N) for N elements", "Pushes elements onto the tail of a list.")
         .handler(|c| push_elements(c, End::Right, false)),
     push(525, "lpushx")
-        .docs("2.2.0", "O(N) for N elements", "Puts elements at the beginning of a list that is there.")
+        .docs("2.2.0", "O(N) for N elements", "Pushes elements onto the head of an existing list.")
         .handler(|c| push_elements(c, End::Left, true)),
     push(526, "rpushx")
-        .docs("2.2.0", "O(N) for N elements", "Puts elements at the end of a list that is there.")
+        .docs("2.2.0", "O(N) for N elements", "Pushes elements onto the tail of an existing list.")
         .handler(|c| push_elements(c, End::Right, true)),
     list(527, "lpop", -2)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_READ_AND_REMOVED)
-        .docs("1.0.0", "O(N) for N elements answered", "Takes elements from the beginning of a list.")
+        .docs("1.0.0", "O(N) for N elements returned", "Pops elements from the head of a list.")
         .handler(|c| pop(c, End::Left, "lpop")),
     list(528, "rpop", -2)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_READ_AND_REMOVED)
-        .docs("1.0.0", "O(N) for N elements answered", "Takes elements from the end of a list.")
+        .docs("1.0.0", "O(N) for N elements returned", "Pops elements from the tail of a list.")
         .handler(|c| pop(c, End::Right, "rpop")),
     list(529, "llen", 2)
         .flags(&[F::READONLY, F::FAST])
         .keys_at(spec::KEY_INSPECTED)
-        .docs("1.0.0", "O(1)", "Answers how many elements a list has.")
+        .docs("1.0.0", "O(1)", "Returns how many elements a list has.")
         .handler(llen),
     list(530, "lindex", 3)
         .flags(&[F::READONLY])
         .keys_at(spec::KEY_READ)
-        .docs("1.0.0", "O(log(N)) for N elements", "Answers the element at an index.")
+        .docs("1.0.0", "O(log(N)) for N elements", "Returns the element at an index.")
         .handler(lindex),
     list(531, "lset", 4)
         .flags(&[F::WRITE, F::DENYOOM])
         .keys_at(spec::KEY_UPDATED)
-        .docs("1.0.0", "O(log(N)) for N elements", "Puts another element at an index.")
+        .docs("1.0.0", "O(log(N)) for N elements", "Replaces the element at an index.")
         .handler(lset),
     list(532, "linsert", 5)
         .flags(&[F::WRITE, F::DENYOOM])
@@ -77,33 +77,41 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "2.2.0",
             "O(N) for N elements up to the one looked for",
-            "Puts an element before or after another.",
+            "Inserts an element before or after another.",
         )
         .handler(linsert),
     list(533, "lrange", 4)
         .flags(&[F::READONLY])
         .keys_at(spec::KEY_READ)
-        .docs("1.0.0", "O(log(N)+M) for N elements of which M are answered", "Answers a range of elements.")
+        .docs("1.0.0", "O(log(N)+M) for N elements of which M are returned", "Returns a range of elements.")
         .handler(lrange),
     list(534, "lrem", 4)
         .flags(&[F::WRITE])
         .keys_at(spec::KEY_REMOVED_FROM)
-        .docs("1.0.0", "O(N+M*log(N)) for N elements of which M go", "Takes out the elements that equal one.")
+        .docs(
+            "1.0.0",
+            "O(N+M*log(N)) for N elements of which M are removed",
+            "Removes the elements that equal a value.",
+        )
         .handler(lrem),
     list(535, "ltrim", 4)
         .flags(&[F::WRITE])
         .keys_at(spec::KEY_REMOVED_FROM)
-        .docs("1.0.0", "O(log(N)+M) for N elements of which M go", "Keeps a range of elements, and no other.")
+        .docs("1.0.0", "O(log(N)+M) for N elements of which M are removed", "Trims a list to a range.")
         .handler(ltrim),
     list(536, "lpos", -3)
         .flags(&[F::READONLY])
         .keys_at(spec::KEY_READ)
-        .docs("6.0.6", "O(N) for N elements looked at", "Finds where elements equal one.")
+        .docs(
+            "6.0.6",
+            "O(N) for N elements looked at",
+            "Finds the indexes of the elements that equal a value.",
+        )
         .handler(lpos),
     list(537, "lmove", 5)
         .flags(&[F::WRITE, F::DENYOOM])
         .keys_at(TWO_KEYS)
-        .docs("6.2.0", "O(1)", "Takes an element from an end of one list to an end of another.")
+        .docs("6.2.0", "O(1)", "Moves an element from an end of one list to an end of another.")
         .handler(|c| {
             let (from, to) = (End::parse(c.args[3])?, End::parse(c.args[4])?);
             move_element(c, from, to, None)
@@ -111,15 +119,15 @@ pub(crate) const SPECS: &[Spec] = &[
     list(538, "rpoplpush", 3)
         .flags(&[F::WRITE, F::DENYOOM])
         .keys_at(TWO_KEYS)
-        .docs("1.2.0", "O(1)", "Takes the last element of one list to the beginning of another.")
+        .docs("1.2.0", "O(1)", "Moves the tail of one list to the head of another.")
         .handler(|c| move_element(c, End::Right, End::Left, None)),
     list(539, "lmpop", -4)
         .flags(&[F::WRITE, F::MOVABLEKEYS])
         .keys_at(&[counted(1)])
         .docs(
             "7.0.0",
-            "O(N+M) for N keys and M elements answered",
-            "Takes elements from the first list that is there.",
+            "O(N+M) for N keys and M elements returned",
+            "Pops elements from the first list that has any.",
         )
         .handler(|c| {
             let ask = MultiPop::parse(&c.args[1..])?;
@@ -127,28 +135,16 @@ pub(crate) const SPECS: &[Spec] = &[
         }),
     blocking(540, "blpop", -3)
         .keys_at(KEYS_BEFORE_TIMEOUT)
-        .docs(
-            "2.0.0",
-            "O(N) for N keys",
-            "Takes the first element of the first list that is there; waits for one.",
-        )
+        .docs("2.0.0", "O(N) for N keys", "Pops the head of the first list that has one, or blocks.")
         .handler(|c| blocking_pop(c, End::Left)),
     blocking(541, "brpop", -3)
         .keys_at(KEYS_BEFORE_TIMEOUT)
-        .docs(
-            "2.0.0",
-            "O(N) for N keys",
-            "Takes the last element of the first list that is there; waits for one.",
-        )
+        .docs("2.0.0", "O(N) for N keys", "Pops the tail of the first list that has one, or blocks.")
         .handler(|c| blocking_pop(c, End::Right)),
     blocking(542, "blmove", 6)
         .flags(&[F::DENYOOM])
         .keys_at(TWO_KEYS)
-        .docs(
-            "6.2.0",
-            "O(1)",
-            "Takes an element from an end of one list to an end of another; waits for one.",
-        )
+        .docs("6.2.0", "O(1)", "Moves an element from an end of one list to an end of another, or blocks.")
         .handler(|c| {
             let (from, to) = (End::parse(c.args[3])?, End::parse(c.args[4])?);
             block_seconds(c.args[5])?;
@@ -157,11 +153,7 @@ pub(crate) const SPECS: &[Spec] = &[
     blocking(543, "brpoplpush", 4)
         .flags(&[F::DENYOOM])
         .keys_at(TWO_KEYS)
-        .docs(
-            "2.2.0",
-            "O(1)",
-            "Takes the last element of one list to the beginning of another; waits for one.",
-        )
+        .docs("2.2.0", "O(1)", "Moves the tail of one list to the head of another, or blocks.")
         .handler(|c| {
             block_seconds(c.args[3])?;
             move_element(c, End::Right, End::Left, Some(NilReply::Null))
@@ -171,8 +163,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys_at(&[counted(2)])
         .docs(
             "7.0.0",
-            "O(N+M) for N keys and M elements answered",
-            "Takes elements from the first list that is there; waits for one.",
+            "O(N+M) for N keys and M elements returned",
+            "Pops elements from the first list that has any, or blocks.",
         )
         .handler(|c| {
             block_seconds(c.args[1])?;

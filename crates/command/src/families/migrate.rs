@@ -25,7 +25,7 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new(910, "migrate", -6, Group::Generic
     .category(Categories::KEYSPACE.with(Categories::DANGEROUS))
     .docs(
         "2.6.0",
-        "O(N) for N keys and what they hold, on both servers",
+        "O(N) for N keys and their elements, on both servers",
         "Moves keys to another server, or copies them there.",
     )
     .tips(&["nondeterministic_output"])];

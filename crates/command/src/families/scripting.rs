@@ -38,7 +38,7 @@ pub(crate) const SPECS: &[Spec] = &[
     script(900, "eval").docs(
         "2.6.0",
         "Depends on the script.",
-        "script numkeys [key …] [arg …]: runs a script of Lua.",
+        "script numkeys [key …] [arg …]: runs a Lua script.",
     ),
     script(901, "evalsha").docs(
         "2.6.0",
@@ -73,7 +73,7 @@ pub(crate) const SPECS: &[Spec] = &[
                 .docs(
                     "2.6.0",
                     "O(N) for N bytes",
-                    "script: makes a script known to all nodes, and answers its SHA-1.",
+                    "script: stores a script on all nodes, and returns its SHA-1.",
                 )
                 .tips(ALL_NODES),
             node(932, "script|exists", -3)
@@ -81,20 +81,16 @@ pub(crate) const SPECS: &[Spec] = &[
                 .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"]),
             node(937, "script|show", 3).docs("8.0.0", "O(1)", "sha1: returns the source of a script."),
             node(933, "script|flush", -2)
-                .docs("2.6.0", "O(N) for N scripts", "[ASYNC | SYNC]: forgets all scripts, on all nodes.")
+                .docs("2.6.0", "O(N) for N scripts", "[ASYNC | SYNC]: deletes all scripts, on all nodes.")
                 .tips(ALL_NODES),
             node(934, "script|kill", 2)
                 .flags(&[F::ALLOW_BUSY])
-                .docs(
-                    "2.6.0",
-                    "O(1)",
-                    "Ends the scripts that run on this node; nothing that they did takes effect.",
-                )
+                .docs("2.6.0", "O(1)", "Stops the scripts that run on this node, and discards their writes.")
                 .tips(ONE_OF_ALL),
             node(935, "script|debug", 3).docs(
                 "3.2.0",
                 "O(1)",
-                "NO; YES and SYNC are refused: there is no debugger.",
+                "NO; YES and SYNC are rejected: there is no debugger.",
             ),
             Spec::new(936, "script|help", 2, Group::Scripting, Scope::Node)
                 .flags(&[F::LOADING, F::STALE])
@@ -105,7 +101,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .with_subcommands(&[
             node(941, "function|load", -3)
                 .flags(&[F::WRITE, F::DENYOOM])
-                .docs("7.0.0", "O(1)", "[REPLACE] code: makes a library known to all nodes, for good.")
+                .docs("7.0.0", "O(1)", "[REPLACE] code: stores a library on all nodes, persistently.")
                 .tips(ALL_SHARDS),
             node(942, "function|delete", 3)
                 .flags(&[F::WRITE])
@@ -123,20 +119,20 @@ pub(crate) const SPECS: &[Spec] = &[
                 .docs(
                     "7.0.0",
                     "O(1)",
-                    "Says which function runs on this node, and how many libraries there are.",
+                    "Returns the function that runs on this node, and the number of libraries.",
                 )
                 .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"]),
             node(945, "function|dump", 2).docs(
                 "7.0.0",
                 "O(N) for N functions",
-                "All libraries as bytes, for RESTORE.",
+                "Serializes all libraries, for RESTORE.",
             ),
             node(946, "function|restore", -3)
                 .flags(&[F::WRITE, F::DENYOOM])
                 .docs(
                     "7.0.0",
                     "O(N) for N functions",
-                    "bytes [FLUSH | APPEND | REPLACE]: takes in what DUMP has answered.",
+                    "bytes [FLUSH | APPEND | REPLACE]: loads the output of DUMP.",
                 )
                 .tips(ALL_SHARDS),
             node(947, "function|flush", -2)
@@ -148,7 +144,7 @@ pub(crate) const SPECS: &[Spec] = &[
                 .docs(
                     "7.0.0",
                     "O(1)",
-                    "Ends the functions that run on this node; nothing that they did takes effect.",
+                    "Stops the functions that run on this node, and discards their writes.",
                 )
                 .tips(ONE_OF_ALL),
             Spec::new(949, "function|help", 2, Group::Scripting, Scope::Node)

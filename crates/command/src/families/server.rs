@@ -51,7 +51,7 @@ const fn unsupported_with(id: u16, name: &'static str, arity: i32, since: &'stat
     node(id, name, arity, Group::Cluster).flags(&[F::ADMIN, F::STALE, flag]).docs(
         since,
         "O(1)",
-        "Refused: nodes, slots and copies find their places by themselves.",
+        "Rejected: slots and replicas are placed automatically.",
     )
 }
 
@@ -72,7 +72,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .tips(VARYING_BY_SHARD),
     server(385, "time", 1)
         .flags(&[F::LOADING, F::STALE, F::FAST])
-        .docs("2.6.0", "O(1)", "Answers the node's Unix time in seconds and microseconds.")
+        .docs("2.6.0", "O(1)", "Returns the node's Unix time in seconds and microseconds.")
         .tips(VARYING),
     server(386, "swapdb", 3)
         .flags(&[F::WRITE, F::FAST])
@@ -81,7 +81,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs("4.0.0", "O(N) for N clients of either", "Exchanges two databases."),
     node(387, "wait", 3, Group::Generic)
         .category(Categories::CONNECTION)
-        .docs("3.0.0", "O(1)", "Waits until the connection's writes are on so many other nodes.")
+        .docs("3.0.0", "O(1)", "Waits until the connection's writes are on a number of other nodes.")
         .tips(&["request_policy:all_shards", "response_policy:agg_min"]),
     server(388, "sync", 1).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_ASYNC_LOADING, F::NO_MULTI]).docs(
         "1.0.0",
@@ -96,12 +96,12 @@ pub(crate) const SPECS: &[Spec] = &[
     server(390, "replconf", -1).flags(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE, F::ALLOW_BUSY]).docs(
         "3.0.0",
         "O(1)",
-        "Says what SYNC shall send.",
+        "Sets the options of SYNC and PSYNC.",
     ),
     node(393, "waitaof", 4, Group::Generic)
         .flags(&[F::BLOCKING])
         .category(Categories::CONNECTION)
-        .docs("7.2.0", "O(1)", "Answers on how many disks the connection's writes are for certain.")
+        .docs("7.2.0", "O(1)", "Counts the disks that are certain to have the connection's writes.")
         .tips(&["request_policy:all_shards", "response_policy:agg_min"]),
     diagnostic(391, "monitor", 1).docs("1.0.0", "O(1)", "Shows every command that this node's clients send."),
     diagnostic(392, "debug", -2).docs(
@@ -110,15 +110,15 @@ pub(crate) const SPECS: &[Spec] = &[
         "For tests of clients and of the server.",
     ),
     server(448, "slowlog", -2)
-        .docs("2.2.12", "Depends on the subcommand.", "Answers which commands took long at this node.")
+        .docs("2.2.12", "Depends on the subcommand.", "Inspects this node's log of slow commands.")
         .with_subcommands(SLOWLOG),
     server(480, "latency", -2)
-        .docs("2.8.13", "Depends on the subcommand.", "Answers when something took long at this node.")
+        .docs("2.8.13", "Depends on the subcommand.", "Inspects this node's latency events.")
         .with_subcommands(LATENCY),
     server(739, "lolwut", -1).flags(&[F::READONLY, F::FAST]).docs(
         "5.0.0",
         "O(1)",
-        "Draws something, and says which release this is.",
+        "Draws a picture, and names the release.",
     ),
     command(400, "command", -1)
         .docs("2.8.13", "O(N) for N commands", "Describes commands.")
@@ -128,17 +128,13 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs("2.0.0", "Depends on the subcommand.", "Reads and changes settings.")
         .with_subcommands(CONFIG),
     server(432, "memory", -2)
-        .docs("4.0.0", "Depends on the subcommand.", "Answers where memory goes.")
+        .docs("4.0.0", "Depends on the subcommand.", "Inspects memory usage.")
         .with_subcommands(MEMORY),
     server(496, "sihai", -2)
-        .docs("7.2.0", "Depends on the subcommand.", "What Redis has no words for.")
+        .docs("7.2.0", "Depends on the subcommand.", "Sihai's own administration commands.")
         .with_subcommands(SIHAI),
     server(912, "database", -2)
-        .docs(
-            "7.2.0",
-            "Depends on the subcommand.",
-            "Databases, and what each prefers when nodes can't talk.",
-        )
+        .docs("7.2.0", "Depends on the subcommand.", "Manages databases and their modes.")
         .with_subcommands(DATABASE),
     node(512, "cluster", -2, Group::Cluster)
         .docs("3.0.0", "Depends on the subcommand.", "Describes nodes, shards and slots.")
@@ -148,30 +144,34 @@ pub(crate) const SPECS: &[Spec] = &[
 const COMMAND: &[Spec] = &[
     command(401, "command|count", 2).docs("2.8.13", "O(1)", "Counts the commands."),
     command(402, "command|info", -2)
-        .docs("2.8.13", "O(N) for N commands", "Describes commands for programs.")
+        .docs("2.8.13", "O(N) for N commands", "Returns the arity, flags and key positions of commands.")
         .tips(UNORDERED),
     command(403, "command|docs", -2)
-        .docs("7.0.0", "O(N) for N commands", "Describes commands for people.")
+        .docs("7.0.0", "O(N) for N commands", "Returns the documentation of commands.")
         .tips(UNORDERED),
     command(404, "command|list", -2)
         .docs("7.0.0", "O(N) for N commands", "Lists the names of commands.")
         .tips(UNORDERED),
-    command(405, "command|getkeys", -3).docs("2.8.13", "O(N) for N words", "Finds the keys of a command."),
+    command(405, "command|getkeys", -3).docs(
+        "2.8.13",
+        "O(N) for N arguments",
+        "Finds the keys of a command.",
+    ),
     command(406, "command|getkeysandflags", -3).docs(
         "7.0.0",
-        "O(N) for N words",
+        "O(N) for N arguments",
         "Finds the keys of a command, and what it does to each.",
     ),
     command(407, "command|help", 2).docs("5.0.0", "O(1)", "Explains the subcommands."),
 ];
 
 const CONFIG: &[Spec] = &[
-    config(417, "config|get", -3).docs("2.0.0", "O(N) for N settings", "Answers settings."),
+    config(417, "config|get", -3).docs("2.0.0", "O(N) for N settings", "Returns settings."),
     config(418, "config|set", -4)
         .docs("2.0.0", "O(N) for N settings", "Changes settings.")
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
     config(419, "config|resetstat", 2)
-        .docs("2.0.0", "O(1)", "Begins counting anew.")
+        .docs("2.0.0", "O(1)", "Resets the statistics.")
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"]),
     config(420, "config|rewrite", 2)
         .docs("2.8.0", "O(1)", "Rejected: a node's settings come from its flags and file.")
@@ -187,19 +187,19 @@ const MEMORY: &[Spec] = &[
     Spec::new(433, "memory|usage", -3, Group::Server, Scope::Keys)
         .flags(&[F::READONLY])
         .keys_at(MEMORY_KEY)
-        .docs("4.0.0", "O(1)", "Answers how many bytes of memory a key and its value take.")
+        .docs("4.0.0", "O(1)", "Returns how many bytes of memory a key and its value take.")
         .handler(memory_usage),
     server(434, "memory|stats", 2)
-        .docs("4.0.0", "O(1)", "Answers where the node's memory goes.")
+        .docs("4.0.0", "O(1)", "Breaks down the node's memory usage.")
         .tips(VARYING_BY_SHARD),
     server(435, "memory|doctor", 2)
-        .docs("4.0.0", "O(1)", "Says what is wrong with the node's memory.")
+        .docs("4.0.0", "O(1)", "Reports memory problems of the node.")
         .tips(VARYING_BY_SHARD),
     server(436, "memory|malloc-stats", 2)
-        .docs("4.0.0", "Depends on the allocator.", "Answers what the allocator says of itself.")
+        .docs("4.0.0", "Depends on the allocator.", "Returns the allocator's statistics.")
         .tips(VARYING_BY_SHARD),
     server(437, "memory|purge", 2)
-        .docs("4.0.0", "Depends on the allocator.", "Gives memory that nobody uses back to the system.")
+        .docs("4.0.0", "Depends on the allocator.", "Returns unused memory to the operating system.")
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"]),
     server(438, "memory|help", 2).flags(&[F::LOADING, F::STALE]).docs(
         "4.0.0",
@@ -209,9 +209,9 @@ const MEMORY: &[Spec] = &[
 ];
 
 const SLOWLOG: &[Spec] = &[
-    slowlog(449, "slowlog|get", -2).docs("2.2.12", "O(N) for N entries", "Answers the newest entries."),
+    slowlog(449, "slowlog|get", -2).docs("2.2.12", "O(N) for N entries", "Returns the newest entries."),
     slowlog(450, "slowlog|len", 2).docs("2.2.12", "O(1)", "Counts the entries."),
-    slowlog(451, "slowlog|reset", 2).docs("2.2.12", "O(N) for N entries", "Forgets the entries."),
+    slowlog(451, "slowlog|reset", 2).docs("2.2.12", "O(N) for N entries", "Deletes all entries."),
     server(452, "slowlog|help", 2).flags(&[F::LOADING, F::STALE]).docs(
         "6.2.0",
         "O(1)",
@@ -221,22 +221,22 @@ const SLOWLOG: &[Spec] = &[
 
 const LATENCY: &[Spec] = &[
     diagnostic(481, "latency|latest", 2)
-        .docs("2.8.13", "O(1)", "Answers the newest sample of each event.")
+        .docs("2.8.13", "O(1)", "Returns the newest sample of each event.")
         .tips(VARYING_BY_NODE),
     diagnostic(482, "latency|history", 3)
-        .docs("2.8.13", "O(1)", "Answers the samples of an event.")
+        .docs("2.8.13", "O(1)", "Returns the samples of an event.")
         .tips(VARYING_BY_NODE),
     diagnostic(483, "latency|reset", -2)
-        .docs("2.8.13", "O(1)", "Forgets the samples of events, or of all.")
+        .docs("2.8.13", "O(1)", "Deletes the samples of some events, or of all.")
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum"]),
     diagnostic(484, "latency|graph", 3)
         .docs("2.8.13", "O(1)", "Draws the samples of an event.")
         .tips(VARYING_BY_NODE),
     diagnostic(485, "latency|doctor", 2)
-        .docs("2.8.13", "O(1)", "Says what takes long, and why.")
+        .docs("2.8.13", "O(1)", "Reports latency problems and their causes.")
         .tips(VARYING_BY_NODE),
     diagnostic(486, "latency|histogram", -2)
-        .docs("7.0.0", "O(N) for N commands", "Answers how often commands took how long.")
+        .docs("7.0.0", "O(N) for N commands", "Returns latency histograms of commands.")
         .tips(VARYING_BY_NODE),
     server(487, "latency|help", 2).flags(&[F::LOADING, F::STALE]).docs(
         "2.8.13",
@@ -252,8 +252,8 @@ const SIHAI: &[Spec] = &[
         .tips(VARYING),
     server(498, "sihai|remove", -4).flags(&[F::ADMIN, F::NOSCRIPT]).docs(
         "7.2.0",
-        "O(N) for N copies on the node",
-        "NODE <id> [FORCE]: takes a node out of the cluster; its copies are made anew elsewhere.",
+        "O(N) for N replicas on the node",
+        "NODE <id> [FORCE]: removes a node from the cluster, and rebuilds its replicas elsewhere.",
     ),
     server(919, "sihai|gather", -3)
         .flags(&[F::ADMIN, F::NOSCRIPT, F::LOADING, F::STALE, F::SKIP_SLOWLOG, F::NO_MULTI])
@@ -284,7 +284,7 @@ const DATABASE: &[Spec] = &[
     server(913, "database|create", -3).flags(&[F::ADMIN, F::NOSCRIPT]).docs(
         "7.2.0",
         "O(N) for N shards or nodes",
-        "<name> MODE consistent|available|local [INDEX <n>]: declares a database; answers the number to SELECT.",
+        "<name> MODE consistent|available|local [INDEX <n>]: creates a database; returns the number to SELECT.",
     ),
     server(914, "database|list", 2).docs("7.2.0", "O(N) for N databases", "Lists the databases with their modes."),
     server(915, "database|info", 3).docs(
@@ -295,7 +295,7 @@ const DATABASE: &[Spec] = &[
     server(916, "database|drop", -3).flags(&[F::ADMIN, F::NOSCRIPT]).category(Categories::KEYSPACE).docs(
         "7.2.0",
         "O(N) for N shards or nodes",
-        "<name> [FORCE]: ends a database that is empty; with FORCE, also one that has keys.",
+        "<name> [FORCE]: deletes an empty database; with FORCE, also one that has keys.",
     ),
     server(917, "database|mode", 4).flags(&[F::ADMIN, F::NOSCRIPT]).docs(
         "7.2.0",
@@ -310,8 +310,8 @@ const DATABASE: &[Spec] = &[
 ];
 
 const CLUSTER: &[Spec] = &[
-    cluster(513, "cluster|info", 2).docs("3.0.0", "O(1)", "Says how the cluster is.").tips(VARYING),
-    cluster(514, "cluster|myid", 2).docs("3.0.0", "O(1)", "Answers the node's name."),
+    cluster(513, "cluster|info", 2).docs("3.0.0", "O(1)", "Returns the cluster's state.").tips(VARYING),
+    cluster(514, "cluster|myid", 2).docs("3.0.0", "O(1)", "Returns the node's name."),
     cluster(515, "cluster|nodes", 2)
         .docs("3.0.0", "O(N) for N nodes", "Lists the nodes in the format of Redis's cluster file.")
         .tips(VARYING),
@@ -323,29 +323,29 @@ const CLUSTER: &[Spec] = &[
         .flags(&[F::LOADING])
         .docs("7.0.0", "O(N) for N nodes", "Lists the shards with their slots and nodes.")
         .tips(VARYING),
-    cluster(518, "cluster|keyslot", 3).docs("3.0.0", "O(N) for N bytes of key", "Answers the slot of a key."),
+    cluster(518, "cluster|keyslot", 3).docs("3.0.0", "O(N) for N bytes of key", "Returns the slot of a key."),
     cluster(519, "cluster|countkeysinslot", 3).docs("3.0.0", "O(N) for N keys", "Counts the keys of a slot."),
     cluster(520, "cluster|getkeysinslot", 4)
-        .docs("3.0.0", "O(N) for N keys answered", "Answers keys of a slot.")
+        .docs("3.0.0", "O(N) for N keys returned", "Returns keys of a slot.")
         .tips(VARYING),
     cluster(811, "cluster|slot-stats", -4)
         .dialect(Dialect::Redis8Types)
         .docs("8.2.0", "O(N) for N slots", "Counts the keys of a range of slots, or finds the fullest slots.")
         .tips(VARYING),
     cluster(522, "cluster|myshardid", 2)
-        .docs("7.2.0", "O(1)", "Answers the name of the nodes that copy each other.")
+        .docs("7.2.0", "O(1)", "Returns the id of the node's shard.")
         .tips(VARYING),
     cluster(880, "cluster|links", 2)
-        .docs("7.0.0", "O(N) for N nodes", "Lists the links to other nodes: their details stay inside.")
+        .docs("7.0.0", "O(N) for N nodes", "Lists the links to other nodes, without their details.")
         .tips(VARYING),
     cluster_admin(881, "cluster|replicas", 3)
         .docs("5.0.0", "O(1)", "Lists the replicas of a node: every node takes writes, so there are none.")
         .tips(VARYING),
     cluster_admin(882, "cluster|slaves", 3)
-        .docs("3.0.0", "O(1)", "What CLUSTER REPLICAS was called before.")
+        .docs("3.0.0", "O(1)", "The old name of CLUSTER REPLICAS.")
         .tips(VARYING),
     cluster_admin(883, "cluster|count-failure-reports", 3)
-        .docs("3.0.0", "O(1)", "Answers how many report a node's failure: nodes don't vote on that.")
+        .docs("3.0.0", "O(1)", "Returns 0: nodes don't exchange failure reports.")
         .tips(VARYING),
     unsupported(884, "cluster|addslots", -3, "3.0.0"),
     unsupported(885, "cluster|addslotsrange", -4, "7.0.0"),

@@ -53,52 +53,48 @@ pub(crate) const SPECS: &[Spec] = &[
     set(546, "srem", -3)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_REMOVED_FROM)
-        .docs("1.0.0", "O(N) for N members given", "Takes members out of a set.")
+        .docs("1.0.0", "O(N) for N members given", "Removes members from a set.")
         .handler(srem),
     set(547, "sismember", 3)
         .flags(&[F::READONLY, F::FAST])
         .keys_at(spec::KEY_INSPECTED)
-        .docs("1.0.0", "O(1)", "Answers whether a set has a member.")
+        .docs("1.0.0", "O(1)", "Returns whether a set has a member.")
         .handler(sismember),
     set(548, "smismember", -3)
         .flags(&[F::READONLY, F::FAST])
         .keys_at(spec::KEY_READ)
-        .docs("6.2.0", "O(N) for N members given", "Answers which of several members a set has.")
+        .docs("6.2.0", "O(N) for N members given", "Returns which of several members a set has.")
         .handler(smismember),
     set(549, "smembers", 2)
         .flags(&[F::READONLY])
         .keys_at(spec::KEY_READ)
-        .docs("1.0.0", "O(N) for N members", "Answers all members of a set.")
+        .docs("1.0.0", "O(N) for N members", "Returns all members of a set.")
         .tips(ANY_ORDER)
         .handler(smembers),
     set(550, "scard", 2)
         .flags(&[F::READONLY, F::FAST])
         .keys_at(spec::KEY_INSPECTED)
-        .docs("1.0.0", "O(1)", "Answers how many members a set has.")
+        .docs("1.0.0", "O(1)", "Returns how many members a set has.")
         .handler(scard),
     set(551, "spop", -2)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_READ_AND_REMOVED)
-        .docs("1.0.0", "O(N) for N members answered", "Takes members chosen by chance out of a set.")
+        .docs("1.0.0", "O(N) for N members returned", "Pops random members of a set.")
         .tips(NONDETERMINISTIC)
         .handler(spop),
     set(552, "srandmember", -2)
         .flags(&[F::READONLY])
         .keys_at(spec::KEY_READ)
-        .docs("1.0.0", "O(N) for N members answered", "Answers members of a set chosen by chance.")
+        .docs("1.0.0", "O(N) for N members returned", "Returns random members of a set.")
         .tips(NONDETERMINISTIC)
         .handler(srandmember),
     set(553, "smove", 4)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(&[spec::at(1, 0, 1, &[K::RW, K::ACCESS, K::DELETE]), spec::at(2, 0, 1, &[K::RW, K::INSERT])])
-        .docs("1.0.0", "O(1)", "Takes a member from one set to another.")
+        .docs("1.0.0", "O(1)", "Moves a member between two sets.")
         .handler(smove),
     combining(554, "sinter")
-        .docs(
-            "1.0.0",
-            "O(N*M) for N members in the smallest of M sets",
-            "Answers what is in all of several sets.",
-        )
+        .docs("1.0.0", "O(N*M) for N members in the smallest of M sets", "Returns the intersection of sets.")
         .handler(|c| combine(c, SetOperation::Intersection)),
     set(555, "sintercard", -3)
         .flags(&[F::READONLY, F::MOVABLEKEYS])
@@ -106,39 +102,39 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "7.0.0",
             "O(N*M) for N members in the smallest of M sets",
-            "Counts what is in all of several sets.",
+            "Counts the members in the intersection of sets.",
         )
         .handler(sintercard),
     storing(556, "sinterstore", &[spec::at(1, 0, 1, &[K::RW, K::UPDATE]), SOURCES])
-        .docs(
-            "1.0.0",
-            "O(N*M) for N members in the smallest of M sets",
-            "Stores what is in all of several sets.",
-        )
+        .docs("1.0.0", "O(N*M) for N members in the smallest of M sets", "Stores the intersection of sets.")
         .handler(|c| store(c, SetOperation::Intersection, "sinterstore")),
     combining(557, "sunion")
-        .docs("1.0.0", "O(N*log(N)) for N members in all sets", "Answers what is in any of several sets.")
+        .docs("1.0.0", "O(N*log(N)) for N members in all sets", "Returns the union of sets.")
         .handler(|c| combine(c, SetOperation::Union)),
     storing(558, "sunionstore", TARGET_AND_SOURCES)
-        .docs("1.0.0", "O(N*log(N)) for N members in all sets", "Stores what is in any of several sets.")
+        .docs("1.0.0", "O(N*log(N)) for N members in all sets", "Stores the union of sets.")
         .handler(|c| store(c, SetOperation::Union, "sunionstore")),
     combining(559, "sdiff")
         .docs(
             "1.0.0",
             "O(N*M) for N members in the first of M sets",
-            "Answers what is in the first set only.",
+            "Returns the members that only the first set has.",
         )
         .handler(|c| combine(c, SetOperation::Difference)),
     storing(560, "sdiffstore", TARGET_AND_SOURCES)
-        .docs("1.0.0", "O(N*M) for N members in the first of M sets", "Stores what is in the first set only.")
+        .docs(
+            "1.0.0",
+            "O(N*M) for N members in the first of M sets",
+            "Stores the members that only the first set has.",
+        )
         .handler(|c| store(c, SetOperation::Difference, "sdiffstore")),
     set(561, "sscan", -3)
         .flags(&[F::READONLY])
         .keys_at(spec::KEY_READ)
         .docs(
             "2.8.0",
-            "O(1) a call, O(N) for a whole walk over N members",
-            "Walks over a set, a page a call.",
+            "O(1) per call, O(N) for a full scan of N members",
+            "Iterates over a set, one page per call.",
         )
         .tips(NONDETERMINISTIC)
         .handler(sscan),

@@ -31,7 +31,7 @@ const COMPLEXITY: &str = "O(N+M*log(M)) for N elements of which M are sorted";
 pub(crate) const SPECS: &[Spec] = &[
     sort(568, "sort", &[SORTED, READ_BY_PATTERN, STORED])
         .flags(&[F::WRITE, F::DENYOOM, F::MOVABLEKEYS])
-        .docs("1.0.0", COMPLEXITY, "Sorts a list, a set or a sorted set, and perhaps stores what comes out.")
+        .docs("1.0.0", COMPLEXITY, "Sorts a list, a set or a sorted set, and may store the result.")
         .handler(|c| run(c, true)),
     sort(569, "sort_ro", &[SORTED, READ_BY_PATTERN])
         .flags(&[F::READONLY, F::MOVABLEKEYS])

@@ -35,25 +35,25 @@ const DIFFERENCE: &str = "O(K*N*log(N)) for K sets and N members in the first";
 /// This family's entries in the command table.
 pub(crate) const SPECS: &[Spec] = &[
     reader(636, "zunion")
-        .docs("6.2.0", UNION, "Answers the members of all sets.")
+        .docs("6.2.0", UNION, "Returns the union of sorted sets.")
         .handler(|c| reply(c, Operation::Union, "zunion")),
     reader(637, "zinter")
-        .docs("6.2.0", INTERSECTION, "Answers the members that all sets have.")
+        .docs("6.2.0", INTERSECTION, "Returns the intersection of sorted sets.")
         .handler(|c| reply(c, Operation::Intersection, "zinter")),
     reader(638, "zdiff")
-        .docs("6.2.0", DIFFERENCE, "Answers the members of the first set that no other has.")
+        .docs("6.2.0", DIFFERENCE, "Returns the members of the first set that no other has.")
         .handler(|c| reply(c, Operation::Difference, "zdiff")),
     stored(639, "zunionstore")
-        .docs("2.0.0", UNION, "Stores the members of all sets.")
+        .docs("2.0.0", UNION, "Stores the union of sorted sets.")
         .handler(|c| put(c, Operation::Union, "zunionstore")),
     stored(640, "zinterstore")
-        .docs("2.0.0", INTERSECTION, "Stores the members that all sets have.")
+        .docs("2.0.0", INTERSECTION, "Stores the intersection of sorted sets.")
         .handler(|c| put(c, Operation::Intersection, "zinterstore")),
     stored(641, "zdiffstore")
         .docs("6.2.0", DIFFERENCE, "Stores the members of the first set that no other has.")
         .handler(|c| put(c, Operation::Difference, "zdiffstore")),
     reader(642, "zintercard")
-        .docs("7.0.0", INTERSECTION, "Counts the members that all sets have.")
+        .docs("7.0.0", INTERSECTION, "Counts the members in the intersection of sorted sets.")
         .handler(zintercard),
 ];
 

@@ -29,36 +29,28 @@ pub(crate) const SPECS: &[Spec] = &[
     sorted_set(628, "zpopmin", -2)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_READ_AND_REMOVED)
-        .docs("5.0.0", "O(M*log(N)) for M members out of N", "Takes out the members with the lowest scores.")
+        .docs("5.0.0", "O(M*log(N)) for M members out of N", "Pops the members with the lowest scores.")
         .handler(|c| pop(c, End::Lowest)),
     sorted_set(629, "zpopmax", -2)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_READ_AND_REMOVED)
-        .docs("5.0.0", "O(M*log(N)) for M members out of N", "Takes out the members with the highest scores.")
+        .docs("5.0.0", "O(M*log(N)) for M members out of N", "Pops the members with the highest scores.")
         .handler(|c| pop(c, End::Highest)),
     sorted_set(630, "zmpop", -4)
         .flags(&[F::WRITE, F::MOVABLEKEYS])
         .keys_at(&[counted(1)])
-        .docs("7.0.0", MANY, "Takes members out of the first sorted set that has any.")
+        .docs("7.0.0", MANY, "Pops members of the first sorted set that has any.")
         .handler(zmpop),
     blocking(631, "bzpopmin")
-        .docs(
-            "5.0.0",
-            "O(log(N)) for N members",
-            "Takes out the member with the lowest score, or waits for one.",
-        )
+        .docs("5.0.0", "O(log(N)) for N members", "Pops the member with the lowest score, or blocks.")
         .handler(|c| pop_first(c, End::Lowest)),
     blocking(632, "bzpopmax")
-        .docs(
-            "5.0.0",
-            "O(log(N)) for N members",
-            "Takes out the member with the highest score, or waits for one.",
-        )
+        .docs("5.0.0", "O(log(N)) for N members", "Pops the member with the highest score, or blocks.")
         .handler(|c| pop_first(c, End::Highest)),
     sorted_set(633, "bzmpop", -5)
         .flags(&[F::WRITE, F::BLOCKING, F::MOVABLEKEYS])
         .keys_at(&[counted(2)])
-        .docs("7.0.0", MANY, "Takes members out of the first sorted set that has any, or waits for one.")
+        .docs("7.0.0", MANY, "Pops members of the first sorted set that has any, or blocks.")
         .handler(bzmpop),
 ];
 

@@ -20,19 +20,19 @@ const fn remover(id: u16, name: &'static str) -> Spec {
 pub(crate) const STORED_FROM: &[KeySpec] =
     &[spec::at(1, 0, 1, &[K::OW, K::UPDATE]), spec::at(2, 0, 1, &[K::RO, K::ACCESS])];
 
-const N: &str = "O(log(N)+M) for M members answered of N";
-const REMOVAL: &str = "O(log(N)+M) for M members that go, of N";
+const N: &str = "O(log(N)+M) for M members returned of N";
+const REMOVAL: &str = "O(log(N)+M) for M members removed of N";
 
 /// This family's entries in the command table.
 pub(crate) const SPECS: &[Spec] = &[
     getter(612, "zcount", 4)
-        .docs("2.0.0", "O(log(N)) for N members", "Counts the members whose scores lie between two.")
+        .docs("2.0.0", "O(log(N)) for N members", "Counts the members in a range of scores.")
         .handler(|c| count(c, By::Score)),
     getter(613, "zlexcount", 4)
-        .docs("2.8.9", "O(log(N)) for N members", "Counts the members that lie between two, by their bytes.")
+        .docs("2.8.9", "O(log(N)) for N members", "Counts the members in a lexicographic range.")
         .handler(|c| count(c, By::Lex)),
     reader(618, "zrange", -4)
-        .docs("1.2.0", N, "Answers the members of a range of ranks, scores or bytes.")
+        .docs("1.2.0", N, "Returns a range of members, by rank, score or lexicographic order.")
         .handler(|c| range(c, None, Direction::Forward)),
     sorted_set(619, "zrangestore", -5)
         .flags(&[F::WRITE, F::DENYOOM])
@@ -44,28 +44,28 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .handler(zrangestore),
     reader(620, "zrevrange", -4)
-        .docs("1.2.0", N, "Answers the members of a range of ranks, the highest score first.")
+        .docs("1.2.0", N, "Returns the members of a range of ranks, the highest score first.")
         .handler(|c| range(c, Some(By::Rank), Direction::Backward)),
     reader(621, "zrangebyscore", -4)
-        .docs("1.0.5", N, "Answers the members whose scores lie between two.")
+        .docs("1.0.5", N, "Returns the members in a range of scores.")
         .handler(|c| range(c, Some(By::Score), Direction::Forward)),
     reader(622, "zrevrangebyscore", -4)
-        .docs("2.2.0", N, "Answers the members whose scores lie between two, the highest first.")
+        .docs("2.2.0", N, "Returns the members in a range of scores, the highest first.")
         .handler(|c| range(c, Some(By::Score), Direction::Backward)),
     reader(623, "zrangebylex", -4)
-        .docs("2.8.9", N, "Answers the members that lie between two, by their bytes.")
+        .docs("2.8.9", N, "Returns the members in a lexicographic range.")
         .handler(|c| range(c, Some(By::Lex), Direction::Forward)),
     reader(624, "zrevrangebylex", -4)
-        .docs("2.8.9", N, "Answers the members that lie between two, by their bytes, the last first.")
+        .docs("2.8.9", N, "Returns the members in a lexicographic range, the last first.")
         .handler(|c| range(c, Some(By::Lex), Direction::Backward)),
     remover(625, "zremrangebyrank")
-        .docs("2.0.0", REMOVAL, "Takes out the members of a range of ranks.")
+        .docs("2.0.0", REMOVAL, "Removes the members in a range of ranks.")
         .handler(|c| remove(c, By::Rank, "zremrangebyrank")),
     remover(626, "zremrangebyscore")
-        .docs("1.2.0", REMOVAL, "Takes out the members whose scores lie between two.")
+        .docs("1.2.0", REMOVAL, "Removes the members in a range of scores.")
         .handler(|c| remove(c, By::Score, "zremrangebyscore")),
     remover(627, "zremrangebylex")
-        .docs("2.8.9", REMOVAL, "Takes out the members that lie between two, by their bytes.")
+        .docs("2.8.9", REMOVAL, "Removes the members in a lexicographic range.")
         .handler(|c| remove(c, By::Lex, "zremrangebylex")),
 ];
 

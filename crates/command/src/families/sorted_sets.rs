@@ -42,7 +42,11 @@ const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 pub(crate) const SPECS: &[Spec] = &[
     setter(608, "zadd", -4)
         .keys_at(spec::KEY_UPDATED)
-        .docs("1.2.0", "O(M*log(N)) for M members into N", "Gives members of a sorted set scores.")
+        .docs(
+            "1.2.0",
+            "O(M*log(N)) for M members into N",
+            "Adds members to a sorted set, or sets their scores.",
+        )
         .handler(zadd),
     setter(609, "zincrby", 4)
         .keys_at(spec::KEY_READ_AND_CHANGED)
@@ -54,40 +58,32 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "1.2.0",
             "O(M*log(N)) for M members out of N",
-            "Takes members out of a sorted set; with the last goes the key.",
+            "Removes members of a sorted set, and the key with the last one.",
         )
         .handler(zrem),
     getter(611, "zcard", 2)
         .keys_at(spec::KEY_INSPECTED)
         .docs("1.2.0", "O(1)", "Counts the members of a sorted set.")
         .handler(zcard),
-    getter(614, "zscore", 3).docs("1.2.0", "O(1)", "Answers the score of a member.").handler(zscore),
+    getter(614, "zscore", 3).docs("1.2.0", "O(1)", "Returns the score of a member.").handler(zscore),
     getter(615, "zmscore", -3)
-        .docs("6.2.0", "O(N) for N members asked for", "Answers the scores of several members.")
+        .docs("6.2.0", "O(N) for N members asked for", "Returns the scores of several members.")
         .handler(zmscore),
     getter(616, "zrank", -3)
-        .docs(
-            "2.0.0",
-            "O(log(N)) for N members",
-            "Answers how many members have a lower score, or come first.",
-        )
+        .docs("2.0.0", "O(log(N)) for N members", "Returns a member's rank, counted from the lowest score.")
         .handler(|c| rank(c, false, "zrank")),
     getter(617, "zrevrank", -3)
-        .docs(
-            "2.0.0",
-            "O(log(N)) for N members",
-            "Answers how many members have a higher score, or come last.",
-        )
+        .docs("2.0.0", "O(log(N)) for N members", "Returns a member's rank, counted from the highest score.")
         .handler(|c| rank(c, true, "zrevrank")),
     reader(634, "zrandmember", -2)
-        .docs("6.2.0", "O(M*log(N)) for M members answered of N", "Answers members chosen by chance.")
+        .docs("6.2.0", "O(M*log(N)) for M members returned of N", "Returns random members.")
         .tips(NONDETERMINISTIC)
         .handler(zrandmember),
     reader(635, "zscan", -3)
         .docs(
             "2.8.0",
-            "O(1) a call, O(N) for a whole walk over N members",
-            "Walks over the members of a sorted set, a page a call.",
+            "O(1) per call, O(N) for a full scan of N members",
+            "Iterates over a sorted set, one page per call.",
         )
         .tips(NONDETERMINISTIC)
         .handler(zscan),

@@ -63,11 +63,7 @@ pub(crate) const SPECS: &[Spec] = &[
     stream(672, "xadd", -5)
         .flags(&[F::WRITE, F::DENYOOM, F::FAST])
         .keys_at(spec::KEY_UPDATED)
-        .docs(
-            "5.0.0",
-            "O(1), and O(N) for N entries trimmed",
-            "Adds an entry, and trims the stream if told to.",
-        )
+        .docs("5.0.0", "O(1), and O(N) for N entries trimmed", "Adds an entry, and may trim the stream.")
         .tips(VARYING)
         .handler(add::xadd),
     stream(673, "xlen", 2)
@@ -78,15 +74,15 @@ pub(crate) const SPECS: &[Spec] = &[
     stream(674, "xrange", -4)
         .flags(&[F::READONLY])
         .keys_at(spec::KEY_READ)
-        .docs("5.0.0", "O(log(N)+M) for M entries answered", "Answers entries between two ids.")
+        .docs("5.0.0", "O(log(N)+M) for M entries returned", "Returns entries between two ids.")
         .handler(read::xrange),
     stream(675, "xrevrange", -4)
         .flags(&[F::READONLY])
         .keys_at(spec::KEY_READ)
         .docs(
             "5.0.0",
-            "O(log(N)+M) for M entries answered",
-            "Answers entries between two ids, the newest first.",
+            "O(log(N)+M) for M entries returned",
+            "Returns entries between two ids, the newest first.",
         )
         .handler(read::xrevrange),
     stream(676, "xdel", -3)
@@ -95,7 +91,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "5.0.0",
             "O(log(N)) for each id",
-            "Deletes entries by their ids, and counts those that were there.",
+            "Deletes entries by their ids, and counts those that existed.",
         )
         .handler(add::xdel),
     stream(677, "xtrim", -4)
@@ -107,15 +103,15 @@ pub(crate) const SPECS: &[Spec] = &[
     stream(678, "xsetid", -3)
         .flags(&[F::WRITE, F::DENYOOM, F::FAST])
         .keys_at(spec::KEY_UPDATED)
-        .docs("5.0.0", "O(1)", "Sets what the stream knows beside its entries; meant for replication.")
+        .docs("5.0.0", "O(1)", "Sets a stream's last id and counters; meant for replication.")
         .handler(add::xsetid),
     stream(679, "xread", -4)
         .flags(&[F::READONLY, F::BLOCKING, F::MOVABLEKEYS])
         .keys_at(&[keys_before_ids(1)])
         .docs(
             "5.0.0",
-            "O(log(N)+M) for M entries answered",
-            "Answers entries behind given ids, and may wait for them.",
+            "O(log(N)+M) for M entries returned",
+            "Returns the entries after given ids, and may block.",
         )
         .handler(read::xread),
     stream(680, "xreadgroup", -7)
@@ -123,39 +119,35 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys_at(&[keys_before_ids(4)])
         .docs(
             "5.0.0",
-            "O(log(N)+M) for M entries answered",
-            "Hands entries to a consumer of a group, and may wait for them.",
+            "O(log(N)+M) for M entries returned",
+            "Delivers entries to a consumer of a group, and may block.",
         )
         .handler(read::xreadgroup),
     stream(681, "xgroup", -2)
-        .docs("5.0.0", "Depends on the subcommand.", "Makes, changes and deletes groups.")
+        .docs("5.0.0", "Depends on the subcommand.", "Manages consumer groups.")
         .at_node()
         .with_subcommands(XGROUP),
     stream(689, "xack", -4)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_UPDATED)
-        .docs(
-            "5.0.0",
-            "O(log(N)) for each id",
-            "Notes that a group is done with entries, and counts those that it owed.",
-        )
+        .docs("5.0.0", "O(log(N)) for each id", "Acknowledges entries, and counts those that were pending.")
         .handler(groups::xack),
     stream(690, "xclaim", -6)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_UPDATED)
-        .docs("5.0.0", "O(log(N)) for each id", "Gives entries that a consumer owes to another one.")
+        .docs("5.0.0", "O(log(N)) for each id", "Transfers pending entries to another consumer.")
         .tips(VARYING)
         .handler(claims::xclaim),
     stream(691, "xautoclaim", -6)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(KEY_TRIMMED)
-        .docs("6.2.0", "O(1) for a small COUNT", "Gives entries that were owed for long to another consumer.")
+        .docs("6.2.0", "O(1) for a small COUNT", "Transfers idle pending entries to another consumer.")
         .tips(VARYING)
         .handler(claims::xautoclaim),
     stream(692, "xpending", -3)
         .flags(&[F::READONLY])
         .keys_at(spec::KEY_READ)
-        .docs("5.0.0", "O(N) for N entries looked at", "Answers which entries a group owes.")
+        .docs("5.0.0", "O(N) for N entries looked at", "Lists a group's pending entries.")
         .tips(VARYING)
         .handler(claims::xpending),
     stream(698, "xdelex", -5)
@@ -197,7 +189,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs("8.6.2", "O(log(N))", "Records an existing entry as a message of idempotent XADD.")
         .handler(idempotence::xidmprecord),
     stream(693, "xinfo", -2)
-        .docs("5.0.0", "Depends on the subcommand.", "Answers what is known of a stream.")
+        .docs("5.0.0", "Depends on the subcommand.", "Inspects a stream, its groups and their consumers.")
         .at_node()
         .with_subcommands(XINFO),
 ];
@@ -206,27 +198,27 @@ const XGROUP: &[Spec] = &[
     stream(682, "xgroup|create", -5)
         .flags(&[F::WRITE, F::DENYOOM])
         .keys_at(&[second_key(&[K::RW, K::INSERT])])
-        .docs("5.0.0", "O(1)", "Makes a group.")
+        .docs("5.0.0", "O(1)", "Creates a group.")
         .handler(groups::create),
     stream(683, "xgroup|setid", -5)
         .flags(&[F::WRITE])
         .keys_at(&[second_key(&[K::RW, K::UPDATE])])
-        .docs("5.0.0", "O(1)", "Sets the entry behind which a group goes on.")
+        .docs("5.0.0", "O(1)", "Sets a group's last delivered id.")
         .handler(groups::setid),
     stream(684, "xgroup|destroy", 4)
         .flags(&[F::WRITE])
         .keys_at(&[second_key(&[K::RW, K::DELETE])])
-        .docs("5.0.0", "O(N) for N entries that it owes", "Deletes a group.")
+        .docs("5.0.0", "O(N) for N pending entries", "Deletes a group.")
         .handler(groups::destroy),
     stream(685, "xgroup|createconsumer", 5)
         .flags(&[F::WRITE, F::DENYOOM])
         .keys_at(&[second_key(&[K::RW, K::INSERT])])
-        .docs("6.2.0", "O(1)", "Makes a consumer.")
+        .docs("6.2.0", "O(1)", "Creates a consumer.")
         .handler(groups::create_consumer),
     stream(686, "xgroup|delconsumer", 5)
         .flags(&[F::WRITE])
         .keys_at(&[second_key(&[K::RW, K::DELETE])])
-        .docs("5.0.0", "O(N) for N entries that it owes", "Deletes a consumer, and counts what it owed.")
+        .docs("5.0.0", "O(N) for N pending entries", "Deletes a consumer, and counts its pending entries.")
         .handler(groups::delete_consumer),
     stream(687, "xgroup|help", 2).at_node().flags(&[F::LOADING, F::STALE]).docs(
         "5.0.0",

@@ -26,79 +26,79 @@ pub(crate) const SPECS: &[Spec] = &[
     string(1, "get", 2)
         .flags(&[F::READONLY, F::FAST])
         .keys_at(spec::KEY_READ)
-        .docs("1.0.0", "O(1)", "Answers the string at a key.")
+        .docs("1.0.0", "O(1)", "Returns the string at a key.")
         .handler(get),
     string(2, "set", -3)
         .flags(&[F::WRITE, F::DENYOOM])
         .keys_at(&[spec::at(1, 0, 1, &[K::RW, K::ACCESS, K::UPDATE, K::VARIABLE_FLAGS])])
-        .docs("1.0.0", "O(1)", "Makes a key hold a string, whatever it held.")
+        .docs("1.0.0", "O(1)", "Sets a key to a string, replacing any value.")
         .handler(set),
     string(3, "getset", 3)
         .flags(&[F::WRITE, F::DENYOOM, F::FAST])
         .keys_at(spec::KEY_READ_AND_CHANGED)
-        .docs("1.0.0", "O(1)", "Replaces a string and answers the one before.")
+        .docs("1.0.0", "O(1)", "Replaces a string and returns the old one.")
         .handler(getset),
     string(4, "getdel", 2)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_READ_AND_REMOVED)
-        .docs("6.2.0", "O(1)", "Answers a string and deletes its key.")
+        .docs("6.2.0", "O(1)", "Returns a string and deletes its key.")
         .handler(getdel),
     string(5, "getex", -2)
         .flags(&[F::WRITE, F::FAST])
         .keys_at(spec::KEY_READ_AND_CHANGED)
-        .docs("6.2.0", "O(1)", "Answers a string and changes its time to live.")
+        .docs("6.2.0", "O(1)", "Returns a string and changes its time to live.")
         .handler(getex),
     string(6, "setnx", 3)
         .flags(&[F::WRITE, F::DENYOOM, F::FAST])
         .keys_at(spec::KEY_CREATED)
-        .docs("1.0.0", "O(1)", "Makes a key hold a string if it holds nothing.")
+        .docs("1.0.0", "O(1)", "Sets a key to a string, unless the key exists.")
         .handler(setnx),
     string(7, "setex", 4)
         .flags(&[F::WRITE, F::DENYOOM])
         .keys_at(spec::KEY_REPLACED)
-        .docs("2.0.0", "O(1)", "Makes a key hold a string for so many seconds.")
+        .docs("2.0.0", "O(1)", "Sets a string with a time to live in seconds.")
         .handler(setex),
     string(8, "psetex", 4)
         .flags(&[F::WRITE, F::DENYOOM])
         .keys_at(spec::KEY_REPLACED)
-        .docs("2.6.0", "O(1)", "Makes a key hold a string for so many milliseconds.")
+        .docs("2.6.0", "O(1)", "Sets a string with a time to live in milliseconds.")
         .handler(psetex),
     string(9, "mget", -2)
         .flags(&[F::READONLY, F::FAST])
         .keys_at(&[spec::at(1, -1, 1, &[K::RO, K::ACCESS])])
-        .docs("1.0.0", "O(N) for N keys", "Answers the strings at several keys.")
+        .docs("1.0.0", "O(N) for N keys", "Returns the strings at several keys.")
         .tips(&["request_policy:multi_shard"])
         .handler(mget),
     string(10, "mset", -3)
         .flags(&[F::WRITE, F::DENYOOM])
         .keys_at(&[spec::at(1, -1, 2, &[K::OW, K::UPDATE])])
-        .docs("1.0.1", "O(N) for N keys", "Makes several keys hold strings, all at once.")
+        .docs("1.0.1", "O(N) for N keys", "Sets several strings atomically.")
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .handler(mset),
     string(11, "msetnx", -3)
         .flags(&[F::WRITE, F::DENYOOM])
         .keys_at(&[spec::at(1, -1, 2, &[K::OW, K::INSERT])])
-        .docs("1.0.1", "O(N) for N keys", "Makes several keys hold strings if none holds anything.")
+        .docs("1.0.1", "O(N) for N keys", "Sets several strings, unless one of the keys exists.")
         .handler(msetnx),
     string(12, "append", 3)
         .flags(&[F::WRITE, F::DENYOOM, F::FAST])
         .keys_at(spec::KEY_ADDED_TO)
-        .docs("2.0.0", "O(1), amortized", "Adds to the end of a string, or begins one.")
+        .docs("2.0.0", "O(1), amortized", "Appends to a string, or creates one.")
         .handler(append),
     string(13, "strlen", 2)
         .flags(&[F::READONLY, F::FAST])
         .keys_at(spec::KEY_INSPECTED)
-        .docs("2.2.0", "O(1)", "Answers how long a string is.")
+        .docs("2.2.0", "O(1)", "Returns a string's length.")
         .handler(strlen),
     string(14, "getrange", 4)
         .flags(&[F::READONLY])
         .keys_at(spec::KEY_READ)
-        .docs("2.4.0", "O(N) for N bytes answered", "Answers a part of a string.")
+        .docs("2.4.0", "O(N) for N bytes returned", "Returns a part of a string.")
         .handler(getrange),
     string(15, "substr", 4)
         .flags(&[F::READONLY])
         .keys_at(spec::KEY_READ)
-        .docs("1.0.0", "O(N) for N bytes answered", "Answers a part of a string; the old name of GETRANGE.")
+        .docs("1.0.0", "O(N) for N bytes returned", "Returns a part of a string; the old name of GETRANGE.")
         .handler(getrange),
     string(16, "setrange", 4)
         .flags(&[F::WRITE, F::DENYOOM])
@@ -106,7 +106,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(
             "2.2.0",
             "O(N) for N bytes given",
-            "Overwrites a part of a string, with zero bytes before it if need be.",
+            "Overwrites a part of a string, padding with zero bytes if needed.",
         )
         .handler(setrange),
 ];

@@ -18,16 +18,12 @@ const fn help(id: u16, name: &'static str, since: &'static str) -> Spec {
 
 pub(crate) const SPECS: &[Spec] = &[
     container(812, "commandlog", -2)
-        .docs(
-            "8.1.0",
-            "Depends on the subcommand.",
-            "Answers which commands were slow or large at this node.",
-        )
+        .docs("8.1.0", "Depends on the subcommand.", "Inspects this node's logs of slow and large commands.")
         .with_subcommands(&[
             admin(813, "commandlog|get", 4).docs(
                 "8.1.0",
                 "O(N) for N entries",
-                "Answers a log's newest entries.",
+                "Returns a log's newest entries.",
             ),
             admin(814, "commandlog|len", 3).docs("8.1.0", "O(1)", "Counts a log's entries."),
             admin(815, "commandlog|reset", 3).docs("8.1.0", "O(N) for N entries", "Empties a log."),
@@ -38,8 +34,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .with_subcommands(&[
             admin(818, "hotkeys|start", -4).docs("8.6.0", "O(1)", "Starts tracking."),
             admin(819, "hotkeys|stop", 2).docs("8.6.0", "O(1)", "Stops tracking, and keeps the results."),
-            admin(820, "hotkeys|get", 2).docs("8.6.0", "O(N) for N tracked keys", "Answers the results."),
-            admin(821, "hotkeys|reset", 2).docs("8.6.0", "O(N) for N tracked keys", "Forgets the results."),
+            admin(820, "hotkeys|get", 2).docs("8.6.0", "O(N) for N tracked keys", "Returns the results."),
+            admin(821, "hotkeys|reset", 2).docs("8.6.0", "O(N) for N tracked keys", "Deletes the results."),
             help(822, "hotkeys|help", "8.6.0"),
         ]),
 ];

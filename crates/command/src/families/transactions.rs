@@ -14,24 +14,24 @@ pub(crate) const SPECS: &[Spec] =
     &[
         transactions(768, "multi", 1)
             .flags(&[F::NOSCRIPT, F::LOADING, F::STALE, F::FAST, F::ALLOW_BUSY])
-            .docs("1.2.0", "O(1)", "Begins a transaction: what follows is gathered until EXEC."),
+            .docs("1.2.0", "O(1)", "Begins a transaction: later commands are queued until EXEC."),
         transactions(769, "exec", 1).flags(&[F::NOSCRIPT, F::LOADING, F::STALE, F::SKIP_SLOWLOG]).docs(
             "1.2.0",
             "As long as its commands take",
-            "Carries out what was gathered, all of it at one moment, unless a watched key has changed.",
+            "Executes the queued commands atomically, unless a watched key has changed.",
         ),
         transactions(770, "discard", 1)
             .flags(&[F::NOSCRIPT, F::LOADING, F::STALE, F::FAST, F::ALLOW_BUSY])
-            .docs("2.0.0", "O(N) for N gathered commands", "Forgets what was gathered."),
+            .docs("2.0.0", "O(N) for N queued commands", "Drops the queued commands."),
         transactions(771, "watch", -2)
             .flags(&[F::NOSCRIPT, F::LOADING, F::STALE, F::FAST, F::ALLOW_BUSY])
             .keys_at(WATCHED_KEYS)
             .docs(
                 "2.2.0",
                 "O(1) for every key",
-                "Has the next EXEC do nothing if one of the keys changes before it.",
+                "Makes the next EXEC fail if one of the keys changes before it.",
             ),
         transactions(772, "unwatch", 1)
             .flags(&[F::NOSCRIPT, F::LOADING, F::STALE, F::FAST, F::ALLOW_BUSY])
-            .docs("2.2.0", "O(1)", "Forgets which keys were watched."),
+            .docs("2.2.0", "O(1)", "Stops watching all keys."),
     ];

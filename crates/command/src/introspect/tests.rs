@@ -105,7 +105,7 @@ fn every_command_is_described() {
 fn docs_include_summary_and_subcommands() {
     assert_eq!(
         render(&reply_frame(Protocol::Resp3, "COMMAND DOCS get nope")),
-        "{get: {summary: Answers the string at a key., since: 1.0.0, group: string, complexity: O(1), \
+        "{get: {summary: Returns the string at a key., since: 1.0.0, group: string, complexity: O(1), \
          arguments: [{name: key, type: key, display_text: key, key_spec_index: 0}]}}"
     );
     let container = reply_text("COMMAND DOCS OBJECT");

@@ -363,7 +363,7 @@ fn object_freq_and_idletime_depend_on_the_policy() {
         client,
         &[("MULTI", "+OK"), ("SET n 2", "+QUEUED"), ("OBJECT FREQ n", "+QUEUED")],
     );
-    assert!(world.call(client, "EXEC").contains("-ERR how a key is used is known to each copy by itself"));
+    assert!(world.call(client, "EXEC").contains("-ERR access statistics are kept per replica"));
 }
 
 /// Regression: expired keys were never removed as long as the next batch always started before the previous

@@ -1,8 +1,5 @@
-//! Generates the per-command tables of `docs/compatibility.md` from the command table and a list of
-//! differences from Redis.
+//! The commands that differ from Redis's, from which the table in `docs/compatibility.md` is generated.
 
-use crate::spec::{Group, Scope, Spec};
-use crate::table::COMMANDS;
 use std::fmt::Write as _;
 
 /// User-visible differences from Redis, by command or container, sorted by name. Differences shared by many
@@ -187,67 +184,12 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ),
 ];
 
-/// The groups with their headings, in document order.
-const GROUPS: [(Group, &str); 18] = [
-    (Group::String, "Strings"),
-    (Group::Bitmap, "Bitmaps"),
-    (Group::List, "Lists"),
-    (Group::Set, "Sets"),
-    (Group::Hash, "Hashes"),
-    (Group::SortedSet, "Sorted sets"),
-    (Group::Geo, "Geo"),
-    (Group::Stream, "Streams"),
-    (Group::HyperLogLog, "HyperLogLog"),
-    (Group::Json, "JSON"),
-    (Group::Bloom, "Bloom filters"),
-    (Group::Generic, "Keys"),
-    (Group::PubSub, "Publish and subscribe"),
-    (Group::Transactions, "Transactions"),
-    (Group::Scripting, "Scripts and functions"),
-    (Group::Connection, "Connections"),
-    (Group::Server, "Server"),
-    (Group::Cluster, "Cluster"),
-];
-
-/// The command's differences from Redis, if any.
-fn difference(name: &str) -> Option<&'static str> {
-    DIFFERENCES.iter().find(|(known, _)| *known == name).map(|(_, text)| *text)
-}
-
-/// The node or shard that executes the command.
-fn executed_by(spec: &Spec) -> &'static str {
-    match spec.scope {
-        Scope::Keys => "the shard of its keys",
-        Scope::Cluster => "all shards",
-        Scope::Script => "any node, for the shards of its keys",
-        Scope::Connection | Scope::Node if spec.subcommands.is_empty() => "any node",
-        Scope::Connection | Scope::Node => "",
-    }
-}
-
-/// The generated part of the document: one section per group.
+/// The generated part of the document: a table with one row for each command that differs.
 pub fn document() -> String {
-    let mut text = String::new();
-    for (group, title) in GROUPS {
-        let of_group = || COMMANDS.iter().filter(move |spec| spec.group == group);
-        let mut specs: Vec<&Spec> = of_group().collect();
-        specs.sort_by_key(|spec| spec.name);
+    let mut text = String::from("| command | difference |\n|---|---|\n");
+    for (name, difference) in DIFFERENCES {
         // Writing to a `String` can't fail.
-        let _ = writeln!(
-            text,
-            "### {title}\n\n| command | since | executed by | differences |\n|---|---|---|---|"
-        );
-        for spec in specs {
-            let mut name = format!("`{}`", spec.name.to_ascii_uppercase());
-            if !spec.subcommands.is_empty() {
-                let mut children: Vec<_> = spec.subcommands.iter().map(Spec::short_name).collect();
-                children.sort_unstable();
-                let _ = write!(name, " {}", children.join(", "));
-            }
-            let (since, by) = (spec.since, executed_by(spec));
-            let _ = writeln!(text, "| {name} | {since} | {by} | {} |", difference(spec.name).unwrap_or(""));
-        }
-        text.push('\n');
+        let _ = writeln!(text, "| `{}` | {difference} |", name.to_ascii_uppercase());
     }
     text
 }
@@ -255,6 +197,7 @@ pub fn document() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::table::COMMANDS;
 
     #[test]
     fn differences_are_sorted_and_name_existing_commands() {
@@ -265,11 +208,12 @@ mod tests {
     }
 
     #[test]
-    fn every_command_has_one_row() {
+    fn only_commands_that_differ_have_a_row() {
         let text = document();
         for spec in &COMMANDS {
-            let name = format!("| `{}`", spec.name.to_ascii_uppercase());
-            assert_eq!(text.matches(&format!("{name} ")).count(), 1, "{name}");
+            let rows = text.matches(&format!("\n| `{}` |", spec.name.to_ascii_uppercase())).count();
+            let differs = DIFFERENCES.iter().any(|(name, _)| *name == spec.name);
+            assert_eq!(rows, usize::from(differs), "{}", spec.name);
         }
     }
 }

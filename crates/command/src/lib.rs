@@ -19,7 +19,7 @@ pub mod args;
 pub mod blocking;
 /// ACL command categories.
 pub mod categories;
-/// Generates the per-command tables of `docs/compatibility.md`.
+/// Generates the table of differences in `docs/compatibility.md`.
 pub mod compatibility;
 /// Copies of the elements that a command stores.
 mod copies;

@@ -12,6 +12,12 @@
 #![no_std]
 #![forbid(unsafe_code)]
 
+#[cfg(not(target_pointer_width = "64"))]
+compile_error!(
+    "Sihai needs a 64-bit target: some limits that decide what a log entry does depend on the size of a \
+     pointer, so the data of a 32-bit replica would diverge from the others'"
+);
+
 extern crate alloc;
 #[cfg(feature = "marks")]
 extern crate std;

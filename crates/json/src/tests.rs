@@ -141,6 +141,14 @@ fn a_malformed_path_is_refused_with_its_position() {
     assert!(select("1", &format!("$[?{}", "(".repeat(100_000))).is_err());
 }
 
+/// The limit counts the bytes of a private type of regex-lite, so another version of that crate or of the
+/// compiler could move it. Replicas would then disagree on whether a logged command is an error.
+#[test]
+fn the_size_limit_of_a_regular_expression_never_moves() {
+    assert_eq!(select(r#"["b"]"#, "$[?(@=~'b{8188}')]").as_deref(), Ok(""));
+    assert!(matches!(select(r#"["b"]"#, "$[?(@=~'b{8189}')]"), Err(BadPath::Syntax(7, _))));
+}
+
 #[test]
 fn a_path_with_exponentially_many_matches_is_stopped() {
     assert_eq!(select(&nested(100), &format!("${}", "..*".repeat(10))), Err(BadPath::TooCostly));

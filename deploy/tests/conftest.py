@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 from containers import BRIDGE, SUBNET, Engine
+
 from harness.processes import run
 
 

@@ -13,12 +13,14 @@ from pathlib import Path
 from typing import Any
 
 import redis
-from harness.cluster import PASSWORD
-from harness.processes import Failure, Process, run, wait_until
 from manifests import Spec, instruction
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from harness.checks import Failure, wait_until
+from harness.processes import Process, run
+
+PASSWORD = "password-of-a-test"
 SUBNET = "192.0.2"
 BRIDGE = "containers"
 USER, GROUP = map(int, instruction("USER").split(":"))

@@ -6,9 +6,9 @@ from typing import Any
 import manifests
 import pytest
 import redis
-from containers import Container, Engine, start, wait_until_healthy
-from harness.cluster import PASSWORD
-from harness.processes import wait_until
+from containers import PASSWORD, Container, Engine, start, wait_until_healthy
+
+from harness.checks import wait_until
 
 DATA = {f"key:{number}": str(number) for number in range(1000)}
 

@@ -10,7 +10,9 @@ import manifests
 import pytest
 import redis
 from containers import Engine, start, wait_until_healthy
-from harness.processes import Process, run, wait_until
+
+from harness.checks import wait_until
+from harness.processes import Process, run
 
 ALERTS = manifests.DEPLOY / "monitoring/alerts.yaml"
 DASHBOARD = manifests.DEPLOY / "monitoring/dashboard.json"

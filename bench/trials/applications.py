@@ -7,9 +7,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from .cluster import PASSWORD, Node, free_port
+from harness.nodes import Node
+from harness.ports import free_port
+from harness.processes import Process
+
+from .cluster import PASSWORD
 from .faults import FAULTS
-from .processes import Process
 
 PROGRAMS = Path(__file__).resolve().parents[1] / "clients"
 # A writer appends number N to the list `NAME:(N mod LISTS)`, so that it needs every node within a second.

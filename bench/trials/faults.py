@@ -7,7 +7,7 @@ partitioned node stays so, since an application that only waits for its return h
 import time
 from collections.abc import Callable
 
-from .cluster import Node, wait_until_ready
+from harness.nodes import Node, wait_until_ready
 
 OUTAGE_S = 10
 
@@ -20,7 +20,7 @@ def kill(nodes: list[Node]) -> float:
 
 def partition(nodes: list[Node]) -> float:
     began = time.time()
-    nodes[0].call("DEBUG", "ISOLATE", 1)
+    nodes[0].ask("DEBUG", "ISOLATE", 1)
     return began
 
 

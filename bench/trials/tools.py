@@ -1,20 +1,24 @@
 """Checks of tools and client features that depend on how a healthy cluster presents itself."""
 
 import json
-import os
 from collections.abc import Callable
 from functools import partial
 
+from harness import peers
+from harness.checks import Failure, expect
+from harness.nodes import Node
+from harness.ports import HOST
+from harness.processes import run
+
 from .applications import environment, program
-from .cluster import HOST, PASSWORD, Node
-from .processes import Failure, expect, run
+from .cluster import PASSWORD
 
 KEYS = 300
 
 
 def check_tools(nodes: list[Node], emulation: str) -> bool:
     """Prints a line for each check, and returns whether all held."""
-    nodes[0].call("MSET", *(word for number in range(KEYS) for word in (f"key:{number}", "0")))
+    nodes[0].ask("MSET", *(word for number in range(KEYS) for word in (f"key:{number}", "0")))
     sampled = f"Sampled {KEYS} keys"
     checks: dict[str, Callable[[], None]] = {}
     for flag in ("--bigkeys", "--memkeys"):
@@ -43,7 +47,7 @@ def check_tools(nodes: list[Node], emulation: str) -> bool:
 
 
 def _cli(node: Node, *arguments: str) -> str:
-    return run(f"{os.environ['REDIS8_BIN']}/redis-cli", "-p", str(node.port), "-a", PASSWORD, *arguments)
+    return run(peers.program("REDIS8_BIN", "cli"), "-p", str(node.port), "-a", PASSWORD, *arguments)
 
 
 def _cli_says(node: Node, arguments: list[str], phrases: list[str]) -> None:

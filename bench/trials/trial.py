@@ -9,11 +9,13 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from harness.checks import Failure, wait_until
+from harness.nodes import Node
+from harness.processes import Process, run
+
 from . import history
 from .applications import LISTS, Application
-from .cluster import Node
 from .faults import FAULTS
-from .processes import Failure, Process, run, wait_until
 
 RECOVERY_S_MAX = 5
 OBSERVATION_S = 12
@@ -64,7 +66,7 @@ class _Running:
 
     def writes_to(self, node: Node) -> bool:
         """A cluster client may ignore a node, and would then seem to survive its failure."""
-        writers = re.findall(r" addr=(\S+) .* cmd=(?:rpush|lpush|exec|evalsha) ", node.call("CLIENT", "LIST"))
+        writers = re.findall(r" addr=(\S+) .* cmd=(?:rpush|lpush|exec|evalsha) ", node.ask("CLIENT", "LIST"))
         sockets = run("ss", "--no-header", "--tcp", "--numeric", "--processes", f"dport = :{node.port}").splitlines()
         own = [line for line in sockets if any(f"pid={process.child.pid}," in line for process in self.processes)]
         return any(line.split()[3] in writers for line in own)
@@ -72,7 +74,7 @@ class _Running:
     def executions(self, node: Node, acknowledged: set[int]) -> Counter[int]:
         """How often each number was stored, or its job was run."""
         if not self.application.worker:
-            lists = [node.call("LRANGE", f"{self.application.name}:{index}", 0, -1) for index in range(LISTS)]
+            lists = [node.ask("LRANGE", f"{self.application.name}:{index}", 0, -1) for index in range(LISTS)]
             return Counter(int(number) for elements in lists for number in elements)
         # What hasn't been run by then counts as lost.
         with contextlib.suppress(Failure):

@@ -1,0 +1,1 @@
+"""The modules of bench/run. bench/README.md describes the method."""

@@ -1,0 +1,13 @@
+"""Runs real processes for `.ci/long.d`, `bench`, `python/tests` and `deploy/tests`. Needs Linux and Python 3.11.
+
+checks     failures, waiting, and the selection of a script's checks
+ports      free ports on loopback
+processes  child processes and temporary directories
+resp       the RESP client
+web        HTTP requests
+servers    what a node and a peer have in common
+nodes      Sihai nodes and clusters
+peers      Redis, Valkey and etcd
+
+Whatever takes an `ExitStack` ends with that stack. A process also ends with its script, even if that is killed.
+"""

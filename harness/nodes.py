@@ -1,0 +1,94 @@
+"""Sihai nodes and clusters on loopback. Unless a binary is given, SIHAI names it."""
+
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+from . import web
+from .checks import DEADLINE_S, wait_until
+from .ports import HOST, free_port
+from .processes import variable
+from .servers import Server
+
+SLOTS = 16384
+
+
+class Node(Server):
+    """`sihai serve`, started but not awaited. `prefix` is a command that executes it, such as `unshare`."""
+
+    def __init__(
+        self,
+        stack: ExitStack,
+        directory: Path,
+        flags: Sequence[str] = (),
+        *,
+        binary: str | Path | None = None,
+        ports: Sequence[int] = (),
+        prefix: Sequence[str] = (),
+    ) -> None:
+        self.ports = ports or [free_port() for _ in range(3)]
+        port, self.peer_port, self.http_port = self.ports
+        addresses = [f"--port={port}", f"--peer-port={self.peer_port}", f"--http-port={self.http_port}"]
+        command = [*prefix, binary or variable("SIHAI"), "serve", f"--dir={directory}", *addresses, *flags]
+        super().__init__(stack, directory, port, command)
+
+    @property
+    def join_flag(self) -> str:
+        return f"--join={HOST}:{self.peer_port}"
+
+    def is_ready(self) -> bool:
+        return web.is_ok(self.http_port, "/readyz")
+
+
+def start_cluster(
+    stack: ExitStack,
+    directory: Path,
+    count: int,
+    flags: Sequence[str] = (),
+    *,
+    binary: str | Path | None = None,
+    password: str | None = None,
+) -> list[Node]:
+    """Starts nodes in turn, in `directory/node-N`, and waits until all are ready."""
+    directory.mkdir(parents=True, exist_ok=True)
+    founding = []
+    if password:
+        (directory / "password").write_text(password)
+        founding = [f"--requirepass-file={directory / 'password'}"]
+    nodes: list[Node] = []
+    for number in range(1, count + 1):
+        own = [nodes[0].join_flag] if nodes else founding
+        nodes.append(Node(stack, directory / f"node-{number}", [*flags, *own], binary=binary))
+        nodes[-1].password = password
+        wait_until_ready(nodes)
+    return nodes
+
+
+def wait_until_ready(nodes: Sequence[Node], timeout_s: float = DEADLINE_S) -> None:
+    for node in nodes:
+        node.ready(timeout_s)
+
+
+def wait_until_replicated(nodes: Sequence[Node]) -> None:
+    """For at most three nodes."""
+
+    def is_replicated() -> bool:
+        return all(node.call.info()["copies_voting"] == str(len(nodes)) for node in nodes)
+
+    wait_until("every node has every shard", is_replicated, DEADLINE_S)
+
+
+def wait_until_balanced(nodes: Sequence[Node]) -> None:
+    """Waits until each of three nodes leads at least a quarter of the slots, and all know it."""
+
+    def is_balanced() -> bool:
+        first, *others = map(slots_by_leader, nodes)
+        shares = [sum(slots for slots, port in first if port == node.port) for node in nodes]
+        return min(shares) >= SLOTS // 4 and all(other == first for other in others)
+
+    wait_until("the leaderships are spread", is_balanced)
+
+
+def slots_by_leader(node: Node) -> list[tuple[int, int]]:
+    """The size of each range of slots, and the port of its leader, as this node knows them."""
+    return [(last - first + 1, leader[1]) for first, last, leader, *_ in node.ask("CLUSTER", "SLOTS")]

@@ -1,0 +1,22 @@
+"""Free ports on loopback."""
+
+import contextlib
+import random
+import socket
+
+from .checks import Failure
+
+HOST = "127.0.0.1"
+
+# Below the ephemeral ports, so that no outgoing connection takes the port of a server that is down. Each is handed out
+# once, because it still looks free until its server binds it.
+_unused = random.SystemRandom().sample(range(20000, 32000), 12000)
+
+
+def free_port() -> int:
+    while _unused:
+        port = _unused.pop()
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind((HOST, port))
+            return port
+    raise Failure("no free port is left")

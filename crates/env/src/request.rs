@@ -33,10 +33,29 @@ pub enum Outcome {
     Unknown,
 }
 
-/// Identifies a command's slot in its connection's reply queue.
+/// A connection's index in the front end's table, which finds it without a search. Unlike a [`ClientId`], it
+/// is reused once the connection has closed: whatever outlives an input must keep the `ClientId` too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ConnectionId(u32);
+
+impl ConnectionId {
+    /// The id of the connection at `index`.
+    #[inline]
+    pub fn new(index: u32) -> Self {
+        Self(index)
+    }
+
+    /// The index in the table.
+    #[inline]
+    pub fn index(self) -> usize {
+        self.0 as usize
+    }
+}
+
+/// Identifies a command's entry in its connection's reply queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyTicket {
-    slot: u32,
+    connection: ConnectionId,
     client: ClientId,
     sequence: u64,
     since: Time,
@@ -45,8 +64,8 @@ pub struct ReplyTicket {
 impl ReplyTicket {
     /// The ticket for a client's command number `sequence`, which arrived at `since`.
     #[inline]
-    pub fn new(slot: u32, client: ClientId, sequence: u64, since: Time) -> Self {
-        Self { slot, client, sequence, since }
+    pub fn new(connection: ConnectionId, client: ClientId, sequence: u64, since: Time) -> Self {
+        Self { connection, client, sequence, since }
     }
 
     /// The command's position among its client's commands.
@@ -55,10 +74,10 @@ impl ReplyTicket {
         self.sequence
     }
 
-    /// The client's slot in the connection table. It may have been reused since.
+    /// The client's connection. The id may have been reused since.
     #[inline]
-    pub fn slot(&self) -> u32 {
-        self.slot
+    pub fn connection(&self) -> ConnectionId {
+        self.connection
     }
 
     /// When the command arrived. The request timeout counts from there, across all retries.

@@ -15,6 +15,7 @@ use catalog::acl::permissions::{Access, Denied};
 use catalog::acl::{DEFAULT, User};
 use command::{Flags, Spec};
 use env::api::ClientId;
+use env::request::ConnectionId;
 use env::wire::broadcast::Kind;
 use log::{Context, Denial, Reason};
 use std::collections::BTreeMap;
@@ -83,29 +84,34 @@ impl Frontend<'_> {
         }
         let remote = self.connections.iter().filter(|client| client.is_remote);
         for id in remote.map(|client| client.id).collect::<Vec<ClientId>>() {
-            let Some(slot) = self.connections.slot(id) else { continue };
+            let Some(connection) = self.connections.find(id) else { continue };
             self.env.counters_mut().connections_refused += 1;
-            self.connections.push(slot, |out| out.extend_from_slice(PROTECTED_MODE_ERROR.as_bytes()));
-            self.close_after_reply(slot);
+            self.connections.push(connection, |out| out.extend_from_slice(PROTECTED_MODE_ERROR.as_bytes()));
+            self.close_after_reply(connection);
         }
     }
 
     /// Checks authentication and ACL rules for a restricted client. On failure, replies with the error and
     /// returns false.
-    pub(crate) fn authorize(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) -> bool {
+    pub(crate) fn authorize(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> bool {
         let open = self.is_passwordless();
-        let Some(client) = self.connections.get(slot) else { return false };
+        let Some(client) = self.connections.get(connection) else { return false };
         if !client.authenticated {
             if open {
                 // The password was removed after this client connected.
                 let user = client.user.clone();
                 client.set_user(user, true);
             } else if !spec.flags.has(Flags::NO_AUTH) {
-                self.reject_unauthorized(slot, spec, "NOAUTH Authentication required.");
+                self.reject_unauthorized(connection, spec, "NOAUTH Authentication required.");
                 return false;
             }
         }
-        let Some(client) = self.connections.get(slot) else { return false };
+        let Some(client) = self.connections.get(connection) else { return false };
         let Err(denied) = client.user.check(spec, args) else { return true };
         let is_queued = client.transaction.in_multi();
         if is_queued && matches!(denied, Denied::Option(_)) {
@@ -113,26 +119,31 @@ impl Frontend<'_> {
             return true;
         }
         let context = if is_queued { Context::Multi } else { Context::Toplevel };
-        self.log_acl_denial(slot, spec, args, denied, context);
-        self.reject_unauthorized(slot, spec, &denied.text(spec));
+        self.log_acl_denial(connection, spec, args, denied, context);
+        self.reject_unauthorized(connection, spec, &denied.text(spec));
         false
     }
 
     /// Rejects a command, and aborts the transaction that it belongs to.
-    fn reject_unauthorized(&mut self, slot: u32, spec: &Spec, error: &str) {
-        let Some(client) = self.connections.get(slot) else { return };
+    fn reject_unauthorized(&mut self, connection: ConnectionId, spec: &Spec, error: &str) {
+        let Some(client) = self.connections.get(connection) else { return };
         client.transaction.abort();
         if spec.name == "exec" {
             client.transaction.discard();
-            self.reply_error(slot, format_args!("EXECABORT Transaction discarded because of: {error}"));
+            self.reply_error(connection, format_args!("EXECABORT Transaction discarded because of: {error}"));
         } else {
-            self.reply_error(slot, error);
+            self.reply_error(connection, error);
         }
     }
 
     /// Checks a queued command against the client's current rules.
-    pub(crate) fn acl_denial(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> Option<Denied> {
-        let client = self.connections.get(slot)?;
+    pub(crate) fn acl_denial(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> Option<Denied> {
+        let client = self.connections.get(connection)?;
         if client.unrestricted {
             return None;
         }
@@ -141,13 +152,13 @@ impl Frontend<'_> {
 
     pub(crate) fn log_acl_denial(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         spec: &Spec,
         args: &[&[u8]],
         denied: Denied,
         context: Context,
     ) {
-        let Some(client) = self.connections.get(slot) else { return };
+        let Some(client) = self.connections.get(connection) else { return };
         let user = client.user.name().to_vec();
         let arg = |at: usize| args.get(at).map(|arg| arg.to_vec()).unwrap_or_default();
         let (reason, object) = match denied {
@@ -156,19 +167,19 @@ impl Frontend<'_> {
             Denied::Channel(at) => (Reason::Channel, arg(at)),
             Denied::Option(_) => return,
         };
-        self.add_acl_log_entry(slot, Denial { reason, context, object, user });
+        self.add_acl_log_entry(connection, Denial { reason, context, object, user });
     }
 
     /// Records a failed authentication as `user` in the ACL log.
-    pub(crate) fn log_auth_failure(&mut self, slot: u32, user: &[u8], command: &[u8]) {
-        let Some(client) = self.connections.get(slot) else { return };
+    pub(crate) fn log_auth_failure(&mut self, connection: ConnectionId, user: &[u8], command: &[u8]) {
+        let Some(client) = self.connections.get(connection) else { return };
         let context = if client.transaction.in_multi() { Context::Multi } else { Context::Toplevel };
         let (object, user) = (command.to_vec(), user.to_vec());
-        self.add_acl_log_entry(slot, Denial { reason: Reason::Auth, context, object, user });
+        self.add_acl_log_entry(connection, Denial { reason: Reason::Auth, context, object, user });
     }
 
-    fn add_acl_log_entry(&mut self, slot: u32, denial: Denial) {
-        let Some(id) = self.connections.get(slot).map(|client| client.id) else { return };
+    fn add_acl_log_entry(&mut self, connection: ConnectionId, denial: Denial) {
+        let Some(id) = self.connections.get(connection).map(|client| client.id) else { return };
         let client = describe_client(self, id);
         let (now, length_max) = (self.env.wall(), self.env.config().acl_log_length_max);
         self.state.acl_log.record(denial, client, now, length_max);
@@ -197,8 +208,8 @@ impl Frontend<'_> {
 
     /// Gives a connection its user's current rules, and ends the activity that they deny.
     fn refresh_client_user(&mut self, id: ClientId) {
-        let Some(slot) = self.connections.slot(id) else { return };
-        let Some(client) = self.connections.get(slot) else { return };
+        let Some(connection) = self.connections.find(id) else { return };
+        let Some(client) = self.connections.get(connection) else { return };
         let Some(user) = self.state.users.get(client.user.name()).cloned() else {
             return self.revoke_client(id);
         };
@@ -221,7 +232,7 @@ impl Frontend<'_> {
         });
         if let Some((spec, args, denied)) = denied {
             let args: Vec<&[u8]> = args.iter().map(|arg| &arg[..]).collect();
-            self.log_acl_denial(slot, spec, &args, denied, Context::Toplevel);
+            self.log_acl_denial(connection, spec, &args, denied, Context::Toplevel);
             let error = Bytes::from(format!("-{}\r\n", denied.text(spec)));
             self.unblock_client(id, Some(error));
         }
@@ -230,12 +241,12 @@ impl Frontend<'_> {
     /// Closes a connection that has lost its permissions: after its pending replies, or at once if it is
     /// blocked, which could last for ever.
     fn revoke_client(&mut self, id: ClientId) {
-        let Some(slot) = self.connections.slot(id) else { return };
+        let Some(connection) = self.connections.find(id) else { return };
         let is_blocked = self.state.blocked.is_blocked(id);
-        let Some(client) = self.connections.get(slot) else { return };
+        let Some(client) = self.connections.get(connection) else { return };
         client.input = Vec::new();
         if client.pending() > 0 && !is_blocked {
-            self.close_after_reply(slot);
+            self.close_after_reply(connection);
         } else {
             self.close_client(id);
         }

@@ -21,7 +21,7 @@ use command::Spec;
 use coordinator::optimistic::{OccOwner, Plan};
 use env::Io;
 use env::api::ClientId;
-use env::request::{ReplyTicket, Waiter};
+use env::request::{ConnectionId, ReplyTicket, Waiter};
 use env::trace::TraceKey;
 use env::trace::record::Kind;
 use registration::GroupWaits;
@@ -200,7 +200,7 @@ impl Frontend<'_> {
     /// non-blocking. `cross_shard`: it must see keys of several shards at once.
     pub(crate) fn block(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         groups: &[GroupId],
         cross_shard: bool,
         invocation: &Invocation<'_>,
@@ -209,8 +209,8 @@ impl Frontend<'_> {
             return false;
         };
         let now = self.env.now();
-        let ticket = self.connections.ticket(slot, groups.first().copied().filter(|_| !cross_shard));
-        let Some(client) = self.connections.get(slot) else { return true };
+        let ticket = self.connections.ticket(connection, groups.first().copied().filter(|_| !cross_shard));
+        let Some(client) = self.connections.get(connection) else { return true };
         // A blocked client's later commands wait.
         client.suspended = true;
         let index = client.database;
@@ -301,7 +301,7 @@ impl Frontend<'_> {
         if let Some((ticket, spec, args)) = read.filter(|(ticket, ..)| self.connections.of(*ticket).is_some())
         {
             let args = args_of(&args);
-            self.invalidate_read(ticket.slot(), spec, &args);
+            self.invalidate_read(ticket.connection(), spec, &args);
         }
     }
 
@@ -523,7 +523,7 @@ impl Frontend<'_> {
         self.connections.reply(ticket, reply);
         if reply.is_empty() && self.connections.of(ticket).is_some() {
             // The client may still be reading, and would mistake the next reply for this command's.
-            self.close_after_reply(ticket.slot());
+            self.close_after_reply(ticket.connection());
         }
     }
 

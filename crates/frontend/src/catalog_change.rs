@@ -7,7 +7,7 @@ use base::{DatabaseId, DatabaseIndex, GroupId, Index, Time};
 use bytes::Bytes;
 use catalog::command::{CatalogCommand, CatalogOutcome, outcome_of};
 use command::Spec;
-use env::request::{ReplyTicket, Waiter};
+use env::request::{ConnectionId, ReplyTicket, Waiter};
 use shard::errors::RequestError;
 use shard::op::Op;
 
@@ -45,16 +45,25 @@ struct DropWaiter {
 impl Frontend<'_> {
     /// Proposes a catalog change, and replies when it has taken effect. The connection is suspended
     /// meanwhile, since later commands depend on the change.
-    pub(crate) fn change_catalog(&mut self, slot: u32, args: &[&[u8]], command: &CatalogCommand) {
-        if let Some(ticket) = self.await_catalog_change(slot, args) {
+    pub(crate) fn change_catalog(
+        &mut self,
+        connection: ConnectionId,
+        args: &[&[u8]],
+        command: &CatalogCommand,
+    ) {
+        if let Some(ticket) = self.await_catalog_change(connection, args) {
             self.change_catalog_for(ticket, command, None);
         }
     }
 
-    /// Reserves the reply slot of a command that will change the catalog, and suspends its connection.
-    pub(crate) fn await_catalog_change(&mut self, slot: u32, args: &[&[u8]]) -> Option<ReplyTicket> {
-        let ticket = self.connections.ticket(slot, None);
-        let client = self.connections.get(slot)?;
+    /// Reserves the reply of a command that will change the catalog, and suspends its connection.
+    pub(crate) fn await_catalog_change(
+        &mut self,
+        connection: ConnectionId,
+        args: &[&[u8]],
+    ) -> Option<ReplyTicket> {
+        let ticket = self.connections.ticket(connection, None);
+        let client = self.connections.get(connection)?;
         client.suspended = true;
         let spec = client.current;
         self.state.catalog_changes.requests.push((

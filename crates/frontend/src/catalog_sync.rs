@@ -10,7 +10,7 @@ use bytes::Bytes;
 use catalog::Catalog;
 use command::{Scope, Spec};
 use env::api::ClientId;
-use env::request::Waiter;
+use env::request::{ConnectionId, Waiter};
 use env::trace::TraceKey;
 use script::Sha;
 use shard::errors::RequestError;
@@ -50,8 +50,13 @@ impl Frontend<'_> {
 
     /// True if a command names a job, or an unknown script or database, and must wait for a catalog read
     /// barrier. It is then parsed again.
-    pub(crate) fn must_sync_catalog(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) -> bool {
-        let Some(client) = self.connections.get(slot) else { return false };
+    pub(crate) fn must_sync_catalog(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> bool {
+        let Some(client) = self.connections.get(connection) else { return false };
         let id = client.id;
         let knows = if spec.name == "select" {
             self.knows_database(args[1])
@@ -84,7 +89,7 @@ impl Frontend<'_> {
                 self.start_catalog_sync(id);
             }
         }
-        if let Some(client) = self.connections.get(slot) {
+        if let Some(client) = self.connections.get(connection) {
             client.suspended = true;
         }
         true
@@ -122,8 +127,8 @@ impl Frontend<'_> {
         for (client, sync) in &mut self.state.catalog_syncs.clients {
             if matches!(sync, CatalogSync::Applying(index) if *index <= known) {
                 *sync = CatalogSync::Done;
-                if let Some(slot) = self.connections.slot(*client) {
-                    self.connections.resume(slot);
+                if let Some(connection) = self.connections.find(*client) {
+                    self.connections.resume(connection);
                 }
             }
         }

@@ -9,6 +9,7 @@
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
 use command::Spec;
+use env::request::ConnectionId;
 use std::borrow::Cow;
 
 mod acl;
@@ -35,49 +36,49 @@ mod tracking;
 
 impl Frontend<'_> {
     /// Runs a command that needs no shard.
-    pub(crate) fn run_node_command(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) {
+    pub(crate) fn run_node_command(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
         let container = spec.name.split_once('|').map_or(spec.name, |(container, _)| container);
         let result = match container {
-            _ if spec.group == command::spec::Group::PubSub => self.pubsub_command(slot, spec, args),
-            "acl" => self.acl_command(slot, spec, args),
-            "client" => self.client_command(slot, spec, args),
-            "cluster" => self.cluster_command(slot, spec, args),
-            "clusterscan" => self.cluster_scan(slot, args),
-            "sentinel" => self.sentinel_command(slot, spec, args),
-            "sihai" => self.sihai_command(slot, spec, args),
+            _ if spec.group == command::spec::Group::PubSub => self.pubsub_command(connection, spec, args),
+            "acl" => self.acl_command(connection, spec, args),
+            "client" => self.client_command(connection, spec, args),
+            "cluster" => self.cluster_command(connection, spec, args),
+            "clusterscan" => self.cluster_scan(connection, args),
+            "sentinel" => self.sentinel_command(connection, spec, args),
+            "sihai" => self.sihai_command(connection, spec, args),
             "monitor" => {
-                self.begin_monitoring(slot);
+                self.begin_monitoring(connection);
                 Ok(())
             }
-            "script" => self.script_command(slot, spec, args),
-            "function" => self.function_command(slot, spec, args),
-            "job" => self.job_command(slot, spec, args),
-            "slowlog" => self.slowlog_command(slot, spec, args),
-            "commandlog" => self.commandlog_command(slot, spec, args),
-            "hotkeys" => self.hotkeys_command(slot, spec, args),
-            "latency" => self.latency_command(slot, spec, args),
-            "database" => self.database_command(slot, spec, args),
-            "debug" => self.debug_command(slot, args),
+            "script" => self.script_command(connection, spec, args),
+            "function" => self.function_command(connection, spec, args),
+            "job" => self.job_command(connection, spec, args),
+            "slowlog" => self.slowlog_command(connection, spec, args),
+            "commandlog" => self.commandlog_command(connection, spec, args),
+            "hotkeys" => self.hotkeys_command(connection, spec, args),
+            "latency" => self.latency_command(connection, spec, args),
+            "database" => self.database_command(connection, spec, args),
+            "debug" => self.debug_command(connection, args),
             "info" | "time" | "lolwut" | "swapdb" | "wait" | "waitaof" | "command" | "config" | "memory" => {
-                self.server_command(slot, spec, args)
+                self.server_command(connection, spec, args)
             }
             "save" | "bgsave" | "bgrewriteaof" | "lastsave" | "role" | "replicaof" | "slaveof"
-            | "failover" | "shutdown" | "module" | "pfselftest" => self.admin_command(slot, spec, args),
-            "migrate" => self.migrate(slot, spec, args).map_err(Cow::Owned),
-            "sync" | "psync" => self.begin_export(slot, spec),
-            "replconf" => self.replconf_command(slot, args),
-            "object" | "xgroup" | "xinfo" | "json.debug" => self.reply_help(slot, container),
-            _ => self.connection_command(slot, spec, args),
+            | "failover" | "shutdown" | "module" | "pfselftest" => self.admin_command(connection, spec, args),
+            "migrate" => self.migrate(connection, spec, args).map_err(Cow::Owned),
+            "sync" | "psync" => self.begin_export(connection, spec),
+            "replconf" => self.replconf_command(connection, args),
+            "object" | "xgroup" | "xinfo" | "json.debug" => self.reply_help(connection, container),
+            _ => self.connection_command(connection, spec, args),
         };
         if let Err(text) = result {
-            self.reply_error(slot, text);
+            self.reply_error(connection, text);
         }
     }
 
     /// Replies to a container command's HELP subcommand.
-    pub(crate) fn reply_help(&mut self, slot: u32, container: &str) -> CommandResult {
+    pub(crate) fn reply_help(&mut self, connection: ConnectionId, container: &str) -> CommandResult {
         let spec = command::lookup(container.as_bytes()).ok_or("ERR there is no such command")?;
-        self.reply(slot, |reply| command::introspect::help(spec, reply));
+        self.reply(connection, |reply| command::introspect::help(spec, reply));
         Ok(())
     }
 }

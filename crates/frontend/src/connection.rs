@@ -1,7 +1,7 @@
 //! Client connections: their settings, their buffers, and the order of their replies.
 //!
 //! Pipelined commands run concurrently on different shards and may complete out of order, but replies always
-//! leave in command order. A command is either answered at once with `reply_now`, or reserves a slot in its
+//! leave in command order. A command is either answered at once with `reply_now`, or reserves an entry in its
 //! connection's reply queue with `ticket`, and is answered later with `reply`. `flush` hands the output to
 //! the driver.
 
@@ -12,7 +12,7 @@ use catalog::acl::permissions::Access;
 use command::Spec;
 use env::ReplySink;
 use env::api::ClientId;
-use env::request::ReplyTicket;
+use env::request::{ConnectionId, ReplyTicket};
 use failure::Failure;
 use outage::Refusals;
 use shard::error_counts::count_error;
@@ -45,7 +45,7 @@ type ReplyBuf = SmallVec<[u8; 24]>;
 
 /// An entry of the reply queue: a reply that is pending, or one that is ready and waits for earlier ones.
 #[derive(Debug)]
-enum ReplySlot {
+enum QueuedReply {
     Pending {
         /// The command.
         spec: &'static Spec,
@@ -68,16 +68,17 @@ enum ReplySlot {
     },
 }
 
-/// The table of all client connections. A ticket finds its client by slot, without a search. Clients are
+/// The table of all client connections. A ticket finds its client by index, without a search. Clients are
 /// boxed so that growing the table stays cheap.
 #[derive(Debug, Default)]
 pub struct Connections {
-    slots: Vec<Option<Box<Client>>>,
-    free: Vec<u32>,
-    by_id: BTreeMap<ClientId, u32>,
-    dirty: Vec<u32>,
+    /// Indexed by `ConnectionId`.
+    clients: Vec<Option<Box<Client>>>,
+    free: Vec<ConnectionId>,
+    by_id: BTreeMap<ClientId, ConnectionId>,
+    dirty: Vec<ConnectionId>,
     /// Suspended or throttled clients that may be able to resume.
-    resumable: Vec<u32>,
+    resumable: Vec<ConnectionId>,
     spare: Vec<u8>,
     /// The number of error replies, by error name.
     errors: BTreeMap<String, u64>,
@@ -90,7 +91,7 @@ pub struct Connections {
     /// Converts `now` to wall time.
     clock: WallClock,
     /// Clients whose output exceeds the soft limit.
-    over_soft: BTreeSet<u32>,
+    over_soft: BTreeSet<ConnectionId>,
     refusals: Refusals,
     /// The node is about to exit, and takes no more input.
     is_closing: bool,
@@ -103,43 +104,43 @@ impl Connections {
         (self.now, self.clock) = (env.now(), env.clock());
     }
 
-    /// Adds a connection and returns its slot.
-    fn connect(&mut self, id: ClientId, address: String, now: Time, user: Arc<Access>) -> u32 {
+    /// Adds a connection and returns its id.
+    fn connect(&mut self, id: ClientId, address: String, now: Time, user: Arc<Access>) -> ConnectionId {
         let client = Client::new(id, address, now, user);
-        let slot = match self.free.pop() {
-            Some(slot) => {
-                self.slots[slot as usize] = Some(client.into());
-                slot
+        let connection = match self.free.pop() {
+            Some(connection) => {
+                self.clients[connection.index()] = Some(client.into());
+                connection
             }
             None => {
-                self.slots.push(Some(client.into()));
-                self.slots.len() as u32 - 1
+                self.clients.push(Some(client.into()));
+                ConnectionId::new(self.clients.len() as u32 - 1)
             }
         };
-        self.by_id.insert(id, slot);
-        slot
+        self.by_id.insert(id, connection);
+        connection
     }
 
     /// Removes a connection. Later replies for it are dropped.
     fn close(&mut self, id: ClientId) -> bool {
-        let Some(slot) = self.by_id.remove(&id) else { return false };
-        self.slots[slot as usize] = None;
-        self.free.push(slot);
+        let Some(connection) = self.by_id.remove(&id) else { return false };
+        self.clients[connection.index()] = None;
+        self.free.push(connection);
         true
     }
 
     /// Records that a client has closed its sending side.
     fn close_input(&mut self, id: ClientId) {
-        let Some(slot) = self.slot(id) else { return };
-        if let Some(client) = self.get(slot) {
+        let Some(connection) = self.find(id) else { return };
+        if let Some(client) = self.get(connection) {
             client.input_closed = true;
         }
-        self.touch(slot);
+        self.touch(connection);
     }
 
     /// If `condition` holds, suspends parsing until the client's pending commands are answered.
-    pub(crate) fn suspend_if(&mut self, slot: u32, condition: bool) {
-        if let Some(client) = self.get(slot) {
+    pub(crate) fn suspend_if(&mut self, connection: ConnectionId, condition: bool) {
+        if let Some(client) = self.get(connection) {
             client.suspended |= condition;
         }
     }
@@ -149,47 +150,47 @@ impl Connections {
         self.by_id.len()
     }
 
-    /// A client's slot.
-    pub(crate) fn slot(&self, id: ClientId) -> Option<u32> {
+    /// A client's connection.
+    pub(crate) fn find(&self, id: ClientId) -> Option<ConnectionId> {
         self.by_id.get(&id).copied()
     }
 
-    /// A client's slot, unless its connection is closing.
-    pub(crate) fn open_slot(&self, id: ClientId) -> Option<u32> {
-        let slot = self.slot(id)?;
-        (!self.at(slot)?.closing).then_some(slot)
+    /// A client's connection, unless its connection is closing.
+    pub(crate) fn find_open(&self, id: ClientId) -> Option<ConnectionId> {
+        let connection = self.find(id)?;
+        (!self.at(connection)?.closing).then_some(connection)
     }
 
-    /// The client in a slot.
-    pub(crate) fn get(&mut self, slot: u32) -> Option<&mut Client> {
-        self.slots.get_mut(slot as usize)?.as_deref_mut()
+    /// A connection's client.
+    pub(crate) fn get(&mut self, connection: ConnectionId) -> Option<&mut Client> {
+        self.clients.get_mut(connection.index())?.as_deref_mut()
     }
 
     /// Like `get`, but read-only.
-    pub(crate) fn at(&self, slot: u32) -> Option<&Client> {
-        self.slots.get(slot as usize)?.as_deref()
+    pub(crate) fn at(&self, connection: ConnectionId) -> Option<&Client> {
+        self.clients.get(connection.index())?.as_deref()
     }
 
     /// The ticket's client, if it is still connected.
     pub(crate) fn of(&mut self, ticket: ReplyTicket) -> Option<&mut Client> {
-        self.get(ticket.slot()).filter(|client| client.id == ticket.client())
+        self.get(ticket.connection()).filter(|client| client.id == ticket.client())
     }
 
     /// All clients, ordered by id.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Client> {
-        self.by_id.values().filter_map(|slot| self.slots[*slot as usize].as_deref())
+        self.by_id.values().filter_map(|connection| self.clients[connection.index()].as_deref())
     }
 
-    /// Reserves a reply slot for the current command. `group` is the group that will answer it, if known.
-    pub(crate) fn ticket(&mut self, slot: u32, group: Option<GroupId>) -> ReplyTicket {
-        let client = self.slots[slot as usize].as_deref_mut().expect("the client is connected");
+    /// Reserves the current command's reply. `group` is the group that will answer it, if known.
+    pub(crate) fn ticket(&mut self, connection: ConnectionId, group: Option<GroupId>) -> ReplyTicket {
+        let client = self.clients[connection.index()].as_deref_mut().expect("the client is connected");
         if let Some(group) = group {
             client.add_pending(group);
         }
         let muted = client.reply_mode != ReplyMode::On;
         client.reply_state = ReplyState::Pending;
         let spec = client.current;
-        client.queue.push_back(ReplySlot::Pending {
+        client.queue.push_back(QueuedReply::Pending {
             spec,
             group,
             muted,
@@ -197,13 +198,13 @@ impl Connections {
             tracked: false,
             continues: false,
         });
-        ReplyTicket::new(slot, client.id, client.first + client.queue.len() as u64 - 1, client.arrived)
+        ReplyTicket::new(connection, client.id, client.first + client.queue.len() as u64 - 1, client.arrived)
     }
 
     /// Replies to the current command at once. The reply is queued if earlier ones are pending.
     #[inline]
-    pub(crate) fn reply_now(&mut self, slot: u32, write: impl FnOnce(&mut Vec<u8>)) {
-        let Some(client) = self.slots[slot as usize].as_deref_mut() else { return };
+    pub(crate) fn reply_now(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Vec<u8>)) {
+        let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
         if client.queue.is_empty() {
             let before = client.output.len();
             write(&mut client.output);
@@ -218,7 +219,7 @@ impl Connections {
             if client.reply_mode != ReplyMode::On {
                 client.output.truncate(before);
             }
-            mark_dirty(&mut self.dirty, client, slot);
+            mark_dirty(&mut self.dirty, client, connection);
         } else {
             self.spare.clear();
             write(&mut self.spare);
@@ -242,7 +243,7 @@ impl Connections {
 
     /// Replies to a pending command. Does nothing if its client has disconnected.
     pub fn reply(&mut self, ticket: ReplyTicket, reply: &[u8]) {
-        let Some(client) = self.slots[ticket.slot() as usize].as_deref_mut() else { return };
+        let Some(client) = self.clients[ticket.connection().index()].as_deref_mut() else { return };
         if client.id != ticket.client() || ticket.sequence() < client.first {
             return;
         }
@@ -255,7 +256,7 @@ impl Connections {
             client.disconnect_at(at);
         }
         let Some(entry) = client.queue.get_mut(at) else { return };
-        let ReplySlot::Pending { spec, group, muted, pushes, tracked, continues } = entry else { return };
+        let QueuedReply::Pending { spec, group, muted, pushes, tracked, continues } = entry else { return };
         let (spec, group, tracked, continues, pushes) =
             (*spec, *group, *tracked, *continues, std::mem::take(pushes));
         let (clock, now) = (&self.clock, self.now);
@@ -281,15 +282,15 @@ impl Connections {
             client.output.extend_from_slice(reply);
             client.output.extend_from_slice(&pushes);
             client.send_ready();
-            mark_dirty(&mut self.dirty, client, ticket.slot());
+            mark_dirty(&mut self.dirty, client, ticket.connection());
         } else {
             let mut reply = ReplyBuf::from_slice(reply);
             reply.extend_from_slice(&pushes);
             client.queued_bytes += reply.len();
-            client.queue[at] = ReplySlot::Ready { reply, tracked, continues };
-            if matches!(client.queue.front(), Some(ReplySlot::Ready { .. })) {
+            client.queue[at] = QueuedReply::Ready { reply, tracked, continues };
+            if matches!(client.queue.front(), Some(QueuedReply::Ready { .. })) {
                 client.send_ready();
-                mark_dirty(&mut self.dirty, client, ticket.slot());
+                mark_dirty(&mut self.dirty, client, ticket.connection());
             }
         }
         if let Some(group) = group {
@@ -300,20 +301,20 @@ impl Connections {
             client.arrived = now;
         }
         if client.suspended || client.throttled {
-            self.resumable.push(ticket.slot());
+            self.resumable.push(ticket.connection());
         }
     }
 
     /// Sends bytes that reply to no command. They follow the output so far, and overtake queued replies.
-    pub(crate) fn push(&mut self, slot: u32, write: impl FnOnce(&mut Vec<u8>)) {
-        let Some(client) = self.slots[slot as usize].as_deref_mut() else { return };
+    pub(crate) fn push(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Vec<u8>)) {
+        let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
         write(client.held_pushes.as_mut().unwrap_or(&mut client.output));
-        mark_dirty(&mut self.dirty, client, slot);
+        mark_dirty(&mut self.dirty, client, connection);
     }
 
     /// Marks the last queued reply as tracked, so that no invalidation overtakes it.
-    pub(crate) fn track_reply(&mut self, slot: u32) {
-        let Some(client) = self.get(slot) else { return };
+    pub(crate) fn track_reply(&mut self, connection: ConnectionId) {
+        let Some(client) = self.get(connection) else { return };
         if let Some(last) = client.queue.back_mut().filter(|last| !last.is_tracked()) {
             last.set_tracked(true);
             client.tracked += 1;
@@ -322,9 +323,9 @@ impl Connections {
 
     /// Like `Connections::push`, but ordered after all tracked replies in the queue. Otherwise the client
     /// could cache a stale reply after its invalidation.
-    pub(crate) fn push_after_tracked(&mut self, slot: u32, write: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn push_after_tracked(&mut self, connection: ConnectionId, write: impl FnOnce(&mut Vec<u8>)) {
         let waits = |client: &&mut Client| client.tracked > 0 && client.held_pushes.is_none();
-        let Some(client) = self.get(slot).filter(waits) else { return self.push(slot, write) };
+        let Some(client) = self.get(connection).filter(waits) else { return self.push(connection, write) };
         let mut more = Vec::new();
         write(&mut more);
         if let Some(entry) = client.queue.iter_mut().rev().find(|entry| entry.is_tracked()) {
@@ -333,8 +334,8 @@ impl Connections {
     }
 
     /// Advances the CLIENT REPLY SKIP state after a command has been dispatched.
-    pub(crate) fn command_done(&mut self, slot: u32) {
-        if let Some(client) = self.slots[slot as usize].as_deref_mut() {
+    pub(crate) fn command_done(&mut self, connection: ConnectionId) {
+        if let Some(client) = self.clients[connection.index()].as_deref_mut() {
             client.reply_mode = match client.reply_mode {
                 ReplyMode::SkipNext => ReplyMode::SkipThis,
                 ReplyMode::SkipThis => ReplyMode::On,
@@ -344,28 +345,28 @@ impl Connections {
     }
 
     /// Schedules a client for the next flush, because its output or closing state has changed.
-    pub(crate) fn touch(&mut self, slot: u32) {
-        if let Some(client) = self.slots[slot as usize].as_deref_mut() {
-            mark_dirty(&mut self.dirty, client, slot);
+    pub(crate) fn touch(&mut self, connection: ConnectionId) {
+        if let Some(client) = self.clients[connection.index()].as_deref_mut() {
+            mark_dirty(&mut self.dirty, client, connection);
         }
     }
 
     /// Records how much of a client's output still waits in the driver.
-    fn set_backlog(&mut self, slot: u32, bytes: usize) {
-        let Some(client) = self.slots[slot as usize].as_deref_mut() else { return };
+    fn set_backlog(&mut self, connection: ConnectionId, bytes: usize) {
+        let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
         client.backlog = bytes;
         if client.throttled {
-            self.resumable.push(slot);
+            self.resumable.push(connection);
         }
-        mark_dirty(&mut self.dirty, client, slot);
+        mark_dirty(&mut self.dirty, client, connection);
     }
 
     /// Takes the clients that may be able to resume parsing, without duplicates.
-    fn take_resumable(&mut self) -> Vec<u32> {
-        let mut slots = std::mem::take(&mut self.resumable);
-        slots.sort_unstable();
-        slots.dedup();
-        slots
+    fn take_resumable(&mut self) -> Vec<ConnectionId> {
+        let mut connections = std::mem::take(&mut self.resumable);
+        connections.sort_unstable();
+        connections.dedup();
+        connections
     }
 
     /// True if `take_resumable` would return a client.
@@ -374,8 +375,8 @@ impl Connections {
     }
 
     /// Schedules a suspended client to resume parsing.
-    pub(crate) fn resume(&mut self, slot: u32) {
-        self.resumable.push(slot);
+    pub(crate) fn resume(&mut self, connection: ConnectionId) {
+        self.resumable.push(connection);
     }
 
     /// The call counts and latencies per command.
@@ -396,10 +397,10 @@ impl Connections {
 
     /// Shows a command that was just dispatched to COMMANDLOG and HOTKEYS.
     #[inline]
-    pub(crate) fn record_traffic(&mut self, slot: u32, args: &[&[u8]]) {
-        let Some(client) = self.slots[slot as usize].as_deref_mut() else { return };
+    pub(crate) fn record_traffic(&mut self, connection: ConnectionId, args: &[&[u8]]) {
+        let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
         let (clock, now) = (&self.clock, self.now);
-        let is_pending = matches!(client.queue.back(), Some(ReplySlot::Pending { .. }));
+        let is_pending = matches!(client.queue.back(), Some(QueuedReply::Pending { .. }));
         let sequence = is_pending.then(|| client.first + client.queue.len() as u64 - 1);
         self.traffic.record_command(client, args, sequence, (now, || clock.read(now)));
     }
@@ -415,7 +416,7 @@ impl Connections {
     }
 
     fn peek(&self, ticket: ReplyTicket) -> Option<&Client> {
-        self.at(ticket.slot()).filter(|client| client.id == ticket.client())
+        self.at(ticket.connection()).filter(|client| client.id == ticket.client())
     }
 }
 
@@ -447,9 +448,9 @@ fn record_reply(state: &mut ReplyState, reply: &[u8]) {
     }
 }
 
-fn mark_dirty(dirty: &mut Vec<u32>, client: &mut Client, slot: u32) {
+fn mark_dirty(dirty: &mut Vec<ConnectionId>, client: &mut Client, connection: ConnectionId) {
     if !client.dirty {
         client.dirty = true;
-        dirty.push(slot);
+        dirty.push(connection);
     }
 }

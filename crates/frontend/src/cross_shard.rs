@@ -8,7 +8,7 @@ use command::Spec;
 use coordinator::commit::CommitOwner;
 use coordinator::split::{Merge, Replies, Split, merge};
 use env::Io;
-use env::request::ReplyTicket;
+use env::request::{ConnectionId, ReplyTicket};
 use shard::errors::RequestError;
 use shard::lock_set::CommitCondition;
 use shard::op::{Invocation, Transaction};
@@ -24,16 +24,21 @@ const ARGS_BYTES_MAX: usize = 64 << 10;
 
 impl Frontend<'_> {
     /// Commits a client's multi-key command, each shard executing its part.
-    pub(crate) fn commit_split_command(&mut self, slot: u32, invocation: &Invocation<'_>, split: &Split<'_>) {
-        if !invocation.spec.is_write() && self.read_under_leases(slot, invocation, split) {
+    pub(crate) fn commit_split_command(
+        &mut self,
+        connection: ConnectionId,
+        invocation: &Invocation<'_>,
+        split: &Split<'_>,
+    ) {
+        if !invocation.spec.is_write() && self.read_under_leases(connection, invocation, split) {
             return;
         }
-        let ticket = self.connections.ticket(slot, None);
+        let ticket = self.connections.ticket(connection, None);
         let Invocation { spec, protocol, .. } = *invocation;
         let mut groups = Vec::with_capacity(invocation.args.len().min(self.raft.view().shards.len()));
         groups.extend(split.groups());
         let owner = CommitOwner::Command { ticket, spec, protocol, groups, merge: split.merge.clone() };
-        self.connections.suspend_if(slot, true);
+        self.connections.suspend_if(connection, true);
         if let Some(batch) = self.coordinator.batch_split_command(
             &mut Io::new(self.env, self.connections),
             self.raft,
@@ -41,7 +46,7 @@ impl Frontend<'_> {
             ticket.since(),
             invocation,
             split,
-        ) && let Some(client) = self.connections.get(slot)
+        ) && let Some(client) = self.connections.get(connection)
         {
             // Later commands must not overtake it on any shard: they join the same batch, or wait.
             (client.suspended, client.batch) = (false, Some(Batch::Transactions(batch)));
@@ -109,8 +114,8 @@ impl Frontend<'_> {
 
     /// Whether a client's script may be batched: not if tracking, MONITOR or a trace must attribute effects
     /// to it.
-    pub(crate) fn can_batch_script(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> bool {
-        self.connections.get(slot).is_some_and(|client| self.state.tracking.of(client.id).is_none())
+    pub(crate) fn can_batch_script(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
+        self.connections.get(connection).is_some_and(|client| self.state.tracking.of(client.id).is_none())
             && self.state.monitors.is_empty()
             && !self.env.tracer().is_on()
             && !is_map_reduce(spec, args)

@@ -18,7 +18,7 @@ use command::{Scope, Spec};
 use coordinator::optimistic::{OccOwner, Plan};
 use coordinator::split::Split;
 use env::Io;
-use env::request::Waiter;
+use env::request::{ConnectionId, Waiter};
 use env::trace::TraceKey;
 use env::trace::record::Kind;
 use multiraft::replica::Replica;
@@ -36,17 +36,22 @@ pub(crate) mod route;
 impl Frontend<'_> {
     /// Dispatches a command and records its statistics. Returns false if it must wait and be parsed again.
     /// `has_more`: more input follows it.
-    pub(crate) fn process_command(&mut self, slot: u32, args: &[&[u8]], has_more: bool) -> bool {
-        if let Some(client) = self.connections.get(slot) {
+    pub(crate) fn process_command(
+        &mut self,
+        connection: ConnectionId,
+        args: &[&[u8]],
+        has_more: bool,
+    ) -> bool {
+        if let Some(client) = self.connections.get(connection) {
             (client.reply_state, client.has_more) = (ReplyState::Unanswered, has_more);
         }
-        let taken = self.dispatch_command(slot, args);
+        let taken = self.dispatch_command(connection, args);
         if taken {
-            self.record_command(slot, args);
-            self.connections.record_traffic(slot, args);
-            self.connections.command_done(slot);
+            self.record_command(connection, args);
+            self.connections.record_traffic(connection, args);
+            self.connections.command_done(connection);
             if !self.state.tracking.is_empty() {
-                self.end_caching(slot, args.first().copied().unwrap_or_default());
+                self.end_caching(connection, args.first().copied().unwrap_or_default());
             }
         }
         taken
@@ -54,35 +59,35 @@ impl Frontend<'_> {
 
     /// Counts a command that was answered at once. A pending command is counted when it is answered.
     #[inline]
-    fn record_command(&mut self, slot: u32, args: &[&[u8]]) {
+    fn record_command(&mut self, connection: ConnectionId, args: &[&[u8]]) {
         let now = self.env.now();
-        let Some(client) = self.connections.get(slot) else { return };
+        let Some(client) = self.connections.get(connection) else { return };
         let ReplyState::Replied { failed, .. } = client.reply_state else { return };
         let (spec, took) = (client.current, now.since(client.arrived));
         let clock = self.env.clock();
         self.connections.stats_mut().record_call(spec, took, failed, || clock.read(now));
         if self.is_slow(took) {
-            self.record_slow(slot, spec, args, took, Vec::new());
+            self.record_slow(connection, spec, args, took, Vec::new());
         }
     }
 
     /// Counts a command that was rejected before execution.
-    fn record_rejected(&mut self, slot: u32, spec: &Spec) {
+    fn record_rejected(&mut self, connection: ConnectionId, spec: &Spec) {
         self.connections.stats_mut().record_rejected(spec);
         if spec.name == GATHER {
             self.state.history.exclude_command();
         }
-        self.skip_command_stats(slot);
+        self.skip_command_stats(connection);
     }
 
     /// Rejects a command that can't be resolved or served now, and aborts the client's open transaction.
-    fn reject_command(&mut self, slot: u32, args: &[&[u8]], error: impl std::fmt::Display) {
+    fn reject_command(&mut self, connection: ConnectionId, args: &[&[u8]], error: impl std::fmt::Display) {
         self.env.counters_mut().commands += 1;
-        if let Some(client) = self.connections.get(slot) {
+        if let Some(client) = self.connections.get(connection) {
             client.transaction.abort();
         }
-        self.reply_error(slot, error);
-        self.skip_command_stats(slot);
+        self.reply_error(connection, error);
+        self.skip_command_stats(connection);
         if let Some(spec) = args.first().and_then(|name| command::lookup(name)) {
             self.connections.stats_mut().record_rejected(spec);
         }
@@ -91,25 +96,25 @@ impl Frontend<'_> {
     /// Looks up the command and checks that it can be served now. Otherwise replies with the error and
     /// returns `None`.
     #[inline]
-    fn resolve_command(&mut self, slot: u32, args: &[&[u8]]) -> Option<&'static Spec> {
+    fn resolve_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> Option<&'static Spec> {
         match command::resolve(args) {
-            Ok(spec) => match self.available_rejection(slot, spec) {
+            Ok(spec) => match self.available_rejection(connection, spec) {
                 None => return Some(spec),
-                Some(why) => self.reject_command(slot, args, why),
+                Some(why) => self.reject_command(connection, args, why),
             },
-            Err(error) => self.reject_command(slot, args, error),
+            Err(error) => self.reject_command(connection, args, error),
         }
         None
     }
 
     /// Checks a command and sends it on by its scope. Returns false if it must wait and be parsed again.
-    pub(crate) fn dispatch_command(&mut self, slot: u32, args: &[&[u8]]) -> bool {
+    pub(crate) fn dispatch_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
         if self.state.startup.is_loading() && !self.is_served_while_loading(args) {
-            return self.defer_or_reject_while_loading(slot, args);
+            return self.defer_or_reject_while_loading(connection, args);
         }
-        let Some(spec) = self.resolve_command(slot, args) else { return true };
+        let Some(spec) = self.resolve_command(connection, args) else { return true };
         let now = self.env.now();
-        let Some(client) = self.connections.get(slot) else { return true };
+        let Some(client) = self.connections.get(connection) else { return true };
         let is_queued = client.transaction.in_multi() && !is_immediate(spec, args);
         if client.pending() == 0 {
             client.batch = None;
@@ -118,81 +123,83 @@ impl Frontend<'_> {
         let routed =
             (spec.scope == Scope::Keys && !is_queued).then(|| self.route_with_slot(index, spec, args));
         let route = routed.as_ref().map(|(route, _)| route);
-        let path = if is_queued { Path::Direct } else { self.choose_path(slot, spec, args, route) };
+        let path = if is_queued { Path::Direct } else { self.choose_path(connection, spec, args, route) };
         if path == Path::Wait {
-            self.connections.suspend_if(slot, true);
+            self.connections.suspend_if(connection, true);
             return false;
         }
         self.env.counters_mut().commands += 1;
-        let Some(client) = self.connections.get(slot) else { return true };
+        let Some(client) = self.connections.get(connection) else { return true };
         client.last_command = spec.name;
         client.current = spec;
         client.last_command_at = now;
-        if !client.unrestricted && !self.authorize(slot, spec, args) {
-            self.record_rejected(slot, spec);
+        if !client.unrestricted && !self.authorize(connection, spec, args) {
+            self.record_rejected(connection, spec);
             return true;
         }
-        if !is_queued && self.state.pause.is_on() && self.must_pause(slot, spec, args) {
+        if !is_queued && self.state.pause.is_on() && self.must_pause(connection, spec, args) {
             // The command is counted when it is parsed again.
             self.env.counters_mut().commands -= 1;
             return false;
         }
-        if self.reject_by_state(slot, spec) || (has_failed && self.reject_behind_failure(slot, spec)) {
-            self.record_rejected(slot, spec);
+        if self.reject_by_state(connection, spec)
+            || (has_failed && self.reject_behind_failure(connection, spec))
+        {
+            self.record_rejected(connection, spec);
             return true;
         }
         let converted = portable_restore(spec, args);
         let converted = converted.as_deref().map(op::args_of);
         let args = converted.as_deref().unwrap_or(args);
         if is_queued {
-            self.queue_command(slot, spec, args);
-            self.skip_command_stats(slot);
+            self.queue_command(connection, spec, args);
+            self.skip_command_stats(connection);
             return true;
         }
         let may_need_sync = matches!(spec.group, Group::Scripting | Group::Transactions | Group::Connection);
-        if may_need_sync && self.must_sync_catalog(slot, spec, args) {
+        if may_need_sync && self.must_sync_catalog(connection, spec, args) {
             self.env.counters_mut().commands -= 1;
             return false;
         }
         if !self.state.monitors.is_empty() {
-            self.feed_monitors(slot, spec, args);
+            self.feed_monitors(connection, spec, args);
         }
         if spec.scope != Scope::Keys {
-            self.audit(slot, spec, args);
+            self.audit(connection, spec, args);
         }
         if let Some((route, key_slot)) = &routed {
             self.count_accesses(index, *key_slot, spec, args);
             match path {
-                Path::Collect => self.collect_keyed(slot, spec, args, route),
-                _ => self.dispatch_keyed(slot, spec, args, route),
+                Path::Collect => self.collect_keyed(connection, spec, args, route),
+                _ => self.dispatch_keyed(connection, spec, args, route),
             }
             return true;
         }
         match spec.scope {
-            _ if path == Path::Collect => self.collect_message(slot, spec, args),
-            _ if spec.group == Group::Transactions => self.transaction_command(slot, spec, args),
+            _ if path == Path::Collect => self.collect_message(connection, spec, args),
+            _ if spec.group == Group::Transactions => self.transaction_command(connection, spec, args),
             Scope::Keys => unreachable!("it has a route"),
-            Scope::Script => self.dispatch_script(slot, spec, args),
-            Scope::Cluster => self.scatter(slot, spec, args),
-            Scope::Connection | Scope::Node => self.run_node_command(slot, spec, args),
+            Scope::Script => self.dispatch_script(connection, spec, args),
+            Scope::Cluster => self.scatter(connection, spec, args),
+            Scope::Connection | Scope::Node => self.run_node_command(connection, spec, args),
         }
         true
     }
 
     /// Rejects a command that the node's or the connection's state rules out. Returns whether it did.
     #[inline]
-    fn reject_by_state(&mut self, slot: u32, spec: &Spec) -> bool {
+    fn reject_by_state(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
         if spec.is_write() && self.raft.lacks_replicas() {
-            if let Some(client) = self.connections.get(slot) {
+            if let Some(client) = self.connections.get(connection) {
                 client.transaction.abort();
             }
-            self.reply_error(slot, NO_REPLICAS);
+            self.reply_error(connection, NO_REPLICAS);
             return true;
         }
-        if self.violates_subscribe_mode(slot, spec) {
+        if self.violates_subscribe_mode(connection, spec) {
             let name = spec.name;
             self.reply_error(
-                slot,
+                connection,
                 format_args!(
                     "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed \
                      in this context"
@@ -204,71 +211,83 @@ impl Frontend<'_> {
     }
 
     /// Keeps the current reply (a rejection, or QUEUED) from being counted as a call.
-    pub(crate) fn skip_command_stats(&mut self, slot: u32) {
-        if let Some(client) = self.connections.get(slot) {
+    pub(crate) fn skip_command_stats(&mut self, connection: ConnectionId) {
+        if let Some(client) = self.connections.get(connection) {
             client.reply_state = ReplyState::Unanswered;
         }
     }
 
-    fn dispatch_keyed(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]], route: &Route<'_>) {
+    fn dispatch_keyed(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+        route: &Route<'_>,
+    ) {
         let group = match route {
             Route::One(group) => *group,
-            Route::Split(split) => return self.dispatch_split(slot, spec, args, split),
-            Route::Optimistic => return self.dispatch_optimistic(slot, spec, args),
+            Route::Split(split) => return self.dispatch_split(connection, spec, args, split),
+            Route::Optimistic => return self.dispatch_optimistic(connection, spec, args),
         };
-        let Some(invocation) = self.invocation(slot, spec, args) else { return };
-        if spec.flags.has(command::Flags::BLOCKING) && self.block(slot, &[group], false, &invocation) {
+        let Some(invocation) = self.invocation(connection, spec, args) else { return };
+        if spec.flags.has(command::Flags::BLOCKING) && self.block(connection, &[group], false, &invocation) {
             return;
         }
         if spec.is_write() {
-            self.submit_write(slot, group, &Op::Command(invocation));
+            self.submit_write(connection, group, &Op::Command(invocation));
             if self.raft.is_tracking() {
                 let observed = self.observes_changes(group);
-                self.track_write(slot, observed, spec, args);
+                self.track_write(connection, observed, spec, args);
             }
-        } else if self.state.tracking.is_empty() || !self.track_read(slot, spec, args) {
-            self.submit_read(slot, group, &invocation);
+        } else if self.state.tracking.is_empty() || !self.track_read(connection, spec, args) {
+            self.submit_read(connection, group, &invocation);
         } else {
-            self.submit_read(slot, group, &invocation);
-            self.connections.track_reply(slot);
+            self.submit_read(connection, group, &invocation);
+            self.connections.track_reply(connection);
             if !self.observes_changes(group) {
-                self.invalidate_read(slot, spec, args);
+                self.invalidate_read(connection, spec, args);
             }
         }
     }
 
-    fn dispatch_split(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]], split: &Split<'_>) {
-        let Some(invocation) = self.invocation(slot, spec, args) else { return };
+    fn dispatch_split(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+        split: &Split<'_>,
+    ) {
+        let Some(invocation) = self.invocation(connection, spec, args) else { return };
         let tracked =
-            !self.state.tracking.is_empty() && !spec.is_write() && self.track_read(slot, spec, args);
-        self.commit_split_command(slot, &invocation, split);
-        self.track_cross_shard(slot, spec, args, tracked);
+            !self.state.tracking.is_empty() && !spec.is_write() && self.track_read(connection, spec, args);
+        self.commit_split_command(connection, &invocation, split);
+        self.track_cross_shard(connection, spec, args, tracked);
     }
 
     /// Dispatches a script or function call, or a map-reduce.
-    fn dispatch_script(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) {
+    fn dispatch_script(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
         if is_map_reduce(spec, args) {
-            return self.call_map_reduce(slot, spec, args);
+            return self.call_map_reduce(connection, spec, args);
         }
-        if let Some(index) = self.connections.get(slot).map(|client| client.database) {
+        if let Some(index) = self.connections.get(connection).map(|client| client.database) {
             self.record_key_accesses(index, spec, args);
         }
-        self.dispatch_optimistic(slot, spec, args)
+        self.dispatch_optimistic(connection, spec, args)
     }
 
     /// The connection's user, unless it is unrestricted.
-    pub(crate) fn restricted_user(&mut self, slot: u32) -> Option<Arc<Access>> {
-        let client = self.connections.get(slot)?;
+    pub(crate) fn restricted_user(&mut self, connection: ConnectionId) -> Option<Arc<Access>> {
+        let client = self.connections.get(connection)?;
         (!client.unrestricted).then(|| Arc::clone(&client.user))
     }
 
     /// Runs a script, or a command that must see keys of several shards at once, as an optimistic
     /// transaction.
-    fn dispatch_optimistic(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) {
-        let Some(invocation) = self.invocation(slot, spec, args) else { return };
+    fn dispatch_optimistic(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
+        let Some(invocation) = self.invocation(connection, spec, args) else { return };
         if spec.flags.has(command::Flags::BLOCKING) {
             let groups = self.awaited_groups(&invocation);
-            if self.block(slot, &groups, true, &invocation) {
+            if self.block(connection, &groups, true, &invocation) {
                 return;
             }
         }
@@ -276,46 +295,46 @@ impl Frontend<'_> {
         let tracked = !is_script
             && !self.state.tracking.is_empty()
             && !spec.is_write()
-            && self.track_read(slot, spec, args);
-        let ticket = self.connections.ticket(slot, None);
-        let can_batch = self.can_batch_script(slot, spec, args);
+            && self.track_read(connection, spec, args);
+        let ticket = self.connections.ticket(connection, None);
+        let can_batch = self.can_batch_script(connection, spec, args);
         let batches = is_script && can_batch;
-        if let Some(client) = self.connections.get(slot) {
+        if let Some(client) = self.connections.get(connection) {
             // Later commands wait for it: by suspension, or in the connection's script queue.
             (client.suspended, client.batch) = (!batches, batches.then_some(Batch::Scripts));
         }
         let requests = vec![OwnedInvocation::of(&invocation)];
-        let user = self.restricted_user(slot);
+        let user = self.restricted_user(connection);
         let plan = Plan {
             owner: OccOwner::Client(ticket),
             requests,
             watched: Vec::new(),
             user,
-            is_tracking: is_script && self.caches_replies(slot),
+            is_tracking: is_script && self.caches_replies(connection),
             can_batch,
         };
         self.coordinator.start_occ(&mut Io::new(self.env, self.connections), self.raft, plan);
         if is_script {
             // A script's reads are known only after it has run.
-            return self.track_script_reply(slot);
+            return self.track_script_reply(connection);
         }
-        self.track_cross_shard(slot, spec, args, tracked);
+        self.track_cross_shard(connection, spec, args, tracked);
     }
 
     /// Binds a command to the connection's database and protocol. On failure, replies with the error and
     /// returns `None`.
     pub(crate) fn invocation<'a>(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         spec: &'static Spec,
         args: &[&'a [u8]],
     ) -> Option<Invocation<'a>> {
-        let client = self.connections.get(slot)?;
+        let client = self.connections.get(connection)?;
         let (index, protocol) = (client.database, client.protocol);
         match self.invocation_in(index, protocol, spec, args) {
             Ok(invocation) => Some(invocation),
             Err(error) => {
-                self.reply_error(slot, error);
+                self.reply_error(connection, error);
                 None
             }
         }
@@ -363,13 +382,13 @@ impl Frontend<'_> {
         Ok(Invocation { spec, database, target, protocol, dialect, args: Args::from_slice(args) })
     }
 
-    fn submit_write(&mut self, slot: u32, group: GroupId, op: &Op<'_>) {
-        let ticket = self.connections.ticket(slot, Some(group));
+    fn submit_write(&mut self, connection: ConnectionId, group: GroupId, op: &Op<'_>) {
+        let ticket = self.connections.ticket(connection, Some(group));
         self.write(group, Waiter::Client(ticket), op);
     }
 
-    fn submit_read(&mut self, slot: u32, group: GroupId, invocation: &Invocation<'_>) {
-        let ordered = self.connections.get(slot).is_some_and(|client| {
+    fn submit_read(&mut self, connection: ConnectionId, group: GroupId, invocation: &Invocation<'_>) {
+        let ordered = self.connections.get(connection).is_some_and(|client| {
             // Behind writes to other shards, a read must see all that was dispatched before them.
             client.has_pending_at(group)
                 || (client.batch == Some(Batch::Alone)
@@ -381,18 +400,18 @@ impl Frontend<'_> {
                 self.raft.lease_read(&mut Io::new(self.env, self.connections), group, invocation, &mut yields)
         {
             if self.env.tracer().is_on()
-                && let Some(client) = self.connections.get(slot)
+                && let Some(client) = self.connections.get(connection)
             {
                 self.env.trace(TraceKey::Client(client.id), group, Kind::Read, 0);
             }
             return self
                 .connections
-                .reply_now(slot, |out| self.raft.run_lease_read(self.env, read, invocation, out));
+                .reply_now(connection, |out| self.raft.run_lease_read(self.env, read, invocation, out));
         }
         let mut query = Vec::new();
         encode_invocation(&mut query, invocation);
-        let ticket = self.connections.ticket(slot, Some(group));
-        self.connections.suspend_if(slot, yields);
+        let ticket = self.connections.ticket(connection, Some(group));
+        self.connections.suspend_if(connection, yields);
         self.raft.read(
             &mut Io::new(self.env, self.connections),
             group,
@@ -403,20 +422,20 @@ impl Frontend<'_> {
         // Later commands must not overtake a read that waits for a ReadIndex round or yields to a woken
         // client. Behind a long one, they would pile up.
         let round = self.raft.replica(group).is_some_and(Replica::has_quorum_reads);
-        if let Some(client) = self.connections.get(slot).filter(|_| round || yields) {
+        if let Some(client) = self.connections.get(connection).filter(|_| round || yields) {
             client.suspended = client.pending() > 0;
         }
     }
 
     /// The error for a command on an available database that this node can't serve now.
     #[inline]
-    fn available_rejection(&mut self, slot: u32, spec: &Spec) -> Option<Cow<'static, str>> {
+    fn available_rejection(&mut self, connection: ConnectionId, spec: &Spec) -> Option<Cow<'static, str>> {
         let can_serve =
             self.available.can_serve_available(self.env) && (spec.is_readonly() || !self.raft.view().removed);
         if can_serve || !matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster) {
             return None;
         }
-        let index = self.connections.get(slot)?.database;
+        let index = self.connections.get(connection)?.database;
         let database = self.raft.database(index).filter(|database| is_available(*database))?;
         Some(
             self.available

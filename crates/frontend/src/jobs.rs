@@ -10,7 +10,7 @@ use catalog::command::CatalogCommand;
 use catalog::jobs::{Control, Job, JobChange, Phase};
 use command::Spec;
 use env::ReplySink;
-use env::request::ReplyTicket;
+use env::request::{ConnectionId, ReplyTicket};
 use resp::{Frame, Writer};
 use std::borrow::Cow;
 
@@ -35,27 +35,34 @@ struct JobWaiter {
 }
 
 impl Frontend<'_> {
-    pub(crate) fn job_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
+    pub(crate) fn job_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         let control = match spec.short_name() {
-            "start" => return self.start_job(slot, args),
-            "help" => return self.reply_help(slot, "job"),
-            "list" => return self.list_jobs(slot),
-            "status" | "result" | "errors" => return self.describe_job(slot, spec.short_name(), args[2]),
-            "wait" => return self.wait_for_job(slot, args[2], args[3]),
+            "start" => return self.start_job(connection, args),
+            "help" => return self.reply_help(connection, "job"),
+            "list" => return self.list_jobs(connection),
+            "status" | "result" | "errors" => {
+                return self.describe_job(connection, spec.short_name(), args[2]);
+            }
+            "wait" => return self.wait_for_job(connection, args[2], args[3]),
             "pause" => Control::Pause,
             "resume" => Control::Resume,
             "cancel" => Control::Cancel,
             "delete" => Control::Delete,
             _ => Control::Rate(start::count(args[3], "RATE")?),
         };
-        let id = self.find_job(slot, args[2])?;
-        self.change_catalog(slot, args, &CatalogCommand::Job(JobChange::Control(id, control)));
+        let id = self.find_job(connection, args[2])?;
+        self.change_catalog(connection, args, &CatalogCommand::Job(JobChange::Control(id, control)));
         Ok(())
     }
 
     /// The job of this name, if the client may see it.
-    fn find_job(&mut self, slot: u32, name: &[u8]) -> Result<JobId, Cow<'static, str>> {
-        let user = self.restricted_user(slot);
+    fn find_job(&mut self, connection: ConnectionId, name: &[u8]) -> Result<JobId, Cow<'static, str>> {
+        let user = self.restricted_user(connection);
         let shown = name[..name.len().min(catalog::jobs::NAME_BYTES_MAX)].escape_ascii();
         match self.raft.catalog().and_then(|catalog| catalog.jobs().named(name)) {
             None => Err(format!("ERR no such job '{shown}'").into()),
@@ -66,8 +73,8 @@ impl Frontend<'_> {
         }
     }
 
-    fn list_jobs(&mut self, slot: u32) -> CommandResult {
-        let user = self.restricted_user(slot);
+    fn list_jobs(&mut self, connection: ConnectionId) -> CommandResult {
+        let user = self.restricted_user(connection);
         let Some(catalog) = self.raft.catalog() else {
             return Err("ERR this node has no catalog yet".into());
         };
@@ -75,12 +82,12 @@ impl Frontend<'_> {
             |job: &&Job| user.as_ref().is_none_or(|user| *user.name() == job.definition.spec.user);
         let jobs = catalog.jobs().all().filter(is_visible);
         let reply = Frame::Array(jobs.map(|job| Frame::Map(describe::summary(catalog, job))).collect());
-        self.reply(slot, |to| to.frame(&reply));
+        self.reply(connection, |to| to.frame(&reply));
         Ok(())
     }
 
-    fn describe_job(&mut self, slot: u32, subcommand: &str, name: &[u8]) -> CommandResult {
-        let id = self.find_job(slot, name)?;
+    fn describe_job(&mut self, connection: ConnectionId, subcommand: &str, name: &[u8]) -> CommandResult {
+        let id = self.find_job(connection, name)?;
         let catalog = self.raft.catalog().expect("it has the job");
         let job = catalog.jobs().get(id).expect("it was just found");
         let reply = match (subcommand, &job.result) {
@@ -96,17 +103,17 @@ impl Frontend<'_> {
                 return Err(format!("ERR job '{name}' has no result, because it is {state}{cause}").into());
             }
         };
-        self.reply(slot, |to| to.frame(&reply));
+        self.reply(connection, |to| to.frame(&reply));
         Ok(())
     }
 
-    fn wait_for_job(&mut self, slot: u32, name: &[u8], seconds: &[u8]) -> CommandResult {
+    fn wait_for_job(&mut self, connection: ConnectionId, name: &[u8], seconds: &[u8]) -> CommandResult {
         let millis = command::args::block_seconds(seconds).map_err(|error| error.text().into_owned())?;
-        let job = self.find_job(slot, name)?;
+        let job = self.find_job(connection, name)?;
         // Any longer wait is as good as endless.
         let deadline = millis.map(|millis| self.env.now() + Duration::from_millis(millis.min(1 << 40)));
-        let ticket = self.connections.ticket(slot, None);
-        self.connections.suspend_if(slot, true);
+        let ticket = self.connections.ticket(connection, None);
+        self.connections.suspend_if(connection, true);
         self.state.job_waiters.waiters.push(JobWaiter { ticket, job, deadline, stop: None });
         self.tick_job_waiters();
         Ok(())

@@ -12,7 +12,7 @@
 //! # Invariants
 //!
 //! - A connection's replies leave in the order of its commands, in whatever order those complete.
-//! - No lower layer calls a feature. It can only fill a reply slot or suspend a connection, through
+//! - No lower layer calls a feature. It can only answer a reply ticket or suspend a connection, through
 //!   `env::ReplySink`; all other results are queued, and handed over by the node.
 //! - A feature's state is one struct, whose fields are private to its module.
 //! - `commands` calls the features. Its only entry point is `run_node_command`, for `dispatch` and for EXEC.

@@ -12,7 +12,7 @@ use command::families::migrate::Migrate;
 use coordinator::split;
 use env::Io;
 use env::api::{Effect, MigrateOutcome};
-use env::request::{ReplyTicket, Waiter};
+use env::request::{ConnectionId, ReplyTicket, Waiter};
 use resp::{Frame, Protocol, Writer};
 use shard::errors::RequestError;
 use shard::op::{Args, Invocation, Op, Transaction, Watched, encode_op};
@@ -108,9 +108,14 @@ impl Migration {
 
 impl Frontend<'_> {
     /// Begins a MIGRATE. The client is answered when it ends.
-    pub(crate) fn migrate(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) -> Result<(), String> {
+    pub(crate) fn migrate(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> Result<(), String> {
         let migrate = Migrate::parse(args).map_err(|error| error.text().into_owned())?;
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let index = client.database;
         let database =
             self.raft.database(index).ok_or_else(|| self.raft.missing_database_error(index).into_owned())?;
@@ -132,8 +137,8 @@ impl Frontend<'_> {
                 restored: false,
             })
             .collect();
-        let ticket = self.connections.ticket(slot, None);
-        if let Some(client) = self.connections.get(slot) {
+        let ticket = self.connections.ticket(connection, None);
+        if let Some(client) = self.connections.get(connection) {
             // Later commands must find the keys gone.
             client.suspended = true;
         }

@@ -17,7 +17,7 @@ use command::Spec;
 use command::scatter::slots::{SLOTS_NOT_ATOMIC, has_slots_option};
 use coordinator::split::Merge;
 use env::Io;
-use env::request::ReplyTicket;
+use env::request::{ConnectionId, ReplyTicket};
 use resp::{Protocol, Writer};
 use shard::errors::OUT_OF_MEMORY;
 use smallvec::SmallVec;
@@ -142,20 +142,25 @@ pub(crate) fn is_immediate(spec: &Spec, args: &[&[u8]]) -> bool {
 
 impl Frontend<'_> {
     /// Runs MULTI, EXEC, DISCARD, WATCH and UNWATCH.
-    pub(crate) fn transaction_command(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) {
-        let Some(client) = self.connections.get(slot) else { return };
+    pub(crate) fn transaction_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) {
+        let Some(client) = self.connections.get(connection) else { return };
         let in_multi = client.transaction.in_multi();
         match (spec.name, in_multi) {
-            ("multi", true) => self.reply_error(slot, "ERR MULTI calls can not be nested"),
+            ("multi", true) => self.reply_error(connection, "ERR MULTI calls can not be nested"),
             ("multi", false) => {
                 client.transaction.commands = Some(QueuedCommands::default());
-                self.connections.reply_now(slot, |out| Writer::new(out, Protocol::Resp2).ok());
+                self.connections.reply_now(connection, |out| Writer::new(out, Protocol::Resp2).ok());
             }
-            ("exec", false) => self.reply_error(slot, "ERR EXEC without MULTI"),
-            ("exec", true) => self.exec(slot),
-            ("discard", false) => self.reply_error(slot, "ERR DISCARD without MULTI"),
-            ("watch", true) => self.reply_error(slot, "ERR WATCH inside MULTI is not allowed"),
-            ("watch", false) => self.watch(slot, spec, args),
+            ("exec", false) => self.reply_error(connection, "ERR EXEC without MULTI"),
+            ("exec", true) => self.exec(connection),
+            ("discard", false) => self.reply_error(connection, "ERR DISCARD without MULTI"),
+            ("watch", true) => self.reply_error(connection, "ERR WATCH inside MULTI is not allowed"),
+            ("watch", false) => self.watch(connection, spec, args),
             // DISCARD and UNWATCH. A queued UNWATCH gets here during EXEC, when nothing is watched any more.
             _ => {
                 if spec.name == "discard" {
@@ -163,18 +168,18 @@ impl Frontend<'_> {
                 } else {
                     client.transaction.watched = Vec::new();
                 }
-                self.connections.reply_now(slot, |out| Writer::new(out, Protocol::Resp2).ok());
+                self.connections.reply_now(connection, |out| Writer::new(out, Protocol::Resp2).ok());
             }
         }
     }
 
     /// Queues a command between MULTI and EXEC.
-    pub(crate) fn queue_command(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) {
+    pub(crate) fn queue_command(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
         // As in Redis, any command fails when memory is full, since queueing takes memory. EXEC detects a
         // shortage on other nodes.
         self.raft.free_memory(&mut Io::new(self.env, self.connections));
         let full = self.raft.memory().is_full();
-        let Some(client) = self.connections.get(slot) else { return };
+        let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = &mut client.transaction.commands else { return };
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         let bytes_max = self.env.write_bytes_max();
@@ -194,11 +199,11 @@ impl Frontend<'_> {
         };
         if let Some(error) = error {
             queued.aborted = true;
-            self.reply_error(slot, error);
+            self.reply_error(connection, error);
             return;
         }
         queued.bytes += bytes;
         queued.commands.push((spec, args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect()));
-        self.connections.reply_now(slot, |out| Writer::new(out, Protocol::Resp2).simple("QUEUED"));
+        self.connections.reply_now(connection, |out| Writer::new(out, Protocol::Resp2).simple("QUEUED"));
     }
 }

@@ -4,6 +4,7 @@ use crate::frontend::Frontend;
 use bytes::Bytes;
 use command::{Spec, glob};
 use env::api::ClientId;
+use env::request::ConnectionId;
 use env::wire::broadcast::Kind;
 use resp::Protocol;
 use std::collections::{BTreeMap, BTreeSet};
@@ -175,8 +176,8 @@ impl Subscriptions {
 
 impl Frontend<'_> {
     /// True if the client is in RESP2 subscribe mode, and the command isn't allowed there.
-    pub(crate) fn violates_subscribe_mode(&mut self, slot: u32, spec: &Spec) -> bool {
-        let Some(client) = self.connections.get(slot) else { return false };
+    pub(crate) fn violates_subscribe_mode(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
+        let Some(client) = self.connections.get(connection) else { return false };
         client.protocol == Protocol::Resp2
             && self.state.subscriptions.is_subscribed(client.id)
             && !ALLOWED_WHILE_SUBSCRIBED.contains(&spec.name)

@@ -8,7 +8,7 @@ use catalog::command::CatalogCommand;
 use catalog::state::scripts::RestorePolicy;
 use env::Io;
 use env::api::Effect;
-use env::request::ReplyTicket;
+use env::request::{ConnectionId, ReplyTicket};
 use env::wire::run::RunRequest;
 use script::{Library, Sha};
 use shard::errors::RequestError;
@@ -70,8 +70,8 @@ impl Frontend<'_> {
     }
 
     /// Submits a script for validation, for SCRIPT LOAD.
-    pub(crate) fn check_script(&mut self, slot: u32, text: Bytes) {
-        self.begin_script_load(slot, RestorePolicy::Replace, false, |job| Task::Check {
+    pub(crate) fn check_script(&mut self, connection: ConnectionId, text: Bytes) {
+        self.begin_script_load(connection, RestorePolicy::Replace, false, |job| Task::Check {
             job,
             text,
             result: None,
@@ -81,23 +81,27 @@ impl Frontend<'_> {
     /// Submits libraries for validation, for FUNCTION LOAD and RESTORE.
     pub(crate) fn load_libraries(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         texts: Vec<Bytes>,
         policy: RestorePolicy,
         replies_name: bool,
     ) {
-        self.begin_script_load(slot, policy, replies_name, |job| Task::Load { job, texts, result: None });
+        self.begin_script_load(connection, policy, replies_name, |job| Task::Load {
+            job,
+            texts,
+            result: None,
+        });
     }
 
     fn begin_script_load(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         policy: RestorePolicy,
         replies_name: bool,
         task: impl FnOnce(u64) -> Task,
     ) {
-        let ticket = self.connections.ticket(slot, None);
-        if let Some(client) = self.connections.get(slot) {
+        let ticket = self.connections.ticket(connection, None);
+        if let Some(client) = self.connections.get(connection) {
             // The client's later commands depend on it.
             client.suspended = true;
         }

@@ -6,6 +6,7 @@
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
 use command::Spec;
+use env::request::ConnectionId;
 use status::format::split_address;
 use status::sentinel;
 use std::collections::VecDeque;
@@ -42,28 +43,35 @@ impl Sentinel {
 }
 
 impl Frontend<'_> {
-    pub(crate) fn sentinel_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
+    pub(crate) fn sentinel_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         let name = String::from_utf8_lossy(args.get(2).copied().unwrap_or_default());
         self.state.sentinel.remember(&name);
         self.state.sentinel.is_used = true;
         let status = &self.inspector().status(self.env.now());
         match spec.short_name() {
-            "get-master-addr-by-name" => self.reply(slot, |reply| sentinel::master_address(status, reply)),
+            "get-master-addr-by-name" => {
+                self.reply(connection, |reply| sentinel::master_address(status, reply))
+            }
             "master" if status.primary.is_none() => {
                 return Err("NOQUORUM this node knows of no healthy node; ask another".into());
             }
-            "master" => self.reply(slot, |reply| sentinel::master(status, &name, reply)),
+            "master" => self.reply(connection, |reply| sentinel::master(status, &name, reply)),
             "masters" => {
                 let names = self.sentinel_names();
-                self.reply(slot, |reply| {
+                self.reply(connection, |reply| {
                     reply.array(names.len());
                     names.iter().for_each(|name| sentinel::master(status, name, reply));
                 });
             }
-            "replicas" | "slaves" => self.reply(slot, |reply| sentinel::replicas(status, reply)),
-            "sentinels" => self.reply(slot, |reply| sentinel::sentinels(status, reply)),
-            "myid" => self.reply(slot, |reply| sentinel::id(status, reply)),
-            _ => return self.reply_help(slot, "sentinel"),
+            "replicas" | "slaves" => self.reply(connection, |reply| sentinel::replicas(status, reply)),
+            "sentinels" => self.reply(connection, |reply| sentinel::sentinels(status, reply)),
+            "myid" => self.reply(connection, |reply| sentinel::id(status, reply)),
+            _ => return self.reply_help(connection, "sentinel"),
         }
         Ok(())
     }

@@ -8,7 +8,8 @@ use crate::frontend::Frontend;
 use base::{GroupId, Time};
 use env::Io;
 use env::api::ClientId;
-use multiraft::groups::ReplicaSlot;
+use env::request::ConnectionId;
+use multiraft::groups::ReplicaState;
 use std::collections::BTreeSet;
 
 /// The start of this incarnation.
@@ -53,10 +54,10 @@ impl Frontend<'_> {
 
     /// Replies LOADING, unless the command lacks only the users, which should be known soon. Returns false if
     /// it waits and must be parsed again.
-    pub(crate) fn defer_or_reject_while_loading(&mut self, slot: u32, args: &[&[u8]]) -> bool {
+    pub(crate) fn defer_or_reject_while_loading(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
         // Longer than the wait for leaders, after which a node without a quorum serves.
         let may_wait = self.env.now().since(self.state.startup.started) <= self.env.silence_timeout() * 3;
-        if let Some(client) = self.connections.get(slot).filter(|_| may_wait && is_diagnostic(args)) {
+        if let Some(client) = self.connections.get(connection).filter(|_| may_wait && is_diagnostic(args)) {
             client.suspended = true;
             self.state.startup.waiting.insert(client.id);
             return false;
@@ -64,14 +65,14 @@ impl Frontend<'_> {
         self.env.counters_mut().commands += 1;
         if command::resolve(args).is_ok_and(|spec| spec.name == "sentinel|get-master-addr-by-name") {
             // After an error, some clients ask no other sentinel.
-            self.reply(slot, |reply| reply.null_array());
+            self.reply(connection, |reply| reply.null_array());
         } else {
             self.reply_error(
-                slot,
+                connection,
                 "LOADING Sihai is starting: its shards don't serve yet. Retry in a moment",
             );
         }
-        self.skip_command_stats(slot);
+        self.skip_command_stats(connection);
         true
     }
 
@@ -79,7 +80,7 @@ impl Frontend<'_> {
     /// current. The wait for leaders and the catalog has a timeout.
     pub(crate) fn tick_startup(&mut self) {
         for id in std::mem::take(&mut self.state.startup.waiting) {
-            self.connections.slot(id).into_iter().for_each(|slot| self.connections.resume(slot));
+            self.connections.find(id).into_iter().for_each(|connection| self.connections.resume(connection));
         }
         if !self.state.startup.is_loading() || !self.raft.view().known {
             return;
@@ -88,9 +89,9 @@ impl Frontend<'_> {
         // election.
         let waited = self.env.now().since(self.state.startup.started()) > self.env.silence_timeout() * 2;
         let is_ready = |group: GroupId| {
-            let replica = &self.raft.slots()[group.0 as usize];
+            let replica = &self.raft.replica_states()[group.0 as usize];
             let led = self.raft.leader_of(self.env, group).is_some();
-            !matches!(replica, ReplicaSlot::Loading(_)) && (led || waited)
+            !matches!(replica, ReplicaState::Loading(_)) && (led || waited)
         };
         let is_ready =
             self.raft.view().shards.iter().copied().chain([self.raft.view().local_group]).all(is_ready);

@@ -6,7 +6,7 @@ use base::{Dot, Duration, Time};
 use bytes::Bytes;
 use env::Io;
 use env::api::ClientId;
-use env::request::ReplyTicket;
+use env::request::{ConnectionId, ReplyTicket};
 use env::wal::DiskWrite;
 
 /// The interval at which peers' version vectors are queried while a client is in WAIT.
@@ -47,9 +47,14 @@ impl Waits {
 impl Frontend<'_> {
     /// Starts a WAIT: replies once the writes made through this node have reached `replicas` other hosts, or
     /// at `until`.
-    pub(crate) fn begin_replica_wait(&mut self, slot: u32, replicas: usize, mut until: Option<Time>) {
-        let ticket = self.connections.ticket(slot, None);
-        if let Some(client) = self.connections.get(slot) {
+    pub(crate) fn begin_replica_wait(
+        &mut self,
+        connection: ConnectionId,
+        replicas: usize,
+        mut until: Option<Time>,
+    ) {
+        let ticket = self.connections.ticket(connection, None);
+        if let Some(client) = self.connections.get(connection) {
             client.suspended = true;
             if client.is_assembling() || client.is_input_closed() {
                 // Inside a transaction WAIT returns the current count, as in Redis. A client that has closed

@@ -1,6 +1,6 @@
 //! The queue of finished requests. Those that a former leader hands back are forwarded; the others go up.
 
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use base::GroupId;
 use env::Io;
 use env::request::{Outcome, Waiter};
@@ -44,7 +44,7 @@ impl MultiRaft {
     /// new request, which may come from the same client.
     #[inline]
     pub(crate) fn preserve_order(&mut self, io: &mut Io, group: GroupId) {
-        let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut);
+        let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
         if let Some(replica) = replica.filter(|replica| replica.has_orphaned_batch()) {
             replica.requeue_orphaned_batch(&mut self.shared.context(io));
         }
@@ -72,7 +72,7 @@ impl MultiRaft {
         let is_late = |waiter: Waiter, here_since| now.since(waiter.since().unwrap_or(here_since)) >= timeout;
         // Once proposed, pops and requeues wait for their outcome.
         let is_pop = |waiter| matches!(waiter, Waiter::Blocked { writes: true, .. } | Waiter::Requeue(_));
-        for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
+        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             // After a stall, the disk's completion may be among the inputs not yet handled.
             if !io.env.just_resumed() {
                 replica.time_out(&mut self.shared.context(io), |waiter, since| {

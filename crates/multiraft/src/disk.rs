@@ -1,6 +1,6 @@
 //! Handles the disk's completions and failures, and hands each to the replica that waits for it.
 
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use base::{Entry, GroupId};
 use bytes::Bytes;
 use env::Io;
@@ -75,7 +75,7 @@ impl MultiRaft {
                     Some(DiskWrite::Raft(marks)) => {
                         for (group, id, token) in marks {
                             let replica =
-                                self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut);
+                                self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
                             if let Some(replica) = replica.filter(|replica| replica.id() == id) {
                                 replica.step(&mut self.shared.context(io), RaftInput::Persisted { token });
                             }
@@ -83,7 +83,7 @@ impl MultiRaft {
                     }
                     Some(DiskWrite::Snapshot(group)) => {
                         if let Some(replica) =
-                            self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut)
+                            self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
                         {
                             replica.handle_snapshot_write(&mut self.shared.context(io), token);
                         }
@@ -101,7 +101,7 @@ impl MultiRaft {
                 let found = io.env.disk_reads_mut().remove(&token);
                 let Some(DiskRead::FindChunks(group)) = found else { return None };
                 if let Some(replica) =
-                    self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut)
+                    self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
                 {
                     replica.handle_chunks_found(io.env, token, &numbers);
                 }
@@ -127,7 +127,7 @@ impl MultiRaft {
             Some(DiskRead::Export(job)) => return Some(DiskEvent::ExportChunk { job, bytes }),
             Some(DiskRead::Entries(group, first)) => {
                 if let Some(replica) =
-                    self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut)
+                    self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
                 {
                     let entries = entries.unwrap_or_default();
                     replica.step(&mut self.shared.context(io), RaftInput::EntriesLoaded { first, entries });
@@ -152,7 +152,7 @@ impl MultiRaft {
                 if let Some(DiskRead::Entries(group, _)) = io.env.disk_reads().get(&token)
                     && error != ReadError::Absent
                     && let Some(replica) =
-                        self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut)
+                        self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
                 {
                     // A follower that lacks these corrupt entries can only catch up from a snapshot newer
                     // than the current one.
@@ -161,7 +161,7 @@ impl MultiRaft {
                 let event = self.handle_disk_read(io, token, None, None);
                 let Some(id) = chunk.filter(|_| error != ReadError::Absent) else { return event };
                 if let Some(replica) =
-                    self.replicas.get_mut(id.group.0 as usize).and_then(ReplicaSlot::active_mut)
+                    self.replicas.get_mut(id.group.0 as usize).and_then(ReplicaState::active_mut)
                 {
                     replica.handle_corrupt_chunk(io.env, id);
                 }
@@ -187,12 +187,12 @@ impl MultiRaft {
     pub(crate) fn cancel_blocking_snapshot(&mut self, io: &mut Io) {
         let Some((group, snapshot)) = io.env.disk().blocking_snapshot() else { return };
         let cancelled = match self.replicas.get_mut(group.0 as usize) {
-            Some(ReplicaSlot::Active(replica)) => {
+            Some(ReplicaState::Active(replica)) => {
                 replica.cancel_for_space(&mut self.shared.context(io), snapshot)
             }
             // The snapshot is complete, and one of its chunks is being repaired.
-            Some(ReplicaSlot::Loading(_)) => false,
-            Some(ReplicaSlot::Absent) | None => true,
+            Some(ReplicaState::Loading(_)) => false,
+            Some(ReplicaState::Absent) | None => true,
         };
         if cancelled {
             let now = io.env.now();

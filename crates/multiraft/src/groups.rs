@@ -40,7 +40,7 @@ pub struct MultiRaft {
     /// The state that the replicas share.
     pub(crate) shared: Shared,
     /// Indexed by group.
-    pub(crate) replicas: Vec<ReplicaSlot>,
+    pub(crate) replicas: Vec<ReplicaState>,
     /// Indexed by group.
     pub(crate) timers: Vec<ReplicaTimer>,
     /// Indexed by group.
@@ -88,7 +88,7 @@ pub struct MultiRaft {
 
 /// This node's replica of one Raft group, if it has one.
 #[derive(Debug)]
-pub enum ReplicaSlot {
+pub enum ReplicaState {
     /// No replica.
     Absent,
     /// The replica's snapshot is being loaded at startup.
@@ -155,11 +155,11 @@ impl MultiRaft {
 
     /// The active replicas, in the order of their groups.
     pub fn replicas(&self) -> impl Iterator<Item = &Replica> + Clone {
-        self.replicas.iter().filter_map(ReplicaSlot::active)
+        self.replicas.iter().filter_map(ReplicaState::active)
     }
 
-    /// The replica slots, by group.
-    pub fn slots(&self) -> &[ReplicaSlot] {
+    /// The state of each group's replica on this node, indexed by group.
+    pub fn replica_states(&self) -> &[ReplicaState] {
         &self.replicas
     }
 
@@ -178,7 +178,7 @@ impl MultiRaft {
         let count = group.0 as usize + 1;
         while self.replicas.len() < count {
             self.forwarders.push(Forwarder::new(GroupId(self.replicas.len() as u32)));
-            self.replicas.push(ReplicaSlot::Absent);
+            self.replicas.push(ReplicaState::Absent);
             self.timers.push(ReplicaTimer::NONE);
         }
         let now = env.now();
@@ -189,12 +189,12 @@ impl MultiRaft {
     }
 }
 
-impl ReplicaSlot {
+impl ReplicaState {
     /// The replica, if it is active.
     pub fn active(&self) -> Option<&Replica> {
         match self {
-            ReplicaSlot::Active(replica) => Some(replica),
-            ReplicaSlot::Absent | ReplicaSlot::Loading(_) => None,
+            ReplicaState::Active(replica) => Some(replica),
+            ReplicaState::Absent | ReplicaState::Loading(_) => None,
         }
     }
 
@@ -202,8 +202,8 @@ impl ReplicaSlot {
     #[inline]
     pub(crate) fn active_mut(&mut self) -> Option<&mut Replica> {
         match self {
-            ReplicaSlot::Active(replica) => Some(replica),
-            ReplicaSlot::Absent | ReplicaSlot::Loading(_) => None,
+            ReplicaState::Active(replica) => Some(replica),
+            ReplicaState::Absent | ReplicaState::Loading(_) => None,
         }
     }
 }

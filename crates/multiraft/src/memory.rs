@@ -7,7 +7,7 @@
 //!
 //! `eviction` chooses those keys. `capacity` enforces the limits that disks and the system impose.
 
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use catalog::memory::{KEY_OVERHEAD_BYTES, MemoryLimits};
 use env::Env;
 
@@ -84,7 +84,7 @@ impl MultiRaft {
         }
         let memory = &mut self.shared.memory;
         (memory.used, memory.pending_growth, memory.pending_free) = (0, 0, 0);
-        for replica in self.replicas.iter().filter_map(ReplicaSlot::active) {
+        for replica in self.replicas.iter().filter_map(ReplicaState::active) {
             memory.used += replica.machine.memory_bytes();
             for pending in replica.pending_memory() {
                 memory.pending_growth += pending.growth;

@@ -1,7 +1,7 @@
 //! Lets optimistic transactions read the local replicas directly, leaders and followers alike, without a
 //! lease or a lock. What they see may be stale, so they must validate it.
 
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use base::{GroupId, UnixMillis};
 use env::Env;
@@ -22,7 +22,7 @@ struct Policy {
 /// The replicas while a script runs. Lua's callbacks can't borrow, so they are moved here and back.
 #[derive(Debug)]
 struct LentReplicas {
-    slots: RefCell<Vec<ReplicaSlot>>,
+    replicas: RefCell<Vec<ReplicaState>>,
     policy: Policy,
     has_read_follower: Cell<bool>,
 }
@@ -41,9 +41,9 @@ impl Policy {
 
 impl Replicas for LentReplicas {
     fn peek(&self, group: GroupId, wanted: FetchKey<'_>, now: UnixMillis) -> Option<FetchedKey> {
-        let mut slots = self.slots.borrow_mut();
+        let mut replicas = self.replicas.borrow_mut();
         let replica =
-            slots.get_mut(group.0 as usize)?.active_mut().filter(|replica| self.policy.allows(replica))?;
+            replicas.get_mut(group.0 as usize)?.active_mut().filter(|replica| self.policy.allows(replica))?;
         self.has_read_follower.set(self.has_read_follower.get() || !replica.is_serving());
         replica.machine.set_clock(self.policy.wall?);
         replica.machine.peek(wanted, now)
@@ -58,11 +58,11 @@ impl MultiRaft {
 
     /// Lends the local replicas to `read`, which must not keep them.
     pub fn lend_replicas<T>(&mut self, env: &mut Env, read: impl FnOnce(Rc<dyn Replicas>) -> T) -> T {
-        let slots = RefCell::new(std::mem::take(&mut self.replicas));
+        let replicas = RefCell::new(std::mem::take(&mut self.replicas));
         let lent =
-            Rc::new(LentReplicas { slots, policy: Policy::of(env), has_read_follower: Cell::new(false) });
+            Rc::new(LentReplicas { replicas, policy: Policy::of(env), has_read_follower: Cell::new(false) });
         let result = read(lent.clone());
-        self.replicas = lent.slots.take();
+        self.replicas = lent.replicas.take();
         if lent.has_read_follower.get() {
             // A follower that is a heartbeat behind would fail the next transaction's validation.
             self.shared.subscribe_to_commits(env);

@@ -3,7 +3,7 @@
 //! `addresses` says where to dial, and `links` follows the connections. `heartbeat` exchanges each node's
 //! state, from which `leaders` learns who leads and `clock_skew` whether the local clock is right.
 
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use crate::snapshot::create::serve_chunk;
 use base::{GroupId, NodeId};
 use env::Io;
@@ -90,8 +90,8 @@ impl MultiRaft {
         self.ensure_group(io.env, group);
         let index = group.0 as usize;
         match &mut self.replicas[index] {
-            ReplicaSlot::Loading(_) => {}
-            ReplicaSlot::Active(replica) if replica.id() == message.to => {
+            ReplicaState::Loading(_) => {}
+            ReplicaState::Active(replica) if replica.id() == message.to => {
                 let sender = message.from;
                 replica.step(&mut self.shared.context(io), RaftInput::Message(message));
                 if self.excludes(group, sender) {

@@ -77,7 +77,7 @@ pub(crate) struct Shared {
 pub(crate) struct Context<'a> {
     /// I/O, time and randomness.
     pub(crate) env: &'a mut Env,
-    /// The reply slots of this node's clients.
+    /// The reply queues of this node's clients.
     pub(crate) replies: &'a mut dyn ReplySink,
     /// The state that the replicas share.
     pub(crate) shared: &'a mut Shared,

@@ -2,7 +2,7 @@
 //! disk (`load`), repaired (`repair`) and kept for others to read (`export`, `backup`). This module holds
 //! their state and schedules their creation.
 
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use base::{Index, Time};
 use create::SnapshotWriter;
@@ -65,7 +65,7 @@ impl MultiRaft {
     pub(crate) fn tick_snapshots(&mut self, io: &mut Io) {
         let log_bytes_max = io.env.config().log_bytes_max;
         let mut in_progress = false;
-        for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
+        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             // An export may have started several.
             if !in_progress {
                 replica.advance_snapshot(io.env);

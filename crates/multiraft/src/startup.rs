@@ -1,7 +1,7 @@
 //! Recovery at startup: the path from the state found on disk to active replicas. `identity` restores the
 //! node's own metadata first, and `barrier` tells when its catalog has caught up.
 
-use crate::groups::{MultiRaft, ReplicaSlot, make_raft};
+use crate::groups::{MultiRaft, ReplicaState, make_raft};
 use crate::replica::Replica;
 use crate::snapshot::load::SnapshotLoader;
 use base::codec::Encode;
@@ -53,7 +53,7 @@ impl MultiRaft {
                 Some(record) => {
                     let load = SnapshotLoader::begin(io.env, group, id, record);
                     let loading = LoadingReplica { id, recovered, load };
-                    self.replicas[group.0 as usize] = ReplicaSlot::Loading(Box::new(loading));
+                    self.replicas[group.0 as usize] = ReplicaState::Loading(Box::new(loading));
                 }
                 None => self.activate_loaded(
                     io.env,
@@ -69,8 +69,8 @@ impl MultiRaft {
 
     /// Activates a replica whose snapshot has been loaded.
     pub(crate) fn finish_loading(&mut self, env: &mut Env, group: GroupId, machine: StateMachine) {
-        let ReplicaSlot::Loading(loading) =
-            std::mem::replace(&mut self.replicas[group.0 as usize], ReplicaSlot::Absent)
+        let ReplicaState::Loading(loading) =
+            std::mem::replace(&mut self.replicas[group.0 as usize], ReplicaState::Absent)
         else {
             return;
         };

@@ -6,7 +6,7 @@
 //! large write. Its client is suspended meanwhile; any other waiter must itself hold back what has to follow.
 
 use crate::forward::Forwarder;
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use base::{GroupId, UnixMillis};
 use bytes::Bytes;
@@ -96,7 +96,7 @@ impl MultiRaft {
 
     /// Submits a read to the local replica only, which fails it unless it leads.
     pub fn read_local(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, query: Bytes) {
-        if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut) {
+        if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
             replica.read(&mut self.shared.context(io), waiter, query, false);
         }
     }
@@ -144,7 +144,7 @@ impl MultiRaft {
 /// The local replica of `group` if it is the serving leader, unless earlier requests still wait in the
 /// group's forwarding session.
 fn local_leader<'a>(
-    replicas: &'a mut [ReplicaSlot],
+    replicas: &'a mut [ReplicaState],
     forwarders: &[Forwarder],
     group: GroupId,
 ) -> Option<&'a mut Replica> {

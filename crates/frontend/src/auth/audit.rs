@@ -6,6 +6,7 @@
 use crate::frontend::Frontend;
 use command::Spec;
 use env::api::Level;
+use env::request::ConnectionId;
 
 fn is_audited(spec: &Spec) -> bool {
     matches!(
@@ -16,23 +17,23 @@ fn is_audited(spec: &Spec) -> bool {
 
 impl Frontend<'_> {
     /// Logs the command if it is audited, and for EXEC the audited commands of its transaction.
-    pub(crate) fn audit(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) {
+    pub(crate) fn audit(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
         if is_audited(spec) {
             // A job's pattern and arguments are user data.
-            self.log_submitted(slot, &quoted(&args[..args.len().min(4)]));
+            self.log_submitted(connection, &quoted(&args[..args.len().min(4)]));
         } else if spec.name == "exec"
-            && let Some(client) = self.connections.get(slot)
+            && let Some(client) = self.connections.get(connection)
         {
             let audited = client.transaction.commands().iter().filter(|(spec, _)| is_audited(spec));
             for command in audited.map(|(_, args)| quoted(args)).collect::<Vec<_>>() {
-                self.log_submitted(slot, &format!("{command} in a transaction"));
+                self.log_submitted(connection, &format!("{command} in a transaction"));
             }
         }
     }
 
-    /// Logs that the client in `slot` has submitted `command`.
-    fn log_submitted(&mut self, slot: u32, command: &str) {
-        let Some(client) = self.connections.get(slot) else { return };
+    /// Logs that a connection's client has submitted `command`.
+    fn log_submitted(&mut self, connection: ConnectionId, command: &str) {
+        let Some(client) = self.connections.get(connection) else { return };
         let (user, address, database) = (quoted(&[client.user.name()]), &client.address, client.database.0);
         let text = format!("user {user} at {address} has submitted {command} in database {database}");
         self.env.log(Level::Info, text);

@@ -10,6 +10,7 @@ use catalog::command::CatalogCommand;
 use command::categories::{Category, NAMES};
 use command::table::COMMANDS;
 use command::{Error, Spec};
+use env::request::ConnectionId;
 use resp::Writer;
 use resp::number::parse_integer;
 use sha2::{Digest, Sha256};
@@ -43,16 +44,21 @@ fn check_dialect(rule: &[u8], dialect: command::Dialect) -> CommandResult {
 }
 
 impl Frontend<'_> {
-    pub(super) fn acl_command(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn acl_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         match (spec.short_name(), &args[2..]) {
             ("whoami", _) => {
-                let Some(client) = self.connections.get(slot) else { return Ok(()) };
+                let Some(client) = self.connections.get(connection) else { return Ok(()) };
                 let name = client.user.name().clone();
-                self.reply(slot, |reply| reply.bulk(&name));
+                self.reply(connection, |reply| reply.bulk(&name));
             }
             ("users", _) => {
                 let names: Vec<Bytes> = self.state.users.iter().map(|user| user.name().clone()).collect();
-                self.reply(slot, |reply| {
+                self.reply(connection, |reply| {
                     reply.array(names.len());
                     names.iter().for_each(|name| reply.bulk(name));
                 });
@@ -63,21 +69,21 @@ impl Frontend<'_> {
                         [b"user ", &access.name()[..], b" ", &access.user().describe()].concat()
                     });
                 let lines: Vec<Vec<u8>> = lines.collect();
-                self.reply(slot, |reply| {
+                self.reply(connection, |reply| {
                     reply.array(lines.len());
                     lines.iter().for_each(|line| reply.bulk(line));
                 });
             }
-            ("getuser", [name]) => self.get_user(slot, name),
-            ("setuser", [name, rules @ ..]) => return self.set_user(slot, name, rules, args),
-            ("deluser", names) => return self.delete_users(slot, names, args),
-            ("cat", []) => self.reply(slot, |reply| {
+            ("getuser", [name]) => self.get_user(connection, name),
+            ("setuser", [name, rules @ ..]) => return self.set_user(connection, name, rules, args),
+            ("deluser", names) => return self.delete_users(connection, names, args),
+            ("cat", []) => self.reply(connection, |reply| {
                 reply.array(NAMES.len());
                 NAMES.iter().for_each(|name| reply.text(name));
             }),
-            ("cat", [category]) => return self.list_category(slot, category),
-            ("dryrun", [name, args @ ..]) => return self.dry_run(slot, name, args),
-            ("genpass", []) => self.generate_password(slot, PASSWORD_BITS),
+            ("cat", [category]) => return self.list_category(connection, category),
+            ("dryrun", [name, args @ ..]) => return self.dry_run(connection, name, args),
+            ("genpass", []) => self.generate_password(connection, PASSWORD_BITS),
             ("genpass", [bits]) => {
                 let bits = parse_integer(bits).ok_or_else(|| Error::NotAnInteger.text().into_owned())?;
                 if !(1..=PASSWORD_BITS_MAX).contains(&bits) {
@@ -85,23 +91,23 @@ impl Frontend<'_> {
                                 number up to 4096"
                         .into());
                 }
-                self.generate_password(slot, bits);
+                self.generate_password(connection, bits);
             }
-            ("log", []) => self.reply_acl_log(slot, LOG_COUNT_DEFAULT),
+            ("log", []) => self.reply_acl_log(connection, LOG_COUNT_DEFAULT),
             ("log", [reset]) if is(reset, "reset") => {
                 self.state.acl_log.clear();
-                return self.reply_ok(slot);
+                return self.reply_ok(connection);
             }
             ("log", [count]) => {
                 let count = parse_integer(count).ok_or_else(|| Error::NotAnInteger.text().into_owned())?;
-                self.reply_acl_log(slot, count);
+                self.reply_acl_log(connection, count);
             }
             // Any visible user is already durable on a quorum.
-            ("save", _) => return self.reply_ok(slot),
+            ("save", _) => return self.reply_ok(connection),
             ("load", _) => return Err(NO_ACL_FILE.into()),
             ("help", _) => {
                 let container = command::lookup(b"acl").expect("ACL is in the table");
-                self.reply(slot, |reply| command::introspect::help(container, reply));
+                self.reply(connection, |reply| command::introspect::help(container, reply));
             }
             _ => {
                 return Err(format!(
@@ -114,12 +120,12 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    fn get_user(&mut self, slot: u32, name: &[u8]) {
+    fn get_user(&mut self, connection: ConnectionId, name: &[u8]) {
         let Some(access) = self.state.users.get(name).cloned() else {
-            return self.reply(slot, |reply| reply.null());
+            return self.reply(connection, |reply| reply.null());
         };
         let user = access.user();
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.map(6);
             reply.text("flags");
             reply.set(user.flags().count());
@@ -137,7 +143,13 @@ impl Frontend<'_> {
         });
     }
 
-    fn set_user(&mut self, slot: u32, name: &[u8], rules: &[&[u8]], args: &[&[u8]]) -> CommandResult {
+    fn set_user(
+        &mut self,
+        connection: ConnectionId,
+        name: &[u8],
+        rules: &[&[u8]],
+        args: &[&[u8]],
+    ) -> CommandResult {
         let spaces = |byte: &u8| byte.is_ascii_whitespace() || *byte == 0x0b || *byte == 0;
         if name.iter().any(spaces) {
             return Err("ERR Usernames can't contain spaces or null characters".into());
@@ -145,32 +157,32 @@ impl Frontend<'_> {
         rules.iter().try_for_each(|rule| check_dialect(rule, self.env.dialect()))?;
         let rules = rules::parse_all(rules).map_err(|error| format!("ERR {error}"))?;
         let command = CatalogCommand::SetUser { name: Bytes::copy_from_slice(name), rules };
-        self.change_catalog(slot, args, &command);
+        self.change_catalog(connection, args, &command);
         Ok(())
     }
 
-    fn delete_users(&mut self, slot: u32, names: &[&[u8]], args: &[&[u8]]) -> CommandResult {
+    fn delete_users(&mut self, connection: ConnectionId, names: &[&[u8]], args: &[&[u8]]) -> CommandResult {
         if names.contains(&DEFAULT) {
             return Err("ERR The 'default' user cannot be removed".into());
         }
         let names = names.iter().map(|name| Bytes::copy_from_slice(name)).collect();
-        self.change_catalog(slot, args, &CatalogCommand::DeleteUsers { names });
+        self.change_catalog(connection, args, &CatalogCommand::DeleteUsers { names });
         Ok(())
     }
 
-    fn list_category(&mut self, slot: u32, name: &[u8]) -> CommandResult {
+    fn list_category(&mut self, connection: ConnectionId, name: &[u8]) -> CommandResult {
         let category =
             Category::parse(name).ok_or_else(|| format!("ERR Unknown category '{}'", lossy(name)))?;
         let all = COMMANDS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
         let found: Vec<&str> = all.filter(|spec| category.has(spec)).map(|spec| spec.name).collect();
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.array(found.len());
             found.iter().for_each(|name| reply.text(name));
         });
         Ok(())
     }
 
-    fn dry_run(&mut self, slot: u32, name: &[u8], args: &[&[u8]]) -> CommandResult {
+    fn dry_run(&mut self, connection: ConnectionId, name: &[u8], args: &[&[u8]]) -> CommandResult {
         let user = self.state.users.get(name);
         let user = user.ok_or_else(|| format!("ERR User '{}' not found", lossy(name)))?;
         let spec = match command::resolve(args) {
@@ -179,7 +191,7 @@ impl Frontend<'_> {
             Err(_) => return Err(format!("ERR Command '{}' not found", lossy(args[0])).into()),
         };
         let result = user.check(spec, args).map_err(|denied| denied.text_for_dry_run(spec, args));
-        self.reply(slot, |reply| match result {
+        self.reply(connection, |reply| match result {
             Ok(()) => reply.ok(),
             Err(why) => reply.text(&why),
         });
@@ -188,7 +200,7 @@ impl Frontend<'_> {
 
     /// ACL GENPASS. The password is a SHA-256 hash of the cluster's secret key, this node's incarnation, the
     /// time, and output of the RNG, which the system seeded at startup.
-    fn generate_password(&mut self, slot: u32, bits: i64) {
+    fn generate_password(&mut self, connection: ConnectionId, bits: i64) {
         let secret = self.raft.catalog().map(|meta| meta.hash_key()).unwrap_or_default();
         let mut digits = String::new();
         let length = (bits as usize).div_ceil(4);
@@ -203,14 +215,14 @@ impl Frontend<'_> {
             digits.extend(hash.finalize().iter().map(|byte| format!("{byte:02x}")));
         }
         digits.truncate(length);
-        self.reply(slot, |reply| reply.text(&digits));
+        self.reply(connection, |reply| reply.text(&digits));
     }
 
-    fn reply_acl_log(&mut self, slot: u32, count: i64) {
+    fn reply_acl_log(&mut self, connection: ConnectionId, count: i64) {
         let count = usize::try_from(count).unwrap_or(0).min(self.state.acl_log.entries().len());
         let now = self.env.wall();
         let entries: Vec<Entry> = self.state.acl_log.entries().take(count).cloned().collect();
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.array(entries.len());
             entries.iter().for_each(|entry| describe_entry(entry, now, reply));
         });

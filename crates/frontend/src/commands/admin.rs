@@ -3,17 +3,23 @@
 use super::{CommandResult, is, syntax};
 use crate::frontend::Frontend;
 use command::Spec;
+use env::request::ConnectionId;
 
 /// The status reply to BGSAVE.
 const SAVED: &str = "every acknowledged write is on disk already, nothing is left to save; \
                      'sihai export' writes an RDB file";
 
 impl Frontend<'_> {
-    pub(super) fn admin_command(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn admin_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         match (spec.name, &args[1..]) {
             ("save", _) => {
                 self.reset_changes();
-                self.reply_ok(slot)
+                self.reply_ok(connection)
             }
             ("bgsave", [option]) if is(option, "cancel") => {
                 Err("ERR Background saving is currently not in progress or scheduled".into())
@@ -21,23 +27,23 @@ impl Frontend<'_> {
             ("bgsave", [option]) if !is(option, "schedule") => Err(syntax()),
             ("bgsave", [] | [_]) => {
                 self.reset_changes();
-                self.reply_status(slot, SAVED)
+                self.reply_status(connection, SAVED)
             }
             ("bgsave", _) => Err(syntax()),
             ("bgrewriteaof", _) => {
-                self.reply_status(slot, "the log is shortened by itself, nothing is left to rewrite")
+                self.reply_status(connection, "the log is shortened by itself, nothing is left to rewrite")
             }
             ("lastsave", _) => {
                 let now = self.env.wall().0 / 1000;
-                self.reply(slot, |reply| reply.count(now));
+                self.reply(connection, |reply| reply.count(now));
                 Ok(())
             }
             ("role", _) => {
-                let status = self.status_for(slot);
-                self.reply(slot, |reply| status::sentinel::role(&status, reply));
+                let status = self.status_for(connection);
+                self.reply(connection, |reply| status::sentinel::role(&status, reply));
                 Ok(())
             }
-            ("replicaof" | "slaveof", [host, port]) if is(host, "no") && is(port, "one") => self.reply_ok(slot),
+            ("replicaof" | "slaveof", [host, port]) if is(host, "no") && is(port, "one") => self.reply_ok(connection),
             ("replicaof" | "slaveof", _) => Err("ERR a node of Sihai follows no other server: copy its data with \
                  'sihai import --from redis://HOST:PORT', or join a cluster with 'sihai serve --join HOST:PEERPORT'"
                 .into()),
@@ -47,12 +53,12 @@ impl Frontend<'_> {
             ("shutdown", options) => self.shutdown_command(options),
             ("module|list", _) => {
                 let cluster_version = self.env.cluster_version();
-                self.reply(slot, |reply| status::format::write_modules(cluster_version, reply));
+                self.reply(connection, |reply| status::format::write_modules(cluster_version, reply));
                 Ok(())
             }
-            ("module|help", _) => self.reply_help(slot, "module"),
+            ("module|help", _) => self.reply_help(connection, "module"),
             ("pfselftest", _) => match command::families::hyperloglog::self_test() {
-                Ok(()) => self.reply_ok(slot),
+                Ok(()) => self.reply_ok(connection),
                 Err(text) => Err(text.into()),
             },
             _ => Err("ERR there are no modules in Sihai; JSON and Bloom filters are built in".into()),

@@ -9,7 +9,7 @@ use catalog::backup::{BackupChange, BackupPlan, Location};
 use catalog::command::CatalogCommand;
 use catalog::state::BACKUP_VERSION;
 use env::Io;
-use env::request::{ReplyTicket, Waiter};
+use env::request::{ConnectionId, ReplyTicket, Waiter};
 use resp::number::parse_integer;
 use resp::{Protocol, Writer};
 use shard::op::Op;
@@ -19,18 +19,18 @@ use std::borrow::Cow;
 const LOCATION_BYTES_MAX: usize = 16 << 10;
 
 impl Frontend<'_> {
-    pub(super) fn backup_command(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn backup_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         self.require_backup_version()?;
-        let Some(client) = self.connections.at(slot).map(|client| client.id) else { return Ok(()) };
+        let Some(client) = self.connections.at(connection).map(|client| client.id) else { return Ok(()) };
         let failed = |why| format!("ERR the backup can't be taken: {why}");
         match &args[2..] {
             [step] if is(step, "open") => {
                 self.backups.open_download(client, self.env.now()).map_err(failed)?;
-                return self.reply_ok(slot);
+                return self.reply_ok(connection);
             }
             [step] if is(step, "read") => {
                 let piece = self.backups.read_download(client, self.env.now()).map_err(failed)?;
-                self.reply(slot, |reply| {
+                self.reply(connection, |reply| {
                     let Some(piece) = piece else { return reply.array(0) };
                     reply.array(5);
                     reply.bulk(piece.name.as_bytes());
@@ -41,7 +41,7 @@ impl Frontend<'_> {
                 });
             }
             [step] if is(step, "stop") => {
-                self.change_catalog(slot, args, &CatalogCommand::Backup(BackupChange::Stop))
+                self.change_catalog(connection, args, &CatalogCommand::Backup(BackupChange::Stop))
             }
             [step, url, full_every_ms, keep_ms, options @ ..]
                 if is(step, "start") && options.len() % 2 == 0 =>
@@ -58,19 +58,19 @@ impl Frontend<'_> {
                     full_every_ms: number(full_every_ms)?,
                     keep_ms: number(keep_ms)?,
                 };
-                self.start_backup(slot, args, plan);
+                self.start_backup(connection, args, plan);
             }
             _ => return Err(syntax()),
         }
         Ok(())
     }
 
-    pub(super) fn restore_command(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn restore_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         self.require_backup_version()?;
         match &args[2..] {
             [step] if is(step, "note") => {
                 let note = self.raft.catalog().and_then(|catalog| catalog.restore_note()).map(str::to_owned);
-                self.reply(slot, |reply| reply.bulk_or_null(note.as_deref().map(str::as_bytes)));
+                self.reply(connection, |reply| reply.bulk_or_null(note.as_deref().map(str::as_bytes)));
             }
             [step, shard, floor] if is(step, "revisions") => {
                 let view = self.raft.view();
@@ -79,8 +79,8 @@ impl Frontend<'_> {
                     shard => view.shards.iter().copied().find(|GroupId(id)| u64::from(*id) == shard),
                 };
                 let (group, floor) = (group.ok_or("ERR there is no such shard")?, number(floor)?);
-                let ticket = self.connections.ticket(slot, Some(group));
-                self.connections.suspend_if(slot, true);
+                let ticket = self.connections.ticket(connection, Some(group));
+                self.connections.suspend_if(connection, true);
                 self.write(group, Waiter::Client(ticket), &Op::RaiseRevisions(floor));
             }
             [step, change] if is(step, "catalog") => {
@@ -88,7 +88,7 @@ impl Frontend<'_> {
                 let change =
                     change.filter(BackupChange::is_of_restore).ok_or("ERR that is no step of a restore")?;
                 // The slow log mustn't show the digests of passwords.
-                self.change_catalog(slot, &args[..3], &CatalogCommand::Backup(change));
+                self.change_catalog(connection, &args[..3], &CatalogCommand::Backup(change));
             }
             _ => return Err(syntax()),
         }
@@ -97,14 +97,14 @@ impl Frontend<'_> {
 
     /// Ends the backups of clients that have gone, and starts a continuous one whose check has passed.
     pub(crate) fn tick_backups(&mut self) {
-        self.backups.retain_downloads(|client| self.connections.slot(client).is_some());
+        self.backups.retain_downloads(|client| self.connections.find(client).is_some());
         if let Some((ticket, checked)) = self.backups.poll_check(self.env.now()) {
             self.finish_start(ticket, checked);
         }
     }
 
-    fn start_backup(&mut self, slot: u32, args: &[&[u8]], plan: BackupPlan) {
-        let Some(ticket) = self.await_catalog_change(slot, args) else { return };
+    fn start_backup(&mut self, connection: ConnectionId, args: &[&[u8]], plan: BackupPlan) {
+        let Some(ticket) = self.await_catalog_change(connection, args) else { return };
         // A running backup keeps its id and its location, so there is nothing to check.
         if self.raft.catalog().is_some_and(|catalog| catalog.backup().is_some()) {
             return self.finish_start(ticket, Ok(plan));

@@ -8,77 +8,85 @@ use crate::diagnostics::traffic::request_bytes;
 use crate::frontend::Frontend;
 use bytes::Bytes;
 use command::{Error, Spec};
+use env::request::ConnectionId;
 use resp::number::parse_integer;
 
 /// The reply to a client that CLIENT UNBLOCK … ERROR unblocks.
 const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 
 impl Frontend<'_> {
-    pub(super) fn client_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn client_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         let now = self.env.now();
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         match (spec.short_name(), &args[2..]) {
             ("id", _) => {
                 let id = client.id;
                 let id = self.public_id(id);
-                self.reply(slot, |reply| reply.count(id));
+                self.reply(connection, |reply| reply.count(id));
             }
             ("getname", _) => {
                 let name = client.name.clone();
-                self.reply(slot, |reply| reply.bulk_or_null(Some(&name[..]).filter(|name| !name.is_empty())));
+                self.reply(connection, |reply| {
+                    reply.bulk_or_null(Some(&name[..]).filter(|name| !name.is_empty()))
+                });
             }
-            ("setname", [name]) => return self.set_name(slot, name),
-            ("setinfo", [attribute, value]) => return self.set_info(slot, attribute, value),
+            ("setname", [name]) => return self.set_name(connection, name),
+            ("setinfo", [attribute, value]) => return self.set_info(connection, attribute, value),
             ("info", _) => {
                 let id = client.id;
                 client.argv_bytes = request_bytes(args);
                 let found = self.connections.iter().find(|client| client.id == id);
                 let text = found.map_or_else(String::new, |client| describe(client, self, now));
-                self.clear_argv_bytes(slot);
-                self.reply(slot, |reply| reply.verbatim(*b"txt", text.as_bytes()));
+                self.clear_argv_bytes(connection);
+                self.reply(connection, |reply| reply.verbatim(*b"txt", text.as_bytes()));
             }
             ("list", _) => {
                 client.argv_bytes = request_bytes(args);
-                let listed = self.list_clients(slot, args);
-                self.clear_argv_bytes(slot);
+                let listed = self.list_clients(connection, args);
+                self.clear_argv_bytes(connection);
                 return listed;
             }
-            ("kill", _) => return self.kill_clients(slot, args),
+            ("kill", _) => return self.kill_clients(connection, args),
             ("no-evict", [switch]) => {
                 client.no_evict = on_off(switch)?;
-                return self.reply_ok(slot);
+                return self.reply_ok(connection);
             }
             ("no-touch", [switch]) => {
                 client.no_touch = on_off(switch)?;
-                return self.reply_ok(slot);
+                return self.reply_ok(connection);
             }
             ("capa", capabilities) => {
                 client.can_redirect |= capabilities.iter().any(|capability| is(capability, "redirect"));
-                return self.reply_ok(slot);
+                return self.reply_ok(connection);
             }
-            ("reply", [mode]) => return self.set_reply_mode(slot, mode),
-            ("unblock", arguments) => return self.client_unblock(slot, arguments),
-            ("pause", [millis, rest @ ..]) => return self.client_pause(slot, millis, rest),
+            ("reply", [mode]) => return self.set_reply_mode(connection, mode),
+            ("unblock", arguments) => return self.client_unblock(connection, arguments),
+            ("pause", [millis, rest @ ..]) => return self.client_pause(connection, millis, rest),
             ("unpause", _) => {
                 self.end_pause();
-                return self.reply_ok(slot);
+                return self.reply_ok(connection);
             }
-            ("tracking", [switch, rest @ ..]) => return self.set_tracking(slot, switch, rest),
-            ("caching", [choice]) => return self.set_caching(slot, choice),
+            ("tracking", [switch, rest @ ..]) => return self.set_tracking(connection, switch, rest),
+            ("caching", [choice]) => return self.set_caching(connection, choice),
             ("getredir", _) => {
                 let id = client.id;
                 let redirection = self.redirection(id);
-                self.reply(slot, |reply| reply.integer(redirection));
+                self.reply(connection, |reply| reply.integer(redirection));
             }
-            ("trackinginfo", _) => self.tracking_info(slot),
-            ("help", _) => self.reply(slot, |reply| command::introspect::help(container(), reply)),
+            ("trackinginfo", _) => self.tracking_info(connection),
+            ("help", _) => self.reply(connection, |reply| command::introspect::help(container(), reply)),
             (name, _) => return Err(format!("ERR 'client|{name}' isn't answered by this release").into()),
         }
         Ok(())
     }
 
-    fn set_info(&mut self, slot: u32, attribute: &[u8], value: &[u8]) -> CommandResult {
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+    fn set_info(&mut self, connection: ConnectionId, attribute: &[u8], value: &[u8]) -> CommandResult {
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let field = if is(attribute, "lib-name") {
             &mut client.library.0
         } else if is(attribute, "lib-ver") {
@@ -93,17 +101,17 @@ impl Frontend<'_> {
             );
         }
         *field = value.to_vec();
-        self.refuse_reconnection(slot);
-        self.reply_ok(slot)
+        self.refuse_reconnection(connection);
+        self.reply_ok(connection)
     }
 
-    fn clear_argv_bytes(&mut self, slot: u32) {
-        if let Some(client) = self.connections.get(slot) {
+    fn clear_argv_bytes(&mut self, connection: ConnectionId) {
+        if let Some(client) = self.connections.get(connection) {
             client.argv_bytes = 0;
         }
     }
 
-    fn client_pause(&mut self, slot: u32, millis: &[u8], rest: &[&[u8]]) -> CommandResult {
+    fn client_pause(&mut self, connection: ConnectionId, millis: &[u8], rest: &[&[u8]]) -> CommandResult {
         let all = match rest {
             [] => true,
             [mode] if is(mode, "all") => true,
@@ -120,11 +128,11 @@ impl Frontend<'_> {
         let millis = u64::try_from(millis).map_err(|_| "ERR timeout is negative")?;
         // Capped at about a thousand years.
         self.pause_clients(millis.min(1 << 45), all);
-        self.reply_ok(slot)
+        self.reply_ok(connection)
     }
 
     /// CLIENT UNBLOCK: unblocks a client as if it had timed out, or with an error.
-    fn client_unblock(&mut self, slot: u32, arguments: &[&[u8]]) -> CommandResult {
+    fn client_unblock(&mut self, connection: ConnectionId, arguments: &[&[u8]]) -> CommandResult {
         let error = match arguments {
             [_] => None,
             [_, how] if is(how, "timeout") => None,
@@ -135,15 +143,15 @@ impl Frontend<'_> {
         let id = parse_integer(arguments[0]).ok_or_else(|| Error::NotAnInteger.text().into_owned())?;
         let client = u64::try_from(id).ok().and_then(|id| self.local_id(id));
         let was_blocked = client.is_some_and(|client| self.unblock_client(client, error));
-        self.reply(slot, |reply| reply.integer(i64::from(was_blocked)));
+        self.reply(connection, |reply| reply.integer(i64::from(was_blocked)));
         Ok(())
     }
 
-    fn set_reply_mode(&mut self, slot: u32, mode: &[u8]) -> CommandResult {
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+    fn set_reply_mode(&mut self, connection: ConnectionId, mode: &[u8]) -> CommandResult {
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         if is(mode, "on") {
             client.reply_mode = ReplyMode::On;
-            return self.reply_ok(slot);
+            return self.reply_ok(connection);
         } else if is(mode, "off") {
             client.reply_mode = ReplyMode::Off;
         } else if !is(mode, "skip") {

@@ -10,24 +10,25 @@ use base::NodeId;
 use bytes::Bytes;
 use catalog::state::TYPES_VERSION;
 use env::api::ClientId;
+use env::request::ConnectionId;
 use env::wire::PeerMessage;
 use env::wire::gather::GatherRequest;
 use resp::Writer;
 use shard::op::args_of;
 
 impl Frontend<'_> {
-    pub(super) fn list_clients(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
-        let caller = self.connections.at(slot).map(|client| client.id);
+    pub(super) fn list_clients(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
+        let caller = self.connections.at(connection).map(|client| client.id);
         let report = self.describe_clients(&ClientFilter::parse(args, self)?, caller);
-        self.reply_with_peers(slot, args, report, |reports, reply| {
+        self.reply_with_peers(connection, args, report, |reports, reply| {
             reply.verbatim(*b"txt", &reports.concat())
         });
         Ok(())
     }
 
     /// Other connections close at once, and the caller's after its reply.
-    pub(super) fn kill_clients(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
-        let caller = self.connections.at(slot).map(|client| client.id);
+    pub(super) fn kill_clients(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
+        let caller = self.connections.at(connection).map(|client| client.id);
         let found = self.find_clients(&ClientFilter::parse(args, self)?, caller);
         let merge: Merge = match args.len() {
             3 => {
@@ -35,9 +36,9 @@ impl Frontend<'_> {
             }
             _ => |counts, reply| reply.count(total(counts)),
         };
-        self.reply_with_peers(slot, args, found.len().to_string().into(), merge);
+        self.reply_with_peers(connection, args, found.len().to_string().into(), merge);
         for id in found {
-            if Some(id) == caller { self.close_after_reply(slot) } else { self.close_client(id) }
+            if Some(id) == caller { self.close_after_reply(connection) } else { self.close_client(id) }
         }
         Ok(())
     }
@@ -68,11 +69,11 @@ impl Frontend<'_> {
     }
 
     /// Replies with this node's report and, if the cluster is one server, with those of its peers.
-    fn reply_with_peers(&mut self, slot: u32, args: &[&[u8]], report: Bytes, merge: Merge) {
+    fn reply_with_peers(&mut self, connection: ConnectionId, args: &[&[u8]], report: Bytes, merge: Merge) {
         if self.is_one_server() && self.env.cluster_version() >= TYPES_VERSION {
-            self.gather_client_command(slot, args, report, merge);
+            self.gather_client_command(connection, args, report, merge);
         } else {
-            self.reply(slot, |reply: &mut Writer<'_>| merge(&[report], reply));
+            self.reply(connection, |reply: &mut Writer<'_>| merge(&[report], reply));
         }
     }
 }

@@ -5,13 +5,14 @@ use super::CommandResult;
 use crate::frontend::Frontend;
 use catalog::settings::failover::ClusterEmulation;
 use command::Spec;
+use env::request::ConnectionId;
 use resp::Writer;
 use status::cluster::ClusterCommand;
 
 impl Frontend<'_> {
     pub(super) fn cluster_command(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> CommandResult {
@@ -19,22 +20,22 @@ impl Frontend<'_> {
             return Err("ERR This instance has cluster support disabled".into());
         }
         if spec.short_name() == "slot-stats" {
-            return self.scatter_slot_stats(slot, spec, args);
+            return self.scatter_slot_stats(connection, spec, args);
         }
         let is_cut_off = self.raft.outage().is_some()
-            && self.connections.at(slot).is_some_and(|client| self.needs_quorum(client));
+            && self.connections.at(connection).is_some_and(|client| self.needs_quorum(client));
         let command = ClusterCommand::parse(&args[1..])?;
         match command {
             // Its map would keep cluster clients here. After an error, they ask another node.
             ClusterCommand::Slots | ClusterCommand::Shards if is_cut_off => {
                 return Err("CLUSTERDOWN this node reaches no majority of its cluster; ask another".into());
             }
-            ClusterCommand::CountKeysInSlot(of) => self.scatter_slot(slot, of, None),
+            ClusterCommand::CountKeysInSlot(of) => self.scatter_slot(connection, of, None),
             ClusterCommand::GetKeysInSlot { slot: of, count } => {
-                self.scatter_slot(slot, of, Some(usize::try_from(count).unwrap_or(usize::MAX)));
+                self.scatter_slot(connection, of, Some(usize::try_from(count).unwrap_or(usize::MAX)));
             }
             command => {
-                let Some(client) = self.connections.get(slot) else { return Ok(()) };
+                let Some(client) = self.connections.get(connection) else { return Ok(()) };
                 let (protocol, needs_one_role) = (client.protocol, client.needs_one_role_per_node());
                 let mut status = self.inspector().status(self.env.now());
                 if needs_one_role {
@@ -42,7 +43,7 @@ impl Frontend<'_> {
                 }
                 let mut bytes = Vec::new();
                 command.write_reply(&status, &mut Writer::new(&mut bytes, protocol));
-                self.reply(slot, |reply| reply.raw(&bytes));
+                self.reply(connection, |reply| reply.raw(&bytes));
             }
         }
         Ok(())

@@ -4,6 +4,7 @@ use super::CommandResult;
 use crate::diagnostics::traffic::{LogEntry, SizeLog};
 use crate::frontend::Frontend;
 use command::Spec;
+use env::request::ConnectionId;
 use resp::number::parse_integer;
 
 /// The default count of SLOWLOG GET.
@@ -17,18 +18,28 @@ enum Log {
 }
 
 impl Frontend<'_> {
-    pub(super) fn slowlog_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn slowlog_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         match args[2..] {
-            _ if spec.short_name() == "help" => self.reply_help(slot, "slowlog"),
-            [] => self.log_command(slot, spec, Log::Slow, SLOWLOG_GET_DEFAULT),
-            [count] => self.log_command(slot, spec, Log::Slow, count),
+            _ if spec.short_name() == "help" => self.reply_help(connection, "slowlog"),
+            [] => self.log_command(connection, spec, Log::Slow, SLOWLOG_GET_DEFAULT),
+            [count] => self.log_command(connection, spec, Log::Slow, count),
             _ => Err(command::Error::Arity(spec.name).text().into_owned().into()),
         }
     }
 
-    pub(super) fn commandlog_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn commandlog_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         let log = match args[args.len() - 1].to_ascii_lowercase().as_slice() {
-            _ if spec.short_name() == "help" => return self.reply_help(slot, "commandlog"),
+            _ if spec.short_name() == "help" => return self.reply_help(connection, "commandlog"),
             b"slow" => Log::Slow,
             b"large-request" => Log::LargeRequests,
             b"large-reply" => Log::LargeReplies,
@@ -38,16 +49,22 @@ impl Frontend<'_> {
                 );
             }
         };
-        self.log_command(slot, spec, log, args[2])
+        self.log_command(connection, spec, log, args[2])
     }
 
     /// Runs LEN, RESET, or GET with this count.
-    fn log_command(&mut self, slot: u32, spec: &Spec, log: Log, count: &[u8]) -> CommandResult {
+    fn log_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        log: Log,
+        count: &[u8],
+    ) -> CommandResult {
         match spec.short_name() {
             "len" => {
                 let length = self.size_log(log).map(|log| log.entries.len());
                 let length = length.unwrap_or_else(|| self.state.slow_log.len());
-                self.reply(slot, |reply| reply.count(length as u64));
+                self.reply(connection, |reply| reply.count(length as u64));
                 Ok(())
             }
             "reset" => {
@@ -55,12 +72,12 @@ impl Frontend<'_> {
                     Some(log) => log.entries.clear(),
                     None => self.state.slow_log.clear(),
                 }
-                self.reply_ok(slot)
+                self.reply_ok(connection)
             }
             _ => {
                 let count = parse_integer(count).filter(|count| *count >= -1);
                 let count = count.ok_or("ERR count should be greater than or equal to -1")?;
-                self.reply_entries(slot, log, usize::try_from(count).unwrap_or(usize::MAX));
+                self.reply_entries(connection, log, usize::try_from(count).unwrap_or(usize::MAX));
                 Ok(())
             }
         }
@@ -74,7 +91,7 @@ impl Frontend<'_> {
         }
     }
 
-    fn reply_entries(&mut self, slot: u32, log: Log, count: usize) {
+    fn reply_entries(&mut self, connection: ConnectionId, log: Log, count: usize) {
         let entries: Vec<LogEntry> = match self.size_log(log) {
             Some(log) => log.entries.iter().take(count).cloned().collect(),
             None => (self.state.slow_log.iter().take(count).cloned())
@@ -88,7 +105,7 @@ impl Frontend<'_> {
                 })
                 .collect(),
         };
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.array(entries.len());
             for entry in &entries {
                 reply.array(6);

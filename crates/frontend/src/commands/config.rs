@@ -4,36 +4,37 @@ use super::CommandResult;
 use crate::config::{ConfigChange, ConfigCommand, write_get_reply};
 use crate::frontend::Frontend;
 use catalog::command::{CatalogCommand, Setting};
+use env::request::ConnectionId;
 use env::stats::Counters;
 use resp::Writer;
 
 impl Frontend<'_> {
-    pub(super) fn config_command(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn config_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let Some(meta) = self.raft.catalog() else {
             return Err("TRYAGAIN not executed: this node has not heard from its cluster yet; retry".into());
         };
         match ConfigCommand::parse(&args[1..], self.env.config(), meta)? {
             ConfigCommand::Get(patterns) => {
                 let mut bytes = Vec::new();
-                let Some(client) = self.connections.get(slot) else { return Ok(()) };
+                let Some(client) = self.connections.get(connection) else { return Ok(()) };
                 write_get_reply(
                     &patterns,
                     self.env.config(),
                     meta,
                     &mut Writer::new(&mut bytes, client.protocol),
                 );
-                self.reply(slot, |reply| reply.raw(&bytes));
+                self.reply(connection, |reply| reply.raw(&bytes));
             }
             ConfigCommand::Set(changes) => {
                 let settings: Vec<Setting> =
                     changes.iter().filter_map(ConfigChange::cluster_setting).collect();
                 if settings.is_empty() {
                     self.apply_node_config(&changes);
-                    return self.reply_ok(slot);
+                    return self.reply_ok(connection);
                 }
                 // All or nothing: `finish_config_set` applies the node-local settings once the cluster-wide
                 // ones are committed.
-                self.change_catalog(slot, args, &CatalogCommand::SetAll { settings });
+                self.change_catalog(connection, args, &CatalogCommand::SetAll { settings });
             }
             ConfigCommand::ResetStat => {
                 self.save_counters_for_history();
@@ -44,9 +45,9 @@ impl Frontend<'_> {
                 self.state.rates = Default::default();
                 self.state.acl_log.reset_counts();
                 self.connections.stats_mut().clear_calls();
-                return self.reply_ok(slot);
+                return self.reply_ok(connection);
             }
-            ConfigCommand::Help => self.reply(slot, help),
+            ConfigCommand::Help => self.reply(connection, help),
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use base::DatabaseIndex;
 use catalog::acl::DEFAULT;
 use catalog::state::databases::mode_name;
 use command::{Error, Spec};
+use env::request::ConnectionId;
 use resp::Protocol;
 use resp::number::parse_integer;
 use status::format::{redis_mode, redis_version, write_modules};
@@ -25,28 +26,33 @@ pub(super) fn is_printable(text: &[u8]) -> bool {
 }
 
 impl Frontend<'_> {
-    pub(super) fn connection_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn connection_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         match (spec.name, args) {
-            ("ping", [_]) => self.ping(slot, None),
-            ("ping", [_, text]) => self.ping(slot, Some(text)),
-            ("echo", [_, text]) => self.reply(slot, |reply| reply.bulk(text)),
-            ("select", [_, index]) => return self.select(slot, index),
-            ("auth", _) => return self.auth(slot, args),
-            ("hello", _) => return self.hello(slot, args[0], &args[1..]),
+            ("ping", [_]) => self.ping(connection, None),
+            ("ping", [_, text]) => self.ping(connection, Some(text)),
+            ("echo", [_, text]) => self.reply(connection, |reply| reply.bulk(text)),
+            ("select", [_, index]) => return self.select(connection, index),
+            ("auth", _) => return self.auth(connection, args),
+            ("hello", _) => return self.hello(connection, args[0], &args[1..]),
             ("quit", _) => {
-                self.reply(slot, |reply| reply.ok());
-                self.close_after_reply(slot);
+                self.reply(connection, |reply| reply.ok());
+                self.close_after_reply(connection);
             }
-            ("reset", _) => self.reset(slot),
+            ("reset", _) => self.reset(connection),
             // Every node serves every key, so there is no mode to switch.
-            ("readonly" | "readwrite" | "asking", _) => return self.reply_ok(slot),
+            ("readonly" | "readwrite" | "asking", _) => return self.reply_ok(connection),
             ("ping", _) => return Err(Error::Arity("ping").text().into_owned().into()),
             (name, _) => return Err(format!("ERR '{name}' isn't answered by this release").into()),
         }
         Ok(())
     }
 
-    fn select(&mut self, slot: u32, arg: &[u8]) -> CommandResult {
+    fn select(&mut self, connection: ConnectionId, arg: &[u8]) -> CommandResult {
         let index = match self.database_index_of(arg) {
             Some(index) => index,
             None => command::args::database_index(arg).map_err(|error| error.text().into_owned())?,
@@ -59,13 +65,13 @@ impl Frontend<'_> {
                 Error::DatabaseIndex.text().into_owned().into()
             });
         }
-        if let Some(client) = self.connections.get(slot) {
+        if let Some(client) = self.connections.get(connection) {
             client.database = index;
         }
-        self.reply_ok(slot)
+        self.reply_ok(connection)
     }
 
-    fn auth(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+    fn auth(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         match args {
             [_, _] if self.state.users.default().user().any_password => {
                 Err("ERR AUTH <password> called without any password configured for the \
@@ -73,12 +79,12 @@ impl Frontend<'_> {
                     .into())
             }
             [command, password] => {
-                self.authenticate(slot, command, DEFAULT, password)?;
-                self.reply_ok(slot)
+                self.authenticate(connection, command, DEFAULT, password)?;
+                self.reply_ok(connection)
             }
             [command, user, password] => {
-                self.authenticate(slot, command, user, password)?;
-                self.reply_ok(slot)
+                self.authenticate(connection, command, user, password)?;
+                self.reply_ok(connection)
             }
             _ => Err(syntax()),
         }
@@ -86,21 +92,27 @@ impl Frontend<'_> {
 
     /// Authenticates the client if user and password match. The parser then lifts the size limits for
     /// unauthenticated requests.
-    fn authenticate(&mut self, slot: u32, command: &[u8], user: &[u8], password: &[u8]) -> CommandResult {
+    fn authenticate(
+        &mut self,
+        connection: ConnectionId,
+        command: &[u8],
+        user: &[u8],
+        password: &[u8],
+    ) -> CommandResult {
         let Some(access) =
             self.state.users.get(user).filter(|access| access.user().accepts(password)).cloned()
         else {
-            self.log_auth_failure(slot, user, command);
+            self.log_auth_failure(connection, user, command);
             return Err(WRONG_PASSWORD.into());
         };
-        if let Some(client) = self.connections.get(slot) {
+        if let Some(client) = self.connections.get(connection) {
             client.set_user(access, true);
         }
         Ok(())
     }
 
     /// HELLO is atomic: it changes nothing unless all its options succeed.
-    fn hello(&mut self, slot: u32, command: &[u8], args: &[&[u8]]) -> CommandResult {
+    fn hello(&mut self, connection: ConnectionId, command: &[u8], args: &[&[u8]]) -> CommandResult {
         let mut protocol = None;
         if let Some(version) = args.first() {
             protocol = Some(match parse_integer(version) {
@@ -132,9 +144,9 @@ impl Frontend<'_> {
             return Err(BAD_NAME.into());
         }
         if let Some((user, password)) = credentials {
-            self.authenticate(slot, command, user, password)?;
+            self.authenticate(connection, command, user, password)?;
         }
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         if !client.authenticated {
             return Err(HELLO_UNAUTHENTICATED.into());
         }
@@ -148,7 +160,7 @@ impl Frontend<'_> {
         let index = client.database;
         let (id, cluster_version) = (self.public_id(id), self.env.cluster_version());
         let mode = self.raft.database(index).map(mode_name).filter(|mode| *mode != "consistent");
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.map(7 + usize::from(mode.is_some()));
             for (field, value) in [("server", "redis"), ("version", redis_version(cluster_version))] {
                 reply.text(field);
@@ -173,9 +185,9 @@ impl Frontend<'_> {
     }
 
     /// RESET: restores the connection's initial state.
-    fn reset(&mut self, slot: u32) {
+    fn reset(&mut self, connection: ConnectionId) {
         let (user, open) = (self.state.users.default().clone(), self.is_passwordless());
-        let Some(client) = self.connections.get(slot) else { return };
+        let Some(client) = self.connections.get(connection) else { return };
         client.protocol = Protocol::Resp2;
         client.database = DatabaseIndex(0);
         client.name = Vec::new();
@@ -189,16 +201,16 @@ impl Frontend<'_> {
         self.state.subscriptions.forget(id);
         self.disable_tracking(id);
         self.end_monitoring(id);
-        self.reply(slot, |reply| reply.simple("RESET"));
+        self.reply(connection, |reply| reply.simple("RESET"));
     }
 
-    pub(super) fn set_name(&mut self, slot: u32, name: &[u8]) -> CommandResult {
+    pub(super) fn set_name(&mut self, connection: ConnectionId, name: &[u8]) -> CommandResult {
         if !is_printable(name) {
             return Err(BAD_NAME.into());
         }
-        if let Some(client) = self.connections.get(slot) {
+        if let Some(client) = self.connections.get(connection) {
             client.name = name.to_vec();
         }
-        self.reply_ok(slot)
+        self.reply_ok(connection)
     }
 }

@@ -12,27 +12,35 @@ use catalog::command::CatalogCommand;
 use catalog::settings::durability::appendfsync;
 use catalog::state::databases::{DatabaseRecord, Holder, Mode, is_consistent};
 use command::Spec;
+use env::request::ConnectionId;
 use resp::Writer;
 use status::info::lag;
 use status::model::{AvailableStatus, DatabaseStatus};
 
 impl Frontend<'_> {
-    pub(super) fn database_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn database_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         match (spec.short_name(), &args[2..]) {
-            ("create", [name, options @ ..]) => self.create_database(slot, name, options, args),
-            ("list", []) => self.list_databases(slot),
-            ("info", [name]) => self.describe_database(slot, name),
-            ("drop", [name]) => self.drop_database(slot, name, false, args),
-            ("drop", [name, option]) if is(option, "force") => self.drop_database(slot, name, true, args),
+            ("create", [name, options @ ..]) => self.create_database(connection, name, options, args),
+            ("list", []) => self.list_databases(connection),
+            ("info", [name]) => self.describe_database(connection, name),
+            ("drop", [name]) => self.drop_database(connection, name, false, args),
+            ("drop", [name, option]) if is(option, "force") => {
+                self.drop_database(connection, name, true, args)
+            }
             ("mode", [name, mode]) => {
                 let ((index, id), mode) = (self.find_database(name)?, self.parse_mode(mode)?);
                 let present = self.raft.catalog().and_then(|meta| meta.database(index));
                 let replaced = present.is_some_and(|(_, present)| present != mode).then_some((index, id));
-                self.change_databases(slot, args, replaced, CatalogCommand::ChangeMode { id, mode })
+                self.change_databases(connection, args, replaced, CatalogCommand::ChangeMode { id, mode })
             }
             ("help", _) => {
                 let container = command::lookup(b"database").expect("DATABASE is in the table");
-                self.reply(slot, |reply| command::introspect::help(container, reply));
+                self.reply(connection, |reply| command::introspect::help(container, reply));
                 Ok(())
             }
             _ => Err(syntax()),
@@ -41,7 +49,7 @@ impl Frontend<'_> {
 
     fn create_database(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         name: &[u8],
         mut options: &[&[u8]],
         args: &[&[u8]],
@@ -72,13 +80,24 @@ impl Frontend<'_> {
             let record = self.raft.catalog()?.databases().get(&index)?;
             (record.name.is_none() && record.mode != mode).then_some((index, record.id))
         });
-        self.change_databases(slot, args, replaced, CatalogCommand::CreateDatabase { name, mode, index })
+        self.change_databases(
+            connection,
+            args,
+            replaced,
+            CatalogCommand::CreateDatabase { name, mode, index },
+        )
     }
 
-    fn drop_database(&mut self, slot: u32, name: &[u8], force: bool, args: &[&[u8]]) -> CommandResult {
+    fn drop_database(
+        &mut self,
+        connection: ConnectionId,
+        name: &[u8],
+        force: bool,
+        args: &[&[u8]],
+    ) -> CommandResult {
         let (index, id) = self.find_database(name)?;
         let replaced = (!force).then_some((index, id));
-        self.change_databases(slot, args, replaced, CatalogCommand::DropDatabase { id, force })
+        self.change_databases(connection, args, replaced, CatalogCommand::DropDatabase { id, force })
     }
 
     /// Submits a catalog change. If it ends the database incarnation `replaced`, that database is first
@@ -86,17 +105,17 @@ impl Frontend<'_> {
     /// meanwhile, and leave it fenced on any node that is partitioned in between.
     fn change_databases(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         args: &[&[u8]],
         replaced: Option<(DatabaseIndex, DatabaseId)>,
         change: CatalogCommand,
     ) -> CommandResult {
         let Some((index, id)) = replaced.filter(|(index, id)| self.raft.database(*index) == Some(*id)) else {
-            self.change_catalog(slot, args, &change);
+            self.change_catalog(connection, args, &change);
             return Ok(());
         };
         if is_consistent(id) {
-            if let Some(ticket) = self.await_catalog_change(slot, args) {
+            if let Some(ticket) = self.await_catalog_change(connection, args) {
                 self.change_if_empty(ticket, (index, id), change);
             }
             return Ok(());
@@ -109,7 +128,7 @@ impl Frontend<'_> {
         if has_keys {
             return Err(not_empty_error(index).into());
         }
-        self.change_catalog(slot, args, &change);
+        self.change_catalog(connection, args, &change);
         Ok(())
     }
 
@@ -128,9 +147,9 @@ impl Frontend<'_> {
         found.ok_or_else(|| format!("ERR there is no database '{}': DATABASE LIST shows all", lossy(arg)))
     }
 
-    fn list_databases(&mut self, slot: u32) -> CommandResult {
+    fn list_databases(&mut self, connection: ConnectionId) -> CommandResult {
         let status = self.inspector().status(self.env.now());
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.array(status.databases.len());
             for database in &status.databases {
                 describe(reply, database, &[], None);
@@ -139,7 +158,7 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    fn describe_database(&mut self, slot: u32, arg: &[u8]) -> CommandResult {
+    fn describe_database(&mut self, connection: ConnectionId, arg: &[u8]) -> CommandResult {
         let (index, _) = self.find_database(arg)?;
         let Some(meta) = self.raft.catalog() else { return Ok(()) };
         let waits_for =
@@ -149,7 +168,7 @@ impl Frontend<'_> {
             return Err("ERR the database has just been dropped".into());
         };
         let available = self.available.available_status(self.env, self.raft, self.env.now());
-        self.reply(slot, |reply| describe(reply, &database, &waits_for, available.as_ref()));
+        self.reply(connection, |reply| describe(reply, &database, &waits_for, available.as_ref()));
         Ok(())
     }
 }

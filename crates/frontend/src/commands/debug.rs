@@ -5,6 +5,7 @@ use super::sihai::parse_node_id;
 use crate::frontend::Frontend;
 use base::Duration;
 use env::api::Level;
+use env::request::ConnectionId;
 use resp::number::parse_integer;
 
 /// The longest DEBUG SLEEP, in seconds.
@@ -13,7 +14,7 @@ const SLEEP_S_MAX: f64 = 3600.0;
 const DROP_USAGE: &str = "ERR DEBUG DROP takes a node's id, and 1 to drop its messages or 0 to accept them";
 
 impl Frontend<'_> {
-    pub(super) fn debug_command(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn debug_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         match (args[1].to_ascii_lowercase().as_slice(), &args[2..]) {
             // Unlike in Redis, only the calling client waits.
             (b"sleep", [seconds]) => {
@@ -21,7 +22,7 @@ impl Frontend<'_> {
                 let seconds = seconds.filter(|seconds| (0.0..=SLEEP_S_MAX).contains(seconds));
                 let seconds =
                     seconds.ok_or("ERR the time to sleep must be a number of seconds from 0 to 3600")?;
-                self.begin_sleep(slot, args, Duration::from_nanos((seconds * 1e9) as u64));
+                self.begin_sleep(connection, args, Duration::from_nanos((seconds * 1e9) as u64));
             }
             (b"isolate", [switch]) => {
                 let on = match *switch {
@@ -43,28 +44,28 @@ impl Frontend<'_> {
                         },
                     );
                 }
-                return self.reply_ok(slot);
+                return self.reply_ok(connection);
             }
-            (b"drop", [node, switch]) => return self.debug_drop(slot, node, switch),
+            (b"drop", [node, switch]) => return self.debug_drop(connection, node, switch),
             (b"drop", _) => return Err(DROP_USAGE.into()),
-            (b"journey", traced) => return self.debug_journey(slot, traced),
+            (b"journey", traced) => return self.debug_journey(connection, traced),
             (b"set-active-expire", [switch]) => {
                 let active = parse_integer(switch).ok_or("ERR value is not an integer or out of range")? != 0;
                 self.raft.set_active_expire(active);
-                return self.reply_ok(slot);
+                return self.reply_ok(connection);
             }
             (b"stringmatch-len", [length, pattern]) => {
                 let length = parse_integer(length).and_then(|length| usize::try_from(length).ok());
                 let length = length.filter(|length| *length <= 1 << 20);
                 let length = length.ok_or("ERR value is not an integer or out of range")?;
                 let matches = command::glob::matches(pattern, &vec![b'a'; length]);
-                self.reply(slot, |reply| reply.integer(i64::from(matches)));
+                self.reply(connection, |reply| reply.integer(i64::from(matches)));
             }
             // For testing how a client library handles errors.
             (b"error", [text]) => {
                 return Err(String::from_utf8_lossy(text).replace(['\r', '\n'], " ").into());
             }
-            (b"help", []) => self.reply(slot, |reply| {
+            (b"help", []) => self.reply(connection, |reply| {
                 const LINES: [&str; 19] = [
                     "DEBUG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
                     "DROP <node-id> <0|1>",
@@ -101,7 +102,7 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    fn debug_drop(&mut self, slot: u32, node: &[u8], switch: &[u8]) -> CommandResult {
+    fn debug_drop(&mut self, connection: ConnectionId, node: &[u8], switch: &[u8]) -> CommandResult {
         let node = parse_node_id(node)?;
         let text = match switch {
             b"1" if !self.env.peers().contains_key(&node) => {
@@ -120,6 +121,6 @@ impl Frontend<'_> {
         if let Some(text) = text {
             self.env.log(Level::Warn, text);
         }
-        self.reply_ok(slot)
+        self.reply_ok(connection)
     }
 }

@@ -5,6 +5,7 @@ use crate::connection::ReplyMode;
 use crate::frontend::Frontend;
 use command::Spec;
 use command::spec::Group;
+use env::request::ConnectionId;
 use env::trace::TraceKey;
 use env::trace::record::{Kind, Trace};
 
@@ -19,9 +20,9 @@ fn is_traceable(spec: &Spec) -> bool {
 impl Frontend<'_> {
     /// Executes a command and replies with a pair: its reply, and its trace events as lines. Without a
     /// command, replies with the traces of the slow log.
-    pub(super) fn debug_journey(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn debug_journey(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         if args.is_empty() {
-            self.reply_slow_traces(slot);
+            self.reply_slow_traces(connection);
             return Ok(());
         }
         let spec = command::resolve(args).map_err(|error| error.text().into_owned())?;
@@ -32,13 +33,13 @@ impl Frontend<'_> {
         if self.state.pause.is_on() {
             return Err("TRYAGAIN not executed: clients are paused (CLIENT PAUSE); retry later".into());
         }
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         if client.pending() > 0 {
             return Err("ERR a part of a transaction can't be traced by itself. Use DEBUG JOURNEY EXEC to trace all of it".into());
         }
         if client.reply_mode != ReplyMode::On {
             // Replies are off, so the trace would be discarded.
-            self.dispatch_command(slot, args);
+            self.dispatch_command(connection, args);
             return Ok(());
         }
         let (id, arrived) = (client.id, client.arrived);
@@ -46,10 +47,10 @@ impl Frontend<'_> {
         self.env.tracer_mut().begin(arrived, name);
         self.env.tracer_mut().record(arrived, name, None, Kind::Arrived, 0);
         // No push may come between the two elements of the reply.
-        self.connections.hold_pushes(slot);
-        self.reply(slot, |reply| reply.array(2));
-        self.dispatch_command(slot, args);
-        if let Some(client) = self.connections.get(slot) {
+        self.connections.hold_pushes(connection);
+        self.reply(connection, |reply| reply.array(2));
+        self.dispatch_command(connection, args);
+        if let Some(client) = self.connections.get(connection) {
             client.suspended |= client.pending() > 0;
         }
         self.finish_traces();
@@ -57,7 +58,7 @@ impl Frontend<'_> {
     }
 
     /// Replies with the traces of the slow log's commands, newest first.
-    fn reply_slow_traces(&mut self, slot: u32) {
+    fn reply_slow_traces(&mut self, connection: ConnectionId) {
         let me = self.env.me();
         let all: Vec<(String, Vec<String>)> = self
             .state
@@ -65,7 +66,7 @@ impl Frontend<'_> {
             .iter()
             .map(|(_, trace)| (trace.title(), Trace::lines(&trace.events, me)))
             .collect();
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.array(all.len());
             for (title, lines) in &all {
                 reply.array(2);

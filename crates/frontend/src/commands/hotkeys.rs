@@ -6,6 +6,7 @@ use crate::frontend::Frontend;
 use base::{Duration, Slot};
 use command::Spec;
 use command::scatter::slot_stats;
+use env::request::ConnectionId;
 use resp::Writer;
 use resp::number::parse_integer;
 use std::borrow::Cow;
@@ -51,7 +52,12 @@ fn parse_options(mut rest: &[&[u8]]) -> Result<Options, Cow<'static, str>> {
 }
 
 impl Frontend<'_> {
-    pub(super) fn hotkeys_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn hotkeys_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         let is_active =
             self.connections.traffic().hot_keys.as_ref().is_some_and(|session| session.is_active());
         match (spec.short_name(), is_active) {
@@ -66,10 +72,10 @@ impl Frontend<'_> {
                 return Err("ERR hotkey tracking session in progress, stop tracking first".into());
             }
             ("reset", false) => self.connections.traffic().hot_keys = None,
-            ("help", _) => return self.reply_help(slot, "hotkeys"),
+            ("help", _) => return self.reply_help(connection, "hotkeys"),
             (name, _) => {
                 let (session, now) = (self.connections.traffic().hot_keys.take(), self.moment());
-                self.reply(slot, |reply| match session.as_ref().filter(|_| name == "get") {
+                self.reply(connection, |reply| match session.as_ref().filter(|_| name == "get") {
                     Some(session) => write_session(session, now, reply),
                     None => reply.null(),
                 });
@@ -77,7 +83,7 @@ impl Frontend<'_> {
                 return Ok(());
             }
         }
-        self.reply_ok(slot)
+        self.reply_ok(connection)
     }
 
     /// Stops the session if its duration has passed.

@@ -6,20 +6,26 @@ use crate::diagnostics::gather::GATHER;
 use crate::frontend::Frontend;
 use base::Duration;
 use command::Spec;
+use env::request::ConnectionId;
 use std::fmt::Write;
 
 /// The bar heights of LATENCY GRAPH, lowest first.
 const BARS: [char; 4] = ['_', 'o', 'O', '#'];
 
 impl Frontend<'_> {
-    pub(super) fn latency_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn latency_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         match (spec.short_name(), &args[2..]) {
             ("latest", _) => {
                 let latest = self.connections.stats().spikes().iter().filter_map(|(name, spikes)| {
                     spikes.samples.back().map(|(at_s, ms)| (*name, [*at_s, *ms, spikes.max_ms]))
                 });
                 let latest: Vec<(&str, [u64; 3])> = latest.collect();
-                self.reply(slot, |reply| {
+                self.reply(connection, |reply| {
                     reply.array(latest.len());
                     for (name, numbers) in latest {
                         reply.array(4);
@@ -31,7 +37,7 @@ impl Frontend<'_> {
             ("history", [event]) => {
                 let samples =
                     self.spikes_of(event).map(|(_, spikes)| spikes.samples.clone()).unwrap_or_default();
-                self.reply(slot, |reply| {
+                self.reply(connection, |reply| {
                     reply.array(samples.len());
                     for (at_s, ms) in samples {
                         reply.array(2);
@@ -42,21 +48,21 @@ impl Frontend<'_> {
             }
             ("reset", events) => {
                 let count = self.connections.stats_mut().clear_spikes(events);
-                self.reply(slot, |reply| reply.count(count as u64));
+                self.reply(connection, |reply| reply.count(count as u64));
             }
             ("graph", [event]) => {
                 let now_s = self.env.wall().0 / 1000;
                 let graph = self.spikes_of(event).map(|(name, spikes)| graph(name, spikes, now_s));
                 let graph =
                     graph.ok_or_else(|| format!("ERR No samples available for event '{}'", lossy(event)))?;
-                self.reply(slot, |reply| reply.verbatim(*b"txt", graph.as_bytes()));
+                self.reply(connection, |reply| reply.verbatim(*b"txt", graph.as_bytes()));
             }
             ("doctor", _) => {
                 let advice = self.latency_advice();
-                self.reply(slot, |reply| reply.verbatim(*b"txt", advice.as_bytes()));
+                self.reply(connection, |reply| reply.verbatim(*b"txt", advice.as_bytes()));
             }
-            ("histogram", names) => self.histograms(slot, names),
-            ("help", _) => return self.reply_help(slot, "latency"),
+            ("histogram", names) => self.histograms(connection, names),
+            ("help", _) => return self.reply_help(connection, "latency"),
             _ => return Err(command::Error::Arity(spec.name).text().into_owned().into()),
         }
         Ok(())
@@ -69,7 +75,7 @@ impl Frontend<'_> {
     }
 
     /// LATENCY HISTOGRAM of the named commands, or of all. Commands that were never called are omitted.
-    fn histograms(&mut self, slot: u32, names: &[&[u8]]) {
+    fn histograms(&mut self, connection: ConnectionId, names: &[&[u8]]) {
         let stats = self.connections.stats();
         let mut wanted: Vec<&'static str> = Vec::new();
         for name in names {
@@ -84,7 +90,7 @@ impl Frontend<'_> {
             .filter(|(name, _)| names.is_empty() || wanted.contains(name))
             .map(|(name, calls)| (name, calls.calls(), calls.histogram()))
             .collect();
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.map(found.len());
             for (name, calls, histogram) in found {
                 reply.text(name);

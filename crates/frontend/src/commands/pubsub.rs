@@ -5,11 +5,17 @@ use crate::connection::ReplyMode;
 use crate::frontend::Frontend;
 use bytes::Bytes;
 use command::Spec;
+use env::request::ConnectionId;
 use env::wire::broadcast::{BroadcastRequest, Kind};
 use resp::Protocol;
 
 impl Frontend<'_> {
-    pub(super) fn pubsub_command(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn pubsub_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         let bytes = |arg: &[u8]| Bytes::copy_from_slice(arg);
         let action = match spec.name {
             "subscribe" => (Kind::Channel, true),
@@ -21,41 +27,49 @@ impl Frontend<'_> {
             "publish" | "spublish" => {
                 let (channel, message) = (bytes(args[1]), bytes(args[2]));
                 let sharded = spec.name == "spublish";
-                self.broadcast(slot, BroadcastRequest::Publish { sharded, channel, message });
+                self.broadcast(connection, BroadcastRequest::Publish { sharded, channel, message });
                 return Ok(());
             }
-            _ => return self.pubsub_introspect(slot, spec, &args[1..]),
+            _ => return self.pubsub_introspect(connection, spec, &args[1..]),
         };
         match action {
-            (kind, true) => self.subscribe(slot, spec, kind, &args[1..]),
-            (kind, false) => self.unsubscribe(slot, spec, kind, &args[1..]),
+            (kind, true) => self.subscribe(connection, spec, kind, &args[1..]),
+            (kind, false) => self.unsubscribe(connection, spec, kind, &args[1..]),
         }
         Ok(())
     }
 
-    fn pubsub_introspect(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) -> CommandResult {
+    fn pubsub_introspect(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         if spec.short_name() == "help" {
             let container = command::lookup(b"pubsub").expect("PUBSUB is in the table");
-            self.reply(slot, |reply| command::introspect::help(container, reply));
+            self.reply(connection, |reply| command::introspect::help(container, reply));
             return Ok(());
         }
         let request = introspection_request(spec, &args[1..]);
-        self.broadcast(slot, request.ok_or_else(|| command::Error::Arity(spec.name).text().into_owned())?);
+        self.broadcast(
+            connection,
+            request.ok_or_else(|| command::Error::Arity(spec.name).text().into_owned())?,
+        );
         Ok(())
     }
 
-    fn subscribe(&mut self, slot: u32, spec: &Spec, kind: Kind, names: &[&[u8]]) {
-        let Some(client) = self.connections.get(slot) else { return };
+    fn subscribe(&mut self, connection: ConnectionId, spec: &Spec, kind: Kind, names: &[&[u8]]) {
+        let Some(client) = self.connections.get(connection) else { return };
         let id = client.id;
         for name in names {
             let count = self.state.subscriptions.add(id, kind, name);
-            self.update_subscribed(slot);
-            self.confirm_subscription(slot, spec.name, Some(name), count);
+            self.update_subscribed(connection);
+            self.confirm_subscription(connection, spec.name, Some(name), count);
         }
     }
 
-    fn unsubscribe(&mut self, slot: u32, spec: &Spec, kind: Kind, names: &[&[u8]]) {
-        let Some(client) = self.connections.get(slot) else { return };
+    fn unsubscribe(&mut self, connection: ConnectionId, spec: &Spec, kind: Kind, names: &[&[u8]]) {
+        let Some(client) = self.connections.get(connection) else { return };
         let id = client.id;
         let all = if names.is_empty() { self.state.subscriptions.of(id, kind) } else { Vec::new() };
         let names = names.iter().copied().chain(all.iter().map(|name| &name[..]));
@@ -63,43 +77,49 @@ impl Frontend<'_> {
         for name in names {
             none = false;
             let count = self.state.subscriptions.remove(id, kind, name);
-            self.update_subscribed(slot);
-            self.confirm_subscription(slot, spec.name, Some(name), count);
+            self.update_subscribed(connection);
+            self.confirm_subscription(connection, spec.name, Some(name), count);
         }
         if none {
             let [channels, patterns, sharded] = self.state.subscriptions.counts(id);
             let count = if kind == Kind::Sharded { sharded } else { channels + patterns };
-            self.confirm_subscription(slot, spec.name, None, count);
+            self.confirm_subscription(connection, spec.name, None, count);
         }
     }
 
-    fn update_subscribed(&mut self, slot: u32) {
-        if let Some(client) = self.connections.get(slot) {
+    fn update_subscribed(&mut self, connection: ConnectionId) {
+        if let Some(client) = self.connections.get(connection) {
             client.subscribed = self.state.subscriptions.is_subscribed(client.id);
         }
     }
 
     /// Sends a (un)subscribe confirmation. Like all push messages, it ignores CLIENT REPLY.
-    fn confirm_subscription(&mut self, slot: u32, command: &str, name: Option<&[u8]>, count: usize) {
-        let Some(client) = self.connections.get(slot) else { return };
+    fn confirm_subscription(
+        &mut self,
+        connection: ConnectionId,
+        command: &str,
+        name: Option<&[u8]>,
+        count: usize,
+    ) {
+        let Some(client) = self.connections.get(connection) else { return };
         let mode = std::mem::replace(&mut client.reply_mode, ReplyMode::On);
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.push(3);
             reply.text(command);
             reply.bulk_or_null(name);
             reply.count(count as u64);
         });
-        if let Some(client) = self.connections.get(slot) {
+        if let Some(client) = self.connections.get(connection) {
             client.reply_mode = mode;
         }
     }
 
     /// PING. For a subscribed RESP2 client, the reply has the form of a message.
-    pub(super) fn ping(&mut self, slot: u32, text: Option<&[u8]>) {
-        let Some(client) = self.connections.get(slot) else { return };
+    pub(super) fn ping(&mut self, connection: ConnectionId, text: Option<&[u8]>) {
+        let Some(client) = self.connections.get(connection) else { return };
         let subscribed =
             client.protocol == Protocol::Resp2 && self.state.subscriptions.is_subscribed(client.id);
-        self.reply(slot, |reply| match text {
+        self.reply(connection, |reply| match text {
             text if subscribed => {
                 reply.array(2);
                 reply.text("pong");

@@ -3,15 +3,16 @@
 
 use super::{CommandResult, is, lossy, syntax};
 use crate::frontend::Frontend;
+use env::request::ConnectionId;
 use keyspace::rdb;
 use resp::number::parse_integer;
 
 impl Frontend<'_> {
-    pub(super) fn replconf_command(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn replconf_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let (pairs, []) = args[1..].as_chunks::<2>() else {
             return Err(syntax());
         };
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         for [option, value] in pairs {
             if is(option, "ack") {
                 // An ACK gets no reply, which would land in the replication stream.
@@ -61,7 +62,7 @@ impl Frontend<'_> {
                 return Err(format!("ERR Unrecognized REPLCONF option: {}", lossy(option)).into());
             }
         }
-        self.reply_ok(slot)
+        self.reply_ok(connection)
     }
 }
 

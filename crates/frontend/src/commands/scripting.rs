@@ -9,6 +9,7 @@ use catalog::state::scripts::{LibraryRecord, RestorePolicy};
 use command::{Spec, glob};
 use coordinator::scripts::jobs::KillTarget;
 use env::Io;
+use env::request::ConnectionId;
 use keyspace::rdb;
 use resp::Writer;
 use script::Sha;
@@ -21,16 +22,21 @@ const LIBRARY: u8 = 245;
 const STRING: u8 = 0;
 
 impl Frontend<'_> {
-    pub(super) fn script_command(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn script_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         match (spec.short_name(), &args[2..]) {
             ("load", [text]) => {
-                self.check_script(slot, Bytes::copy_from_slice(text));
+                self.check_script(connection, Bytes::copy_from_slice(text));
                 Ok(())
             }
             ("show", [name]) => {
                 let source = Sha::parse(name).and_then(|sha| self.coordinator.script_source(self.raft, sha));
                 let source = source.ok_or("NOSCRIPT No matching script.")?;
-                self.reply(slot, |reply| reply.bulk(&source));
+                self.reply(connection, |reply| reply.bulk(&source));
                 Ok(())
             }
             ("exists", names) => {
@@ -41,7 +47,7 @@ impl Frontend<'_> {
                             .is_some_and(|sha| self.coordinator.script_source(self.raft, sha).is_some())
                     })
                     .collect();
-                self.reply(slot, |reply| {
+                self.reply(connection, |reply| {
                     reply.array(known.len());
                     known.iter().for_each(|known| reply.integer(i64::from(*known)));
                 });
@@ -53,25 +59,25 @@ impl Frontend<'_> {
                     [option] if is(option, "sync") || is(option, "async") => {}
                     _ => return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into()),
                 }
-                self.change_catalog(slot, args, &CatalogCommand::FlushScripts);
+                self.change_catalog(connection, args, &CatalogCommand::FlushScripts);
                 Ok(())
             }
             ("kill", _) => {
                 self.coordinator.scripts().kill(KillTarget::Scripts)?;
-                self.reply_ok(slot)
+                self.reply_ok(connection)
             }
-            ("debug", [option]) if is(option, "no") => self.reply_ok(slot),
+            ("debug", [option]) if is(option, "no") => self.reply_ok(connection),
             ("debug", [option]) if is(option, "yes") || is(option, "sync") => {
                 Err("ERR there is no debugger for scripts; use redis.log to write to the node's log".into())
             }
             ("debug", _) => Err("ERR Use SCRIPT DEBUG YES/SYNC/NO".into()),
-            _ => self.reply_help(slot, "script"),
+            _ => self.reply_help(connection, "script"),
         }
     }
 
     pub(super) fn function_command(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> CommandResult {
@@ -94,12 +100,12 @@ impl Frontend<'_> {
                 {
                     return Err(format!("ERR Library '{}' already exists", header.name).into());
                 }
-                self.load_libraries(slot, vec![Bytes::copy_from_slice(code)], policy, true);
+                self.load_libraries(connection, vec![Bytes::copy_from_slice(code)], policy, true);
                 Ok(())
             }
             ("delete", [name]) => {
                 self.change_catalog(
-                    slot,
+                    connection,
                     args,
                     &CatalogCommand::DeleteLibrary { name: lossy(name).into_owned() },
                 );
@@ -112,11 +118,11 @@ impl Frontend<'_> {
                     [_] => return Err("ERR FUNCTION FLUSH only supports SYNC|ASYNC option".into()),
                     _ => return Err(wrong_arity("flush")),
                 }
-                self.change_catalog(slot, args, &CatalogCommand::FlushLibraries);
+                self.change_catalog(connection, args, &CatalogCommand::FlushLibraries);
                 Ok(())
             }
-            ("list", options) => self.list_libraries(slot, options),
-            ("stats", _) => self.function_stats(slot),
+            ("list", options) => self.list_libraries(connection, options),
+            ("stats", _) => self.function_stats(connection),
             ("dump", _) => {
                 let Some(meta) = self.raft.catalog() else { return Err(no_catalog()) };
                 let mut all = Vec::new();
@@ -127,7 +133,7 @@ impl Frontend<'_> {
                     all.extend_from_slice(&dump[1..dump.len() - rdb::DUMP_FOOTER_BYTES]);
                 }
                 let dump = rdb::seal(all);
-                self.reply(slot, |reply| reply.bulk(&dump));
+                self.reply(connection, |reply| reply.bulk(&dump));
                 Ok(())
             }
             ("restore", [payload, options @ ..]) => {
@@ -143,14 +149,14 @@ impl Frontend<'_> {
                 };
                 self.check_library_memory()?;
                 let texts = libraries_in_dump(payload)?;
-                self.load_libraries(slot, texts, policy, false);
+                self.load_libraries(connection, texts, policy, false);
                 Ok(())
             }
             ("kill", _) => {
                 self.coordinator.scripts().kill(KillTarget::Functions)?;
-                self.reply_ok(slot)
+                self.reply_ok(connection)
             }
-            _ => self.reply_help(slot, "function"),
+            _ => self.reply_help(connection, "function"),
         }
     }
 
@@ -160,7 +166,7 @@ impl Frontend<'_> {
         if self.raft.memory().is_full() { Err(OUT_OF_MEMORY.into()) } else { Ok(()) }
     }
 
-    fn list_libraries(&mut self, slot: u32, options: &[&[u8]]) -> CommandResult {
+    fn list_libraries(&mut self, connection: ConnectionId, options: &[&[u8]]) -> CommandResult {
         let (mut pattern, mut with_code) = (None, false);
         let mut rest = options.iter();
         while let Some(option) = rest.next() {
@@ -184,21 +190,21 @@ impl Frontend<'_> {
             })
             .cloned()
             .collect();
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.array(libraries.len());
             libraries.iter().for_each(|library| describe(library, with_code, reply));
         });
         Ok(())
     }
 
-    fn function_stats(&mut self, slot: u32) -> CommandResult {
+    fn function_stats(&mut self, connection: ConnectionId) -> CommandResult {
         let Some(meta) = self.raft.catalog() else { return Err(no_catalog()) };
         let scripts = meta.scripts();
         let (libraries, functions) = (scripts.libraries().len(), scripts.function_count());
         let now = self.env.now();
         let running = self.coordinator.scripts().running().find(|job| job.is_function);
         let running = running.map(|job| (job.args.clone(), now.since(job.since)));
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.map(2);
             reply.text("running_script");
             match running {

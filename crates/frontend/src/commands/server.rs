@@ -6,6 +6,7 @@ use base::{DatabaseIndex, Duration, Time};
 use catalog::command::CatalogCommand;
 use catalog::state::databases::{is_available, is_consistent};
 use command::{Error, Spec};
+use env::request::ConnectionId;
 use resp::Writer;
 use resp::number::parse_integer;
 use status::format::redis_version;
@@ -20,16 +21,21 @@ fn parse_deadline(now: Time, timeout: &[u8]) -> Result<Option<Time>, Cow<'static
 }
 
 impl Frontend<'_> {
-    pub(super) fn server_command(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn server_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         match (spec.name, args) {
             ("info", _) => {
-                let text = info(&self.status_for(slot), self.env.config(), &args[1..]);
-                self.reply(slot, |reply| reply.verbatim(*b"txt", text.as_bytes()));
+                let text = info(&self.status_for(connection), self.env.config(), &args[1..]);
+                self.reply(connection, |reply| reply.verbatim(*b"txt", text.as_bytes()));
                 Ok(())
             }
             ("time", _) => {
                 let (wall, micros) = (self.env.wall().0, u64::from(self.env.clock().micros(self.env.now())));
-                self.reply(slot, |reply| {
+                self.reply(connection, |reply| {
                     reply.array(2);
                     reply.text(&(wall / 1000).to_string());
                     reply.text(&(wall % 1000 * 1000 + micros).to_string());
@@ -43,30 +49,43 @@ impl Frontend<'_> {
                     env!("CARGO_PKG_VERSION"),
                 )
                 .map_err(|error| error.text().into_owned())?;
-                self.reply(slot, |reply| reply.verbatim(*b"txt", drawing.as_bytes()));
+                self.reply(connection, |reply| reply.verbatim(*b"txt", drawing.as_bytes()));
                 Ok(())
             }
-            ("swapdb", [_, a, b]) => self.swap_databases(slot, a, b, args),
-            ("wait", [_, replicas, timeout]) => self.wait_command(slot, replicas, timeout),
-            ("waitaof", [_, own, replicas, timeout]) => self.waitaof_command(slot, own, replicas, timeout),
+            ("swapdb", [_, a, b]) => self.swap_databases(connection, a, b, args),
+            ("wait", [_, replicas, timeout]) => self.wait_command(connection, replicas, timeout),
+            ("waitaof", [_, own, replicas, timeout]) => {
+                self.waitaof_command(connection, own, replicas, timeout)
+            }
             _ => match spec.name.split_once('|') {
-                Some(("config", _)) => self.config_command(slot, args),
-                Some(("memory", name)) => self.memory_command(slot, name),
-                _ => self.describe_commands(slot, spec, args),
+                Some(("config", _)) => self.config_command(connection, args),
+                Some(("memory", name)) => self.memory_command(connection, name),
+                _ => self.describe_commands(connection, spec, args),
             },
         }
     }
 
-    fn describe_commands(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) -> CommandResult {
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+    fn describe_commands(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let mut bytes = Vec::new();
         command::introspect::command(spec, args, &mut Writer::new(&mut bytes, client.protocol))
             .map_err(|error| error.text().into_owned())?;
-        self.reply(slot, |reply| reply.raw(&bytes));
+        self.reply(connection, |reply| reply.raw(&bytes));
         Ok(())
     }
 
-    fn swap_databases(&mut self, slot: u32, a: &[u8], b: &[u8], args: &[&[u8]]) -> CommandResult {
+    fn swap_databases(
+        &mut self,
+        connection: ConnectionId,
+        a: &[u8],
+        b: &[u8],
+        args: &[&[u8]],
+    ) -> CommandResult {
         let index = |arg: &[u8]| parse_integer(arg).and_then(|number| i32::try_from(number).ok());
         let a = index(a).ok_or("ERR invalid first DB index")?;
         let b = index(b).ok_or("ERR invalid second DB index")?;
@@ -78,33 +97,39 @@ impl Frontend<'_> {
             return Err(Error::DatabaseIndex.text().into_owned().into());
         };
         if a == b {
-            return self.reply_ok(slot);
+            return self.reply_ok(connection);
         }
-        self.change_catalog(slot, args, &CatalogCommand::SwapDatabases { a, b });
+        self.change_catalog(connection, args, &CatalogCommand::SwapDatabases { a, b });
         Ok(())
     }
 
     /// WAIT. All earlier commands of the connection are acknowledged by now, so in a consistent database they
     /// are durable on a quorum. When the other replicas get them isn't known, so this replies at once with
     /// the guaranteed count. Only an available database really waits.
-    fn wait_command(&mut self, slot: u32, replicas: &[u8], timeout: &[u8]) -> CommandResult {
+    fn wait_command(&mut self, connection: ConnectionId, replicas: &[u8], timeout: &[u8]) -> CommandResult {
         let replicas = parse_integer(replicas).ok_or_else(|| Error::NotAnInteger.text().into_owned())?;
         let deadline = parse_deadline(self.env.now(), timeout)?;
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let index = client.database;
         if self.raft.database(index).is_some_and(is_available) {
-            self.begin_replica_wait(slot, replicas.max(0) as usize, deadline);
+            self.begin_replica_wait(connection, replicas.max(0) as usize, deadline);
             return Ok(());
         }
         let guaranteed =
             self.raft.database(index).map_or(0, |database| self.raft.guaranteed_replicas(database));
-        self.reply(slot, |reply| reply.count(guaranteed as u64));
+        self.reply(connection, |reply| reply.count(guaranteed as u64));
         Ok(())
     }
 
     /// WAITAOF. One of the disks that are guaranteed to hold all acknowledged writes is reported as the local
     /// one.
-    fn waitaof_command(&mut self, slot: u32, own: &[u8], replicas: &[u8], timeout: &[u8]) -> CommandResult {
+    fn waitaof_command(
+        &mut self,
+        connection: ConnectionId,
+        own: &[u8],
+        replicas: &[u8],
+        timeout: &[u8],
+    ) -> CommandResult {
         if !parse_integer(own).is_some_and(|own| (0..=1).contains(&own)) {
             return Err("ERR value is out of range, value must between 0 and 1".into());
         }
@@ -112,7 +137,7 @@ impl Frontend<'_> {
             return Err("ERR value is out of range, must be positive".into());
         }
         let deadline = parse_deadline(self.env.now(), timeout)?;
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let (index, is_assembling) = (client.database, client.is_assembling());
         let guaranteed = if self.raft.database(index).is_none_or(is_consistent) {
             self.raft.guaranteed_disks() as u64
@@ -120,11 +145,11 @@ impl Frontend<'_> {
             u64::from(!self.env.fsync().is_every_second())
         } else {
             // Only the local disk can be vouched for, and it may not be synced yet.
-            let ticket = self.connections.ticket(slot, None);
+            let ticket = self.connections.ticket(connection, None);
             self.wait_for_local_sync(ticket, deadline);
             return Ok(());
         };
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.array(2);
             reply.count(guaranteed.min(1));
             reply.count(guaranteed.saturating_sub(1));
@@ -132,23 +157,23 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    fn memory_command(&mut self, slot: u32, name: &str) -> CommandResult {
+    fn memory_command(&mut self, connection: ConnectionId, name: &str) -> CommandResult {
         match name {
             "help" => {
                 let container = command::lookup(b"memory").expect("MEMORY is in the table");
-                self.reply(slot, |reply| command::introspect::help(container, reply));
+                self.reply(connection, |reply| command::introspect::help(container, reply));
             }
-            "stats" => self.memory_stats(slot),
+            "stats" => self.memory_stats(connection),
             "doctor" => {
                 let advice = self.memory_advice();
-                self.reply(slot, |reply| reply.verbatim(*b"txt", advice.as_bytes()));
+                self.reply(connection, |reply| reply.verbatim(*b"txt", advice.as_bytes()));
             }
             "malloc-stats" => {
-                self.reply(slot, |reply| reply.text("Stats not supported for the current allocator"));
+                self.reply(connection, |reply| reply.text("Stats not supported for the current allocator"));
             }
             "purge" => {
                 self.raft.purge_memory(self.env);
-                return self.reply_ok(slot);
+                return self.reply_ok(connection);
             }
             other => {
                 return Err(format!(
@@ -161,7 +186,7 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    fn memory_stats(&mut self, slot: u32) {
+    fn memory_stats(&mut self, connection: ConnectionId) {
         let status = self.inspector().status(self.env.now());
         let own = || status.groups.iter().filter_map(|group| group.local.as_ref());
         let keys: u64 = own().map(|own| own.keys).sum();
@@ -178,7 +203,7 @@ impl Frontend<'_> {
             ("keys.bytes-per-key", dataset.checked_div(keys).unwrap_or(0)),
             ("dataset.bytes", dataset),
         ];
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.map(fields.len());
             for (name, value) in fields {
                 reply.text(name);

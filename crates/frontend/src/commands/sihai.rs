@@ -7,32 +7,38 @@ use crate::frontend::Frontend;
 use base::NodeId;
 use catalog::command::CatalogCommand;
 use command::Spec;
+use env::request::ConnectionId;
 use env::wire::gather::Topic;
 use resp::number::parse_integer;
 use status::json::status_json;
 use std::borrow::Cow;
 
 impl Frontend<'_> {
-    pub(super) fn sihai_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn sihai_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
         match spec.short_name() {
             "status" => {
                 let text = status_json(&self.inspector().status(self.env.now()));
-                self.reply(slot, |reply| reply.text(&text));
+                self.reply(connection, |reply| reply.text(&text));
                 Ok(())
             }
-            "gather" => self.gather(slot, &args[2..]),
-            "backup" => self.backup_command(slot, args),
-            "restore" => self.restore_command(slot, args),
-            "remove" => self.remove_node(slot, args),
+            "gather" => self.gather(connection, &args[2..]),
+            "backup" => self.backup_command(connection, args),
+            "restore" => self.restore_command(connection, args),
+            "remove" => self.remove_node(connection, args),
             _ => {
                 let container = command::lookup(b"sihai").expect("SIHAI is in the table");
-                self.reply(slot, |reply| command::introspect::help(container, reply));
+                self.reply(connection, |reply| command::introspect::help(container, reply));
                 Ok(())
             }
         }
     }
 
-    fn gather(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+    fn gather(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         self.state.history.exclude_command();
         let topic = match (args[0].to_ascii_lowercase().as_slice(), &args[1..]) {
             (b"status", []) => Topic::Status,
@@ -43,33 +49,37 @@ impl Frontend<'_> {
                 Topic::History { since_ms: since_ms.ok_or_else(error)? }
             }
             (b"transactions", []) => Topic::Transactions,
-            (b"slowlog", []) => self.require(slot, &[b"slowlog", b"get"]).map(|()| Topic::SlowLog)?,
-            (b"clients", []) => self.require(slot, &[b"client", b"list"]).map(|()| Topic::Clients)?,
+            (b"slowlog", []) => self.require(connection, &[b"slowlog", b"get"]).map(|()| Topic::SlowLog)?,
+            (b"clients", []) => self.require(connection, &[b"client", b"list"]).map(|()| Topic::Clients)?,
             _ => {
                 return Err(
                     "ERR SIHAI GATHER takes STATUS, HISTORY [since-unix-ms], TRANSACTIONS, SLOWLOG or CLIENTS".into(),
                 );
             }
         };
-        self.begin_gather(slot, topic);
+        self.begin_gather(connection, topic);
         Ok(())
     }
 
     /// Fails unless the client's user may run this command.
-    fn require(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+    fn require(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let spec = command::resolve(args).expect("the command is in the table");
-        let Some(denied) = self.acl_denial(slot, spec, args) else { return Ok(()) };
-        self.log_acl_denial(slot, spec, args, denied, Context::Toplevel);
+        let Some(denied) = self.acl_denial(connection, spec, args) else { return Ok(()) };
+        self.log_acl_denial(connection, spec, args, denied, Context::Toplevel);
         Err(denied.text(spec).into())
     }
 
-    fn remove_node(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+    fn remove_node(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let (id, force) = match &args[2..] {
             [object, id] if is(object, "node") => (id, false),
             [object, id, option] if is(object, "node") && is(option, "force") => (id, true),
             _ => return Err(syntax()),
         };
-        self.change_catalog(slot, args, &CatalogCommand::RemoveNode { node: parse_node_id(id)?, force });
+        self.change_catalog(
+            connection,
+            args,
+            &CatalogCommand::RemoveNode { node: parse_node_id(id)?, force },
+        );
         Ok(())
     }
 }

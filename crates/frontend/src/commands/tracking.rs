@@ -6,6 +6,7 @@ use crate::tracking::Tracker;
 use bytes::Bytes;
 use command::Error;
 use env::api::ClientId;
+use env::request::ConnectionId;
 use resp::number::parse_integer;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -105,21 +106,26 @@ fn collision(prefix: &[u8], what: &str, other: &[u8]) -> Cow<'static, str> {
 
 impl Frontend<'_> {
     /// CLIENT TRACKING ON or OFF.
-    pub(super) fn set_tracking(&mut self, slot: u32, switch: &[u8], args: &[&[u8]]) -> CommandResult {
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+    pub(super) fn set_tracking(
+        &mut self,
+        connection: ConnectionId,
+        switch: &[u8],
+        args: &[&[u8]],
+    ) -> CommandResult {
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let id = client.id;
         let mut options = TrackingOptions::parse(args)?;
         // No connection has the id 0.
         options.tracker.redirect =
             options.tracker.redirect.map(|id| self.local_id(id.0).unwrap_or(ClientId(0)));
         if let Some(target) = options.tracker.redirect
-            && self.connections.open_slot(target).is_none()
+            && self.connections.find_open(target).is_none()
         {
             return Err("ERR The client ID you want redirect to does not exist".into());
         }
         if is(switch, "off") {
             self.disable_tracking(id);
-            return self.reply_ok(slot);
+            return self.reply_ok(connection);
         } else if !is(switch, "on") {
             return Err(syntax());
         }
@@ -132,12 +138,12 @@ impl Frontend<'_> {
         tracker.prefixes = prefixes;
         self.state.tracking.enable(id, tracker);
         self.update_tracking_enabled();
-        self.reply_ok(slot)
+        self.reply_ok(connection)
     }
 
     /// CLIENT CACHING, which applies to the next command.
-    pub(super) fn set_caching(&mut self, slot: u32, choice: &[u8]) -> CommandResult {
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+    pub(super) fn set_caching(&mut self, connection: ConnectionId, choice: &[u8]) -> CommandResult {
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let id = client.id;
         let tracker = self.state.tracking.of_mut(id).ok_or(CACHING_NOT_ENABLED)?;
         match choice {
@@ -146,12 +152,12 @@ impl Frontend<'_> {
             _ if is(choice, "yes") || is(choice, "no") => tracker.caching = true,
             _ => return Err(syntax()),
         }
-        self.reply_ok(slot)
+        self.reply_ok(connection)
     }
 
     /// CLIENT TRACKINGINFO.
-    pub(super) fn tracking_info(&mut self, slot: u32) {
-        let Some(client) = self.connections.get(slot) else { return };
+    pub(super) fn tracking_info(&mut self, connection: ConnectionId) {
+        let Some(client) = self.connections.get(connection) else { return };
         let id = client.id;
         let redirection = self.redirection(id);
         let tracker = self.state.tracking.of(id);
@@ -169,7 +175,7 @@ impl Frontend<'_> {
             (tracker.redirect_broken, "broken_redirect"),
         ];
         let flags: Vec<&str> = flags.into_iter().filter(|(set, _)| *set).map(|(_, flag)| flag).collect();
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.map(3);
             reply.text("flags");
             reply.set(flags.len());

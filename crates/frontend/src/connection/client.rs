@@ -1,6 +1,6 @@
 //! The state of one connection.
 
-use super::ReplySlot;
+use super::QueuedReply;
 use super::failure::Failure;
 use crate::diagnostics::traffic::Observed;
 use crate::multi::MultiState;
@@ -106,7 +106,7 @@ pub(crate) struct Client {
     pub(super) held_pushes: Option<Vec<u8>>,
     /// A multipart reply is being assembled, and nothing is sent until it is complete.
     pub(super) assembling: bool,
-    pub(super) queue: VecDeque<ReplySlot>,
+    pub(super) queue: VecDeque<QueuedReply>,
     /// The total size of the ready replies in `queue`.
     pub(super) queued_bytes: usize,
     /// The sequence number of the first entry in `queue`.
@@ -260,7 +260,7 @@ impl Client {
 
     /// The memory that this connection uses.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let waiting: usize = self.queue.iter().map(ReplySlot::bytes).sum();
+        let waiting: usize = self.queue.iter().map(QueuedReply::bytes).sum();
         size_of::<Self>()
             + self.input.capacity()
             + self.argv_bytes

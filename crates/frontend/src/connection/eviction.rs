@@ -69,8 +69,8 @@ impl Frontend<'_> {
                 && !self.state.repl_stream.has(client.id)
         });
         for id in idle.map(|client| client.id).collect::<Vec<ClientId>>() {
-            if let Some(slot) = self.connections.slot(id) {
-                self.close_after_reply(slot);
+            if let Some(connection) = self.connections.find(id) {
+                self.close_after_reply(connection);
             }
         }
     }

@@ -5,6 +5,7 @@ use crate::auth::PROTECTED_MODE_ERROR;
 use crate::frontend::Frontend;
 use bytes::Bytes;
 use env::api::{ClientId, Effect};
+use env::request::ConnectionId;
 use resp::Writer;
 use resp::request::{Limits, Progress, ProtocolError};
 use shard::op::Args;
@@ -31,8 +32,8 @@ impl Frontend<'_> {
         self.env.counters_mut().connections += 1;
         let user = self.state.users.default().clone();
         let now = self.env.now();
-        let slot = self.connections.connect(id, address, now, user.clone());
-        let Some(client) = self.connections.get(slot) else { return };
+        let connection = self.connections.connect(id, address, now, user.clone());
+        let Some(client) = self.connections.get(connection) else { return };
         client.is_remote = !loopback;
         if self.state.startup.is_loading() {
             client.set_user(user, false);
@@ -41,15 +42,15 @@ impl Frontend<'_> {
 
     /// Runs the commands in a client's bytes, or buffers them while the client is suspended or throttled.
     pub fn handle_client_input(&mut self, id: ClientId, bytes: Bytes) {
-        let Some(slot) = self.connections.slot(id) else { return };
+        let Some(connection) = self.connections.find(id) else { return };
         self.env.counters_mut().bytes_in += bytes.len() as u64;
         if self.connections.is_closing {
             return;
         }
         if self.connections.refusals.closes_on_input(id) {
-            return self.close_after_reply(slot);
+            return self.close_after_reply(connection);
         }
-        let Some(client) = self.connections.get(slot) else { return };
+        let Some(client) = self.connections.get(connection) else { return };
         if client.closing {
             return;
         }
@@ -59,24 +60,24 @@ impl Frontend<'_> {
         if client.suspended || client.throttled {
             client.input.extend_from_slice(&bytes);
             if client.input.len() > SUSPENDED_BYTES_MAX {
-                self.stop_reading(slot);
+                self.stop_reading(connection);
             }
         } else if client.input.is_empty() {
-            let consumed = self.parse_commands(slot, &bytes);
-            if let Some(client) = self.connections.get(slot) {
+            let consumed = self.parse_commands(connection, &bytes);
+            if let Some(client) = self.connections.get(connection) {
                 client.input.extend_from_slice(&bytes[consumed..]);
             }
         } else {
             client.input.extend_from_slice(&bytes);
-            self.parse_input(slot);
+            self.parse_input(connection);
         }
     }
 
-    fn parse_input(&mut self, slot: u32) {
-        let Some(client) = self.connections.get(slot) else { return };
+    fn parse_input(&mut self, connection: ConnectionId) {
+        let Some(client) = self.connections.get(connection) else { return };
         let mut input = std::mem::take(&mut client.input);
-        let consumed = self.parse_commands(slot, &input);
-        if let Some(client) = self.connections.get(slot) {
+        let consumed = self.parse_commands(connection, &input);
+        if let Some(client) = self.connections.get(connection) {
             if consumed == input.len() {
                 input = Vec::new();
             } else {
@@ -87,15 +88,15 @@ impl Frontend<'_> {
     }
 
     /// Runs the commands at the front of `data`, and returns the number of bytes consumed.
-    fn parse_commands(&mut self, slot: u32, data: &[u8]) -> usize {
-        let consumed = self.dispatch_commands(slot, data);
-        self.submit_pipeline(slot);
+    fn parse_commands(&mut self, connection: ConnectionId, data: &[u8]) -> usize {
+        let consumed = self.dispatch_commands(connection, data);
+        self.submit_pipeline(connection);
         consumed
     }
 
-    fn dispatch_commands(&mut self, slot: u32, data: &[u8]) -> usize {
+    fn dispatch_commands(&mut self, connection: ConnectionId, data: &[u8]) -> usize {
         let is_passwordless = self.is_passwordless();
-        let Some(client) = self.connections.get(slot).filter(|client| !client.closing) else {
+        let Some(client) = self.connections.get(connection).filter(|client| !client.closing) else {
             return data.len();
         };
         let mut reader = std::mem::take(&mut client.reader);
@@ -109,7 +110,7 @@ impl Frontend<'_> {
             // Prefetch only at the start of a command, so that one that arrives in many fragments isn't
             // scanned repeatedly.
             if at >= prefetched && !reader.is_mid_command() {
-                prefetched = at + self.prefetch_pipeline(slot, &data[at..]);
+                prefetched = at + self.prefetch_pipeline(connection, &data[at..]);
             }
             match limit_query_buffer(
                 self.raft.memory().limits().query_bytes,
@@ -118,7 +119,7 @@ impl Frontend<'_> {
             ) {
                 Ok(Progress::Command { consumed }) => {
                     let args: Args<'_> = reader.args(&data[at..]).collect();
-                    let taken = self.process_command(slot, &args, at + consumed < data.len());
+                    let taken = self.process_command(connection, &args, at + consumed < data.len());
                     drop(args);
                     if !taken {
                         // The command must wait, and will be parsed again.
@@ -128,7 +129,7 @@ impl Frontend<'_> {
                     let limit = self.env.config().client_pending_max;
                     let bytes_limit = self.env.config().client_pending_bytes_max;
                     let output_limit = self.env.config().client_output_bytes_max / 8;
-                    let Some(client) = self.connections.get(slot) else { return data.len() };
+                    let Some(client) = self.connections.get(connection) else { return data.len() };
                     client.consume_failure(consumed);
                     if client.closing {
                         at = data.len();
@@ -144,7 +145,7 @@ impl Frontend<'_> {
                         || client.pending_bytes >= bytes_limit
                         || client.unsent_bytes() >= output_limit
                     {
-                        self.stop_reading(slot);
+                        self.stop_reading(connection);
                         break;
                     }
                     if client.suspended {
@@ -154,29 +155,29 @@ impl Frontend<'_> {
                 Ok(Progress::Empty { consumed }) => {
                     at += consumed;
                     self.connections
-                        .get(slot)
+                        .get(connection)
                         .into_iter()
                         .for_each(|client| client.consume_failure(consumed));
                 }
                 Ok(Progress::Incomplete { .. }) => break,
                 Err(error) => {
-                    self.connections.reply_now(slot, |out| {
+                    self.connections.reply_now(connection, |out| {
                         Writer::new(out, resp::Protocol::Resp2).error(format_args!("ERR {error}"));
                     });
-                    self.close_after_reply(slot);
+                    self.close_after_reply(connection);
                     at = data.len();
                     break;
                 }
             }
         }
-        if let Some(client) = self.connections.get(slot) {
+        if let Some(client) = self.connections.get(connection) {
             client.reader = reader;
         }
         at
     }
 
-    fn stop_reading(&mut self, slot: u32) {
-        let Some(client) = self.connections.get(slot) else { return };
+    fn stop_reading(&mut self, connection: ConnectionId) {
+        let Some(client) = self.connections.get(connection) else { return };
         if !client.throttled {
             client.throttled = true;
             let id = client.id;
@@ -185,22 +186,22 @@ impl Frontend<'_> {
     }
 
     /// Closes a connection after its pending replies.
-    pub(crate) fn close_after_reply(&mut self, slot: u32) {
-        if let Some(client) = self.connections.get(slot) {
+    pub(crate) fn close_after_reply(&mut self, connection: ConnectionId) {
+        if let Some(client) = self.connections.get(connection) {
             client.closing = true;
             let id = client.id;
             self.disable_tracking(id);
         }
-        self.connections.touch(slot);
+        self.connections.touch(connection);
     }
 
     /// Resumes parsing for the suspended and throttled clients that can continue.
     pub fn resume_clients(&mut self) {
-        for slot in self.connections.take_resumable() {
+        for connection in self.connections.take_resumable() {
             let limit = self.env.config().client_pending_max / 2;
             let bytes_limit = self.env.config().client_pending_bytes_max;
             let output_limit = self.env.config().client_output_bytes_max / 16;
-            let Some(client) = self.connections.get(slot) else { continue };
+            let Some(client) = self.connections.get(connection) else { continue };
             if client.suspended && client.pending() > 0 {
                 continue;
             }
@@ -224,10 +225,10 @@ impl Frontend<'_> {
                 self.env.emit(Effect::SetReading { client: id, on: true });
             }
             if !client.input.is_empty() {
-                self.parse_input(slot);
+                self.parse_input(connection);
             }
             // If the client has closed its input, the connection may be done now.
-            self.connections.touch(slot);
+            self.connections.touch(connection);
         }
     }
 
@@ -251,8 +252,8 @@ impl Frontend<'_> {
 
     /// Records how many bytes the driver holds for a client.
     pub fn handle_client_backlog(&mut self, client: ClientId, bytes: usize) {
-        if let Some(slot) = self.connections.slot(client) {
-            self.connections.set_backlog(slot, bytes);
+        if let Some(connection) = self.connections.find(client) {
+            self.connections.set_backlog(connection, bytes);
         }
     }
 

@@ -3,16 +3,16 @@
 //! The parts are sent together and in order, once all are ready. A push goes before or after the whole reply,
 //! never between its parts.
 
-use super::{Client, Connections, ReplyBuf, ReplyMode, ReplySlot, ReplyState, mark_dirty};
+use super::{Client, Connections, QueuedReply, ReplyBuf, ReplyMode, ReplyState, mark_dirty};
 use base::{Duration, invariant};
 use command::Spec;
-use env::request::ReplyTicket;
+use env::request::{ConnectionId, ReplyTicket};
 use shard::error_counts::count_error;
 
 /// A multipart reply that is being assembled.
 #[derive(Debug)]
 pub(crate) struct MultipartReply {
-    slot: u32,
+    connection: ConnectionId,
     /// The command that the whole reply answers.
     spec: &'static Spec,
     /// That command's latency.
@@ -24,19 +24,19 @@ pub(crate) struct MultipartReply {
 }
 
 impl Connections {
-    /// Begins a multipart reply with the header `first`, in the ticket's slot, which must be the last of its
+    /// Begins a multipart reply with the header `first`, in the ticket's entry, which must be the last of its
     /// queue. Returns `None` if the client has disconnected, or an outage has answered for the command.
     pub(crate) fn begin_parts(&mut self, ticket: ReplyTicket, first: &[u8]) -> Option<MultipartReply> {
         let (clock, now) = (self.clock, self.now);
-        let client = self.slots[ticket.slot() as usize]
+        let client = self.clients[ticket.connection().index()]
             .as_deref_mut()
             .filter(|client| client.id == ticket.client() && client.first <= ticket.sequence())?;
         invariant!(
-            "a multipart reply begins in the last slot of its queue",
+            "a multipart reply begins in the last entry of its queue",
             client.first + client.queue.len() as u64 == ticket.sequence() + 1,
             "{ticket:?}"
         );
-        let Some(ReplySlot::Pending { spec, group, muted, pushes, tracked, .. }) = client.queue.pop_back()
+        let Some(QueuedReply::Pending { spec, group, muted, pushes, tracked, .. }) = client.queue.pop_back()
         else {
             return None;
         };
@@ -50,16 +50,16 @@ impl Connections {
         let took = now.since(ticket.since());
         self.stats.record_call(spec, took, false, || clock.read(now));
         client.assembling = true;
-        let slot = ticket.slot();
-        self.hold_pushes(slot);
-        Some(MultipartReply { slot, spec, took, muted, tracked, pushes, mode })
+        let connection = ticket.connection();
+        self.hold_pushes(connection);
+        Some(MultipartReply { connection, spec, took, muted, tracked, pushes, mode })
     }
 
     /// Adds a part that is ready.
     pub(crate) fn add_part(&mut self, parts: &MultipartReply, spec: &'static Spec, reply: &[u8]) {
         count_error(&mut self.errors, reply);
         self.record_part(parts, spec, reply.first() == Some(&b'-'));
-        let Some(client) = self.get(parts.slot) else { return };
+        let Some(client) = self.get(parts.connection) else { return };
         let reply = if parts.muted { b"" } else { reply };
         client.push_ready(reply, true);
     }
@@ -67,7 +67,7 @@ impl Connections {
     /// Until `Connections::end_part`, any reply or ticket for the client becomes a part. Returns the queue
     /// position for `end_part`.
     pub(crate) fn begin_part(&mut self, parts: &MultipartReply, spec: &'static Spec) -> usize {
-        let Some(client) = self.get(parts.slot) else { return 0 };
+        let Some(client) = self.get(parts.connection) else { return 0 };
         client.current = spec;
         client.reply_state = ReplyState::Unanswered;
         client.queue.len()
@@ -75,7 +75,7 @@ impl Connections {
 
     /// Ends a part, which is answered or has a ticket. `from` is the result of `begin_part`.
     pub(crate) fn end_part(&mut self, parts: &MultipartReply, from: usize) {
-        let Some(client) = self.get(parts.slot) else { return };
+        let Some(client) = self.get(parts.connection) else { return };
         client.join(from);
         let (spec, state) = (client.current, client.reply_state);
         if let ReplyState::Replied { failed, .. } = state {
@@ -85,7 +85,7 @@ impl Connections {
 
     /// Like `Connections::end_part`, for a command that was rejected without being called.
     pub(crate) fn reject_part(&mut self, parts: &MultipartReply, from: usize) {
-        let Some(client) = self.get(parts.slot) else { return };
+        let Some(client) = self.get(parts.connection) else { return };
         client.join(from);
         let spec = client.current;
         self.stats.record_rejected(spec);
@@ -99,7 +99,7 @@ impl Connections {
     /// Ends a multipart reply. It is sent once all its parts are ready.
     pub(crate) fn end_parts(&mut self, parts: MultipartReply) {
         let now = self.now;
-        let Some(client) = self.get(parts.slot) else { return };
+        let Some(client) = self.get(parts.connection) else { return };
         client.assembling = false;
         if client.suspended {
             client.arrived = now;
@@ -114,27 +114,29 @@ impl Connections {
             client.tracked += u32::from(parts.tracked);
         }
         let resumes = client.suspended || client.throttled;
-        self.release_pushes(parts.slot);
-        let Some(client) = self.get(parts.slot) else { return };
+        self.release_pushes(parts.connection);
+        let Some(client) = self.get(parts.connection) else { return };
         client.send_ready();
         if resumes {
-            self.resumable.push(parts.slot);
+            self.resumable.push(parts.connection);
         }
-        self.touch(parts.slot);
+        self.touch(parts.connection);
     }
 
     /// Buffers the client's pushes until `Connections::release_pushes`, so that they follow the current
     /// reply. Returns false if they were being buffered already.
-    pub(crate) fn hold_pushes(&mut self, slot: u32) -> bool {
-        let Some(client) = self.get(slot).filter(|client| client.held_pushes.is_none()) else { return false };
+    pub(crate) fn hold_pushes(&mut self, connection: ConnectionId) -> bool {
+        let Some(client) = self.get(connection).filter(|client| client.held_pushes.is_none()) else {
+            return false;
+        };
         client.held_pushes = Some(Vec::new());
         true
     }
 
     /// Appends the buffered pushes to the last reply, even if it is pending. That reply becomes tracked, so
     /// later pushes stay in order.
-    pub(crate) fn release_pushes(&mut self, slot: u32) {
-        let Some(client) = self.slots[slot as usize].as_deref_mut() else { return };
+    pub(crate) fn release_pushes(&mut self, connection: ConnectionId) {
+        let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
         let pushed = client.held_pushes.take().unwrap_or_default();
         if pushed.is_empty() {
             return;
@@ -147,7 +149,7 @@ impl Connections {
             }
             None => client.output.extend_from_slice(&pushed),
         }
-        mark_dirty(&mut self.dirty, client, slot);
+        mark_dirty(&mut self.dirty, client, connection);
     }
 }
 
@@ -168,7 +170,7 @@ impl Client {
     /// Appends a ready reply to the queue.
     pub(super) fn push_ready(&mut self, reply: &[u8], continues: bool) {
         self.queued_bytes += reply.len();
-        self.queue.push_back(ReplySlot::Ready {
+        self.queue.push_back(QueuedReply::Ready {
             reply: ReplyBuf::from_slice(reply),
             tracked: false,
             continues,
@@ -181,7 +183,7 @@ impl Client {
             && let Some(count) = self.complete_len()
         {
             for entry in self.queue.drain(..count) {
-                let ReplySlot::Ready { reply, tracked, .. } = entry else {
+                let QueuedReply::Ready { reply, tracked, .. } = entry else {
                     unreachable!("the reply is complete")
                 };
                 self.first += 1;
@@ -196,36 +198,36 @@ impl Client {
     fn complete_len(&self) -> Option<usize> {
         for (at, entry) in self.queue.iter().enumerate() {
             match entry {
-                ReplySlot::Pending { .. } => return None,
-                ReplySlot::Ready { continues: true, .. } => {}
-                ReplySlot::Ready { .. } => return Some(at + 1),
+                QueuedReply::Pending { .. } => return None,
+                QueuedReply::Ready { continues: true, .. } => {}
+                QueuedReply::Ready { .. } => return Some(at + 1),
             }
         }
         None
     }
 }
 
-impl ReplySlot {
+impl QueuedReply {
     /// The heap memory that this entry uses.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            ReplySlot::Pending { pushes, .. } => pushes.capacity(),
-            ReplySlot::Ready { reply, .. } if reply.spilled() => reply.capacity(),
-            ReplySlot::Ready { .. } => 0,
+            QueuedReply::Pending { pushes, .. } => pushes.capacity(),
+            QueuedReply::Ready { reply, .. } if reply.spilled() => reply.capacity(),
+            QueuedReply::Ready { .. } => 0,
         }
     }
 
     pub(super) fn is_tracked(&self) -> bool {
-        matches!(self, ReplySlot::Pending { tracked: true, .. } | ReplySlot::Ready { tracked: true, .. })
+        matches!(self, QueuedReply::Pending { tracked: true, .. } | QueuedReply::Ready { tracked: true, .. })
     }
 
     pub(super) fn set_tracked(&mut self, on: bool) {
-        let (ReplySlot::Pending { tracked, .. } | ReplySlot::Ready { tracked, .. }) = self;
+        let (QueuedReply::Pending { tracked, .. } | QueuedReply::Ready { tracked, .. }) = self;
         *tracked = on;
     }
 
     fn set_continues(&mut self, on: bool) {
-        let (ReplySlot::Pending { continues, .. } | ReplySlot::Ready { continues, .. }) = self;
+        let (QueuedReply::Pending { continues, .. } | QueuedReply::Ready { continues, .. }) = self;
         *continues = on;
     }
 
@@ -233,12 +235,12 @@ impl ReplySlot {
     pub(super) fn append(&mut self, bytes: &[u8]) -> usize {
         match self {
             // One FLUSHDB causes the same invalidation for each shard.
-            ReplySlot::Pending { pushes, .. } if pushes == bytes => 0,
-            ReplySlot::Pending { pushes, .. } => {
+            QueuedReply::Pending { pushes, .. } if pushes == bytes => 0,
+            QueuedReply::Pending { pushes, .. } => {
                 pushes.extend_from_slice(bytes);
                 0
             }
-            ReplySlot::Ready { reply, .. } => {
+            QueuedReply::Ready { reply, .. } => {
                 reply.extend_from_slice(bytes);
                 bytes.len()
             }

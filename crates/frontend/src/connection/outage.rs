@@ -4,7 +4,7 @@
 //! Under `auto`, a command that is executed has its reply before its connection closes, so a library that
 //! resends unanswered commands repeats none. Under `disconnect` it may.
 
-use super::{Client, ReplyMode, ReplySlot};
+use super::{Client, QueuedReply, ReplyMode};
 use crate::frontend::Frontend;
 use base::{Duration, Time};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use catalog::state::databases::is_consistent;
 use command::Scope;
 use coordinator::commit::pipeline::stops_pipeline;
 use env::api::ClientId;
-use env::request::ReplyTicket;
+use env::request::{ConnectionId, ReplyTicket};
 use multiraft::Outage;
 use shard::errors::RequestError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,8 +66,8 @@ impl Client {
         (self.closing, self.reply_mode) = (true, ReplyMode::Off);
         for entry in self.queue.iter_mut().skip(at) {
             match entry {
-                ReplySlot::Pending { muted, .. } => *muted = true,
-                ReplySlot::Ready { reply, .. } => self.queued_bytes -= std::mem::take(reply).len(),
+                QueuedReply::Pending { muted, .. } => *muted = true,
+                QueuedReply::Ready { reply, .. } => self.queued_bytes -= std::mem::take(reply).len(),
             }
         }
     }
@@ -85,13 +85,15 @@ impl Frontend<'_> {
     }
 
     /// Closes a connection that has just named its library, if only a failed handshake makes that fail over.
-    pub(crate) fn refuse_reconnection(&mut self, slot: u32) {
+    pub(crate) fn refuse_reconnection(&mut self, connection: ConnectionId) {
         let is_refused = self.connections.refusals.refuses_handshakes
             && self
                 .connections
-                .at(slot)
+                .at(connection)
                 .is_some_and(|client| client.keeps_its_map() && self.fails_over(client));
-        if let Some(client) = self.connections.get(slot).filter(|client| is_refused && !client.assembling) {
+        if let Some(client) =
+            self.connections.get(connection).filter(|client| is_refused && !client.assembling)
+        {
             client.disconnect_at(client.pending());
         }
     }
@@ -102,7 +104,7 @@ impl Frontend<'_> {
             return;
         }
         for id in std::mem::take(&mut self.connections.refusals.refused) {
-            let client = self.connections.slot(id).and_then(|slot| self.connections.at(slot));
+            let client = self.connections.find(id).and_then(|connection| self.connections.at(connection));
             let Some(client) =
                 client.filter(|client| self.raft.outage().is_some() && self.fails_over(client))
             else {
@@ -122,7 +124,7 @@ impl Frontend<'_> {
         let now = self.env.now();
         let due = self.connections.refusals.close_at.extract_if(.., |_, at| *at <= now);
         for (id, _) in due.collect::<Vec<_>>() {
-            self.connections.slot(id).into_iter().for_each(|slot| self.close_after_reply(slot));
+            self.connections.find(id).into_iter().for_each(|connection| self.close_after_reply(connection));
         }
         // By then, the commands that can't have been executed have had NOQUORUM.
         let grace = self.env.silence_timeout();
@@ -150,23 +152,23 @@ impl Frontend<'_> {
 
     /// Answers a client's commands in flight as their timeout would, only sooner.
     fn end_wait(&mut self, id: ClientId, outage: Outage) {
-        let Some(slot) = self.connections.slot(id) else { return };
-        let Some(client) = self.connections.at(slot) else { return };
+        let Some(connection) = self.connections.find(id) else { return };
+        let Some(client) = self.connections.at(connection) else { return };
         let no_quorum = RequestError::NoQuorum(outage.shard);
         if client.subscribed && self.connections.refusals.policy == OnNoQuorum::Disconnect {
             // It misses the other nodes' messages, and sends no command that could fail.
-            return self.close_after_reply(slot);
+            return self.close_after_reply(connection);
         }
         let is_blocked = self.state.blocked.is_blocked(id);
         let mut replies = Vec::new();
         for (sequence, entry) in
             (client.first..).zip(&client.queue).take(client.pending() - usize::from(is_blocked))
         {
-            if let ReplySlot::Pending { spec, .. } = entry
+            if let QueuedReply::Pending { spec, .. } = entry
                 && (matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster) || spec.name == "exec")
             {
                 let error = if spec.is_readonly() { &no_quorum } else { &RequestError::Unknown };
-                replies.push((ReplyTicket::new(slot, id, sequence, client.arrived), error.to_resp()));
+                replies.push((ReplyTicket::new(connection, id, sequence, client.arrived), error.to_resp()));
             }
         }
         for (ticket, reply) in replies {

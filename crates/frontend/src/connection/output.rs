@@ -11,8 +11,8 @@ const OUTPUT_REUSE_BYTES_MAX: usize = 64 << 10;
 impl Connections {
     /// Schedules the clients that are over their soft limit for another check.
     pub(crate) fn tick_output(&mut self) {
-        for slot in std::mem::take(&mut self.over_soft) {
-            self.touch(slot);
+        for connection in std::mem::take(&mut self.over_soft) {
+            self.touch(connection);
         }
     }
 
@@ -25,8 +25,8 @@ impl Connections {
     ) -> u64 {
         let now = self.now;
         let mut sent = 0;
-        for slot in std::mem::take(&mut self.dirty) {
-            let Some(client) = self.slots[slot as usize].as_deref_mut() else { continue };
+        for connection in std::mem::take(&mut self.dirty) {
+            let Some(client) = self.clients[connection.index()].as_deref_mut() else { continue };
             client.dirty = false;
             client.bound_failure();
             let limit = match (client.is_replica, client.subscribed) {
@@ -37,7 +37,7 @@ impl Connections {
             let unsent = client.output_bytes();
             if limit.soft_bytes > 0 && unsent > limit.soft_bytes {
                 client.soft_since.get_or_insert(now);
-                self.over_soft.insert(slot);
+                self.over_soft.insert(connection);
             } else {
                 client.soft_since = None;
             }
@@ -55,7 +55,7 @@ impl Connections {
                 let bytes = take_output(&mut client.output);
                 out.push(Effect::Send { client: client.id, bytes });
                 if client.throttled {
-                    self.resumable.push(slot);
+                    self.resumable.push(connection);
                 }
             }
             let overfull = overfull || client.backlog > output_bytes_max + client.oversized_bytes;

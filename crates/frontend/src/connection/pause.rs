@@ -8,6 +8,7 @@ use base::{Duration, Time};
 use bytes::Bytes;
 use command::{Scope, Spec};
 use env::api::ClientId;
+use env::request::ConnectionId;
 use std::collections::BTreeSet;
 
 /// The pause state, and the clients that wait for its end.
@@ -51,8 +52,8 @@ impl Pause {
 
 impl Frontend<'_> {
     /// True if a command must wait for the pause to end. It is then parsed again.
-    pub(crate) fn must_pause(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> bool {
-        let Some(client) = self.connections.get(slot) else { return false };
+    pub(crate) fn must_pause(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
+        let Some(client) = self.connections.get(connection) else { return false };
         let id = client.id;
         let changes = match spec.name {
             "exec" => {
@@ -68,7 +69,7 @@ impl Frontend<'_> {
         if !self.state.pause.all && !changes {
             return false;
         }
-        if let Some(client) = self.connections.get(slot) {
+        if let Some(client) = self.connections.get(connection) {
             client.suspended = true;
         }
         self.state.pause.waiting.insert(id);
@@ -98,12 +99,12 @@ impl Frontend<'_> {
         let now = self.env.now();
         self.raft.set_expiry_paused(false);
         for id in std::mem::take(&mut self.state.pause).waiting {
-            let Some(slot) = self.connections.slot(id) else { continue };
-            if let Some(client) = self.connections.get(slot) {
+            let Some(connection) = self.connections.find(id) else { continue };
+            if let Some(client) = self.connections.get(connection) {
                 // The pause doesn't count towards the command's latency or timeout.
                 client.arrived = now;
             }
-            self.connections.resume(slot);
+            self.connections.resume(connection);
         }
     }
 

@@ -2,21 +2,22 @@
 
 use crate::frontend::Frontend;
 use base::DatabaseId;
+use env::request::ConnectionId;
 use keyspace::prefetch::{PREFETCH_BATCH_MAX, prefetch_batch};
 use shard::prefetch::{BYTES_MIN, PREFETCH_MIN, RECHECK_BYTES};
 
 impl Frontend<'_> {
     /// Prefetches for the commands at the front of `data`. Returns how many bytes need no further prefetch.
     #[inline]
-    pub(super) fn prefetch_pipeline(&mut self, slot: u32, data: &[u8]) -> usize {
+    pub(super) fn prefetch_pipeline(&mut self, connection: ConnectionId, data: &[u8]) -> usize {
         if data.len() < BYTES_MIN {
             return data.len();
         }
-        self.prefetch_reads(slot, data)
+        self.prefetch_reads(connection, data)
     }
 
-    fn prefetch_reads(&mut self, slot: u32, data: &[u8]) -> usize {
-        let Some(client) = self.connections.get(slot) else { return data.len() };
+    fn prefetch_reads(&mut self, connection: ConnectionId, data: &[u8]) -> usize {
+        let Some(client) = self.connections.get(connection) else { return data.len() };
         // A pipeline of writes usually continues with writes, which are prefetched only when applied.
         if client.current.is_write() {
             return data.len().min(RECHECK_BYTES);
@@ -41,9 +42,10 @@ impl Frontend<'_> {
     pub(crate) fn prefetch_keys(&self, database: DatabaseId, keys: &[&[u8]]) {
         let prefetches = std::array::from_fn(|index| {
             let key = keys.get(index).filter(|key| !key.is_empty())?;
-            let replica_slot = self.raft.slots().get(self.raft.view().group_of(database, key).0 as usize)?;
+            let state =
+                self.raft.replica_states().get(self.raft.view().group_of(database, key).0 as usize)?;
             // If another node leads, the key isn't read here.
-            let replica = replica_slot.active().filter(|replica| replica.is_serving())?;
+            let replica = state.active().filter(|replica| replica.is_serving())?;
             replica.machine().keyspace()?.prefetch(database, key)
         });
         prefetch_batch(&prefetches, false);

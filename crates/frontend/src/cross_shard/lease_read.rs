@@ -8,6 +8,7 @@
 use crate::frontend::Frontend;
 use coordinator::split::{Split, merge};
 use env::Io;
+use env::request::ConnectionId;
 use env::trace::TraceKey;
 use env::trace::record::Kind;
 use shard::op::Invocation;
@@ -18,7 +19,7 @@ impl Frontend<'_> {
     /// connection must have no pending command.
     pub(super) fn read_under_leases(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         invocation: &Invocation<'_>,
         split: &Split<'_>,
     ) -> bool {
@@ -37,7 +38,7 @@ impl Frontend<'_> {
             self.raft.run_lease_read(self.env, read, &part, &mut output);
             ranges.push((group, start..output.len()));
             if self.env.tracer().is_on()
-                && let Some(client) = self.connections.get(slot)
+                && let Some(client) = self.connections.get(connection)
             {
                 self.env.trace(TraceKey::Client(client.id), group, Kind::Read, 0);
             }
@@ -45,7 +46,7 @@ impl Frontend<'_> {
         let replies: SmallVec<[_; 16]> =
             ranges.into_iter().map(|(group, range)| (group, &output[range])).collect();
         let Invocation { spec, protocol, .. } = *invocation;
-        self.connections.reply_now(slot, |out| merge(&split.merge, spec, protocol, &replies, 0, out));
+        self.connections.reply_now(connection, |out| merge(&split.merge, spec, protocol, &replies, 0, out));
         true
     }
 }

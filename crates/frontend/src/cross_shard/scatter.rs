@@ -23,7 +23,7 @@ use coordinator::commit::CommitOwner;
 use coordinator::merge::reply_of_parts;
 use coordinator::split::next_reply;
 use env::Io;
-use env::request::{ReplyTicket, Request, Waiter};
+use env::request::{ConnectionId, ReplyTicket, Request, Waiter};
 use env::trace::TraceKey;
 use resp::{Protocol, Writer};
 use shard::errors::RequestError;
@@ -101,22 +101,22 @@ struct Scanning {
 
 impl Frontend<'_> {
     /// Begins a command over all shards.
-    pub(crate) fn scatter(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) {
-        let shards = match self.own_shards(slot, spec, args) {
+    pub(crate) fn scatter(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
+        let shards = match self.own_shards(connection, spec, args) {
             Ok(shards) => shards,
-            Err(error) => return self.reply(slot, |reply| reply.raw(&error.to_resp())),
+            Err(error) => return self.reply(connection, |reply| reply.raw(&error.to_resp())),
         };
         if spec.name == "scan" {
             return match SlotScan::parse(args) {
-                Ok(scan) => self.begin_scan(slot, scan, shards, false),
-                Err(error) => self.reply_error(slot, error),
+                Ok(scan) => self.begin_scan(connection, scan, shards, false),
+                Err(error) => self.reply_error(connection, error),
             };
         }
         if let Err(error) = check_args(spec, args) {
-            self.reply_error(slot, error);
+            self.reply_error(connection, error);
             return;
         }
-        if let Some(job) = self.begin_scatter_job(slot, spec, args, Stage::All) {
+        if let Some(job) = self.begin_scatter_job(connection, spec, args, Stage::All) {
             self.plan_scatter(job, shards);
         }
     }
@@ -126,14 +126,14 @@ impl Frontend<'_> {
     /// error.
     fn own_shards(
         &self,
-        slot: u32,
+        connection: ConnectionId,
         spec: &Spec,
         args: &[&[u8]],
     ) -> Result<Option<Vec<GroupId>>, RequestError> {
         let is_limited = self.raft.view().failover.emulation == ClusterEmulation::Yes
             && matches!(spec.name, "dbsize" | "keys" | "scan" | "cluster|slot-stats")
             && !has_slots_option(args)
-            && self.connections.at(slot).is_some_and(|client| self.needs_quorum(client));
+            && self.connections.at(connection).is_some_and(|client| self.needs_quorum(client));
         if !is_limited {
             return Ok(None);
         }
@@ -159,15 +159,15 @@ impl Frontend<'_> {
     }
 
     /// Begins a CLUSTERSCAN.
-    pub(crate) fn cluster_scan(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+    pub(crate) fn cluster_scan(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let scan = SlotScan::parse_cluster_scan(args).map_err(|error| error.text().into_owned())?;
-        self.begin_scan(slot, scan, None, true);
+        self.begin_scan(connection, scan, None, true);
         Ok(())
     }
 
     fn begin_scan(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         SlotScan { args, slots }: SlotScan<'_>,
         shards: Option<Vec<GroupId>>,
         is_cluster_scan: bool,
@@ -176,11 +176,11 @@ impl Frontend<'_> {
         let (first, wanted) =
             (ScanPosition { slot: *slots.start(), hash: 0 }, scan.count.min(scatter::SCAN_COUNT_MAX));
         let Some(from) = self.next_in(shards.as_deref(), Some(scan.cursor.position())) else {
-            return self.reply(slot, |reply| scatter::reply_page(reply, None, &[]));
+            return self.reply(connection, |reply| scatter::reply_page(reply, None, &[]));
         };
         let stage = Stage::Scanning(Scanning { keys: Vec::new(), wanted, slots, shards, is_cluster_scan });
         let spec = command::lookup(b"scan").expect("SCAN is in the table");
-        let Some(job) = self.begin_scatter_job(slot, spec, &args, stage) else { return };
+        let Some(job) = self.begin_scatter_job(connection, spec, &args, stage) else { return };
         let has_slots = self.state.scatter.jobs.get(&job).is_some_and(ScatterJob::has_slots);
         self.request_scan_page(job, if has_slots { from.max(first) } else { from });
     }
@@ -199,13 +199,13 @@ impl Frontend<'_> {
 
     /// Begins a scan of one hash slot in the client's database. `wanted` is the number of keys to return, or
     /// `None` to return their count.
-    pub(crate) fn scatter_slot(&mut self, slot: u32, of: Slot, wanted: Option<usize>) {
+    pub(crate) fn scatter_slot(&mut self, connection: ConnectionId, of: Slot, wanted: Option<usize>) {
         let spec = command::lookup(b"scan").expect("SCAN is in the table");
         let page =
             scatter::SCAN_COUNT_MAX.min(wanted.unwrap_or(usize::MAX).max(scatter::SCAN_COUNT)).to_string();
         let args: [&[u8]; 4] = [b"scan", b"0", b"count", page.as_bytes()];
         let stage = Stage::OfSlot { slot: of, keys: BTreeSet::new(), wanted };
-        if let Some(job) = self.begin_scatter_job(slot, spec, &args, stage) {
+        if let Some(job) = self.begin_scatter_job(connection, spec, &args, stage) {
             let slot = if self.state.scatter.jobs.get(&job).is_some_and(ScatterJob::has_slots) {
                 of
             } else {
@@ -218,21 +218,21 @@ impl Frontend<'_> {
     /// Begins a CLUSTER SLOT-STATS of the client's database.
     pub(crate) fn scatter_slot_stats(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> CommandResult {
         let request = spec.check_dialect(self.env.dialect()).and_then(|()| SlotStats::parse(args));
         let request = request.map_err(|error| error.text().into_owned())?;
-        if !self.connections.at(slot).is_some_and(|client| self.needs_quorum(client)) {
+        if !self.connections.at(connection).is_some_and(|client| self.needs_quorum(client)) {
             return Err("ERR only a consistent database keeps its keys by slot".into());
         }
-        match self.own_shards(slot, spec, args) {
-            Err(error) => self.reply(slot, |reply| reply.raw(&error.to_resp())),
+        match self.own_shards(connection, spec, args) {
+            Err(error) => self.reply(connection, |reply| reply.raw(&error.to_resp())),
             Ok(shards) => {
                 let shards = shards.unwrap_or_else(|| self.raft.view().shards.clone());
                 let stage = Stage::CountingSlots(request, shards.clone());
-                if let Some(job) = self.begin_scatter_job(slot, spec, args, stage) {
+                if let Some(job) = self.begin_scatter_job(connection, spec, args, stage) {
                     self.plan_scatter(job, Some(shards));
                 }
             }
@@ -257,21 +257,21 @@ impl Frontend<'_> {
 
     fn begin_scatter_job(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         spec: &'static Spec,
         args: &[&[u8]],
         stage: Stage,
     ) -> Option<u64> {
-        let client = self.connections.get(slot)?;
+        let client = self.connections.get(connection)?;
         let (index, protocol) = (client.database, client.protocol);
         let Some(database) = self.raft.database(index) else {
             let why = self.raft.missing_database_error(index);
-            self.reply_error(slot, why);
+            self.reply_error(connection, why);
             return None;
         };
-        let ticket = self.connections.ticket(slot, None);
+        let ticket = self.connections.ticket(connection, None);
         // Later commands wait for a command over all shards.
-        if let Some(client) = self.connections.get(slot) {
+        if let Some(client) = self.connections.get(connection) {
             client.suspended = true;
         }
         let args = args.iter().map(|arg| arg.to_vec()).collect();

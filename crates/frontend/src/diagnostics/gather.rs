@@ -10,7 +10,7 @@ use base::{Duration, NodeId, Time};
 use bytes::Bytes;
 use catalog::Catalog;
 use catalog::state::GATHER_VERSION;
-use env::request::ReplyTicket;
+use env::request::{ConnectionId, ReplyTicket};
 use env::wire::PeerMessage;
 use env::wire::gather::{GatherRequest, Topic};
 use resp::{Protocol, Writer};
@@ -50,24 +50,30 @@ pub(crate) type Merge = fn(&[Bytes], &mut Writer<'_>);
 
 impl Frontend<'_> {
     /// Asks the peers for their reports. The client gets its reply when they have arrived.
-    pub(crate) fn begin_gather(&mut self, slot: u32, topic: Topic) {
+    pub(crate) fn begin_gather(&mut self, connection: ConnectionId, topic: Topic) {
         let report = self.report(topic);
-        let gather = self.ask_peers(slot, topic, report, PeerMessage::Gather);
+        let gather = self.ask_peers(connection, topic, report, PeerMessage::Gather);
         self.advance_gather(gather);
     }
 
     /// Has the peers run a CLIENT LIST or CLIENT KILL, whose result on this node is `report`.
-    pub(crate) fn gather_client_command(&mut self, slot: u32, args: &[&[u8]], report: Bytes, merge: Merge) {
-        let Some(protocol) = self.connections.at(slot).map(|client| client.protocol) else { return };
+    pub(crate) fn gather_client_command(
+        &mut self,
+        connection: ConnectionId,
+        args: &[&[u8]],
+        report: Bytes,
+        merge: Merge,
+    ) {
+        let Some(protocol) = self.connections.at(connection).map(|client| client.protocol) else { return };
         let args: Vec<Bytes> = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         let message = |request| PeerMessage::ClientCommand { request, args: args.clone() };
-        let gather = self.ask_peers(slot, Topic::Clients, report, message);
+        let gather = self.ask_peers(connection, Topic::Clients, report, message);
         self.advance_gather(Gather { merge: Some((merge, protocol)), ..gather });
     }
 
     fn ask_peers(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         topic: Topic,
         own_report: Bytes,
         message: impl Fn(GatherRequest) -> PeerMessage,
@@ -82,7 +88,7 @@ impl Frontend<'_> {
             self.env.send(*node, &message(request));
         }
         let reports = BTreeMap::from([(self.env.me(), own_report)]);
-        Gather { ticket: self.connections.ticket(slot, None), request, awaited, reports, merge: None }
+        Gather { ticket: self.connections.ticket(connection, None), request, awaited, reports, merge: None }
     }
 
     /// Replies to a peer's request for a report.

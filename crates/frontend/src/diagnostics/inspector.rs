@@ -10,6 +10,7 @@ use catalog::settings::upgrade;
 use catalog::state::databases::Mode;
 use coordinator::Coordinator;
 use env::Env;
+use env::request::ConnectionId;
 use env::stats::{Counters, TransactionStats};
 use multiraft::MultiRaft;
 use multiraft::replica::Replica;
@@ -168,8 +169,11 @@ impl<'a> Inspector<'a> {
 
     fn is_empty(&self, meta: &Catalog, status: &Status) -> bool {
         // Only a replica that serves has applied its whole log.
-        let is_complete =
-            self.raft.slots().iter().all(|replica| replica.active().is_some_and(Replica::is_serving));
+        let is_complete = self
+            .raft
+            .replica_states()
+            .iter()
+            .all(|replica| replica.active().is_some_and(Replica::is_serving));
         status.ready
             && is_complete
             && status.databases.is_empty()
@@ -274,9 +278,9 @@ impl<'a> Inspector<'a> {
 
 impl Frontend<'_> {
     /// The status, in which `not_serving` is that of the client's database.
-    pub(crate) fn status_for(&self, slot: u32) -> Status {
+    pub(crate) fn status_for(&self, connection: ConnectionId) -> Status {
         let mut status = self.inspector().status(self.env.now());
-        if self.connections.at(slot).is_some_and(|client| !self.needs_quorum(client)) {
+        if self.connections.at(connection).is_some_and(|client| !self.needs_quorum(client)) {
             status.not_serving = status.not_serving_available;
         }
         status

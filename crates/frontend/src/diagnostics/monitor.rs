@@ -4,6 +4,7 @@
 use crate::frontend::Frontend;
 use command::{Flags, Scope, Spec};
 use env::api::ClientId;
+use env::request::ConnectionId;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
@@ -34,13 +35,13 @@ impl Monitors {
 
 impl Frontend<'_> {
     /// MONITOR: makes the client a monitor.
-    pub(crate) fn begin_monitoring(&mut self, slot: u32) {
-        if let Some(client) = self.connections.get(slot) {
+    pub(crate) fn begin_monitoring(&mut self, connection: ConnectionId) {
+        if let Some(client) = self.connections.get(connection) {
             let id = client.id;
             self.state.monitors.clients.insert(id);
             self.coordinator.set_monitored(true);
         }
-        self.connections.reply_now(slot, |out| out.extend_from_slice(b"+OK\r\n"));
+        self.connections.reply_now(connection, |out| out.extend_from_slice(b"+OK\r\n"));
     }
 
     /// Removes a client from the monitors.
@@ -50,24 +51,24 @@ impl Frontend<'_> {
     }
 
     /// Shows a command to the monitors; for EXEC, its queued commands first.
-    pub(crate) fn feed_monitors(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) {
+    pub(crate) fn feed_monitors(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
         if spec.name == "exec"
-            && let Some(client) = self.connections.get(slot)
+            && let Some(client) = self.connections.get(connection)
         {
             for (spec, args) in client.transaction.commands().to_vec() {
                 let args: Vec<&[u8]> = args.iter().map(|arg| &arg[..]).collect();
-                self.monitor_command(slot, spec, &args);
+                self.monitor_command(connection, spec, &args);
             }
         }
-        self.monitor_command(slot, spec, args);
+        self.monitor_command(connection, spec, args);
     }
 
     /// Shows one client command to the monitors.
-    fn monitor_command(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) {
+    fn monitor_command(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
         if is_hidden(spec) {
             return;
         }
-        let Some(client) = self.connections.get(slot) else { return };
+        let Some(client) = self.connections.get(connection) else { return };
         let from = format!("{} {}", client.database.0, client.address);
         // A monitor doesn't see its own RESET.
         let except = (spec.name == "reset").then_some(client.id);
@@ -92,8 +93,8 @@ impl Frontend<'_> {
         let watchers: Vec<ClientId> =
             self.state.monitors.clients.iter().copied().filter(|id| Some(*id) != except).collect();
         for id in watchers {
-            if let Some(slot) = self.connections.open_slot(id) {
-                self.connections.push(slot, |out| out.extend_from_slice(line.as_bytes()));
+            if let Some(connection) = self.connections.find_open(id) {
+                self.connections.push(connection, |out| out.extend_from_slice(line.as_bytes()));
             }
         }
     }

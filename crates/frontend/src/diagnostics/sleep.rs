@@ -3,7 +3,7 @@
 use crate::frontend::Frontend;
 use base::{Duration, Time};
 use bytes::Bytes;
-use env::request::ReplyTicket;
+use env::request::{ConnectionId, ReplyTicket};
 use shard::op::args_of;
 
 /// The clients in DEBUG SLEEP.
@@ -22,10 +22,10 @@ struct Sleeper {
 
 impl Frontend<'_> {
     /// Suspends the client, and replies OK after `delay`.
-    pub(crate) fn begin_sleep(&mut self, slot: u32, args: &[&[u8]], delay: Duration) {
+    pub(crate) fn begin_sleep(&mut self, connection: ConnectionId, args: &[&[u8]], delay: Duration) {
         let since = self.env.now();
-        let ticket = self.connections.ticket(slot, None);
-        self.connections.suspend_if(slot, true);
+        let ticket = self.connections.ticket(connection, None);
+        self.connections.suspend_if(connection, true);
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         self.state.sleepers.clients.push(Sleeper { ticket, since, until: since + delay, args });
     }

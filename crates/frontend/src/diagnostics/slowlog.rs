@@ -7,7 +7,7 @@ use base::{Duration, Time};
 use bytes::Bytes;
 use command::{Flags, Spec};
 use env::api::Level;
-use env::request::ReplyTicket;
+use env::request::{ConnectionId, ReplyTicket};
 use env::trace::TraceKey;
 use env::trace::record::{Trace, TraceEvent};
 use shard::op::{Invocation, Op, decode_op};
@@ -70,7 +70,7 @@ impl Frontend<'_> {
     /// Adds a command to the slow log.
     pub(crate) fn record_slow(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         spec: &Spec,
         args: &[&[u8]],
         took: Duration,
@@ -81,7 +81,7 @@ impl Frontend<'_> {
         }
         let at_s = self.env.wall().0 / 1000;
         let args = shortened(&redacted(spec, args));
-        let Some(client) = self.connections.get(slot) else { return };
+        let Some(client) = self.connections.get(connection) else { return };
         let (id, address, name) = (client.id, client.address.clone(), client.name.clone());
         // Under DEBUG JOURNEY there is a fuller trace.
         let events = self.env.tracer().events(TraceKey::Client(id)).unwrap_or(events);
@@ -102,7 +102,7 @@ impl Frontend<'_> {
     ) {
         let took = self.env.now().since(since);
         if self.is_slow(took) && self.connections.of(ticket).is_some() {
-            self.record_slow(ticket.slot(), spec, args, took, Vec::new());
+            self.record_slow(ticket.connection(), spec, args, took, Vec::new());
         }
     }
 
@@ -115,14 +115,14 @@ impl Frontend<'_> {
             }
             match decode_op(&mut &op[..]) {
                 Ok(Op::Command(Invocation { spec, args, .. })) => {
-                    self.record_slow(ticket.slot(), spec, &args, took, events);
+                    self.record_slow(ticket.connection(), spec, &args, took, events);
                 }
                 // The transaction's commands are logged in place of EXEC.
                 Ok(Op::Transaction(transaction)) => {
                     for invocation in transaction.commands.iter().take(self.env.config().slow_log_entries_max)
                     {
                         let Invocation { spec, args, .. } = invocation;
-                        self.record_slow(ticket.slot(), spec, args, took, events.clone());
+                        self.record_slow(ticket.connection(), spec, args, took, events.clone());
                     }
                 }
                 _ => {}

@@ -1,6 +1,7 @@
 //! Completes DEBUG JOURNEY: once the traced command is answered, its trace follows the reply.
 
 use crate::frontend::Frontend;
+use env::request::ConnectionId;
 use env::trace::TraceKey;
 use env::trace::record::{Kind, Trace, TraceEvent};
 
@@ -9,11 +10,11 @@ impl Frontend<'_> {
     pub(crate) fn finish_traces(&mut self) {
         for id in self.env.tracer().clients() {
             let name = TraceKey::Client(id);
-            let Some(slot) = self.connections.slot(id) else {
+            let Some(connection) = self.connections.find(id) else {
                 self.env.tracer_mut().end(name);
                 continue;
             };
-            let Some(client) = self.connections.get(slot) else { continue };
+            let Some(client) = self.connections.get(connection) else { continue };
             if client.pending() > 0 {
                 continue;
             }
@@ -21,20 +22,20 @@ impl Frontend<'_> {
             let state = client.reply_state;
             self.env.trace(name, None, Kind::Answered, 0);
             let events = self.env.tracer_mut().end(name).unwrap_or_default();
-            self.reply_trace(slot, &events);
-            self.connections.release_pushes(slot);
-            if let Some(client) = self.connections.get(slot) {
+            self.reply_trace(connection, &events);
+            self.connections.release_pushes(connection);
+            if let Some(client) = self.connections.get(connection) {
                 client.reply_state = state;
                 if client.suspended {
-                    self.connections.resume(slot);
+                    self.connections.resume(connection);
                 }
             }
         }
     }
 
-    fn reply_trace(&mut self, slot: u32, events: &[TraceEvent]) {
+    fn reply_trace(&mut self, connection: ConnectionId, events: &[TraceEvent]) {
         let lines = Trace::lines(events, self.env.me());
-        self.reply(slot, |reply| {
+        self.reply(connection, |reply| {
             reply.array(lines.len());
             lines.iter().for_each(|line| reply.simple(line));
         });

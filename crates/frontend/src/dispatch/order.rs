@@ -12,6 +12,7 @@ use command::{Flags, Scope, Spec};
 use coordinator::commit::pipeline::BYTES_MAX;
 use coordinator::split::Split;
 use env::api::PipelineOrder;
+use env::request::ConnectionId;
 use shard::lock_set::CommitCondition;
 
 /// How a command proceeds.
@@ -30,7 +31,7 @@ impl Frontend<'_> {
     #[inline]
     pub(super) fn choose_path(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         spec: &Spec,
         args: &[&[u8]],
         route: Option<&Route<'_>>,
@@ -39,9 +40,9 @@ impl Frontend<'_> {
         #[cfg(feature = "bugs")]
         let is_ordered = is_ordered && !self.env.config().bugs.pipelines_skip_order;
         if let Some(route) = route.filter(|_| is_ordered) {
-            return self.choose_keyed_path(slot, spec, args, route);
+            return self.choose_keyed_path(connection, spec, args, route);
         }
-        let Some(client) = self.connections.get(slot) else { return Path::Direct };
+        let Some(client) = self.connections.get(connection) else { return Path::Direct };
         // A command that this one dispatches (DEBUG JOURNEY) goes by itself.
         client.has_more = false;
         if client.pending() == 0 {
@@ -57,18 +58,24 @@ impl Frontend<'_> {
                 Some(_) => Path::Wait,
             };
         }
-        if self.must_wait_for_pipeline(slot, spec, args) { Path::Wait } else { Path::Direct }
+        if self.must_wait_for_pipeline(connection, spec, args) { Path::Wait } else { Path::Direct }
     }
 
     #[inline]
-    fn choose_keyed_path(&mut self, slot: u32, spec: &Spec, args: &[&[u8]], route: &Route<'_>) -> Path {
-        let Some(client) = self.connections.get(slot) else { return Path::Direct };
+    fn choose_keyed_path(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+        route: &Route<'_>,
+    ) -> Path {
+        let Some(client) = self.connections.get(connection) else { return Path::Direct };
         let (current, has_more, has_pending) = (client.batch, client.has_more, client.pending() > 0);
         let collects = has_more && client.prefers_pipeline && current.is_none();
         let is_plain = is_small(args)
             && !(spec.flags.has(Flags::BLOCKING) && command::blocking::timeout_ms(spec, args).is_some());
         if !self.state.pipeline.is_empty() {
-            let joins = is_plain && self.joins_pipeline(slot, spec, route);
+            let joins = is_plain && self.joins_pipeline(connection, spec, route);
             return if joins { Path::Collect } else { Path::Wait };
         }
         let batch = match *route {
@@ -83,7 +90,7 @@ impl Frontend<'_> {
         };
         let opens = batch == Batch::Pipeline && has_more && is_plain && spec.is_write();
         let path = match current {
-            None if opens && self.joins_pipeline(slot, spec, route) => Path::Collect,
+            None if opens && self.joins_pipeline(connection, spec, route) => Path::Collect,
             None if has_pending && !matches!(route, Route::One(_)) => Path::Wait,
             None => Path::Direct,
             Some(current) if current == batch && batch != Batch::Pipeline => Path::Direct,
@@ -92,7 +99,7 @@ impl Frontend<'_> {
         if path == Path::Direct && current == Some(Batch::Alone) {
             self.raft.link_batches();
         }
-        let Some(client) = self.connections.get(slot) else { return path };
+        let Some(client) = self.connections.get(connection) else { return path };
         if path == Path::Wait {
             client.prefers_pipeline |= current == Some(Batch::Alone) && matches!(route, Route::Split(_));
             return path;
@@ -105,8 +112,8 @@ impl Frontend<'_> {
     }
 
     /// Whether a small command that doesn't block can join the pipeline that is being collected, or open one.
-    fn joins_pipeline(&mut self, slot: u32, spec: &Spec, route: &Route<'_>) -> bool {
-        let Some(id) = self.connections.get(slot).map(|client| client.id) else { return false };
+    fn joins_pipeline(&mut self, connection: ConnectionId, spec: &Spec, route: &Route<'_>) -> bool {
+        let Some(id) = self.connections.get(connection).map(|client| client.id) else { return false };
         let (open, local) = (&self.state.pipeline, self.raft.view().local_group);
         // The local group takes no part in cross-shard transactions. And NOLOOP must know the author of a
         // change, which those don't record.
@@ -134,7 +141,7 @@ impl Frontend<'_> {
 
     /// Rejects a command that is behind a failed one in its pipeline. Returns whether it did.
     #[cold]
-    pub(super) fn reject_behind_failure(&mut self, slot: u32, spec: &Spec) -> bool {
+    pub(super) fn reject_behind_failure(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
         #[cfg(feature = "bugs")]
         if self.env.config().bugs.pipelines_ignore_failures {
             return false;
@@ -142,7 +149,7 @@ impl Frontend<'_> {
         if self.env.config().pipeline_order == PipelineOrder::Shard || !depends_on_earlier(spec) {
             return false;
         }
-        let Some(client) = self.connections.get(slot) else { return false };
+        let Some(client) = self.connections.get(connection) else { return false };
         let Some(error) = client.failure().map(|error| error.to_resp()) else { return false };
         base::mark!("command_behind_failure_rejected");
         if spec.name == "exec" {
@@ -150,7 +157,7 @@ impl Frontend<'_> {
         } else {
             client.transaction.abort();
         }
-        self.connections.reply_now(slot, |out| out.extend_from_slice(&error));
+        self.connections.reply_now(connection, |out| out.extend_from_slice(&error));
         true
     }
 }

@@ -10,7 +10,7 @@ use command::Spec;
 use coordinator::commit::pipeline::{Pipeline, StepResult};
 use coordinator::split::Replies;
 use env::Io;
-use env::request::Waiter;
+use env::request::{ConnectionId, Waiter};
 use env::wire::broadcast::BroadcastRequest;
 use shard::errors::RequestError;
 use shard::op::{Op, decode_op};
@@ -19,40 +19,40 @@ impl Frontend<'_> {
     /// Adds a command with keys to the open pipeline.
     pub(super) fn collect_keyed(
         &mut self,
-        slot: u32,
+        connection: ConnectionId,
         spec: &'static Spec,
         args: &[&[u8]],
         route: &Route<'_>,
     ) {
-        let Some(invocation) = self.invocation(slot, spec, args) else { return };
+        let Some(invocation) = self.invocation(connection, spec, args) else { return };
         let tracked =
-            !self.state.tracking.is_empty() && !spec.is_write() && self.track_read(slot, spec, args);
-        let ticket = self.connections.ticket(slot, None);
+            !self.state.tracking.is_empty() && !spec.is_write() && self.track_read(connection, spec, args);
+        let ticket = self.connections.ticket(connection, None);
         match route {
             Route::One(group) => self.state.pipeline.push(ticket, *group, &invocation),
             Route::Split(split) => self.state.pipeline.push_split(ticket, &invocation, split),
             Route::Optimistic => unreachable!("such a command joins no pipeline"),
         }
-        self.track_cross_shard(slot, spec, args, tracked);
+        self.track_cross_shard(connection, spec, args, tracked);
     }
 
     /// Adds a PUBLISH or SPUBLISH to the open pipeline.
-    pub(super) fn collect_message(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) {
-        let Some(protocol) = self.connections.get(slot).map(|client| client.protocol) else { return };
+    pub(super) fn collect_message(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
+        let Some(protocol) = self.connections.get(connection).map(|client| client.protocol) else { return };
         let (channel, message) = (Bytes::copy_from_slice(args[1]), Bytes::copy_from_slice(args[2]));
         let request = BroadcastRequest::Publish { sharded: spec.name == "spublish", channel, message };
-        let ticket = self.connections.ticket(slot, None);
+        let ticket = self.connections.ticket(connection, None);
         self.state.pipeline.push_message(ticket, protocol, request);
     }
 
     /// Submits the open pipeline, if there is one.
     #[inline]
-    pub(crate) fn submit_pipeline(&mut self, slot: u32) {
+    pub(crate) fn submit_pipeline(&mut self, connection: ConnectionId) {
         if self.state.pipeline.is_empty() {
             return;
         }
         let pipeline = std::mem::take(&mut self.state.pipeline);
-        if let Some(client) = self.connections.get(slot) {
+        if let Some(client) = self.connections.get(connection) {
             client.prefers_pipeline = !pipeline.is_plain();
         }
         if let Some((ticket, group, mut command)) = pipeline.only_command() {

@@ -8,6 +8,7 @@ use command::{Scope, Spec};
 use coordinator::optimistic::batch::SCRIPTS_MAX;
 use coordinator::split::Split;
 use env::api::PipelineOrder;
+use env::request::ConnectionId;
 
 /// Where a command goes.
 #[derive(Debug)]
@@ -69,8 +70,13 @@ impl Frontend<'_> {
     /// True if a command must wait until its connection's pending commands are answered. Called only if there
     /// are some, and for a command with keys only if `pipeline-order` isn't `connection`.
     #[inline]
-    pub(super) fn must_wait_for_pipeline(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> bool {
-        let Some(client) = self.connections.get(slot) else { return false };
+    pub(super) fn must_wait_for_pipeline(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> bool {
+        let Some(client) = self.connections.get(connection) else { return false };
         let (index, batch, since, pending) =
             (client.database, client.batch, client.arrived, client.pending());
         // The previous message has waited for all other commands, and a node's messages stay in order.
@@ -79,7 +85,7 @@ impl Frontend<'_> {
             _ if self.env.config().pipeline_order == PipelineOrder::Strict => true,
             _ if is_pipeline_barrier(spec) => !continues_publishing,
             Scope::Script if batch == Some(Batch::Scripts) && pending < SCRIPTS_MAX => {
-                !(self.knows_script(spec, args[1]) && self.can_batch_script(slot, spec, args))
+                !(self.knows_script(spec, args[1]) && self.can_batch_script(connection, spec, args))
             }
             Scope::Cluster | Scope::Script => true,
             Scope::Keys

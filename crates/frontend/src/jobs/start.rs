@@ -8,12 +8,13 @@ use catalog::command::CatalogCommand;
 use catalog::jobs::{ARGUMENTS_BYTES_MAX, JobChange, JobSpec, NAME_BYTES_MAX};
 use catalog::state::JOBS_VERSION;
 use command::args::is;
+use env::request::ConnectionId;
 
 /// No function has a longer name, so a longer argument needn't be logged to be rejected.
 const FUNCTION_BYTES_MAX: usize = 4096;
 
 impl Frontend<'_> {
-    pub(super) fn start_job(&mut self, slot: u32, args: &[&[u8]]) -> CommandResult {
+    pub(super) fn start_job(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         if self.env.cluster_version() < JOBS_VERSION {
             return Err(format!(
                 "ERR jobs need cluster version {JOBS_VERSION}, and the cluster is at {}: upgrade all nodes, and lift \
@@ -23,7 +24,7 @@ impl Frontend<'_> {
             .into());
         }
         let (name, mut spec) = (name(args[2])?, parse(args[3], &args[4..])?);
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         // A job shows its function the names of all keys, and runs it: that is what these two allow.
         for needed in [&[&b"scan"[..], b"0"][..], &[b"fcall", args[3], b"0"]] {
             let command = command::resolve(needed).expect("both are in the table");
@@ -38,7 +39,7 @@ impl Frontend<'_> {
             return Err(error.into());
         }
         let start = JobChange::Start { name, spec: Box::new(spec), gateway: self.env.me() };
-        self.change_catalog(slot, args, &CatalogCommand::Job(start));
+        self.change_catalog(connection, args, &CatalogCommand::Job(start));
         Ok(())
     }
 }

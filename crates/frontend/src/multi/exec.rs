@@ -12,7 +12,7 @@ use coordinator::commit::replies_of;
 use coordinator::optimistic::{OccOwner, Plan};
 use coordinator::split::{Merge, Replies, merge};
 use env::Io;
-use env::request::{ReplyTicket, Waiter};
+use env::request::{ConnectionId, ReplyTicket, Waiter};
 use resp::Writer;
 use shard::errors::{NO_REPLICAS, RequestError};
 use shard::op::{Op, Transaction, args_of};
@@ -22,17 +22,20 @@ use std::collections::BTreeMap;
 
 impl Frontend<'_> {
     /// Executes the client's queued commands.
-    pub(super) fn exec(&mut self, slot: u32) {
-        let Some(client) = self.connections.get(slot) else { return };
+    pub(super) fn exec(&mut self, connection: ConnectionId) {
+        let Some(client) = self.connections.get(connection) else { return };
         let (protocol, database) = (client.protocol, client.database);
         let Some(queued) = client.transaction.commands.take() else { return };
         let watched = std::mem::take(&mut client.transaction.watched);
         if queued.aborted {
-            self.reply_error(slot, "EXECABORT Transaction discarded because of previous errors.");
+            self.reply_error(connection, "EXECABORT Transaction discarded because of previous errors.");
             return;
         }
         if self.raft.lacks_replicas() && queued.commands.iter().any(|(spec, _)| spec.is_write()) {
-            self.reply_error(slot, format_args!("EXECABORT Transaction discarded because of: {NO_REPLICAS}"));
+            self.reply_error(
+                connection,
+                format_args!("EXECABORT Transaction discarded because of: {NO_REPLICAS}"),
+            );
             return;
         }
         // After SWAPDB, a watched index may refer to another database. That counts as a change of the watched
@@ -41,19 +44,19 @@ impl Frontend<'_> {
             self.raft.view().databases.get(key.index.0 as usize) == Some(&Some(key.database))
         };
         if !watched.iter().all(is_same_database) {
-            self.connections.reply_now(slot, |out| Writer::new(out, protocol).null_array());
+            self.connections.reply_now(connection, |out| Writer::new(out, protocol).null_array());
             return;
         }
         let commands = queued.commands.iter();
         let denied: Vec<Option<Denied>> =
-            commands.map(|(spec, owned)| self.acl_denial(slot, spec, &args_of(owned))).collect();
+            commands.map(|(spec, owned)| self.acl_denial(connection, spec, &args_of(owned))).collect();
         let routes = match self.route_transaction(database, &queued, &denied) {
             Ok(routes) => routes,
-            Err(error) => return self.reply_error(slot, error),
+            Err(error) => return self.reply_error(connection, error),
         };
         let plan = match self.plan_transaction(&queued, &denied, &routes, &watched, database, protocol) {
             Ok(plan) => plan,
-            Err(error) => return self.reply_error(slot, error),
+            Err(error) => return self.reply_error(connection, error),
         };
         for ((spec, owned), _) in queued.commands.iter().zip(&denied).filter(|(_, denied)| denied.is_none()) {
             self.record_key_accesses(database, spec, &args_of(owned));
@@ -61,19 +64,19 @@ impl Frontend<'_> {
         let executing = PendingExec { parts: plan.parts, protocol };
         let shards = plan.shards;
         if shards.is_empty() {
-            self.exec_without_shards(slot, executing);
+            self.exec_without_shards(connection, executing);
             return;
         }
         let only =
             shards.first_key_value().map(|(group, _)| *group).filter(|_| shards.len() == 1 && !plan.merges);
-        let ticket = self.connections.ticket(slot, only);
-        if let Some(client) = self.connections.get(slot) {
+        let ticket = self.connections.ticket(connection, only);
+        if let Some(client) = self.connections.get(connection) {
             client.transaction.executing = Some(executing);
             client.suspended = true;
         }
-        let tracked = self.caches_replies(slot);
+        let tracked = self.caches_replies(connection);
         if !self.state.tracking.is_empty() {
-            self.track_transaction(slot, database, &queued);
+            self.track_transaction(connection, database, &queued);
         }
         self.submit_exec(ticket, shards, only, tracked);
     }
@@ -92,7 +95,7 @@ impl Frontend<'_> {
             let watched = shards.values().flat_map(|part| &part.watched);
             let watched =
                 watched.map(|of| (of.database, Bytes::copy_from_slice(of.key), of.version)).collect();
-            let user = self.restricted_user(ticket.slot());
+            let user = self.restricted_user(ticket.connection());
             let plan = Plan {
                 owner: OccOwner::Exec(ticket),
                 requests,
@@ -123,9 +126,9 @@ impl Frontend<'_> {
     }
 
     /// Does the client tracking for the transaction that is being submitted.
-    fn track_transaction(&mut self, slot: u32, index: DatabaseIndex, queued: &QueuedCommands) {
+    fn track_transaction(&mut self, connection: ConnectionId, index: DatabaseIndex, queued: &QueuedCommands) {
         if queued.commands.iter().any(|(spec, _)| spec.scope == Scope::Script) {
-            self.track_script_reply(slot);
+            self.track_script_reply(connection);
         }
         let is_of_data =
             |spec: &Spec| spec.scope == Scope::Keys || (spec.scope == Scope::Cluster && spec.is_write());
@@ -134,11 +137,11 @@ impl Frontend<'_> {
             let keys = spec.keys(&args);
             let observed = keys.iter().all(|key| self.observes_changes(self.raft.group_at(index, key)));
             if spec.is_write() {
-                self.track_write(slot, observed, spec, &args);
-            } else if self.track_read(slot, spec, &args) {
-                self.connections.track_reply(slot);
+                self.track_write(connection, observed, spec, &args);
+            } else if self.track_read(connection, spec, &args) {
+                self.connections.track_reply(connection);
                 if !observed {
-                    self.invalidate_read(slot, spec, &args);
+                    self.invalidate_read(connection, spec, &args);
                 }
             }
         }
@@ -196,15 +199,15 @@ impl Frontend<'_> {
     }
 
     /// Executes a transaction that involves no shard.
-    fn exec_without_shards(&mut self, slot: u32, executing: PendingExec) {
-        let ticket = self.connections.ticket(slot, None);
+    fn exec_without_shards(&mut self, connection: ConnectionId, executing: PendingExec) {
+        let ticket = self.connections.ticket(connection, None);
         self.reply_to_exec(ticket, &executing, Some(Replies::default()));
     }
 
     /// Assembles EXEC's reply from the shards' replies and from the commands that run on this node, which may
     /// reply later.
     fn reply_to_exec(&mut self, ticket: ReplyTicket, executing: &PendingExec, replies: Option<Replies<'_>>) {
-        let slot = ticket.slot();
+        let connection = ticket.connection();
         let mut first = Vec::new();
         let mut writer = Writer::new(&mut first, executing.protocol);
         let Some(mut replies) = replies else {
@@ -228,17 +231,17 @@ impl Frontend<'_> {
                     }
                 }
                 ReplyPart::Denied(spec, owned, denied) => {
-                    self.log_acl_denial(slot, spec, &args_of(owned), *denied, Context::Multi);
+                    self.log_acl_denial(connection, spec, &args_of(owned), *denied, Context::Multi);
                     let from = self.connections.begin_part(&parts, spec);
-                    self.reply_error(slot, denied.text_at_exec(spec));
+                    self.reply_error(connection, denied.text_at_exec(spec));
                     self.connections.reject_part(&parts, from);
                 }
                 ReplyPart::Node(spec, owned) => {
                     let args = args_of(owned);
                     let from = self.connections.begin_part(&parts, spec);
                     match spec.name {
-                        "unwatch" => self.transaction_command(slot, spec, &args),
-                        _ => self.run_node_command(slot, spec, &args),
+                        "unwatch" => self.transaction_command(connection, spec, &args),
+                        _ => self.run_node_command(connection, spec, &args),
                     }
                     self.connections.end_part(&parts, from);
                 }

@@ -5,7 +5,7 @@ use crate::frontend::Frontend;
 use base::GroupId;
 use bytes::Bytes;
 use command::Spec;
-use env::request::{ReplyTicket, Waiter};
+use env::request::{ConnectionId, ReplyTicket, Waiter};
 use shard::errors::RequestError;
 use shard::op::{Args, Invocation, Op};
 use std::collections::BTreeMap;
@@ -15,22 +15,22 @@ const VERSION_PENDING: u64 = u64::MAX - 1;
 
 impl Frontend<'_> {
     /// WATCH: reads the keys' versions from their shards, and replies OK once all are known.
-    pub(super) fn watch(&mut self, slot: u32, spec: &'static Spec, args: &[&[u8]]) {
-        let Some(invocation) = self.invocation(slot, spec, args) else { return };
-        let watched = self.connections.get(slot).map_or(0, |client| client.transaction.watched());
+    pub(super) fn watch(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
+        let Some(invocation) = self.invocation(connection, spec, args) else { return };
+        let watched = self.connections.get(connection).map_or(0, |client| client.transaction.watched());
         if watched + args.len() - 1 > WATCHED_MAX {
             let error = format!(
                 "ERR not watched: a client watches at most {WATCHED_MAX} keys (watched-keys-max); its earlier watches remain"
             );
-            return self.reply_error(slot, error);
+            return self.reply_error(connection, error);
         }
         let mut keys: BTreeMap<GroupId, Args<'_>> = BTreeMap::new();
         for key in &args[1..] {
             let of_group = keys.entry(self.raft.view().group_of(invocation.database, key));
             of_group.or_insert_with(|| Args::from_slice(&args[..1])).push(key);
         }
-        let ticket = self.connections.ticket(slot, None);
-        let Some(client) = self.connections.get(slot) else { return };
+        let ticket = self.connections.ticket(connection, None);
+        let Some(client) = self.connections.get(connection) else { return };
         let (index, database) = (client.database, invocation.database);
         for (group, args) in &keys {
             client.transaction.watched.extend(args[1..].iter().map(|key| WatchedKey {

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use catalog::state::{BATCHES_VERSION, CATALOG_SYNC_VERSION};
 use coordinator::optimistic::QuestionId;
 use env::api::ClientId;
-use env::request::ReplyTicket;
+use env::request::{ConnectionId, ReplyTicket};
 use env::wire::PeerMessage;
 use env::wire::broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
 use resp::{Protocol, Writer};
@@ -86,24 +86,25 @@ fn query_subscriptions(subscriptions: &Subscriptions, request: &BroadcastRequest
 
 impl Frontend<'_> {
     /// Broadcasts a client's request, and replies when all nodes have responded.
-    pub(crate) fn broadcast(&mut self, slot: u32, request: BroadcastRequest) {
-        let Some(client) = self.connections.get(slot) else { return };
+    pub(crate) fn broadcast(&mut self, connection: ConnectionId, request: BroadcastRequest) {
+        let Some(client) = self.connections.get(connection) else { return };
         let protocol = client.protocol;
         // A publisher that is subscribed receives its own message after the reply.
-        let holds = self.connections.hold_pushes(slot);
-        self.start_broadcast(slot, protocol, request);
+        let holds = self.connections.hold_pushes(connection);
+        self.start_broadcast(connection, protocol, request);
         if holds {
-            self.connections.release_pushes(slot);
+            self.connections.release_pushes(connection);
         }
     }
 
-    fn start_broadcast(&mut self, slot: u32, protocol: Protocol, request: BroadcastRequest) {
+    fn start_broadcast(&mut self, connection: ConnectionId, protocol: Protocol, request: BroadcastRequest) {
         let response = self.execute_broadcast(&request);
         if !self.env.peers().values().any(|peer| peer.is_up()) {
-            self.connections.reply_now(slot, |out| response.reply(&request, &mut Writer::new(out, protocol)));
+            self.connections
+                .reply_now(connection, |out| response.reply(&request, &mut Writer::new(out, protocol)));
             return;
         }
-        let ticket = self.connections.ticket(slot, None);
+        let ticket = self.connections.ticket(connection, None);
         self.await_peers(
             request.clone(),
             PendingReply::Merged(Asker::Client(ticket), protocol, request, response),
@@ -296,10 +297,10 @@ impl Frontend<'_> {
         channel: &[u8],
         message: &[u8],
     ) {
-        let Some(slot) = self.connections.slot(id) else { return };
-        let Some(client) = self.connections.get(slot) else { return };
+        let Some(connection) = self.connections.find(id) else { return };
+        let Some(client) = self.connections.get(connection) else { return };
         let protocol = client.protocol;
-        self.connections.push_after_tracked(slot, |out| {
+        self.connections.push_after_tracked(connection, |out| {
             let mut writer = Writer::new(out, protocol);
             match pattern {
                 Some(pattern) => {

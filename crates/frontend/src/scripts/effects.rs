@@ -29,8 +29,10 @@ impl Frontend<'_> {
             self.trim_tracking_table();
             keys.iter().for_each(|key| self.state.tracking.mark(client, key));
         }
-        let slot = self.connections.slot(client);
-        let index = slot.and_then(|slot| Some(self.connections.get(slot)?.database)).unwrap_or_default();
+        let connection = self.connections.find(client);
+        let index = connection
+            .and_then(|connection| Some(self.connections.get(connection)?.database))
+            .unwrap_or_default();
         for key in &keys {
             if !self.observes_changes(self.raft.group_at(index, key)) {
                 self.invalidate(client, Some(&[key]));
@@ -63,9 +65,9 @@ impl Frontend<'_> {
     pub(crate) fn emit_script_effects(&mut self, ticket: Option<ReplyTicket>, effects: ScriptEffects) {
         self.report_script_calls(effects.calls);
         for (spec, args, denied) in effects.denied {
-            // If the client has left, its slot may belong to another by now.
+            // If the client has left, its connection id may belong to another by now.
             if let Some(ticket) = ticket.filter(|ticket| self.connections.of(*ticket).is_some()) {
-                self.log_acl_denial(ticket.slot(), spec, &args_of(&args), denied, Context::Script);
+                self.log_acl_denial(ticket.connection(), spec, &args_of(&args), denied, Context::Script);
             }
         }
         for Published { is_sharded, channel, message } in effects.published {

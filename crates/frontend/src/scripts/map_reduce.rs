@@ -5,6 +5,7 @@ use bytes::Bytes;
 use command::Spec;
 use coordinator::map_reduce::MapReduceCall;
 use env::Io;
+use env::request::ConnectionId;
 use script::Flags;
 
 /// The keyword that replaces the number of keys.
@@ -21,13 +22,18 @@ pub(crate) fn is_map_reduce(spec: &Spec, args: &[&[u8]]) -> bool {
 
 impl Frontend<'_> {
     /// Starts an ALLSHARDS call, or replies with an error.
-    pub(crate) fn call_map_reduce(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) {
-        if let Err(error) = self.begin_map_reduce(slot, spec, args) {
-            self.reply_error(slot, error);
+    pub(crate) fn call_map_reduce(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
+        if let Err(error) = self.begin_map_reduce(connection, spec, args) {
+            self.reply_error(connection, error);
         }
     }
 
-    fn begin_map_reduce(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> Result<(), String> {
+    fn begin_map_reduce(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> Result<(), String> {
         let [_, function, _, merge, arguments @ ..] = args else {
             return Err("ERR name a second function, which merges all results into one reply: FCALL_RO function ALLSHARDS merge \
                         [argument ...]"
@@ -41,7 +47,7 @@ impl Frontend<'_> {
         if library != library_of_merge {
             return Err(format!("ERR '{function}' and '{merge}' aren't in the same library"));
         }
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         if !client.unrestricted {
             return Err(
                 "NOPERM ALLSHARDS reads all keys: it takes a user who may run every command on every key"
@@ -51,8 +57,8 @@ impl Frontend<'_> {
         let (index, protocol) = (client.database, client.protocol);
         let database =
             self.raft.database(index).ok_or_else(|| self.raft.missing_database_error(index).into_owned())?;
-        let ticket = self.connections.ticket(slot, None);
-        if let Some(client) = self.connections.get(slot) {
+        let ticket = self.connections.ticket(connection, None);
+        if let Some(client) = self.connections.get(connection) {
             client.suspended = true;
         }
         let arguments = arguments.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();

@@ -19,7 +19,7 @@ use catalog::state::databases::Mode;
 use command::Spec;
 use env::Env;
 use env::api::{ClientId, Effect, Level};
-use env::request::ReplyTicket;
+use env::request::{ConnectionId, ReplyTicket};
 use env::wal::DiskRead;
 use env::wire::{ChunkId, PeerMessage};
 use keyspace::Assembler;
@@ -248,12 +248,12 @@ impl Export {
 
 impl Frontend<'_> {
     /// Begins an export for SYNC or PSYNC.
-    pub(crate) fn begin_export(&mut self, slot: u32, spec: &Spec) -> CommandResult {
-        let Some(client) = self.connections.get(slot) else { return Ok(()) };
+    pub(crate) fn begin_export(&mut self, connection: ConnectionId, spec: &Spec) -> CommandResult {
+        let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let (id, replconf, index, address) =
             (client.id, client.replconf, client.database, client.address.clone());
         if replconf.functions_only {
-            return self.export_functions(slot, spec.name == "sync" && replconf.rdb_only);
+            return self.export_functions(connection, spec.name == "sync" && replconf.rdb_only);
         }
         if self.raft.database(index).is_none() {
             return Err(self.raft.missing_database_error(index));
@@ -270,8 +270,8 @@ impl Frontend<'_> {
         let eof_mark = self.random_mark();
         // Every stream has its own replication id, since partial resynchronization isn't supported.
         let replid = (spec.name == "psync").then(|| self.random_mark());
-        let ticket = self.connections.ticket(slot, None);
-        self.connections.suspend_if(slot, true);
+        let ticket = self.connections.ticket(connection, None);
+        self.connections.suspend_if(connection, true);
         let mut groups = self.raft.view().shards.clone();
         groups.push(self.raft.view().local_group);
         let export = Export {
@@ -342,7 +342,7 @@ impl Frontend<'_> {
             let nothing_sent = !export.has_begun() || export.buffered.is_some();
             if nothing_sent && idle >= KEEPALIVE_INTERVAL {
                 export.progress_at = now;
-                self.connections.push(export.ticket.slot(), |out| out.push(b'\n'));
+                self.connections.push(export.ticket.connection(), |out| out.push(b'\n'));
             } else if export.has_begun() && idle >= SLOW_CLIENT_TIMEOUT {
                 slow.push(*job);
             }
@@ -390,7 +390,7 @@ impl Frontend<'_> {
         export.progress_at = self.env.now();
         if !export.unsent.is_empty() {
             let bytes = export.unsent.split_to(export.unsent.len().min(READ_AHEAD_BYTES));
-            self.connections.push(export.ticket.slot(), |out| out.extend_from_slice(&bytes));
+            self.connections.push(export.ticket.connection(), |out| out.extend_from_slice(&bytes));
             if !export.unsent.is_empty() || waiting + bytes.len() >= READ_AHEAD_BYTES {
                 return Ok(());
             }
@@ -425,13 +425,13 @@ impl Frontend<'_> {
         }
         if export.buffered.is_none() {
             let start = [&export.preamble[..], b"$EOF:", &export.eof_mark, b"\r\n"].concat();
-            self.connections.push(export.ticket.slot(), |out| out.extend_from_slice(&start));
+            self.connections.push(export.ticket.connection(), |out| out.extend_from_slice(&start));
         }
         Ok(())
     }
 
     /// Sends an RDB file of the function libraries.
-    fn export_functions(&mut self, slot: u32, wants_only_file: bool) -> CommandResult {
+    fn export_functions(&mut self, connection: ConnectionId, wants_only_file: bool) -> CommandResult {
         if !wants_only_file {
             return Err("ERR rdb-filter-only needs REPLCONF rdb-only 1, and SYNC".into());
         }
@@ -440,7 +440,9 @@ impl Frontend<'_> {
             writer.function(&library.code);
         }
         let file = writer.finish();
-        self.reply(slot, |reply| reply.raw(&[format!("${}\r\n", file.len()).as_bytes(), &file].concat()));
+        self.reply(connection, |reply| {
+            reply.raw(&[format!("${}\r\n", file.len()).as_bytes(), &file].concat())
+        });
         Ok(())
     }
 
@@ -513,10 +515,10 @@ impl Frontend<'_> {
         } else {
             bytes.extend_from_slice(&export.eof_mark);
         }
-        let (slot, client) = (export.ticket.slot(), export.ticket.client());
+        let (connection, client) = (export.ticket.connection(), export.ticket.client());
         self.connections.reply(export.ticket, &bytes);
         match export.replconf.rdb_only {
-            true => self.close_after_reply(slot),
+            true => self.close_after_reply(connection),
             false => self.finish_follower_snapshot(client, export.database_max as usize),
         }
     }
@@ -554,7 +556,7 @@ impl Frontend<'_> {
         self.connections.reply(export.ticket, if has_sent_data { b"" } else { error });
         // After a failed PSYNC, Redis tries SYNC on the same connection, and would then never send ACKs.
         if has_sent_data || export.replid.is_some() {
-            self.close_after_reply(export.ticket.slot());
+            self.close_after_reply(export.ticket.connection());
         }
     }
 }

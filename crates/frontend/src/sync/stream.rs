@@ -153,9 +153,9 @@ impl Frontend<'_> {
         let buffered = follower.put_online(self.env.now());
         let text = format!("replica {} has its snapshot and is online", follower.name());
         self.env.log(Level::Info, text);
-        if let Some(slot) = self.connections.open_slot(client) {
-            self.connections.push(slot, |to| to.extend_from_slice(&buffered));
-            if let Some(client) = self.connections.get(slot) {
+        if let Some(connection) = self.connections.find_open(client) {
+            self.connections.push(connection, |to| to.extend_from_slice(&buffered));
+            if let Some(client) = self.connections.get(connection) {
                 client.is_replica = true;
             }
         }
@@ -252,9 +252,9 @@ impl Frontend<'_> {
             if let Err(why) = follower.accept(output, applied) {
                 failed.push((*client, why));
             } else if matches!(follower.state, State::Online)
-                && let Some(slot) = self.connections.open_slot(*client)
+                && let Some(connection) = self.connections.find_open(*client)
             {
-                self.connections.push(slot, |to| to.extend_from_slice(&output.bytes));
+                self.connections.push(connection, |to| to.extend_from_slice(&output.bytes));
             }
         }
         for (client, why) in failed {
@@ -271,8 +271,8 @@ impl Frontend<'_> {
         if let Some(job) = self.export_of(client) {
             self.abort_export(job, &rdb::sync_error(why));
         }
-        if let Some(slot) = self.connections.slot(client) {
-            self.close_after_reply(slot);
+        if let Some(connection) = self.connections.find(client) {
+            self.close_after_reply(connection);
         }
     }
 

@@ -19,6 +19,7 @@ use base::GroupId;
 use bytes::Bytes;
 use command::Spec;
 use env::api::ClientId;
+use env::request::ConnectionId;
 use keyspace::ChangedKey;
 use resp::{Protocol, Writer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,8 +30,8 @@ const INVALIDATE_CHANNEL: &str = "__redis__:invalidate";
 impl Frontend<'_> {
     /// Tracks the keys of a read; call it before the read is submitted. Returns whether the client caches the
     /// reply.
-    pub(crate) fn track_read(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) -> bool {
-        let Some(client) = self.connections.get(slot) else { return false };
+    pub(crate) fn track_read(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
+        let Some(client) = self.connections.get(connection) else { return false };
         let id = client.id;
         let Some(tracker) = self.state.tracking.of(id).filter(|tracker| tracker.caches()) else {
             return false;
@@ -49,51 +50,64 @@ impl Frontend<'_> {
     }
 
     /// True if the client caches the reads of its current command.
-    pub(crate) fn caches_replies(&mut self, slot: u32) -> bool {
-        let Some(client) = self.connections.get(slot) else { return false };
+    pub(crate) fn caches_replies(&mut self, connection: ConnectionId) -> bool {
+        let Some(client) = self.connections.get(connection) else { return false };
         let id = client.id;
         self.state.tracking.of(id).is_some_and(Tracker::caches)
     }
 
     /// Orders a tracking client's invalidations after the reply of its current script.
-    pub(crate) fn track_script_reply(&mut self, slot: u32) {
-        let Some(client) = self.connections.get(slot) else { return };
+    pub(crate) fn track_script_reply(&mut self, connection: ConnectionId) {
+        let Some(client) = self.connections.get(connection) else { return };
         let id = client.id;
         if self.state.tracking.of(id).is_some() {
-            self.connections.track_reply(slot);
+            self.connections.track_reply(connection);
         }
     }
 
     /// Orders a tracking client's invalidations after the reply of its write, since it may cache the written
     /// values. If the keys' groups aren't `observed`, a BCAST client gets their invalidation right after the
     /// reply.
-    pub(crate) fn track_write(&mut self, slot: u32, observed: bool, spec: &Spec, args: &[&[u8]]) {
-        let Some(client) = self.connections.get(slot) else { return };
+    pub(crate) fn track_write(
+        &mut self,
+        connection: ConnectionId,
+        observed: bool,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) {
+        let Some(client) = self.connections.get(connection) else { return };
         let id = client.id;
         let Some(tracker) = self.state.tracking.of(id) else { return };
         let broadcast = tracker.broadcast;
-        self.connections.track_reply(slot);
+        self.connections.track_reply(connection);
         if broadcast && !observed {
-            self.invalidate_read(slot, spec, args);
+            self.invalidate_read(connection, spec, args);
         }
     }
 
     /// Does the tracking for a cross-shard command that was just submitted. `tracked` is the result of
     /// `track_read`.
-    pub(crate) fn track_cross_shard(&mut self, slot: u32, spec: &Spec, args: &[&[u8]], tracked: bool) {
-        let Some(client) = self.connections.get(slot).filter(|_| tracked || self.raft.is_tracking()) else {
+    pub(crate) fn track_cross_shard(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+        tracked: bool,
+    ) {
+        let Some(client) = self.connections.get(connection).filter(|_| tracked || self.raft.is_tracking())
+        else {
             return;
         };
         let index = client.database;
         let observed =
             spec.keys(args).iter().all(|key| self.observes_changes(self.raft.group_at(index, key)));
         if tracked {
-            self.connections.track_reply(slot);
+            self.connections.track_reply(connection);
             if !observed {
-                self.invalidate_read(slot, spec, args);
+                self.invalidate_read(connection, spec, args);
             }
         } else if spec.is_write() {
-            self.track_write(slot, observed, spec, args);
+            self.track_write(connection, observed, spec, args);
         }
     }
 
@@ -139,8 +153,8 @@ impl Frontend<'_> {
     }
 
     /// Clears the CLIENT CACHING flag after the command or transaction that it applied to.
-    pub(crate) fn end_caching(&mut self, slot: u32, name: &[u8]) {
-        let Some(client) = self.connections.get(slot) else { return };
+    pub(crate) fn end_caching(&mut self, connection: ConnectionId, name: &[u8]) {
+        let Some(client) = self.connections.get(connection) else { return };
         let in_multi = client.transaction.in_multi();
         let id = client.id;
         if let Some(tracker) = self.state.tracking.of_mut(id)
@@ -230,8 +244,8 @@ impl Frontend<'_> {
     }
 
     fn has_tracked_in_flight(&mut self, id: ClientId) -> bool {
-        let Some(slot) = self.connections.slot(id) else { return false };
-        self.connections.get(slot).is_some_and(|client| client.tracked_in_flight() > 0)
+        let Some(connection) = self.connections.find(id) else { return false };
+        self.connections.get(connection).is_some_and(|client| client.tracked_in_flight() > 0)
     }
 
     /// Tells all tracking clients that may have cached something to flush their caches.
@@ -250,13 +264,13 @@ impl Frontend<'_> {
         let Some(tracker) = self.state.tracking.of_mut(id) else { return };
         let redirect = tracker.redirect;
         let target = redirect.unwrap_or(id);
-        let Some(slot) = self.connections.open_slot(target) else {
+        let Some(connection) = self.connections.find_open(target) else {
             tracker.redirect_broken = true;
             self.push_redirect_broken(id, target);
             return;
         };
         let subscribed = self.state.subscriptions.is_subscribed(target);
-        let Some(client) = self.connections.get(slot) else { return };
+        let Some(client) = self.connections.get(connection) else { return };
         let protocol = client.protocol;
         let write = |out: &mut Vec<u8>| {
             let mut writer = Writer::new(out, protocol);
@@ -277,19 +291,19 @@ impl Frontend<'_> {
             }
         };
         if redirect.is_some() && (protocol == Protocol::Resp3 || subscribed) {
-            self.connections.push(slot, write);
+            self.connections.push(connection, write);
         } else if redirect.is_none() && protocol == Protocol::Resp3 {
-            self.connections.push_after_tracked(slot, write);
+            self.connections.push_after_tracked(connection, write);
         }
     }
 
     /// Tells a client that its redirection target is gone.
     fn push_redirect_broken(&mut self, id: ClientId, target: ClientId) {
-        let Some(slot) = self.connections.slot(id) else { return };
-        let Some(client) = self.connections.get(slot) else { return };
+        let Some(connection) = self.connections.find(id) else { return };
+        let Some(client) = self.connections.get(connection) else { return };
         if client.protocol == Protocol::Resp3 {
             let target = self.public_id(target);
-            self.connections.push_after_tracked(slot, |out| {
+            self.connections.push_after_tracked(connection, |out| {
                 let mut writer = Writer::new(out, Protocol::Resp3);
                 writer.push(2);
                 writer.text("tracking-redir-broken");
@@ -299,8 +313,8 @@ impl Frontend<'_> {
     }
 
     /// Invalidates a command's keys right after its reply, because their changes can't be observed.
-    pub(crate) fn invalidate_read(&mut self, slot: u32, spec: &Spec, args: &[&[u8]]) {
-        let Some(client) = self.connections.get(slot) else { return };
+    pub(crate) fn invalidate_read(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
+        let Some(client) = self.connections.get(connection) else { return };
         let id = client.id;
         let keys: BTreeSet<&[u8]> = spec.keys(args).into_iter().collect();
         for key in keys {

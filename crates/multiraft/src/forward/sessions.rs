@@ -1,7 +1,7 @@
 //! Drives the forwarding sessions of all groups: carries requests from each `Forwarder` to its group's
 //! leader, and the replies back.
 
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use base::codec::Decode;
 use base::{GroupId, NodeId};
 use bytes::Bytes;
@@ -69,7 +69,7 @@ impl MultiRaft {
             let rejection = Outcome::Rejected(RequestError::Other(Bytes::from_static(UNKNOWN_CHANGE)));
             return self.shared.context(io).complete(group, waiter, rejection);
         }
-        match self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut) {
+        match self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
             Some(replica) => replica.handle_forwarded(&mut self.shared.context(io), request),
             None => self.shared.context(io).complete(group, waiter, Outcome::NotLeader(None)),
         }

@@ -4,7 +4,7 @@ use crate::shared::{Context, Shared};
 use base::{GroupId, NodeId, SessionId, Time, UnixMillis};
 use bytes::Bytes;
 use env::api::{ClientId, Config};
-use env::request::{Outcome, ReplyTicket, Request, Waiter};
+use env::request::{ConnectionId, Outcome, ReplyTicket, Request, Waiter};
 use env::{Env, ReplySink};
 use shard::errors::RequestError;
 
@@ -55,7 +55,12 @@ impl Gateway {
     fn command_of(&mut self, client: u32) -> Waiter {
         let sequence = self.clients.0.len() as u64;
         self.clients.0.push(None);
-        Waiter::Client(ReplyTicket::new(client, ClientId(client.into()), sequence, self.env.now()))
+        Waiter::Client(ReplyTicket::new(
+            ConnectionId::new(client),
+            ClientId(client.into()),
+            sequence,
+            self.env.now(),
+        ))
     }
 
     /// The replies up to the first that is missing.

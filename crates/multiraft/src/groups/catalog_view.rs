@@ -1,7 +1,7 @@
 //! Rebuilds the `CatalogView` after the local catalog has changed, and applies the new settings to the
 //! replicas.
 
-use super::{MultiRaft, ReplicaSlot};
+use super::{MultiRaft, ReplicaState};
 use crate::key_changes::KeyChange;
 use base::database::EventClasses;
 use base::{DatabaseId, DatabaseIndex, GroupId, Index, NodeId};
@@ -95,7 +95,7 @@ impl MultiRaft {
         self.shared.memory.limits = memory;
         self.replicas_min = durability.replicas_min;
         env.fsync_mut().set_every_second(durability.every_second);
-        for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
+        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             if let Some(keyspace) = replica.machine.keyspace_mut() {
                 keyspace.listen(event_classes);
                 keyspace.set_encodings(encodings);

@@ -5,7 +5,7 @@
 //! Invariant: a replica's generation is never reused on this node, so a new replica can't vote in place of
 //! one whose state is gone.
 
-use super::{MultiRaft, ReplicaSlot};
+use super::{MultiRaft, ReplicaState};
 use crate::key_changes::KeyChange;
 use crate::replica::Replica;
 use base::codec::Encode;
@@ -57,7 +57,7 @@ impl MultiRaft {
         };
         self.ensure_group(env, group);
         self.record_generation(group, replica.id().generation);
-        self.replicas[group.0 as usize] = ReplicaSlot::Active(Box::new(replica));
+        self.replicas[group.0 as usize] = ReplicaState::Active(Box::new(replica));
         self.shared.dirty.push(group);
     }
 
@@ -98,7 +98,7 @@ impl MultiRaft {
         }
         let unwanted = self.is_unwanted(group, id);
         let index = group.0 as usize;
-        let Some(replica) = self.replicas.get_mut(index).and_then(ReplicaSlot::active_mut) else { return };
+        let Some(replica) = self.replicas.get_mut(index).and_then(ReplicaState::active_mut) else { return };
         if !unwanted || replica.id() != id || replica.raft.is_leader() {
             return;
         }
@@ -152,7 +152,7 @@ impl MultiRaft {
             return;
         }
         self.damaged.insert(group);
-        self.replicas[group.0 as usize] = ReplicaSlot::Absent;
+        self.replicas[group.0 as usize] = ReplicaState::Absent;
         self.request_lost_replicas(io);
     }
 
@@ -162,7 +162,7 @@ impl MultiRaft {
         let granted = self.generations.clone().into_iter();
         for (group, generation) in granted.filter(|(_, last)| *last < ReplicaId::LOCAL_GENERATIONS) {
             let replica = ReplicaId { node: io.env.me(), generation };
-            let here = !matches!(self.replicas.get(group.0 as usize), None | Some(ReplicaSlot::Absent));
+            let here = !matches!(self.replicas.get(group.0 as usize), None | Some(ReplicaState::Absent));
             let wanted = self.catalog().is_none_or(|catalog| {
                 catalog
                     .placement_of(group)
@@ -183,7 +183,7 @@ impl MultiRaft {
         // The order matters: a power cut may persist only a prefix of a write.
         self.persist_identity(env);
         env.append_to_wal(DiskOp::DropReplica { group });
-        self.replicas[group.0 as usize] = ReplicaSlot::Absent;
+        self.replicas[group.0 as usize] = ReplicaState::Absent;
         if self.shared.is_tracking {
             // This node won't see the group's later changes.
             self.shared.key_changes.push(KeyChange::anything());

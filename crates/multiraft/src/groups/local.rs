@@ -5,7 +5,7 @@
 //! On every node the group has the number after the last shard. Nothing of it may ever be sent to another
 //! node's group of that number. Its replicas use generations that the catalog never grants.
 
-use super::{MultiRaft, ReplicaSlot};
+use super::{MultiRaft, ReplicaState};
 use crate::bootstrap::NewGroup;
 use base::{DatabaseIndex, GroupId, ReplicaId, Time, UnixMillis};
 use catalog::Catalog;
@@ -24,7 +24,7 @@ impl MultiRaft {
     pub(crate) fn ensure_local_group(&mut self, env: &mut Env) {
         let local = self.view.local_group;
         self.ensure_group(env, local);
-        if !matches!(self.replicas[local.0 as usize], ReplicaSlot::Absent) {
+        if !matches!(self.replicas[local.0 as usize], ReplicaState::Absent) {
             return;
         }
         let Some(hash_key) = self.catalog().map(Catalog::hash_key) else { return };
@@ -114,7 +114,8 @@ impl MultiRaft {
 
     /// Continues an apply that takes several steps.
     pub fn resume_local_apply(&mut self, io: &mut Io) {
-        let local = self.replicas.get_mut(self.view.local_group.0 as usize).and_then(ReplicaSlot::active_mut);
+        let local =
+            self.replicas.get_mut(self.view.local_group.0 as usize).and_then(ReplicaState::active_mut);
         if let Some(replica) = local.filter(|replica| replica.is_applying()) {
             replica.resume_apply(&mut self.shared.context(io));
         }

@@ -5,7 +5,7 @@
 //! here evicts, and `maxmemory` is enforced separately.
 
 use super::OVERSHOOT_BYTES_MAX;
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use crate::shared::{Context, Shared};
 use base::{Duration, NodeId, Time};
@@ -89,7 +89,7 @@ impl MultiRaft {
             capacity.next_compaction = env.now() + COMPACTION_INTERVAL;
             self.replicas
                 .iter_mut()
-                .filter_map(ReplicaSlot::active_mut)
+                .filter_map(ReplicaState::active_mut)
                 .for_each(|replica| replica.request_snapshot());
         }
     }

@@ -6,7 +6,7 @@
 //! recency or frequency list is kept, and a step costs the same for any number of keys.
 
 use super::OVERSHOOT_BYTES_MAX;
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use base::{DatabaseId, GroupId, Rng, UnixMillis};
 use bytes::Bytes;
@@ -60,7 +60,7 @@ struct Chosen(BTreeMap<(usize, DatabaseId), BTreeSet<Bytes>>);
 
 /// The state needed to choose victims.
 struct Search<'a> {
-    replicas: &'a [ReplicaSlot],
+    replicas: &'a [ReplicaState],
     led: &'a [LedShard],
     limits: MemoryLimits,
     now: UnixMillis,
@@ -82,7 +82,7 @@ impl MultiRaft {
     /// arguments.
     pub(crate) fn free_memory_for(&mut self, io: &mut Io, group: GroupId, op: &Op<'_>) {
         if self.shared.memory.is_limited()
-            && let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut)
+            && let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)
         {
             self.shared.memory.next_growth = replica.gap_bytes(op);
         }
@@ -98,8 +98,8 @@ impl MultiRaft {
             .replicas
             .iter()
             .enumerate()
-            .filter_map(|(index, slot)| {
-                let replica = slot.active().filter(|replica| replica.may_evict(io.env))?;
+            .filter_map(|(index, state)| {
+                let replica = state.active().filter(|replica| replica.may_evict(io.env))?;
                 Some((index, replica.machine.keyspace()?.candidates(volatile)))
             })
             .collect();

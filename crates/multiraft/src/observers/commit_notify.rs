@@ -5,7 +5,7 @@
 //!
 //! This affects latency only: a lost or expired subscription leaves a replica one heartbeat behind.
 
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Shared;
 use base::{Duration, NodeId, Time};
 use catalog::state::BATCHES_VERSION;
@@ -58,7 +58,7 @@ impl MultiRaft {
     pub(crate) fn handle_commit_subscription(&mut self, env: &Env, from: NodeId) {
         if self.shared.commit_notify.expiries.insert(from, env.now() + SUBSCRIPTION_TTL).is_none() {
             let leaders =
-                self.replicas.iter().filter_map(ReplicaSlot::active).filter(|replica| replica.is_serving());
+                self.replicas.iter().filter_map(ReplicaState::active).filter(|replica| replica.is_serving());
             self.shared.dirty.extend(leaders.map(|replica| replica.group));
         }
     }

@@ -1,6 +1,6 @@
 //! Link state: what the groups do when a link comes up, breaks or falls silent.
 
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use base::{GroupId, NodeId};
 use env::api::Effect;
 use env::peer::Peer;
@@ -41,7 +41,7 @@ impl MultiRaft {
     /// The link or the failure detector suggests that `node` is down, so groups that it leads may start an
     /// election sooner. This is only a hint.
     pub fn hint_node_lost(&mut self, env: &Env, node: NodeId) {
-        for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
+        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             if replica.raft.leader().is_some_and(|leader| leader.node == node) {
                 replica.raft.hint_leader_lost(env.now());
                 self.shared.dirty.push(replica.group);
@@ -57,7 +57,7 @@ impl MultiRaft {
         peer.record_activity(now, is_partial);
         // While the peer's heartbeats get through, each of its groups must speak for itself.
         if is_partial && now.since(peer.heartbeat_at()) > interval * 3 / 2 {
-            for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
+            for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
                 if replica.raft.leader().is_some_and(|leader| leader.node == from) {
                     replica.raft.hint_leader_alive(now);
                 }

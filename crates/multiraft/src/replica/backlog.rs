@@ -4,7 +4,7 @@
 //! a backup that falls behind loses entries, and never delays a write or a compaction.
 
 use super::Replica;
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use base::{Entry, Index};
 use std::collections::VecDeque;
 
@@ -57,13 +57,13 @@ impl MultiRaft {
     pub fn trim_backlogs(&mut self, shipped: &[Index], bytes_max: u64) {
         self.shared.skips_backlog = bytes_max == 0;
         let mut total = 0;
-        for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
+        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             let shipped = shipped.get(replica.group.0 as usize).copied().unwrap_or(Index::ZERO);
             replica.backlog.trim(|index, _| index <= shipped);
             total += replica.backlog.bytes;
         }
         if total > bytes_max {
-            for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
+            for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
                 let share = u128::from(replica.backlog.bytes) * u128::from(bytes_max) / u128::from(total);
                 replica.backlog.trim(|_, bytes| u128::from(bytes) > share);
             }

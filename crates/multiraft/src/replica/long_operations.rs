@@ -10,7 +10,7 @@
 use super::Replica;
 use super::linked::HEADROOM_BYTES;
 use crate::forward::without_attempt;
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
 use base::{Duration, Entry, GroupId, Time};
 use env::Io;
@@ -89,7 +89,7 @@ impl MultiRaft {
             }
             LongOperationKind::Write(index) => {
                 // A snapshot may have replaced the state meanwhile.
-                let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut);
+                let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
                 let is_next = |entry: &Entry| entry.index == index;
                 if let Some(replica) =
                     replica.filter(|replica| replica.unapplied.front().is_some_and(is_next))

@@ -3,7 +3,7 @@
 
 use super::locks::Parked;
 use super::{Inflight, Replica};
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
 use base::codec::Encode;
 use base::{Duration, GroupId, Outbox, Time};
@@ -336,14 +336,14 @@ impl MultiRaft {
     /// Hands a request to a shard's local participant.
     pub fn deliver_txn_request(&mut self, io: &mut Io, group: GroupId, request: twophase::Request) {
         self.free_memory(io);
-        if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut) {
+        if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
             replica.handle_txn_request(&mut self.shared.context(io), request);
         }
     }
 
     /// Hands another shard's reply to a shard's local participant.
     pub fn deliver_txn_reply(&mut self, io: &mut Io, group: GroupId, reply: Reply) {
-        if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut) {
+        if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
             replica.step_participant(&mut self.shared.context(io), Input::Reply(reply));
         }
     }
@@ -351,7 +351,7 @@ impl MultiRaft {
     /// Passes the wall clock, which orders transactions, to the serving participants.
     pub(crate) fn set_participant_clocks(&mut self, io: &mut Io) {
         let wall = io.env.wall();
-        for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
+        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             if replica.is_serving() {
                 replica.step_participant(&mut self.shared.context(io), Input::WallClock(wall));
             }

@@ -2,7 +2,7 @@
 //! and after a batch is applied wakes those that wait for the keys it changed.
 
 use super::Replica;
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
 use base::database::{Database, Kind};
 use base::{DatabaseId, GroupId, NodeId, SessionId};
@@ -330,7 +330,7 @@ impl MultiRaft {
         group: GroupId,
         act: impl FnOnce(&mut Replica, &mut Context) -> T,
     ) -> Option<T> {
-        let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaSlot::active_mut)?;
+        let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)?;
         Some(act(replica, &mut self.shared.context(io)))
     }
 }

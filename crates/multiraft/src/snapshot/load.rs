@@ -4,7 +4,7 @@
 //! A loading replica neither serves nor applies, and none of its earlier state is in memory.
 
 use super::fetch::{CHUNKS_IN_FLIGHT_MAX, ChunkFetcher};
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use base::{GroupId, NodeId, ReplicaId};
 use bytes::Bytes;
 use catalog::state::placement::Placement;
@@ -176,7 +176,7 @@ impl MultiRaft {
         chunk: ChunkId,
         bytes: Option<Bytes>,
     ) {
-        let active = self.replicas.get_mut(chunk.group.0 as usize).and_then(ReplicaSlot::active_mut);
+        let active = self.replicas.get_mut(chunk.group.0 as usize).and_then(ReplicaState::active_mut);
         match active.filter(|replica| !replica.is_loading()) {
             Some(replica) => replica.handle_chunk(&mut self.shared.context(io), from, chunk, bytes),
             None => self.step_snapshot_loader(io, chunk.group, |load, env| {
@@ -192,25 +192,25 @@ impl MultiRaft {
         group: GroupId,
         step: impl FnOnce(&mut SnapshotLoader, &mut Env) -> LoadProgress,
     ) {
-        let Some(slot) = self.replicas.get_mut(group.0 as usize) else { return };
-        let (id, load) = match slot {
-            ReplicaSlot::Absent => return,
-            ReplicaSlot::Loading(loading) => (loading.id, &mut loading.load),
-            ReplicaSlot::Active(replica) => match (replica.id(), replica.loader_mut()) {
+        let Some(state) = self.replicas.get_mut(group.0 as usize) else { return };
+        let (id, load) = match state {
+            ReplicaState::Absent => return,
+            ReplicaState::Loading(loading) => (loading.id, &mut loading.load),
+            ReplicaState::Active(replica) => match (replica.id(), replica.loader_mut()) {
                 (id, Some(load)) => (id, load),
                 (_, None) => return,
             },
         };
         match step(load, io.env) {
             LoadProgress::Pending => {}
-            LoadProgress::Done(machine) => match slot {
-                ReplicaSlot::Active(replica) => {
+            LoadProgress::Done(machine) => match state {
+                ReplicaState::Active(replica) => {
                     replica.finish_install(&mut self.shared.context(io), *machine)
                 }
                 _ => self.finish_loading(io.env, group, *machine),
             },
             LoadProgress::Failed(reason) => {
-                if let ReplicaSlot::Active(replica) = slot {
+                if let ReplicaState::Active(replica) = state {
                     replica.shut_down(&mut self.shared.context(io));
                 }
                 self.replace_damaged_replica(io, group, id, &reason);

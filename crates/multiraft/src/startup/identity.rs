@@ -2,7 +2,7 @@
 //! be reused, the cluster's lease timing, and peer addresses. Generations and timing are needed before any
 //! replica votes, and so before the catalog can be read.
 
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use base::codec::{DecodeError, Decoder, Encoder};
 use base::{Duration, GroupId, NodeId};
 use bytes::Bytes;
@@ -79,7 +79,7 @@ impl MultiRaft {
             (election_timeout, clock_drift_permille, lease_reads);
         config.heartbeat_interval = config.heartbeat_interval.min(election_timeout / HEARTBEATS_MIN);
         let now = env.now();
-        for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
+        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             replica.raft.set_timing(now, election_timeout, clock_drift_permille, lease_reads);
         }
         env.log(

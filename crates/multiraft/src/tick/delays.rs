@@ -1,6 +1,6 @@
 //! Keeps this node's own delays from starting elections: a stall of the engine, and a long disk write.
 
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use base::Duration;
 use env::Env;
 
@@ -19,7 +19,7 @@ impl MultiRaft {
         }
         self.ticks.disk_busy_until =
             self.ticks.disk_busy_until.max(env.disk().busy_until().unwrap_or_default());
-        for replica in self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut) {
+        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             if !stall.is_zero() {
                 replica.raft.discount_stall(now, stall);
             }

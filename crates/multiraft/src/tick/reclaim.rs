@@ -1,6 +1,6 @@
 //! Frees memory that no replica needs: deleted data, and the log caches of idle groups.
 
-use crate::groups::{MultiRaft, ReplicaSlot};
+use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use base::{Duration, Index, Time};
 use env::Env;
@@ -29,7 +29,7 @@ impl MultiRaft {
     /// MEMORY PURGE: frees at once what ticks would, and has the driver return it to the system.
     pub fn purge_memory(&mut self, env: &mut Env) {
         self.free_deleted(STEPS_PER_PURGE);
-        self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut).for_each(release_log_cache);
+        self.replicas.iter_mut().filter_map(ReplicaState::active_mut).for_each(release_log_cache);
         env.emit(Effect::PurgeMemory);
     }
 
@@ -41,8 +41,8 @@ impl MultiRaft {
         }
         idle.checked_at = now;
         idle.last_indexes.resize(self.replicas.len(), Index::ZERO);
-        for (slot, before) in self.replicas.iter_mut().zip(&mut idle.last_indexes) {
-            let Some(replica) = slot.active_mut() else { continue };
+        for (state, before) in self.replicas.iter_mut().zip(&mut idle.last_indexes) {
+            let Some(replica) = state.active_mut() else { continue };
             let last = replica.raft.last_index();
             if std::mem::replace(before, last) == last {
                 release_log_cache(replica);
@@ -51,7 +51,7 @@ impl MultiRaft {
     }
 
     fn free_deleted(&mut self, mut steps: usize) {
-        let replicas = self.replicas.iter_mut().filter_map(ReplicaSlot::active_mut);
+        let replicas = self.replicas.iter_mut().filter_map(ReplicaState::active_mut);
         for keyspace in replicas.filter_map(|replica| replica.machine.keyspace_mut()) {
             while steps > 0 && keyspace.reclaim(STEP_ENTRIES) {
                 steps -= 1;

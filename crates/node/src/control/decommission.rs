@@ -5,7 +5,7 @@
 use crate::Node;
 use base::Duration;
 use env::api::Level;
-use multiraft::groups::ReplicaSlot;
+use multiraft::groups::ReplicaState;
 
 /// A removed node that has had no contact with a member for this long is no longer needed.
 const ISOLATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,15 +21,15 @@ impl Node {
         if self.raft.catalog().is_none() {
             // The node was removed before it received any replica.
             if self.raft.view().removed
-                && self.raft.slots().iter().all(|slot| matches!(slot, ReplicaSlot::Absent))
+                && self.raft.replica_states().iter().all(|state| matches!(state, ReplicaState::Absent))
             {
                 self.env.fatal(REMOVED.to_string());
             }
             return;
         }
-        let mut shards = self.raft.slots().iter().skip(1).take(self.raft.view().shards.len());
+        let mut shards = self.raft.replica_states().iter().skip(1).take(self.raft.view().shards.len());
         let is_done = self.raft.view().removed
-            && shards.all(|replica| matches!(replica, ReplicaSlot::Absent))
+            && shards.all(|replica| matches!(replica, ReplicaState::Absent))
             && self.available.is_handoff_complete(&self.env, &self.raft);
         // Any member that needs this node's replicas keeps a link to it and sends on it. Other removed nodes
         // don't count, or they would keep each other alive.

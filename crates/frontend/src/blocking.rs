@@ -212,7 +212,7 @@ impl Frontend<'_> {
         let ticket = self.connections.ticket(connection, groups.first().copied().filter(|_| !cross_shard));
         let Some(client) = self.connections.get(connection) else { return true };
         // A blocked client's later commands wait.
-        client.suspended = true;
+        client.suspend();
         let index = client.database;
         // A client that has closed its input gets one attempt, and doesn't block.
         let final_reply = client.is_input_closed().then(Bytes::new);

@@ -64,7 +64,7 @@ impl Frontend<'_> {
     ) -> Option<ReplyTicket> {
         let ticket = self.connections.ticket(connection, None);
         let client = self.connections.get(connection)?;
-        client.suspended = true;
+        client.suspend();
         let spec = client.current;
         self.state.catalog_changes.requests.push((
             ticket,

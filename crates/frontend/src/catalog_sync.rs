@@ -89,9 +89,7 @@ impl Frontend<'_> {
                 self.start_catalog_sync(id);
             }
         }
-        if let Some(client) = self.connections.get(connection) {
-            client.suspended = true;
-        }
+        self.connections.suspend(connection);
         true
     }
 

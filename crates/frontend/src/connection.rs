@@ -138,10 +138,10 @@ impl Connections {
         self.touch(connection);
     }
 
-    /// If `condition` holds, suspends parsing until the client's pending commands are answered.
-    pub(crate) fn suspend_if(&mut self, connection: ConnectionId, condition: bool) {
+    /// Suspends parsing until the client's pending commands are answered.
+    pub(crate) fn suspend(&mut self, connection: ConnectionId) {
         if let Some(client) = self.get(connection) {
-            client.suspended |= condition;
+            client.suspend();
         }
     }
 
@@ -296,11 +296,11 @@ impl Connections {
         if let Some(group) = group {
             client.remove_pending(group);
         }
-        if client.suspended && !failed {
+        if client.is_suspended() && !failed {
             // This command succeeded, so those suspended behind it get their full request timeout.
             client.arrived = now;
         }
-        if client.suspended || client.throttled {
+        if client.is_suspended() || client.throttled {
             self.resumable.push(ticket.connection());
         }
     }
@@ -427,12 +427,12 @@ impl ReplySink for Connections {
 
     fn suspend(&mut self, ticket: ReplyTicket) {
         if let Some(client) = self.of(ticket) {
-            client.suspended = true;
+            client.suspend();
         }
     }
 
     fn is_suspended(&self, ticket: ReplyTicket) -> bool {
-        self.peek(ticket).is_some_and(|client| client.suspended)
+        self.peek(ticket).is_some_and(|client| client.is_suspended())
     }
 
     fn is_connected(&self, ticket: ReplyTicket) -> bool {

@@ -38,7 +38,7 @@ impl Frontend<'_> {
         let mut groups = Vec::with_capacity(invocation.args.len().min(self.raft.view().shards.len()));
         groups.extend(split.groups());
         let owner = CommitOwner::Command { ticket, spec, protocol, groups, merge: split.merge.clone() };
-        self.connections.suspend_if(connection, true);
+        self.connections.suspend(connection);
         if let Some(batch) = self.coordinator.batch_split_command(
             &mut Io::new(self.env, self.connections),
             self.raft,
@@ -49,7 +49,7 @@ impl Frontend<'_> {
         ) && let Some(client) = self.connections.get(connection)
         {
             // Later commands must not overtake it on any shard: they join the same batch, or wait.
-            (client.suspended, client.batch) = (false, Some(Batch::Transactions(batch)));
+            client.continue_in_batch(Batch::Transactions(batch));
         }
     }
 

@@ -43,7 +43,7 @@ impl Frontend<'_> {
         has_more: bool,
     ) -> bool {
         if let Some(client) = self.connections.get(connection) {
-            (client.reply_state, client.has_more) = (ReplyState::Unanswered, has_more);
+            client.begin_command(has_more);
         }
         let taken = self.dispatch_command(connection, args);
         if taken {
@@ -116,16 +116,14 @@ impl Frontend<'_> {
         let now = self.env.now();
         let Some(client) = self.connections.get(connection) else { return true };
         let is_queued = client.transaction.in_multi() && !is_immediate(spec, args);
-        if client.pending() == 0 {
-            client.batch = None;
-        }
+        client.end_answered_batch();
         let (index, has_failed) = (client.database, client.failure().is_some());
         let routed =
             (spec.scope == Scope::Keys && !is_queued).then(|| self.route_with_slot(index, spec, args));
         let route = routed.as_ref().map(|(route, _)| route);
         let path = if is_queued { Path::Direct } else { self.choose_path(connection, spec, args, route) };
         if path == Path::Wait {
-            self.connections.suspend_if(connection, true);
+            self.connections.suspend(connection);
             return false;
         }
         self.env.counters_mut().commands += 1;
@@ -301,7 +299,11 @@ impl Frontend<'_> {
         let batches = is_script && can_batch;
         if let Some(client) = self.connections.get(connection) {
             // Later commands wait for it: by suspension, or in the connection's script queue.
-            (client.suspended, client.batch) = (!batches, batches.then_some(Batch::Scripts));
+            if batches {
+                client.continue_in_batch(Batch::Scripts);
+            } else {
+                client.suspend_without_batch();
+            }
         }
         let requests = vec![OwnedInvocation::of(&invocation)];
         let user = self.restricted_user(connection);
@@ -391,7 +393,7 @@ impl Frontend<'_> {
         let ordered = self.connections.get(connection).is_some_and(|client| {
             // Behind writes to other shards, a read must see all that was dispatched before them.
             client.has_pending_at(group)
-                || (client.batch == Some(Batch::Alone)
+                || (client.batch() == Some(Batch::Alone)
                     && !self.raft.replica(group).is_some_and(Replica::is_idle))
         });
         let mut yields = false;
@@ -411,7 +413,9 @@ impl Frontend<'_> {
         let mut query = Vec::new();
         encode_invocation(&mut query, invocation);
         let ticket = self.connections.ticket(connection, Some(group));
-        self.connections.suspend_if(connection, yields);
+        if yields {
+            self.connections.suspend(connection);
+        }
         self.raft.read(
             &mut Io::new(self.env, self.connections),
             group,
@@ -423,7 +427,7 @@ impl Frontend<'_> {
         // client. Behind a long one, they would pile up.
         let round = self.raft.replica(group).is_some_and(Replica::has_quorum_reads);
         if let Some(client) = self.connections.get(connection).filter(|_| round || yields) {
-            client.suspended = client.pending() > 0;
+            client.suspend_while_pending();
         }
     }
 

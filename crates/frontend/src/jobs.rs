@@ -113,7 +113,7 @@ impl Frontend<'_> {
         // Any longer wait is as good as endless.
         let deadline = millis.map(|millis| self.env.now() + Duration::from_millis(millis.min(1 << 40)));
         let ticket = self.connections.ticket(connection, None);
-        self.connections.suspend_if(connection, true);
+        self.connections.suspend(connection);
         self.state.job_waiters.waiters.push(JobWaiter { ticket, job, deadline, stop: None });
         self.tick_job_waiters();
         Ok(())

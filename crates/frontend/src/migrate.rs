@@ -138,10 +138,8 @@ impl Frontend<'_> {
             })
             .collect();
         let ticket = self.connections.ticket(connection, None);
-        if let Some(client) = self.connections.get(connection) {
-            // Later commands must find the keys gone.
-            client.suspended = true;
-        }
+        // Later commands must find the keys gone.
+        self.connections.suspend(connection);
         let job = self.state.next_job_id();
         let migration = Migration {
             ticket,

@@ -101,10 +101,8 @@ impl Frontend<'_> {
         task: impl FnOnce(u64) -> Task,
     ) {
         let ticket = self.connections.ticket(connection, None);
-        if let Some(client) = self.connections.get(connection) {
-            // The client's later commands depend on it.
-            client.suspended = true;
-        }
+        // The client's later commands depend on it.
+        self.connections.suspend(connection);
         self.state.script_loads.last_id += 1;
         let work = ScriptJob { task: task(self.state.script_loads.last_id), killed: Arc::default() };
         let job =

@@ -58,7 +58,7 @@ impl Frontend<'_> {
         // Longer than the wait for leaders, after which a node without a quorum serves.
         let may_wait = self.env.now().since(self.state.startup.started) <= self.env.silence_timeout() * 3;
         if let Some(client) = self.connections.get(connection).filter(|_| may_wait && is_diagnostic(args)) {
-            client.suspended = true;
+            client.suspend();
             self.state.startup.waiting.insert(client.id);
             return false;
         }

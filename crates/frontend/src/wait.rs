@@ -55,7 +55,7 @@ impl Frontend<'_> {
     ) {
         let ticket = self.connections.ticket(connection, None);
         if let Some(client) = self.connections.get(connection) {
-            client.suspended = true;
+            client.suspend();
             if client.is_assembling() || client.is_input_closed() {
                 // Inside a transaction WAIT returns the current count, as in Redis. A client that has closed
                 // its input doesn't wait either.

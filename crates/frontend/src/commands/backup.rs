@@ -80,7 +80,7 @@ impl Frontend<'_> {
                 };
                 let (group, floor) = (group.ok_or("ERR there is no such shard")?, number(floor)?);
                 let ticket = self.connections.ticket(connection, Some(group));
-                self.connections.suspend_if(connection, true);
+                self.connections.suspend(connection);
                 self.write(group, Waiter::Client(ticket), &Op::RaiseRevisions(floor));
             }
             [step, change] if is(step, "catalog") => {

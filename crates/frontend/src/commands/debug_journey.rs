@@ -50,8 +50,8 @@ impl Frontend<'_> {
         self.connections.hold_pushes(connection);
         self.reply(connection, |reply| reply.array(2));
         self.dispatch_command(connection, args);
-        if let Some(client) = self.connections.get(connection) {
-            client.suspended |= client.pending() > 0;
+        if let Some(client) = self.connections.get(connection).filter(|client| client.pending() > 0) {
+            client.suspend();
         }
         self.finish_traces();
         Ok(())

@@ -14,6 +14,10 @@ use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+mod order;
+
+pub(crate) use order::Batch;
+
 /// One connection.
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -57,15 +61,14 @@ pub(crate) struct Client {
     pub(crate) closing: bool,
     /// The client has closed its sending side. The connection closes once all its commands are answered.
     pub(super) input_closed: bool,
-    /// Parsing is suspended until the pending commands are answered, so that later commands can't overtake
-    /// them (a ReadIndex read, for example).
-    pub(crate) suspended: bool,
-    /// The batch that orders all pending commands, if their shards don't. The next command joins it or waits.
-    pub(crate) batch: Option<Batch>,
+    /// Parsing waits for the pending commands. Only `order` changes this field and the next three.
+    suspended: bool,
+    /// The batch that orders all pending commands, if their shards don't.
+    batch: Option<Batch>,
     /// More input follows the command being dispatched.
-    pub(crate) has_more: bool,
+    has_more: bool,
     /// Its last pipeline had commands that `Batch::Alone` and `Batch::Local` can't take.
-    pub(crate) prefers_pipeline: bool,
+    prefers_pipeline: bool,
     /// The sequence number of its last write.
     pub(super) last_write: u64,
     pub(super) failure: Option<Box<Failure>>,
@@ -116,23 +119,6 @@ pub(crate) struct Client {
     /// The number of pending commands per group.
     pub(super) pending_by_group: SmallVec<[(GroupId, u32); 4]>,
     pub(super) dirty: bool,
-}
-
-/// The batch in which a connection's commands are in flight together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Batch {
-    /// The transaction batch with this id.
-    Transactions(u64),
-    /// The connection's script queue, which runs them in order.
-    Scripts,
-    /// One transaction, or a single command.
-    Pipeline,
-    /// Reads, each on one shard.
-    Reads,
-    /// Commands on shards that have no other member, and so commit in the order of this node's WAL.
-    Alone,
-    /// Commands on the local group.
-    Local,
 }
 
 /// The reply state of the command being dispatched.

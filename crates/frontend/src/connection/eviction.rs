@@ -64,7 +64,7 @@ impl Frontend<'_> {
             now.since(client.last_command_at) > timeout
                 && client.pending() == 0
                 && !client.subscribed
-                && !client.suspended
+                && !client.is_suspended()
                 && !self.state.monitors.has(client.id)
                 && !self.state.repl_stream.has(client.id)
         });

@@ -54,10 +54,10 @@ impl Frontend<'_> {
         if client.closing {
             return;
         }
-        if client.input.is_empty() || !(client.suspended || client.throttled) {
+        if client.input.is_empty() || !(client.is_suspended() || client.throttled) {
             client.arrived = self.env.now();
         }
-        if client.suspended || client.throttled {
+        if client.is_suspended() || client.throttled {
             client.input.extend_from_slice(&bytes);
             if client.input.len() > SUSPENDED_BYTES_MAX {
                 self.stop_reading(connection);
@@ -148,7 +148,7 @@ impl Frontend<'_> {
                         self.stop_reading(connection);
                         break;
                     }
-                    if client.suspended {
+                    if client.is_suspended() {
                         break;
                     }
                 }
@@ -202,10 +202,9 @@ impl Frontend<'_> {
             let bytes_limit = self.env.config().client_pending_bytes_max;
             let output_limit = self.env.config().client_output_bytes_max / 16;
             let Some(client) = self.connections.get(connection) else { continue };
-            if client.suspended && client.pending() > 0 {
+            if !client.try_resume() {
                 continue;
             }
-            client.suspended = false;
             if client.throttled {
                 // Time spent under backpressure doesn't count against the request timeout.
                 client.arrived = self.env.now();

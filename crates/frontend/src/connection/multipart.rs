@@ -101,7 +101,7 @@ impl Connections {
         let now = self.now;
         let Some(client) = self.get(parts.connection) else { return };
         client.assembling = false;
-        if client.suspended {
+        if client.is_suspended() {
             client.arrived = now;
         }
         client.reply_mode = parts.mode;
@@ -113,7 +113,7 @@ impl Connections {
             client.queued_bytes += last.append(&parts.pushes);
             client.tracked += u32::from(parts.tracked);
         }
-        let resumes = client.suspended || client.throttled;
+        let resumes = client.is_suspended() || client.throttled;
         self.release_pushes(parts.connection);
         let Some(client) = self.get(parts.connection) else { return };
         client.send_ready();

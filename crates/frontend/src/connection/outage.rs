@@ -110,7 +110,7 @@ impl Frontend<'_> {
             else {
                 continue;
             };
-            if client.pending() > 0 || client.suspended || client.throttled {
+            if client.pending() > 0 || client.is_suspended() || client.throttled {
                 self.connections.refusals.refused.insert(id);
             } else {
                 self.connections.refusals.close_at.insert(id, self.env.now() + CLOSE_DELAY);

@@ -69,9 +69,7 @@ impl Frontend<'_> {
         if !self.state.pause.all && !changes {
             return false;
         }
-        if let Some(client) = self.connections.get(connection) {
-            client.suspended = true;
-        }
+        self.connections.suspend(connection);
         self.state.pause.waiting.insert(id);
         true
     }

@@ -271,9 +271,7 @@ impl Frontend<'_> {
         };
         let ticket = self.connections.ticket(connection, None);
         // Later commands wait for a command over all shards.
-        if let Some(client) = self.connections.get(connection) {
-            client.suspended = true;
-        }
+        self.connections.suspend(connection);
         let args = args.iter().map(|arg| arg.to_vec()).collect();
         Some(self.add_scatter_job(ticket, protocol, (spec, args), database, stage))
     }

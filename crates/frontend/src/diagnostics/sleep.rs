@@ -25,7 +25,7 @@ impl Frontend<'_> {
     pub(crate) fn begin_sleep(&mut self, connection: ConnectionId, args: &[&[u8]], delay: Duration) {
         let since = self.env.now();
         let ticket = self.connections.ticket(connection, None);
-        self.connections.suspend_if(connection, true);
+        self.connections.suspend(connection);
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         self.state.sleepers.clients.push(Sleeper { ticket, since, until: since + delay, args });
     }

@@ -26,7 +26,7 @@ impl Frontend<'_> {
             self.connections.release_pushes(connection);
             if let Some(client) = self.connections.get(connection) {
                 client.reply_state = state;
-                if client.suspended {
+                if client.is_suspended() {
                     self.connections.resume(connection);
                 }
             }

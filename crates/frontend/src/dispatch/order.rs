@@ -1,8 +1,6 @@
 //! Pipeline order: decides whether a command is dispatched at once, is collected with its neighbours into one
 //! transaction, or waits for its connection's pending commands (`docs/decisions/0033-pipeline-order.md`).
-//!
-//! Invariant: with `pipeline-order connection`, the data commands that a connection has in flight are all in
-//! one `Batch`, which orders them. Any other waits until they are answered, and is rejected if one failed.
+//! The invariant is stated with the connection's state, in `connection::client::order`.
 
 use super::route::{Route, is_pipeline_barrier, is_publish};
 use crate::connection::Batch;
@@ -43,15 +41,16 @@ impl Frontend<'_> {
             return self.choose_keyed_path(connection, spec, args, route);
         }
         let Some(client) = self.connections.get(connection) else { return Path::Direct };
-        // A command that this one dispatches (DEBUG JOURNEY) goes by itself.
-        client.has_more = false;
+        client.isolate_nested_command();
         if client.pending() == 0 {
             return Path::Direct;
         }
         if is_ordered && is_publish(spec) && !client.subscribed {
             let open = &self.state.pipeline;
-            client.prefers_pipeline |= matches!(client.batch, Some(Batch::Alone | Batch::Local));
-            return match client.batch {
+            if matches!(client.batch(), Some(Batch::Alone | Batch::Local)) {
+                client.prefer_pipeline();
+            }
+            return match client.batch() {
                 // A node's messages stay in order.
                 None => Path::Direct,
                 Some(_) if !open.is_empty() && !open.is_full() && is_small(args) => Path::Collect,
@@ -70,8 +69,8 @@ impl Frontend<'_> {
         route: &Route<'_>,
     ) -> Path {
         let Some(client) = self.connections.get(connection) else { return Path::Direct };
-        let (current, has_more, has_pending) = (client.batch, client.has_more, client.pending() > 0);
-        let collects = has_more && client.prefers_pipeline && current.is_none();
+        let (current, has_more, has_pending) = (client.batch(), client.has_more(), client.pending() > 0);
+        let collects = has_more && client.prefers_pipeline() && current.is_none();
         let is_plain = is_small(args)
             && !(spec.flags.has(Flags::BLOCKING) && command::blocking::timeout_ms(spec, args).is_some());
         if !self.state.pipeline.is_empty() {
@@ -101,10 +100,12 @@ impl Frontend<'_> {
         }
         let Some(client) = self.connections.get(connection) else { return path };
         if path == Path::Wait {
-            client.prefers_pipeline |= current == Some(Batch::Alone) && matches!(route, Route::Split(_));
+            if current == Some(Batch::Alone) && matches!(route, Route::Split(_)) {
+                client.prefer_pipeline();
+            }
             return path;
         }
-        client.batch = Some(batch);
+        client.join_batch(batch);
         if spec.is_write() {
             client.record_write();
         }

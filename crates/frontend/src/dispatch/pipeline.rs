@@ -53,7 +53,7 @@ impl Frontend<'_> {
         }
         let pipeline = std::mem::take(&mut self.state.pipeline);
         if let Some(client) = self.connections.get(connection) {
-            client.prefers_pipeline = !pipeline.is_plain();
+            client.record_pipeline(pipeline.is_plain());
         }
         if let Some((ticket, group, mut command)) = pipeline.only_command() {
             let op = decode_op(&mut command).expect("the command was encoded here");

@@ -78,7 +78,7 @@ impl Frontend<'_> {
     ) -> bool {
         let Some(client) = self.connections.get(connection) else { return false };
         let (index, batch, since, pending) =
-            (client.database, client.batch, client.arrived, client.pending());
+            (client.database, client.batch(), client.arrived, client.pending());
         // The previous message has waited for all other commands, and a node's messages stay in order.
         let continues_publishing = is_publish(client.current) && is_publish(spec) && !client.subscribed;
         match spec.scope {

@@ -72,7 +72,7 @@ impl Frontend<'_> {
         let ticket = self.connections.ticket(connection, only);
         if let Some(client) = self.connections.get(connection) {
             client.transaction.executing = Some(executing);
-            client.suspended = true;
+            client.suspend();
         }
         let tracked = self.caches_replies(connection);
         if !self.state.tracking.is_empty() {

@@ -43,7 +43,7 @@ impl Frontend<'_> {
             }));
         }
         // Later commands depend on these versions.
-        client.suspended = true;
+        client.suspend();
         for (group, args) in keys {
             self.read(group, Waiter::Watch(ticket), &Op::Command(Invocation { args, ..invocation.clone() }));
         }

@@ -58,9 +58,7 @@ impl Frontend<'_> {
         let database =
             self.raft.database(index).ok_or_else(|| self.raft.missing_database_error(index).into_owned())?;
         let ticket = self.connections.ticket(connection, None);
-        if let Some(client) = self.connections.get(connection) {
-            client.suspended = true;
-        }
+        self.connections.suspend(connection);
         let arguments = arguments.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
         self.coordinator.start_map_reduce(
             &mut Io::new(self.env, self.connections),

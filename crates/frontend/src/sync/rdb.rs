@@ -271,7 +271,7 @@ impl Frontend<'_> {
         // Every stream has its own replication id, since partial resynchronization isn't supported.
         let replid = (spec.name == "psync").then(|| self.random_mark());
         let ticket = self.connections.ticket(connection, None);
-        self.connections.suspend_if(connection, true);
+        self.connections.suspend(connection);
         let mut groups = self.raft.view().shards.clone();
         groups.push(self.raft.view().local_group);
         let export = Export {

@@ -1,0 +1,128 @@
+//! The state that keeps a connection's commands in order. `dispatch::order` decides by it.
+//!
+//! Invariant: no command overtakes a pending one of its connection. Whatever leaves a command pending
+//! ensures that in one of two ways:
+//!
+//! - It suspends the connection, and nothing more is parsed until all pending commands are answered.
+//! - It names the `Batch` that orders the pending commands. The next data command joins that batch, or waits
+//!   until they are answered, and is rejected if one has failed.
+//!
+//! With `pipeline-order shard`, commands on one shard need neither: only that shard orders them.
+//! `has_more` and `prefers_pipeline` choose among batches, and affect only speed.
+
+use super::{Client, ReplyState};
+
+/// The batch in which a connection's commands are in flight together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Batch {
+    /// The transaction batch with this id.
+    Transactions(u64),
+    /// The connection's script queue, which runs them in order.
+    Scripts,
+    /// One transaction, or a single command.
+    Pipeline,
+    /// Reads, each on one shard.
+    Reads,
+    /// Commands on shards that have no other member, and so commit in the order of this node's WAL.
+    Alone,
+    /// Commands on the local group.
+    Local,
+}
+
+impl Client {
+    /// Whether parsing is suspended.
+    #[inline]
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.suspended
+    }
+
+    /// Suspends parsing until the pending commands are answered. If there are none, the caller must later
+    /// call `Connections::resume`.
+    #[inline]
+    pub(crate) fn suspend(&mut self) {
+        self.suspended = true;
+    }
+
+    /// Leaves parsing suspended exactly if a command is pending: the last may have been answered at once.
+    #[inline]
+    pub(crate) fn suspend_while_pending(&mut self) {
+        self.suspended = self.pending() > 0;
+    }
+
+    /// Suspends parsing for a command that no other may join, whatever batch was chosen for it.
+    #[inline]
+    pub(crate) fn suspend_without_batch(&mut self) {
+        (self.suspended, self.batch) = (true, None);
+    }
+
+    /// Ends a suspension, unless commands are pending. Returns whether parsing may continue.
+    #[inline]
+    pub(in crate::connection) fn try_resume(&mut self) -> bool {
+        self.suspended &= self.pending() > 0;
+        !self.suspended
+    }
+
+    /// The batch that orders the pending commands.
+    #[inline]
+    pub(crate) fn batch(&self) -> Option<Batch> {
+        self.batch
+    }
+
+    /// Records the batch of the command being dispatched.
+    #[inline]
+    pub(crate) fn join_batch(&mut self, batch: Batch) {
+        self.batch = Some(batch);
+    }
+
+    /// Lets parsing continue, because `batch` orders the current command and those that will join it.
+    #[inline]
+    pub(crate) fn continue_in_batch(&mut self, batch: Batch) {
+        (self.suspended, self.batch) = (false, Some(batch));
+    }
+
+    /// Forgets the batch if all its commands are answered.
+    #[inline]
+    pub(crate) fn end_answered_batch(&mut self) {
+        if self.pending() == 0 {
+            self.batch = None;
+        }
+    }
+
+    /// Whether more input follows the command being dispatched, so that it may open a pipeline.
+    #[inline]
+    pub(crate) fn has_more(&self) -> bool {
+        self.has_more
+    }
+
+    /// Begins the dispatch of a command.
+    #[inline]
+    pub(crate) fn begin_command(&mut self, has_more: bool) {
+        (self.reply_state, self.has_more) = (ReplyState::Unanswered, has_more);
+    }
+
+    /// Keeps a command that the current one dispatches (DEBUG JOURNEY) from opening a pipeline.
+    #[inline]
+    pub(crate) fn isolate_nested_command(&mut self) {
+        self.has_more = false;
+    }
+
+    /// Whether writes should be collected into a pipeline even where `Batch::Alone` or `Batch::Local` could
+    /// take them.
+    #[inline]
+    pub(crate) fn prefers_pipeline(&self) -> bool {
+        self.prefers_pipeline
+    }
+
+    /// Records that a command had to wait behind `Batch::Alone` or `Batch::Local`, where a pipeline would
+    /// have taken it.
+    #[inline]
+    pub(crate) fn prefer_pipeline(&mut self) {
+        self.prefers_pipeline = true;
+    }
+
+    /// Records a submitted pipeline. `is_plain`: those two batches could have taken all its commands.
+    #[inline]
+    pub(crate) fn record_pipeline(&mut self, is_plain: bool) {
+        self.prefers_pipeline = !is_plain;
+    }
+}

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use catalog::state::databases::is_available;
 use crdt::CrdtStats;
 use multiraft::MultiRaft;
-use shard::StateMachine;
 use std::collections::BTreeMap;
 
 /// The comparable state of one node's replica.
@@ -37,34 +36,36 @@ impl Replicator {
     /// The digest of the local replica, unless it isn't serving or is committing a repair. Reads all its
     /// data.
     pub fn available_digest(&mut self, raft: &mut MultiRaft) -> Option<AvailableDigest> {
-        let replica = raft.replica_mut(raft.view().local_group);
+        let replica = raft.replica(raft.view().local_group);
         let replica =
             replica.filter(|replica| replica.is_serving() && !replica.machine().is_committing_repair())?;
         let (store, metadata) = replica.machine().crdt_parts()?;
         store.check(metadata);
         let (_, state) = store.extract(&Range::ALL, usize::MAX, metadata);
         let stats = store.stats();
-        Some(AvailableDigest { state, values: materialized_values(replica.machine_mut()), stats })
+        let (mut values, local) = (BTreeMap::new(), replica.group());
+        for id in metadata.database_ids().into_iter().filter(|id| is_available(*id)) {
+            raft.read_database(local, id, |database| add_values(&mut values, id, database));
+        }
+        Some(AvailableDigest { state, values, stats })
     }
 }
 
-fn materialized_values(machine: &mut StateMachine) -> BTreeMap<(DatabaseId, Vec<u8>), MaterializedValue> {
-    let (mut all, now) = (BTreeMap::new(), machine.time());
-    let Some(keyspace) = machine.keyspace_mut() else { return all };
-    for id in keyspace.database_ids().into_iter().filter(|id| is_available(*id)) {
-        let database = keyspace.database(id, now);
-        let mut keys = Vec::new();
-        let mut next = Some(ScanPosition::default());
-        while let Some(from) = next {
-            next = database.scan(from, 1_000, &mut |key, kind| keys.push((key.to_vec(), kind)));
-        }
-        for (key, kind) in keys {
-            let expires_at = database.expires_at(&key).flatten();
-            let elements = elements_of(&database, &key);
-            all.insert((id, key), MaterializedValue { kind, expires_at, elements });
-        }
+fn add_values(
+    all: &mut BTreeMap<(DatabaseId, Vec<u8>), MaterializedValue>,
+    id: DatabaseId,
+    database: &dyn Database,
+) {
+    let mut keys = Vec::new();
+    let mut next = Some(ScanPosition::default());
+    while let Some(from) = next {
+        next = database.scan(from, 1_000, &mut |key, kind| keys.push((key.to_vec(), kind)));
     }
-    all
+    for (key, kind) in keys {
+        let expires_at = database.expires_at(&key).flatten();
+        let elements = elements_of(database, &key);
+        all.insert((id, key), MaterializedValue { kind, expires_at, elements });
+    }
 }
 
 fn elements_of(database: &dyn Database, key: &[u8]) -> Vec<String> {

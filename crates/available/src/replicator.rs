@@ -111,7 +111,7 @@ impl Replicator {
         if !matches!(self.initial_sync, InitialSync::Done) {
             self.tick_initial_sync(io, raft);
         }
-        let Some(replica) = raft.replica_mut(local) else { return };
+        let Some(replica) = raft.replica(local) else { return };
         let (agreed, clocks) = (io.env.agreed_wall(), io.env.clock_agreement());
         if (clocks.agree || clocks.correction_ms != 0)
             && (!replica.is_rewinding() || replica.is_idle())
@@ -123,12 +123,11 @@ impl Replicator {
             let reason = format!("their time had run ahead of most clocks ({days} days), and was set back");
             return io.env.log(Level::Warn, format!("available and local databases: {reason}"));
         }
-        let is_idle = replica.is_idle();
-        let events = replica.machine_mut().take_crdt_events();
         let Some(available) = replica.machine().available() else { return };
-        if is_idle {
+        if replica.is_idle() {
             self.delivered = Delivered { bytes: available.received_bytes(), through_last_range: 0 };
         }
+        let events = raft.take_crdt_events();
         self.feed_gossip(io, raft, events);
     }
 

@@ -126,9 +126,7 @@ impl Participant {
         self.stage = Stage::Idle;
         cx.raft.resume_paused(cx.io);
         for (group, id) in std::mem::take(&mut self.groups).into_iter().filter(|_| self.has_snapshots) {
-            if let Some(replica) = cx.raft.replica_mut(group) {
-                replica.unpin_snapshot(cx.io.env, id);
-            }
+            cx.raft.unpin_snapshot(cx.io.env, group, id);
         }
     }
 }
@@ -144,10 +142,10 @@ fn hold(cx: &mut Context, snapshots: bool, local: bool) -> Vec<HeldGroup> {
     let groups: Vec<GroupId> = cx.raft.replicas().filter(takes_part).map(Replica::group).collect();
     let (mut held, has_room) = (Vec::new(), cx.raft.has_room_for_pins(cx.io.env));
     for group in groups {
-        let Some(replica) = cx.raft.replica_mut(group) else { continue };
-        if snapshots && !replica.begin_pinned_snapshot(cx.io.env) {
+        if snapshots && !cx.raft.begin_pinned_snapshot(cx.io.env, group) {
             continue;
         }
+        let Some(replica) = cx.raft.replica(group) else { continue };
         let (machine, txns) = (replica.machine(), replica.machine().txns());
         held.push(HeldGroup {
             group,

@@ -148,8 +148,8 @@ impl MultiRaft {
         self.replicas.get(group.0 as usize)?.active()
     }
 
-    /// The local replica of a group, for work that needs no proposal: snapshots, and reads of its state.
-    pub fn replica_mut(&mut self, group: GroupId) -> Option<&mut Replica> {
+    /// Like `replica`, but mutable. The layers above change a replica only through methods of `MultiRaft`.
+    pub(crate) fn replica_mut(&mut self, group: GroupId) -> Option<&mut Replica> {
         self.replicas.get_mut(group.0 as usize)?.active_mut()
     }
 

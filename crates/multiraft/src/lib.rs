@@ -38,6 +38,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`groups`] | the table of replicas, their creation and removal, the catalog view and the local group |
+//! | `local_state` | reads of a local replica that need no leader |
 //! | `shared` | the settings and result queues that all replicas share |
 //! | [`bootstrap`], `startup` | a node's first WAL records, and recovery from them |
 //! | `tick` | timeouts, membership and leadership |
@@ -53,6 +54,7 @@ mod flush;
 mod forward;
 pub mod groups;
 pub mod key_changes;
+mod local_state;
 mod memory;
 mod observers;
 mod peek;

@@ -206,12 +206,6 @@ impl Replica {
         &self.machine
     }
 
-    /// Mutable access to [`Self::machine`].
-    #[inline]
-    pub fn machine_mut(&mut self) -> &mut StateMachine {
-        &mut self.machine
-    }
-
     /// The state of cross-shard transactions.
     #[inline]
     pub fn txns(&self) -> &TxnState {

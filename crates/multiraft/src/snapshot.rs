@@ -109,12 +109,12 @@ impl Replica {
     }
 
     /// Keeps the current snapshot from being replaced for a while, because somebody is reading it.
-    pub fn keep_snapshot(&mut self, now: Time) {
+    pub(crate) fn keep_snapshot(&mut self, now: Time) {
         self.snapshots.chunk_served_at = now;
     }
 
     /// Aborts the snapshot being written, if any, and schedules another.
-    pub fn postpone_snapshot(&mut self, env: &mut Env) {
+    pub(crate) fn postpone_snapshot(&mut self, env: &mut Env) {
         self.snapshots.is_requested |= self.is_snapshotting();
         self.abort_snapshot(env);
     }

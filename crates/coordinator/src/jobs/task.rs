@@ -176,9 +176,9 @@ impl Coordinator {
         let (definition, skip) = (Arc::clone(&job.definition), job.skips.get(&id.1).copied());
         let (from, before) = (progress.cursor?, progress.counts);
 
-        let machine = raft.replica_mut(id.1)?.machine_mut();
-        let listing = machine.list_page(&definition.spec, from, keys_max)?;
-        let (keyspace, listed, mut keys) = (machine.keyspace()?, listing.keys.len(), listing.keys);
+        let listing = raft.list_job_page(id.1, &definition.spec, from, keys_max)?;
+        let keyspace = raft.replica(id.1)?.machine().keyspace()?;
+        let (listed, mut keys) = (listing.keys.len(), listing.keys);
         if let Some(skip) = skip.filter(|skip| *skip >= from) {
             keys.retain(|key| keyspace.position_of(key) != skip);
         }

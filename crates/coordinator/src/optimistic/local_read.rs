@@ -15,12 +15,7 @@ use twophase::Mode;
 pub(super) const MISSES_MAX: u32 = 6;
 
 /// Whether a local follower has a value of at least `bytes_min` bytes under this key.
-pub(super) fn has_large(
-    raft: &mut MultiRaft,
-    group: GroupId,
-    key: (DatabaseId, &[u8]),
-    bytes_min: u64,
-) -> bool {
+pub(super) fn has_large(raft: &MultiRaft, group: GroupId, key: (DatabaseId, &[u8]), bytes_min: u64) -> bool {
     let Some(machine) = follower(raft, group) else { return false };
     let found = machine.keyspace().and_then(|keyspace| keyspace.candidate(key.0, key.1, machine.time()));
     found.is_some_and(|found| found.memory_bytes >= bytes_min)
@@ -36,14 +31,14 @@ pub(super) fn value_of(
     let FetchedKey { database, ref key, version, .. } = *reported;
     // A prepared transaction's uncommitted value can have the same version as the value it replaces, if one
     // entry wrote both.
-    let machine =
-        follower(raft, group).filter(|machine| machine.txns().allows(database, Some(key), Mode::Shared))?;
-    let local = machine.fetch(&[FetchKey { database, key, level: FetchLevel::Value }], time)?.keys.pop()?;
+    if !follower(raft, group)?.txns().allows(database, Some(key), Mode::Shared) {
+        return None;
+    }
+    let local = raft.fetch_local(group, FetchKey { database, key, level: FetchLevel::Value }, time)?;
     (local.version == version).then_some(local)
 }
 
-fn follower(raft: &mut MultiRaft, group: GroupId) -> Option<&mut StateMachine> {
-    let replica = raft.replica_mut(group)?;
-    (!replica.is_serving() && !replica.is_loading() && !replica.is_applying())
-        .then_some(replica.machine_mut())
+fn follower(raft: &MultiRaft, group: GroupId) -> Option<&StateMachine> {
+    let replica = raft.replica(group)?;
+    (!replica.is_serving() && !replica.is_loading() && !replica.is_applying()).then_some(replica.machine())
 }

@@ -467,9 +467,6 @@ impl Coordinator {
 /// in the meantime.
 pub(super) fn release(workspace: Workspace, raft: &mut MultiRaft) {
     for (group, value) in workspace.into_shared() {
-        let replica = raft.replica_mut(group);
-        if let Some(keyspace) = replica.and_then(|replica| replica.machine_mut().keyspace_mut()) {
-            keyspace.release_shared(value);
-        }
+        raft.release_shared(group, value);
     }
 }

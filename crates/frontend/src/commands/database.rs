@@ -120,12 +120,8 @@ impl Frontend<'_> {
             }
             return Ok(());
         }
-        let own = self.raft.replica_mut(self.raft.view().local_group);
-        let has_keys = own.is_some_and(|replica| {
-            let time = replica.machine().time();
-            replica.machine_mut().keyspace_mut().is_some_and(|keyspace| keyspace.database(id, time).len() > 0)
-        });
-        if has_keys {
+        let local = self.raft.view().local_group;
+        if self.raft.read_database(local, id, |database| database.len() > 0) == Some(true) {
             return Err(not_empty_error(index).into());
         }
         self.change_catalog(connection, args, &change);

@@ -363,17 +363,18 @@ impl Frontend<'_> {
         for at in export.part_index..export.parts.len() {
             let group = export.parts[at].group;
             let is_local = group == self.raft.view().local_group;
-            let replica = self.raft.replica_mut(group).filter(|replica| !replica.is_loading());
+            let is_here = self.raft.replica(group).is_some_and(|replica| !replica.is_loading());
             if matches!(export.barrier, Barrier::Waiting { .. }) {
-                export.parts[at].is_remote = replica.is_none() && !is_local;
+                export.parts[at].is_remote = !is_here && !is_local;
             }
-            let Some(replica) = replica.filter(|_| !export.parts[at].is_remote) else {
+            if !is_here || export.parts[at].is_remote {
                 export.check_remote_part(at, self.env)?;
                 continue;
-            };
-            // Keeps the snapshot from being replaced while it is read, unless the log grows too large.
-            replica.keep_snapshot(self.env.now());
-            export.check_local_part(at, replica)?;
+            }
+            self.raft.keep_snapshot(group, self.env.now());
+            if let Some(replica) = self.raft.replica(group) {
+                export.check_local_part(at, replica)?;
+            }
         }
         if matches!(export.barrier, Barrier::Waiting { .. }) {
             self.request_barrier(job);

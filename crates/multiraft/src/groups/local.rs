@@ -15,6 +15,7 @@ use env::{Env, Io};
 use keyspace::Keyspace;
 use shard::op::Op;
 use shard::state_machine::State;
+use shard::state_machine::crdt::CrdtEvent;
 use shard::state_machine::fences::DATABASE_GONE;
 use std::borrow::Cow;
 
@@ -110,6 +111,12 @@ impl MultiRaft {
         if let Some(replica) = self.replicas[self.view.local_group.0 as usize].active_mut() {
             replica.commit_repair(&mut self.shared.context(io));
         }
+    }
+
+    /// Takes what the local group's applied operations have produced for gossip.
+    pub fn take_crdt_events(&mut self) -> Vec<CrdtEvent> {
+        let local = self.replica_mut(self.view.local_group);
+        local.map(|replica| replica.machine.take_crdt_events()).unwrap_or_default()
     }
 
     /// Continues an apply that takes several steps.

@@ -3,7 +3,7 @@
 use super::create::{CATCH_UP_GRACE, serve_chunk};
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
-use base::{NodeId, Time};
+use base::{GroupId, NodeId, Time};
 use env::Env;
 use env::wire::backup::SnapshotState;
 use env::wire::{ChunkId, PeerMessage};
@@ -22,9 +22,7 @@ impl Replica {
         !(is_read || self.has_snapshot_lease(now) || env.disk().lacks_space() || self.is_loading())
     }
 
-    /// Begins a snapshot of the current state in place of any routine one, and pins it. Returns false if
-    /// that isn't possible now, for example while somebody reads the last one.
-    pub fn begin_pinned_snapshot(&mut self, env: &mut Env) -> bool {
+    fn begin_pinned_snapshot(&mut self, env: &mut Env) -> bool {
         if !self.can_pin_snapshot(env) {
             return false;
         }
@@ -39,14 +37,6 @@ impl Replica {
         self.snapshots.pinned_until = env.now() + CATCH_UP_GRACE;
         true
     }
-
-    /// Abandons the snapshot of a barrier that has failed.
-    pub fn unpin_snapshot(&mut self, env: &mut Env, id: SnapshotId) {
-        self.snapshots.pinned_until = Time::ZERO;
-        if self.is_writing_snapshot(id) {
-            self.postpone_snapshot(env);
-        }
-    }
 }
 
 impl MultiRaft {
@@ -56,8 +46,23 @@ impl MultiRaft {
         !env.disk().lacks_space() && (free_bytes == 0 || self.disk.log_bytes < free_bytes)
     }
 
+    /// Begins a snapshot of a group's current state in place of any routine one, and pins it. Returns false
+    /// if that isn't possible now, for example while somebody reads the last one.
+    pub fn begin_pinned_snapshot(&mut self, env: &mut Env, group: GroupId) -> bool {
+        self.replica_mut(group).is_some_and(|replica| replica.begin_pinned_snapshot(env))
+    }
+
+    /// Abandons the snapshot of a barrier that has failed.
+    pub fn unpin_snapshot(&mut self, env: &mut Env, group: GroupId, id: SnapshotId) {
+        let Some(replica) = self.replica_mut(group) else { return };
+        replica.snapshots.pinned_until = Time::ZERO;
+        if replica.is_writing_snapshot(id) {
+            replica.postpone_snapshot(env);
+        }
+    }
+
     /// Keeps a snapshot for another moment, and returns its state.
-    pub fn renew_pin(&mut self, env: &Env, group: base::GroupId, id: SnapshotId) -> SnapshotState {
+    pub fn renew_pin(&mut self, env: &Env, group: GroupId, id: SnapshotId) -> SnapshotState {
         let has_room = self.has_room_for_pins(env);
         let Some(replica) = self.replica_mut(group).filter(|_| has_room) else { return SnapshotState::Gone };
         let state = if replica.snapshots.newest.id() == id {

@@ -92,7 +92,7 @@ impl Replica {
 
     /// Returns the id of a snapshot of the current state, beginning one if necessary. `None` if that isn't
     /// possible now, for example while the state has uncommitted changes.
-    pub fn ensure_current_snapshot(&mut self, env: &mut Env) -> Option<SnapshotId> {
+    pub(crate) fn ensure_current_snapshot(&mut self, env: &mut Env) -> Option<SnapshotId> {
         if self.has_current_snapshot() {
             return Some(self.snapshots.newest.id());
         }
@@ -207,7 +207,7 @@ impl Replica {
 
     /// Aborts the snapshot being created, unless its manifest is already being written: then it is as good as
     /// complete.
-    pub fn abort_snapshot(&mut self, env: &mut Env) {
+    pub(crate) fn abort_snapshot(&mut self, env: &mut Env) {
         if let Some(writer) = self.snapshots.writer.take_if(|writer| writer.sealed.is_none()) {
             self.machine.abandon_snapshot();
             if writer.chunks.is_empty() {

@@ -1,8 +1,10 @@
-//! A replica's side of an export: snapshot leases for other nodes, and snapshots that stay in memory.
+//! A replica's side of an export: snapshots for this node, leases on them for other nodes, and snapshots that
+//! stay in memory.
 
 use super::create::SnapshotWriter;
+use crate::groups::MultiRaft;
 use crate::replica::Replica;
-use base::{Duration, NodeId, Time};
+use base::{Duration, GroupId, NodeId, Time};
 use env::Env;
 use env::wire::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
 use keyspace::Keyspace;
@@ -45,9 +47,7 @@ impl Replica {
         now < self.snapshots.pinned_until || self.snapshots.lease.is_some_and(|lease| now < lease.until)
     }
 
-    /// Grants or renews node `to`'s lease on a snapshot, beginning one if needed. `None` if that isn't
-    /// possible now, for example while this node `is_exporting` itself.
-    pub fn grant_snapshot_lease(
+    fn grant_snapshot_lease(
         &mut self,
         env: &mut Env,
         to: NodeId,
@@ -80,5 +80,61 @@ impl Replica {
             Some(SnapshotLease { to, request, snapshot, until: env.now() + LEASE_DURATION });
         self.snapshots.chunk_served_at = env.now();
         Some(SnapshotLeaseGrant { snapshot, chunks, fields_expire: self.fields_expire() })
+    }
+}
+
+impl MultiRaft {
+    /// Returns the id of a snapshot of a group's current state, beginning one if necessary. `None` if that
+    /// isn't possible now.
+    pub fn ensure_current_snapshot(&mut self, env: &mut Env, group: GroupId) -> Option<SnapshotId> {
+        self.replica_mut(group)?.ensure_current_snapshot(env)
+    }
+
+    /// Keeps a group's snapshot from being replaced while it is read, unless the log grows too large.
+    pub fn keep_snapshot(&mut self, group: GroupId, now: Time) {
+        if let Some(replica) = self.replica_mut(group) {
+            replica.keep_snapshot(now);
+        }
+    }
+
+    /// Aborts snapshot `id`, if it is the one being written.
+    pub fn abort_snapshot(&mut self, env: &mut Env, group: GroupId, id: SnapshotId) {
+        if let Some(replica) = self.replica_mut(group).filter(|replica| replica.is_writing_snapshot(id)) {
+            replica.abort_snapshot(env);
+        }
+    }
+
+    /// Grants or renews node `to`'s lease on a snapshot, beginning one if needed. `None` if that isn't
+    /// possible now, for example while this node `is_exporting` itself.
+    pub fn grant_snapshot_lease(
+        &mut self,
+        env: &mut Env,
+        to: NodeId,
+        request: SnapshotLeaseRequest,
+        is_exporting: bool,
+    ) -> Option<SnapshotLeaseGrant> {
+        self.replica_mut(request.group)?.grant_snapshot_lease(env, to, request, is_exporting)
+    }
+
+    /// Begins a snapshot that stays in memory, in place of any that is being written.
+    pub fn begin_diskless_snapshot(&mut self, env: &mut Env, group: GroupId) {
+        let Some(replica) = self.replica_mut(group) else { return };
+        replica.postpone_snapshot(env);
+        if let Some(keyspace) = replica.machine.keyspace_mut() {
+            keyspace.begin_snapshot();
+        }
+    }
+
+    /// The next chunk of a snapshot in memory, or `None` after its last.
+    pub fn next_diskless_chunk(&mut self, env: &Env, group: GroupId) -> Option<Vec<u8>> {
+        self.replica_mut(group)?.machine.keyspace_mut()?.next_chunk(env.config().snapshot_chunk_bytes)
+    }
+
+    /// Abandons a group's snapshot in memory, if it still has one.
+    pub fn abandon_diskless_snapshot(&mut self, group: GroupId) {
+        let replica = self.replica_mut(group).filter(|replica| replica.has_diskless_snapshot());
+        if let Some(keyspace) = replica.and_then(|replica| replica.machine.keyspace_mut()) {
+            keyspace.abandon_snapshot();
+        }
     }
 }

@@ -160,11 +160,12 @@ impl Frontend<'_> {
             {
                 // The local group takes part in no transaction, so any instant will do.
                 let own = part.group == self.raft.view().local_group;
-                let held = self.raft.replica_mut(part.group).filter(|replica| {
+                let is_held = self.raft.replica(part.group).is_some_and(|replica| {
                     own || (replica.machine().has_prepared(id) && !replica.has_snapshot_lease(now))
                 });
-                if let Some(replica) = held
-                    && let Some(begun) = replica.ensure_current_snapshot(self.env)
+                if is_held
+                    && let Some(begun) = self.raft.ensure_current_snapshot(self.env, part.group)
+                    && let Some(replica) = self.raft.replica(part.group)
                 {
                     (part.stage, part.fields_expire) = (Stage::Writing(begun), replica.fields_expire());
                 }
@@ -191,12 +192,9 @@ impl Frontend<'_> {
         let Some(export) = self.state.exports.jobs.get_mut(&job) else { return };
         let barrier = std::mem::replace(&mut export.barrier, next);
         for part in &mut export.parts {
-            let replica = self.raft.replica_mut(part.group);
             // The snapshot may have existed before, and the replica may be writing another by now.
-            if let (Stage::Writing(id), Some(replica)) = (part.stage, replica)
-                && replica.is_writing_snapshot(id)
-            {
-                replica.abort_snapshot(self.env);
+            if let Stage::Writing(id) = part.stage {
+                self.raft.abort_snapshot(self.env, part.group, id);
             }
             (part.stage, part.source) = (Stage::Pending, None);
         }

@@ -59,11 +59,8 @@ impl Frontend<'_> {
             return;
         }
         for part in &mut export.parts {
-            let Some(replica) = self.raft.replica_mut(part.group) else { continue };
-            replica.postpone_snapshot(self.env);
-            if let Some(keyspace) = replica.machine_mut().keyspace_mut() {
-                keyspace.begin_snapshot();
-            }
+            self.raft.begin_diskless_snapshot(self.env, part.group);
+            let Some(replica) = self.raft.replica(part.group) else { continue };
             (part.stage, part.is_remote) = (Stage::InMemory(replica.machine().applied()), false);
             part.fields_expire = replica.fields_expire();
         }
@@ -82,10 +79,10 @@ impl Frontend<'_> {
         while let Some(group) = export.parts.get(export.part_index).map(|part| part.group)
             && read_bytes < READ_AHEAD_BYTES / 2
         {
-            let replica = self.raft.replica_mut(group);
-            let keyspace = replica.and_then(|replica| replica.machine_mut().keyspace_mut());
-            let keyspace = keyspace.ok_or_else(|| format!("this node has no replica of {group} any more"))?;
-            match keyspace.next_chunk(self.env.config().snapshot_chunk_bytes) {
+            if self.raft.replica(group).and_then(|replica| replica.machine().keyspace()).is_none() {
+                return Err(format!("this node has no replica of {group} any more"));
+            }
+            match self.raft.next_diskless_chunk(self.env, group) {
                 Some(chunk) => {
                     read_bytes += chunk.len();
                     export.convert(&chunk, self.env.wall())?;
@@ -102,11 +99,7 @@ impl Frontend<'_> {
         for part in
             export.parts[export.part_index..].iter().filter(|part| matches!(part.stage, Stage::InMemory(_)))
         {
-            let replica = self.raft.replica_mut(part.group);
-            let replica = replica.filter(|replica| replica.has_diskless_snapshot());
-            if let Some(keyspace) = replica.and_then(|replica| replica.machine_mut().keyspace_mut()) {
-                keyspace.abandon_snapshot();
-            }
+            self.raft.abandon_diskless_snapshot(part.group);
         }
     }
 }

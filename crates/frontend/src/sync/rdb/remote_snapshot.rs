@@ -51,10 +51,7 @@ impl Frontend<'_> {
     /// Handles a lease request from an exporting node.
     pub fn handle_snapshot_lease_request(&mut self, by: NodeId, request: SnapshotLeaseRequest) {
         let is_exporting = self.is_exporting();
-        let replica = self.raft.replica_mut(request.group);
-        if let Some(grant) =
-            replica.and_then(|replica| replica.grant_snapshot_lease(self.env, by, request, is_exporting))
-        {
+        if let Some(grant) = self.raft.grant_snapshot_lease(self.env, by, request, is_exporting) {
             self.env.send(by, &PeerMessage::SnapshotLeased(request, grant));
         }
     }

@@ -1,0 +1,54 @@
+//! Reads of a local replica's state that need mutable access, but neither a proposal nor a leader. They
+//! change no replicated data. What they see may be stale, and the caller must allow for that.
+
+use crate::groups::MultiRaft;
+use base::database::ScanPosition;
+use base::{DatabaseId, GroupId, UnixMillis};
+use catalog::jobs::JobSpec;
+use keyspace::{SharedValue, View};
+use shard::job::listing::Listing;
+use shard::op::FetchKey;
+use shard::workspace::read_set::FetchedKey;
+
+impl MultiRaft {
+    /// Reads a database of the local replica, at its shard time.
+    pub fn read_database<T>(
+        &mut self,
+        group: GroupId,
+        database: DatabaseId,
+        read: impl FnOnce(&View<'_>) -> T,
+    ) -> Option<T> {
+        let machine = &mut self.replica_mut(group)?.machine;
+        let now = machine.time();
+        Some(read(&machine.keyspace_mut()?.database(database, now)))
+    }
+
+    /// Fetches a key from the local replica, as it is at `now`.
+    pub fn fetch_local(
+        &mut self,
+        group: GroupId,
+        wanted: FetchKey<'_>,
+        now: UnixMillis,
+    ) -> Option<FetchedKey> {
+        self.replica_mut(group)?.machine.fetch(&[wanted], now)?.keys.pop()
+    }
+
+    /// Returns a shared value to the local replica, which frees it lazily if it has dropped it meanwhile.
+    #[inline]
+    pub fn release_shared(&mut self, group: GroupId, value: SharedValue) {
+        if let Some(keyspace) = self.replica_mut(group).and_then(|replica| replica.machine.keyspace_mut()) {
+            keyspace.release_shared(value);
+        }
+    }
+
+    /// Lists the keys of a job's next page.
+    pub fn list_job_page(
+        &mut self,
+        group: GroupId,
+        spec: &JobSpec,
+        from: ScanPosition,
+        keys_max: usize,
+    ) -> Option<Listing> {
+        self.replica_mut(group)?.machine.list_page(spec, from, keys_max)
+    }
+}

@@ -6,7 +6,7 @@
 use crate::state::databases::is_available;
 use base::DatabaseId;
 use command::spec::Group;
-use command::{Flags, Spec};
+use command::{Flags, Spec, id};
 
 /// The error for moving data between modes, whose guarantees differ.
 pub const CROSS_MODE: &str = "ERR the other database is of another mode, and nothing moves between modes: their guarantees differ. Read them there and write them here";
@@ -86,7 +86,7 @@ pub fn rejection(database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> Option<St
 
 /// Like `rejection`, for a command that runs in a workspace: in a script or across groups.
 pub fn workspace_rejection(database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> Option<String> {
-    if is_available(database) && matches!(spec.name, "rename" | "copy" | "move") {
+    if is_available(database) && matches!(spec.id, id::RENAME | id::COPY | id::MOVE) {
         return Some(error_text(spec, Reason::MoveInScript));
     }
     rejection(database, spec, args)
@@ -104,14 +104,14 @@ fn error_text(spec: &Spec, reason: Reason) -> String {
 pub(crate) fn reason(spec: &Spec, args: &[&[u8]]) -> Option<Reason> {
     let is = |arg: &[u8], option: &str| arg.eq_ignore_ascii_case(option.as_bytes());
     // Search only the option positions: data arguments may spell an option too.
-    let options = match spec.name {
-        "set" => args.get(3..),
-        "delex" | "increx" | "sort" => args.get(2..),
-        "hsetex" => args.get(2..).map(|rest| {
+    let options = match spec.id {
+        id::SET => args.get(3..),
+        id::DELEX | id::INCREX | id::SORT => args.get(2..),
+        id::HSETEX => args.get(2..).map(|rest| {
             let end = rest.iter().position(|arg| is(arg, "fields")).unwrap_or(rest.len());
             &rest[..end]
         }),
-        "msetex" => {
+        id::MSETEX => {
             let pairs = args.get(1).and_then(|count| std::str::from_utf8(count).ok()?.parse::<usize>().ok());
             pairs.and_then(|pairs| args.get(pairs.saturating_mul(2).saturating_add(2)..))
         }
@@ -120,18 +120,18 @@ pub(crate) fn reason(spec: &Spec, args: &[&[u8]]) -> Option<Reason> {
     let has = |wanted: &[&str]| {
         options.unwrap_or_default().iter().any(|arg| wanted.iter().any(|option| is(arg, option)))
     };
-    match spec.name {
-        "setnx" | "msetnx" | "hsetnx" | "renamenx" => Some(Reason::SetIfAbsent),
-        "set" | "msetex" if has(&["nx"]) => Some(Reason::SetIfAbsent),
-        "hsetex" if has(&["fnx"]) => Some(Reason::SetIfAbsent),
-        "set" | "delex" if has(&["ifeq", "ifne", "ifdeq", "ifdne"]) => Some(Reason::CompareAndSet),
-        "delifeq" => Some(Reason::CompareAndSet),
-        "increx" if has(&["lbound", "ubound"]) => Some(Reason::Bound),
-        "watch" => Some(Reason::Watch),
-        "object|revision" => Some(Reason::Revision),
+    match spec.id {
+        id::SETNX | id::MSETNX | id::HSETNX | id::RENAMENX => Some(Reason::SetIfAbsent),
+        id::SET | id::MSETEX if has(&["nx"]) => Some(Reason::SetIfAbsent),
+        id::HSETEX if has(&["fnx"]) => Some(Reason::SetIfAbsent),
+        id::SET | id::DELEX if has(&["ifeq", "ifne", "ifdeq", "ifdne"]) => Some(Reason::CompareAndSet),
+        id::DELIFEQ => Some(Reason::CompareAndSet),
+        id::INCREX if has(&["lbound", "ubound"]) => Some(Reason::Bound),
+        id::WATCH => Some(Reason::Watch),
+        id::OBJECT_REVISION => Some(Reason::Revision),
         // SORT stores a list.
-        "sort" if has(&["store"]) => Some(Reason::List),
-        "spop" | "zpopmin" | "zpopmax" | "zmpop" | "getdel" | "hgetdel" => Some(Reason::Pop),
+        id::SORT if has(&["store"]) => Some(Reason::List),
+        id::SPOP | id::ZPOPMIN | id::ZPOPMAX | id::ZMPOP | id::GETDEL | id::HGETDEL => Some(Reason::Pop),
         _ if spec.flags.has(Flags::BLOCKING) && spec.group != Group::Stream => Some(Reason::Blocking),
         _ if spec.group == Group::List => Some(Reason::List),
         _ if spec.group == Group::Stream => Some(Reason::Stream),

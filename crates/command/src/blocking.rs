@@ -3,6 +3,7 @@
 
 use crate::args::{block_seconds, integer, is};
 use crate::families::streams;
+use crate::id;
 use crate::spec::{Flags, Spec};
 use base::database::{Database, StreamId};
 use resp::frame::Frame;
@@ -13,16 +14,16 @@ pub fn timeout_ms(spec: &Spec, args: &[&[u8]]) -> Option<Option<u64>> {
     if !spec.flags.has(Flags::BLOCKING) {
         return None;
     }
-    match spec.name {
-        "xread" | "xreadgroup" => {
+    match spec.id {
+        id::XREAD | id::XREADGROUP => {
             // Only keys and ids follow STREAMS.
             let options = args.iter().position(|arg| is(arg, "streams")).unwrap_or(args.len());
             let at = args[..options].iter().position(|arg| is(arg, "block"))?;
             let millis = integer(args.get(at + 1)?).ok()?;
             u64::try_from(millis).ok().map(|millis| (millis > 0).then_some(millis))
         }
-        "blmpop" | "bzmpop" => block_seconds(args.get(1)?).ok(),
-        "blpop" | "brpop" | "blmove" | "brpoplpush" | "bzpopmin" | "bzpopmax" => {
+        id::BLMPOP | id::BZMPOP => block_seconds(args.get(1)?).ok(),
+        id::BLPOP | id::BRPOP | id::BLMOVE | id::BRPOPLPUSH | id::BZPOPMIN | id::BZPOPMAX => {
             block_seconds(args.last()?).ok()
         }
         _ => None,
@@ -32,7 +33,7 @@ pub fn timeout_ms(spec: &Spec, args: &[&[u8]]) -> Option<Option<u64>> {
 /// How often a blocked command is retried although its keys haven't changed. XREADGROUP with CLAIM also waits
 /// for pending entries to become idle.
 pub fn retry_interval_ms(spec: &Spec, args: &[&[u8]]) -> Option<u64> {
-    let idle_ms = (spec.name == "xreadgroup").then(|| streams::claim_idle_ms(args))??;
+    let idle_ms = (spec.id == id::XREADGROUP).then(|| streams::claim_idle_ms(args))??;
     Some((idle_ms / 4).clamp(100, 1000))
 }
 
@@ -68,9 +69,9 @@ impl WaitCondition {
 /// The wait condition for each of the command's keys, in key order. Keys past the end of the list wait for
 /// [`WaitCondition::KeyExists`].
 pub fn wait_conditions(spec: &Spec, args: &[&[u8]]) -> Vec<WaitCondition> {
-    match spec.name {
-        "xread" | "xreadgroup" => {
-            streams::wait_conditions(args, spec.name == "xreadgroup").unwrap_or_default()
+    match spec.id {
+        id::XREAD | id::XREADGROUP => {
+            streams::wait_conditions(args, spec.id == id::XREADGROUP).unwrap_or_default()
         }
         _ => Vec::new(),
     }
@@ -83,11 +84,11 @@ pub fn wait_conditions(spec: &Spec, args: &[&[u8]]) -> Vec<WaitCondition> {
 pub fn requeue_command(spec: &Spec, args: &[&[u8]], reply: &[u8]) -> Option<Vec<Vec<u8>>> {
     let (reply, _) = Frame::parse(reply).ok()??;
     let push = |left: bool| if left { b"lpush".to_vec() } else { b"rpush".to_vec() };
-    match (spec.name, reply.elements()?) {
-        ("blpop" | "brpop", [key, element]) => {
-            Some(vec![push(spec.name == "blpop"), frame_to_arg(key)?, frame_to_arg(element)?])
+    match (spec.id, reply.elements()?) {
+        (id::BLPOP | id::BRPOP, [key, element]) => {
+            Some(vec![push(spec.id == id::BLPOP), frame_to_arg(key)?, frame_to_arg(element)?])
         }
-        ("blmpop", [key, popped]) => {
+        (id::BLMPOP, [key, popped]) => {
             let count = usize::try_from(integer(args.get(2)?).ok()?).ok()?;
             let left = is(args.get(3 + count)?, "left");
             let mut command = vec![push(left), frame_to_arg(key)?];
@@ -97,14 +98,14 @@ pub fn requeue_command(spec: &Spec, args: &[&[u8]], reply: &[u8]) -> Option<Vec<
             }
             Some(command)
         }
-        ("bzpopmin" | "bzpopmax", [key, member, score]) => Some(vec![
+        (id::BZPOPMIN | id::BZPOPMAX, [key, member, score]) => Some(vec![
             b"zadd".to_vec(),
             frame_to_arg(key)?,
             b"nx".to_vec(),
             frame_to_arg(score)?,
             frame_to_arg(member)?,
         ]),
-        ("bzmpop", [key, popped]) => {
+        (id::BZMPOP, [key, popped]) => {
             let mut command = vec![b"zadd".to_vec(), frame_to_arg(key)?, b"nx".to_vec()];
             for pair in popped.elements()? {
                 let [member, score] = pair.elements()? else { return None };

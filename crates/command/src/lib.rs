@@ -35,6 +35,8 @@ pub mod families;
 mod geohash;
 /// Glob patterns, as KEYS and SCAN take them.
 pub mod glob;
+/// The ids of the commands that other code treats specially.
+pub mod id;
 /// Replies to COMMAND and to the HELP subcommands.
 pub mod introspect;
 /// LOLWUT.

@@ -6,6 +6,7 @@ use crate::args;
 use crate::error::Error;
 use crate::execute::Execute;
 use crate::families::conditional::Comparison;
+use crate::id;
 use base::DatabaseIndex;
 use base::database::Database;
 use smallvec::SmallVec;
@@ -402,6 +403,24 @@ impl Spec {
         self.name.split_once('|').map_or(self.name, |(_, name)| name)
     }
 
+    /// The id of its container if it is a subcommand, and otherwise its own.
+    #[inline]
+    pub fn container(&self) -> CommandId {
+        crate::table::container_of(self.id)
+    }
+
+    /// True for PUBLISH and SPUBLISH.
+    #[inline]
+    pub fn is_publish(&self) -> bool {
+        matches!(self.id, id::PUBLISH | id::SPUBLISH)
+    }
+
+    /// True for RESTORE and RESTORE-ASKING.
+    #[inline]
+    pub fn is_restore(&self) -> bool {
+        matches!(self.id, id::RESTORE | id::RESTORE_ASKING)
+    }
+
     /// Whether it may change data, and so is logged and replicated.
     #[inline]
     pub const fn is_write(&self) -> bool {
@@ -418,21 +437,21 @@ impl Spec {
     pub fn touches_on_read(&self) -> bool {
         self.is_readonly()
             && !matches!(
-                self.name,
-                "exists"
-                    | "type"
-                    | "ttl"
-                    | "pttl"
-                    | "expiretime"
-                    | "pexpiretime"
-                    | "object|encoding"
-                    | "object|freq"
-                    | "object|idletime"
-                    | "object|refcount"
-                    | "object|revision"
-                    | "memory|usage"
-                    | "watch"
-                    | "touch"
+                self.id,
+                id::EXISTS
+                    | id::TYPE
+                    | id::TTL
+                    | id::PTTL
+                    | id::EXPIRETIME
+                    | id::PEXPIRETIME
+                    | id::OBJECT_ENCODING
+                    | id::OBJECT_FREQ
+                    | id::OBJECT_IDLETIME
+                    | id::OBJECT_REFCOUNT
+                    | id::OBJECT_REVISION
+                    | id::MEMORY_USAGE
+                    | id::WATCH
+                    | id::TOUCH
             )
     }
 
@@ -495,15 +514,15 @@ impl Spec {
 
     fn variable_flags(&self, args: &[&[u8]], flags: KeyFlags) -> KeyFlags {
         let changed = KeyFlags::RW.with(KeyFlags::ACCESS).with(KeyFlags::UPDATE);
-        match self.name {
-            "set" if args.iter().skip(3).any(|arg| args::is(arg, "get") || Comparison::is_named(arg)) => {
+        match self.id {
+            id::SET if args.iter().skip(3).any(|arg| args::is(arg, "get") || Comparison::is_named(arg)) => {
                 changed
             }
-            "set" => KeyFlags::OW.with(KeyFlags::UPDATE),
-            "bitfield" if crate::families::bitfields::is_read_only(args) => {
+            id::SET => KeyFlags::OW.with(KeyFlags::UPDATE),
+            id::BITFIELD if crate::families::bitfields::is_read_only(args) => {
                 KeyFlags::RO.with(KeyFlags::ACCESS)
             }
-            "bitfield" => changed,
+            id::BITFIELD => changed,
             _ => flags,
         }
     }
@@ -511,9 +530,9 @@ impl Spec {
     /// The destination database of COPY … DB or MOVE, which the gateway resolves into
     /// [`Context::target`](crate::Context::target).
     pub fn target(&self, args: &[&[u8]]) -> Result<Option<DatabaseIndex>, Error> {
-        match self.name {
-            "move" => args::database_index(args[2]).map(Some),
-            "copy" => crate::families::generic::copy_options(args).map(|options| options.database),
+        match self.id {
+            id::MOVE => args::database_index(args[2]).map(Some),
+            id::COPY => crate::families::generic::copy_options(args).map(|options| options.database),
             _ => Ok(None),
         }
     }
@@ -524,15 +543,15 @@ impl Spec {
     /// They differ if `args` refer to the current state (`$` in XREAD), which must keep the meaning that it
     /// had when the wait began.
     pub fn blocking_args(&self, db: &dyn Database, args: &[&[u8]]) -> Option<Vec<Vec<u8>>> {
-        match self.name {
-            "xread" => crate::families::streams::blocking_args(db, args),
+        match self.id {
+            id::XREAD => crate::families::streams::blocking_args(db, args),
             _ => None,
         }
     }
 
     /// The patterns by which SORT reads external keys. The command substitutes each element for their `*`.
     pub fn key_patterns<'a>(&self, args: &[&'a [u8]]) -> Keys<'a> {
-        if self.flags.has(Flags::MOVABLEKEYS) && matches!(self.name, "sort" | "sort_ro") {
+        if self.flags.has(Flags::MOVABLEKEYS) && matches!(self.id, id::SORT | id::SORT_RO) {
             return crate::families::sort::patterns(args);
         }
         Keys::new()
@@ -541,7 +560,7 @@ impl Spec {
     /// The option by which this request reads keys that it doesn't name. Only a user who may read all keys
     /// may use it.
     pub fn external_key_option(&self, args: &[&[u8]]) -> Option<&'static str> {
-        if matches!(self.name, "sort" | "sort_ro") {
+        if matches!(self.id, id::SORT | id::SORT_RO) {
             return crate::families::sort::external_key_option(args);
         }
         None
@@ -549,7 +568,7 @@ impl Spec {
 
     fn visit_keys(&self, args: &[&[u8]], mut visit: impl FnMut(KeyRef)) {
         if self.flags.has(Flags::MOVABLEKEYS)
-            && self.name == "migrate"
+            && self.id == id::MIGRATE
             && let Some(first) = self.keys.first()
         {
             return crate::families::migrate::keys(args)
@@ -562,7 +581,7 @@ impl Spec {
             spec.visit(args, &mut visit);
         }
         if self.flags.has(Flags::MOVABLEKEYS)
-            && self.name == "sort"
+            && self.id == id::SORT
             && let (Some(index), Some(stored)) =
                 (crate::families::sort::store_key_index(args), self.keys.last())
         {

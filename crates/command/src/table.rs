@@ -124,6 +124,12 @@ pub fn by_id(id: CommandId) -> Option<&'static Spec> {
     if child == EMPTY { Some(spec) } else { spec.subcommands.get(usize::from(child)) }
 }
 
+/// The id of the top-level command that a command of the table is, or belongs to.
+#[inline]
+pub(crate) fn container_of(id: CommandId) -> CommandId {
+    COMMANDS[usize::from(BY_ID[usize::from(id.0)].0)].id
+}
+
 /// Finds the command or subcommand of a request, and checks its arity.
 #[inline]
 pub fn resolve(args: &[&[u8]]) -> Result<&'static Spec, Error> {

@@ -5,6 +5,7 @@
 
 use crate::args::{integer, is};
 use crate::families::documents;
+use crate::id;
 use crate::spec::{Flags, Group, KeyFlags, Spec};
 use base::database::Database;
 
@@ -28,15 +29,29 @@ fn walk_of(spec: &Spec) -> Option<Walk> {
     if spec.flags.has(Flags::FAST) {
         return None;
     }
-    match spec.name {
-        "sunion" | "sunionstore" | "sdiff" | "sdiffstore" | "zunion" | "zunionstore" | "zdiff"
-        | "zdiffstore" | "zrangestore" | "sort" | "sort_ro" | "smembers" | "hgetall" | "hkeys" | "hvals"
-        | "dump" | "bitop" => Some(Walk::Sum),
-        "sinter" | "sinterstore" | "sintercard" | "zinter" | "zinterstore" | "zintercard" => {
+    match spec.id {
+        id::SUNION
+        | id::SUNIONSTORE
+        | id::SDIFF
+        | id::SDIFFSTORE
+        | id::ZUNION
+        | id::ZUNIONSTORE
+        | id::ZDIFF
+        | id::ZDIFFSTORE
+        | id::ZRANGESTORE
+        | id::SORT
+        | id::SORT_RO
+        | id::SMEMBERS
+        | id::HGETALL
+        | id::HKEYS
+        | id::HVALS
+        | id::DUMP
+        | id::BITOP => Some(Walk::Sum),
+        id::SINTER | id::SINTERSTORE | id::SINTERCARD | id::ZINTER | id::ZINTERSTORE | id::ZINTERCARD => {
             Some(Walk::Smallest)
         }
-        "lcs" => Some(Walk::Product),
-        "lrange" | "zrange" | "zrevrange" => Some(Walk::Ranks),
+        id::LCS => Some(Walk::Product),
+        id::LRANGE | id::ZRANGE | id::ZREVRANGE => Some(Walk::Ranks),
         _ => (spec.group == Group::Json).then_some(Walk::Paths),
     }
 }

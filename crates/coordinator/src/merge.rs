@@ -4,7 +4,7 @@ use base::GroupId;
 use base::codec::Decode;
 use base::database::ScanPosition;
 use bytes::Bytes;
-use command::{Spec, scatter};
+use command::{Spec, id, scatter};
 use resp::{Protocol, Writer};
 use shard::whole_shard::Part;
 
@@ -34,20 +34,20 @@ pub fn reply_of_parts(
     after: Option<ScanPosition>,
     seed: u64,
 ) -> Option<()> {
-    match spec.name {
-        "scan" => {
+    match spec.id {
+        id::SCAN => {
             let (_, page) = parts.pop()?;
             let keys: Vec<Vec<u8>> = page.keys.iter().map(|key| key.to_vec()).collect();
             // At the end of this shard, the scan continues at the next slot of another shard.
             scatter::reply_page(writer, page.next.or(after), &keys);
         }
-        "randomkey" => {
+        id::RANDOMKEY => {
             let sizes: Vec<u64> = parts.iter().map(|(_, part)| part.count).collect();
             // Each shard sent a random key along with its size.
             let chosen = scatter::random_shard(&sizes, seed).and_then(|chosen| parts[chosen].1.keys.first());
             writer.bulk_or_null(chosen.map(|key| &key[..]));
         }
-        "keys" => {
+        id::KEYS => {
             let keys: Vec<Vec<u8>> =
                 parts.iter().flat_map(|(_, part)| part.keys.iter().map(|key| key.to_vec())).collect();
             scatter::reply_keys(writer, &keys);

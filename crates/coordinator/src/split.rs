@@ -5,7 +5,7 @@
 use base::GroupId;
 use base::database::ScanPosition;
 use bytes::Bytes;
-use command::Spec;
+use command::{Spec, id};
 use resp::{Protocol, Writer};
 use routing::SlotMap;
 use shard::errors::UNKNOWN_REPLY;
@@ -51,26 +51,26 @@ impl<'a> Split<'a> {
     /// Splits a command. Returns `None` if it isn't splittable or is malformed; a shard rejects a malformed
     /// one.
     pub fn of(spec: &Spec, args: &[&'a [u8]], slots: &SlotMap) -> Option<Self> {
-        let (positions, step) = match spec.name {
-            "mset" | "msetnx" if args.len() % 2 == 1 => (1..args.len(), 2),
-            "msetex" => {
+        let (positions, step) = match spec.id {
+            id::MSET | id::MSETNX if args.len() % 2 == 1 => (1..args.len(), 2),
+            id::MSETEX => {
                 let count = resp::number::parse_integer(args[1]).and_then(|n| usize::try_from(n).ok())?;
                 (2..count.checked_mul(2)?.checked_add(2).filter(|end| *end <= args.len())?, 2)
             }
-            "mget" | "del" | "unlink" | "exists" | "touch" => (1..args.len(), 1),
+            id::MGET | id::DEL | id::UNLINK | id::EXISTS | id::TOUCH => (1..args.len(), 1),
             _ => return None,
         };
         // A request has far fewer than 4 Gi arguments.
         let keys = positions.step_by(step).map(|pos| (slots.group_of_key(args[pos]), pos as u32));
         let mut keys: SmallVec<_> = keys.collect();
-        let merge = match spec.name {
-            "mget" => Merge::Elements(keys.iter().map(|(group, _)| *group).collect()),
+        let merge = match spec.id {
+            id::MGET => Merge::Elements(keys.iter().map(|(group, _)| *group).collect()),
             _ if step == 1 => Merge::Sum,
             _ => Merge::Same,
         };
         keys.sort_unstable();
         let mut split = Self { args: Args::from_slice(args), keys, step, counts: Vec::new(), merge };
-        if spec.name == "msetex" {
+        if spec.id == id::MSETEX {
             split.counts = split.keys_by_shard().map(|keys| keys.len().to_string()).collect();
         }
         Some(split)
@@ -105,7 +105,7 @@ impl<'a> Split<'a> {
 
     /// Whether the whole command fails if one shard can't execute its part.
     pub fn condition(spec: &Spec) -> CommitCondition {
-        if matches!(spec.name, "msetnx" | "msetex") {
+        if matches!(spec.id, id::MSETNX | id::MSETEX) {
             CommitCondition::AllOrNone
         } else {
             CommitCondition::Always
@@ -114,12 +114,15 @@ impl<'a> Split<'a> {
 
     /// Whether a command is a splittable write whose part on each shard doesn't depend on the other shards.
     pub(crate) fn is_unconditional_write(spec: &Spec, args: &[&[u8]]) -> bool {
-        matches!((spec.name, args.len() % 2), ("mset", 1) | ("del" | "unlink", _))
+        matches!((spec.id, args.len() % 2), (id::MSET, 1) | (id::DEL | id::UNLINK, _))
     }
 
     /// Whether commands of this name can be split by shard.
     pub fn is_splittable(spec: &Spec) -> bool {
-        matches!(spec.name, "mset" | "msetnx" | "msetex" | "mget" | "del" | "unlink" | "exists" | "touch")
+        matches!(
+            spec.id,
+            id::MSET | id::MSETNX | id::MSETEX | id::MGET | id::DEL | id::UNLINK | id::EXISTS | id::TOUCH
+        )
     }
 
     /// Appends each part to its shard's transaction.

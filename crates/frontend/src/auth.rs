@@ -13,7 +13,7 @@ use crate::frontend::Frontend;
 use bytes::Bytes;
 use catalog::acl::permissions::{Access, Denied};
 use catalog::acl::{DEFAULT, User};
-use command::{Flags, Spec};
+use command::{Flags, Spec, id};
 use env::api::ClientId;
 use env::request::ConnectionId;
 use env::wire::broadcast::Kind;
@@ -128,7 +128,7 @@ impl Frontend<'_> {
     fn reject_unauthorized(&mut self, connection: ConnectionId, spec: &Spec, error: &str) {
         let Some(client) = self.connections.get(connection) else { return };
         client.transaction.abort();
-        if spec.name == "exec" {
+        if spec.id == id::EXEC {
             client.transaction.discard();
             self.reply_error(connection, format_args!("EXECABORT Transaction discarded because of: {error}"));
         } else {

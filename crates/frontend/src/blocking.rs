@@ -17,7 +17,7 @@ use crate::connection::Connections;
 use crate::frontend::Frontend;
 use base::{DatabaseId, DatabaseIndex, Duration, GroupId, Time, UnixMillis};
 use bytes::Bytes;
-use command::Spec;
+use command::{Spec, id};
 use coordinator::optimistic::{OccOwner, Plan};
 use env::Io;
 use env::api::ClientId;
@@ -114,7 +114,7 @@ impl BlockedCommand {
     /// True if popped elements exist only in the reply. A move keeps them in a list, and XREADGROUP as
     /// pending entries.
     fn pops(&self) -> bool {
-        matches!(self.spec.name, "blpop" | "brpop" | "blmpop" | "bzpopmin" | "bzpopmax" | "bzmpop")
+        matches!(self.spec.id, id::BLPOP | id::BRPOP | id::BLMPOP | id::BZPOPMIN | id::BZPOPMAX | id::BZMPOP)
     }
 
     /// The nil reply for a timeout.

@@ -6,7 +6,7 @@ use base::codec::Encode;
 use base::{DatabaseId, DatabaseIndex, GroupId, Index, Time};
 use bytes::Bytes;
 use catalog::command::{CatalogCommand, CatalogOutcome, outcome_of};
-use command::Spec;
+use command::{Spec, id};
 use env::request::{ConnectionId, ReplyTicket, Waiter};
 use shard::errors::RequestError;
 use shard::op::Op;
@@ -106,7 +106,7 @@ impl Frontend<'_> {
             Ok(Ok((outcome, as_of))) => {
                 let request =
                     self.state.catalog_changes.requests.iter().find(|(request, ..)| *request == ticket);
-                if let Some((_, _, args)) = request.filter(|(_, spec, _)| spec.name == "config|set") {
+                if let Some((_, _, args)) = request.filter(|(_, spec, _)| spec.id == id::CONFIG_SET) {
                     self.finish_config_set(&args.clone());
                 }
                 let reply = match outcome {
@@ -161,7 +161,7 @@ impl Frontend<'_> {
             // SCRIPT LOAD needn't wait for the other nodes: one that meets an unknown script syncs its
             // catalog. For other changes a node can't tell that it is behind.
             let request = self.state.catalog_changes.requests.iter().find(|(request, ..)| *request == ticket);
-            if request.is_some_and(|(_, spec, _)| spec.name == "script|load") {
+            if request.is_some_and(|(_, spec, _)| spec.id == id::SCRIPT_LOAD) {
                 self.reply_to_catalog_change(ticket, &reply);
             } else {
                 self.reply_when_catalog_applied(ticket, as_of, reply);
@@ -180,7 +180,7 @@ impl Frontend<'_> {
             return None;
         };
         let creates =
-            self.connections.of(ticket).is_some_and(|client| client.current.name == "database|create");
+            self.connections.of(ticket).is_some_and(|client| client.current.id == id::DATABASE_CREATE);
         let reply = if creates { format!(":{index}\r\n").into() } else { Bytes::from_static(b"+OK\r\n") };
         if complete {
             return Some(reply);

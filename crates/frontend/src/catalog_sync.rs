@@ -8,7 +8,7 @@ use crate::frontend::Frontend;
 use base::{DatabaseIndex, GroupId, Index};
 use bytes::Bytes;
 use catalog::Catalog;
-use command::{Scope, Spec};
+use command::{Scope, Spec, id};
 use env::api::ClientId;
 use env::request::{ConnectionId, Waiter};
 use env::trace::TraceKey;
@@ -58,18 +58,18 @@ impl Frontend<'_> {
     ) -> bool {
         let Some(client) = self.connections.get(connection) else { return false };
         let id = client.id;
-        let knows = if spec.name == "select" {
+        let knows = if spec.id == id::SELECT {
             self.knows_database(args[1])
         } else if spec.scope == Scope::Script {
             self.knows_script(spec, args[1])
-        } else if spec.name == "exec" && client.transaction.contains(|spec| spec.scope == Scope::Script) {
+        } else if spec.id == id::EXEC && client.transaction.contains(|spec| spec.scope == Scope::Script) {
             let queued = client.transaction.commands().iter();
             let named = queued.filter(|(spec, _)| spec.scope == Scope::Script);
             let named: Vec<(&Spec, Bytes)> = named.map(|(spec, args)| (*spec, args[1].clone())).collect();
             named.iter().all(|(spec, name)| self.knows_script(spec, name))
         } else {
             // A job's state changes by itself, so only the meta group's leader knows it.
-            !spec.name.starts_with("job|") || matches!(spec.name, "job|start" | "job|help")
+            spec.container() != id::JOB || matches!(spec.id, id::JOB | id::JOB_START | id::JOB_HELP)
         };
         if knows {
             // A finished barrier must not be reused: the next unknown name may be newer.
@@ -100,11 +100,11 @@ impl Frontend<'_> {
 
     /// True if this node can resolve the script or function name from its local catalog.
     pub(crate) fn knows_script(&mut self, spec: &Spec, name: &[u8]) -> bool {
-        match spec.name {
-            "evalsha" | "evalsha_ro" => {
+        match spec.id {
+            id::EVALSHA | id::EVALSHA_RO => {
                 Sha::parse(name).is_none_or(|sha| self.coordinator.script_source(self.raft, sha).is_some())
             }
-            "fcall" | "fcall_ro" => {
+            id::FCALL | id::FCALL_RO => {
                 let name = str::from_utf8(name).unwrap_or_default();
                 self.raft.catalog().is_some_and(|meta| meta.scripts().function(name).is_some())
             }

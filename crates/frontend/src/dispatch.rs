@@ -2,7 +2,6 @@
 //! on this node. Every node is a gateway for every key.
 
 use crate::connection::{Batch, ReplyState};
-use crate::diagnostics::gather::GATHER;
 use crate::dispatch::order::Path;
 use crate::dispatch::route::Route;
 use crate::frontend::Frontend;
@@ -14,7 +13,7 @@ use catalog::modes;
 use catalog::modes::{CROSS_AVAILABLE, CROSS_MODE};
 use catalog::state::databases::{have_same_mode, is_available};
 use command::spec::Group;
-use command::{Scope, Spec};
+use command::{Scope, Spec, id};
 use coordinator::optimistic::{OccOwner, Plan};
 use coordinator::split::Split;
 use env::Io;
@@ -74,7 +73,7 @@ impl Frontend<'_> {
     /// Counts a command that was rejected before execution.
     fn record_rejected(&mut self, connection: ConnectionId, spec: &Spec) {
         self.connections.stats_mut().record_rejected(spec);
-        if spec.name == GATHER {
+        if spec.id == id::SIHAI_GATHER {
             self.state.history.exclude_command();
         }
         self.skip_command_stats(connection);
@@ -453,7 +452,7 @@ impl Frontend<'_> {
 /// replicas of every release apply it identically.
 #[inline]
 fn portable_restore(spec: &Spec, args: &[&[u8]]) -> Option<Vec<Vec<u8>>> {
-    let dump = args.get(3).filter(|_| spec.name.starts_with("restore"))?;
+    let dump = args.get(3).filter(|_| spec.is_restore())?;
     let dump = keyspace::rdb::portable_dump(dump)?;
     let owned = |arg: &&[u8]| arg.to_vec();
     Some(args[..3].iter().map(owned).chain([dump]).chain(args[4..].iter().map(owned)).collect())

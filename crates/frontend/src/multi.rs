@@ -13,8 +13,8 @@ use crate::frontend::Frontend;
 use base::{DatabaseId, DatabaseIndex, GroupId};
 use bytes::Bytes;
 use catalog::acl::permissions::Denied;
-use command::Spec;
 use command::scatter::slots::{SLOTS_NOT_ATOMIC, has_slots_option};
+use command::{Spec, id};
 use coordinator::split::Merge;
 use env::Io;
 use env::request::{ConnectionId, ReplyTicket};
@@ -130,10 +130,10 @@ impl MultiState {
 
 /// True if a command is executed at once even between MULTI and EXEC.
 pub(crate) fn is_immediate(spec: &Spec, args: &[&[u8]]) -> bool {
-    match spec.name {
-        "multi" | "exec" | "discard" | "watch" | "quit" | "reset" => true,
+    match spec.id {
+        id::MULTI | id::EXEC | id::DISCARD | id::WATCH | id::QUIT | id::RESET => true,
         // DEBUG JOURNEY EXEC.
-        "debug" => {
+        id::DEBUG => {
             matches!(args, [_, journey, exec] if journey.eq_ignore_ascii_case(b"journey") && exec.eq_ignore_ascii_case(b"exec"))
         }
         _ => false,
@@ -150,20 +150,20 @@ impl Frontend<'_> {
     ) {
         let Some(client) = self.connections.get(connection) else { return };
         let in_multi = client.transaction.in_multi();
-        match (spec.name, in_multi) {
-            ("multi", true) => self.reply_error(connection, "ERR MULTI calls can not be nested"),
-            ("multi", false) => {
+        match (spec.id, in_multi) {
+            (id::MULTI, true) => self.reply_error(connection, "ERR MULTI calls can not be nested"),
+            (id::MULTI, false) => {
                 client.transaction.commands = Some(QueuedCommands::default());
                 self.connections.reply_now(connection, |out| Writer::new(out, Protocol::Resp2).ok());
             }
-            ("exec", false) => self.reply_error(connection, "ERR EXEC without MULTI"),
-            ("exec", true) => self.exec(connection),
-            ("discard", false) => self.reply_error(connection, "ERR DISCARD without MULTI"),
-            ("watch", true) => self.reply_error(connection, "ERR WATCH inside MULTI is not allowed"),
-            ("watch", false) => self.watch(connection, spec, args),
+            (id::EXEC, false) => self.reply_error(connection, "ERR EXEC without MULTI"),
+            (id::EXEC, true) => self.exec(connection),
+            (id::DISCARD, false) => self.reply_error(connection, "ERR DISCARD without MULTI"),
+            (id::WATCH, true) => self.reply_error(connection, "ERR WATCH inside MULTI is not allowed"),
+            (id::WATCH, false) => self.watch(connection, spec, args),
             // DISCARD and UNWATCH. A queued UNWATCH gets here during EXEC, when nothing is watched any more.
             _ => {
-                if spec.name == "discard" {
+                if spec.id == id::DISCARD {
                     client.transaction.discard();
                 } else {
                     client.transaction.watched = Vec::new();
@@ -187,7 +187,7 @@ impl Frontend<'_> {
             Some(OUT_OF_MEMORY.to_string())
         } else if spec.flags.has(command::Flags::NO_MULTI) {
             Some("ERR Command not allowed inside a transaction".to_string())
-        } else if spec.name == "scan" && has_slots_option(args) {
+        } else if spec.id == id::SCAN && has_slots_option(args) {
             Some(SLOTS_NOT_ATOMIC.to_string())
         } else if queued.commands.len() >= COMMANDS_MAX || queued.bytes + bytes > bytes_max {
             Some(format!(

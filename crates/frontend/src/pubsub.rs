@@ -2,7 +2,7 @@
 
 use crate::frontend::Frontend;
 use bytes::Bytes;
-use command::{Spec, glob};
+use command::{CommandId, Spec, glob, id};
 use env::api::ClientId;
 use env::request::ConnectionId;
 use env::wire::broadcast::Kind;
@@ -13,16 +13,16 @@ pub(crate) mod broadcast;
 mod keyspace_events;
 
 /// The commands allowed to a subscribed RESP2 client, which can't tell replies from messages.
-const ALLOWED_WHILE_SUBSCRIBED: &[&str] = &[
-    "subscribe",
-    "unsubscribe",
-    "psubscribe",
-    "punsubscribe",
-    "ssubscribe",
-    "sunsubscribe",
-    "ping",
-    "quit",
-    "reset",
+const ALLOWED_WHILE_SUBSCRIBED: &[CommandId] = &[
+    id::SUBSCRIBE,
+    id::UNSUBSCRIBE,
+    id::PSUBSCRIBE,
+    id::PUNSUBSCRIBE,
+    id::SSUBSCRIBE,
+    id::SUNSUBSCRIBE,
+    id::PING,
+    id::QUIT,
+    id::RESET,
 ];
 
 type Subscribers = BTreeMap<Bytes, BTreeSet<ClientId>>;
@@ -180,7 +180,7 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return false };
         client.protocol == Protocol::Resp2
             && self.state.subscriptions.is_subscribed(client.id)
-            && !ALLOWED_WHILE_SUBSCRIBED.contains(&spec.name)
+            && !ALLOWED_WHILE_SUBSCRIBED.contains(&spec.id)
     }
 }
 

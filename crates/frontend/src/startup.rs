@@ -3,9 +3,9 @@
 //! SIHAI GATHER, DEBUG DROP and AUTH need no shard, and are served sooner. But no command is served before
 //! the catalog is current, since its stored users and passwords may have been replaced.
 
-use crate::diagnostics::gather::GATHER;
 use crate::frontend::Frontend;
 use base::{GroupId, Time};
+use command::id;
 use env::Io;
 use env::api::ClientId;
 use env::request::ConnectionId;
@@ -49,7 +49,7 @@ impl Frontend<'_> {
     /// Whether this command can be served although the node is loading.
     pub(crate) fn is_served_while_loading(&self, args: &[&[u8]]) -> bool {
         self.state.startup.knows_users
-            && (is_diagnostic(args) || command::resolve(args).is_ok_and(|spec| spec.name == "auth"))
+            && (is_diagnostic(args) || command::resolve(args).is_ok_and(|spec| spec.id == id::AUTH))
     }
 
     /// Replies LOADING, unless the command lacks only the users, which should be known soon. Returns false if
@@ -63,7 +63,7 @@ impl Frontend<'_> {
             return false;
         }
         self.env.counters_mut().commands += 1;
-        if command::resolve(args).is_ok_and(|spec| spec.name == "sentinel|get-master-addr-by-name") {
+        if command::resolve(args).is_ok_and(|spec| spec.id == id::SENTINEL_GET_MASTER_ADDR_BY_NAME) {
             // After an error, some clients ask no other sentinel.
             self.reply(connection, |reply| reply.null_array());
         } else {
@@ -115,6 +115,6 @@ impl Frontend<'_> {
 /// Whether this is SIHAI GATHER or DEBUG DROP.
 fn is_diagnostic(args: &[&[u8]]) -> bool {
     command::resolve(args).is_ok_and(|spec| {
-        spec.name == GATHER || (spec.name == "debug" && args[1].eq_ignore_ascii_case(b"drop"))
+        spec.id == id::SIHAI_GATHER || (spec.id == id::DEBUG && args[1].eq_ignore_ascii_case(b"drop"))
     })
 }

@@ -8,7 +8,7 @@ use crate::op::Invocation;
 use base::UnixMillis;
 use base::database::{Database, EventClass};
 use bytes::Bytes;
-use command::Spec;
+use command::{Spec, id};
 use keyspace::{Event, Keyspace, View};
 
 /// Counts hits and misses for the keys of a read-only command, and updates their LRU/LFU data.
@@ -17,7 +17,7 @@ pub(crate) fn record_lookups(view: &mut View<'_>, spec: &Spec, args: &[&[u8]]) {
     let is_used = spec.touches_on_read();
     // MEMORY USAGE doesn't count in Redis either. The node itself issues PEXPIRETIME before every blocking
     // pop.
-    if !is_used && matches!(spec.name, "memory|usage" | "pexpiretime") {
+    if !is_used && matches!(spec.id, id::MEMORY_USAGE | id::PEXPIRETIME) {
         return;
     }
     let mut record = |key| {
@@ -38,8 +38,7 @@ pub(crate) fn notify_misses(keyspace: &mut Keyspace, reads: &[Invocation<'_>], n
         return;
     }
     // Redis emits no `keymiss` for these either.
-    let notifies =
-        |read: &&Invocation<'_>| !["object|", "memory|"].iter().any(|name| read.spec.name.starts_with(name));
+    let notifies = |read: &&Invocation<'_>| !matches!(read.spec.container(), id::OBJECT | id::MEMORY);
     for read in reads.iter().filter(notifies) {
         let mut view = keyspace.database(read.database, now);
         for key in read.spec.keys(&read.args) {

@@ -6,7 +6,7 @@
 use base::database::{BadDump, Database, ScanPosition};
 use base::{DatabaseId, UnixMillis};
 use command::spec::Group;
-use command::{Context, Error, Scope};
+use command::{Context, Error, Scope, id};
 use keyspace::rdb::file::Key;
 use keyspace::{Keyspace, rdb};
 use resp::{Protocol, Writer};
@@ -54,10 +54,10 @@ impl Dataset {
     fn try_execute(&mut self, database: u64, args: &[&[u8]], now: UnixMillis) -> Result<(), Error> {
         let spec = command::resolve(args)?;
         let id = self.id(database);
-        match spec.name {
-            "flushall" => self.ids.values().for_each(|id| self.keyspace.drop_database(*id)),
-            "flushdb" => self.keyspace.drop_database(id),
-            "swapdb" => {
+        match spec.id {
+            id::FLUSHALL => self.ids.values().for_each(|id| self.keyspace.drop_database(*id)),
+            id::FLUSHDB => self.keyspace.drop_database(id),
+            id::SWAPDB => {
                 let one = u64::from(command::args::database_index(args[1])?.0);
                 let other = u64::from(command::args::database_index(args[2])?.0);
                 let swapped = [(one, self.id(other)), (other, self.id(one))];

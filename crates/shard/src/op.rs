@@ -12,7 +12,7 @@ use crate::workspace::write_set::Mutation;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::ScanPosition;
 use base::{DatabaseId, JobId, NodeId, SessionId, UnixMillis};
-use command::Spec;
+use command::{Spec, id};
 use resp::Protocol;
 use smallvec::SmallVec;
 
@@ -131,17 +131,19 @@ impl Invocation<'_> {
     /// Whether it empties its database.
     #[inline]
     pub(crate) fn is_flush(&self) -> bool {
-        matches!(self.spec.name, "flushdb" | "flushall")
+        matches!(self.spec.id, id::FLUSHDB | id::FLUSHALL)
     }
 
     /// Whether it may set a TTL relative to its execution time.
     pub fn has_relative_ttl(&self) -> bool {
         let is_unit = |arg: &&[u8]| arg.eq_ignore_ascii_case(b"EX") || arg.eq_ignore_ascii_case(b"PX");
-        match self.spec.name {
-            "setex" | "psetex" | "expire" | "pexpire" | "hexpire" | "hpexpire" => true,
-            "restore" | "restore-asking" => self.args.get(2).is_some_and(|ttl| *ttl != b"0"),
-            "set" => self.args.iter().skip(3).any(is_unit),
-            "getex" | "increx" | "hgetex" | "hsetex" | "msetex" => self.args.iter().skip(2).any(is_unit),
+        match self.spec.id {
+            id::SETEX | id::PSETEX | id::EXPIRE | id::PEXPIRE | id::HEXPIRE | id::HPEXPIRE => true,
+            id::RESTORE | id::RESTORE_ASKING => self.args.get(2).is_some_and(|ttl| *ttl != b"0"),
+            id::SET => self.args.iter().skip(3).any(is_unit),
+            id::GETEX | id::INCREX | id::HGETEX | id::HSETEX | id::MSETEX => {
+                self.args.iter().skip(2).any(is_unit)
+            }
             _ => false,
         }
     }

@@ -4,10 +4,10 @@ use crate::lock_set::DatabaseKey;
 use base::database::Database;
 use base::{DatabaseId, SessionId, UnixMillis};
 use bytes::Bytes;
-use command::Spec;
 use command::args::{integer, is};
 use command::blocking::WaitCondition;
 use command::spec::Keys;
+use command::{Spec, id};
 
 /// Identifies a blocked command across the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,10 +57,10 @@ impl Demand {
     /// The demand of a blocking command on one shard.
     pub fn of(spec: &Spec, database: DatabaseId, args: &[&[u8]]) -> Self {
         let limit = |arg: &&[u8]| u32::try_from(integer(arg).ok()?).ok().filter(|count| *count > 0);
-        let count = match spec.name {
+        let count = match spec.id {
             // The keys follow the timeout and their number. Then come the end, COUNT and its value.
-            "blmpop" | "bzmpop" => args.get(5 + spec.keys(args).len()).map_or(Some(1), limit),
-            "xreadgroup" => stream_count(args).and_then(limit),
+            id::BLMPOP | id::BZMPOP => args.get(5 + spec.keys(args).len()).map_or(Some(1), limit),
+            id::XREADGROUP => stream_count(args).and_then(limit),
             _ => Some(1),
         };
         let destination = args.get(2).filter(|_| is_move(spec));
@@ -86,7 +86,7 @@ fn stream_count<'a, 'b>(args: &'a [&'b [u8]]) -> Option<&'a &'b [u8]> {
 }
 
 fn is_move(spec: &Spec) -> bool {
-    matches!(spec.name, "blmove" | "brpoplpush")
+    matches!(spec.id, id::BLMOVE | id::BRPOPLPUSH)
 }
 
 /// The keys that a blocking command waits for: its sources, not its destination.

@@ -6,7 +6,7 @@ use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::{Database, ScanPosition};
 use bytes::Bytes;
 use catalog::digest::fnv1a;
-use command::scatter;
+use command::{id, scatter};
 use keyspace::View;
 use resp::Writer;
 
@@ -23,7 +23,7 @@ pub struct Part {
 impl Part {
     /// Equal for equal results of one command. KEYS and SCAN don't depend on the number of keys.
     pub(crate) fn digest(&self, spec: &command::Spec) -> u64 {
-        if spec.name == "dbsize" {
+        if spec.id == id::DBSIZE {
             return self.count;
         }
         let next = self.next.map_or(0, |next| scatter::Cursor::of(next).0);
@@ -73,18 +73,18 @@ pub fn decode_slot_counts(part: Bytes) -> Result<Vec<(Slot, u64)>, DecodeError> 
 pub(crate) fn part_of(invocation: &Invocation<'_>, db: &dyn Database, seed: u64) -> Part {
     let args = &invocation.args;
     let mut part = Part { count: db.len(), keys: Vec::new(), next: None };
-    match invocation.spec.name {
-        "scan" => {
+    match invocation.spec.id {
+        id::SCAN => {
             if let Ok(scan) = scatter::Scan::parse(args) {
                 let page = scatter::scan_page(db, scan.cursor.position(), &scan, invocation.dialect);
                 part.keys = page.keys.into_iter().map(Bytes::from).collect();
                 part.next = page.next;
             }
         }
-        "keys" => {
+        id::KEYS => {
             part.keys = scatter::keys_matching(db, args[1]).into_iter().map(Bytes::from).collect();
         }
-        "randomkey" => part.keys = db.pick(seed).into_iter().map(Bytes::from).collect(),
+        id::RANDOMKEY => part.keys = db.pick(seed).into_iter().map(Bytes::from).collect(),
         _ => {}
     }
     part
@@ -94,16 +94,16 @@ pub(crate) fn part_of(invocation: &Invocation<'_>, db: &dyn Database, seed: u64)
 pub(crate) fn run_alone(invocation: &Invocation<'_>, db: &dyn Database, seed: u64, to: &mut Vec<u8>) {
     let mut writer = Writer::new(to, invocation.protocol);
     let args = &invocation.args;
-    match invocation.spec.name {
-        "scan" => match scatter::Scan::parse(args) {
+    match invocation.spec.id {
+        id::SCAN => match scatter::Scan::parse(args) {
             Ok(scan) => {
                 let page = scatter::scan_page(db, scan.cursor.position(), &scan, invocation.dialect);
                 scatter::reply_page(&mut writer, page.next, &page.keys);
             }
             Err(error) => writer.error(error),
         },
-        "keys" => scatter::reply_keys(&mut writer, &scatter::keys_matching(db, args[1])),
-        "randomkey" => writer.bulk_or_null(db.pick(seed).as_deref()),
+        id::KEYS => scatter::reply_keys(&mut writer, &scatter::keys_matching(db, args[1])),
+        id::RANDOMKEY => writer.bulk_or_null(db.pick(seed).as_deref()),
         _ => writer.count(db.len()),
     }
 }

@@ -17,7 +17,7 @@ use base::database::{Database, EventClasses};
 use base::{DatabaseId, GroupId, UnixMillis};
 use bytes::Bytes;
 use catalog::modes;
-use command::{Error, Flags, Scope, work};
+use command::{Error, Flags, Scope, id, work};
 use keys::KeyTable;
 use keyspace::{Encodings, Keyspace, SharedValue};
 use needs::{Needs, Question, Replicas};
@@ -331,7 +331,7 @@ impl Workspace {
     /// Whether a command's work grows with its values, and they are large.
     fn walks_far(&mut self, invocation: &Invocation<'_>, named: &[NamedKey<'_>]) -> bool {
         let Invocation { spec, database, ref args, .. } = *invocation;
-        let moves = matches!(spec.name, "rename" | "renamenx" | "copy") && !self.is_one_shard(named);
+        let moves = matches!(spec.id, id::RENAME | id::RENAMENX | id::COPY) && !self.is_one_shard(named);
         if !moves && !work::may_walk(spec) {
             return false;
         }

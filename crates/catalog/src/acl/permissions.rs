@@ -7,7 +7,7 @@ use bytes::Bytes;
 use command::categories::Category;
 use command::spec::{Group, KeyFlags, KeyRef};
 use command::table::{COMMANDS, IDS, lookup_full};
-use command::{CommandId, Flags, Spec, glob};
+use command::{CommandId, Flags, Spec, glob, id};
 
 /// A user with its compiled permissions.
 #[derive(Debug)]
@@ -267,10 +267,10 @@ impl Permissions {
 
     /// The argument index of the first channel that isn't allowed.
     fn denied_channel(&self, spec: &Spec, args: &[&[u8]]) -> Option<usize> {
-        let (count, is_pattern) = match spec.name {
-            "publish" | "spublish" => (1, false),
-            "subscribe" | "ssubscribe" => (usize::MAX, false),
-            "psubscribe" => (usize::MAX, true),
+        let (count, is_pattern) = match spec.id {
+            id::PUBLISH | id::SPUBLISH => (1, false),
+            id::SUBSCRIBE | id::SSUBSCRIBE => (usize::MAX, false),
+            id::PSUBSCRIBE => (usize::MAX, true),
             // Unsubscribing is always allowed, and PUBSUB reveals no messages.
             _ => return None,
         };

@@ -6,6 +6,7 @@
 use crate::Dialect;
 use crate::error::Error;
 use crate::execute::Context;
+use crate::id;
 use crate::spec::{self, Flags as F, Group, KeyFlags as K, Scope, Spec};
 use base::database::{Database, Document};
 use json::BadJson;
@@ -177,10 +178,10 @@ fn existing<'a>(db: &'a dyn Database, key: &[u8]) -> Result<&'a dyn Document, Er
 
 /// The arguments that may be paths, in a request for the key at `index`.
 fn paths_of<'a>(spec: &Spec, args: &'a [&'a [u8]], index: usize) -> &'a [&'a [u8]] {
-    let paths = match spec.name {
-        "json.get" => args.get(2..),
-        "json.mget" => args.get(args.len() - 1..),
-        "json.strappend" if args.len() == 3 => None,
+    let paths = match spec.id {
+        id::JSON_GET => args.get(2..),
+        id::JSON_MGET => args.get(args.len() - 1..),
+        id::JSON_STRAPPEND if args.len() == 3 => None,
         _ => args.get(index + 1..index + 2),
     };
     paths.filter(|paths| !paths.is_empty()).unwrap_or(&[b"."])
@@ -196,8 +197,10 @@ pub fn has_singular_paths(spec: &Spec, args: &[&[u8]]) -> bool {
 pub(crate) fn walked_bytes(spec: &Spec, args: &[&[u8]], db: &dyn Database) -> u64 {
     /// For a smaller document, parsing its paths twice would cost more than a good estimate saves.
     const SMALL_BYTES_MAX: u64 = 16 << 10;
-    let visits_matches =
-        matches!(spec.name, "json.get" | "json.mget" | "json.resp" | "json.objkeys" | "json.arrindex");
+    let visits_matches = matches!(
+        spec.id,
+        id::JSON_GET | id::JSON_MGET | id::JSON_RESP | id::JSON_OBJKEYS | id::JSON_ARRINDEX
+    );
     let of_path = |document: &dyn Document, path: &[u8]| match Path::parse(path) {
         Ok(path) if !path.is_singular() => document.size(),
         Ok(path) if visits_matches => {

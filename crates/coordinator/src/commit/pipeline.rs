@@ -8,7 +8,7 @@ use super::batch::Commands;
 use crate::split::{Merge, Replies, Split, merge};
 use base::{GroupId, Time};
 use bytes::Bytes;
-use command::{Flags, Spec};
+use command::{Flags, Spec, id};
 use env::request::ReplyTicket;
 use env::wire::broadcast::BroadcastRequest;
 use resp::Protocol;
@@ -256,9 +256,9 @@ pub fn error_behind(reply: &[u8]) -> RequestError {
 /// Whether a command's reply may be much larger than the command. It is an estimate.
 fn may_return_data(spec: &Spec) -> bool {
     if spec.flags.has(Flags::DENYOOM) {
-        matches!(spec.name, "getset" | "lmove" | "rpoplpush" | "sort")
+        matches!(spec.id, id::GETSET | id::LMOVE | id::RPOPLPUSH | id::SORT)
     } else {
-        !matches!(spec.name, "del" | "unlink" | "expire" | "pexpire")
+        !matches!(spec.id, id::DEL | id::UNLINK | id::EXPIRE | id::PEXPIRE)
     }
 }
 

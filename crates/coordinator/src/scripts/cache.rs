@@ -7,7 +7,7 @@ use crate::optimistic::OccOwner;
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
 use catalog::state::scripts::ScriptStore;
-use command::{Scope, Spec};
+use command::{Scope, Spec, id};
 use env::Env;
 use env::stats::ScriptStats;
 use multiraft::MultiRaft;
@@ -127,8 +127,8 @@ impl Coordinator {
         let flags_of = |text: &[u8]| {
             Header::of_script(text).map(|header| header.flags).map_err(|error| format!("ERR {error}"))
         };
-        let (source, function, flags) = match spec.name {
-            "eval" | "eval_ro" => {
+        let (source, function, flags) = match spec.id {
+            id::EVAL | id::EVAL_RO => {
                 check_key_count(args, "ERR value is not an integer or out of range")?;
                 let (flags, source) = (flags_of(&args[1])?, Source::new(args[1].clone()));
                 if let Some(catalog) = raft.catalog() {
@@ -137,7 +137,7 @@ impl Coordinator {
                 self.scripts.cache.insert(source.sha(), source.text());
                 (source, None, flags)
             }
-            "evalsha" | "evalsha_ro" => {
+            id::EVALSHA | id::EVALSHA_RO => {
                 check_key_count(args, "ERR value is not an integer or out of range")?;
                 let sha = Sha::parse(&args[1]).ok_or(NO_SCRIPT)?;
                 let text = self.script_source(raft, sha).ok_or(NO_SCRIPT)?;

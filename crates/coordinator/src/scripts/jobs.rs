@@ -7,6 +7,7 @@ use crate::event::Event;
 use base::{DatabaseId, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::have_same_mode;
+use command::id;
 use env::api::{Effect, Level};
 use env::{Env, Io};
 use multiraft::MultiRaft;
@@ -184,7 +185,8 @@ impl Scripts {
             RunningScript {
                 killed: Arc::default(),
                 args: script.map(|request| request.args.clone()).unwrap_or_default(),
-                is_function: script.is_some_and(|request| request.spec.name.starts_with("fcall")),
+                is_function: script
+                    .is_some_and(|request| matches!(request.spec.id, id::FCALL | id::FCALL_RO)),
                 since: env.now(),
                 logged: false,
             }

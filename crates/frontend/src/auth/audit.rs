@@ -4,14 +4,14 @@
 //! The gateway node writes the line when the command is submitted, since it may never learn the outcome.
 
 use crate::frontend::Frontend;
-use command::Spec;
+use command::{Spec, id};
 use env::api::Level;
 use env::request::ConnectionId;
 
 fn is_audited(spec: &Spec) -> bool {
     matches!(
-        spec.name,
-        "flushall" | "flushdb" | "database|drop" | "sihai|remove" | "job|start" | "job|cancel"
+        spec.id,
+        id::FLUSHALL | id::FLUSHDB | id::DATABASE_DROP | id::SIHAI_REMOVE | id::JOB_START | id::JOB_CANCEL
     )
 }
 
@@ -21,7 +21,7 @@ impl Frontend<'_> {
         if is_audited(spec) {
             // A job's pattern and arguments are user data.
             self.log_submitted(connection, &quoted(&args[..args.len().min(4)]));
-        } else if spec.name == "exec"
+        } else if spec.id == id::EXEC
             && let Some(client) = self.connections.get(connection)
         {
             let audited = client.transaction.commands().iter().filter(|(spec, _)| is_audited(spec));

@@ -26,7 +26,7 @@ impl BlockedCommand {
     fn can_replace(&self, other: &BlockedCommand) -> bool {
         self.waited
             && self.attempt_since.is_none()
-            && (self.database, self.spec.name) == (other.database, other.spec.name)
+            && (self.database, self.spec.id) == (other.database, other.spec.id)
             && {
                 let theirs = awaited_keys(other.spec, &args_of(&other.args));
                 awaited_keys(self.spec, &args_of(&self.args)).iter().any(|key| theirs.contains(key))

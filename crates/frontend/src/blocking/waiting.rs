@@ -4,6 +4,7 @@
 use super::BlockedCommand;
 use base::{DatabaseId, Time};
 use bytes::Bytes;
+use command::id;
 use shard::op::args_of;
 use shard::wait::awaited_keys;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +41,7 @@ impl Waiting {
     fn for_each_key(&mut self, command: &BlockedCommand, count: fn(&mut KeyCounts, DatabaseId, &[u8])) {
         for key in awaited_keys(command.spec, &args_of(&command.args)) {
             count(&mut self.keys, command.database, key);
-            if command.spec.name == "xreadgroup" {
+            if command.spec.id == id::XREADGROUP {
                 count(&mut self.stream_keys, command.database, key);
             }
         }

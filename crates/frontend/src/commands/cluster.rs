@@ -4,7 +4,7 @@
 use super::CommandResult;
 use crate::frontend::Frontend;
 use catalog::settings::failover::ClusterEmulation;
-use command::Spec;
+use command::{Spec, id};
 use env::request::ConnectionId;
 use resp::Writer;
 use status::cluster::ClusterCommand;
@@ -19,7 +19,7 @@ impl Frontend<'_> {
         if self.raft.view().failover.emulation == ClusterEmulation::No {
             return Err("ERR This instance has cluster support disabled".into());
         }
-        if spec.short_name() == "slot-stats" {
+        if spec.id == id::CLUSTER_SLOT_STATS {
             return self.scatter_slot_stats(connection, spec, args);
         }
         let is_cut_off = self.raft.outage().is_some()

@@ -3,18 +3,20 @@
 use super::CommandResult;
 use crate::connection::ReplyMode;
 use crate::frontend::Frontend;
-use command::Spec;
 use command::spec::Group;
+use command::{Spec, id};
 use env::request::ConnectionId;
 use env::trace::TraceKey;
 use env::trace::record::{Kind, Trace};
 
 /// True if a command has exactly one reply and leaves the connection able to send the trace after it.
 fn is_traceable(spec: &Spec) -> bool {
-    let subscribes =
-        spec.group == Group::PubSub && !spec.name.ends_with("publish") && !spec.name.starts_with("pubsub");
+    let subscribes = spec.group == Group::PubSub && !spec.is_publish() && spec.container() != id::PUBSUB;
     !subscribes
-        && !matches!(spec.name, "debug" | "monitor" | "sync" | "psync" | "quit" | "reset" | "client|reply")
+        && !matches!(
+            spec.id,
+            id::DEBUG | id::MONITOR | id::SYNC | id::PSYNC | id::QUIT | id::RESET | id::CLIENT_REPLY
+        )
 }
 
 impl Frontend<'_> {

@@ -2,10 +2,9 @@
 
 use super::{CommandResult, lossy};
 use crate::diagnostics::command_stats::Spikes;
-use crate::diagnostics::gather::GATHER;
 use crate::frontend::Frontend;
 use base::Duration;
-use command::Spec;
+use command::{CommandId, Spec, id};
 use env::request::ConnectionId;
 use std::fmt::Write;
 
@@ -77,18 +76,18 @@ impl Frontend<'_> {
     /// LATENCY HISTOGRAM of the named commands, or of all. Commands that were never called are omitted.
     fn histograms(&mut self, connection: ConnectionId, names: &[&[u8]]) {
         let stats = self.connections.stats();
-        let mut wanted: Vec<&'static str> = Vec::new();
+        let mut wanted: Vec<CommandId> = Vec::new();
         for name in names {
             let Some(spec) = command::table::lookup_full(name) else { continue };
-            wanted.push(spec.name);
-            wanted.extend(spec.subcommands.iter().map(|child| child.name));
+            wanted.push(spec.id);
+            wanted.extend(spec.subcommands.iter().map(|child| child.id));
         }
         let found: Vec<_> = stats
             .all()
             .into_iter()
-            .filter(|(name, calls)| calls.calls() > 0 && *name != GATHER)
-            .filter(|(name, _)| names.is_empty() || wanted.contains(name))
-            .map(|(name, calls)| (name, calls.calls(), calls.histogram()))
+            .filter(|(spec, calls)| calls.calls() > 0 && spec.id != id::SIHAI_GATHER)
+            .filter(|(spec, _)| names.is_empty() || wanted.contains(&spec.id))
+            .map(|(spec, calls)| (spec.name, calls.calls(), calls.histogram()))
             .collect();
         self.reply(connection, |reply| {
             reply.map(found.len());

@@ -4,7 +4,7 @@ use super::CommandResult;
 use crate::connection::ReplyMode;
 use crate::frontend::Frontend;
 use bytes::Bytes;
-use command::Spec;
+use command::{Spec, id};
 use env::request::ConnectionId;
 use env::wire::broadcast::{BroadcastRequest, Kind};
 use resp::Protocol;
@@ -17,16 +17,16 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> CommandResult {
         let bytes = |arg: &[u8]| Bytes::copy_from_slice(arg);
-        let action = match spec.name {
-            "subscribe" => (Kind::Channel, true),
-            "unsubscribe" => (Kind::Channel, false),
-            "psubscribe" => (Kind::Pattern, true),
-            "punsubscribe" => (Kind::Pattern, false),
-            "ssubscribe" => (Kind::Sharded, true),
-            "sunsubscribe" => (Kind::Sharded, false),
-            "publish" | "spublish" => {
+        let action = match spec.id {
+            id::SUBSCRIBE => (Kind::Channel, true),
+            id::UNSUBSCRIBE => (Kind::Channel, false),
+            id::PSUBSCRIBE => (Kind::Pattern, true),
+            id::PUNSUBSCRIBE => (Kind::Pattern, false),
+            id::SSUBSCRIBE => (Kind::Sharded, true),
+            id::SUNSUBSCRIBE => (Kind::Sharded, false),
+            id::PUBLISH | id::SPUBLISH => {
                 let (channel, message) = (bytes(args[1]), bytes(args[2]));
-                let sharded = spec.name == "spublish";
+                let sharded = spec.id == id::SPUBLISH;
                 self.broadcast(connection, BroadcastRequest::Publish { sharded, channel, message });
                 return Ok(());
             }

@@ -10,7 +10,7 @@ use base::{Duration, Time};
 use bytes::Bytes;
 use catalog::settings::failover::OnNoQuorum;
 use catalog::state::databases::is_consistent;
-use command::Scope;
+use command::{Scope, id};
 use coordinator::commit::pipeline::stops_pipeline;
 use env::api::ClientId;
 use env::request::{ConnectionId, ReplyTicket};
@@ -165,7 +165,7 @@ impl Frontend<'_> {
             (client.first..).zip(&client.queue).take(client.pending() - usize::from(is_blocked))
         {
             if let QueuedReply::Pending { spec, .. } = entry
-                && (matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster) || spec.name == "exec")
+                && (matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster) || spec.id == id::EXEC)
             {
                 let error = if spec.is_readonly() { &no_quorum } else { &RequestError::Unknown };
                 replies.push((ReplyTicket::new(connection, id, sequence, client.arrived), error.to_resp()));

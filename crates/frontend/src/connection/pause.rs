@@ -6,7 +6,7 @@
 use crate::frontend::Frontend;
 use base::{Duration, Time};
 use bytes::Bytes;
-use command::{Scope, Spec};
+use command::{Scope, Spec, id};
 use env::api::ClientId;
 use env::request::ConnectionId;
 use std::collections::BTreeSet;
@@ -55,8 +55,8 @@ impl Frontend<'_> {
     pub(crate) fn must_pause(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
         let Some(client) = self.connections.get(connection) else { return false };
         let id = client.id;
-        let changes = match spec.name {
-            "exec" => {
+        let changes = match spec.id {
+            id::EXEC => {
                 let commands = client.transaction.commands().to_vec();
                 commands.iter().any(|(spec, args)| self.may_replicate(spec, args))
             }
@@ -82,7 +82,7 @@ impl Frontend<'_> {
             Scope::Script => {
                 self.coordinator.resolve_script(self.raft, spec, args).is_ok_and(|code| !code.is_read_only)
             }
-            _ => spec.is_write() || matches!(spec.name, "publish" | "spublish" | "pfcount"),
+            _ => spec.is_write() || spec.is_publish() || spec.id == id::PFCOUNT,
         }
     }
 

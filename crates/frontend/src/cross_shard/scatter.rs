@@ -15,9 +15,9 @@ use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::settings::failover::ClusterEmulation;
 use catalog::state::databases::is_consistent;
-use command::Dialect;
 use command::scatter::slot_stats::SlotStats;
 use command::scatter::slots::{SlotScan, cluster_cursor, has_slots_option};
+use command::{Dialect, id};
 use command::{Spec, scatter};
 use coordinator::commit::CommitOwner;
 use coordinator::merge::reply_of_parts;
@@ -106,7 +106,7 @@ impl Frontend<'_> {
             Ok(shards) => shards,
             Err(error) => return self.reply(connection, |reply| reply.raw(&error.to_resp())),
         };
-        if spec.name == "scan" {
+        if spec.id == id::SCAN {
             return match SlotScan::parse(args) {
                 Ok(scan) => self.begin_scan(connection, scan, shards, false),
                 Err(error) => self.reply_error(connection, error),
@@ -131,7 +131,7 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> Result<Option<Vec<GroupId>>, RequestError> {
         let is_limited = self.raft.view().failover.emulation == ClusterEmulation::Yes
-            && matches!(spec.name, "dbsize" | "keys" | "scan" | "cluster|slot-stats")
+            && matches!(spec.id, id::DBSIZE | id::KEYS | id::SCAN | id::CLUSTER_SLOT_STATS)
             && !has_slots_option(args)
             && self.connections.at(connection).is_some_and(|client| self.needs_quorum(client));
         if !is_limited {
@@ -334,7 +334,7 @@ impl Frontend<'_> {
         if groups.is_empty() {
             return self.merge_scatter(id, GroupId::META);
         }
-        let databases = if job.spec.name == "flushall" {
+        let databases = if job.spec.id == id::FLUSHALL {
             self.raft.view().databases_like(job.database).collect()
         } else {
             vec![job.database]
@@ -365,7 +365,7 @@ impl Frontend<'_> {
             }];
             let part = Transaction { commands, ..Transaction::default() };
             let parts = groups.into_iter().map(|group| (group, part.clone())).collect();
-            let owner = CommitOwner::Scatter { job: id, is_costly: spec.name == "keys" };
+            let owner = CommitOwner::Scatter { job: id, is_costly: spec.id == id::KEYS };
             return self.coordinator.commit_two_phase(
                 &mut Io::new(self.env, self.connections),
                 self.raft,
@@ -541,9 +541,9 @@ pub(crate) fn shard_of_scan(args: &[&[u8]], slots: &routing::SlotMap) -> Option<
 }
 
 pub(crate) fn check_args(spec: &Spec, args: &[&[u8]]) -> Result<(), command::Error> {
-    match spec.name {
-        "scan" => scatter::Scan::parse(args).map(|_| ()),
-        "flushdb" | "flushall" => scatter::check_flush(args),
+    match spec.id {
+        id::SCAN => scatter::Scan::parse(args).map(|_| ()),
+        id::FLUSHDB | id::FLUSHALL => scatter::check_flush(args),
         _ => Ok(()),
     }
 }

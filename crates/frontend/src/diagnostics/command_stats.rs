@@ -2,10 +2,9 @@
 //!
 //! Time advances only between inputs, so a command that is answered within one step has a latency of zero.
 
-use super::gather::GATHER;
 use crate::frontend::Frontend;
 use base::{Duration, UnixMillis};
-use command::{Flags, Spec};
+use command::{Flags, Spec, id};
 use env::histogram::Histogram;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -100,7 +99,8 @@ impl CommandStats {
         wall: impl FnOnce() -> UnixMillis,
     ) {
         self.calls[usize::from(spec.id.0)].record(took.as_micros() as u64, failed);
-        if self.threshold > Duration::ZERO && !spec.flags.has(Flags::BLOCKING) && spec.name != GATHER {
+        if self.threshold > Duration::ZERO && !spec.flags.has(Flags::BLOCKING) && spec.id != id::SIHAI_GATHER
+        {
             let event = if spec.flags.has(Flags::FAST) { "fast-command" } else { "command" };
             if took >= self.threshold {
                 self.record_event(event, took, wall());
@@ -146,13 +146,13 @@ impl CommandStats {
     }
 
     /// All commands that were called or rejected, sorted by name.
-    pub(crate) fn all(&self) -> Vec<(&'static str, &CallStats)> {
-        let mut found: Vec<(&'static str, &CallStats)> = (0..IDS as u16)
+    pub(crate) fn all(&self) -> Vec<(&'static Spec, &CallStats)> {
+        let mut found: Vec<(&'static Spec, &CallStats)> = (0..IDS as u16)
             .filter_map(|id| command::by_id(command::CommandId(id)))
-            .map(|spec| (spec.name, self.of(spec)))
+            .map(|spec| (spec, self.of(spec)))
             .filter(|(_, calls)| calls.calls() > 0 || calls.rejected > 0)
             .collect();
-        found.sort_unstable_by_key(|(name, _)| *name);
+        found.sort_unstable_by_key(|(spec, _)| spec.name);
         found
     }
 

@@ -19,9 +19,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 mod reports;
 
-/// The command's name in the command table.
-pub(crate) const GATHER: &str = "sihai|gather";
-
 /// How long to wait for the peers' reports (`gather-timeout`).
 const GATHER_TIMEOUT: Duration = Duration::from_millis(300);
 

@@ -129,9 +129,9 @@ impl<'a> Inspector<'a> {
             commands_by_name: stats
                 .all()
                 .into_iter()
-                .map(|(name, calls)| {
+                .map(|(spec, calls)| {
                     let counts = [calls.calls(), calls.took_us(), calls.rejected, calls.failed];
-                    (name, counts, [500, 990, 999].map(|permille| calls.permille_us(permille)))
+                    (spec.name, counts, [500, 990, 999].map(|permille| calls.permille_us(permille)))
                 })
                 .collect(),
             command_latency: stats.latency(),

@@ -2,7 +2,7 @@
 //! covered. Secrets are redacted, and administrative commands are omitted.
 
 use crate::frontend::Frontend;
-use command::{Flags, Scope, Spec};
+use command::{Flags, Scope, Spec, id};
 use env::api::ClientId;
 use env::request::ConnectionId;
 use std::collections::BTreeSet;
@@ -52,7 +52,7 @@ impl Frontend<'_> {
 
     /// Shows a command to the monitors; for EXEC, its queued commands first.
     pub(crate) fn feed_monitors(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
-        if spec.name == "exec"
+        if spec.id == id::EXEC
             && let Some(client) = self.connections.get(connection)
         {
             for (spec, args) in client.transaction.commands().to_vec() {
@@ -71,7 +71,7 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return };
         let from = format!("{} {}", client.database.0, client.address);
         // A monitor doesn't see its own RESET.
-        let except = (spec.name == "reset").then_some(client.id);
+        let except = (spec.id == id::RESET).then_some(client.id);
         self.push_to_monitors(&from, spec, args, except);
     }
 
@@ -103,23 +103,23 @@ impl Frontend<'_> {
 /// A command's arguments with its secrets redacted.
 pub(super) fn redacted<'a>(spec: &Spec, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
     let mut shown = args.to_vec();
-    match spec.name {
-        "auth" => shown[1..].fill(REDACTED),
-        "hello" => {
+    match spec.id {
+        id::AUTH => shown[1..].fill(REDACTED),
+        id::HELLO => {
             let auth = args.iter().skip(2).position(|arg| arg.eq_ignore_ascii_case(b"auth"));
             if let Some(at) = auth {
                 shown.iter_mut().skip(at + 3).take(2).for_each(|arg| *arg = REDACTED);
             }
         }
-        "config|set" => {
+        id::CONFIG_SET => {
             for at in (2..shown.len().saturating_sub(1)).step_by(2) {
                 if SECRETS.iter().any(|secret| args[at].eq_ignore_ascii_case(secret.as_bytes())) {
                     shown[at + 1] = REDACTED;
                 }
             }
         }
-        "migrate" => shown[command::families::migrate::secrets(args)].fill(REDACTED),
-        "acl|setuser" => shown.iter_mut().skip(2).for_each(|arg| *arg = REDACTED),
+        id::MIGRATE => shown[command::families::migrate::secrets(args)].fill(REDACTED),
+        id::ACL_SETUSER => shown.iter_mut().skip(2).for_each(|arg| *arg = REDACTED),
         _ => {}
     }
     shown

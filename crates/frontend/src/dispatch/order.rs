@@ -2,11 +2,11 @@
 //! transaction, or waits for its connection's pending commands (`docs/decisions/0033-pipeline-order.md`).
 //! The invariant is stated with the connection's state, in `connection::client::order`.
 
-use super::route::{Route, is_pipeline_barrier, is_publish};
+use super::route::{Route, is_pipeline_barrier};
 use crate::connection::Batch;
 use crate::frontend::Frontend;
 use base::GroupId;
-use command::{Flags, Scope, Spec};
+use command::{Flags, Scope, Spec, id};
 use coordinator::commit::pipeline::BYTES_MAX;
 use coordinator::split::Split;
 use env::api::PipelineOrder;
@@ -45,7 +45,7 @@ impl Frontend<'_> {
         if client.pending() == 0 {
             return Path::Direct;
         }
-        if is_ordered && is_publish(spec) && !client.subscribed {
+        if is_ordered && spec.is_publish() && !client.subscribed {
             let open = &self.state.pipeline;
             if matches!(client.batch(), Some(Batch::Alone | Batch::Local)) {
                 client.prefer_pipeline();
@@ -125,7 +125,7 @@ impl Frontend<'_> {
             |group: GroupId| self.raft.leader_state(group).is_some_and(|hint| hint.missing_since.is_none());
         // A transaction hides the access times that OBJECT reports.
         !open.is_full()
-            && !spec.name.starts_with("object")
+            && spec.container() != id::OBJECT
             && match route {
                 Route::One(group) if is_confined || *group == local => {
                     open.is_empty() || open.only_shard() == Some(*group)
@@ -153,7 +153,7 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return false };
         let Some(error) = client.failure().map(|error| error.to_resp()) else { return false };
         base::mark!("command_behind_failure_rejected");
-        if spec.name == "exec" {
+        if spec.id == id::EXEC {
             client.transaction.discard();
         } else {
             client.transaction.abort();
@@ -174,6 +174,6 @@ fn is_small(args: &[&[u8]]) -> bool {
 fn depends_on_earlier(spec: &Spec) -> bool {
     matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster)
         || (is_pipeline_barrier(spec)
-            && !matches!(spec.name, "watch" | "info" | "sihai|status" | "sihai|gather")
-            && !spec.name.ends_with("subscribe"))
+            && !matches!(spec.id, id::WATCH | id::INFO | id::SIHAI_STATUS | id::SIHAI_GATHER)
+            && !matches!(spec.id, id::SUBSCRIBE | id::PSUBSCRIBE | id::SSUBSCRIBE))
 }

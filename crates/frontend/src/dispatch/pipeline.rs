@@ -6,7 +6,7 @@
 use super::route::Route;
 use crate::frontend::Frontend;
 use bytes::Bytes;
-use command::Spec;
+use command::{Spec, id};
 use coordinator::commit::pipeline::{Pipeline, StepResult};
 use coordinator::split::Replies;
 use env::Io;
@@ -40,7 +40,7 @@ impl Frontend<'_> {
     pub(super) fn collect_message(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) {
         let Some(protocol) = self.connections.get(connection).map(|client| client.protocol) else { return };
         let (channel, message) = (Bytes::copy_from_slice(args[1]), Bytes::copy_from_slice(args[2]));
-        let request = BroadcastRequest::Publish { sharded: spec.name == "spublish", channel, message };
+        let request = BroadcastRequest::Publish { sharded: spec.id == id::SPUBLISH, channel, message };
         let ticket = self.connections.ticket(connection, None);
         self.state.pipeline.push_message(ticket, protocol, request);
     }

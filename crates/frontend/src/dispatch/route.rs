@@ -3,8 +3,7 @@
 use crate::connection::Batch;
 use crate::frontend::Frontend;
 use base::{DatabaseIndex, GroupId, Slot};
-use command::spec::Group;
-use command::{Scope, Spec};
+use command::{Scope, Spec, id};
 use coordinator::optimistic::batch::SCRIPTS_MAX;
 use coordinator::split::Split;
 use env::api::PipelineOrder;
@@ -17,7 +16,8 @@ pub(crate) enum Route<'a> {
     One(GroupId),
     /// To several shards, each with a part of the command.
     Split(Box<Split<'a>>),
-    /// To an optimistic transaction on this node, because it must see keys of several shards at once.
+    /// To an optimistic transaction, because it must see keys of several shards at once. It may be
+    /// forwarded to the leader of its first key.
     Optimistic,
 }
 
@@ -80,7 +80,7 @@ impl Frontend<'_> {
         let (index, batch, since, pending) =
             (client.database, client.batch(), client.arrived, client.pending());
         // The previous message has waited for all other commands, and a node's messages stay in order.
-        let continues_publishing = is_publish(client.current) && is_publish(spec) && !client.subscribed;
+        let continues_publishing = client.current.is_publish() && spec.is_publish() && !client.subscribed;
         match spec.scope {
             _ if self.env.config().pipeline_order == PipelineOrder::Strict => true,
             _ if is_pipeline_barrier(spec) => !continues_publishing,
@@ -127,55 +127,50 @@ impl Frontend<'_> {
     }
 }
 
-/// True for PUBLISH and SPUBLISH.
-pub(super) fn is_publish(spec: &Spec) -> bool {
-    spec.group == Group::PubSub && spec.name.ends_with("publish")
-}
-
 /// True if a command must wait until all earlier commands of its connection are answered, because it
 /// changes state that they depend on, or reports their effects.
 pub(super) fn is_pipeline_barrier(spec: &Spec) -> bool {
     matches!(
-        spec.name,
-        "swapdb"
-            | "config|set"
-            | "acl|setuser"
-            | "acl|deluser"
-            | "script|load"
-            | "script|exists"
-            | "script|show"
-            | "script|flush"
-            | "function|load"
-            | "function|delete"
-            | "function|flush"
-            | "function|restore"
-            | "function|list"
-            | "function|dump"
-            | "function|stats"
-            | "sihai|remove"
-            | "database|create"
-            | "database|drop"
-            | "database|mode"
-            | "database|info"
-            | "wait"
-            | "debug"
-            | "sync"
-            | "psync"
-            | "waitaof"
-            | "migrate"
-            | "exec"
-            | "watch"
-            | "subscribe"
-            | "psubscribe"
-            | "ssubscribe"
-            | "publish"
-            | "spublish"
-            | "info"
-            | "memory|stats"
-            | "shutdown"
-            | "sihai|status"
-            | "sihai|gather"
-            | "cluster|countkeysinslot"
-            | "cluster|getkeysinslot"
+        spec.id,
+        id::SWAPDB
+            | id::CONFIG_SET
+            | id::ACL_SETUSER
+            | id::ACL_DELUSER
+            | id::SCRIPT_LOAD
+            | id::SCRIPT_EXISTS
+            | id::SCRIPT_SHOW
+            | id::SCRIPT_FLUSH
+            | id::FUNCTION_LOAD
+            | id::FUNCTION_DELETE
+            | id::FUNCTION_FLUSH
+            | id::FUNCTION_RESTORE
+            | id::FUNCTION_LIST
+            | id::FUNCTION_DUMP
+            | id::FUNCTION_STATS
+            | id::SIHAI_REMOVE
+            | id::DATABASE_CREATE
+            | id::DATABASE_DROP
+            | id::DATABASE_MODE
+            | id::DATABASE_INFO
+            | id::WAIT
+            | id::DEBUG
+            | id::SYNC
+            | id::PSYNC
+            | id::WAITAOF
+            | id::MIGRATE
+            | id::EXEC
+            | id::WATCH
+            | id::SUBSCRIBE
+            | id::PSUBSCRIBE
+            | id::SSUBSCRIBE
+            | id::PUBLISH
+            | id::SPUBLISH
+            | id::INFO
+            | id::MEMORY_STATS
+            | id::SHUTDOWN
+            | id::SIHAI_STATUS
+            | id::SIHAI_GATHER
+            | id::CLUSTER_COUNTKEYSINSLOT
+            | id::CLUSTER_GETKEYSINSLOT
     )
 }

@@ -7,7 +7,7 @@ use crate::frontend::Frontend;
 use base::{DatabaseIndex, GroupId};
 use bytes::Bytes;
 use catalog::acl::permissions::Denied;
-use command::{Scope, Spec};
+use command::{Scope, Spec, id};
 use coordinator::commit::replies_of;
 use coordinator::optimistic::{OccOwner, Plan};
 use coordinator::split::{Merge, Replies, merge};
@@ -239,8 +239,8 @@ impl Frontend<'_> {
                 ReplyPart::Node(spec, owned) => {
                     let args = args_of(owned);
                     let from = self.connections.begin_part(&parts, spec);
-                    match spec.name {
-                        "unwatch" => self.transaction_command(connection, spec, &args),
+                    match spec.id {
+                        id::UNWATCH => self.transaction_command(connection, spec, &args),
                         _ => self.run_node_command(connection, spec, &args),
                     }
                     self.connections.end_part(&parts, from);

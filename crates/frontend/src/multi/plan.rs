@@ -11,7 +11,7 @@ use catalog::acl::permissions::Denied;
 use catalog::modes::CROSS_MODE;
 use catalog::state::RECEIPTS_VERSION;
 use catalog::state::databases::have_same_mode;
-use command::{Scope, Spec};
+use command::{Scope, Spec, id};
 use coordinator::split::{Merge, Split};
 use resp::Protocol;
 use shard::lock_set::CommitCondition;
@@ -84,7 +84,7 @@ impl Frontend<'_> {
         if let Some(computes) = routes.iter().position(|route| matches!(route, ExecRoute::Optimistic)) {
             // A workspace can list the shards' keys.
             let can_list = self.env.cluster_version() >= RECEIPTS_VERSION;
-            let is_listing = |spec: &Spec| can_list && matches!(spec.name, "dbsize" | "keys" | "scan");
+            let is_listing = |spec: &Spec| can_list && matches!(spec.id, id::DBSIZE | id::KEYS | id::SCAN);
             let over_all = queued.commands.iter().zip(denied).filter(|((spec, _), _)| !is_listing(spec));
             let mut over_all =
                 over_all.filter(|((spec, _), denied)| spec.scope == Scope::Cluster && denied.is_none());
@@ -103,8 +103,8 @@ impl Frontend<'_> {
     }
 
     fn route_over_all<'a>(&self, spec: &Spec, args: &[&[u8]]) -> ExecRoute<'a> {
-        match spec.name {
-            "scan" => {
+        match spec.id {
+            id::SCAN => {
                 let group =
                     shard_of_scan(args, &self.raft.view().slots).unwrap_or(self.raft.view().shards[0]);
                 ExecRoute::All(vec![group], Merge::Scattered(self.raft.view().first_slot_after(group)))
@@ -142,7 +142,7 @@ impl Frontend<'_> {
                 continue;
             }
             if matches!(route, ExecRoute::Node) {
-                if spec.name == "select"
+                if spec.id == id::SELECT
                     && let Some(index) = self.database_index_of(args[1])
                     && let Some(selected) = self.raft.database(index)
                 {
@@ -160,7 +160,7 @@ impl Frontend<'_> {
             let invocation =
                 self.invocation_in(database, protocol, spec, &args).map_err(|error| exec_abort(&error))?;
             let mut databases = SmallVec::<[_; 1]>::from([invocation.database]);
-            if spec.name == "flushall" {
+            if spec.id == id::FLUSHALL {
                 // FLUSHALL is one operation per database.
                 let others = self.raft.view().databases_like(invocation.database);
                 databases.extend(others.filter(|other| *other != invocation.database));

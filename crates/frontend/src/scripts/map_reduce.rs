@@ -2,7 +2,7 @@
 
 use crate::frontend::Frontend;
 use bytes::Bytes;
-use command::Spec;
+use command::{Spec, id};
 use coordinator::map_reduce::MapReduceCall;
 use env::Io;
 use env::request::ConnectionId;
@@ -17,7 +17,7 @@ pub(crate) const NOT_IN_MULTI: &str =
 
 /// Whether a command is an ALLSHARDS call.
 pub(crate) fn is_map_reduce(spec: &Spec, args: &[&[u8]]) -> bool {
-    matches!(spec.name, "fcall" | "fcall_ro") && args[2].eq_ignore_ascii_case(ALL_SHARDS)
+    matches!(spec.id, id::FCALL | id::FCALL_RO) && args[2].eq_ignore_ascii_case(ALL_SHARDS)
 }
 
 impl Frontend<'_> {

@@ -4,6 +4,7 @@
 use crate::commands::pubsub::introspection_request;
 use crate::frontend::Frontend;
 use bytes::Bytes;
+use command::id;
 use coordinator::optimistic::QuestionId;
 use env::Io;
 use env::wire::broadcast::BroadcastRequest;
@@ -22,7 +23,7 @@ impl Frontend<'_> {
             return self.broadcast_for_script(id, protocol, request);
         }
         match command::resolve(&args) {
-            Ok(spec) if spec.name == "info" => {
+            Ok(spec) if spec.id == id::INFO => {
                 let status = self.inspector().status(self.env.now());
                 writer.verbatim(*b"txt", info(&status, self.env.config(), &args[1..]).as_bytes());
             }

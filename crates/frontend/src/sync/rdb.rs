@@ -16,7 +16,7 @@ use base::{DatabaseId, Duration, GroupId, Index, NodeId, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::state::ENGINES_VERSION;
 use catalog::state::databases::Mode;
-use command::Spec;
+use command::{Spec, id};
 use env::Env;
 use env::api::{ClientId, Effect, Level};
 use env::request::{ConnectionId, ReplyTicket};
@@ -253,7 +253,7 @@ impl Frontend<'_> {
         let (id, replconf, index, address) =
             (client.id, client.replconf, client.database, client.address.clone());
         if replconf.functions_only {
-            return self.export_functions(connection, spec.name == "sync" && replconf.rdb_only);
+            return self.export_functions(connection, spec.id == id::SYNC && replconf.rdb_only);
         }
         if self.raft.database(index).is_none() {
             return Err(self.raft.missing_database_error(index));
@@ -269,7 +269,7 @@ impl Frontend<'_> {
         }
         let eof_mark = self.random_mark();
         // Every stream has its own replication id, since partial resynchronization isn't supported.
-        let replid = (spec.name == "psync").then(|| self.random_mark());
+        let replid = (spec.id == id::PSYNC).then(|| self.random_mark());
         let ticket = self.connections.ticket(connection, None);
         self.connections.suspend(connection);
         let mut groups = self.raft.view().shards.clone();

@@ -7,7 +7,7 @@ use base::database::Database;
 use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 use catalog::memory::KEY_OVERHEAD_BYTES;
-use command::Flags;
+use command::{Flags, id};
 use env::Env;
 use resp::request::BULK_BYTES_MAX;
 use shard::errors::RequestError;
@@ -109,9 +109,9 @@ impl Replica {
     }
 
     fn gap_bytes_of(&mut self, Invocation { spec, database, args, .. }: &Invocation<'_>) -> u64 {
-        let units_per_byte = match spec.name {
-            "setbit" => 8,
-            "setrange" if !args[3].is_empty() => 1,
+        let units_per_byte = match spec.id {
+            id::SETBIT => 8,
+            id::SETRANGE if !args[3].is_empty() => 1,
             _ => return 0,
         };
         let offset = std::str::from_utf8(args[2]).ok().and_then(|offset| offset.parse::<u64>().ok());

@@ -1,8 +1,8 @@
 //! JSON commands for the replication stream.
 
 use super::{Argv, argv};
-use command::Spec;
 use command::families::documents::has_singular_paths;
+use command::{Spec, id};
 use resp::Frame;
 
 /// The commands that replace a write to documents; `None` if they must be sent by value.
@@ -13,15 +13,15 @@ pub(super) fn rewrite(spec: &Spec, args: &[&[u8]], reply: &Frame) -> Option<Vec<
     if !has_singular_paths(spec, args) || !has_ascii_paths() {
         return None;
     }
-    match spec.name {
+    match spec.id {
         // Only Redis 8.8 knows FPHA.
-        "json.set" if args.len() > 5 => None,
+        id::JSON_SET if args.len() > 5 => None,
         // Redis resolves all paths before it sets the first.
-        "json.mset" => {
+        id::JSON_MSET => {
             Some(args[1..].chunks(3).map(|triple| argv(&[&[&b"JSON.SET"[..]], triple].concat())).collect())
         }
         // Redis may round the result to the type in which it has packed an array.
-        "json.numincrby" | "json.nummultby" | "json.numpowby" => {
+        id::JSON_NUMINCRBY | id::JSON_NUMMULTBY | id::JSON_NUMPOWBY => {
             let number = match reply.elements() {
                 Some([Frame::Integer(number)]) => number.to_string().into_bytes(),
                 Some([Frame::Double(number)]) => format!("{number:?}").into_bytes(),

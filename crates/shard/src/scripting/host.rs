@@ -14,7 +14,7 @@ use bytes::Bytes;
 use catalog::acl::permissions::Access;
 use catalog::modes::CROSS_MODE;
 use command::scatter::slots::{SLOTS_NOT_ATOMIC, has_slots_option};
-use command::{Flags, Scope, Spec};
+use command::{Flags, Scope, Spec, id};
 use resp::{Protocol, Writer};
 use script::host::{LogLevel, NOT_IN_A_JOB};
 use script::{DataUnavailable, Host, ReplyKind};
@@ -178,12 +178,12 @@ impl ScriptHost {
         {
             return Some(OUT_OF_MEMORY.into());
         }
-        if spec.name == "scan" && has_slots_option(args) {
+        if spec.id == id::SCAN && has_slots_option(args) {
             return Some(SLOTS_NOT_ATOMIC.into());
         }
         let is_block = |arg: &&[u8]| arg.eq_ignore_ascii_case(b"block");
         let options = args.iter().skip(1).take_while(|arg| !arg.eq_ignore_ascii_case(b"streams"));
-        if matches!(spec.name, "xread" | "xreadgroup") && options.copied().any(|arg| is_block(&arg)) {
+        if matches!(spec.id, id::XREAD | id::XREADGROUP) && options.copied().any(|arg| is_block(&arg)) {
             return Some(format!("ERR {} command is not allowed with BLOCK option from scripts", spec.name));
         }
         None
@@ -231,7 +231,7 @@ impl ScriptHost {
                 out.raw(count.as_deref().unwrap_or(b":0\r\n"));
                 let (channel, message) = (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(message));
                 self.effects.published.push(Published {
-                    is_sharded: spec.name == "spublish",
+                    is_sharded: spec.id == id::SPUBLISH,
                     channel,
                     message,
                 });

@@ -16,7 +16,7 @@ use base::{DatabaseId, Digest, Entry, Payload, Range, UnixMillis};
 use bytes::Bytes;
 use catalog::modes::COUNTER_MOVE;
 use catalog::state::databases::is_available;
-use command::Error;
+use command::{Error, id};
 use crdt::{Delta, MaterializedView, MergeError, Rule, Store};
 use keyspace::{BadChunk, Keyspace};
 use op::COMMIT_REPAIR;
@@ -174,7 +174,7 @@ impl CrdtState {
     ) -> Result<(), Error> {
         let Invocation { spec, database, target, protocol, dialect, ref args } = *invocation;
         let mut reply = Writer::new(to, protocol);
-        if matches!(spec.name, "rename" | "copy") && self.store.has_counter(database, args[1], keyspace) {
+        if matches!(spec.id, id::RENAME | id::COPY) && self.store.has_counter(database, args[1], keyspace) {
             reply.error(COUNTER_MOVE);
             return Ok(());
         }

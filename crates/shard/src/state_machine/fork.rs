@@ -93,7 +93,7 @@ impl StateMachine {
         if work::may_walk(spec) {
             return work::walked_bytes(spec, args, &keyspace.database(database, self.time)) > bytes_max;
         }
-        args.get(3).is_some_and(|dump| dump.len() as u64 > bytes_max && spec.name.starts_with("restore"))
+        args.get(3).is_some_and(|dump| dump.len() as u64 > bytes_max && spec.is_restore())
     }
 
     /// Whether a write would be forked if it began the next entry.

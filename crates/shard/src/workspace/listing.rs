@@ -12,6 +12,7 @@ use crate::whole_shard::Part;
 use base::codec::Decode;
 use base::database::{Database, Kind, ScanPosition};
 use base::{DatabaseId, GroupId, Slot, UnixMillis};
+use command::id;
 use command::scatter::{self, Cursor, Scan};
 use resp::Writer;
 
@@ -30,21 +31,21 @@ impl Workspace {
     pub(super) fn run_listing(&mut self, invocation: &Invocation<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
         let Invocation { spec, database, protocol, ref args, .. } = *invocation;
         let mut reply = Writer::new(out, protocol);
-        match spec.name {
+        match spec.id {
             _ if !self.layout.can_ask => return Err(needs_whole_shard(spec)),
-            "dbsize" => {
+            id::DBSIZE => {
                 let stored: u64 = self.list_all(invocation)?.iter().map(|part| part.count).sum();
                 let (created, deleted) = (self.created_keys(database).len(), self.deleted_count(database));
                 reply.count((stored + created as u64).saturating_sub(deleted as u64));
             }
-            "keys" => {
+            id::KEYS => {
                 let parts = self.list_all(invocation)?;
                 let keys = self.adjust(database, parts, true, |key, _| {
                     command::glob::matches_all(args[1]) || command::glob::matches(args[1], key)
                 });
                 scatter::reply_keys(&mut reply, &keys);
             }
-            "scan" => match Scan::parse(args) {
+            id::SCAN => match Scan::parse(args) {
                 Ok(scan) => {
                     let (parts, next) = self.scan_shards(invocation, &scan)?;
                     // A key may come on any page, so the new ones come on the last.

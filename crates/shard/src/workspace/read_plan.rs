@@ -4,6 +4,7 @@ use crate::op::{FetchLevel, Invocation};
 use crate::workspace::read_set::{FetchedKey, VERSION_CHANGING};
 use base::DatabaseId;
 use bytes::Bytes;
+use command::id;
 use command::spec::KeyFlags;
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
@@ -30,9 +31,11 @@ pub fn named_keys<'a>(invocation: &Invocation<'a>, small_bytes_max: u32) -> Name
     let Invocation { spec, database, target, args, .. } = invocation;
     // A small value is fetched for these all the same, because a later command will probably read it.
     let reads_metadata =
-        matches!(spec.name, "exists" | "type" | "touch" | "ttl" | "pttl" | "expiretime" | "pexpiretime")
-            || matches!(spec.name, "expire" | "pexpire" | "expireat" | "pexpireat" | "persist");
-    let compares = matches!(spec.name, "delex" | "delifeq") && args.len() > 2;
+        matches!(
+            spec.id,
+            id::EXISTS | id::TYPE | id::TOUCH | id::TTL | id::PTTL | id::EXPIRETIME | id::PEXPIRETIME
+        ) || matches!(spec.id, id::EXPIRE | id::PEXPIRE | id::EXPIREAT | id::PEXPIREAT | id::PERSIST);
+    let compares = matches!(spec.id, id::DELEX | id::DELIFEQ) && args.len() > 2;
     let positions = spec.key_refs(args);
     let mut named = NamedKeys::new();
     for (nth, position) in positions.iter().enumerate() {

@@ -18,6 +18,7 @@ use crate::op::{Args, Evaluation, FetchLevel, Invocation, Op, encode_op};
 use base::GroupId;
 use base::database::{Database, Kind};
 use command::args::is;
+use command::id;
 use resp::{Frame, Writer};
 
 /// A command whose shard has evaluated it, or which needs no evaluation.
@@ -57,13 +58,20 @@ impl Workspace {
                 let prepared = self.prepare(invocation.clone(), has_waited, seed)?;
                 return self.finish(prepared, has_waited, seed, out);
             }
-            match invocation.spec.name {
-                "blpop" | "brpop" | "bzpopmin" | "bzpopmax" | "lmpop" | "blmpop" | "zmpop" | "bzmpop" => {
+            match invocation.spec.id {
+                id::BLPOP
+                | id::BRPOP
+                | id::BZPOPMIN
+                | id::BZPOPMAX
+                | id::LMPOP
+                | id::BLMPOP
+                | id::ZMPOP
+                | id::BZMPOP => {
                     let pop = self.narrow_pop(invocation, named);
                     let prepared = self.prepare(pop, has_waited, seed)?;
                     return self.finish(prepared, has_waited, seed, out);
                 }
-                "lmove" | "blmove" | "rpoplpush" | "brpoplpush" | "smove" => {
+                id::LMOVE | id::BLMOVE | id::RPOPLPUSH | id::BRPOPLPUSH | id::SMOVE => {
                     return self.run_move(invocation, has_waited, seed, out);
                 }
                 _ => {}
@@ -101,7 +109,7 @@ impl Workspace {
         let nth = named.iter().position(|key| db.kind(key.key).is_some()).unwrap_or(0);
         let first = invocation.spec.key_refs(&invocation.args)[0].index;
         let mut args = Args::from_slice(&invocation.args[..first]);
-        if invocation.spec.name.ends_with("mpop") {
+        if matches!(invocation.spec.id, id::LMPOP | id::BLMPOP | id::ZMPOP | id::BZMPOP) {
             args[first - 1] = b"1";
         }
         args.push(invocation.args[first + nth]);
@@ -138,7 +146,7 @@ impl Workspace {
             },
         );
         let db = self.run.keyspace.database(database, self.run.now);
-        let kind = if spec.name == "smove" { Kind::Set } else { Kind::List };
+        let kind = if spec.id == id::SMOVE { Kind::Set } else { Kind::List };
         if unmoved.first() == Some(&b'-') || db.kind(source).is_none() {
             out.extend_from_slice(&unmoved);
             return Ok(());
@@ -148,7 +156,11 @@ impl Workspace {
             return Ok(());
         }
         let pick = |at: usize, left: &'static [u8], right: &'static [u8], default_is_left: bool| {
-            let is_left = if spec.name.ends_with("lmove") { is(args[at], "left") } else { default_is_left };
+            let is_left = if matches!(spec.id, id::LMOVE | id::BLMOVE) {
+                is(args[at], "left")
+            } else {
+                default_is_left
+            };
             if is_left { left } else { right }
         };
         let read: [&[u8]; 3] = match kind {

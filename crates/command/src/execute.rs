@@ -43,7 +43,29 @@ pub struct Context<'a> {
     pub in_script: bool,
 }
 
-impl Context<'_> {
+impl<'a> Context<'a> {
+    /// The context of a command that comes from no log: in the latest dialect, with seed 0 and no target. A
+    /// logged command must run in the dialect of its entry.
+    pub fn new(
+        db: &'a mut dyn Database,
+        database: DatabaseId,
+        args: &'a [&'a [u8]],
+        reply: Writer<'a>,
+    ) -> Self {
+        let dialect = Dialect::LATEST;
+        Self {
+            db,
+            database,
+            target: None,
+            args,
+            dialect,
+            reply,
+            seed: 0,
+            has_waited: false,
+            in_script: false,
+        }
+    }
+
     /// Whether the request may use what this dialect has added.
     pub(crate) fn has(&self, dialect: Dialect) -> bool {
         self.dialect >= dialect

@@ -146,17 +146,8 @@ impl Model {
             }
         };
         let dialect = self.dialect;
-        let mut context = Context {
-            db: self,
-            database: SELECTED_DB,
-            target,
-            args,
-            dialect,
-            reply,
-            seed: 7,
-            has_waited: false,
-            in_script: false,
-        };
+        let mut context =
+            Context { target, dialect, seed: 7, ..Context::new(self, SELECTED_DB, args, reply) };
         // Any error is in the reply.
         let _ = run(spec, &mut context);
         out

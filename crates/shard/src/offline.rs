@@ -78,18 +78,11 @@ impl Dataset {
                     }
                 }
                 self.reply.clear();
-                let mut context = Context {
-                    db: &mut self.keyspace.database(id, if is_stream { now } else { EPOCH }),
-                    database: id,
-                    target,
-                    args,
-                    reply: Writer::new(&mut self.reply, Protocol::Resp2),
-                    seed: 0,
-                    has_waited: false,
-                    in_script: false,
-                    dialect: command::Dialect::LATEST,
+                let result = {
+                    let mut db = self.keyspace.database(id, if is_stream { now } else { EPOCH });
+                    let reply = Writer::new(&mut self.reply, Protocol::Resp2);
+                    command::run(spec, &mut Context { target, ..Context::new(&mut db, id, args, reply) })
                 };
-                let result = command::run(spec, &mut context);
                 for (key, at) in lifted {
                     self.keyspace.database(id, EPOCH).set_expiry(key, Some(at));
                 }

@@ -10,10 +10,11 @@ use crate::state_machine::jobs::JobFences;
 use crate::wait::WaitToken;
 use crate::workspace::write_set::Mutation;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::database::Database;
 use base::database::ScanPosition;
 use base::{DatabaseId, JobId, NodeId, SessionId, UnixMillis};
-use command::{Spec, id};
-use resp::Protocol;
+use command::{Context, Spec, id};
+use resp::{Protocol, Writer};
 use smallvec::SmallVec;
 
 mod batch;
@@ -128,6 +129,19 @@ pub struct Invocation<'a> {
 }
 
 impl Invocation<'_> {
+    /// The context in which it runs on `db`, outside a script and without having blocked. The reply goes to
+    /// `to`.
+    #[inline]
+    pub(crate) fn context<'c>(
+        &'c self,
+        db: &'c mut dyn Database,
+        seed: u64,
+        to: &'c mut Vec<u8>,
+    ) -> Context<'c> {
+        let context = Context::new(db, self.database, &self.args, Writer::new(to, self.protocol));
+        Context { target: self.target, dialect: self.dialect, seed, ..context }
+    }
+
     /// Whether it empties its database.
     #[inline]
     pub(crate) fn is_flush(&self) -> bool {

@@ -280,7 +280,7 @@ impl Workspace {
         replicas: Option<&dyn Replicas>,
         out: &mut Vec<u8>,
     ) -> Result<bool, Halt> {
-        let Invocation { spec, database, target, protocol, dialect, ref args } = *invocation;
+        let Invocation { spec, database, .. } = *invocation;
         let (reply_at, writes_before) = (out.len(), self.run.writes.count());
         let mut db = RecordingView {
             view: self.run.keyspace.database(database, self.run.now),
@@ -291,17 +291,10 @@ impl Workspace {
             needs_whole_shard: Cell::new(false),
             writes: &mut self.run.writes,
         };
-        let (reply, in_script) = (Writer::new(out, protocol), self.in_script);
         let mut context = command::Context {
-            db: &mut db,
-            database,
-            target,
-            args,
-            dialect,
-            reply,
-            seed,
             has_waited,
-            in_script,
+            in_script: self.in_script,
+            ..invocation.context(&mut db, seed, out)
         };
         // The reply carries any error.
         let _: Result<(), Error> = command::run(spec, &mut context);

@@ -172,25 +172,14 @@ impl CrdtState {
         seed: u64,
         to: &mut Vec<u8>,
     ) -> Result<(), Error> {
-        let Invocation { spec, database, target, protocol, dialect, ref args } = *invocation;
-        let mut reply = Writer::new(to, protocol);
+        let Invocation { spec, database, protocol, ref args, .. } = *invocation;
         if matches!(spec.id, id::RENAME | id::COPY) && self.store.has_counter(database, args[1], keyspace) {
-            reply.error(COUNTER_MOVE);
+            Writer::new(to, protocol).error(COUNTER_MOVE);
             return Ok(());
         }
         let mut view = keyspace.database(database, now);
         let mut db = self.store.view(database, &mut view);
-        let mut context = command::Context {
-            db: &mut db,
-            database,
-            target,
-            args,
-            reply,
-            seed,
-            has_waited: false,
-            in_script: false,
-            dialect,
-        };
+        let mut context = invocation.context(&mut db, seed, to);
         let result = command::run(spec, &mut context);
         if spec.is_readonly() {
             record_lookups(&mut view, spec, args);

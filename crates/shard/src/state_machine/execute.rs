@@ -16,7 +16,6 @@ use catalog::command::CatalogCommand;
 use catalog::state::databases::is_available;
 use command::Error;
 use keyspace::Keyspace;
-use resp::Writer;
 
 impl StateMachine {
     /// Executes an operation, and appends its reply to `self.reply`. With a `fork`, it has already run there.
@@ -147,7 +146,7 @@ pub(super) fn run_command(
     seed: u64,
     to: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let Invocation { spec, database, target, protocol, dialect, ref args } = *invocation;
+    let Invocation { spec, database, ref args, .. } = *invocation;
     if let Some(available) = available
         && is_available(database)
     {
@@ -155,18 +154,7 @@ pub(super) fn run_command(
     }
     prefetch_command(keyspace, invocation);
     let mut view = keyspace.database(database, now);
-    let reply = Writer::new(to, protocol);
-    let mut context = command::Context {
-        db: &mut view,
-        database,
-        target,
-        args,
-        dialect,
-        reply,
-        seed,
-        has_waited,
-        in_script: false,
-    };
+    let mut context = command::Context { has_waited, ..invocation.context(&mut view, seed, to) };
     let result = command::run(spec, &mut context);
     if spec.is_readonly() {
         record_lookups(&mut view, spec, args);

@@ -125,26 +125,14 @@ impl Workspace {
         seed: u64,
         out: &mut Vec<u8>,
     ) -> Result<(), Halt> {
-        let Invocation { spec, database, protocol, dialect, ref args, .. } = *invocation;
+        let Invocation { spec, database, protocol, ref args, .. } = *invocation;
         let (source, destination) = (args[1], args[2]);
         // Without keys, the command checks its arguments and gives the reply for an absent source.
         let (mut unmoved, mut empty) = (Vec::new(), keyspace::Keyspace::new(self.layout.hash_key));
-        let (db, reply) = (&mut empty.database(database, self.run.now), Writer::new(&mut unmoved, protocol));
+        let mut db = empty.database(database, self.run.now);
+        let context = invocation.context(&mut db, seed, &mut unmoved);
         let in_script = self.in_script;
-        let _ = command::run(
-            spec,
-            &mut command::Context {
-                db,
-                database,
-                target: None,
-                args,
-                dialect,
-                reply,
-                seed,
-                has_waited,
-                in_script,
-            },
-        );
+        let _ = command::run(spec, &mut command::Context { target: None, has_waited, in_script, ..context });
         let db = self.run.keyspace.database(database, self.run.now);
         let kind = if spec.id == id::SMOVE { Kind::Set } else { Kind::List };
         if unmoved.first() == Some(&b'-') || db.kind(source).is_none() {

@@ -20,7 +20,7 @@
 //!
 //! # Modules, in the order of a node's life
 //!
-//! | module | job |
+//! | module | role |
 //! |---|---|
 //! | `local` | reads the local group, and proposes to it |
 //! | `incarnation` | gives this incarnation its origin and number |

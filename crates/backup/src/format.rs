@@ -78,7 +78,7 @@ pub struct Segment {
     /// A mark whose entries are all in this segment or earlier ones.
     pub mark: Option<Mark>,
     /// Consecutive encoded entries of each group that has any.
-    pub runs: Vec<(GroupId, Bytes)>,
+    pub ranges: Vec<(GroupId, Bytes)>,
 }
 
 /// The name of a series: a single full backup, or a log without gaps and the full backups along it.
@@ -118,7 +118,7 @@ impl fmt::Display for Owner {
     }
 }
 
-/// The length prefix of a chunk in a block, or of a run in a segment.
+/// The length prefix of a chunk in a block, or of a range in a segment.
 pub(crate) fn length_of(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(&(bytes.len() as u32).to_le_bytes())
 }
@@ -128,9 +128,9 @@ pub(crate) fn chunks_of(block: Bytes) -> Result<Vec<Bytes>, DecodeError> {
     decode_all(block)
 }
 
-/// The entries of a run.
-pub(crate) fn entries_of(run: Bytes) -> Result<Vec<Entry>, DecodeError> {
-    decode_all(run)
+/// The entries of a range.
+pub(crate) fn entries_of(range: Bytes) -> Result<Vec<Entry>, DecodeError> {
+    decode_all(range)
 }
 
 fn decode_all<T: Decode>(bytes: Bytes) -> Result<Vec<T>, DecodeError> {
@@ -139,26 +139,25 @@ fn decode_all<T: Decode>(bytes: Bytes) -> Result<Vec<T>, DecodeError> {
 }
 
 impl Segment {
-    /// Its encoding, without copying the runs.
+    /// Its encoding, without copying the ranges.
     pub(crate) fn into_pieces(self) -> Vec<Bytes> {
         let mut header = Vec::new();
         let mut to = Encoder::new(&mut header);
         to.str(&self.previous);
         to.option(self.mark.as_ref());
-        to.u32(self.runs.len() as u32);
-        let runs = self
-            .runs
-            .into_iter()
-            .flat_map(|(group, run)| [Bytes::copy_from_slice(&group.0.to_le_bytes()), length_of(&run), run]);
-        std::iter::once(header.into()).chain(runs).collect()
+        to.u32(self.ranges.len() as u32);
+        let ranges = self.ranges.into_iter().flat_map(|(group, range)| {
+            [Bytes::copy_from_slice(&group.0.to_le_bytes()), length_of(&range), range]
+        });
+        std::iter::once(header.into()).chain(ranges).collect()
     }
 }
 
 impl Decode for Segment {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         let (previous, mark) = (from.string()?, from.option()?);
-        let runs = (0..from.u32()?).map(|_| Ok((GroupId(from.u32()?), from.bytes()?)));
-        Ok(Self { previous, mark, runs: runs.collect::<Result<_, DecodeError>>()? })
+        let ranges = (0..from.u32()?).map(|_| Ok((GroupId(from.u32()?), from.bytes()?)));
+        Ok(Self { previous, mark, ranges: ranges.collect::<Result<_, DecodeError>>()? })
     }
 }
 

@@ -4,7 +4,7 @@
 //! of every group at a mark. A *continuous backup* adds the groups' logs, in *segments* with further marks.
 //! The crate does no I/O: it produces named objects, which the driver or a client stores.
 //!
-//! | module | job |
+//! | module | role |
 //! |---|---|
 //! | `layer` | [`Backups`], the node's entry point; `context` sends its messages and requests |
 //! | `barrier`, `participant` | take a mark: the node that asks, and the groups' leaders |

@@ -3,7 +3,7 @@
 
 use crate::context::Context;
 use base::{GroupId, Index, NodeId, Time};
-use env::wire::backup::{BackupMessage, HeldGroup, PinnedSnapshot, ReleasedGroup, Run};
+use env::wire::backup::{BackupMessage, EntryRange, HeldGroup, PinnedSnapshot, ReleasedGroup};
 use multiraft::replica::Replica;
 use storage::SnapshotId;
 use twophase::{TxId, TxnStatus};
@@ -62,8 +62,8 @@ impl Participant {
                 cx.send(from, BackupMessage::Pinned(states));
             }
             BackupMessage::Fetch(wanted) => {
-                let runs = wanted.iter().map(|run| read_run(cx, run.group, run.first)).collect();
-                cx.send(from, BackupMessage::Fetched(runs));
+                let ranges = wanted.iter().map(|range| read_range(cx, range.group, range.first)).collect();
+                cx.send(from, BackupMessage::Fetched(ranges));
             }
             _ => {}
         }
@@ -166,7 +166,7 @@ fn hold(cx: &mut Context, snapshots: bool, local: bool) -> Vec<HeldGroup> {
 }
 
 /// About one object's worth of the local replica's backlog.
-pub(crate) fn read_run(cx: &Context, group: GroupId, first: Index) -> Run {
+pub(crate) fn read_range(cx: &Context, group: GroupId, first: Index) -> EntryRange {
     let mut room = cx.object_bytes() as isize;
     let backlog = cx.raft.replica(group).and_then(|replica| replica.backlog_from(first));
     let entries = backlog.map(|entries| {
@@ -177,5 +177,5 @@ pub(crate) fn read_run(cx: &Context, group: GroupId, first: Index) -> Run {
         };
         entries.take_while(fits).cloned().collect()
     });
-    Run { group, first, entries }
+    EntryRange { group, first, entries }
 }

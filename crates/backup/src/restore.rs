@@ -40,7 +40,7 @@ pub trait Archive {
 /// Temporary space for the log.
 pub trait Spool {
     /// Appends a piece of a group's log.
-    fn push(&mut self, group: GroupId, run: &[u8]) -> Result<(), String>;
+    fn push(&mut self, group: GroupId, range: &[u8]) -> Result<(), String>;
     /// Calls `visit` with each of a group's pieces, in order.
     fn read(&self, group: GroupId, visit: Visit<'_, Bytes>) -> Result<(), String>;
 }
@@ -76,10 +76,10 @@ impl LogReader {
             return Err(format!("{} is missing", segment.previous));
         }
         self.names.insert(name.clone());
-        for (group, run) in segment.runs {
+        for (group, range) in segment.ranges {
             let last =
                 self.last.get_mut(group.0 as usize).ok_or_else(|| unreadable(name, "an unknown group"))?;
-            let mut entries = entries_of(run).map_err(|error| unreadable(name, error))?;
+            let mut entries = entries_of(range).map_err(|error| unreadable(name, error))?;
             entries.retain(|entry| entry.index > *last);
             if !entries.iter().zip(last.0 + 1..).all(|(entry, index)| entry.index.0 == index) {
                 return Err(format!("the entries of {group} after {} are missing before {name}", last.0));
@@ -129,13 +129,13 @@ impl<'a> Restore<'a> {
         let manifest = read_manifest(archive, &point.full.name)?;
         let (mut log, mut mark) = (LogReader::new(point.full, &manifest), manifest.mark.clone());
         let names: Vec<String> = point.segments.iter().map(|segment| segment.object.name.clone()).collect();
-        let (mut segments, mut run) = (point.segments.iter(), Vec::new());
+        let (mut segments, mut range) = (point.segments.iter(), Vec::new());
         archive.read(&names, &mut |name, content| {
             let stored = segments.next().ok_or_else(|| unreadable(name, "it wasn't asked for"))?;
             let read = log.read(stored, content, |group, entries| {
-                run.clear();
-                entries.iter().for_each(|entry| entry.encode(&mut Encoder::new(&mut run)));
-                spool.push(group, &run)
+                range.clear();
+                entries.iter().for_each(|entry| entry.encode(&mut Encoder::new(&mut range)));
+                spool.push(group, &range)
             })?;
             mark = read.unwrap_or(std::mem::take(&mut mark));
             Ok(())
@@ -271,8 +271,8 @@ impl<'a> Restore<'a> {
     ) -> Result<(), String> {
         let last =
             self.mark.indexes.get(group.0 as usize).ok_or_else(|| self.bad("it has an unknown group"))?;
-        self.spool.read(group, &mut |run| {
-            let entries = entries_of(run)
+        self.spool.read(group, &mut |range| {
+            let entries = entries_of(range)
                 .map_err(|error| format!("the temporary copy of the log is damaged: {error}"))?;
             entries.iter().filter(|entry| entry.index <= *last).try_for_each(&mut *visit)
         })

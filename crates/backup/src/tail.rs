@@ -3,10 +3,10 @@
 
 use crate::context::Context;
 use crate::format::{Mark, Segment};
-use crate::participant::read_run;
+use crate::participant::read_range;
 use base::codec::{Encode, Encoder};
 use base::{Duration, GroupId, Index, NodeId, Time};
-use env::wire::backup::{BackupMessage, Run};
+use env::wire::backup::{BackupMessage, EntryRange};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Collecting stops at this many objects' worth of bytes. The replicas' backlogs hold the rest.
@@ -36,7 +36,7 @@ pub(crate) struct Tail {
 struct Log {
     /// The last collected entry.
     last: Index,
-    run: Vec<u8>,
+    range: Vec<u8>,
     /// Counts the requests that have brought nothing, to choose another replica.
     turn: usize,
     misses: u32,
@@ -45,7 +45,7 @@ struct Log {
 impl Tail {
     /// Continues after these entries.
     pub(crate) fn new(shipped: &[Index]) -> Self {
-        let logs = shipped.iter().map(|&last| Log { last, run: Vec::new(), turn: 0, misses: 0 }).collect();
+        let logs = shipped.iter().map(|&last| Log { last, range: Vec::new(), turn: 0, misses: 0 }).collect();
         Self { logs, marks: VecDeque::new(), fetch_at: BTreeMap::new(), miss_at: Time::ZERO }
     }
 
@@ -64,14 +64,14 @@ impl Tail {
 
     /// Handles a message, if it brings entries.
     pub(crate) fn handle_message(&mut self, cx: &Context, from: NodeId, message: &BackupMessage) {
-        let BackupMessage::Fetched(runs) = message else { return };
+        let BackupMessage::Fetched(ranges) = message else { return };
         let before = self.bytes();
-        for run in runs {
-            let is_overdue = self.is_awaited(run.group);
-            let Some(log) = self.logs.get_mut(run.group.0 as usize) else { continue };
-            if run.first == log.last.next() && !log.append(run) {
-                log.turn += usize::from(is_overdue || run.entries.is_none());
-                log.misses = if run.entries.is_none() { log.misses + 1 } else { 0 };
+        for range in ranges {
+            let is_overdue = self.is_awaited(range.group);
+            let Some(log) = self.logs.get_mut(range.group.0 as usize) else { continue };
+            if range.first == log.last.next() && !log.append(range) {
+                log.turn += usize::from(is_overdue || range.entries.is_none());
+                log.misses = if range.entries.is_none() { log.misses + 1 } else { 0 };
             }
         }
         let has_more = self.bytes() - before >= cx.object_bytes();
@@ -88,11 +88,11 @@ impl Tail {
         if counts_misses {
             self.miss_at = now + FETCH_INTERVAL;
         }
-        let mut requests: BTreeMap<NodeId, Vec<Run>> = BTreeMap::new();
+        let mut requests: BTreeMap<NodeId, Vec<EntryRange>> = BTreeMap::new();
         for group in (0..self.logs.len() as u32).map(GroupId) {
             let is_awaited = self.is_awaited(group);
             let log = &mut self.logs[group.0 as usize];
-            let own = read_run(cx, group, log.last.next());
+            let own = read_range(cx, group, log.last.next());
             if log.append(&own) || own.entries.is_some() && !is_awaited {
                 continue;
             }
@@ -102,7 +102,7 @@ impl Tail {
             let sources = sources_of(cx, group);
             match sources.get(log.turn % sources.len().max(1)) {
                 Some(node) if self.fetch_at.get(node).is_some_and(|at| now < *at) => {}
-                Some(node) => requests.entry(*node).or_default().push(Run { entries: None, ..own }),
+                Some(node) => requests.entry(*node).or_default().push(EntryRange { entries: None, ..own }),
                 // A group that has no leader either may yet get its replicas back.
                 None => {
                     log.misses +=
@@ -110,9 +110,9 @@ impl Tail {
                 }
             }
         }
-        for (node, runs) in requests {
+        for (node, ranges) in requests {
             self.fetch_at.insert(node, now + FETCH_TIMEOUT);
-            cx.send(node, BackupMessage::Fetch(runs));
+            cx.send(node, BackupMessage::Fetch(ranges));
         }
         Ok(())
     }
@@ -125,13 +125,13 @@ impl Tail {
         if mark.is_none() && self.bytes() < object_bytes {
             return None;
         }
-        let logs = (0..).map(GroupId).zip(&mut self.logs).filter(|(_, log)| !log.run.is_empty());
-        let runs = logs.map(|(group, log)| (group, std::mem::take(&mut log.run).into())).collect();
-        Some(Segment { previous: previous.into(), mark, runs })
+        let logs = (0..).map(GroupId).zip(&mut self.logs).filter(|(_, log)| !log.range.is_empty());
+        let ranges = logs.map(|(group, log)| (group, std::mem::take(&mut log.range).into())).collect();
+        Some(Segment { previous: previous.into(), mark, ranges })
     }
 
     fn bytes(&self) -> usize {
-        self.logs.iter().map(|log| log.run.len()).sum()
+        self.logs.iter().map(|log| log.range.len()).sum()
     }
 
     /// Whether a mark needs entries of a group that haven't been collected.
@@ -142,12 +142,12 @@ impl Tail {
 }
 
 impl Log {
-    /// Appends a run that continues the log, and returns whether it had any entries.
-    fn append(&mut self, run: &Run) -> bool {
+    /// Appends a range that continues the log, and returns whether it had any entries.
+    fn append(&mut self, range: &EntryRange) -> bool {
         let before = self.last;
-        for entry in run.entries.iter().flatten() {
+        for entry in range.entries.iter().flatten() {
             if entry.index == self.last.next() {
-                entry.encode(&mut Encoder::new(&mut self.run));
+                entry.encode(&mut Encoder::new(&mut self.range));
                 (self.last, self.misses) = (entry.index, 0);
             }
         }

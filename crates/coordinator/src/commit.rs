@@ -87,15 +87,15 @@ pub enum CommitOwner {
     KeyLocks(u64),
     /// A command that reads all shards.
     Scatter {
-        /// The scatter job.
-        job: u64,
+        /// The scatter.
+        id: u64,
         /// Whether it walks over all keys.
         is_costly: bool,
     },
     /// An export, which needs all shards frozen at one point in time.
     Export {
         /// The export's id.
-        job: u64,
+        export_id: u64,
         /// The client that requested it.
         client: ClientId,
     },
@@ -321,8 +321,8 @@ impl Coordinator {
     /// Registers a commit and returns its id. `direct_parts` of its parts are submitted without 2PC.
     pub(crate) fn begin_commit(&mut self, env: &mut Env, owner: CommitOwner, direct_parts: usize) -> u64 {
         let trace_key = match &owner {
-            CommitOwner::Occ(txn, _) | CommitOwner::KeyLocks(txn) => Some(TraceKey::Run(*txn)),
-            CommitOwner::Scatter { job, .. } => Some(TraceKey::Job(*job)),
+            CommitOwner::Occ(txn, _) | CommitOwner::KeyLocks(txn) => Some(TraceKey::Optimistic(*txn)),
+            CommitOwner::Scatter { id, .. } => Some(TraceKey::Scatter(*id)),
             owner => self.client_of_owner(owner).map(TraceKey::Client),
         };
         let id = self.commits.begin(owner, direct_parts);
@@ -393,12 +393,12 @@ impl Coordinator {
                 return self.handle_occ_commit(io, raft, txn, round, result.map(|done| done.is_some()));
             }
             CommitOwner::KeyLocks(txn) => return self.handle_occ_locked(io, raft, txn, id),
-            CommitOwner::Scatter { job, .. } => Event::ShardsRead {
-                job,
+            CommitOwner::Scatter { id: scatter_id, .. } => Event::ShardsRead {
+                scatter_id,
                 result: result.and_then(|parts| parts.ok_or(RequestError::ShardsBusy)),
             },
-            CommitOwner::Export { job, .. } => Event::Frozen {
-                job,
+            CommitOwner::Export { export_id, .. } => Event::Frozen {
+                export_id,
                 result: result.and_then(|parts| parts.map(|_| id).ok_or(RequestError::ShardsBusy)),
             },
             CommitOwner::Exec(_) | CommitOwner::Command { .. } | CommitOwner::Pipeline(_) => {

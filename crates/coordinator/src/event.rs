@@ -22,15 +22,15 @@ pub enum Event {
     Committed(Committed),
     /// An atomic read of all shards has ended.
     ShardsRead {
-        /// The scatter job.
-        job: u64,
+        /// The scatter.
+        scatter_id: u64,
         /// Each shard's length-prefixed replies, or an error.
         result: Result<BTreeMap<GroupId, Bytes>, RequestError>,
     },
     /// The request to freeze all shards has ended.
     Frozen {
         /// The export.
-        job: u64,
+        export_id: u64,
         /// The id of the freeze, or an error.
         result: Result<u64, RequestError>,
     },

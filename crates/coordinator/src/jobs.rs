@@ -4,7 +4,7 @@
 //! leaders' state machines, which say how far it has come, and takes the next step. Nothing here must survive
 //! a crash or an election, and a step taken on stale state is rejected when it is applied.
 //!
-//! | module | job |
+//! | module | role |
 //! |---|---|
 //! | `task` | starts and ends the pages of one job on one shard |
 //! | `pace` | sizes those pages, and spaces them |
@@ -90,7 +90,7 @@ impl JobRunner {
     }
 
     /// Notes that a transaction has left its worker. If it is a page, the next can execute.
-    pub(crate) fn handle_run_end(&mut self, txn: u64) {
+    pub(crate) fn handle_execution_end(&mut self, txn: u64) {
         self.is_awake |= self.pages.contains_key(&txn);
     }
 

@@ -7,7 +7,7 @@
 //!
 //! - Requests: [`Coordinator::commit_in_batch`] and [`Coordinator::batch_split_command`] if each shard can
 //!   execute its part alone, [`Coordinator::start_occ`] if not, and [`Coordinator::start_map_reduce`].
-//! - Inputs: the `handle_*` methods, for shards' results, peers' messages and finished script jobs.
+//! - Inputs: the `handle_*` methods, for shards' results, peers' messages and finished script tasks.
 //! - Progress: [`Coordinator::flush_commits`], the other `flush_*` methods, and [`Coordinator::tick`].
 //! - Results: [`Coordinator::poll_event`]. Only a map-reduce call replies to its client directly.
 //!
@@ -19,7 +19,7 @@
 //!
 //! # The path of a request
 //!
-//! | module | job |
+//! | module | role |
 //! |---|---|
 //! | [`split`] | splits a multi-key command by shard, and combines the replies |
 //! | [`optimistic`] | reads, executes and validates what can't be split: scripts, RENAME and the like |

@@ -8,7 +8,7 @@
 //! the call as a whole is not.
 
 use crate::coordinator::Coordinator;
-use crate::scripts::jobs::FunctionCall;
+use crate::scripts::tasks::FunctionCall;
 use base::database::ScanPosition;
 use base::{DatabaseId, GroupId, NodeId, Time};
 use bytes::Bytes;
@@ -37,7 +37,7 @@ pub(crate) struct MapReduce {
     calls: BTreeMap<u64, Call>,
     /// Pages that this node processes as a shard's leader.
     pages: BTreeMap<u64, PageTask>,
-    /// Running merge functions: the call id and start time, by script job id.
+    /// Running merge functions: the call id and start time, by script task id.
     merging: BTreeMap<u64, (u64, Time)>,
     /// Results of pages that this node requested from itself.
     local_results: Vec<(PageId, PageResult)>,
@@ -86,9 +86,9 @@ struct ShardProgress {
 }
 
 impl MapReduce {
-    /// Whether a script job runs a map or merge function.
-    pub(crate) fn has_job(&self, job: u64) -> bool {
-        self.merging.contains_key(&job) || self.pages.values().any(|page| page.has_job(job))
+    /// Whether a script task runs a map or merge function.
+    pub(crate) fn has_task(&self, task: u64) -> bool {
+        self.merging.contains_key(&task) || self.pages.values().any(|page| page.has_task(task))
     }
 
     /// Whether local page results wait for delivery.
@@ -127,7 +127,7 @@ impl Coordinator {
         let Some(call) = self.map_reduce.calls.get(&id) else { return };
         if !io.replies.is_connected(call.request.ticket) {
             self.map_reduce.calls.remove(&id);
-            return self.kill_map_reduce_jobs(io.env, id);
+            return self.kill_map_reduce_tasks(io.env, id);
         }
         let mut due = Vec::new();
         for (group, shard) in &call.shards {
@@ -222,34 +222,34 @@ impl Coordinator {
             arguments: call.request.arguments.clone(),
             mode: CallMode::Merge(results),
         };
-        match self.submit_function_job(io.env, raft, merge, None) {
-            Some(job) => _ = self.map_reduce.merging.insert(job, (id, io.env.now())),
+        match self.submit_function_task(io.env, raft, merge, None) {
+            Some(task) => _ = self.map_reduce.merging.insert(task, (id, io.env.now())),
             None => self.finish_map_reduce(io, id, &RequestError::LeaderChanged.to_resp()),
         }
     }
 
     /// Handles the end of a map or merge function.
-    pub(crate) fn handle_map_reduce_job(&mut self, io: &mut Io, job: u64, execution: &Execution) {
+    pub(crate) fn handle_map_reduce_task(&mut self, io: &mut Io, task: u64, execution: &Execution) {
         let reply = pages::reply_of(execution);
-        match self.map_reduce.merging.remove(&job) {
+        match self.map_reduce.merging.remove(&task) {
             Some((id, _)) => self.finish_map_reduce(io, id, &reply),
-            None => self.handle_page_job(io.env, job, reply),
+            None => self.handle_page_task(io.env, task, reply),
         }
     }
 
     fn finish_map_reduce(&mut self, io: &mut Io, id: u64, reply: &[u8]) {
         if let Some(call) = self.map_reduce.calls.remove(&id) {
             io.replies.reply(call.request.ticket, reply);
-            self.kill_map_reduce_jobs(io.env, id);
+            self.kill_map_reduce_tasks(io.env, id);
         }
     }
 
     /// Kills the functions that run on this node for a call that has ended. Those on other nodes stop at
     /// their own limits.
-    fn kill_map_reduce_jobs(&self, env: &Env, id: u64) {
+    fn kill_map_reduce_tasks(&self, env: &Env, id: u64) {
         let merging = self.map_reduce.merging.iter().filter(|(_, (call, _))| *call == id);
-        let pages = self.map_reduce.pages.values().filter_map(|page| page.job_for(env.session(), id));
-        merging.map(|(job, _)| *job).chain(pages).for_each(|job| self.scripts.cancel(job));
+        let pages = self.map_reduce.pages.values().filter_map(|page| page.task_for(env.session(), id));
+        merging.map(|(task, _)| *task).chain(pages).for_each(|task| self.scripts.cancel(task));
     }
 
     /// Requests pages again after leader changes, and enforces timeouts.

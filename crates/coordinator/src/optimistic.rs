@@ -6,12 +6,12 @@
 //! validates the versions of all keys read. If the commands wrote nothing, that transaction is read-only. On
 //! a conflict the attempt is repeated. Everything else here only makes conflicts and round trips rare.
 //!
-//! | module | job |
+//! | module | role |
 //! |---|---|
-//! | `pipeline` | keeps a connection's requests in order, and chooses where they run |
+//! | `step_queue` | keeps a connection's requests in order, and chooses where they run |
 //! | `forward`, `receive` | send them to the leader of their first key's shard, exactly once |
 //! | [`batch`] | combines the short requests that meet at a node into one transaction |
-//! | `queue` | orders the transactions that run alone |
+//! | `key_queue` | orders the transactions that run alone |
 //! | `txn` | begins and ends a transaction |
 //! | `read_phase`, `local_read` | fetch what the local replicas can't supply |
 //! | `execute` | runs the commands, on the engine's thread or on a worker |
@@ -22,7 +22,7 @@
 
 use crate::coordinator::Coordinator;
 use base::{DatabaseId, Time};
-use batch::Lanes;
+use batch::BatchQueues;
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
 use catalog::state::RECEIPTS_VERSION;
@@ -30,12 +30,12 @@ use env::api::ClientId;
 use env::request::ReplyTicket;
 use env::{Env, Io};
 use forward::Forwards;
+use key_queue::KeyQueues;
 use multiraft::MultiRaft;
-use pipeline::Pipelines;
-use queue::Queues;
 use shard::workspace::{Layout, OwnedInvocation};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use step_queue::StepQueues;
 use txn::OccTxn;
 
 pub mod batch;
@@ -43,14 +43,14 @@ mod blocking;
 mod commit_phase;
 mod execute;
 mod forward;
+mod key_queue;
 mod local_read;
 mod lock_fallback;
 mod page;
-mod pipeline;
-mod queue;
 mod read_phase;
 mod receive;
 mod retry;
+mod step_queue;
 mod txn;
 
 /// The recipient of an optimistic transaction's result.
@@ -88,7 +88,7 @@ pub struct Plan {
     pub can_batch: bool,
 }
 
-/// Identifies a question of a transaction's run, for its answer.
+/// Identifies a question of a transaction's execution, for its answer.
 #[derive(Clone, Copy, Debug)]
 pub struct QuestionId {
     /// The transaction.
@@ -102,18 +102,18 @@ pub struct QuestionId {
 /// This node's optimistic transactions, and the requests that wait for one.
 #[derive(Debug, Default)]
 pub(crate) struct OccTable {
-    pipelines: Pipelines,
+    step_queues: StepQueues,
     forwards: Forwards,
     /// The highest sequence that each gateway's current incarnation has forwarded here.
     received: BTreeMap<base::NodeId, (u64, u64)>,
-    lanes: Lanes,
+    batch_queues: BatchQueues,
     txns: BTreeMap<u64, OccTxn>,
     /// Those that are pages of jobs.
     pages: BTreeSet<u64>,
     /// The total size of their workspaces.
     bytes: u64,
     last_id: u64,
-    queues: Queues,
+    key_queues: KeyQueues,
     /// The transactions that are ready to execute.
     runnable: VecDeque<u64>,
     /// When this flush began, and the instructions that the engine had spent on scripts by then.
@@ -151,7 +151,7 @@ impl OccTable {
         left_over.or(self.backoffs.first().map(|(at, _)| *at))
     }
 
-    /// Allocates an id. Script jobs outside a transaction take theirs from the same sequence.
+    /// Allocates an id. Script tasks outside a transaction take theirs from the same sequence.
     pub(crate) fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
@@ -167,13 +167,13 @@ impl Coordinator {
         let id = self.occ.next_id();
         let alone =
             (!can_batch || io.env.tracer().is_on()).then_some(txn::Conditions { watched, is_tracking });
-        Some(self.occ.pipelines.push(id, io.env.now(), owner, steps, alone))
+        Some(self.occ.step_queues.push(id, io.env.now(), owner, steps, alone))
     }
 
     /// Dispatches, batches and executes the requests that have arrived or resumed in this flush iteration.
     pub fn flush_occ(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         while self.has_occ_work() {
-            self.dispatch_pipelines(io, raft);
+            self.dispatch_step_queues(io, raft);
             self.start_batches(io, raft);
             while self.has_engine_budget()
                 && let Some(id) = self.occ.runnable.pop_front()
@@ -185,8 +185,8 @@ impl Coordinator {
 
     /// Whether `flush_occ` has anything to do.
     pub(crate) fn has_occ_work(&self) -> bool {
-        self.occ.pipelines.has_ready()
-            || self.occ.lanes.is_due()
+        self.occ.step_queues.has_ready()
+            || self.occ.batch_queues.is_due()
             || !self.occ.runnable.is_empty() && self.has_engine_budget()
     }
 

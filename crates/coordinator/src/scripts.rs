@@ -1,14 +1,14 @@
-//! Scripts and functions: the cache of their sources, the engine's interpreter, and the jobs that run long
+//! Scripts and functions: the cache of their sources, the engine's interpreter, and the tasks that run long
 //! ones on workers.
 
 use cache::SourceCache;
-use jobs::RunningScript;
 use script::{Limits, Source};
 use shard::scripting::ScriptRunner;
 use std::collections::BTreeMap;
+use tasks::RunningScript;
 
 mod cache;
-pub mod jobs;
+pub mod tasks;
 
 /// This node's script state.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub struct Scripts {
     pub(crate) runner: ScriptRunner,
     /// Limits whose kill flag is never set.
     pub(crate) default_limits: Limits,
-    /// The runs that are at the driver or paused, by transaction or job id.
+    /// The executions that are at the driver or paused, by transaction or task id.
     running: BTreeMap<u64, RunningScript>,
     /// Whether any client runs MONITOR, so that scripts must record their calls.
     is_monitored: bool,

@@ -12,7 +12,7 @@ use catalog::seeds::Seeds;
 use catalog::state::{CLUSTER_VERSION, InitialCluster, Timing};
 #[cfg(feature = "bugs")]
 pub use shard::bugs::Bugs;
-use shard::scripting::ScriptJob;
+use shard::scripting::ScriptTask;
 use shard::state_machine::fork::Fork;
 use storage::{DiskCompletion, DiskRequest};
 
@@ -129,8 +129,8 @@ pub enum Input {
     },
     /// A disk request has completed.
     Disk(DiskCompletion),
-    /// The job of an [`Effect::ScriptJob`] has finished.
-    ScriptJobDone(Box<ScriptJob>),
+    /// The task of an [`Effect::ScriptTask`] has finished.
+    ScriptTaskDone(Box<ScriptTask>),
     /// An [`Effect::LongOperation`] has run.
     LongOperationDone(Box<LongOperation>),
     /// A reading of the wall clock, taken together with `now`. Given at the start, then at least once a
@@ -138,8 +138,8 @@ pub enum Input {
     WallClock(UnixMillis),
     /// The result of an [`Effect::Migrate`].
     Migrated {
-        /// The job id.
-        job: u64,
+        /// The migration.
+        id: u64,
         /// The result.
         outcome: MigrateOutcome,
     },
@@ -219,8 +219,8 @@ pub enum Effect {
     /// Send commands to another server as its client and collect the replies (MIGRATE); completed by
     /// [`Input::Migrated`].
     Migrate {
-        /// The job id.
-        job: u64,
+        /// The migration.
+        id: u64,
         /// `host:port`.
         address: String,
         /// The timeout for connecting, and for each period of inactivity.
@@ -230,9 +230,9 @@ pub enum Effect {
         /// The number of replies to expect.
         replies: usize,
     },
-    /// A long-running job, to be run with a `ScriptRunner` off the thread that steps this node and returned
-    /// by [`Input::ScriptJobDone`].
-    ScriptJob(Box<ScriptJob>),
+    /// A long-running task, to be run with a `ScriptRunner` off the thread that steps this node and returned
+    /// by [`Input::ScriptTaskDone`].
+    ScriptTask(Box<ScriptTask>),
     /// An operation whose fork is to be run off the thread that steps this node. It must be returned by
     /// [`Input::LongOperationDone`], since its shard may wait for it.
     LongOperation(Box<LongOperation>),

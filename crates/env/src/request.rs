@@ -100,8 +100,8 @@ pub enum Waiter {
     Client(ReplyTicket),
     /// One part of a command over all shards.
     Scatter {
-        /// The scatter job.
-        job: u64,
+        /// The scatter.
+        id: u64,
         /// The shard of this part.
         group: GroupId,
         /// When the request began.
@@ -128,8 +128,8 @@ pub enum Waiter {
     Requeue(u64),
     /// A MIGRATE of keys to another server.
     Migrate {
-        /// The migration job.
-        job: u64,
+        /// The migration.
+        id: u64,
         /// The number of the shard being queried, or the index of the key being deleted.
         at: u32,
         /// When the request began.
@@ -174,10 +174,10 @@ pub enum Waiter {
     /// The group's 2PC participant, with the token of its proposal.
     Participant(u64),
     /// One fetch of an optimistic transaction.
-    Run {
-        /// The run id.
-        run: u64,
-        /// The round within the run.
+    Fetch {
+        /// The transaction.
+        txn: u64,
+        /// The round within the transaction.
         round: u32,
         /// The part within the round.
         part: u32,
@@ -200,17 +200,17 @@ pub enum Waiter {
     },
     /// A piece of a large write.
     Piece {
-        /// The upload job.
-        job: u64,
-        /// The position of the piece's upload in that job.
+        /// The transfer: the uploads of one write.
+        transfer: u64,
+        /// The position of the piece's upload in that transfer.
         position: u32,
         /// The offset of the piece's end.
         end: u64,
     },
     /// The execution of a large write whose pieces have all arrived.
     Upload {
-        /// The upload job.
-        job: u64,
+        /// The transfer: the uploads of one write.
+        transfer: u64,
         /// Its client, if it has exactly one.
         client: Option<ClientId>,
         /// When its timeout begins.
@@ -238,7 +238,7 @@ impl Waiter {
             | Waiter::Commit { since, .. }
             | Waiter::Settle { since, .. }
             | Waiter::Upload { since, .. }
-            | Waiter::Run { since, .. } => Some(since),
+            | Waiter::Fetch { since, .. } => Some(since),
             Waiter::Join(_)
             | Waiter::CatalogSync(_)
             | Waiter::StartupBarrier

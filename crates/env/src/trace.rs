@@ -30,13 +30,13 @@ pub enum TraceKey {
     /// The client. A traced client has no other command in flight.
     Client(ClientId),
     /// A command over all shards.
-    Job(u64),
+    Scatter(u64),
     /// A blocking command.
     Blocked(u64),
     /// An atomic commit over several shards.
     Commit(u64),
     /// An optimistic transaction that executes on this node.
-    Run(u64),
+    Optimistic(u64),
     /// A gateway's request to a group's leader.
     Span(GroupId, SpanId),
     /// A proposal of a group's 2PC participant, by token.
@@ -51,10 +51,10 @@ impl TraceKey {
             | Waiter::Catalog(ticket)
             | Waiter::Watch(ticket)
             | Waiter::Exec(ticket) => TraceKey::Client(ticket.client()),
-            Waiter::Scatter { job, .. } => TraceKey::Job(*job),
+            Waiter::Scatter { id, .. } => TraceKey::Scatter(*id),
             Waiter::Blocked { id, .. } => TraceKey::Blocked(*id),
             Waiter::Commit { id, .. } => TraceKey::Commit(*id),
-            Waiter::Run { run, .. } => TraceKey::Run(*run),
+            Waiter::Fetch { txn, .. } => TraceKey::Optimistic(*txn),
             Waiter::Participant(token) => TraceKey::Proposal(group, *token),
             Waiter::Forwarded { session, id } => {
                 TraceKey::Span(group, SpanId::Request { session: *session, id: *id })

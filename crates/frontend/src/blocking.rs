@@ -85,7 +85,7 @@ struct BlockedCommand {
     /// The database of the last attempt: SWAPDB may have changed `database` since.
     attempt_database: DatabaseId,
     /// The optimistic transaction of the last attempt, if the command is cross-shard.
-    run: Option<u64>,
+    attempt_id: Option<u64>,
     /// The keys that had an expiry just before the last attempt.
     expiries: Vec<(Bytes, UnixMillis)>,
     /// The client got `UNKNOWN` and has moved on; only the attempt's outcome is still awaited.
@@ -175,9 +175,9 @@ impl BlockedClients {
     }
 
     /// Records the optimistic transaction of a command's current attempt.
-    fn set_run(&mut self, id: u64, run: Option<u64>) {
+    fn set_attempt_id(&mut self, id: u64, attempt_id: Option<u64>) {
         if let Some(command) = self.commands.get_mut(&id) {
-            command.run = run;
+            command.attempt_id = attempt_id;
         }
     }
 
@@ -237,7 +237,7 @@ impl Frontend<'_> {
             attempt_since: None,
             probing: false,
             attempt_database: invocation.database,
-            run: None,
+            attempt_id: None,
             expiries: Vec::new(),
             abandoned: false,
             wakeup_pending: false,
@@ -326,7 +326,7 @@ impl Frontend<'_> {
             let request = OwnedInvocation { spec, database, target: None, protocol, dialect, args: owned };
             let owner = OccOwner::Blocked { id, client, waited };
             let requests = vec![request];
-            let run = self.coordinator.start_occ(
+            let attempt_id = self.coordinator.start_occ(
                 &mut Io::new(self.env, self.connections),
                 self.raft,
                 Plan {
@@ -338,7 +338,7 @@ impl Frontend<'_> {
                     can_batch: true,
                 },
             );
-            return self.state.blocked.set_run(id, run);
+            return self.state.blocked.set_attempt_id(id, attempt_id);
         }
         let Some(group) = command.groups.first().copied() else { return };
         let (args, pops) = (args_of(&owned), command.pops());

@@ -8,7 +8,7 @@ use crate::catalog_sync::CatalogSyncs;
 use crate::connection::Connections;
 use crate::connection::eviction::IdleCheck;
 use crate::connection::pause::Pause;
-use crate::cross_shard::scatter::ScatterJobs;
+use crate::cross_shard::scatter::Scatters;
 use crate::diagnostics::gather::Gathers;
 use crate::diagnostics::history::History;
 use crate::diagnostics::inspector::readiness::Readiness;
@@ -51,7 +51,7 @@ pub struct FrontendState {
     pub(crate) catalog_syncs: CatalogSyncs,
     pub(crate) catalog_changes: CatalogChanges,
     pub(crate) pipeline: Pipeline,
-    pub(crate) scatter: ScatterJobs,
+    pub(crate) scatter: Scatters,
     pub(crate) script_loads: ScriptLoads,
     pub(crate) blocked: BlockedClients,
     pub(crate) waits: Waits,
@@ -71,8 +71,8 @@ pub struct FrontendState {
     pub(crate) gathers: Gathers,
     pub(crate) sentinel: Sentinel,
     pub(crate) readiness: Readiness,
-    /// The last id of a scatter job, a migration, an export or a gather.
-    last_job_id: u64,
+    /// The last id of a scatter, a migration, an export or a gather.
+    last_operation_id: u64,
 }
 
 /// The front end for the duration of one call: its state, and the layers below it.
@@ -99,7 +99,7 @@ impl FrontendState {
             catalog_syncs: CatalogSyncs::default(),
             catalog_changes: CatalogChanges::default(),
             pipeline: Pipeline::default(),
-            scatter: ScatterJobs::default(),
+            scatter: Scatters::default(),
             script_loads: ScriptLoads::default(),
             blocked: BlockedClients::default(),
             waits: Waits::default(),
@@ -119,7 +119,7 @@ impl FrontendState {
             gathers: Gathers::default(),
             sentinel: Sentinel::default(),
             readiness: Readiness::default(),
-            last_job_id: 0,
+            last_operation_id: 0,
         }
     }
 
@@ -138,10 +138,10 @@ impl FrontendState {
         self.startup.is_loading()
     }
 
-    /// A new id for a scatter job, a migration, an export or a gather.
-    pub(crate) fn next_job_id(&mut self) -> u64 {
-        self.last_job_id += 1;
-        self.last_job_id
+    /// A new id for a scatter, a migration, an export or a gather.
+    pub(crate) fn next_operation_id(&mut self) -> u64 {
+        self.last_operation_id += 1;
+        self.last_operation_id
     }
 }
 

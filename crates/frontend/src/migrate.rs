@@ -27,7 +27,7 @@ const MIGRATIONS_MAX: usize = 16;
 /// The MIGRATE commands in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Migrations {
-    jobs: BTreeMap<u64, Migration>,
+    active: BTreeMap<u64, Migration>,
 }
 
 /// A MIGRATE in progress.
@@ -119,7 +119,7 @@ impl Frontend<'_> {
         let index = client.database;
         let database =
             self.raft.database(index).ok_or_else(|| self.raft.missing_database_error(index).into_owned())?;
-        if self.state.migrations.jobs.len() >= MIGRATIONS_MAX {
+        if self.state.migrations.active.len() >= MIGRATIONS_MAX {
             return Err(format!(
                 "TRYAGAIN not executed: {MIGRATIONS_MAX} migrations are in progress on this node (migrations-max); retry"
             ));
@@ -140,7 +140,7 @@ impl Frontend<'_> {
         let ticket = self.connections.ticket(connection, None);
         // Later commands must find the keys gone.
         self.connections.suspend(connection);
-        let job = self.state.next_job_id();
+        let migration_id = self.state.next_operation_id();
         let migration = Migration {
             ticket,
             spec,
@@ -152,14 +152,14 @@ impl Frontend<'_> {
             pending: 0,
             failed: None,
         };
-        self.state.migrations.jobs.insert(job, migration);
-        self.read_migrating_keys(job);
+        self.state.migrations.active.insert(migration_id, migration);
+        self.read_migrating_keys(migration_id);
         Ok(())
     }
 
     /// Reads the keys from their shards: their versions or their values, depending on the stage.
-    fn read_migrating_keys(&mut self, job: u64) {
-        let Some(migration) = self.state.migrations.jobs.get_mut(&job) else { return };
+    fn read_migrating_keys(&mut self, migration_id: u64) {
+        let Some(migration) = self.state.migrations.active.get_mut(&migration_id) else { return };
         let (stage, database) = (migration.stage, migration.database);
         let mut groups: BTreeMap<GroupId, Vec<Bytes>> = BTreeMap::new();
         for entry in &migration.keys {
@@ -193,14 +193,14 @@ impl Frontend<'_> {
                     );
                 }
             }
-            let waiter = self.migration_waiter(job, group.0);
+            let waiter = self.migration_waiter(migration_id, group.0);
             self.raft.read(&mut Io::new(self.env, self.connections), group, waiter, query.into(), false);
         }
     }
 
     /// Handles a shard's reply. `at` is the group for a read, and the key's position for a deletion.
-    pub fn handle_migration_reply(&mut self, job: u64, at: u32, reply: Result<Bytes, RequestError>) {
-        let Some(migration) = self.state.migrations.jobs.get_mut(&job) else { return };
+    pub fn handle_migration_reply(&mut self, migration_id: u64, at: u32, reply: Result<Bytes, RequestError>) {
+        let Some(migration) = self.state.migrations.active.get_mut(&migration_id) else { return };
         migration.pending = migration.pending.saturating_sub(1);
         match (reply, migration.stage) {
             (Err(error), _) => migration.fail(error.to_resp()),
@@ -242,18 +242,18 @@ impl Frontend<'_> {
             }
         }
         if migration.pending == 0 {
-            self.advance_migration(job);
+            self.advance_migration(migration_id);
         }
     }
 
     /// Starts a migration's next stage, once all replies of the current one have arrived.
-    fn advance_migration(&mut self, job: u64) {
-        let Some(migration) = self.state.migrations.jobs.get_mut(&job) else { return };
+    fn advance_migration(&mut self, migration_id: u64) {
+        let Some(migration) = self.state.migrations.active.get_mut(&migration_id) else { return };
         match migration.stage {
-            Stage::Versions | Stage::Values if migration.failed.is_some() => self.end_migration(job),
+            Stage::Versions | Stage::Values if migration.failed.is_some() => self.end_migration(migration_id),
             Stage::Versions => {
                 migration.stage = Stage::Values;
-                self.read_migrating_keys(job);
+                self.read_migrating_keys(migration_id);
             }
             Stage::Values => {
                 let values = migration.keys.iter().filter_map(|entry| entry.value.as_ref());
@@ -267,7 +267,7 @@ impl Frontend<'_> {
                     )));
                 }
                 if migration.failed.is_some() {
-                    return self.end_migration(job);
+                    return self.end_migration(migration_id);
                 }
                 migration.stage = Stage::Transfer;
                 let (bytes, replies) = migration.requests();
@@ -276,15 +276,15 @@ impl Frontend<'_> {
                 let address =
                     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
                 let timeout = Migrate::parse(&args).map_or(Duration::ZERO, |migrate| migrate.timeout);
-                self.env.emit(Effect::Migrate { job, address, timeout, bytes, replies });
+                self.env.emit(Effect::Migrate { id: migration_id, address, timeout, bytes, replies });
             }
-            Stage::Transfer | Stage::Deletion => self.end_migration(job),
+            Stage::Transfer | Stage::Deletion => self.end_migration(migration_id),
         }
     }
 
     /// Handles the driver's result of the transfer to the target.
-    pub fn handle_migration_transfer(&mut self, job: u64, outcome: MigrateOutcome) {
-        let Some(migration) = self.state.migrations.jobs.get_mut(&job) else { return };
+    pub fn handle_migration_transfer(&mut self, migration_id: u64, outcome: MigrateOutcome) {
+        let Some(migration) = self.state.migrations.active.get_mut(&migration_id) else { return };
         let (replies, broke) = match outcome {
             MigrateOutcome::Unreachable => {
                 migration.fail(Bytes::from_static(b"-IOERR error or timeout connecting to the client\r\n"));
@@ -327,12 +327,12 @@ impl Frontend<'_> {
         if broke {
             migration.fail(Bytes::from_static(b"-IOERR error or timeout reading to target instance\r\n"));
         }
-        self.delete_moved(job);
+        self.delete_moved(migration_id);
     }
 
     /// Deletes the keys that the target has accepted, each only if its version is unchanged.
-    fn delete_moved(&mut self, job: u64) {
-        let Some(migration) = self.state.migrations.jobs.get_mut(&job) else { return };
+    fn delete_moved(&mut self, migration_id: u64) {
+        let Some(migration) = self.state.migrations.active.get_mut(&migration_id) else { return };
         migration.stage = Stage::Deletion;
         let database = migration.database;
         let gone: Vec<(u32, GroupId, Bytes, u64)> = migration
@@ -344,7 +344,7 @@ impl Frontend<'_> {
             .collect();
         migration.pending = gone.len();
         if gone.is_empty() {
-            return self.end_migration(job);
+            return self.end_migration(migration_id);
         }
         let spec = command::lookup(b"del").expect("DEL is in the table");
         for (at, group, key, version) in gone {
@@ -355,23 +355,27 @@ impl Frontend<'_> {
                 commands: vec![invocation_of(spec, database, &args)],
                 ..Transaction::default()
             });
-            let waiter = self.migration_waiter(job, at);
+            let waiter = self.migration_waiter(migration_id, at);
             self.write(group, waiter, &op);
         }
     }
 
-    fn end_migration(&mut self, job: u64) {
-        let Some(migration) = self.state.migrations.jobs.remove(&job) else { return };
+    fn end_migration(&mut self, migration_id: u64) {
+        let Some(migration) = self.state.migrations.active.remove(&migration_id) else { return };
         let args: Vec<&[u8]> = migration.args.iter().map(|arg| &arg[..]).collect();
         self.record_slow_reply(migration.ticket, migration.ticket.since(), migration.spec, &args);
         let reply = migration.failed.unwrap_or(Bytes::from_static(b"+OK\r\n"));
         self.connections.reply(migration.ticket, &reply);
     }
 
-    fn migration_waiter(&self, job: u64, at: u32) -> Waiter {
-        let since =
-            self.state.migrations.jobs.get(&job).map_or(self.env.now(), |migration| migration.ticket.since());
-        Waiter::Migrate { job, at, since }
+    fn migration_waiter(&self, migration_id: u64, at: u32) -> Waiter {
+        let since = self
+            .state
+            .migrations
+            .active
+            .get(&migration_id)
+            .map_or(self.env.now(), |migration| migration.ticket.since());
+        Waiter::Migrate { id: migration_id, at, since }
     }
 }
 

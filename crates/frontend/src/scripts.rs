@@ -1,5 +1,5 @@
-//! Script jobs that the driver's workers finish: the validation for SCRIPT LOAD, FUNCTION LOAD and FUNCTION
-//! RESTORE, and runs, which go back to the coordinator.
+//! Script tasks that the driver's workers finish: the validation for SCRIPT LOAD, FUNCTION LOAD and FUNCTION
+//! RESTORE, and executions, which go back to the coordinator.
 
 use crate::frontend::Frontend;
 use base::Time;
@@ -12,7 +12,7 @@ use env::request::{ConnectionId, ReplyTicket};
 use env::wire::run::RunRequest;
 use script::{Library, Sha};
 use shard::errors::RequestError;
-use shard::scripting::{ScriptJob, Task};
+use shard::scripting::{ScriptTask, Work};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +21,7 @@ mod effects;
 pub(crate) mod map_reduce;
 mod questions;
 
-/// SCRIPT LOAD, FUNCTION LOAD and FUNCTION RESTORE jobs at the driver.
+/// SCRIPT LOAD, FUNCTION LOAD and FUNCTION RESTORE tasks at the driver.
 #[derive(Debug, Default)]
 pub(crate) struct ScriptLoads {
     pending: BTreeMap<u64, PendingLoad>,
@@ -40,14 +40,16 @@ struct PendingLoad {
 }
 
 impl Frontend<'_> {
-    /// Handles a job that the driver has finished.
-    pub fn handle_script_job(&mut self, job: ScriptJob) {
-        match job.task {
-            Task::Run(task) => {
-                self.coordinator.handle_script_run(&mut Io::new(self.env, self.connections), self.raft, *task)
-            }
-            Task::Check { job, text, result } => self.handle_script_checked(job, text, result),
-            Task::Load { job, result, .. } => self.handle_libraries_loaded(job, result),
+    /// Handles a task that the driver has finished.
+    pub fn handle_script_task(&mut self, task: ScriptTask) {
+        match task.work {
+            Work::Execute(task) => self.coordinator.handle_execution_task(
+                &mut Io::new(self.env, self.connections),
+                self.raft,
+                *task,
+            ),
+            Work::Check { id, text, result } => self.handle_script_checked(id, text, result),
+            Work::Load { id, result, .. } => self.handle_libraries_loaded(id, result),
         }
     }
 
@@ -57,22 +59,22 @@ impl Frontend<'_> {
         self.coordinator.handle_run_request(self.env, self.raft, request, user);
     }
 
-    /// Kills load jobs at the request timeout: they belong to no transaction that would.
+    /// Kills load tasks at the request timeout: they belong to no transaction that would.
     pub(crate) fn tick_script_loads(&mut self) {
         let is_late =
-            |job: &&PendingLoad| self.env.now().since(job.since) >= self.env.config().request_timeout;
+            |load: &&PendingLoad| self.env.now().since(load.since) >= self.env.config().request_timeout;
         self.state
             .script_loads
             .pending
             .values()
             .filter(is_late)
-            .for_each(|job| job.killed.store(true, Ordering::Relaxed));
+            .for_each(|load| load.killed.store(true, Ordering::Relaxed));
     }
 
     /// Submits a script for validation, for SCRIPT LOAD.
     pub(crate) fn check_script(&mut self, connection: ConnectionId, text: Bytes) {
-        self.begin_script_load(connection, RestorePolicy::Replace, false, |job| Task::Check {
-            job,
+        self.begin_script_load(connection, RestorePolicy::Replace, false, |id| Work::Check {
+            id,
             text,
             result: None,
         });
@@ -86,11 +88,7 @@ impl Frontend<'_> {
         policy: RestorePolicy,
         replies_name: bool,
     ) {
-        self.begin_script_load(connection, policy, replies_name, |job| Task::Load {
-            job,
-            texts,
-            result: None,
-        });
+        self.begin_script_load(connection, policy, replies_name, |id| Work::Load { id, texts, result: None });
     }
 
     fn begin_script_load(
@@ -98,53 +96,57 @@ impl Frontend<'_> {
         connection: ConnectionId,
         policy: RestorePolicy,
         replies_name: bool,
-        task: impl FnOnce(u64) -> Task,
+        work: impl FnOnce(u64) -> Work,
     ) {
         let ticket = self.connections.ticket(connection, None);
         // The client's later commands depend on it.
         self.connections.suspend(connection);
         self.state.script_loads.last_id += 1;
-        let work = ScriptJob { task: task(self.state.script_loads.last_id), killed: Arc::default() };
-        let job =
-            PendingLoad { ticket, policy, replies_name, since: self.env.now(), killed: work.kill_flag() };
-        self.state.script_loads.pending.insert(self.state.script_loads.last_id, job);
-        self.env.emit(Effect::ScriptJob(Box::new(work)));
+        let task = ScriptTask { work: work(self.state.script_loads.last_id), killed: Arc::default() };
+        let load =
+            PendingLoad { ticket, policy, replies_name, since: self.env.now(), killed: task.kill_flag() };
+        self.state.script_loads.pending.insert(self.state.script_loads.last_id, load);
+        self.env.emit(Effect::ScriptTask(Box::new(task)));
     }
 
-    fn handle_script_checked(&mut self, job: u64, text: Bytes, result: Option<Result<Sha, String>>) {
-        let Some(job) = self.state.script_loads.pending.remove(&job) else { return };
+    fn handle_script_checked(&mut self, id: u64, text: Bytes, result: Option<Result<Sha, String>>) {
+        let Some(load) = self.state.script_loads.pending.remove(&id) else { return };
         match result {
             Some(Ok(sha)) => {
                 let mut reply = Vec::new();
                 resp::Writer::new(&mut reply, resp::Protocol::Resp2).text(&sha.to_string());
-                self.change_catalog_for(job.ticket, &CatalogCommand::LoadScript { text }, Some(reply.into()));
+                self.change_catalog_for(
+                    load.ticket,
+                    &CatalogCommand::LoadScript { text },
+                    Some(reply.into()),
+                );
             }
             Some(Err(error)) => {
-                self.connections.reply(job.ticket, format!("-{}\r\n", one_line(&error)).as_bytes())
+                self.connections.reply(load.ticket, format!("-{}\r\n", one_line(&error)).as_bytes())
             }
-            None => self.connections.reply(job.ticket, &RequestError::LeaderChanged.to_resp()),
+            None => self.connections.reply(load.ticket, &RequestError::LeaderChanged.to_resp()),
         }
     }
 
-    fn handle_libraries_loaded(&mut self, job: u64, result: Option<Result<Vec<(Library, Bytes)>, String>>) {
-        let Some(job) = self.state.script_loads.pending.remove(&job) else { return };
+    fn handle_libraries_loaded(&mut self, id: u64, result: Option<Result<Vec<(Library, Bytes)>, String>>) {
+        let Some(load) = self.state.script_loads.pending.remove(&id) else { return };
         match result {
             Some(Ok(libraries)) => {
                 let name = libraries.first().map(|(library, _)| library.name.clone()).unwrap_or_default();
                 let libraries = libraries.into_iter().map(|(library, code)| (library, code).into()).collect();
                 let mut reply = Vec::new();
                 resp::Writer::new(&mut reply, resp::Protocol::Resp2).text(&name);
-                let reply = job.replies_name.then(|| reply.into());
+                let reply = load.replies_name.then(|| reply.into());
                 self.change_catalog_for(
-                    job.ticket,
-                    &CatalogCommand::PutLibraries { libraries, policy: job.policy },
+                    load.ticket,
+                    &CatalogCommand::PutLibraries { libraries, policy: load.policy },
                     reply,
                 );
             }
             Some(Err(error)) => {
-                self.connections.reply(job.ticket, format!("-{}\r\n", one_line(&error)).as_bytes())
+                self.connections.reply(load.ticket, format!("-{}\r\n", one_line(&error)).as_bytes())
             }
-            None => self.connections.reply(job.ticket, &RequestError::LeaderChanged.to_resp()),
+            None => self.connections.reply(load.ticket, &RequestError::LeaderChanged.to_resp()),
         }
     }
 }

@@ -30,10 +30,12 @@ impl MultiRaft {
             (Waiter::Fence { .. } | Waiter::Jobs, Outcome::NotLeader(_)) => {}
             // Another leader may execute it, and no later command has been sent, so forward it.
             (_, Outcome::NotLeader(Some(request))) => self.forward(io.env, group, waiter, request),
-            (Waiter::Piece { job, position, end }, outcome) => {
-                self.handle_piece_outcome(io, group, (job, position, end), outcome)
+            (Waiter::Piece { transfer, position, end }, outcome) => {
+                self.handle_piece_outcome(io, group, (transfer, position, end), outcome)
             }
-            (Waiter::Upload { job, .. }, outcome) => self.handle_upload_outcome(io, group, job, outcome),
+            (Waiter::Upload { transfer, .. }, outcome) => {
+                self.handle_upload_outcome(io, group, transfer, outcome)
+            }
             (Waiter::StartupBarrier, outcome) => self.handle_startup_index(outcome),
             (_, outcome) => return Some(outcome),
         }

@@ -22,7 +22,7 @@ pub enum DiskEvent {
     /// A snapshot chunk was read for an export.
     ExportChunk {
         /// The export.
-        job: u64,
+        export_id: u64,
         /// The chunk, unless reading it failed.
         bytes: Option<Bytes>,
     },
@@ -124,7 +124,7 @@ impl MultiRaft {
             }
             Some(DiskRead::Chunk { to, id }) => io.env.send(to, &PeerMessage::Chunk { id, bytes }),
             Some(DiskRead::Load(group)) => self.handle_snapshot_read(io, group, token, bytes),
-            Some(DiskRead::Export(job)) => return Some(DiskEvent::ExportChunk { job, bytes }),
+            Some(DiskRead::Export(export_id)) => return Some(DiskEvent::ExportChunk { export_id, bytes }),
             Some(DiskRead::Entries(group, first)) => {
                 if let Some(replica) =
                     self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut)

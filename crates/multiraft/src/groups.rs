@@ -15,7 +15,7 @@ use crate::service::ServiceState;
 use crate::shared::Shared;
 use crate::startup::LoadingReplica;
 use crate::startup::barrier::StartupBarrier;
-use crate::submit::UploadJobs;
+use crate::submit::Uploads;
 use crate::tick::Ticks;
 use base::{GroupId, Time};
 use catalog::member::PeerAddress;
@@ -48,7 +48,7 @@ pub struct MultiRaft {
     /// The forwarding sessions that must be flushed.
     pub(crate) dirty_forwarders: BTreeSet<GroupId>,
     /// The large writes in progress.
-    pub(crate) uploads: UploadJobs,
+    pub(crate) uploads: Uploads,
     /// Cached catalog data.
     pub(crate) view: CatalogView,
     /// Whether the shards led here remove expired keys (DEBUG SET-ACTIVE-EXPIRE).
@@ -113,7 +113,7 @@ impl MultiRaft {
             timers: Vec::new(),
             forwarders: Vec::new(),
             dirty_forwarders: BTreeSet::new(),
-            uploads: UploadJobs::default(),
+            uploads: Uploads::default(),
             view: CatalogView::unknown(),
             active_expire: true,
             replicas_min: 0,

@@ -21,7 +21,7 @@
 //!
 //! # The path of a write
 //!
-//! | module | job |
+//! | module | role |
 //! |---|---|
 //! | `submit` | chooses between the local leader and forwarding, and splits large writes |
 //! | `forward` | carries requests to the leader, in order and deduplicated |
@@ -35,7 +35,7 @@
 //!
 //! # State and life cycle
 //!
-//! | module | job |
+//! | module | role |
 //! |---|---|
 //! | [`groups`] | the table of replicas, their creation and removal, the catalog view and the local group |
 //! | `local_state` | reads of a local replica that need no leader |

@@ -20,8 +20,8 @@ mod one_phase;
 mod upload;
 
 pub use one_phase::Parts;
-pub(crate) use upload::UploadJobs;
 pub use upload::UploadedParts;
+pub(crate) use upload::Uploads;
 
 /// Permission to read a shard's local state now, under its leader's lease.
 #[derive(Debug)]

@@ -23,11 +23,11 @@ impl Node {
         let reply = match outcome {
             Outcome::Done(reply) => Ok(reply),
             Outcome::Fetched(values) => {
-                if let Waiter::Run { run, round, part, .. } = waiter {
+                if let Waiter::Fetch { txn, round, part, .. } = waiter {
                     self.coordinator.handle_occ_values(
                         io,
                         &mut self.raft,
-                        QuestionId { txn: run, round, part },
+                        QuestionId { txn, round, part },
                         *values,
                     );
                 }
@@ -42,12 +42,12 @@ impl Node {
                 let reply = reply.unwrap_or_else(|error| error.to_resp());
                 self.connections.reply(ticket, &reply);
             }
-            Waiter::Scatter { job, group: part, .. } => self.frontend().handle_scatter_part(job, part, reply),
+            Waiter::Scatter { id, group: part, .. } => self.frontend().handle_scatter_part(id, part, reply),
             Waiter::Join(ticket) => self.handle_join_result(ticket, reply.ok()),
             Waiter::Catalog(ticket) => self.frontend().handle_catalog_result(ticket, reply),
             Waiter::Blocked { id, .. } => self.frontend().handle_attempt_result(id, reply),
             Waiter::Requeue(id) => self.frontend().handle_requeue_reply(id, reply),
-            Waiter::Migrate { job, at, .. } => self.frontend().handle_migration_reply(job, at, reply),
+            Waiter::Migrate { id, at, .. } => self.frontend().handle_migration_reply(id, at, reply),
             Waiter::Watch(ticket) => self.frontend().handle_watch_versions(ticket, group, reply),
             Waiter::Exec(ticket) => self.frontend().handle_exec_single_shard(ticket, group, reply),
             Waiter::Commit { id, .. } => {
@@ -58,12 +58,9 @@ impl Node {
             }
             Waiter::CatalogSync(client) => self.frontend().handle_catalog_index(client, reply),
             Waiter::Fence { database, number } => self.handle_fence_result(group, (database, number), reply),
-            Waiter::Run { run, round, part, .. } => self.coordinator.handle_occ_reply(
-                io,
-                &mut self.raft,
-                QuestionId { txn: run, round, part },
-                reply,
-            ),
+            Waiter::Fetch { txn, round, part, .. } => {
+                self.coordinator.handle_occ_reply(io, &mut self.raft, QuestionId { txn, round, part }, reply)
+            }
             Waiter::Settle { sequence, .. } => self.coordinator.handle_settlement(io, group, sequence, reply),
             Waiter::Jobs => self.coordinator.wake_jobs(),
             Waiter::JobResult { id } => {

@@ -22,11 +22,11 @@ impl Node {
             Input::Backlog { client, bytes } => self.frontend().handle_client_backlog(client, bytes),
             Input::ReadClosed { client } => self.frontend().handle_input_closed(client),
             Input::Closed { client } => self.frontend().handle_client_closed(client),
-            Input::ScriptJobDone(job) => self.frontend().handle_script_job(*job),
+            Input::ScriptTaskDone(task) => self.frontend().handle_script_task(*task),
             Input::LongOperationDone(operation) => self
                 .raft
                 .handle_long_operation(&mut Io::new(&mut self.env, &mut self.connections), *operation),
-            Input::Migrated { job, outcome } => self.frontend().handle_migration_transfer(job, outcome),
+            Input::Migrated { id, outcome } => self.frontend().handle_migration_transfer(id, outcome),
 
             Input::Peer { from, bytes } => self.handle_peer_frame(from, bytes),
             Input::PeerUp { node } => self.raft.handle_peer_up(&mut self.env, node),
@@ -59,7 +59,9 @@ impl Node {
         match self.raft.handle_disk_completion(&mut Io::new(&mut self.env, &mut self.connections), completion)
         {
             Some(DiskEvent::Synced(ticket)) => self.frontend().handle_local_sync(ticket),
-            Some(DiskEvent::ExportChunk { job, bytes }) => self.frontend().handle_export_chunk(job, bytes),
+            Some(DiskEvent::ExportChunk { export_id, bytes }) => {
+                self.frontend().handle_export_chunk(export_id, bytes)
+            }
             Some(DiskEvent::BackupChunk { id, bytes }) => {
                 self.backups.handle_chunk(self.env.me(), id, bytes.as_ref())
             }

@@ -181,10 +181,10 @@ impl<D: Disk> Survivor<D> {
         progress: Progress<'_>,
     ) -> Result<(), Error> {
         let group = load.group;
-        for run in self.reader.entries(group) {
-            let run = run.map_err(|error| self.unreadable(group, error))?;
-            let mut previous_term = run.previous_term;
-            for entry in run.entries {
+        for extent in self.reader.entries(group) {
+            let extent = extent.map_err(|error| self.unreadable(group, error))?;
+            let mut previous_term = extent.previous_term;
+            for entry in extent.entries {
                 let (term, last) = loaded.report.last;
                 let is_of_this_log = previous_term.replace(entry.term).is_none_or(|before| before == term);
                 if entry.index <= last {

@@ -37,7 +37,7 @@ pub(crate) fn add<R: IntoLuaMulti>(
 pub(crate) struct Arguments<'a> {
     /// The Lua state.
     pub lua: &'a Lua,
-    /// The budget of the run.
+    /// The budget of the execution.
     pub meter: &'a Meter,
     name: &'static str,
     values: MultiValue,

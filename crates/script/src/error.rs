@@ -16,9 +16,9 @@ pub(crate) enum ScriptError {
     /// An error reply without the `-`. Scripts see it as a table with `err`.
     Reply(Vec<u8>),
     /// A value raised by Lua code and propagated through Rust. The value itself is in
-    /// `RunState::stashed_error`.
+    /// `ExecutionState::stashed_error`.
     Stashed,
-    /// The run must stop.
+    /// The execution must stop.
     Stop(StopReason),
 }
 
@@ -52,7 +52,7 @@ impl ScriptError {
     }
 }
 
-/// The error that stops the run.
+/// The error that stops the execution.
 pub(crate) fn stop(reason: StopReason) -> Error {
     ScriptError::Stop(reason).into()
 }
@@ -116,7 +116,8 @@ pub(crate) fn error_reply(message: &[u8]) -> Vec<u8> {
     [code, b" ", &text[first..last]].concat()
 }
 
-/// Converts a caught error to the value that the script sees. Returns `Err` if the run must stop instead.
+/// Converts a caught error to the value that the script sees. Returns `Err` if the execution must stop
+/// instead.
 pub(crate) fn to_script_value(
     lua: &Lua,
     stash: &mut Option<Value>,

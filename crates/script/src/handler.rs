@@ -1,18 +1,18 @@
-//! The report of an error that ends a run: its location in the script, and its text for the client.
+//! The report of an error that ends an execution: its location in the script, and its text for the client.
 
 use crate::error::{PRELUDE, to_script_value};
-use crate::redis::RunState;
+use crate::redis::ExecutionState;
 use mlua::{Lua, Value};
 use std::fmt::Display;
 
-/// The error handler of a run. As in Redis, it turns the error into a table with the message and its
+/// The error handler of an execution. As in Redis, it turns the error into a table with the message and its
 /// location.
 pub(crate) fn error_with_location<H>(
     lua: &Lua,
-    run_state: &RunState<H>,
+    execution: &ExecutionState<H>,
     raised: Value,
 ) -> mlua::Result<Value> {
-    let Ok(visible) = to_script_value(lua, &mut run_state.stashed_error.borrow_mut(), raised.clone()) else {
+    let Ok(visible) = to_script_value(lua, &mut execution.stashed_error.borrow_mut(), raised.clone()) else {
         return Ok(raised);
     };
     let table = match visible? {
@@ -54,7 +54,7 @@ pub(crate) fn error_with_location<H>(
 /// The most C and prelude frames that may lie between an error and the user's code.
 const GLUE_FRAMES_MAX: usize = 8;
 
-/// Formats a run's error for the client.
+/// Formats an execution's error for the client.
 pub(crate) fn error_of(value: &Value, name: &dyn Display) -> mlua::Result<Vec<u8>> {
     let Value::Table(table) = value else {
         let message = match value {

@@ -13,7 +13,8 @@ pub trait Host {
     ///
     /// A host that must fetch data first has two options:
     ///
-    /// - Return `DataUnavailable` and remember the reason. The run stops, and the script can't observe it.
+    /// - Return `DataUnavailable` and remember the reason. The execution stops, and the script can't observe
+    ///   it.
     /// - Return a speculative reply. The script continues only to reveal which other data it needs, and
     ///   its results are discarded. It may then compute only briefly between two commands, but the host must
     ///   bound the number of commands.
@@ -45,7 +46,7 @@ pub enum ReplyKind {
     Speculative,
 }
 
-/// The host can't serve a call now, so the run must stop.
+/// The host can't serve a call now, so the execution must stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataUnavailable;
 

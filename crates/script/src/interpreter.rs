@@ -1,7 +1,7 @@
 //! `Interpreter`: a Lua state, its cache of compiled scripts, and the host of the current run.
 //!
 //! `eval` runs a script and `fcall` a function; `check` and `load` validate a script or a library. The state
-//! outlives a run, even a stopped one, unless the run left it modified or large.
+//! outlives an execution, even a stopped one, unless the execution left it modified or large.
 
 use crate::convert::ReplyEncoder;
 use crate::error::{OUT_OF_MEMORY, ScriptError, error_reply, is_memory, stop};
@@ -13,7 +13,7 @@ use crate::limits::{
     BYTES_PER_INSTRUCTION, COMPILED_MAX, LOAD_INSTRUCTIONS_MAX, Limits, Meter, SOURCE_BYTES_MAX, StopReason,
 };
 use crate::partial::PARTIAL_TAG;
-use crate::redis::{Loading, RunState, rand48_state};
+use crate::redis::{ExecutionState, Loading, rand48_state};
 use crate::sandbox::Sandbox;
 use crate::sha::Sha;
 use crate::source::Source;
@@ -28,7 +28,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// The inputs of one run of a script or function.
+/// The inputs of one execution of a script or function.
 #[derive(Clone, Debug, Default)]
 pub struct Call {
     /// Its keys.
@@ -60,13 +60,13 @@ pub enum CallMode {
     Merge(Vec<Bytes>),
 }
 
-/// The outcome of a run.
+/// The outcome of an execution.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The reply for the client. The script's effects stand even if it is an error, because Redis doesn't
     /// roll back.
     Replied(Vec<u8>),
-    /// The run was stopped early, and all its effects must be discarded.
+    /// The execution was stopped early, and all its effects must be discarded.
     Stopped(StopReason),
 }
 
@@ -74,7 +74,7 @@ pub enum Outcome {
 #[derive(Debug)]
 pub struct Interpreter<H: Host + 'static> {
     meter: Rc<Meter>,
-    run_state: Rc<RunState<H>>,
+    execution: Rc<ExecutionState<H>>,
     sandbox: Option<Rc<Sandbox>>,
     compiled: CompileCache,
 }
@@ -135,16 +135,16 @@ impl<H: Host + 'static> Interpreter<H> {
     ///
     /// - It estimates the work of operators on very long strings, which are charged only in part.
     /// - Compiling costs ten times as much.
-    /// - Garbage counts against the memory limit, because it is collected only between runs.
+    /// - Garbage counts against the memory limit, because it is collected only between executions.
     /// - It converts no deeply nested values, so that 2 MiB of stack suffice instead of 16.
-    pub fn for_short_runs() -> Self {
+    pub fn for_short_scripts() -> Self {
         Self::with_meter(Meter::new(true))
     }
 
     fn with_meter(meter: Meter) -> Self {
         Self {
             meter: Rc::new(meter),
-            run_state: Rc::default(),
+            execution: Rc::default(),
             sandbox: None,
             compiled: CompileCache::default(),
         }
@@ -194,8 +194,8 @@ impl<H: Host + 'static> Interpreter<H> {
         })
     }
 
-    /// The instructions charged to the last run. Lua's own count in whole thousands. Compiling is included
-    /// if the source wasn't cached.
+    /// The instructions charged to the last execution. Lua's own count in whole thousands. Compiling is
+    /// included if the source wasn't cached.
     pub fn spent(&self) -> u64 {
         self.meter.spent_with_compiling()
     }
@@ -208,7 +208,7 @@ impl<H: Host + 'static> Interpreter<H> {
         let limits =
             Limits { instructions: LOAD_INSTRUCTIONS_MAX, killed: Arc::clone(killed), ..Limits::default() };
         self.meter.begin(&limits, 0);
-        self.run_state.protocol.set(Protocol::Resp2);
+        self.execution.protocol.set(Protocol::Resp2);
         let registered = self.compile(Kind::Library, text, Sha::of(text)).and_then(|code| {
             let sandbox = self.begin()?;
             self.register(
@@ -232,9 +232,9 @@ impl<H: Host + 'static> Interpreter<H> {
 
     /// Runs a library's code, and returns `loading` with its registrations.
     fn register(&self, sandbox: &Sandbox, code: &Function, loading: Loading) -> Result<Loading, Failure> {
-        *self.run_state.loading.borrow_mut() = Some(loading);
+        *self.execution.loading.borrow_mut() = Some(loading);
         let loaded = sandbox.run_library(code);
-        let loading = self.run_state.loading.borrow_mut().take();
+        let loading = self.execution.loading.borrow_mut().take();
         if let Some(reason) = self.meter.stopped() {
             return Err(Failure::Stopped(reason));
         }
@@ -295,8 +295,8 @@ impl<H: Host + 'static> Interpreter<H> {
         if let Err(reason) = self.meter.charge(0) {
             return (Outcome::Stopped(reason), host);
         }
-        self.run_state.protocol.set(Protocol::Resp2);
-        *self.run_state.host.borrow_mut() = Some(host);
+        self.execution.protocol.set(Protocol::Resp2);
+        *self.execution.host.borrow_mut() = Some(host);
         let done = body(self);
         let outcome = match (self.meter.stopped(), done) {
             (Some(reason), _) | (None, Err(Failure::Stopped(reason))) => Outcome::Stopped(reason),
@@ -308,7 +308,7 @@ impl<H: Host + 'static> Interpreter<H> {
             }
         };
         self.clean_up();
-        let Some(host) = self.run_state.host.borrow_mut().take() else {
+        let Some(host) = self.execution.host.borrow_mut().take() else {
             unreachable!("the host was installed above, and only this function removes it");
         };
         (outcome, host)
@@ -332,7 +332,7 @@ impl<H: Host + 'static> Interpreter<H> {
             reply.push(PARTIAL_TAG);
             msgpack::pack_value(&self.meter, &value, &mut reply)?;
         } else if ok {
-            let encoder = ReplyEncoder { meter: &self.meter, script_protocol: self.run_state.protocol.get() };
+            let encoder = ReplyEncoder { meter: &self.meter, script_protocol: self.execution.protocol.get() };
             encoder.write(&value, &mut reply, protocol)?;
         } else if matches!(&value, Value::String(text) if text.as_bytes().ends_with(OUT_OF_MEMORY)) {
             // Lua doesn't call the error handler for a memory error.
@@ -384,7 +384,7 @@ impl<H: Host + 'static> Interpreter<H> {
         if let Some(sandbox) = &self.sandbox {
             return Ok(Rc::clone(sandbox));
         }
-        let sandbox = Rc::new(Sandbox::new(&self.meter, &self.run_state)?);
+        let sandbox = Rc::new(Sandbox::new(&self.meter, &self.execution)?);
         Ok(Rc::clone(self.sandbox.insert(sandbox)))
     }
 
@@ -395,10 +395,10 @@ impl<H: Host + 'static> Interpreter<H> {
         Ok(sandbox)
     }
 
-    /// Resets the per-run state. Discards the Lua state if the run left it modified or large.
+    /// Resets the per-execution state. Discards the Lua state if the execution left it modified or large.
     fn clean_up(&mut self) {
-        *self.run_state.loading.borrow_mut() = None;
-        *self.run_state.stashed_error.borrow_mut() = None;
+        *self.execution.loading.borrow_mut() = None;
+        *self.execution.stashed_error.borrow_mut() = None;
         if self.sandbox.as_ref().is_some_and(|sandbox| !matches!(sandbox.reset(&self.meter), Ok(true))) {
             self.compiled = CompileCache::default();
             self.sandbox = None;

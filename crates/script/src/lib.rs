@@ -7,13 +7,13 @@
 //!   script's result into a reply.
 //! - [`library`] describes the functions that a library registers, which are found by running it once.
 //!
-//! A run is a deterministic function of the source, its keys and arguments, the time, the seed and the host's
-//! replies. No state survives it: no global, no library variable, no `cjson` setting. The one exception to
-//! determinism is the iteration order of a table keyed by tables or functions, which depends on their
-//! addresses.
+//! An execution is a deterministic function of the source, its keys and arguments, the time, the seed and the
+//! host's replies. No state survives it: no global, no library variable, no `cjson` setting. The one
+//! exception to determinism is the iteration order of a table keyed by tables or functions, which depends on
+//! their addresses.
 //!
-//! The host may report that it can't serve a call. As with an exceeded limit, that stops the run, and neither
-//! `pcall` nor a coroutine can intercept it.
+//! The host may report that it can't serve a call. As with an exceeded limit, that stops the execution, and
+//! neither `pcall` nor a coroutine can intercept it.
 #![forbid(unsafe_code)]
 
 /// Argument checking for library functions, as Lua does it.
@@ -22,7 +22,7 @@ mod arguments;
 mod convert;
 /// Error propagation between Rust and Lua.
 mod error;
-/// The report of an error that ends a run.
+/// The report of an error that ends an execution.
 mod handler;
 /// The shebang line: engine, name and flags.
 pub mod header;

@@ -1,8 +1,8 @@
 //! Resource limits (`Limits`) and their accounting (`Meter`).
 //!
-//! The instructions charged to a run depend only on its call and the host's replies, so a script that exceeds
-//! its budget stops at the same point on a rerun. The size of Lua's heap also depends a little on earlier
-//! runs, and [`Limits::killed`] comes from outside.
+//! The instructions charged to an execution depend only on its call and the host's replies, so a script that
+//! exceeds its budget stops at the same point on a rerun. The size of Lua's heap also depends a little on
+//! earlier executions, and [`Limits::killed`] comes from outside.
 
 use crate::error::stop;
 use crate::stdlib::json::Settings;
@@ -11,17 +11,17 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A run's budget of Lua instructions: a few seconds of CPU time.
+/// An execution's budget of Lua instructions: a few seconds of CPU time.
 pub const INSTRUCTIONS_MAX: u64 = 500_000_000;
 
 /// The instruction budget for loading a library.
 pub const LOAD_INSTRUCTIONS_MAX: u64 = 50_000_000;
 
-/// The budget between two commands, once a reply was speculative. The run then only serves to reveal which
-/// data it needs. The host bounds the number of commands.
+/// The budget between two commands, once a reply was speculative. The execution then only serves to reveal
+/// which data it needs. The host bounds the number of commands.
 pub const SPECULATIVE_INSTRUCTIONS_MAX: u64 = 2_000_000;
 
-/// The memory limit of a run.
+/// The memory limit of an execution.
 pub const MEMORY_BYTES_MAX: usize = 128 << 20;
 
 /// The longest source that is compiled. Lua's lexer counts lines and the length of long brackets in an `int`,
@@ -31,7 +31,7 @@ pub const SOURCE_BYTES_MAX: usize = 512 << 20;
 /// The number of compiled scripts and libraries that an interpreter caches.
 pub const COMPILED_MAX: usize = 512;
 
-/// The most memory that a Lua state holds between runs, garbage included.
+/// The most memory that a Lua state holds between executions, garbage included.
 pub const RETAINED_BYTES_MAX: usize = 8 << 20;
 
 /// The number of instructions between two budget checks by the hook.
@@ -52,24 +52,24 @@ pub(crate) const BYTES_PER_INSTRUCTION: usize = 16;
 /// Bytes copied or compared as a block per charged instruction.
 pub(crate) const COPIED_BYTES_PER_INSTRUCTION: usize = 64;
 
-/// The deepest value that a short run converts. The conversions recurse on the native stack.
-const SHORT_RUN_DEPTH_MAX: usize = 32;
+/// The deepest value that a short script converts. The conversions recurse on the native stack.
+const SHORT_SCRIPT_DEPTH_MAX: usize = 32;
 
-/// The cost of compiling a byte of source in a short run. It is high because compiling can't be interrupted,
-/// and takes quadratic time on some expressions.
-const SHORT_RUN_SOURCE_BYTE_COST: u64 = 10;
+/// The cost of compiling a byte of source in a short script. It is high because compiling can't be
+/// interrupted, and takes quadratic time on some expressions.
+const SHORT_SCRIPT_SOURCE_BYTE_COST: u64 = 10;
 
 /// The longest input that [`Meter::allocating`] converts before it checks the memory limit.
 const UNCHECKED_INPUT_BYTES_MAX: usize = 16 << 10;
 
-/// The resource limits of a run.
+/// The resource limits of an execution.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// The budget of Lua instructions. Work in libraries is charged as instructions too.
     pub instructions: u64,
     /// The limit on Lua's heap, and on any one buffer that a library builds.
     pub memory_bytes: usize,
-    /// The kill flag. Setting it stops the run.
+    /// The kill flag. Setting it stops the execution.
     pub killed: Arc<AtomicBool>,
 }
 
@@ -79,7 +79,7 @@ impl Default for Limits {
     }
 }
 
-/// The reason a run was stopped early.
+/// The reason an execution was stopped early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopReason {
     /// The host couldn't serve a call.
@@ -92,35 +92,35 @@ pub enum StopReason {
     Killed,
 }
 
-/// A run's resource usage, shared by the instruction hook and all library functions.
+/// An execution's resource usage, shared by the instruction hook and all library functions.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     spent: Cell<u64>,
     instructions: Cell<u64>,
-    /// The value of `spent` above which the run stops: `instructions`, or less while it speculates.
+    /// The value of `spent` above which the execution stops: `instructions`, or less while it speculates.
     spent_max: Cell<u64>,
     /// The cost of compiling the source, if it wasn't cached. Not part of `spent`.
     compiling: Cell<u64>,
     /// The estimated cost of operators on long strings. Not part of `spent`.
     operators: Cell<u64>,
     memory_bytes: Cell<usize>,
-    /// The size of Lua's heap when the run began.
+    /// The size of Lua's heap when the execution began.
     heap_base_bytes: Cell<usize>,
     killed: RefCell<Arc<AtomicBool>>,
     stopped: Cell<Option<StopReason>>,
     speculating: Cell<bool>,
-    /// True in an interpreter for short runs.
-    pub short_runs: bool,
+    /// True in an interpreter for short scripts.
+    pub short_scripts: bool,
     /// The state of `math.random`.
     pub random: Cell<u64>,
-    /// The `cjson` settings of this run.
+    /// The `cjson` settings of this execution.
     pub json: RefCell<Settings>,
 }
 
 impl Meter {
-    /// A meter for the runs of one interpreter.
-    pub fn new(short_runs: bool) -> Self {
-        Self { short_runs, ..Self::default() }
+    /// A meter for the executions of one interpreter.
+    pub fn new(short_scripts: bool) -> Self {
+        Self { short_scripts, ..Self::default() }
     }
 
     /// Resets the meter for a new run.
@@ -138,12 +138,12 @@ impl Meter {
         *self.json.borrow_mut() = Settings::default();
     }
 
-    /// The reason the run must stop, if any.
+    /// The reason the execution must stop, if any.
     pub fn stopped(&self) -> Option<StopReason> {
         self.stopped.get()
     }
 
-    /// Marks the run as stopped. The first reason wins, and is returned.
+    /// Marks the execution as stopped. The first reason wins, and is returned.
     pub fn stop(&self, reason: StopReason) -> StopReason {
         let reason = self.stopped.get().unwrap_or(reason);
         self.stopped.set(Some(reason));
@@ -166,7 +166,8 @@ impl Meter {
         Ok(())
     }
 
-    /// Renews the budget of a speculative run after a command. The first speculative reply makes it one.
+    /// Renews the budget of a speculative execution after a command. The first speculative reply makes it
+    /// one.
     pub fn after_command(&self, is_speculative: bool) {
         if is_speculative || self.speculating.get() {
             self.speculating.set(true);
@@ -177,11 +178,11 @@ impl Meter {
 
     /// The cost of compiling a source of this length.
     pub fn compile_cost(&self, bytes: usize) -> u64 {
-        bytes as u64 * if self.short_runs { SHORT_RUN_SOURCE_BYTE_COST } else { 1 }
+        bytes as u64 * if self.short_scripts { SHORT_SCRIPT_SOURCE_BYTE_COST } else { 1 }
     }
 
     /// Checks that the budget covers compiling a source. It is checked for cached code too, and leaves the
-    /// budget whole, so that the cache never decides where a run stops.
+    /// budget whole, so that the cache never decides where an execution stops.
     pub fn check_source(&self, bytes: usize) -> Result<(), StopReason> {
         if self.compile_cost(bytes) > self.instructions.get() {
             Err(self.stop(StopReason::Instructions))
@@ -197,9 +198,10 @@ impl Meter {
 
     /// Charges for one interval of the instruction hook.
     pub fn charge_interval(&self, lua: &Lua) -> Result<(), StopReason> {
-        if self.short_runs {
-            // An operator is charged one interval at most (see `lua_user.h`). No string that the run made is
-            // longer than the heap's growth, so that serves as an estimate of the rest, with its own budget.
+        if self.short_scripts {
+            // An operator is charged one interval at most (see `lua_user.h`). No string that the execution
+            // made is longer than the heap's growth, so that serves as an estimate of the rest, with its own
+            // budget.
             let grown = lua.used_memory().saturating_sub(self.heap_base_bytes.get());
             self.operators.set(self.operators.get() + (grown / BYTES_PER_INSTRUCTION) as u64);
             if self.operators.get() > self.instructions.get() {
@@ -209,16 +211,16 @@ impl Meter {
         self.charge(u64::from(HOOK_INTERVAL))
     }
 
-    /// Stops a short run that converts a value nested `depth` deep, if that needs too much native stack.
+    /// Stops a short script that converts a value nested `depth` deep, if that needs too much native stack.
     pub fn check_depth(&self, depth: usize) -> Result<(), StopReason> {
-        if self.short_runs && depth > SHORT_RUN_DEPTH_MAX {
+        if self.short_scripts && depth > SHORT_SCRIPT_DEPTH_MAX {
             Err(self.stop(StopReason::Memory))
         } else {
             Ok(())
         }
     }
 
-    /// Lets the run allocate its memory limit on top of the heap's current size.
+    /// Lets the execution allocate its memory limit on top of the heap's current size.
     pub fn limit_heap(&self, lua: &Lua) -> mlua::Result<()> {
         let used = lua.used_memory();
         self.heap_base_bytes.set(used);

@@ -22,8 +22,8 @@ const REPLY_BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// The state of the current run, shared with the functions that Lua calls.
 #[derive(Debug)]
-pub(crate) struct RunState<H> {
-    /// The host, during a run.
+pub(crate) struct ExecutionState<H> {
+    /// The host, during an execution.
     pub host: RefCell<Option<H>>,
     /// The protocol version of replies to the script, set by `redis.setresp`.
     pub protocol: Cell<Protocol>,
@@ -35,7 +35,7 @@ pub(crate) struct RunState<H> {
     reply: RefCell<Vec<u8>>,
 }
 
-impl<H> Default for RunState<H> {
+impl<H> Default for ExecutionState<H> {
     fn default() -> Self {
         Self {
             host: RefCell::new(None),
@@ -72,13 +72,13 @@ pub(crate) enum Loading {
 pub(crate) fn table<H: Host + 'static>(
     lua: &Lua,
     meter: &Rc<Meter>,
-    run_state: &Rc<RunState<H>>,
+    execution: &Rc<ExecutionState<H>>,
 ) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
-    add_version_and_log(lua, &redis, meter, run_state)?;
+    add_version_and_log(lua, &redis, meter, execution)?;
     for (name, raises) in [("call", true), ("pcall", false)] {
-        let run_state = Rc::clone(run_state);
-        let call = metered(lua, meter, name, move |args| match call(args, &run_state, raises) {
+        let execution = Rc::clone(execution);
+        let call = metered(lua, meter, name, move |args| match call(args, &execution, raises) {
             Err(error) if !raises => match ScriptError::find_in(&error) {
                 Some(ScriptError::Reply(reply)) => error_table(args.lua, reply).map(Value::Table),
                 _ => Err(error),
@@ -87,11 +87,11 @@ pub(crate) fn table<H: Host + 'static>(
         })?;
         redis.raw_set(name, call)?;
     }
-    let shared = Rc::clone(run_state);
+    let shared = Rc::clone(execution);
     add(lua, &redis, meter, "setresp", move |args| set_protocol(args, &shared))?;
-    let shared = Rc::clone(run_state);
+    let shared = Rc::clone(execution);
     add(lua, &redis, meter, "acl_check_cmd", move |args| may_call(args, &shared))?;
-    let shared = Rc::clone(run_state);
+    let shared = Rc::clone(execution);
     add(lua, &redis, meter, "emit", move |args| emit(args, &shared))?;
     add(lua, &redis, meter, "sha1hex", sha1hex)?;
     add(lua, &redis, meter, "error_reply", |args| reply_table(args, true))?;
@@ -111,11 +111,11 @@ pub(crate) fn table<H: Host + 'static>(
 pub(crate) fn table_for_loading<H: Host + 'static>(
     lua: &Lua,
     meter: &Rc<Meter>,
-    run_state: &Rc<RunState<H>>,
+    execution: &Rc<ExecutionState<H>>,
 ) -> mlua::Result<Table> {
     let redis = lua.create_table()?;
-    add_version_and_log(lua, &redis, meter, run_state)?;
-    let shared = Rc::clone(run_state);
+    add_version_and_log(lua, &redis, meter, execution)?;
+    let shared = Rc::clone(execution);
     add(lua, &redis, meter, "register_function", move |args| match &mut *shared.loading.borrow_mut() {
         None => Err(reply_error("redis.register_function can only be called on FUNCTION LOAD command")),
         Some(Loading::One { callback: Some(_), .. }) => Ok(()),
@@ -167,26 +167,26 @@ fn add_version_and_log<H: Host + 'static>(
     lua: &Lua,
     redis: &Table,
     meter: &Rc<Meter>,
-    run_state: &Rc<RunState<H>>,
+    execution: &Rc<ExecutionState<H>>,
 ) -> mlua::Result<()> {
     redis.raw_set("REDIS_VERSION", VERSION.0)?;
     redis.raw_set("REDIS_VERSION_NUM", VERSION.1)?;
     for level in [LogLevel::Debug, LogLevel::Verbose, LogLevel::Notice, LogLevel::Warning] {
         redis.raw_set(format!("LOG_{level:?}").to_uppercase(), level as i64)?;
     }
-    let shared = Rc::clone(run_state);
+    let shared = Rc::clone(execution);
     add(lua, redis, meter, "log", move |args| log(args, &shared))
 }
 
 /// `redis.call` and `redis.pcall`.
-fn call<H: Host>(args: &Arguments<'_>, run_state: &RunState<H>, raises: bool) -> mlua::Result<Value> {
+fn call<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>, raises: bool) -> mlua::Result<Value> {
     let meter = args.meter;
     args.charge(COMMAND_COST)?;
-    let protocol = run_state.protocol.get();
-    let mut reply = run_state.reply.take();
+    let protocol = execution.protocol.get();
+    let mut reply = execution.reply.take();
     reply.clear();
     let called = with_command(args, |command| {
-        run_state.host.borrow_mut().as_mut().map(|host| host.call(command, protocol, &mut reply))
+        execution.host.borrow_mut().as_mut().map(|host| host.call(command, protocol, &mut reply))
     })?;
     match called {
         None => return Err(reply_error("redis.call/pcall can only be called inside a script invocation")),
@@ -195,15 +195,15 @@ fn call<H: Host>(args: &Arguments<'_>, run_state: &RunState<H>, raises: bool) ->
     }
     let value = replies::to_lua(args.lua, meter, &reply, protocol, raises);
     if reply.capacity() <= REPLY_BUFFER_BYTES_MAX {
-        run_state.reply.replace(reply);
+        execution.reply.replace(reply);
     }
     value
 }
 
-fn emit<H: Host>(args: &Arguments<'_>, run_state: &RunState<H>) -> mlua::Result<()> {
+fn emit<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> mlua::Result<()> {
     args.charge(COMMAND_COST)?;
     let queued =
-        with_command(args, |command| run_state.host.borrow_mut().as_mut().map(|host| host.emit(command)))?;
+        with_command(args, |command| execution.host.borrow_mut().as_mut().map(|host| host.emit(command)))?;
     let queued = queued.unwrap_or_else(|| Err(NOT_IN_A_JOB.into()));
     queued.map_err(|error| ScriptError::Reply(error.into_bytes()).into())
 }
@@ -271,9 +271,9 @@ fn charge_for_copying(args: &Arguments<'_>) -> mlua::Result<()> {
     args.meter.charge_growth(bytes, bytes).map_err(stop)
 }
 
-fn may_call<H: Host>(args: &Arguments<'_>, run_state: &RunState<H>) -> mlua::Result<bool> {
+fn may_call<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> mlua::Result<bool> {
     let asked = with_command(args, |command| {
-        run_state.host.borrow_mut().as_mut().map(|host| host.may_call(command))
+        execution.host.borrow_mut().as_mut().map(|host| host.may_call(command))
     })?;
     let Some(allowed) = asked else {
         return Err(reply_error("redis.acl_check_cmd can only be called inside a script invocation"));
@@ -281,8 +281,8 @@ fn may_call<H: Host>(args: &Arguments<'_>, run_state: &RunState<H>) -> mlua::Res
     allowed.ok_or_else(|| reply_error("Invalid command passed to redis.acl_check_cmd()"))
 }
 
-fn set_protocol<H>(args: &Arguments<'_>, run_state: &RunState<H>) -> mlua::Result<()> {
-    if run_state.host.borrow().is_none() {
+fn set_protocol<H>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> mlua::Result<()> {
+    if execution.host.borrow().is_none() {
         return Err(reply_error("redis.setresp can only be called inside a script invocation"));
     }
     if args.len() != 1 {
@@ -290,8 +290,8 @@ fn set_protocol<H>(args: &Arguments<'_>, run_state: &RunState<H>) -> mlua::Resul
     }
     // As in C, this truncates, and a non-number counts as 0.
     match args.optional_number(1)?.unwrap_or(0.0) as i64 {
-        2 => run_state.protocol.set(Protocol::Resp2),
-        3 => run_state.protocol.set(Protocol::Resp3),
+        2 => execution.protocol.set(Protocol::Resp2),
+        3 => execution.protocol.set(Protocol::Resp3),
         _ => return Err(reply_error("RESP version must be 2 or 3.")),
     }
     Ok(())
@@ -336,7 +336,7 @@ fn reply_table(args: &Arguments<'_>, is_error: bool) -> mlua::Result<Table> {
     Ok(table)
 }
 
-fn log<H: Host>(args: &Arguments<'_>, run_state: &RunState<H>) -> mlua::Result<()> {
+fn log<H: Host>(args: &Arguments<'_>, execution: &ExecutionState<H>) -> mlua::Result<()> {
     if args.len() < 2 {
         return Err(reply_error("redis.log() requires two arguments or more."));
     }
@@ -355,7 +355,7 @@ fn log<H: Host>(args: &Arguments<'_>, run_state: &RunState<H>) -> mlua::Result<(
             message.extend_from_slice(&text.as_bytes());
         }
     }
-    if let Some(host) = &mut *run_state.host.borrow_mut() {
+    if let Some(host) = &mut *execution.host.borrow_mut() {
         host.log(level, &message);
     }
     Ok(())
@@ -367,9 +367,9 @@ pub(crate) fn add_random<H: 'static>(
     lua: &Lua,
     math: &Table,
     meter: &Rc<Meter>,
-    run_state: &Rc<RunState<H>>,
+    execution: &Rc<ExecutionState<H>>,
 ) -> mlua::Result<()> {
-    let shared = Rc::clone(run_state);
+    let shared = Rc::clone(execution);
     add(lua, math, meter, "random", move |args| {
         let (lua, run_meter) = (args.lua, args.meter);
         if shared.host.borrow().is_none() {
@@ -389,7 +389,7 @@ pub(crate) fn add_random<H: 'static>(
         let width = f64::from(high) - f64::from(low) + 1.0;
         Ok((uniform * width).floor() + f64::from(low))
     })?;
-    let shared = Rc::clone(run_state);
+    let shared = Rc::clone(execution);
     add(lua, math, meter, "randomseed", move |args| {
         if shared.host.borrow().is_none() {
             return Err(raise(args.lua, "math.randomseed can only be called inside a script invocation"));

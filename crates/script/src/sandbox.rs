@@ -2,8 +2,8 @@
 //!
 //! Lua 5.1 has no read-only tables, so scripts see each library through an empty proxy table. The globals
 //! are a proxy too: one for all scripts, whose backing table has the current `KEYS` and `ARGV`, and one for
-//! all functions. After each run, [`Sandbox::reset`] checks that the proxies are still empty. If they aren't,
-//! the state is discarded.
+//! all functions. After each execution, [`Sandbox::reset`] checks that the proxies are still empty. If they
+//! aren't, the state is discarded.
 //!
 //! A script must never get a reference to a shared backing table: all runs on a state share them, whoever
 //! their users are.
@@ -16,7 +16,7 @@ use crate::limits::{
     BYTES_PER_INSTRUCTION, ERROR_COST, HOOK_INTERVAL, Meter, RETAINED_BYTES_MAX, VALUE_COST,
 };
 use crate::numbers;
-use crate::redis::{self, RunState};
+use crate::redis::{self, ExecutionState};
 use crate::stdlib::{self, natives};
 use mlua::state::{GcIncParams, GcMode};
 use mlua::{
@@ -32,7 +32,7 @@ const CLOCK_INSTRUCTIONS_PER_SECOND: f64 = 1e8;
 /// The collector's pause: a cycle starts when memory reaches this percentage of what survived the last one.
 const COLLECT_AT_PERCENT: i32 = 150;
 
-/// The least garbage for which an interpreter for short runs starts a collection.
+/// The least garbage for which an interpreter for short scripts starts a collection.
 const GARBAGE_BYTES_MIN: usize = 256 << 10;
 
 /// Lua functions that scripts get unchanged. `getfenv` and `setfenv` are excluded, because they would let a
@@ -41,7 +41,7 @@ const GARBAGE_BYTES_MIN: usize = 256 << 10;
 const PASSTHROUGH: &[&str] =
     &["assert", "error", "getmetatable", "ipairs", "next", "rawequal", "select", "type"];
 
-/// A Lua state with the whole script API, reusable for any number of runs.
+/// A Lua state with the whole script API, reusable for any number of executions.
 #[derive(Debug)]
 pub(crate) struct Sandbox {
     /// The state.
@@ -50,7 +50,7 @@ pub(crate) struct Sandbox {
     xpcall: Function,
     /// The prelude's `xpcall` for a function with two arguments.
     invoke: Function,
-    /// The error handler of every run.
+    /// The error handler of every execution.
     handler: Function,
     scripts: Globals,
     functions: Globals,
@@ -58,7 +58,7 @@ pub(crate) struct Sandbox {
     names: [LuaString; 3],
     /// The globals' backing table while a library loads.
     loading: Table,
-    /// The size of the heap after the last collection between runs.
+    /// The size of the heap after the last collection between executions.
     live_bytes: Cell<usize>,
     proxies: Rc<Proxies>,
     read_only: Function,
@@ -67,7 +67,7 @@ pub(crate) struct Sandbox {
     hidden_metatable: Value,
     /// A weak map from objects to the ids that replace their addresses in `tostring`.
     object_ids: Table,
-    /// The prelude's functions, and the environment that they must still have after a run.
+    /// The prelude's functions, and the environment that they must still have after an execution.
     glue: Vec<Function>,
     glue_environment: Table,
 }
@@ -77,7 +77,7 @@ pub(crate) struct Sandbox {
 struct Proxies {
     /// Each proxy's address, the proxy and its backing table.
     tables: RefCell<Vec<(*const c_void, Table, Table)>>,
-    /// The last id that `fake_address` assigned in this run.
+    /// The last id that `fake_address` assigned in this execution.
     last_object_id: Cell<u32>,
 }
 
@@ -95,7 +95,7 @@ impl Proxies {
 /// The globals of all scripts, or of all functions.
 #[derive(Debug)]
 struct Globals {
-    /// The proxy that a run sees as `_G`.
+    /// The proxy that an execution sees as `_G`.
     visible: Table,
     /// Its backing table. No entry is ever removed, so the order of `pairs(_G)` doesn't change.
     backing: Table,
@@ -111,7 +111,10 @@ impl Globals {
 
 impl Sandbox {
     /// Creates a Lua state and installs the API.
-    pub fn new<H: Host + 'static>(meter: &Rc<Meter>, run_state: &Rc<RunState<H>>) -> mlua::Result<Self> {
+    pub fn new<H: Host + 'static>(
+        meter: &Rc<Meter>,
+        execution: &Rc<ExecutionState<H>>,
+    ) -> mlua::Result<Self> {
         let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::default())?;
         // Lua 5.1 has no emergency collection at the memory limit, and its steps don't scale with the size of
@@ -126,7 +129,7 @@ impl Sandbox {
         let weak = lua.create_table()?;
         weak.raw_set("__mode", "k")?;
         ids.set_metatable(Some(weak))?;
-        let shared = Rc::clone(run_state);
+        let shared = Rc::clone(execution);
         let mut sandbox = Self {
             xpcall: lua.globals().raw_get("xpcall")?,
             invoke: absent.clone(),
@@ -146,8 +149,8 @@ impl Sandbox {
         };
         sandbox.hidden_metatable = Value::Table(sandbox.read_only_proxy(&sandbox.lua.create_table()?)?);
         let api = sandbox.lua.create_table()?;
-        sandbox.add_language(&api, meter, run_state)?;
-        sandbox.add_libraries(&api, meter, run_state)?;
+        sandbox.add_language(&api, meter, execution)?;
+        sandbox.add_libraries(&api, meter, execution)?;
         let missing = sandbox.lua.create_table()?;
         missing.raw_set("__index", absent)?;
         for globals in [&sandbox.scripts, &sandbox.functions] {
@@ -158,13 +161,13 @@ impl Sandbox {
         }
         sandbox.set_variables(Value::Boolean(false), Value::Boolean(false))?;
 
-        let redis = redis::table_for_loading(&sandbox.lua, meter, run_state)?;
+        let redis = redis::table_for_loading(&sandbox.lua, meter, execution)?;
         redis.set_metatable(Some(missing.clone()))?;
         let redis = sandbox.read_only_proxy(&redis)?;
         sandbox.loading.raw_set("server", &redis)?;
         sandbox.loading.raw_set("redis", redis)?;
         sandbox.loading.set_metatable(Some(missing))?;
-        if meter.short_runs {
+        if meter.short_scripts {
             sandbox.lua.gc_stop();
         }
         Ok(sandbox)
@@ -192,7 +195,7 @@ impl Sandbox {
         &mut self,
         api: &Table,
         meter: &Rc<Meter>,
-        run_state: &Rc<RunState<H>>,
+        execution: &Rc<ExecutionState<H>>,
     ) -> mlua::Result<()> {
         let lua = self.lua.clone();
         let globals = lua.globals();
@@ -204,7 +207,7 @@ impl Sandbox {
         self.add_table_functions(api, meter)?;
 
         let coroutine: Table = globals.raw_get("coroutine")?;
-        let (safe, invoke, pcall) = self.prelude(&coroutine, meter, run_state)?;
+        let (safe, invoke, pcall) = self.prelude(&coroutine, meter, execution)?;
         for name in ["resume", "create", "wrap"] {
             coroutine.raw_set(name, safe.raw_get::<Value>(name)?)?;
         }
@@ -216,12 +219,12 @@ impl Sandbox {
             self.glue.push(pair?.1);
         }
         self.invoke = invoke;
-        api.raw_set("tostring", self.tostring(meter, run_state, &pcall)?)?;
+        api.raw_set("tostring", self.tostring(meter, execution, &pcall)?)?;
         let (string, iterator) = (globals.raw_get("string")?, safe.raw_get("iterator")?);
-        stdlib::patterns::add(&lua, &string, meter, run_state, &pcall, iterator)?;
+        stdlib::patterns::add(&lua, &string, meter, execution, &pcall, iterator)?;
         let callbacks =
             natives::Callbacks { pcall, less: safe.raw_get("less")?, hooked: safe.raw_get("hooked")? };
-        callbacks.wrap_table(&lua, &globals.raw_get("table")?, meter, run_state)?;
+        callbacks.wrap_table(&lua, &globals.raw_get("table")?, meter, execution)?;
 
         // Scripts don't control the collector, and the amount of garbage isn't deterministic.
         add(&lua, api, meter, "collectgarbage", |_| Ok(0))?;
@@ -232,12 +235,12 @@ impl Sandbox {
     fn tostring<H: 'static>(
         &self,
         meter: &Rc<Meter>,
-        run_state: &Rc<RunState<H>>,
+        execution: &Rc<ExecutionState<H>>,
         pcall: &Function,
     ) -> mlua::Result<Function> {
         let native: Function = self.lua.globals().raw_get("tostring")?;
         let (ids, proxies) = (self.object_ids.clone(), Rc::clone(&self.proxies));
-        let (run_state, pcall) = (Rc::clone(run_state), pcall.clone());
+        let (execution, pcall) = (Rc::clone(execution), pcall.clone());
         metered(&self.lua, meter, "tostring", move |args| {
             args.check(args.len() > 0, 1, "value expected")?;
             let message = match args.value(1) {
@@ -248,7 +251,7 @@ impl Sandbox {
                     Some(name) => name,
                     None => {
                         let called = pcall.call((&native, value.clone()))?;
-                        return pcall_result(&run_state, called);
+                        return pcall_result(&execution, called);
                     }
                 },
             };
@@ -261,11 +264,11 @@ impl Sandbox {
         &mut self,
         coroutine: &Table,
         meter: &Rc<Meter>,
-        run_state: &Rc<RunState<H>>,
+        execution: &Rc<ExecutionState<H>>,
     ) -> mlua::Result<(Table, Function, Function)> {
         let lua = &self.lua;
         let globals = lua.globals();
-        let (shared_meter, shared_state) = (Rc::clone(meter), Rc::clone(run_state));
+        let (shared_meter, shared_state) = (Rc::clone(meter), Rc::clone(execution));
         let inspect_error = lua.create_function(move |lua, value: Value| {
             // `error` and `assert` have copied the message.
             let bytes = value.as_string().map_or(0, |message| message.as_bytes().len());
@@ -366,12 +369,12 @@ impl Sandbox {
         &self,
         api: &Table,
         meter: &Rc<Meter>,
-        run_state: &Rc<RunState<H>>,
+        execution: &Rc<ExecutionState<H>>,
     ) -> mlua::Result<()> {
         let lua = &self.lua;
         let globals = lua.globals();
         let math: Table = globals.raw_get("math")?;
-        redis::add_random(lua, &math, meter, run_state)?;
+        redis::add_random(lua, &math, meter, execution)?;
         let table: Table = globals.raw_get("table")?;
         let string: Table = globals.raw_get("string")?;
         natives::wrap_string(lua, &string, meter)?;
@@ -391,7 +394,7 @@ impl Sandbox {
             ("cmsgpack", stdlib::msgpack::table(lua, meter)?),
             ("struct", stdlib::structs::table(lua, meter)?),
             ("bit", stdlib::bits::table(lua, meter)?),
-            ("redis", redis::table(lua, meter, run_state)?),
+            ("redis", redis::table(lua, meter, execution)?),
         ];
         for (name, table) in all {
             api.raw_set(name, self.read_only_proxy(&table)?)?;
@@ -422,7 +425,7 @@ impl Sandbox {
     /// Puts the meter's limits in force for a new run.
     pub fn begin(&self, meter: &Rc<Meter>) -> mlua::Result<()> {
         meter.limit_heap(&self.lua)?;
-        // Setting the hook restarts its count, which would otherwise carry over from the last run.
+        // Setting the hook restarts its count, which would otherwise carry over from the last execution.
         let (triggers, meter) = (HookTriggers::new().every_nth_instruction(HOOK_INTERVAL), Rc::clone(meter));
         self.lua.set_global_hook(triggers, move |lua, _| {
             meter.charge_interval(lua).map(|()| VmState::Continue).map_err(stop)
@@ -440,7 +443,7 @@ impl Sandbox {
         let limit = self.lua.set_memory_limit(0)?;
         self.set_variables(Value::Table(keys), Value::Table(arguments))?;
         self.lua.set_memory_limit(limit)?;
-        // Chunks loaded during the run get these globals.
+        // Chunks loaded during the execution get these globals.
         self.lua.set_globals(self.scripts.visible.clone())?;
         self.xpcall.call((script, &self.handler))
     }
@@ -465,8 +468,8 @@ impl Sandbox {
         self.invoke.call((callback, &self.handler, keys, arguments))
     }
 
-    /// Drops the last run's values. Returns false if the state must be discarded, because the run left a
-    /// trace in it or because it is too large.
+    /// Drops the last execution's values. Returns false if the state must be discarded, because the execution
+    /// left a trace in it or because it is too large.
     pub fn reset(&self, meter: &Meter) -> mlua::Result<bool> {
         let lua = &self.lua;
         lua.set_memory_limit(0)?;
@@ -483,10 +486,10 @@ impl Sandbox {
         }
         let with_garbage = |live: usize| live / 100 * COLLECT_AT_PERCENT as usize + GARBAGE_BYTES_MIN;
         let bytes_max =
-            if meter.short_runs { with_garbage(self.live_bytes.get()) } else { RETAINED_BYTES_MAX };
+            if meter.short_scripts { with_garbage(self.live_bytes.get()) } else { RETAINED_BYTES_MAX };
         if lua.used_memory() > bytes_max {
             lua.gc_collect()?;
-            if meter.short_runs {
+            if meter.short_scripts {
                 // A collection restarts the collector.
                 lua.gc_stop();
             }
@@ -534,7 +537,10 @@ fn copy_of(args: &Arguments<'_>, table: &Table) -> mlua::Result<Table> {
 }
 
 /// Converts the results of `pcall` to the function's first value, or to the error that it raised.
-pub(crate) fn pcall_result<H>(run_state: &RunState<H>, (ok, value): (bool, Value)) -> mlua::Result<Value> {
+pub(crate) fn pcall_result<H>(
+    execution: &ExecutionState<H>,
+    (ok, value): (bool, Value),
+) -> mlua::Result<Value> {
     match (ok, value) {
         (true, value) => Ok(value),
         (false, Value::Error(error)) => Err(*error),
@@ -542,7 +548,7 @@ pub(crate) fn pcall_result<H>(run_state: &RunState<H>, (ok, value): (bool, Value
             Err(Error::MemoryError(String::from_utf8_lossy(OUT_OF_MEMORY).into()))
         }
         (false, value) => {
-            *run_state.stashed_error.borrow_mut() = Some(value);
+            *execution.stashed_error.borrow_mut() = Some(value);
             Err(ScriptError::Stashed.into())
         }
     }

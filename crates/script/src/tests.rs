@@ -1,4 +1,4 @@
-//! Tests of the script API, of the sandbox and its limits, and of isolation between runs.
+//! Tests of the script API, of the sandbox and its limits, and of isolation between executions.
 
 use crate::host::LogLevel;
 use crate::limits::{Limits, SPECULATIVE_INSTRUCTIONS_MAX, StopReason};
@@ -15,7 +15,7 @@ mod advisories;
 /// Conversions and library functions count against the budget and see the kill flag.
 mod metering;
 /// The reuse of a Lua state, and the bounds that a thread with other work relies on.
-mod short_runs;
+mod short_scripts;
 
 /// A host with a few string commands.
 #[derive(Debug, Default)]
@@ -250,7 +250,7 @@ fn memory_limit_cannot_be_caught() {
 }
 
 /// By default, Lua 5.1's collector waits until memory has doubled, even if that is past the limit. Garbage
-/// from earlier runs must not count either.
+/// from earlier executions must not count either.
 #[test]
 fn garbage_does_not_count_against_the_memory_limit() {
     let mut interpreter = Interpreter::new();

@@ -21,7 +21,7 @@ use crate::peers::Links;
 use base::{Core, Outbox, Time};
 use bytes::BytesMut;
 use node::api::{ClientId, Effect, Input, Level, MigrateOutcome};
-use shard::scripting::ScriptJob;
+use shard::scripting::ScriptTask;
 use status::Status;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -98,7 +98,7 @@ pub struct Engine<C> {
     links: Rc<Links>,
     pending_joins: Rc<PendingJoins>,
     disk: Box<dyn Fn(DiskRequest)>,
-    workers: Box<dyn Fn(Box<ScriptJob>)>,
+    workers: Box<dyn Fn(Box<ScriptTask>)>,
     clock_jumps: ClockJumpDetector,
     traffic: RefCell<Traffic>,
     flusher: Cell<Option<Waker>>,
@@ -117,7 +117,7 @@ impl<C: NodeCore> Engine<C> {
         core: C,
         links: Rc<Links>,
         disk: Box<dyn Fn(DiskRequest)>,
-        workers: Box<dyn Fn(Box<ScriptJob>)>,
+        workers: Box<dyn Fn(Box<ScriptTask>)>,
         counts: ClientCounts,
     ) -> (Rc<Self>, oneshot::Receiver<ExitReason>) {
         let (exit, exited) = oneshot::channel();
@@ -299,16 +299,16 @@ impl<C: NodeCore> Engine<C> {
                 self.traffic.borrow_mut().disk += 1;
                 (self.disk)(request);
             }
-            Effect::Migrate { job, address, timeout, bytes, replies } => {
+            Effect::Migrate { id, address, timeout, bytes, replies } => {
                 let engine = self.clone();
                 tokio::task::spawn_local(async move {
                     let migrate = move || send_migration(&address, timeout, &bytes, replies);
                     let outcome =
                         tokio::task::spawn_blocking(migrate).await.unwrap_or(MigrateOutcome::Unreachable);
-                    engine.step(clock::now(), Input::Migrated { job, outcome });
+                    engine.step(clock::now(), Input::Migrated { id, outcome });
                 });
             }
-            Effect::ScriptJob(work) => (self.workers)(work),
+            Effect::ScriptTask(work) => (self.workers)(work),
             Effect::LongOperation(operation) => {
                 let engine = self.clone();
                 tokio::task::spawn_local(async move {

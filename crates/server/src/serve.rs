@@ -19,7 +19,7 @@ use crate::workers::Workers;
 use base::{Duration, Time};
 use node::Node;
 use node::api::Input;
-use shard::scripting::ScriptJob;
+use shard::scripting::ScriptTask;
 use status::Status;
 use std::path::Path;
 use std::rc::Rc;
@@ -211,10 +211,10 @@ async fn forward_disk_completions(
 /// Passes finished scripts to the node.
 async fn forward_script_results(
     engine: Rc<Engine<Node>>,
-    mut script_results: mpsc::UnboundedReceiver<Box<ScriptJob>>,
+    mut script_results: mpsc::UnboundedReceiver<Box<ScriptTask>>,
 ) {
     while let Some(work) = script_results.recv().await {
-        engine.step(clock::now(), Input::ScriptJobDone(work));
+        engine.step(clock::now(), Input::ScriptTaskDone(work));
     }
 }
 

@@ -5,7 +5,7 @@
 //! can't be interrupted (an operator on a huge string, the compiler, one slow command), so a supervisor
 //! replaces a worker that stays busy with a killed script.
 
-use shard::scripting::{ScriptJob, ScriptRunner};
+use shard::scripting::{ScriptRunner, ScriptTask};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,12 +33,12 @@ const STACK_BYTES: usize = 16 << 20;
 /// The handle for submitting scripts.
 #[derive(Clone, Debug)]
 pub struct Workers {
-    work: Sender<Box<ScriptJob>>,
+    work: Sender<Box<ScriptTask>>,
 }
 
 impl Workers {
     /// Starts the pool. `done` is called with each finished script, on a worker thread.
-    pub fn spawn(done: impl Fn(Box<ScriptJob>) + Clone + Send + 'static) -> io::Result<Self> {
+    pub fn spawn(done: impl Fn(Box<ScriptTask>) + Clone + Send + 'static) -> io::Result<Self> {
         let count = thread::available_parallelism().map_or(1, usize::from).clamp(1, WORKERS_MAX);
         let (work, queue) = channel();
         let mut pool = Pool::start(count, queue, done)?;
@@ -52,7 +52,7 @@ impl Workers {
     }
 
     /// Queues a script without blocking.
-    pub fn submit(&self, work: Box<ScriptJob>) {
+    pub fn submit(&self, work: Box<ScriptTask>) {
         // The workers are gone only at shutdown.
         let _ = self.work.send(work);
     }
@@ -68,15 +68,15 @@ trait Task: Send + 'static {
     fn kill_flag(&self) -> Arc<AtomicBool>;
 }
 
-impl Task for Box<ScriptJob> {
+impl Task for Box<ScriptTask> {
     type State = ScriptRunner;
 
     fn run(&mut self, state: &mut ScriptRunner) {
-        ScriptJob::run(self, state);
+        ScriptTask::run(self, state);
     }
 
     fn kill_flag(&self) -> Arc<AtomicBool> {
-        ScriptJob::kill_flag(self)
+        ScriptTask::kill_flag(self)
     }
 }
 

@@ -21,6 +21,6 @@ pub struct Page {
     pub group: GroupId,
     /// The call of the function. Its keys are those listed, some of which may be gone by the time it runs.
     pub script: Script,
-    /// The checkpoint after the page, without the counts and the result that the run adds.
+    /// The checkpoint after the page, without the counts and the result that the execution adds.
     pub checkpoint: Checkpoint,
 }

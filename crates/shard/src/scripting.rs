@@ -1,7 +1,7 @@
-//! Runs commands and scripts in a workspace: on the engine's thread if they are short, and otherwise as a job
-//! that the driver runs on a worker. Scripts and libraries are compiled in such jobs too.
+//! Runs commands and scripts in a workspace: on the engine's thread if they are short, and otherwise as a
+//! task that the driver runs on a worker. Scripts and libraries are compiled in such tasks too.
 //!
-//! A job's result depends only on the job's contents. The driver hands the job back when it is done.
+//! A task's result depends only on the task's contents. The driver hands the task back when it is done.
 //!
 //! `step` defines what is run, `execute` runs it, and `host` serves `redis.call`. `effects` and `call_log`
 //! record what a script does besides writing. `read_ahead` guesses which keys a paused script needs next.
@@ -37,54 +37,54 @@ pub struct ScriptRunner {
     spent: u64,
 }
 
-/// A job for a `ScriptRunner`.
+/// A task for a `ScriptRunner`.
 #[derive(Debug)]
-pub struct ScriptJob {
+pub struct ScriptTask {
     /// The work, and afterwards its result.
-    pub task: Task,
-    /// Set to abort the job.
+    pub work: Work,
+    /// Set to abort the task.
     pub killed: Arc<AtomicBool>,
 }
 
-/// The work of a job.
+/// The work of a task.
 #[derive(Debug)]
-pub enum Task {
+pub enum Work {
     /// Runs commands and scripts in order in a workspace.
-    Run(Box<RunTask>),
+    Execute(Box<ExecutionTask>),
     /// Checks whether a script compiles.
     Check {
-        /// The requester's id for the job.
-        job: u64,
+        /// The requester's id for the task.
+        id: u64,
         /// The script.
         text: Bytes,
-        /// Its SHA-1 or the error, once the job has run.
+        /// Its SHA-1 or the error, once the task has run.
         result: Option<Result<Sha, String>>,
     },
     /// Loads libraries to find their functions.
     Load {
-        /// The requester's id for the job.
-        job: u64,
+        /// The requester's id for the task.
+        id: u64,
         /// The code of the libraries.
         texts: Vec<Bytes>,
-        /// Each library with its code, or the first error, once the job has run.
+        /// Each library with its code, or the first error, once the task has run.
         result: Option<Result<Vec<(Library, Bytes)>, String>>,
     },
 }
 
-/// One run of an optimistic transaction, or the part of it between two pauses.
+/// One execution of an optimistic transaction, or the part of it between two pauses.
 #[derive(Debug)]
-pub struct RunTask {
+pub struct ExecutionTask {
     /// The transaction's id.
-    pub run: u64,
+    pub id: u64,
     /// The round within the transaction.
     pub round: u32,
     /// The first two states go to the worker, and the others come back.
-    pub state: RunState,
+    pub state: ExecutionStage,
 }
 
-/// The state of a `RunTask`.
+/// The state of an `ExecutionTask`.
 #[derive(Debug)]
-pub enum RunState {
+pub enum ExecutionStage {
     /// Not started.
     New {
         /// The keys that are loaded so far.
@@ -97,47 +97,48 @@ pub enum RunState {
         pauses: bool,
     },
     /// To be continued with what it has needed.
-    Resumed(PausedRun, Supplies),
+    Resumed(PausedExecution, Supplies),
     /// Waiting for keys or answers.
-    Paused(PausedRun, Needs),
+    Paused(PausedExecution, Needs),
     /// Ended.
     Ended(Box<Workspace>, Execution),
     /// Ended without its workspace, because the system has refused it a stack.
     Lost,
 }
 
-/// A run that waits in the middle of a command. Dropping it aborts it.
-pub type PausedRun = Coroutine<Supplies, Needs, (Box<Workspace>, Execution)>;
+/// An execution that waits in the middle of a command. Dropping it aborts it.
+pub type PausedExecution = Coroutine<Supplies, Needs, (Box<Workspace>, Execution)>;
 
 impl ScriptRunner {
     /// A runner for the engine's thread, which stops a script before any step that could stall it.
     pub fn for_engine() -> Self {
-        Self { interpreter: Interpreter::for_short_runs(), spent: 0 }
+        Self { interpreter: Interpreter::for_short_scripts(), spent: 0 }
     }
 }
 
-impl ScriptJob {
-    /// Identifies the job in the simulator's trace.
+impl ScriptTask {
+    /// Identifies the task in the simulator's trace.
     pub fn trace_id(&self) -> (u64, u64) {
-        match &self.task {
-            Task::Run(task) => (task.run, task.round.into()),
-            Task::Check { job, .. } | Task::Load { job, .. } => (*job, u64::MAX),
+        match &self.work {
+            Work::Execute(task) => (task.id, task.round.into()),
+            Work::Check { id, .. } | Work::Load { id, .. } => (*id, u64::MAX),
         }
     }
 
-    /// The flag that aborts the job. It is set by a kill command or a timeout.
+    /// The flag that aborts the task. It is set by a kill command or a timeout.
     pub fn kill_flag(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.killed)
     }
 
-    /// Runs the job and stores its result in it.
+    /// Runs the task and stores its result in it.
     pub fn run(&mut self, runner: &mut ScriptRunner) {
-        match &mut self.task {
-            Task::Run(task) => {
-                task.state = std::mem::replace(&mut task.state, RunState::Lost).advance(runner, &self.killed)
+        match &mut self.work {
+            Work::Execute(task) => {
+                task.state =
+                    std::mem::replace(&mut task.state, ExecutionStage::Lost).advance(runner, &self.killed)
             }
-            Task::Check { text, result, .. } => *result = Some(runner.interpreter.check(text)),
-            Task::Load { texts, result, .. } => {
+            Work::Check { text, result, .. } => *result = Some(runner.interpreter.check(text)),
+            Work::Load { texts, result, .. } => {
                 let load = |text: &Bytes| Ok((runner.interpreter.load(text, &self.killed)?, text.clone()));
                 *result = Some(texts.iter().map(load).collect());
             }
@@ -145,13 +146,13 @@ impl ScriptJob {
     }
 }
 
-impl RunState {
+impl ExecutionStage {
     fn advance(self, runner: &mut ScriptRunner, killed: &Arc<AtomicBool>) -> Self {
         let progress = match self {
-            RunState::New { workspace, mut steps, context, pauses: false } => Ok(Progress::Returned(
+            ExecutionStage::New { workspace, mut steps, context, pauses: false } => Ok(Progress::Returned(
                 runner.execute(workspace, &mut steps, &context, &Place::Worker, killed),
             )),
-            RunState::New { workspace, mut steps, context, pauses: true } => {
+            ExecutionStage::New { workspace, mut steps, context, pauses: true } => {
                 let killed = Arc::clone(killed);
                 // It needs its own Lua state, because the worker runs other scripts while it waits.
                 Coroutine::start(STACK_BYTES, move |yielder| {
@@ -159,20 +160,20 @@ impl RunState {
                     ScriptRunner::default().execute(workspace, &mut steps, &context, &place, &killed)
                 })
             }
-            RunState::Resumed(paused, supplies) => Ok(paused.resume(supplies)),
-            RunState::Paused(..) | RunState::Ended(..) | RunState::Lost => return self,
+            ExecutionStage::Resumed(paused, supplies) => Ok(paused.resume(supplies)),
+            ExecutionStage::Paused(..) | ExecutionStage::Ended(..) | ExecutionStage::Lost => return self,
         };
         match progress {
-            Ok(Progress::Yielded(paused, needs)) => RunState::Paused(paused, needs),
-            Ok(Progress::Returned((workspace, execution))) => RunState::Ended(workspace, execution),
-            Err(_) => RunState::Lost,
+            Ok(Progress::Yielded(paused, needs)) => ExecutionStage::Paused(paused, needs),
+            Ok(Progress::Returned((workspace, execution))) => ExecutionStage::Ended(workspace, execution),
+            Err(_) => ExecutionStage::Lost,
         }
     }
 
-    /// The execution of a run that can't pause.
+    /// The outcome of an execution that can't pause.
     pub fn into_execution(self) -> Execution {
         match self {
-            RunState::Ended(_, execution) => execution,
+            ExecutionStage::Ended(_, execution) => execution,
             _ => {
                 Execution { results: Vec::new(), halt: Some(Halt::Failed(RequestError::TimedOut.to_resp())) }
             }

@@ -61,14 +61,14 @@ pub struct Workspace {
     answers: BTreeMap<Question, Bytes>,
     /// Whether a script is running on it.
     pub(crate) in_script: bool,
-    /// Whether any run has begun.
+    /// Whether any execution has begun.
     has_begun: bool,
-    run: Run,
+    execution: ExecutionState,
 }
 
-/// The state of one run, which [`Workspace::begin`] resets.
+/// The state of one execution, which [`Workspace::begin`] resets.
 #[derive(Debug)]
-struct Run {
+struct ExecutionState {
     now: UnixMillis,
     keyspace: Keyspace,
     writes: WriteLog,
@@ -112,7 +112,7 @@ pub struct Layout {
 /// The reason why a command produced no reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Halt {
-    /// It needs keys or answers. Unless the run is spoiled, it has had no effect, and may be repeated.
+    /// It needs keys or answers. Unless the execution is spoiled, it has had no effect, and may be repeated.
     Missing(Needs),
     /// A key has changed since it was loaded.
     Conflict,
@@ -122,7 +122,7 @@ pub enum Halt {
     Failed(Bytes),
 }
 
-impl Run {
+impl ExecutionState {
     fn new(layout: &Layout, now: UnixMillis) -> Self {
         let mut keyspace = Keyspace::new(layout.hash_key);
         keyspace.set_encodings(layout.encodings);
@@ -147,9 +147,9 @@ impl Run {
 impl Workspace {
     /// An empty workspace. `seed` determines the random choices of its commands.
     pub fn new(layout: Layout, seed: u64) -> Self {
-        let run = Run { is_spoiled: true, ..Run::new(&layout, UnixMillis(0)) };
+        let execution = ExecutionState { is_spoiled: true, ..ExecutionState::new(&layout, UnixMillis(0)) };
         let (keys, answers) = (KeyTable::default(), BTreeMap::new());
-        Self { layout, seed, keys, bytes: 0, answers, in_script: false, has_begun: false, run }
+        Self { layout, seed, keys, bytes: 0, answers, in_script: false, has_begun: false, execution }
     }
 
     /// The transaction that runs `commands` on their one key, on condition that it doesn't exist. It isn't
@@ -171,7 +171,7 @@ impl Workspace {
     /// Ends the workspace. Returns the values that local shards have shared with it, each with its group.
     pub fn into_shared(mut self) -> impl Iterator<Item = (GroupId, SharedValue)> {
         // Drop the keyspace first, so that a shard taking a value back sees whether it is still shared.
-        drop(self.run);
+        drop(self.execution);
         self.keys.drain().filter_map(move |fetched| {
             let Some(read_set::Value::Shared(shared)) = fetched.content?.value else { return None };
             shared.is_collection().then(|| (self.layout.slots.group_of_key(&fetched.key), shared))
@@ -188,7 +188,8 @@ impl Workspace {
         self.keys.get(database, key).is_some()
     }
 
-    /// The keys that the run has accessed, each with the level at which another attempt should fetch it.
+    /// The keys that the execution has accessed, each with the level at which another attempt should fetch
+    /// it.
     pub fn accessed_keys(&self) -> impl Iterator<Item = (DatabaseKey, FetchLevel)> {
         self.keys.iter().filter(|loaded| loaded.is_touched.get()).map(|loaded| {
             let FetchedKey { database, key, content, .. } = &loaded.fetched;
@@ -203,9 +204,9 @@ impl Workspace {
         })
     }
 
-    /// The databases whose keys the run has listed or counted.
+    /// The databases whose keys the execution has listed or counted.
     pub fn listed_databases(&self) -> impl Iterator<Item = DatabaseId> {
-        self.run.listings.iter().map(|(_, (command, ..))| command.database)
+        self.execution.listings.iter().map(|(_, (command, ..))| command.database)
     }
 
     /// The approximate number of bytes copied for it.
@@ -215,17 +216,17 @@ impl Workspace {
 
     /// The time at which its commands run.
     pub fn now(&self) -> UnixMillis {
-        self.run.now
+        self.execution.now
     }
 
     /// Whether the results of further commands don't count, so that only a new run can have one.
     pub fn is_spoiled(&self) -> bool {
-        self.run.is_spoiled
+        self.execution.is_spoiled
     }
 
-    /// Ends the run for further commands.
+    /// Ends the execution for further commands.
     pub(crate) fn spoil(&mut self) {
-        self.run.is_spoiled = true;
+        self.execution.is_spoiled = true;
     }
 
     /// Runs the next command and appends its reply to `out`. `replicas` are given on the engine's thread.
@@ -249,7 +250,7 @@ impl Workspace {
         if replicas.is_some() && self.walks_far(invocation, &named) {
             return Err(Halt::TooLong);
         }
-        let seed = seed_of(self.seed, self.run.commands + 1);
+        let seed = seed_of(self.seed, self.execution.commands + 1);
         if !has_values && named.iter().any(|key| self.is_withheld(key)) {
             self.run_remotely(invocation, &named, has_waited, seed, out)?;
         } else {
@@ -257,12 +258,12 @@ impl Workspace {
             while !self.execute(invocation, has_waited, seed, is_complete, replicas, out)? {}
             self.mark_diverged(invocation, &named, has_values);
         }
-        self.run.commands += 1;
-        self.run.grows |= spec.flags.has(Flags::DENYOOM);
+        self.execution.commands += 1;
+        self.execution.grows |= spec.flags.has(Flags::DENYOOM);
         // One shard's share is checked at the commit. This only bounds the memory.
-        if self.run.writes.bytes() > 2 * self.layout.write_bytes_max {
+        if self.execution.writes.bytes() > 2 * self.layout.write_bytes_max {
             return Err(Halt::Failed(write_set_too_large(
-                self.run.writes.bytes(),
+                self.execution.writes.bytes(),
                 self.layout.write_bytes_max,
             )));
         }
@@ -281,15 +282,15 @@ impl Workspace {
         out: &mut Vec<u8>,
     ) -> Result<bool, Halt> {
         let Invocation { spec, database, .. } = *invocation;
-        let (reply_at, writes_before) = (out.len(), self.run.writes.count());
+        let (reply_at, writes_before) = (out.len(), self.execution.writes.count());
         let mut db = RecordingView {
-            view: self.run.keyspace.database(database, self.run.now),
+            view: self.execution.keyspace.database(database, self.execution.now),
             database,
             layout: &self.layout,
             keys: (!is_complete).then_some(&self.keys),
             missing: RefCell::default(),
             needs_whole_shard: Cell::new(false),
-            writes: &mut self.run.writes,
+            writes: &mut self.execution.writes,
         };
         let mut context = command::Context {
             has_waited,
@@ -306,8 +307,8 @@ impl Workspace {
             return Ok(true);
         }
         out.truncate(reply_at);
-        let has_written = self.run.writes.count() > writes_before;
-        self.run.is_spoiled |= has_written;
+        let has_written = self.execution.writes.count() > writes_before;
+        self.execution.is_spoiled |= has_written;
         let needs = self.load_missing(missing, replicas)?;
         if needs.is_empty() && !has_written { Ok(false) } else { Err(Halt::Missing(needs)) }
     }
@@ -328,7 +329,7 @@ impl Workspace {
         if !moves && !work::may_walk(spec) {
             return false;
         }
-        let db = self.run.keyspace.database(database, self.run.now);
+        let db = self.execution.keyspace.database(database, self.execution.now);
         let moved = moves.then(|| db.key_info(args[1])).flatten().map_or(0, |info| info.memory_bytes);
         moved + work::walked_bytes(spec, args, &db) > INLINE_WORK_BYTES_MAX
     }
@@ -352,18 +353,18 @@ impl Workspace {
 
     /// Whether a command has run that is rejected when memory is full (`DENYOOM`).
     pub(crate) fn grows(&self) -> bool {
-        self.run.grows
+        self.execution.grows
     }
 
     /// Exempts the last command from the memory check. `before` is the value of `grows` before it ran.
     pub(crate) fn restore_grows(&mut self, before: bool) {
-        self.run.grows = before;
+        self.execution.grows = before;
     }
 
     /// The arguments with which a blocking command that found nothing must retry; see
     /// [`command::Spec::blocking_args`].
     pub(crate) fn blocking_args(&mut self, invocation: &Invocation<'_>) -> Option<Vec<Vec<u8>>> {
-        let view = self.run.keyspace.database(invocation.database, self.run.now);
+        let view = self.execution.keyspace.database(invocation.database, self.execution.now);
         invocation.spec.blocking_args(&view, &invocation.args)
     }
 
@@ -378,17 +379,17 @@ impl Workspace {
 
     /// The number of mutations so far.
     pub fn write_count(&self) -> usize {
-        self.run.writes.count()
+        self.execution.writes.count()
     }
 
     /// Their total size.
     pub(crate) fn write_bytes(&self) -> usize {
-        self.run.writes.bytes()
+        self.execution.writes.bytes()
     }
 
-    /// Ends the run, and discards all mutations but the first `count`.
+    /// Ends the execution, and discards all mutations but the first `count`.
     pub fn truncate_writes(&mut self, count: usize) {
-        self.run.writes.truncate(count);
+        self.execution.writes.truncate(count);
         self.spoil();
     }
 
@@ -400,16 +401,16 @@ impl Workspace {
             let part = parts.entry(self.layout.slots.group_of_key(key)).or_default();
             part.watched.push((*database, key.clone(), *version));
         }
-        for (group, listing) in &self.run.listings {
+        for (group, listing) in &self.execution.listings {
             parts.entry(*group).or_default().listings.push(listing.clone());
         }
-        for (group, command) in &self.run.deferred {
+        for (group, command) in &self.execution.deferred {
             parts.entry(*group).or_default().commands.push(command.clone());
         }
-        for (group, mutation) in self.run.writes.iter() {
+        for (group, mutation) in self.execution.writes.iter() {
             let part = parts.entry(group).or_default();
             part.push(mutation);
-            part.grows = self.run.grows;
+            part.grows = self.execution.grows;
         }
         parts
     }

@@ -187,7 +187,7 @@ pub struct World<P: Program> {
     now: u64,
     queue: Queue,
     hosts: Vec<Host<P>>,
-    /// Runs script jobs synchronously. No state carries over from one script to the next.
+    /// Runs script tasks synchronously. No state carries over from one script to the next.
     interpreter: shard::scripting::ScriptRunner,
     /// The host on which each node runs, or last ran.
     host_of: BTreeMap<NodeId, usize>,

@@ -197,7 +197,7 @@ fn entry_bytes(entry: &Entry) -> usize {
     }
 }
 
-/// Splits entries into runs that each fit a record.
+/// Splits entries into extents that each fit a record.
 pub fn split_entries(entries: &[Entry]) -> impl Iterator<Item = &[Entry]> {
     let mut rest = entries;
     std::iter::from_fn(move || {
@@ -213,9 +213,9 @@ pub fn split_entries(entries: &[Entry]) -> impl Iterator<Item = &[Entry]> {
             }
             count += 1;
         }
-        let (run, others) = rest.split_at(count);
+        let (extent, others) = rest.split_at(count);
         rest = others;
-        Some(run)
+        Some(extent)
     })
 }
 

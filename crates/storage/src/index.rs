@@ -19,7 +19,7 @@ pub struct Location {
 
 /// Consecutive live entries in one record. The record may hold more, which were overwritten or compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Run {
+pub struct Extent {
     /// The first live entry.
     pub first: Index,
     /// The last live entry.
@@ -46,7 +46,7 @@ pub struct Group {
     pub suspect: bool,
     /// The entry before the first stored one.
     base: (Index, Term),
-    runs: VecDeque<Run>,
+    extents: VecDeque<Extent>,
     /// The first index of each term, in order.
     terms: VecDeque<(Index, Term)>,
 }
@@ -58,15 +58,15 @@ pub struct Contents {
     pub identity: Option<Identity>,
     /// The replicas.
     pub groups: BTreeMap<GroupId, Group>,
-    /// The number of runs in each segment.
-    live_runs: BTreeMap<u32, u64>,
+    /// The number of extents in each segment.
+    live_extents: BTreeMap<u32, u64>,
 }
 
 impl Group {
     /// The last entry, or the base if the log is empty.
     pub fn last(&self) -> (Index, Term) {
-        match (self.runs.back(), self.terms.back()) {
-            (Some(run), Some((_, term))) => (run.last, *term),
+        match (self.extents.back(), self.terms.back()) {
+            (Some(extent), Some((_, term))) => (extent.last, *term),
             _ => self.base,
         }
     }
@@ -88,15 +88,15 @@ impl Group {
         self.terms.get(after.checked_sub(1)?).map(|(_, term)| *term)
     }
 
-    /// The runs, in order.
-    pub fn runs(&self) -> &VecDeque<Run> {
-        &self.runs
+    /// The extents, in order.
+    pub fn extents(&self) -> &VecDeque<Extent> {
+        &self.extents
     }
 
-    /// The run that contains `index`.
-    pub fn run_at(&self, index: Index) -> Option<&Run> {
-        let at = self.runs.partition_point(|run| run.last < index);
-        self.runs.get(at).filter(|run| run.first <= index)
+    /// The extent that contains `index`.
+    pub fn extent_at(&self, index: Index) -> Option<&Extent> {
+        let at = self.extents.partition_point(|extent| extent.last < index);
+        self.extents.get(at).filter(|extent| extent.first <= index)
     }
 
     /// Whether the log starts right after the snapshot. If not, entries are missing.
@@ -135,8 +135,8 @@ impl Group {
     }
 }
 
-fn release(live_runs: &mut BTreeMap<u32, u64>, run: &Run) {
-    let count = live_runs.get_mut(&run.location.segment).expect("every run is counted");
+fn release(live_extents: &mut BTreeMap<u32, u64>, extent: &Extent) {
+    let count = live_extents.get_mut(&extent.location.segment).expect("every extent is counted");
     *count -= 1;
 }
 
@@ -154,8 +154,8 @@ impl Contents {
     /// Removes a replica.
     pub fn remove(&mut self, group: GroupId) {
         if let Some(group) = self.groups.remove(&group) {
-            for run in &group.runs {
-                release(&mut self.live_runs, run);
+            for extent in &group.extents {
+                release(&mut self.live_extents, extent);
             }
         }
     }
@@ -163,16 +163,16 @@ impl Contents {
     /// Discards the entries from `first` on.
     pub fn truncate(&mut self, group: GroupId, first: Index) {
         let Some(group) = self.groups.get_mut(&group) else { return };
-        while let Some(run) = group.runs.back_mut() {
-            if run.last < first {
+        while let Some(extent) = group.extents.back_mut() {
+            if extent.last < first {
                 break;
             }
-            if run.first < first {
-                run.last = first.prev();
+            if extent.first < first {
+                extent.last = first.prev();
                 break;
             }
-            release(&mut self.live_runs, run);
-            group.runs.pop_back();
+            release(&mut self.live_extents, extent);
+            group.extents.pop_back();
         }
         while group.terms.back().is_some_and(|(start, _)| *start >= first) {
             group.terms.pop_back();
@@ -182,18 +182,18 @@ impl Contents {
     /// Discards the entries up to and including `through`, which has `term`.
     fn compact(&mut self, group: GroupId, through: Index, term: Term) {
         let Some(group) = self.groups.get_mut(&group) else { return };
-        while let Some(run) = group.runs.front_mut() {
-            if run.first > through {
+        while let Some(extent) = group.extents.front_mut() {
+            if extent.first > through {
                 break;
             }
-            if run.last > through {
-                run.first = through.next();
+            if extent.last > through {
+                extent.first = through.next();
                 break;
             }
-            release(&mut self.live_runs, run);
-            group.runs.pop_front();
+            release(&mut self.live_extents, extent);
+            group.extents.pop_front();
         }
-        if group.runs.is_empty() {
+        if group.extents.is_empty() {
             group.terms.clear();
         } else {
             let after = group.terms.partition_point(|(start, _)| *start <= through.next());
@@ -224,8 +224,8 @@ impl Contents {
                 newest = Some(term);
             }
         }
-        group.runs.push_back(Run { first, last, location });
-        *self.live_runs.entry(location.segment).or_default() += 1;
+        group.extents.push_back(Extent { first, last, location });
+        *self.live_extents.entry(location.segment).or_default() += 1;
     }
 
     /// Like `append`, for a replayed record. First checks the previous entry's term, which proves the log
@@ -325,14 +325,14 @@ impl Contents {
         }
     }
 
-    /// The number of live runs in `segment`.
-    pub fn live_runs(&self, segment: u32) -> u64 {
-        self.live_runs.get(&segment).copied().unwrap_or(0)
+    /// The number of live extents in `segment`.
+    pub fn live_extents(&self, segment: u32) -> u64 {
+        self.live_extents.get(&segment).copied().unwrap_or(0)
     }
 
     /// Drops the counter of a freed segment.
     pub fn forget_segment(&mut self, segment: u32) {
-        let count = self.live_runs.remove(&segment).unwrap_or(0);
+        let count = self.live_extents.remove(&segment).unwrap_or(0);
         invariant!(
             "a segment that is freed holds no live entry",
             count == 0,
@@ -342,12 +342,12 @@ impl Contents {
 
     /// Groups with entries in `segment`, which is the oldest.
     pub fn groups_in(&self, segment: u32) -> Vec<GroupId> {
-        if self.live_runs(segment) == 0 {
+        if self.live_extents(segment) == 0 {
             return Vec::new();
         }
         let mut found = Vec::new();
         for (id, group) in &self.groups {
-            if group.runs.front().is_some_and(|run| run.location.segment == segment) {
+            if group.extents.front().is_some_and(|extent| extent.location.segment == segment) {
                 found.push(*id);
             }
         }

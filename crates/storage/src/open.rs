@@ -137,10 +137,9 @@ impl<D: Disk> Store<D> {
         let Some(seal) = seal else { return Ok(Vec::new()) };
         let mut found: Vec<(GroupId, Index, Index)> = Vec::new();
         for (id, group) in &self.contents.groups {
-            let mut behind = group
-                .runs()
-                .iter()
-                .filter(|run| run.location.segment == seal.segment && run.location.offset >= seal.offset);
+            let mut behind = group.extents().iter().filter(|extent| {
+                extent.location.segment == seal.segment && extent.location.offset >= seal.offset
+            });
             if let Some(first) = behind.next() {
                 found.push((*id, first.first, group.last().0));
             }

@@ -10,7 +10,7 @@ use crate::op::{Identity, SnapshotRecord, Warning};
 use crate::record::HEADER_BYTES;
 use crate::recovery_scan;
 use crate::replay::Replay;
-use crate::salvage::{Salvage, Salvaged, SalvagedRun};
+use crate::salvage::{Salvage, Salvaged, SalvagedExtent};
 use crate::snapshot::{self, CHUNK_HEADER_BYTES, ChunkTable, Located};
 use crate::store::decode_append;
 use crate::unsynced::{UNSYNCED_FILE, entries_of};
@@ -48,14 +48,14 @@ pub struct StoredReplica {
     pub has_uncertain_tail: bool,
     /// Why a node wouldn't trust it. Its entries may then have gaps.
     pub damaged: Option<String>,
-    runs: Vec<SalvagedRun>,
+    extents: Vec<SalvagedExtent>,
     /// The entries that were acknowledged before their fsync, and are only in the side file.
     unsynced: Vec<Entry>,
 }
 
 /// Consecutive entries of a log.
 #[derive(Debug)]
-pub struct EntryRun {
+pub struct StoredEntries {
     /// The term of the entry before them, unless the index has checked it.
     pub previous_term: Option<Term>,
     /// The entries. Some may be older than the snapshot.
@@ -138,15 +138,15 @@ impl<D: Disk> Reader<D> {
     }
 
     /// The readable entries of a group, in order.
-    pub fn entries(&self, group: GroupId) -> impl Iterator<Item = Result<EntryRun, ReadError>> {
+    pub fn entries(&self, group: GroupId) -> impl Iterator<Item = Result<StoredEntries, ReadError>> {
         self.replicas.get(&group).into_iter().flat_map(move |replica| {
-            let unsynced = EntryRun { previous_term: None, entries: replica.unsynced.clone() };
-            replica.runs.iter().map(move |run| self.read_run(group, run)).chain([Ok(unsynced)])
+            let unsynced = StoredEntries { previous_term: None, entries: replica.unsynced.clone() };
+            replica.extents.iter().map(move |extent| self.read_extent(group, extent)).chain([Ok(unsynced)])
         })
     }
 
-    fn read_run(&self, group: GroupId, run: &SalvagedRun) -> Result<EntryRun, ReadError> {
-        let SalvagedRun { first, last, previous_term, location } = *run;
+    fn read_extent(&self, group: GroupId, extent: &SalvagedExtent) -> Result<StoredEntries, ReadError> {
+        let SalvagedExtent { first, last, previous_term, location } = *extent;
         let name = segment_name(location.segment);
         let mut buffer = vec![0; HEADER_BYTES + location.payload_bytes as usize];
         let append = self.mirrors.iter().find_map(|disk| {
@@ -156,17 +156,17 @@ impl<D: Disk> Reader<D> {
         let failure = || format!("byte {} of {name} could be read once, but not again", location.offset);
         let mut entries = append.ok_or_else(|| ReadError::Failed(failure()))?.entries;
         entries.retain(|entry| (first..=last).contains(&entry.index));
-        Ok(EntryRun { previous_term, entries })
+        Ok(StoredEntries { previous_term, entries })
     }
 }
 
 impl StoredReplica {
     fn new(group: &Group, unsynced: Vec<Entry>) -> Self {
-        let runs = group.runs().iter().map(|run| SalvagedRun {
-            first: run.first,
-            last: run.last,
+        let extents = group.extents().iter().map(|extent| SalvagedExtent {
+            first: extent.first,
+            last: extent.last,
             previous_term: None,
-            location: run.location,
+            location: extent.location,
         });
         let (index, term) = match (unsynced.last(), &group.snapshot) {
             (Some(last), _) => (last.index, last.term),
@@ -180,7 +180,7 @@ impl StoredReplica {
             last_intact: (term, index),
             has_uncertain_tail: group.uncertain_tail.is_some(),
             damaged: group.damaged.clone(),
-            runs: runs.collect(),
+            extents: extents.collect(),
             unsynced,
         }
     }
@@ -191,6 +191,6 @@ impl StoredReplica {
             self.last_intact = self.last_intact.max((newest.term, newest.index));
             self.snapshot = Some(newest);
         }
-        self.runs = salvaged.runs;
+        self.extents = salvaged.extents;
     }
 }

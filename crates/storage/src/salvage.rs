@@ -13,13 +13,13 @@ pub struct Salvaged {
     replica: ReplicaId,
     /// Its manifests, oldest first.
     pub snapshots: Vec<SnapshotRecord>,
-    /// Its entries, in order. There may be gaps between runs.
-    pub runs: Vec<SalvagedRun>,
+    /// Its entries, in order. There may be gaps between extents.
+    pub extents: Vec<SalvagedExtent>,
 }
 
 /// Consecutive entries in one record.
 #[derive(Clone, Copy, Debug)]
-pub struct SalvagedRun {
+pub struct SalvagedExtent {
     /// The first entry.
     pub first: Index,
     /// The last entry that no later record has overwritten.
@@ -50,7 +50,7 @@ impl Salvage {
             Body::Snapshot { record, reset_log } => {
                 found.snapshots.push((**record).clone());
                 if *reset_log {
-                    found.runs.clear();
+                    found.extents.clear();
                 }
             }
             Body::Append(append) => {
@@ -58,12 +58,12 @@ impl Salvage {
                     return;
                 };
                 let (first, last) = (first.index, last.index);
-                found.runs.truncate(found.runs.partition_point(|run| run.first < first));
-                if let Some(run) = found.runs.last_mut() {
-                    run.last = run.last.min(first.prev());
+                found.extents.truncate(found.extents.partition_point(|extent| extent.first < first));
+                if let Some(extent) = found.extents.last_mut() {
+                    extent.last = extent.last.min(first.prev());
                 }
                 let previous_term = Some(append.previous_term);
-                found.runs.push(SalvagedRun { first, last, previous_term, location });
+                found.extents.push(SalvagedExtent { first, last, previous_term, location });
             }
             _ => {}
         }

@@ -189,7 +189,7 @@ impl<D: Disk> Store<D> {
     pub(crate) fn free_segments(&mut self) -> Result<(), WriteError> {
         let mut freed = false;
         while let Some((&oldest, &length)) = self.segments.first_key_value() {
-            if oldest == self.current.segment || self.contents.live_runs(oldest) > 0 {
+            if oldest == self.current.segment || self.contents.live_extents(oldest) > 0 {
                 break;
             }
             // Previously written blocks sync faster than new ones, so a recycled segment even replaces a

@@ -322,8 +322,8 @@ impl<D: Disk> Store<D> {
     }
 
     fn encode_append(&mut self, group: GroupId, entries: &[Entry], at: Current) {
-        for run in split_entries(entries) {
-            let first = run[0].index;
+        for extent in split_entries(entries) {
+            let first = extent[0].index;
             let here = self.group(group);
             let previous = here.term(first.prev());
             let Some(previous_term) = previous.filter(|_| first > here.base().0) else {
@@ -332,15 +332,15 @@ impl<D: Disk> Store<D> {
                     here.last()
                 );
             };
-            let contiguous = run.iter().zip(first.0..).all(|(entry, index)| entry.index.0 == index);
+            let contiguous = extent.iter().zip(first.0..).all(|(entry, index)| entry.index.0 == index);
             invariant!("appended entries are contiguous", contiguous, "{group} from {first:?}");
-            let span = self.batch.append(group, previous_term, run);
+            let span = self.batch.append(group, previous_term, extent);
             let location = Location {
                 segment: at.segment,
                 offset: at.offset + span.offset,
                 payload_bytes: span.payload_bytes,
             };
-            self.contents.append(group, first, run.iter().map(|entry| entry.term), location);
+            self.contents.append(group, first, extent.iter().map(|entry| entry.term), location);
         }
     }
 
@@ -427,10 +427,10 @@ impl<D: Disk> Store<D> {
         let mut entries: Vec<Entry> = Vec::new();
         let (mut next, mut bytes) = (first, 0);
         while next <= through {
-            let run = self.contents.groups.get(&group).and_then(|here| here.run_at(next).copied());
-            let run = run.ok_or(ReadError::Absent)?;
-            let append = self.read_append(group, run.location)?;
-            let last = run.last.min(through);
+            let extent = self.contents.groups.get(&group).and_then(|here| here.extent_at(next).copied());
+            let extent = extent.ok_or(ReadError::Absent)?;
+            let append = self.read_append(group, extent.location)?;
+            let last = extent.last.min(through);
             for entry in append.entries {
                 if entry.index < next || entry.index > last {
                     continue;
@@ -441,7 +441,7 @@ impl<D: Disk> Store<D> {
                 }
                 entries.push(entry);
             }
-            next = run.last.next();
+            next = extent.last.next();
         }
         Ok(entries)
     }

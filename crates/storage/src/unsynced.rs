@@ -132,9 +132,9 @@ impl<D: Disk> Store<D> {
                     let Some((_, mut term)) = end.filter(|(last, _)| last.next() == first.index) else {
                         return false;
                     };
-                    for run in split_entries(entries) {
-                        self.unsynced.batch.append(*group, term, run);
-                        let last = &run[run.len() - 1];
+                    for extent in split_entries(entries) {
+                        self.unsynced.batch.append(*group, term, extent);
+                        let last = &extent[extent.len() - 1];
                         term = last.term;
                         ends.insert(*group, (last.index, term));
                     }

@@ -38,13 +38,13 @@ fn manifest_encoding_is_stable() {
 #[test]
 fn segment_encoding_is_stable() {
     let entry = Entry { term: Term(1), index: Index(3), payload: Payload::Empty };
-    let runs = vec![(GroupId(1), entry.to_bytes())];
-    let segment = Segment { previous: "p".into(), mark: Some(mark()), runs };
+    let ranges = vec![(GroupId(1), entry.to_bytes())];
+    let segment = Segment { previous: "p".into(), mark: Some(mark()), ranges };
     let bytes = segment.clone().into_pieces().concat();
     let wanted =
         format!("0100000070 01 {MARK} 01000000 01000000 11000000 0100000000000000 0300000000000000 00");
     assert_eq!(hex(&bytes), wanted.replace(' ', ""));
-    assert_eq!(entries_of(segment.runs[0].1.clone()), Ok(vec![entry]));
+    assert_eq!(entries_of(segment.ranges[0].1.clone()), Ok(vec![entry]));
     assert_eq!(Segment::from_bytes(bytes.into()), Ok(segment));
 }
 

@@ -16,11 +16,11 @@ impl Coordinator {
     pub fn freeze(
         &mut self,
         env: &mut Env,
-        job: u64,
+        export_id: u64,
         client: ClientId,
         parts: BTreeMap<GroupId, Part>,
     ) -> u64 {
-        let ticket = self.begin_commit(env, CommitOwner::Export { job, client }, 0);
+        let ticket = self.begin_commit(env, CommitOwner::Export { export_id, client }, 0);
         let deadline = env.now() + env.config().request_timeout;
         self.step_coordinator(env, Input::Freeze { ticket, parts, deadline });
         ticket

@@ -8,7 +8,7 @@ use super::task::text_of;
 use super::{JobRunner, RESEND_INTERVAL, TaskId, propose, state_of};
 use crate::coordinator::Coordinator;
 use crate::map_reduce::RESULTS_BYTES_MAX;
-use crate::scripts::jobs::FunctionCall;
+use crate::scripts::tasks::FunctionCall;
 use base::codec::Encode;
 use base::{GroupId, JobId, Time};
 use bytes::Bytes;
@@ -35,7 +35,7 @@ const SHARD_BYTES_MAX: usize = 4 * ACCUMULATOR_BYTES_MAX;
 /// A running fold of a shard's accumulator.
 #[derive(Debug)]
 pub(super) struct Fold {
-    run: u64,
+    task_id: u64,
     task: TaskId,
     /// The checkpoint that will have its result.
     checkpoint: Checkpoint,
@@ -63,18 +63,19 @@ enum Stage {
 }
 
 impl JobRunner {
-    /// Whether a script job runs COMBINE or MERGE.
-    pub(crate) fn has_function(&self, run: u64) -> bool {
-        self.fold.as_ref().is_some_and(|fold| fold.run == run) || self.finishing_run() == Some(run)
+    /// Whether a script task runs COMBINE or MERGE.
+    pub(crate) fn has_function(&self, task_id: u64) -> bool {
+        self.fold.as_ref().is_some_and(|fold| fold.task_id == task_id)
+            || self.finishing_task() == Some(task_id)
     }
 
     pub(super) fn has_running_function(&self) -> bool {
-        self.fold.is_some() || self.finishing_run().is_some()
+        self.fold.is_some() || self.finishing_task().is_some()
     }
 
-    fn finishing_run(&self) -> Option<u64> {
+    fn finishing_task(&self) -> Option<u64> {
         match self.finisher.as_ref()?.stage {
-            Stage::Combining(run) | Stage::Merging(run) => Some(run),
+            Stage::Combining(task_id) | Stage::Merging(task_id) => Some(task_id),
             Stage::Fetching(..) | Stage::Waiting(_) => None,
         }
     }
@@ -91,12 +92,12 @@ impl Coordinator {
         let has_doubled = partials.first().is_some_and(|first| bytes >= FOLD_BYTES_MIN.max(2 * first.len()));
         match &job.definition.spec.combine {
             Some(combine) if partials.len() > 1 && (has_doubled || is_too_large) => {
-                let run =
+                let task_id =
                     self.call_function(env, raft, job, combine, CallMode::Combine(partials.to_vec()))?;
                 let counts = catalog::jobs::Counts { pages: progress.counts.pages + 1, ..progress.counts };
                 let checkpoint =
                     Checkpoint { job: id.0, cursor: progress.cursor, counts, partial: None, is_fold: true };
-                self.jobs.fold = Some(Fold { run, task: id, checkpoint });
+                self.jobs.fold = Some(Fold { task_id, task: id, checkpoint });
                 Some(true)
             }
             _ if is_too_large => {
@@ -124,7 +125,7 @@ impl Coordinator {
             arguments: job.definition.spec.arguments.clone(),
             mode,
         };
-        self.submit_function_job(env, raft, call, None)
+        self.submit_function_task(env, raft, call, None)
     }
 
     /// Handles the end of COMBINE or MERGE. One that was killed is run again.
@@ -132,7 +133,7 @@ impl Coordinator {
         &mut self,
         io: &mut Io,
         raft: &mut MultiRaft,
-        run: u64,
+        task_id: u64,
         execution: Option<&Execution>,
     ) {
         self.wake_jobs();
@@ -145,7 +146,7 @@ impl Coordinator {
             Some(Halt::Failed(error)) => error.clone(),
             Some(_) => Bytes::from_static(b"-ERR it can't access keys\r\n"),
         });
-        if let Some(fold) = self.jobs.fold.take_if(|fold| fold.run == run) {
+        if let Some(fold) = self.jobs.fold.take_if(|fold| fold.task_id == task_id) {
             return reply.into_iter().for_each(|reply| self.commit_fold(io, raft, &fold, reply));
         }
         let Some(finisher) = self.jobs.finisher.take() else { return };
@@ -236,11 +237,12 @@ impl Coordinator {
                 self.finish_job(io, raft, finisher, Verdict::Fail(error));
             }
             Some(combine) => {
-                let Some(run) = self.call_function(io.env, raft, job, combine, CallMode::Combine(partials))
+                let Some(task_id) =
+                    self.call_function(io.env, raft, job, combine, CallMode::Combine(partials))
                 else {
                     return;
                 };
-                finisher.stage = Stage::Combining(run);
+                finisher.stage = Stage::Combining(task_id);
                 self.jobs.finisher = Some(finisher);
             }
             None => self.merge(io, raft, finisher, partials),
@@ -251,10 +253,11 @@ impl Coordinator {
     fn merge(&mut self, io: &mut Io, raft: &mut MultiRaft, mut finisher: Finisher, partials: Vec<Bytes>) {
         let Some(job) = raft.catalog().and_then(|catalog| catalog.jobs().get(finisher.job)) else { return };
         if let Some(merge) = &job.definition.spec.merge {
-            let Some(run) = self.call_function(io.env, raft, job, merge, CallMode::Merge(partials)) else {
+            let Some(task_id) = self.call_function(io.env, raft, job, merge, CallMode::Merge(partials))
+            else {
                 return;
             };
-            finisher.stage = Stage::Merging(run);
+            finisher.stage = Stage::Merging(task_id);
             self.jobs.finisher = Some(finisher);
             return;
         }

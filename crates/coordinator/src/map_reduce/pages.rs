@@ -2,7 +2,7 @@
 //! worker, and returns the result with the start of the next page.
 
 use crate::coordinator::Coordinator;
-use crate::scripts::jobs::FunctionCall;
+use crate::scripts::tasks::FunctionCall;
 use base::database::ScanPosition;
 use base::{SessionId, Time};
 use bytes::Bytes;
@@ -30,20 +30,20 @@ const PAGES_MAX: usize = 1000;
 pub(super) struct PageTask {
     request: PageRequest,
     since: Time,
-    /// The script job's id, and the start of the next page.
+    /// The script task's id, and the start of the next page.
     running: Option<(u64, Option<ScanPosition>)>,
 }
 
 impl PageTask {
-    /// Whether this script job runs its function.
-    pub(super) fn has_job(&self, job: u64) -> bool {
-        self.running.is_some_and(|(of, _)| of == job)
+    /// Whether this script task runs its function.
+    pub(super) fn has_task(&self, task: u64) -> bool {
+        self.running.is_some_and(|(of, _)| of == task)
     }
 
-    /// The script job's id, if it has started and belongs to call `id` of `session`.
-    pub(super) fn job_for(&self, session: SessionId, id: u64) -> Option<u64> {
-        let (job, _) = self.running?;
-        (self.request.page.session == session && self.request.page.id == id).then_some(job)
+    /// The script task's id, if it has started and belongs to call `id` of `session`.
+    pub(super) fn task_for(&self, session: SessionId, id: u64) -> Option<u64> {
+        let (task, _) = self.running?;
+        (self.request.page.session == session && self.request.page.id == id).then_some(task)
     }
 }
 
@@ -78,9 +78,9 @@ impl Coordinator {
         let (name, database) = (page.request.page, page.request.database);
         let outcome = match result.map(|bytes| decode_page(&bytes, database)) {
             Ok(Ok((next, keys, values))) => match self.run_on_page(env, raft, id, keys, values) {
-                Some(job) => {
+                Some(task) => {
                     if let Some(page) = self.map_reduce.pages.get_mut(&id) {
-                        page.running = Some((job, next));
+                        page.running = Some((task, next));
                     }
                     return;
                 }
@@ -94,7 +94,7 @@ impl Coordinator {
         self.send_page_result(env, name, outcome);
     }
 
-    /// Submits the function to a worker and returns the job's id, or `None` if that isn't possible now.
+    /// Submits the function to a worker and returns the task's id, or `None` if that isn't possible now.
     fn run_on_page(
         &mut self,
         env: &mut Env,
@@ -117,12 +117,12 @@ impl Coordinator {
             arguments,
             mode: CallMode::Partial,
         };
-        self.submit_function_job(env, raft, map, Some((workspace, time)))
+        self.submit_function_task(env, raft, map, Some((workspace, time)))
     }
 
     /// Handles the reply of a page's function.
-    pub(super) fn handle_page_job(&mut self, env: &mut Env, job: u64, reply: Bytes) {
-        let page = self.map_reduce.pages.extract_if(.., |_, page| page.has_job(job)).next();
+    pub(super) fn handle_page_task(&mut self, env: &mut Env, task: u64, reply: Bytes) {
+        let page = self.map_reduce.pages.extract_if(.., |_, page| page.has_task(task)).next();
         let Some((_, PageTask { request, since, running: Some((_, next)) })) = page else { return };
         let outcome = if reply.first() == Some(&PARTIAL_TAG) {
             PageResult::Done { value: reply, next }
@@ -147,8 +147,8 @@ impl Coordinator {
     pub(super) fn tick_pages(&mut self, env: &Env) {
         let (now, timeout) = (env.now(), env.config().request_timeout);
         for page in self.map_reduce.pages.values().filter(|page| now.since(page.since) >= timeout) {
-            if let Some((job, _)) = page.running {
-                self.scripts.cancel(job);
+            if let Some((task, _)) = page.running {
+                self.scripts.cancel(task);
             }
         }
     }

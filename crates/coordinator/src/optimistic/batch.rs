@@ -1,8 +1,8 @@
 //! Group commit for short requests. Those that meet at a node execute in sequence on one workspace, and their
 //! writes commit as one transaction (`docs/decisions/0020-batches-of-transactions.md`).
 //!
-//! Requests that probably share keys use the same *lane*, which has one batch in flight at a time. So they
-//! don't abort each other.
+//! Requests that probably share keys use the same *batch queue*, which has one batch in flight at a time. So
+//! they don't abort each other.
 //!
 //! Invariant: no request fails because of another. One that can't finish in a batch ends it, and runs alone.
 //! If a batch fails before it has taken effect, each of its requests runs alone.
@@ -24,16 +24,16 @@ pub const SCRIPTS_MAX: usize = 256;
 const STEPS_MAX: usize = 1024;
 
 /// A batch that hasn't reached its commit after this long is split: one of its requests may need a shard that
-/// doesn't respond. The next batch of its lane doesn't wait longer for it.
+/// doesn't respond. The next batch of its batch queue doesn't wait longer for it.
 pub(super) const SPLIT_AFTER: Duration = Duration::from_secs(1);
 
 /// The next batch waits only this long while some shard has no leader. At other times a slow batch is likely
 /// to commit, and the next would only conflict with it.
 const OUTAGE_WAIT_MAX: Duration = Duration::from_millis(200);
 
-/// Identifies a lane.
+/// Identifies a batch queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct LaneKey {
+pub(super) struct BatchKey {
     database: DatabaseId,
     /// The shard of the first keys, if they share one.
     home: Option<GroupId>,
@@ -43,26 +43,26 @@ pub(super) struct LaneKey {
     queue: Option<Slot>,
 }
 
-/// The lanes that are in use.
+/// The batch queues that are in use.
 #[derive(Debug, Default)]
-pub(super) struct Lanes {
-    all: BTreeMap<LaneKey, Lane>,
+pub(super) struct BatchQueues {
+    all: BTreeMap<BatchKey, BatchQueue>,
     /// Whether one of them may be able to start a batch.
     is_due: bool,
 }
 
 #[derive(Debug, Default)]
-struct Lane {
+struct BatchQueue {
     waiting: VecDeque<Run>,
     /// The batch in flight, and when it began.
     in_flight: Option<(u64, Time)>,
 }
 
-impl LaneKey {
-    /// The lane for a run whose first keys are on shard `home`.
+impl BatchKey {
+    /// The batch queue for a run whose first keys are on shard `home`.
     pub(super) fn of(raft: &MultiRaft, home: Option<GroupId>, run: &Run) -> Self {
         let first = &run.steps[0];
-        // Shards without other members commit together in one phase, so one lane serves them all.
+        // Shards without other members commit together in one phase, so one batch queue serves them all.
         let has_others =
             |home: &GroupId| raft.replica(*home).is_none_or(|replica| replica.raft().progress().count() > 1);
         let is_blocking = matches!(first.kind, StepKind::Attempt { .. });
@@ -79,33 +79,33 @@ pub(super) fn queue_of(step: &Step) -> Option<&[u8]> {
     awaited_keys(step.request.spec, &args_of(&step.request.args)).into_iter().min()
 }
 
-impl Lanes {
-    pub(super) fn push(&mut self, key: LaneKey, run: Run) {
-        let lane = self.all.entry(key).or_default();
-        lane.waiting.push_back(run);
-        self.is_due |= lane.in_flight.is_none();
+impl BatchQueues {
+    pub(super) fn push(&mut self, key: BatchKey, run: Run) {
+        let queue = self.all.entry(key).or_default();
+        queue.waiting.push_back(run);
+        self.is_due |= queue.in_flight.is_none();
     }
 
-    /// Returns runs that a batch had no room for to the front of their lane.
-    pub(super) fn push_front(&mut self, key: LaneKey, runs: Vec<Run>) {
-        let lane = self.all.entry(key).or_default();
-        runs.into_iter().rev().for_each(|run| lane.waiting.push_front(run));
+    /// Returns runs that a batch had no room for to the front of their batch queue.
+    pub(super) fn push_front(&mut self, key: BatchKey, runs: Vec<Run>) {
+        let queue = self.all.entry(key).or_default();
+        runs.into_iter().rev().for_each(|run| queue.waiting.push_front(run));
     }
 
     /// Records that a batch has ended.
-    pub(super) fn release(&mut self, key: LaneKey, id: u64) {
-        if let Some(lane) = self.all.get_mut(&key) {
-            lane.in_flight.take_if(|(of, _)| *of == id);
+    pub(super) fn release(&mut self, key: BatchKey, id: u64) {
+        if let Some(queue) = self.all.get_mut(&key) {
+            queue.in_flight.take_if(|(of, _)| *of == id);
         }
         self.is_due = true;
     }
 
-    /// Frees the lanes whose batch is slow.
+    /// Frees the batch queues whose batch is slow.
     pub(super) fn tick(&mut self, now: Time, raft: &MultiRaft) {
         let is_outage = !self.all.is_empty() && leaderless_shards(raft).next().is_some();
         let wait_max = if is_outage { OUTAGE_WAIT_MAX } else { SPLIT_AFTER };
-        for lane in self.all.values_mut() {
-            self.is_due |= lane.in_flight.take_if(|(_, since)| now.since(*since) >= wait_max).is_some();
+        for queue in self.all.values_mut() {
+            self.is_due |= queue.in_flight.take_if(|(_, since)| now.since(*since) >= wait_max).is_some();
         }
     }
 
@@ -122,23 +122,23 @@ pub(super) fn leaderless_shards(raft: &MultiRaft) -> impl Iterator<Item = GroupI
 }
 
 impl Coordinator {
-    /// Starts a batch in every lane that has requests and none in flight.
+    /// Starts a batch in every batch queue that has requests and none in flight.
     pub(super) fn start_batches(&mut self, io: &mut Io, raft: &mut MultiRaft) {
-        if !std::mem::take(&mut self.occ.lanes.is_due) {
+        if !std::mem::take(&mut self.occ.batch_queues.is_due) {
             return;
         }
         let mut batches = Vec::new();
-        self.occ.lanes.all.retain(|key, lane| {
-            if lane.in_flight.is_none() && !lane.waiting.is_empty() {
+        self.occ.batch_queues.all.retain(|key, queue| {
+            if queue.in_flight.is_none() && !queue.waiting.is_empty() {
                 let (mut count, mut steps) = (0, 0);
-                while let Some(run) = lane.waiting.get(count).filter(|_| steps < STEPS_MAX) {
+                while let Some(run) = queue.waiting.get(count).filter(|_| steps < STEPS_MAX) {
                     (count, steps) = (count + 1, steps + run.steps.len());
                 }
                 self.occ.last_id += 1;
-                lane.in_flight = Some((self.occ.last_id, io.env.now()));
-                batches.push((self.occ.last_id, *key, lane.waiting.drain(..count).collect()));
+                queue.in_flight = Some((self.occ.last_id, io.env.now()));
+                batches.push((self.occ.last_id, *key, queue.waiting.drain(..count).collect()));
             }
-            lane.in_flight.is_some()
+            queue.in_flight.is_some()
         });
         for (id, key, runs) in batches {
             self.start_batch(io, raft, id, key, runs);

@@ -9,8 +9,8 @@ use shard::errors::RequestError;
 impl Coordinator {
     /// Ends an attempt as not executed, if it is queued or backing off.
     pub fn withdraw_occ_attempt(&mut self, io: &mut Io, raft: &mut MultiRaft, attempt: u64) {
-        if self.occ.pipelines.is_waiting(attempt) {
-            self.fail_waiting_pipeline(io, attempt);
+        if self.occ.step_queues.is_waiting(attempt) {
+            self.fail_waiting_step_queue(io, attempt);
         } else if let Some(id) = self.txn_of_attempt(attempt, |stage| matches!(stage, Stage::Waiting)) {
             self.fail_occ(io, raft, id, RequestError::Contention);
         }
@@ -29,7 +29,7 @@ impl Coordinator {
 
     /// The transaction that executes an attempt, if it is in such a stage.
     fn txn_of_attempt(&self, attempt: u64, is_wanted: impl Fn(&Stage) -> bool) -> Option<u64> {
-        let id = self.occ.pipelines.txn_of(attempt)?;
+        let id = self.occ.step_queues.txn_of(attempt)?;
         self.occ.txns.get(&id).filter(|txn| is_wanted(&txn.stage)).map(|_| id)
     }
 }

@@ -1,9 +1,9 @@
 //! The execution phase of an optimistic transaction. Its steps run on the engine's thread, directly on the
 //! local replicas' values. One that needs too long there runs alone, on a worker.
 //!
-//! A run that lacks keys goes on as if they were absent, to find more of them, and is repeated once they are
-//! fetched. If that doesn't converge quickly, the next run pauses for each instead. So the total work is a
-//! small multiple of one run.
+//! An execution that lacks keys goes on as if they were absent, to find more of them, and is repeated once
+//! they are fetched. If that doesn't converge quickly, the next execution pauses for each instead. So the
+//! total work is a small multiple of one execution.
 
 use super::OccOwner;
 use super::txn::{Remainder, Stage, Thread, TxnKind, release};
@@ -17,13 +17,13 @@ use shard::errors::RequestError;
 use shard::scripting::execute::{BATCH_INSTRUCTIONS_MAX, Execution, Place};
 use shard::scripting::host::ScriptContext;
 use shard::scripting::step::StepResult;
-use shard::scripting::{PausedRun, RunState, RunTask};
+use shard::scripting::{ExecutionStage, ExecutionTask, PausedExecution};
 use shard::workspace::Halt;
 use shard::workspace::needs::{Needs, Supplies};
 use std::sync::Arc;
 
-/// After this many runs, an attempt runs again only if the last has doubled the number of its keys.
-const RUNS_MAX: u32 = 3;
+/// After this many executions, an attempt runs again only if the last has doubled the number of its keys.
+const EXECUTIONS_MAX: u32 = 3;
 
 /// The maximum number of transactions that may pause. Each has a stack and a Lua state.
 const COROUTINES_MAX: usize = 64;
@@ -46,7 +46,7 @@ impl Coordinator {
         if self.return_orphaned_attempts(io, id) {
             return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
         }
-        let Some(context) = self.begin_run(io.env, raft, id) else { return };
+        let Some(context) = self.begin_execution(io.env, raft, id) else { return };
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         let Some(workspace) = txn.attempt.workspace.take() else { return };
         if txn.thread != Thread::Engine {
@@ -55,10 +55,10 @@ impl Coordinator {
             let (steps, pauses) = (txn.steps.clone(), txn.thread == Thread::Coroutine);
             return self.scripts.submit(
                 io.env,
-                RunTask {
-                    run: id,
+                ExecutionTask {
+                    id,
                     round: txn.round,
-                    state: RunState::New { workspace, steps, context, pauses },
+                    state: ExecutionStage::New { workspace, steps, context, pauses },
                 },
             );
         }
@@ -70,8 +70,8 @@ impl Coordinator {
         self.handle_execution(io, raft, id, execution);
     }
 
-    /// Fixes the times of a runnable transaction's next run, and returns its context.
-    fn begin_run(&mut self, env: &mut Env, raft: &MultiRaft, id: u64) -> Option<Arc<ScriptContext>> {
+    /// Fixes the times of a runnable transaction's next execution, and returns its context.
+    fn begin_execution(&mut self, env: &mut Env, raft: &MultiRaft, id: u64) -> Option<Arc<ScriptContext>> {
         let txn = self.occ.txns.get_mut(&id).filter(|txn| matches!(txn.stage, Stage::Runnable))?;
         let database = txn.database();
         // A shard without TTLs has the time of its last entry, however old that is, so the wall clock is
@@ -82,10 +82,10 @@ impl Coordinator {
             env.known_wall()
         };
         let attempt = &mut txn.attempt;
-        attempt.runs += 1;
+        attempt.executions += 1;
         attempt.knows_time = wall.is_some();
         // A later run keeps the time if it can, so that its questions are those that were answered.
-        if attempt.runs == 1 {
+        if attempt.executions == 1 {
             attempt.time = attempt.time.max(wall.unwrap_or_default());
         }
         let script_micros = *attempt.script_micros.get_or_insert_with(|| {
@@ -96,7 +96,7 @@ impl Coordinator {
             first
         });
         if env.tracer().is_on() {
-            env.trace(TraceKey::Run(id), None, Kind::Runs, 0);
+            env.trace(TraceKey::Optimistic(id), None, Kind::Runs, 0);
         }
         let mut context = self.scripts.context(env, raft, database, attempt.time);
         (context.script_micros, context.is_batch) = (script_micros, txn.is_batch());
@@ -104,20 +104,22 @@ impl Coordinator {
         Some(Arc::new(context))
     }
 
-    /// Continues a paused run on a worker.
-    pub(super) fn resume_occ(&mut self, env: &mut Env, id: u64, paused: PausedRun, supplies: Supplies) {
+    /// Continues a paused execution on a worker.
+    pub(super) fn resume_occ(&mut self, env: &mut Env, id: u64, paused: PausedExecution, supplies: Supplies) {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         txn.stage = Stage::Running;
-        self.scripts
-            .submit(env, RunTask { run: id, round: txn.round, state: RunState::Resumed(paused, supplies) });
+        self.scripts.submit(
+            env,
+            ExecutionTask { id, round: txn.round, state: ExecutionStage::Resumed(paused, supplies) },
+        );
     }
 
     /// Handles a worker's result, unless it belongs to an earlier round.
-    pub(crate) fn handle_occ_job(&mut self, io: &mut Io, raft: &mut MultiRaft, task: RunTask) {
-        let RunTask { run: id, round, state } = task;
-        self.jobs.handle_run_end(id);
+    pub(crate) fn handle_occ_task(&mut self, io: &mut Io, raft: &mut MultiRaft, task: ExecutionTask) {
+        let ExecutionTask { id, round, state } = task;
+        self.jobs.handle_execution_end(id);
         match (self.occ.txns.get_mut(&id).filter(|txn| txn.round == round), state) {
-            (Some(txn), RunState::Ended(workspace, execution)) => {
+            (Some(txn), ExecutionStage::Ended(workspace, execution)) => {
                 txn.attempt.workspace = Some(workspace);
                 txn.stage = Stage::Runnable;
                 if !txn.is_run_timed() && execution.halt.is_none() {
@@ -125,7 +127,7 @@ impl Coordinator {
                 }
                 self.handle_execution(io, raft, id, execution);
             }
-            (Some(txn), RunState::Paused(paused, needs)) => {
+            (Some(txn), ExecutionStage::Paused(paused, needs)) => {
                 base::mark!("script_paused");
                 txn.attempt.paused = Some(paused);
                 txn.stage = Stage::Runnable;
@@ -137,7 +139,7 @@ impl Coordinator {
             }
             (None, state) => {
                 self.scripts.abandon(id, false);
-                if let RunState::Ended(workspace, _) = state {
+                if let ExecutionStage::Ended(workspace, _) = state {
                     release(*workspace, raft);
                 }
             }
@@ -162,7 +164,7 @@ impl Coordinator {
         self.commit_occ(io, raft, id, results, Remainder::Again);
     }
 
-    /// Handles a run that has ended at the step after those with `results`.
+    /// Handles an execution that has ended at the step after those with `results`.
     pub(super) fn handle_occ_halt(
         &mut self,
         io: &mut Io,
@@ -176,7 +178,7 @@ impl Coordinator {
         let Some(txn) = self.occ.txns.get(&id) else { return };
         let keys = txn.attempt.workspace.as_ref().map_or(0, |workspace| workspace.key_count());
         let converges = |needs: &Needs| {
-            txn.attempt.runs <= RUNS_MAX || !needs.keys.is_empty() && 2 * needs.keys.len() >= keys
+            txn.attempt.executions <= EXECUTIONS_MAX || !needs.keys.is_empty() && 2 * needs.keys.len() >= keys
         };
         let (thread, needs) = match halt {
             Halt::Conflict => return self.handle_occ_conflict(io, raft, id),
@@ -217,7 +219,7 @@ impl Coordinator {
         self.fetch_in_time(io, raft, id, needs);
     }
 
-    /// Fetches what a run has lacked, unless the transaction has timed out.
+    /// Fetches what an execution has lacked, unless the transaction has timed out.
     fn fetch_in_time(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, needs: Needs) {
         let Some(txn) = self.occ.txns.get(&id) else { return };
         if io.env.now().since(txn.since) >= io.env.config().request_timeout {

@@ -51,9 +51,9 @@ struct Forward {
 }
 
 impl Forwards {
-    /// Whether a pipeline's run is at another node.
-    pub(super) fn has(&self, pipeline: u64) -> bool {
-        self.all.values().any(|forward| forward.run.origin == Origin::Pipeline(pipeline))
+    /// Whether a step queue's run is at another node.
+    pub(super) fn has(&self, queue: u64) -> bool {
+        self.all.values().any(|forward| forward.run.origin == Origin::Queue(queue))
     }
 
     fn request_id(&self, env: &Env, group: GroupId, sequence: u64) -> RequestId {
@@ -150,7 +150,7 @@ impl Coordinator {
         }
     }
 
-    /// Returns a run to its pipeline, with its encoded results unless it wasn't executed.
+    /// Returns a run to its step queue, with its encoded results unless it wasn't executed.
     fn finish_forward(&mut self, io: &mut Io, key: (GroupId, u64), results: Option<Bytes>) {
         let Some(Forward { run, .. }) = self.occ.forwards.all.remove(&key) else { return };
         let (results, remainder) = match results.map(RunResults::from_bytes) {

@@ -1,6 +1,6 @@
 //! A page of a job as an optimistic transaction. It differs from a script in three ways: it always runs on a
-//! worker, and never beside another page; only the instruction limit ends its run; and a conflict goes back
-//! to the job, which halves the page.
+//! worker, and never beside another page; only the instruction limit ends its execution; and a conflict goes
+//! back to the job, which halves the page.
 
 use super::OccTable;
 use super::txn::{OccTxn, Origin, Remainder, Run, Stage, Thread, TxnKind};

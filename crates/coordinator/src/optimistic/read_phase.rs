@@ -102,11 +102,11 @@ impl Coordinator {
         self.query_leaders(io, raft, id, needs, Supplies::default());
     }
 
-    /// Gets what a run has lacked.
+    /// Gets what an execution has lacked.
     pub(super) fn fetch_needs(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, mut needs: Needs) {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         let mut supplies = Supplies::default();
-        // On the engine's thread, the run has tried the local replicas itself.
+        // On the engine's thread, the execution has tried the local replicas itself.
         if txn.thread != Thread::Engine {
             let (view, time) = (raft.view(), txn.attempt.time);
             let groups: Vec<GroupId> =
@@ -136,13 +136,13 @@ impl Coordinator {
         txn.round += 1;
         txn.attempt.queried_keys += needs.keys.len();
         if io.env.tracer().is_on() && !needs.keys.is_empty() {
-            io.env.trace(TraceKey::Run(id), None, Kind::Fetches, needs.keys.len() as u64);
+            io.env.trace(TraceKey::Optimistic(id), None, Kind::Fetches, needs.keys.len() as u64);
         }
         let queries = queries_for(io.env, raft, needs, txn.misses < MISSES_MAX);
         txn.attempt.queries += queries.len();
         let (round, since) = (txn.round, txn.since);
         for (part, query) in (0..).zip(&queries) {
-            let waiter = Waiter::Run { run: id, round, part, since };
+            let waiter = Waiter::Fetch { txn: id, round, part, since };
             match query {
                 Query::Keys(group, query) => {
                     let wanted = query.keys.iter().map(|(database, key, level)| FetchKey {
@@ -249,7 +249,7 @@ impl Coordinator {
         self.finish_round(io, raft, id);
     }
 
-    /// Once all results of the round have arrived, hands them to the run.
+    /// Once all results of the round have arrived, hands them to the execution.
     fn finish_round(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         let Stage::Fetching(PendingReads { outstanding: 0, supplies, .. }) = &mut txn.stage else { return };

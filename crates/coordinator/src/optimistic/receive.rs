@@ -3,7 +3,7 @@
 //! Whatever is unusual goes back to the gateway unexecuted: a long script, an error, a denied command. There
 //! SCRIPT KILL, the logs and the client's timeout reach it.
 
-use super::batch::LaneKey;
+use super::batch::BatchKey;
 use super::txn::{Origin, Remainder, Run};
 use crate::coordinator::Coordinator;
 use base::GroupId;
@@ -43,7 +43,7 @@ impl Coordinator {
         match self.decode_steps(env, &request, &user) {
             Ok(Some(steps)) if !steps.is_empty() => {
                 let run = Run { origin: Origin::Gateway(group, id), since: env.now(), steps };
-                self.occ.lanes.push(LaneKey::of(raft, Some(group), &run), run);
+                self.occ.batch_queues.push(BatchKey::of(raft, Some(group), &run), run);
             }
             Ok(None) => send_reply(env, group, id, RunOutcome::UnknownSource),
             Ok(Some(_)) | Err(_) => reply_to_run(env, group, id, &[], &Remainder::Alone),

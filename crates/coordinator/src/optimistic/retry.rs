@@ -27,7 +27,7 @@ impl Coordinator {
         base::mark!("occ_retried");
         txn.retries += 1;
         if io.env.tracer().is_on() {
-            io.env.trace(TraceKey::Run(id), None, Kind::Again, txn.retries.into());
+            io.env.trace(TraceKey::Optimistic(id), None, Kind::Again, txn.retries.into());
         }
         if let Some(workspace) = &txn.attempt.workspace {
             workspace.accessed_keys().for_each(|(key, level)| txn.read_plan.add_key(key, level));
@@ -64,7 +64,7 @@ impl Coordinator {
         self.tick_busy_scripts(io.env);
         self.tick_forwards(io, raft);
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);
-        self.occ.lanes.tick(now, raft);
+        self.occ.batch_queues.tick(now, raft);
         let is_late = |txn: &OccTxn| match txn.stage {
             Stage::Committing(..) => false,
             _ if txn.is_batch() => now.since(txn.began) >= SPLIT_AFTER || now.since(txn.since) >= timeout,

@@ -1,7 +1,7 @@
 //! One optimistic transaction: a batch of runs, or one request alone. It begins and ends here.
 
-use super::batch::LaneKey;
-use super::queue::written_keys;
+use super::batch::BatchKey;
+use super::key_queue::written_keys;
 use super::read_phase::PendingReads;
 use super::receive::reply_to_run;
 use super::{OccOwner, OccTable};
@@ -15,7 +15,7 @@ use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::lock_set::DatabaseKey;
 use shard::op::RequestId;
-use shard::scripting::PausedRun;
+use shard::scripting::PausedExecution;
 use shard::scripting::step::{Step, StepResult};
 use shard::workspace::Workspace;
 use shard::workspace::needs::Needs;
@@ -33,8 +33,8 @@ pub(super) struct Run {
 /// Where a run's results go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// To a pipeline of this node.
-    Pipeline(u64),
+    /// To a step queue of this node.
+    Queue(u64),
     /// To another node, and into a receipt on this shard.
     Gateway(GroupId, RequestId),
     /// To the job whose page this transaction is.
@@ -107,7 +107,7 @@ pub(super) struct OccTxn {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum TxnKind {
-    Batch(LaneKey),
+    Batch(BatchKey),
     Alone(OccOwner),
     /// A page of a job, and whether it locks its keys from the start.
     Page {
@@ -133,15 +133,15 @@ pub(super) struct Attempt {
     pub(super) worker_since: Option<Time>,
     /// `None` while a worker or `paused` has it.
     pub(super) workspace: Option<Box<Workspace>>,
-    pub(super) paused: Option<PausedRun>,
+    pub(super) paused: Option<PausedExecution>,
     /// The number of times that its steps have started.
-    pub(super) runs: u32,
-    /// The latest time of any shard that it has read, and then the time of its last run.
+    pub(super) executions: u32,
+    /// The latest time of any shard that it has read, and then the time of its last execution.
     pub(super) time: UnixMillis,
     /// Whether it executed with a trusted wall clock, and so may set a TTL.
     pub(super) knows_time: bool,
-    /// The time reported to scripts, fixed at the first run. Otherwise keys named after the time would differ
-    /// in every run.
+    /// The time reported to scripts, fixed at the first execution. Otherwise keys named after the time would
+    /// differ in every execution.
     pub(super) script_micros: Option<u64>,
     /// The number of queries sent to leaders, and of the keys in them.
     pub(super) queries: usize,
@@ -269,7 +269,7 @@ impl OccTable {
     /// command has popped.
     pub(crate) fn is_persistent(&self, id: u64) -> bool {
         self.txns.get(&id).is_some_and(|txn| match txn.kind {
-            TxnKind::Batch(lane) => lane.is_blocking,
+            TxnKind::Batch(batch_key) => batch_key.is_blocking,
             TxnKind::Alone(owner) => owner.is_blocked(),
             TxnKind::Page { .. } => false,
         })
@@ -285,17 +285,19 @@ impl OccTable {
 }
 
 impl Coordinator {
-    /// Starts a transaction for the runs of a lane.
+    /// Starts a transaction for the runs of a batch queue.
     pub(super) fn start_batch(
         &mut self,
         io: &mut Io,
         raft: &mut MultiRaft,
         id: u64,
-        lane: LaneKey,
+        batch_key: BatchKey,
         runs: Vec<Run>,
     ) {
-        runs.iter().filter(|_| lane.is_blocking).for_each(|run| self.occ.pipelines.set_txn(run.origin, id));
-        self.occ.txns.insert(id, OccTxn::new(TxnKind::Batch(lane), runs, io.env));
+        runs.iter()
+            .filter(|_| batch_key.is_blocking)
+            .for_each(|run| self.occ.step_queues.set_txn(run.origin, id));
+        self.occ.txns.insert(id, OccTxn::new(TxnKind::Batch(batch_key), runs, io.env));
         self.begin_occ_attempt(io, raft, id);
     }
 
@@ -309,14 +311,14 @@ impl Coordinator {
         conditions: Conditions,
     ) {
         let (id, queue_keys) = (self.occ.next_id(), written_keys(&run.steps));
-        self.occ.queues.join(id, &queue_keys);
-        self.occ.pipelines.set_txn(run.origin, id);
+        self.occ.key_queues.join(id, &queue_keys);
+        self.occ.step_queues.set_txn(run.origin, id);
         if io.env.tracer().is_on() {
             let trace_key = match owner {
                 OccOwner::Client(ticket) | OccOwner::Exec(ticket) => TraceKey::Client(ticket.client()),
                 OccOwner::Blocked { id, .. } => TraceKey::Blocked(id),
             };
-            io.env.tracer_mut().alias(trace_key, TraceKey::Run(id));
+            io.env.tracer_mut().alias(trace_key, TraceKey::Optimistic(id));
         }
         let txn = OccTxn::new(TxnKind::Alone(owner), vec![run], io.env);
         self.occ.txns.insert(id, OccTxn { conditions, queue_keys, ..txn });
@@ -328,7 +330,7 @@ impl Coordinator {
         let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| matches!(txn.stage, Stage::Waiting)) else {
             return;
         };
-        if self.occ.queues.has_predecessor(id, &txn.queue_keys) {
+        if self.occ.key_queues.has_predecessor(id, &txn.queue_keys) {
             base::mark!("occ_queued");
             return;
         }
@@ -362,7 +364,7 @@ impl Coordinator {
     /// popped would be lost. Returns whether no step is left.
     pub(super) fn return_orphaned_attempts(&mut self, io: &mut Io, id: u64) -> bool {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return false };
-        let (TxnKind::Batch(LaneKey { is_blocking: true, .. }), Stage::Runnable) = (txn.kind, &txn.stage)
+        let (TxnKind::Batch(BatchKey { is_blocking: true, .. }), Stage::Runnable) = (txn.kind, &txn.stage)
         else {
             return false;
         };
@@ -397,7 +399,7 @@ impl Coordinator {
     }
 
     /// Ends a transaction whose first steps have these results, and starts its successors. `remainder`
-    /// concerns the run of the next step; later runs go back to their lane.
+    /// concerns the run of the next step; later runs go back to their batch queue.
     pub(super) fn finish_occ(
         &mut self,
         io: &mut Io,
@@ -417,9 +419,9 @@ impl Coordinator {
                 break;
             }
         }
-        if let TxnKind::Batch(lane) = txn.kind {
-            self.occ.lanes.push_front(lane, runs.collect());
-            self.occ.lanes.release(lane, id);
+        if let TxnKind::Batch(batch_key) = txn.kind {
+            self.occ.batch_queues.push_front(batch_key, runs.collect());
+            self.occ.batch_queues.release(batch_key, id);
         }
         self.leave_queues(io, raft, id, &txn.queue_keys);
     }
@@ -429,10 +431,10 @@ impl Coordinator {
         if keys.is_empty() {
             return;
         }
-        for next in self.occ.queues.leave(id, keys) {
+        for next in self.occ.key_queues.leave(id, keys) {
             self.begin_occ_attempt(io, raft, next);
         }
-        self.release_held_pipelines();
+        self.release_held_step_queues();
     }
 
     /// Releases the locks, the worker and the values of a transaction's attempt.
@@ -456,7 +458,7 @@ impl Coordinator {
         remainder: Remainder,
     ) {
         match run.origin {
-            Origin::Pipeline(id) => self.return_to_pipeline(io, id, run.steps, results, remainder),
+            Origin::Queue(id) => self.return_to_step_queue(io, id, run.steps, results, remainder),
             Origin::Gateway(group, id) => reply_to_run(io.env, group, id, &results, &remainder),
             Origin::Job(id) => self.return_to_job(id, results, remainder),
         }

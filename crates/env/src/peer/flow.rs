@@ -66,7 +66,7 @@ impl Flow {
     }
 }
 
-/// Splits a frame into runs of messages of one flow, without copying. Each run is a valid frame.
+/// Splits a frame into consecutive messages of one flow, without copying. Each part is a valid frame.
 pub fn split_by_flow(frame: &Bytes) -> Vec<(Flow, Bytes)> {
     let mut runs: Vec<(Flow, Bytes)> = Vec::new();
     let mut decoder = Decoder::new(frame.clone());

@@ -47,9 +47,9 @@ pub enum BackupMessage {
     /// The reply to `Pin`, with the snapshots' states.
     Pinned(Vec<PinnedSnapshot>),
     /// Send the applied entries of these groups, from the given indexes on.
-    Fetch(Vec<Run>),
+    Fetch(Vec<EntryRange>),
     /// The reply to `Fetch`.
-    Fetched(Vec<Run>),
+    Fetched(Vec<EntryRange>),
     /// Check that you find this plan at its location.
     Check(BackupPlan),
     /// The reply to `Check`: the plan's id, and the error if there is one.
@@ -113,7 +113,7 @@ pub enum SnapshotState {
 
 /// Consecutive entries of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Run {
+pub struct EntryRange {
     /// The group.
     pub group: GroupId,
     /// The index of the first.
@@ -161,9 +161,9 @@ impl Encode for BackupMessage {
                 to.u8(if matches!(self, Self::Pin(_)) { 6 } else { 7 });
                 to.list(snapshots.iter());
             }
-            Self::Fetch(runs) | Self::Fetched(runs) => {
+            Self::Fetch(ranges) | Self::Fetched(ranges) => {
                 to.u8(if matches!(self, Self::Fetch(_)) { 8 } else { 9 });
-                to.list(runs.iter());
+                to.list(ranges.iter());
             }
             Self::Check(plan) => {
                 to.u8(10);
@@ -271,7 +271,7 @@ impl Decode for PinnedSnapshot {
     }
 }
 
-impl Encode for Run {
+impl Encode for EntryRange {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u32(self.group.0);
         to.u64(self.first.0);
@@ -280,7 +280,7 @@ impl Encode for Run {
     }
 }
 
-impl Decode for Run {
+impl Decode for EntryRange {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         let (group, first) = (GroupId(from.u32()?), Index(from.u64()?));
         Ok(Self { group, first, entries: if from.bool()? { Some(from.list()?) } else { None } })

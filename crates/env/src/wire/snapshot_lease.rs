@@ -11,7 +11,7 @@ pub struct SnapshotLeaseRequest {
     /// The shard.
     pub group: GroupId,
     /// The export's id on the requesting node.
-    pub job: u64,
+    pub export_id: u64,
     /// The transaction of the barrier. `None` only asks whether a snapshot could begin.
     pub barrier: Option<TxId>,
 }
@@ -30,14 +30,14 @@ pub struct SnapshotLeaseGrant {
 impl Encode for SnapshotLeaseRequest {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u32(self.group.0);
-        to.u64(self.job);
+        to.u64(self.export_id);
         to.option(self.barrier.as_ref());
     }
 }
 
 impl Decode for SnapshotLeaseRequest {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(Self { group: GroupId(from.u32()?), job: from.u64()?, barrier: from.option()? })
+        Ok(Self { group: GroupId(from.u32()?), export_id: from.u64()?, barrier: from.option()? })
     }
 }
 

@@ -5,7 +5,9 @@ use super::{
 use crate::peer::Health;
 use crate::trace::propagation::SpanId;
 use crate::trace::record::{Kind, TraceEvent};
-use crate::wire::backup::{BackupMessage, HeldGroup, PinnedSnapshot, ReleasedGroup, Run, SnapshotState};
+use crate::wire::backup::{
+    BackupMessage, EntryRange, HeldGroup, PinnedSnapshot, ReleasedGroup, SnapshotState,
+};
 use crate::wire::broadcast::{self, BroadcastRequest, BroadcastResponse, BroadcastSerial};
 use crate::wire::gather::{GatherRequest, Topic};
 use crate::wire::page::{PageId, PageRequest, PageResult};
@@ -155,12 +157,16 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
             "19 00000000 01000000 70 00000000",
         ),
         (
-            PeerMessage::LeaseSnapshot(SnapshotLeaseRequest { group: GroupId(2), job: 8, barrier: None }),
+            PeerMessage::LeaseSnapshot(SnapshotLeaseRequest {
+                group: GroupId(2),
+                export_id: 8,
+                barrier: None,
+            }),
             "1a 02000000 0800000000000000 00",
         ),
         (
             PeerMessage::SnapshotLeased(
-                SnapshotLeaseRequest { group: GroupId(2), job: 8, barrier: None },
+                SnapshotLeaseRequest { group: GroupId(2), export_id: 8, barrier: None },
                 SnapshotLeaseGrant {
                     snapshot: storage::SnapshotId { index: Index(9), term: Term(4) },
                     chunks: 3,
@@ -329,7 +335,7 @@ fn backup_examples() -> impl Iterator<Item = (PeerMessage, &'static str)> {
     let released = ReleasedGroup { group, applied: Index(9), committed: vec![] };
     let pinned = |state| PinnedSnapshot { group, id, state };
     let states = [SnapshotState::Complete { chunks: 1, bytes: 3 }, SnapshotState::Gone];
-    let run = |entries| vec![Run { group, first: Index(9), entries }];
+    let range = |entries| vec![EntryRange { group, first: Index(9), entries }];
     let location = Location { url: "/b".into(), options: [("k".into(), "v".into())].into() };
     let plan = BackupPlan { id: 7, location, full_every_ms: 1, keep_ms: 2 };
     let seven = "0700000000000000";
@@ -350,9 +356,9 @@ fn backup_examples() -> impl Iterator<Item = (PeerMessage, &'static str)> {
             BackupMessage::Pinned(states.map(pinned).into()),
             format!("07 02000000 {of_snapshot} 02 01000000 0300000000000000 {of_snapshot} 03"),
         ),
-        (BackupMessage::Fetch(run(None)), "08 01000000 02000000 0900000000000000 00".into()),
+        (BackupMessage::Fetch(range(None)), "08 01000000 02000000 0900000000000000 00".into()),
         (
-            BackupMessage::Fetched(run(Some(vec![]))),
+            BackupMessage::Fetched(range(Some(vec![]))),
             "09 01000000 02000000 0900000000000000 01 00000000".into(),
         ),
         (

@@ -89,30 +89,36 @@ impl Frontend<'_> {
         let is_unwanted = command.has_timed_out(now, limit)
             || command.final_reply.as_ref().is_some_and(|reply| !reply.is_empty())
             || command.client_is_gone(self.connections);
-        let (run, is_late) =
-            (command.run, command.attempt_since.is_some_and(|since| now.since(since) >= attempt_timeout));
+        let (attempt_id, is_late) = (
+            command.attempt_id,
+            command.attempt_since.is_some_and(|since| now.since(since) >= attempt_timeout),
+        );
         if is_late
             && command.spec.is_write()
             && self.attempt_groups(id).into_iter().any(|group| self.raft.lacks_majority(self.env, group))
         {
-            match run {
-                Some(run)
+            match attempt_id {
+                Some(attempt_id)
                     if !self.coordinator.detach_occ_commit(
                         &mut Io::new(self.env, self.connections),
                         self.raft,
-                        run,
+                        attempt_id,
                     ) =>
                 {
                     self.coordinator.withdraw_occ_attempt(
                         &mut Io::new(self.env, self.connections),
                         self.raft,
-                        run,
+                        attempt_id,
                     )
                 }
                 _ => self.abandon_attempt(id),
             }
-        } else if let Some(run) = run.filter(|_| is_unwanted) {
-            self.coordinator.withdraw_occ_attempt(&mut Io::new(self.env, self.connections), self.raft, run);
+        } else if let Some(attempt_id) = attempt_id.filter(|_| is_unwanted) {
+            self.coordinator.withdraw_occ_attempt(
+                &mut Io::new(self.env, self.connections),
+                self.raft,
+                attempt_id,
+            );
         }
     }
 

@@ -157,7 +157,7 @@ fn write_session(session: &HotKeys, now: Moment, reply: &mut Writer<'_>) {
     }
 }
 
-/// Writes each run of slots as its first and last, or as its only one. No slots stand for all.
+/// Writes each range of slots as its first and last, or as its only one. No slots stand for all.
 fn write_ranges(slots: &BTreeSet<Slot>, reply: &mut Writer<'_>) {
     let mut numbers: Vec<u16> = slots.iter().map(|slot| slot.number()).collect();
     if numbers.is_empty() {

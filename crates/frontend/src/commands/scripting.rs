@@ -7,7 +7,7 @@ use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::state::scripts::{LibraryRecord, RestorePolicy};
 use command::{Spec, glob};
-use coordinator::scripts::jobs::KillTarget;
+use coordinator::scripts::tasks::KillTarget;
 use env::Io;
 use env::request::ConnectionId;
 use keyspace::rdb;
@@ -202,8 +202,8 @@ impl Frontend<'_> {
         let scripts = meta.scripts();
         let (libraries, functions) = (scripts.libraries().len(), scripts.function_count());
         let now = self.env.now();
-        let running = self.coordinator.scripts().running().find(|job| job.is_function);
-        let running = running.map(|job| (job.args.clone(), now.since(job.since)));
+        let running = self.coordinator.scripts().running().find(|task| task.is_function);
+        let running = running.map(|task| (task.args.clone(), now.since(task.since)));
         self.reply(connection, |reply| {
             reply.map(2);
             reply.text("running_script");

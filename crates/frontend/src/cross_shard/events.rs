@@ -21,9 +21,11 @@ impl Frontend<'_> {
             Event::Committed(committed) => {
                 committed.for_each(|owner, replies| self.reply_to_commit(owner, replies))
             }
-            Event::ShardsRead { job, result } => self.handle_scatter_parts(job, result),
-            Event::Frozen { job, result: Ok(ticket) } => self.handle_barrier_held(job, ticket),
-            Event::Frozen { job, result: Err(error) } => self.handle_barrier_failed(job, &error.to_resp()),
+            Event::ShardsRead { scatter_id, result } => self.handle_scatter_parts(scatter_id, result),
+            Event::Frozen { export_id, result: Ok(ticket) } => self.handle_barrier_held(export_id, ticket),
+            Event::Frozen { export_id, result: Err(error) } => {
+                self.handle_barrier_failed(export_id, &error.to_resp())
+            }
             Event::Executed { owner, request, since, result } => {
                 if let (OccOwner::Client(ticket), Some(request)) = (owner, request)
                     && self.is_slow(self.env.now().since(since))

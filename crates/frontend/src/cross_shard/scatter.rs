@@ -35,13 +35,13 @@ use std::ops::RangeInclusive;
 
 /// The scatter-gather commands in progress.
 #[derive(Debug, Default)]
-pub(crate) struct ScatterJobs {
-    jobs: BTreeMap<u64, ScatterJob>,
+pub(crate) struct Scatters {
+    active: BTreeMap<u64, Scatter>,
 }
 
 /// A scatter-gather command in progress.
 #[derive(Debug)]
-struct ScatterJob {
+struct Scatter {
     ticket: ReplyTicket,
     protocol: Protocol,
     spec: &'static Spec,
@@ -55,7 +55,7 @@ struct ScatterJob {
     stage: Stage,
 }
 
-impl ScatterJob {
+impl Scatter {
     /// When the command arrived.
     fn since(&self) -> base::Time {
         self.ticket.since()
@@ -116,8 +116,8 @@ impl Frontend<'_> {
             self.reply_error(connection, error);
             return;
         }
-        if let Some(job) = self.begin_scatter_job(connection, spec, args, Stage::All) {
-            self.plan_scatter(job, shards);
+        if let Some(scatter) = self.begin_scatter(connection, spec, args, Stage::All) {
+            self.plan_scatter(scatter, shards);
         }
     }
 
@@ -180,9 +180,9 @@ impl Frontend<'_> {
         };
         let stage = Stage::Scanning(Scanning { keys: Vec::new(), wanted, slots, shards, is_cluster_scan });
         let spec = command::lookup(b"scan").expect("SCAN is in the table");
-        let Some(job) = self.begin_scatter_job(connection, spec, &args, stage) else { return };
-        let has_slots = self.state.scatter.jobs.get(&job).is_some_and(ScatterJob::has_slots);
-        self.request_scan_page(job, if has_slots { from.max(first) } else { from });
+        let Some(scatter) = self.begin_scatter(connection, spec, &args, stage) else { return };
+        let has_slots = self.state.scatter.active.get(&scatter).is_some_and(Scatter::has_slots);
+        self.request_scan_page(scatter, if has_slots { from.max(first) } else { from });
     }
 
     fn write_scan_reply(&self, scanning: &Scanning, next: Option<ScanPosition>, to: &mut Writer<'_>) {
@@ -205,13 +205,13 @@ impl Frontend<'_> {
             scatter::SCAN_COUNT_MAX.min(wanted.unwrap_or(usize::MAX).max(scatter::SCAN_COUNT)).to_string();
         let args: [&[u8]; 4] = [b"scan", b"0", b"count", page.as_bytes()];
         let stage = Stage::OfSlot { slot: of, keys: BTreeSet::new(), wanted };
-        if let Some(job) = self.begin_scatter_job(connection, spec, &args, stage) {
-            let slot = if self.state.scatter.jobs.get(&job).is_some_and(ScatterJob::has_slots) {
+        if let Some(scatter) = self.begin_scatter(connection, spec, &args, stage) {
+            let slot = if self.state.scatter.active.get(&scatter).is_some_and(Scatter::has_slots) {
                 of
             } else {
                 Slot::of_hash(0)
             };
-            self.request_scan_page(job, ScanPosition { slot, hash: 0 });
+            self.request_scan_page(scatter, ScanPosition { slot, hash: 0 });
         }
     }
 
@@ -232,30 +232,30 @@ impl Frontend<'_> {
             Ok(shards) => {
                 let shards = shards.unwrap_or_else(|| self.raft.view().shards.clone());
                 let stage = Stage::CountingSlots(request, shards.clone());
-                if let Some(job) = self.begin_scatter_job(connection, spec, args, stage) {
-                    self.plan_scatter(job, Some(shards));
+                if let Some(scatter) = self.begin_scatter(connection, spec, args, stage) {
+                    self.plan_scatter(scatter, Some(shards));
                 }
             }
         }
         Ok(())
     }
 
-    fn finish_slot_stats(&mut self, job: &ScatterJob) {
-        let Stage::CountingSlots(request, shards) = &job.stage else { return };
-        let counts: Result<Vec<_>, _> = job.parts.values().cloned().map(decode_slot_counts).collect();
+    fn finish_slot_stats(&mut self, scatter: &Scatter) {
+        let Stage::CountingSlots(request, shards) = &scatter.stage else { return };
+        let counts: Result<Vec<_>, _> = scatter.parts.values().cloned().map(decode_slot_counts).collect();
         let Ok(counts) = counts else {
-            return self.finish_scatter(job, &RequestError::UnknownReply.to_resp());
+            return self.finish_scatter(scatter, &RequestError::UnknownReply.to_resp());
         };
         let counts: BTreeMap<Slot, u64> = counts.into_iter().flatten().collect();
         let slots = (0..Slot::COUNT).filter_map(Slot::new);
         let own = slots.filter(|slot| shards.contains(&self.raft.view().slots.group_of(*slot)));
         let mut reply = Vec::new();
         let all = own.map(|slot| (slot, counts.get(&slot).copied().unwrap_or(0))).collect();
-        request.reply(all, &mut Writer::new(&mut reply, job.protocol));
-        self.finish_scatter(job, &reply);
+        request.reply(all, &mut Writer::new(&mut reply, scatter.protocol));
+        self.finish_scatter(scatter, &reply);
     }
 
-    fn begin_scatter_job(
+    fn begin_scatter(
         &mut self,
         connection: ConnectionId,
         spec: &'static Spec,
@@ -273,10 +273,10 @@ impl Frontend<'_> {
         // Later commands wait for a command over all shards.
         self.connections.suspend(connection);
         let args = args.iter().map(|arg| arg.to_vec()).collect();
-        Some(self.add_scatter_job(ticket, protocol, (spec, args), database, stage))
+        Some(self.add_scatter(ticket, protocol, (spec, args), database, stage))
     }
 
-    fn add_scatter_job(
+    fn add_scatter(
         &mut self,
         ticket: ReplyTicket,
         protocol: Protocol,
@@ -284,13 +284,13 @@ impl Frontend<'_> {
         database: DatabaseId,
         stage: Stage,
     ) -> u64 {
-        let id = self.state.next_job_id();
+        let id = self.state.next_operation_id();
         if self.env.tracer().is_on() {
-            self.env.tracer_mut().alias(TraceKey::Client(ticket.client()), TraceKey::Job(id));
+            self.env.tracer_mut().alias(TraceKey::Client(ticket.client()), TraceKey::Scatter(id));
         }
         let (waiting, parts, failed) = (0, BTreeMap::new(), None);
-        let job = ScatterJob { ticket, protocol, spec, database, args, waiting, parts, failed, stage };
-        self.state.scatter.jobs.insert(id, job);
+        let scatter = Scatter { ticket, protocol, spec, database, args, waiting, parts, failed, stage };
+        self.state.scatter.active.insert(id, scatter);
         id
     }
 
@@ -303,18 +303,14 @@ impl Frontend<'_> {
     ) {
         let spec = command::lookup(b"dbsize").expect("DBSIZE is in the table");
         let command = (spec, vec![b"dbsize".to_vec()]);
-        let job = self.add_scatter_job(
-            ticket,
-            Protocol::Resp2,
-            command,
-            database,
-            Stage::CheckingEmpty(index, change),
-        );
-        self.plan_scatter(job, None);
+        let scatter =
+            self.add_scatter(ticket, Protocol::Resp2, command, database, Stage::CheckingEmpty(index, change));
+        self.plan_scatter(scatter, None);
     }
 
-    fn finish_empty_check(&mut self, job: ScatterJob) {
-        let ScatterJob { ticket, parts, failed, stage: Stage::CheckingEmpty(index, change), .. } = job else {
+    fn finish_empty_check(&mut self, scatter: Scatter) {
+        let Scatter { ticket, parts, failed, stage: Stage::CheckingEmpty(index, change), .. } = scatter
+        else {
             return;
         };
         let is_empty = |part: Bytes| Part::from_bytes(part).is_ok_and(|part| part.count == 0);
@@ -329,22 +325,22 @@ impl Frontend<'_> {
 
     /// Requests the parts from `shards`, or from all groups of the database.
     fn plan_scatter(&mut self, id: u64, shards: Option<Vec<GroupId>>) {
-        let Some(job) = self.state.scatter.jobs.get_mut(&id) else { return };
-        let groups = shards.unwrap_or_else(|| self.raft.view().groups_of(job.database));
+        let Some(scatter) = self.state.scatter.active.get_mut(&id) else { return };
+        let groups = shards.unwrap_or_else(|| self.raft.view().groups_of(scatter.database));
         if groups.is_empty() {
             return self.merge_scatter(id, GroupId::META);
         }
-        let databases = if job.spec.id == id::FLUSHALL {
-            self.raft.view().databases_like(job.database).collect()
+        let databases = if scatter.spec.id == id::FLUSHALL {
+            self.raft.view().databases_like(scatter.database).collect()
         } else {
-            vec![job.database]
+            vec![scatter.database]
         };
-        job.waiting = groups.len() * databases.len();
-        let (spec, protocol) = (job.spec, job.protocol);
-        let args = job.args.clone();
+        scatter.waiting = groups.len() * databases.len();
+        let (spec, protocol) = (scatter.spec, scatter.protocol);
+        let args = scatter.args.clone();
         if spec.is_write() && groups.len() > 1 {
             // Atomic across all shards.
-            let Some(ScatterJob { ticket, database, .. }) = self.state.scatter.jobs.remove(&id) else {
+            let Some(Scatter { ticket, database, .. }) = self.state.scatter.active.remove(&id) else {
                 return;
             };
             let args = args.iter().map(|arg| &arg[..]).collect();
@@ -352,9 +348,9 @@ impl Frontend<'_> {
                 Invocation { spec, database, target: None, protocol, dialect: Dialect::Redis7, args };
             return self.commit_on_all_shards(ticket, &invocation, &databases);
         }
-        if matches!(job.stage, Stage::All) && groups.len() > 1 {
+        if matches!(scatter.stage, Stage::All) && groups.len() > 1 {
             // Read separately, two shards could both show a key that is being renamed, or neither.
-            let (since, database) = (job.since(), job.database);
+            let (since, database) = (scatter.since(), scatter.database);
             let commands = vec![Invocation {
                 spec,
                 database,
@@ -365,7 +361,7 @@ impl Frontend<'_> {
             }];
             let part = Transaction { commands, ..Transaction::default() };
             let parts = groups.into_iter().map(|group| (group, part.clone())).collect();
-            let owner = CommitOwner::Scatter { job: id, is_costly: spec.id == id::KEYS };
+            let owner = CommitOwner::Scatter { id, is_costly: spec.id == id::KEYS };
             return self.coordinator.commit_two_phase(
                 &mut Io::new(self.env, self.connections),
                 self.raft,
@@ -391,9 +387,9 @@ impl Frontend<'_> {
         }
     }
 
-    fn request_scatter_part(&mut self, job: u64, group: GroupId, invocation: &Invocation<'_>) {
-        let since = self.state.scatter.jobs.get(&job).map_or(self.env.now(), ScatterJob::since);
-        let waiter = Waiter::Scatter { job, group, since };
+    fn request_scatter_part(&mut self, scatter: u64, group: GroupId, invocation: &Invocation<'_>) {
+        let since = self.state.scatter.active.get(&scatter).map_or(self.env.now(), Scatter::since);
+        let waiter = Waiter::Scatter { id: scatter, group, since };
         let mut bytes = Vec::new();
         if invocation.spec.is_write() {
             encode_op(&mut bytes, &Op::Command(invocation.clone()));
@@ -405,13 +401,13 @@ impl Frontend<'_> {
     }
 
     fn request_scan_page(&mut self, id: u64, from: ScanPosition) {
-        let Some(job) = self.state.scatter.jobs.get_mut(&id) else { return };
-        let group = self.raft.view().local_group_of(job.database);
+        let Some(scatter) = self.state.scatter.active.get_mut(&id) else { return };
+        let group = self.raft.view().local_group_of(scatter.database);
         let group = group.unwrap_or_else(|| self.raft.view().slots.group_of(from.slot));
-        job.waiting = 1;
+        scatter.waiting = 1;
         let cursor = scatter::Cursor::of(from).0.to_string();
-        let (spec, database, protocol) = (job.spec, job.database, job.protocol);
-        let args = job.args.clone();
+        let (spec, database, protocol) = (scatter.spec, scatter.database, scatter.protocol);
+        let args = scatter.args.clone();
         let mut args = args_of(&args);
         args[1] = cursor.as_bytes();
         self.request_scatter_part(
@@ -423,22 +419,22 @@ impl Frontend<'_> {
 
     /// Handles one shard's result. An error fails the whole command.
     pub fn handle_scatter_part(&mut self, id: u64, group: GroupId, part: Result<Bytes, RequestError>) {
-        let Some(job) = self.state.scatter.jobs.get_mut(&id) else { return };
-        job.waiting = job.waiting.saturating_sub(1);
+        let Some(scatter) = self.state.scatter.active.get_mut(&id) else { return };
+        scatter.waiting = scatter.waiting.saturating_sub(1);
         match part {
             Err(error) => {
-                job.failed.get_or_insert(error.to_resp());
+                scatter.failed.get_or_insert(error.to_resp());
             }
             // A write returns a RESP reply. A read returns an encoded `Part`, whose first byte may be
             // anything.
-            Ok(bytes) if job.spec.is_write() && bytes.first() == Some(&b'-') => {
-                job.failed.get_or_insert(bytes);
+            Ok(bytes) if scatter.spec.is_write() && bytes.first() == Some(&b'-') => {
+                scatter.failed.get_or_insert(bytes);
             }
             Ok(bytes) => {
-                job.parts.insert(group, bytes);
+                scatter.parts.insert(group, bytes);
             }
         }
-        if job.waiting == 0 {
+        if scatter.waiting == 0 {
             self.merge_scatter(id, group);
         }
     }
@@ -449,42 +445,42 @@ impl Frontend<'_> {
         id: u64,
         parts: Result<BTreeMap<GroupId, Bytes>, RequestError>,
     ) {
-        let Some(job) = self.state.scatter.jobs.get_mut(&id) else { return };
+        let Some(scatter) = self.state.scatter.active.get_mut(&id) else { return };
         let reply =
             |(group, replies): (GroupId, Bytes)| (group, Bytes::copy_from_slice(next_reply(&replies).0));
         match parts {
-            Ok(parts) => job.parts = parts.into_iter().map(reply).collect(),
-            Err(error) => job.failed = Some(error.to_resp()),
+            Ok(parts) => scatter.parts = parts.into_iter().map(reply).collect(),
+            Err(error) => scatter.failed = Some(error.to_resp()),
         }
         self.merge_scatter(id, GroupId::META);
     }
 
     fn merge_scatter(&mut self, id: u64, last: GroupId) {
-        let Some(mut job) = self.state.scatter.jobs.remove(&id) else { return };
-        if matches!(job.stage, Stage::CheckingEmpty(..)) {
-            return self.finish_empty_check(job);
+        let Some(mut scatter) = self.state.scatter.active.remove(&id) else { return };
+        if matches!(scatter.stage, Stage::CheckingEmpty(..)) {
+            return self.finish_empty_check(scatter);
         }
-        if let Some(error) = job.failed.take() {
-            return self.finish_scatter(&job, &error);
+        if let Some(error) = scatter.failed.take() {
+            return self.finish_scatter(&scatter, &error);
         }
-        if matches!(job.stage, Stage::CountingSlots(..)) {
-            return self.finish_slot_stats(&job);
+        if matches!(scatter.stage, Stage::CountingSlots(..)) {
+            return self.finish_slot_stats(&scatter);
         }
         let mut reply = Vec::new();
-        let mut writer = Writer::new(&mut reply, job.protocol);
-        if job.spec.is_write() {
+        let mut writer = Writer::new(&mut reply, scatter.protocol);
+        if scatter.spec.is_write() {
             writer.ok();
-            return self.finish_scatter(&job, &reply);
+            return self.finish_scatter(&scatter, &reply);
         }
-        let parts: Result<Vec<(GroupId, Part)>, DecodeError> = std::mem::take(&mut job.parts)
+        let parts: Result<Vec<(GroupId, Part)>, DecodeError> = std::mem::take(&mut scatter.parts)
             .into_iter()
             .map(|(group, bytes)| Part::from_bytes(bytes).map(|part| (group, part)))
             .collect();
         let Ok(mut parts) = parts else {
-            return self.finish_scatter(&job, &RequestError::UnknownReply.to_resp());
+            return self.finish_scatter(&scatter, &RequestError::UnknownReply.to_resp());
         };
-        let has_slots = job.has_slots();
-        match &mut job.stage {
+        let has_slots = scatter.has_slots();
+        match &mut scatter.stage {
             Stage::Scanning(scanning) => {
                 let Some((_, page)) = parts.pop() else { return };
                 let in_range = page.keys.iter().filter(|key| scanning.slots.contains(&base::slot_of(key)));
@@ -494,7 +490,7 @@ impl Frontend<'_> {
                 let next = self.next_in(scanning.shards.as_deref(), next);
                 match next.filter(|next| !has_slots || next.slot <= *scanning.slots.end()) {
                     Some(next) if scanning.keys.len() < scanning.wanted && page.next.is_none() => {
-                        self.state.scatter.jobs.insert(id, job);
+                        self.state.scatter.active.insert(id, scatter);
                         self.request_scan_page(id, next);
                         return;
                     }
@@ -508,7 +504,7 @@ impl Frontend<'_> {
                 let is_wanted = wanted.is_none_or(|most| keys.len() < most);
                 let more = page.next.filter(|next| is_wanted && (next.slot == *slot || !has_slots));
                 if let Some(next) = more {
-                    self.state.scatter.jobs.insert(id, job);
+                    self.state.scatter.active.insert(id, scatter);
                     self.request_scan_page(id, next);
                     return;
                 }
@@ -521,16 +517,16 @@ impl Frontend<'_> {
                 }
             }
             Stage::All | Stage::CountingSlots(..) | Stage::CheckingEmpty(..) => {
-                reply_of_parts(job.spec, &mut writer, parts, None, self.env.rng().next_u64());
+                reply_of_parts(scatter.spec, &mut writer, parts, None, self.env.rng().next_u64());
             }
         }
-        self.finish_scatter(&job, &reply);
+        self.finish_scatter(&scatter, &reply);
     }
 
     /// Replies to the client. The slow log gets one entry for the command, however many pages it took.
-    fn finish_scatter(&mut self, job: &ScatterJob, reply: &[u8]) {
-        self.record_slow_reply(job.ticket, job.since(), job.spec, &args_of(&job.args));
-        self.connections.reply(job.ticket, reply);
+    fn finish_scatter(&mut self, scatter: &Scatter, reply: &[u8]) {
+        self.record_slow_reply(scatter.ticket, scatter.since(), scatter.spec, &args_of(&scatter.args));
+        self.connections.reply(scatter.ticket, reply);
     }
 }
 

@@ -75,7 +75,7 @@ impl Frontend<'_> {
         own_report: Bytes,
         message: impl Fn(GatherRequest) -> PeerMessage,
     ) -> Gather {
-        let (incarnation, id) = (self.env.session().incarnation, self.state.next_job_id());
+        let (incarnation, id) = (self.env.session().incarnation, self.state.next_operation_id());
         let request = GatherRequest { incarnation, id, sent_at: self.env.now(), topic };
         let can_ask = self.env.cluster_version() >= GATHER_VERSION;
         let members = self.raft.catalog().into_iter().flat_map(Catalog::active).map(|(node, _)| node);

@@ -57,7 +57,7 @@ const END_MARK_BYTES: usize = 40;
 /// The exports in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Exports {
-    jobs: BTreeMap<u64, Export>,
+    active: BTreeMap<u64, Export>,
 }
 
 /// An export in progress.
@@ -295,8 +295,8 @@ impl Frontend<'_> {
             assembler: Assembler::default(),
             progress_at: self.env.now(),
         };
-        let job = self.state.next_job_id();
-        self.state.exports.jobs.insert(job, export);
+        let export_id = self.state.next_operation_id();
+        self.state.exports.active.insert(export_id, export);
         if !replconf.rdb_only {
             self.add_follower(id, &address, replconf);
         }
@@ -305,7 +305,12 @@ impl Frontend<'_> {
 
     /// The id of this client's export, if it has one.
     pub(super) fn export_of(&self, client: ClientId) -> Option<u64> {
-        self.state.exports.jobs.iter().find(|(_, export)| export.client() == client).map(|(job, _)| *job)
+        self.state
+            .exports
+            .active
+            .iter()
+            .find(|(_, export)| export.client() == client)
+            .map(|(export_id, _)| *export_id)
     }
 
     fn random_mark(&mut self) -> Vec<u8> {
@@ -315,48 +320,48 @@ impl Frontend<'_> {
 
     /// Advances every export as far as its client and the disk allow.
     pub fn advance_exports(&mut self) {
-        let jobs: Vec<u64> = self.state.exports.jobs.keys().copied().collect();
-        for job in jobs {
+        let ids: Vec<u64> = self.state.exports.active.keys().copied().collect();
+        for export_id in ids {
             // A follower's backlog must be complete when its snapshot begins.
             self.flush_replication_stream();
-            if let Err(why) = self.step_export(job) {
-                self.fail_export(job, &sync_error(&why));
+            if let Err(why) = self.step_export(export_id) {
+                self.fail_export(export_id, &sync_error(&why));
             }
         }
     }
 
     /// Periodic work: lease renewals, keepalives and timeouts.
     pub(crate) fn tick_exports(&mut self) {
-        if self.state.exports.jobs.is_empty() {
+        if self.state.exports.active.is_empty() {
             return;
         }
         self.advance_exports();
-        for job in self.state.exports.jobs.keys().copied().collect::<Vec<u64>>() {
-            self.request_snapshot_leases(job);
-            self.check_stall(job);
+        for export_id in self.state.exports.active.keys().copied().collect::<Vec<u64>>() {
+            self.request_snapshot_leases(export_id);
+            self.check_stall(export_id);
         }
         let now = self.env.now();
         let mut slow = Vec::new();
-        for (job, export) in &mut self.state.exports.jobs {
+        for (export_id, export) in &mut self.state.exports.active {
             let idle = now.since(export.progress_at);
             let nothing_sent = !export.has_begun() || export.buffered.is_some();
             if nothing_sent && idle >= KEEPALIVE_INTERVAL {
                 export.progress_at = now;
                 self.connections.push(export.ticket.connection(), |out| out.push(b'\n'));
             } else if export.has_begun() && idle >= SLOW_CLIENT_TIMEOUT {
-                slow.push(*job);
+                slow.push(*export_id);
             }
         }
-        for job in slow {
-            self.fail_export(job, b"-ERR the client has read nothing for too long\r\n");
+        for export_id in slow {
+            self.fail_export(export_id, b"-ERR the client has read nothing for too long\r\n");
         }
     }
 
-    fn step_export(&mut self, job: u64) -> Result<(), String> {
-        self.step_diskless(job)?;
-        let Some(export) = self.state.exports.jobs.get_mut(&job) else { return Ok(()) };
+    fn step_export(&mut self, export_id: u64) -> Result<(), String> {
+        self.step_diskless(export_id)?;
+        let Some(export) = self.state.exports.active.get_mut(&export_id) else { return Ok(()) };
         let Some(client) = self.connections.of(export.ticket) else {
-            self.drop_export(job);
+            self.drop_export(export_id);
             return Ok(());
         };
         let waiting = client.output_bytes();
@@ -377,7 +382,7 @@ impl Frontend<'_> {
             }
         }
         if matches!(export.barrier, Barrier::Waiting { .. }) {
-            self.request_barrier(job);
+            self.request_barrier(export_id);
             return Ok(());
         }
         let is_readable = export.parts.iter().all(|part| part.snapshot_index().is_some());
@@ -385,9 +390,9 @@ impl Frontend<'_> {
             return Ok(());
         }
         if !export.has_begun() {
-            self.open_export(job)?;
+            self.open_export(export_id)?;
         }
-        let Some(export) = self.state.exports.jobs.get_mut(&job) else { return Ok(()) };
+        let Some(export) = self.state.exports.active.get_mut(&export_id) else { return Ok(()) };
         export.progress_at = self.env.now();
         if !export.unsent.is_empty() {
             let bytes = export.unsent.split_to(export.unsent.len().min(READ_AHEAD_BYTES));
@@ -397,15 +402,15 @@ impl Frontend<'_> {
             }
         }
         match export.barrier {
-            Barrier::Captured => self.read_from_memory(job),
-            _ => self.read_next_chunk(job),
+            Barrier::Captured => self.read_from_memory(export_id),
+            _ => self.read_next_chunk(export_id),
         }
     }
 
     /// Chooses the version and sends everything that precedes the keys. Functions come first, as Redis writes
     /// them.
-    fn open_export(&mut self, job: u64) -> Result<(), String> {
-        let Some(export) = self.state.exports.jobs.get(&job) else { return Ok(()) };
+    fn open_export(&mut self, export_id: u64) -> Result<(), String> {
+        let Some(export) = self.state.exports.active.get(&export_id) else { return Ok(()) };
         let version = choose_version(export.replconf, export.parts.iter().any(|part| part.fields_expire))?;
         let mut writer = Writer::for_version(version).ok_or("this RDB version isn't written")?;
         let indexes: Vec<(GroupId, Index)> =
@@ -419,7 +424,7 @@ impl Frontend<'_> {
         for library in self.raft.catalog().into_iter().flat_map(|meta| meta.scripts().libraries()) {
             writer.function(&library.code);
         }
-        let Some(export) = self.state.exports.jobs.get_mut(&job) else { return Ok(()) };
+        let Some(export) = self.state.exports.active.get_mut(&export_id) else { return Ok(()) };
         export.writer = Some(writer);
         if let Some(replid) = &export.replid {
             export.preamble = [b"+FULLRESYNC ", &replid[..], format!(" {offset}\r\n").as_bytes()].concat();
@@ -462,8 +467,8 @@ impl Frontend<'_> {
     }
 
     /// Requests the next chunk, or ends the file.
-    fn read_next_chunk(&mut self, job: u64) -> Result<(), String> {
-        let Some(export) = self.state.exports.jobs.get_mut(&job) else { return Ok(()) };
+    fn read_next_chunk(&mut self, export_id: u64) -> Result<(), String> {
+        let Some(export) = self.state.exports.active.get_mut(&export_id) else { return Ok(()) };
         while let Some(ExportPart { group, stage: Stage::OnDisk { id, chunks }, is_remote, source, .. }) =
             export.parts.get(export.part_index).copied()
         {
@@ -478,7 +483,7 @@ impl Frontend<'_> {
                     return Ok(());
                 }
                 let token = self.env.disk_token();
-                self.env.disk_reads_mut().insert(token, DiskRead::Export(job));
+                self.env.disk_reads_mut().insert(token, DiskRead::Export(export_id));
                 let read = DiskRequest::ReadChunk { token, group, snapshot: id, number };
                 self.env.emit(Effect::Disk(read));
                 return Ok(());
@@ -488,24 +493,24 @@ impl Frontend<'_> {
             }
             (export.part_index, export.next_chunk) = (export.part_index + 1, 1);
         }
-        self.end_export(job);
+        self.end_export(export_id);
         Ok(())
     }
 
     /// Handles a chunk from the disk or a peer. `None` means that it couldn't be read.
-    pub fn handle_export_chunk(&mut self, job: u64, chunk: Option<Bytes>) {
-        let Some(export) = self.state.exports.jobs.get_mut(&job) else { return };
+    pub fn handle_export_chunk(&mut self, export_id: u64, chunk: Option<Bytes>) {
+        let Some(export) = self.state.exports.active.get_mut(&export_id) else { return };
         export.reading = false;
         let Some(chunk) = chunk else {
-            return self.fail_export(job, b"-ERR a chunk of a snapshot can't be read\r\n");
+            return self.fail_export(export_id, b"-ERR a chunk of a snapshot can't be read\r\n");
         };
         if let Err(why) = export.convert(&chunk, self.env.wall()).and_then(|()| export.queue_converted()) {
-            self.fail_export(job, format!("-ERR {why}\r\n").as_bytes());
+            self.fail_export(export_id, format!("-ERR {why}\r\n").as_bytes());
         }
     }
 
-    fn end_export(&mut self, job: u64) {
-        let Some(mut export) = self.state.exports.jobs.remove(&job) else { return };
+    fn end_export(&mut self, export_id: u64) {
+        let Some(mut export) = self.state.exports.active.remove(&export_id) else { return };
         let mut bytes = export.writer.take().map(Writer::finish).unwrap_or_default();
         if let Some(buffered) = export.buffered.take() {
             let mut all = std::mem::take(&mut export.preamble);
@@ -524,8 +529,8 @@ impl Frontend<'_> {
         }
     }
 
-    fn drop_export(&mut self, job: u64) -> Option<Export> {
-        let export = self.state.exports.jobs.remove(&job)?;
+    fn drop_export(&mut self, export_id: u64) -> Option<Export> {
+        let export = self.state.exports.active.remove(&export_id)?;
         self.release_barrier(&export.barrier);
         self.release_diskless(&export);
         self.remove_follower(export.client());
@@ -533,23 +538,23 @@ impl Frontend<'_> {
     }
 
     /// Ends an export with this error reply. Once data have been sent, only the log can give the reason.
-    fn fail_export(&mut self, job: u64, error: &[u8]) {
+    fn fail_export(&mut self, export_id: u64, error: &[u8]) {
         if self
             .state
             .exports
-            .jobs
-            .get(&job)
+            .active
+            .get(&export_id)
             .is_some_and(|export| export.has_begun() && export.buffered.is_none())
         {
             let why = String::from_utf8_lossy(error.trim_ascii());
             self.env.log(Level::Warn, format!("an export to a client was aborted: {why}"));
         }
-        self.abort_export(job, error);
+        self.abort_export(export_id, error);
     }
 
     /// Replies with this error or, if data have been sent already, disconnects in the middle of them.
-    pub(super) fn abort_export(&mut self, job: u64, error: &[u8]) {
-        let Some(export) = self.drop_export(job) else { return };
+    pub(super) fn abort_export(&mut self, export_id: u64, error: &[u8]) {
+        let Some(export) = self.drop_export(export_id) else { return };
         if self.connections.of(export.ticket).is_none() {
             return;
         }

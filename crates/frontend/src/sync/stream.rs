@@ -268,8 +268,8 @@ impl Frontend<'_> {
         let text = format!("replica {} is disconnected and must resynchronize: {why}", follower.name());
         self.env.log(Level::Warn, text);
         self.remove_follower(client);
-        if let Some(job) = self.export_of(client) {
-            self.abort_export(job, &rdb::sync_error(why));
+        if let Some(export_id) = self.export_of(client) {
+            self.abort_export(export_id, &rdb::sync_error(why));
         }
         if let Some(connection) = self.connections.find(client) {
             self.close_after_reply(connection);

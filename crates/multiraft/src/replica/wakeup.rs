@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 
 /// A new consumer may go before woken ones if the key has this many elements beyond all that they and the
 /// operations in flight may take. Otherwise workers that once had to wait would queue behind each other for
-/// as long as there are jobs.
+/// as long as there are elements.
 const BACKLOG_MIN: u64 = 64;
 
 /// The reply to a probe whose command needn't queue.

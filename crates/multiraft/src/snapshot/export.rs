@@ -55,7 +55,7 @@ impl Replica {
         is_exporting: bool,
     ) -> Option<SnapshotLeaseGrant> {
         let is_stale = |lease: &mut SnapshotLease| {
-            lease.to == to && lease.request.job == request.job && lease.request != request
+            lease.to == to && lease.request.export_id == request.export_id && lease.request != request
         };
         if self
             .snapshots

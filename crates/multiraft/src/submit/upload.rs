@@ -43,12 +43,12 @@ const EXECUTION_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// The large writes of this node.
 #[derive(Debug, Default)]
-pub(crate) struct UploadJobs {
-    jobs: BTreeMap<u64, Job>,
+pub(crate) struct Uploads {
+    transfers: BTreeMap<u64, Transfer>,
     windows: BTreeMap<GroupId, Window>,
     /// The uploads to drop from their shards.
     discards: Vec<(GroupId, UploadId)>,
-    /// Numbers both jobs and uploads.
+    /// Numbers both transfers and uploads.
     last_number: u64,
     /// Counts the pieces sent, so that uploads take turns.
     turns: u64,
@@ -58,7 +58,7 @@ pub(crate) struct UploadJobs {
 
 /// One large write.
 #[derive(Debug)]
-struct Job {
+struct Transfer {
     waiter: Waiter,
     purpose: Purpose,
     /// One upload for each shard.
@@ -68,7 +68,7 @@ struct Job {
     is_uploaded: bool,
 }
 
-/// What follows a job's uploads.
+/// What follows a transfer's uploads.
 #[derive(Clone, Copy, Debug)]
 enum Purpose {
     /// The operation is executed, and the waiter gets its outcome.
@@ -88,12 +88,12 @@ struct Window {
 /// The uploaded parts of a transaction. The shards keep them until [`MultiRaft::discard_parts`].
 #[derive(Debug)]
 pub struct UploadedParts {
-    job: u64,
+    transfer: u64,
     /// The time that the shards may need to execute them, beyond the request timeout.
     pub execution_time: Duration,
 }
 
-impl UploadJobs {
+impl Uploads {
     /// Whether another round of the flush is needed.
     pub(crate) fn is_due(&self) -> bool {
         self.is_due
@@ -108,13 +108,13 @@ impl UploadJobs {
         self.windows.get(&group).copied().unwrap_or_default()
     }
 
-    /// Removes a job, and schedules the removal of its uploads.
-    fn discard(&mut self, id: u64) -> Option<Job> {
-        let job = self.jobs.remove(&id)?;
-        let begun = job.senders.iter().filter(|sender| sender.has_begun());
+    /// Removes a transfer, and schedules the removal of its uploads.
+    fn discard(&mut self, id: u64) -> Option<Transfer> {
+        let transfer = self.transfers.remove(&id)?;
+        let begun = transfer.senders.iter().filter(|sender| sender.has_begun());
         self.discards.extend(begun.map(|sender| (sender.group, sender.id)));
         self.is_due = true;
-        Some(job)
+        Some(transfer)
     }
 }
 
@@ -164,7 +164,7 @@ impl MultiRaft {
         let (id, grows) = (self.uploads.next_id(io.env), growth_of(op).is_some());
         let sender = Sender::new(group, id, Bytes::new(), encoded.into(), grows);
         let persistent = persistent || matches!(waiter, Waiter::Requeue(_));
-        self.begin_job(io, waiter, Purpose::Execute { persistent }, vec![sender]);
+        self.begin_transfer(io, waiter, Purpose::Execute { persistent }, vec![sender]);
         true
     }
 
@@ -190,30 +190,33 @@ impl MultiRaft {
             return None;
         }
         let execution_time = execution_time(&senders);
-        Some(UploadedParts { job: self.begin_job(io, waiter, Purpose::Prepare, senders), execution_time })
+        Some(UploadedParts {
+            transfer: self.begin_transfer(io, waiter, Purpose::Prepare, senders),
+            execution_time,
+        })
     }
 
     /// Drops a transaction's uploads when it has ended. A Prepare that still arrives is rejected.
     pub fn discard_parts(&mut self, parts: UploadedParts) {
-        self.uploads.discard(parts.job);
+        self.uploads.discard(parts.transfer);
     }
 
-    fn begin_job(&mut self, io: &mut Io, waiter: Waiter, purpose: Purpose, senders: Vec<Sender>) -> u64 {
+    fn begin_transfer(&mut self, io: &mut Io, waiter: Waiter, purpose: Purpose, senders: Vec<Sender>) -> u64 {
         base::mark!("a_large_write_is_uploaded");
         let id = self.uploads.next_id(io.env).number;
         let oversized = senders.iter().find(|sender| sender.total_bytes() > UPLOAD_BYTES_MAX);
         let oversized = oversized.map(|sender| (sender.group, sender.total_bytes()));
         self.uploads
-            .jobs
-            .insert(id, Job { waiter, purpose, senders, since: io.env.now(), is_uploaded: false });
+            .transfers
+            .insert(id, Transfer { waiter, purpose, senders, since: io.env.now(), is_uploaded: false });
         self.uploads.is_due = true;
         if let Some((group, bytes)) = oversized {
-            self.fail_job(io, id, group, too_large_to_upload(bytes));
+            self.fail_transfer(io, id, group, too_large_to_upload(bytes));
         }
         id
     }
 
-    /// Submits the writes that are due: discards, the last steps of complete jobs, and pieces.
+    /// Submits the writes that are due: discards, the last steps of complete transfers, and pieces.
     #[inline]
     pub(crate) fn flush_uploads(&mut self, io: &mut Io) {
         if !std::mem::take(&mut self.uploads.is_due) {
@@ -222,17 +225,18 @@ impl MultiRaft {
         for (group, id) in std::mem::take(&mut self.uploads.discards) {
             self.write(io, group, Waiter::None, &Op::Upload(UploadOp::Discard(id)));
         }
-        let is_complete = |job: &Job| !job.is_uploaded && job.senders.iter().all(Sender::is_complete);
-        let complete = self.uploads.jobs.iter().filter(|(_, job)| is_complete(job));
+        let is_complete =
+            |transfer: &Transfer| !transfer.is_uploaded && transfer.senders.iter().all(Sender::is_complete);
+        let complete = self.uploads.transfers.iter().filter(|(_, transfer)| is_complete(transfer));
         for id in complete.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.finish_uploading(io, id);
         }
-        while let Some((job, position)) = self.next_sender() {
-            self.send_piece(io, job, position);
+        while let Some((transfer, position)) = self.next_sender() {
+            self.send_piece(io, transfer, position);
         }
     }
 
-    /// The job and the position of the upload whose turn it is, among those with room in their window.
+    /// The transfer and the position of the upload whose turn it is, among those with room in their window.
     fn next_sender(&self) -> Option<(u64, usize)> {
         let in_flight: usize = self.uploads.windows.values().map(|window| window.in_flight).sum();
         let has_room = |group| {
@@ -242,31 +246,35 @@ impl MultiRaft {
             let own = self.uploads.window(group).in_flight;
             own == 0 || (own < max && in_flight < PIECES_MAX)
         };
-        let jobs = self.uploads.jobs.iter().filter(|(_, job)| !job.is_uploaded);
-        jobs.flat_map(|(id, job)| job.senders.iter().enumerate().map(move |(at, sender)| (*id, at, sender)))
+        let transfers = self.uploads.transfers.iter().filter(|(_, transfer)| !transfer.is_uploaded);
+        transfers
+            .flat_map(|(id, transfer)| {
+                transfer.senders.iter().enumerate().map(move |(at, sender)| (*id, at, sender))
+            })
             .filter(|(_, _, sender)| sender.has_piece() && has_room(sender.group))
             .min_by_key(|(_, _, sender)| sender.turn())
             .map(|(id, position, _)| (id, position))
     }
 
-    fn send_piece(&mut self, io: &mut Io, job: u64, position: usize) {
+    fn send_piece(&mut self, io: &mut Io, transfer: u64, position: usize) {
         let uploads = &mut self.uploads;
-        let sender = &mut uploads.jobs.get_mut(&job).expect("the job was just chosen").senders[position];
+        let sender = &mut uploads.transfers.get_mut(&transfer).expect("the transfer was just chosen").senders
+            [position];
         uploads.turns += 1;
         let piece = sender.take_piece(io.env, uploads.turns);
         let group = sender.group;
         uploads.windows.entry(group).or_default().in_flight += 1;
-        let waiter = Waiter::Piece { job, position: position as u32, end: piece.end() as u64 };
+        let waiter = Waiter::Piece { transfer, position: position as u32, end: piece.end() as u64 };
         self.write(io, group, waiter, &Op::Upload(UploadOp::Piece(piece.borrow())));
     }
 
-    /// Takes the step that follows a job's uploads.
+    /// Takes the step that follows a transfer's uploads.
     fn finish_uploading(&mut self, io: &mut Io, id: u64) {
-        let Some(job) = self.uploads.jobs.get_mut(&id) else { return };
-        let (group, upload, waiter) = (job.senders[0].group, job.senders[0].id, job.waiter);
-        let Purpose::Execute { persistent } = job.purpose else {
-            job.is_uploaded = true;
-            job.senders.iter_mut().for_each(Sender::release);
+        let Some(transfer) = self.uploads.transfers.get_mut(&id) else { return };
+        let (group, upload, waiter) = (transfer.senders[0].group, transfer.senders[0].id, transfer.waiter);
+        let Purpose::Execute { persistent } = transfer.purpose else {
+            transfer.is_uploaded = true;
+            transfer.senders.iter_mut().for_each(Sender::release);
             return self.shared.context(io).complete(group, waiter, Outcome::Done(Bytes::new()));
         };
         // An earlier command of the connection that is resent or retried must not come after this one.
@@ -274,9 +282,9 @@ impl MultiRaft {
             base::mark!("upload_waits_for_earlier_command");
             return;
         }
-        job.is_uploaded = true;
-        let since = io.env.now() + execution_time(&job.senders);
-        let waiter = Waiter::Upload { job: id, client: waiter.author(), since };
+        transfer.is_uploaded = true;
+        let since = io.env.now() + execution_time(&transfer.senders);
+        let waiter = Waiter::Upload { transfer: id, client: waiter.author(), since };
         let op = Op::Upload(UploadOp::Execute(upload));
         if persistent {
             self.write_persistently(io, group, waiter, &op)
@@ -291,20 +299,24 @@ impl MultiRaft {
         &mut self,
         io: &mut Io,
         group: GroupId,
-        (job, position, end): (u64, u32, u64),
+        (transfer, position, end): (u64, u32, u64),
         outcome: Outcome,
     ) {
         self.uploads.is_due = true;
         let window = self.uploads.windows.entry(group).or_default();
         window.in_flight -= 1;
-        let Some(sender) = self.uploads.jobs.get_mut(&job).map(|job| &mut job.senders[position as usize])
+        let Some(sender) = self
+            .uploads
+            .transfers
+            .get_mut(&transfer)
+            .map(|transfer| &mut transfer.senders[position as usize])
         else {
             return;
         };
         let received = match outcome {
             Outcome::Done(reply) => <[u8; 8]>::try_from(&reply[..]).ok().map(u64::from_le_bytes),
             Outcome::Rejected(error) if !error.is_retryable() && !error.is_no_quorum() => {
-                return self.fail_job(io, job, group, error);
+                return self.fail_transfer(io, transfer, group, error);
             }
             _ => None,
         };
@@ -321,8 +333,9 @@ impl MultiRaft {
         };
         // Its execution has removed the upload.
         let is_executed = matches!(outcome, Outcome::Done(_));
-        let job = if is_executed { self.uploads.jobs.remove(&id) } else { self.uploads.discard(id) };
-        let Some(Job { waiter, senders, .. }) = job else { return };
+        let transfer =
+            if is_executed { self.uploads.transfers.remove(&id) } else { self.uploads.discard(id) };
+        let Some(Transfer { waiter, senders, .. }) = transfer else { return };
         if let Waiter::Client(ticket) | Waiter::Exec(ticket) = waiter
             && io
                 .env
@@ -340,37 +353,43 @@ impl MultiRaft {
         for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             replica.drop_abandoned_uploads(&mut self.shared.context(io));
         }
-        for job in self.uploads.jobs.values_mut().filter(|job| !job.is_uploaded) {
-            job.senders.iter_mut().for_each(|sender| sender.tick(io.env.now()));
+        for transfer in self.uploads.transfers.values_mut().filter(|transfer| !transfer.is_uploaded) {
+            transfer.senders.iter_mut().for_each(|sender| sender.tick(io.env.now()));
             self.uploads.is_due = true;
         }
-        let jobs = self.uploads.jobs.iter().filter(|(_, job)| !job.is_uploaded && !io.env.just_resumed());
+        let transfers = self
+            .uploads
+            .transfers
+            .iter()
+            .filter(|(_, transfer)| !transfer.is_uploaded && !io.env.just_resumed());
         let failed: Vec<_> =
-            jobs.filter_map(|(id, job)| Some((*id, self.failure_of(io.env, job)?))).collect();
+            transfers.filter_map(|(id, transfer)| Some((*id, self.failure_of(io.env, transfer)?))).collect();
         for (id, (group, error)) in failed {
-            self.fail_job(io, id, group, error);
+            self.fail_transfer(io, id, group, error);
         }
     }
 
-    /// Without a majority, a job fails at once like any other write, unless a shard has taken some of it: a
-    /// brief outage shouldn't waste that.
-    fn failure_of(&self, env: &Env, job: &Job) -> Option<(GroupId, RequestError)> {
-        let has_progressed = job.senders.iter().any(Sender::has_progressed);
-        job.senders.iter().filter(|sender| !sender.has_arrived()).find_map(|&Sender { group, .. }| {
-            let progress_at = job.since.max(self.uploads.window(group).progress_at);
-            let is_late = env.now().since(progress_at) >= env.config().request_timeout;
-            if self.lacks_majority(env, group) && (is_late || !has_progressed) {
-                Some((group, RequestError::NoQuorum(group)))
-            } else {
-                is_late.then_some((group, RequestError::TimedOut))
-            }
-        })
+    /// Without a majority, a transfer fails at once like any other write, unless a shard has taken some of
+    /// it: a brief outage shouldn't waste that.
+    fn failure_of(&self, env: &Env, transfer: &Transfer) -> Option<(GroupId, RequestError)> {
+        let has_progressed = transfer.senders.iter().any(Sender::has_progressed);
+        transfer.senders.iter().filter(|sender| !sender.has_arrived()).find_map(
+            |&Sender { group, .. }| {
+                let progress_at = transfer.since.max(self.uploads.window(group).progress_at);
+                let is_late = env.now().since(progress_at) >= env.config().request_timeout;
+                if self.lacks_majority(env, group) && (is_late || !has_progressed) {
+                    Some((group, RequestError::NoQuorum(group)))
+                } else {
+                    is_late.then_some((group, RequestError::TimedOut))
+                }
+            },
+        )
     }
 
-    fn fail_job(&mut self, io: &mut Io, id: u64, group: GroupId, error: RequestError) {
-        if let Some(job) = self.uploads.discard(id) {
+    fn fail_transfer(&mut self, io: &mut Io, id: u64, group: GroupId, error: RequestError) {
+        if let Some(transfer) = self.uploads.discard(id) {
             base::mark!("an_upload_fails");
-            self.shared.context(io).complete(group, job.waiter, Outcome::Rejected(error));
+            self.shared.context(io).complete(group, transfer.waiter, Outcome::Rejected(error));
         }
     }
 }

@@ -13,8 +13,8 @@ fn begin_migrate(world: &mut World, client: Connection, command: &str) -> Migrat
     world.member(2).migrations.pop().expect("the other server is asked")
 }
 
-fn finish_migrate(world: &mut World, client: Connection, job: u64, outcome: MigrateOutcome) -> String {
-    world.inject(2, Input::Migrated { job, outcome });
+fn finish_migrate(world: &mut World, client: Connection, id: u64, outcome: MigrateOutcome) -> String {
+    world.inject(2, Input::Migrated { id, outcome });
     world.run_for(base::Duration::from_millis(100));
     world.take(client)
 }
@@ -46,7 +46,7 @@ fn keys_accepted_by_the_target_are_deleted_locally() {
     let received = finish_migrate(
         &mut world,
         client,
-        migration.job,
+        migration.id,
         target_replies("+OK\r\n+OK\r\n+OK\r\n-BUSYKEY Target key name already exists.\r\n+OK\r\n"),
     );
     assert_eq!(
@@ -66,10 +66,7 @@ fn a_key_that_is_named_twice_moves_once() {
     assert_eq!(world.call(client, "SET a 1"), "+OK\r\n");
     let migration = begin_migrate(&mut world, client, "MIGRATE there 7000 '' 0 50 REPLACE KEYS a a");
     assert_eq!(migration.replies, 2, "the database, one key");
-    assert_eq!(
-        finish_migrate(&mut world, client, migration.job, target_replies("+OK\r\n+OK\r\n")),
-        "+OK\r\n"
-    );
+    assert_eq!(finish_migrate(&mut world, client, migration.id, target_replies("+OK\r\n+OK\r\n")), "+OK\r\n");
     assert_eq!(world.call(client, "EXISTS a"), ":0\r\n");
 }
 
@@ -81,7 +78,7 @@ fn key_modified_during_migration_is_kept() {
     let migration = begin_migrate(&mut world, client, "MIGRATE there 7000 k 0 50 REPLACE");
     assert!(String::from_utf8_lossy(&migration.bytes).ends_with("$7\r\nREPLACE\r\n"));
     assert_eq!(world.call(other, "SET k new"), "+OK\r\n");
-    let received = finish_migrate(&mut world, client, migration.job, target_replies("+OK\r\n+OK\r\n"));
+    let received = finish_migrate(&mut world, client, migration.id, target_replies("+OK\r\n+OK\r\n"));
     assert!(received.starts_with("-ERR 'k' has changed while it was moved: it stays here"), "{received}");
     assert_eq!(world.call(client, "GET k"), "$3\r\nnew\r\n");
 }
@@ -113,7 +110,7 @@ fn copy_option_and_failures_keep_the_key() {
         ),
     ] {
         let migration = begin_migrate(&mut world, client, &format!("MIGRATE there 7000 k 99 50{options}"));
-        assert_eq!(finish_migrate(&mut world, client, migration.job, outcome), reply);
+        assert_eq!(finish_migrate(&mut world, client, migration.id, outcome), reply);
         assert_eq!(world.call(client, "GET k"), "$1\r\nv\r\n", "{reply}");
     }
 }

@@ -10,7 +10,7 @@ use crate::arguments::{Arguments, add, metered};
 use crate::error::{ScriptError, raise, stop};
 use crate::limits::{COPIED_BYTES_PER_INSTRUCTION, Meter, SOURCE_BYTES_MAX, VALUE_COST};
 use crate::numbers;
-use crate::redis::RunState;
+use crate::redis::ExecutionState;
 use crate::sandbox::pcall_result;
 use crate::stdlib::compare;
 use mlua::{Error, FromLuaMulti, Function, Lua, LuaString, MultiValue, Table, Value};
@@ -31,8 +31,8 @@ const MOVES_PER_INSTRUCTION: i64 = 2;
 /// inputs.
 const UNINTERRUPTED_SORT_MAX: usize = 10_000;
 
-/// The same, in an interpreter for short runs.
-const SHORT_RUN_SORT_MAX: usize = 200;
+/// The same, in an interpreter for short scripts.
+const SHORT_SCRIPT_SORT_MAX: usize = 200;
 
 /// Longer strings are sorted with a comparator that charges for the bytes that it compares.
 const SHORT_STRING_BYTES_MAX: usize = 256;
@@ -132,14 +132,14 @@ impl Callbacks {
         lua: &Lua,
         table: &Table,
         meter: &Rc<Meter>,
-        run_state: &Rc<RunState<H>>,
+        execution: &Rc<ExecutionState<H>>,
     ) -> mlua::Result<()> {
         let by_bytes = metered(lua, meter, "sort", |args| {
             let (left, right) = (args.text(1)?, args.text(2)?);
             Ok(compare(args.meter, &left.as_bytes(), &right.as_bytes())? == Ordering::Less)
         })?;
         for name in ["sort", "foreach", "foreachi"] {
-            let (callbacks, run_state, by_bytes) = (self.clone(), Rc::clone(run_state), by_bytes.clone());
+            let (callbacks, execution, by_bytes) = (self.clone(), Rc::clone(execution), by_bytes.clone());
             wrap(lua, table, meter, name, move |args, native| {
                 let callback = match (args.value(1), args.value(2)) {
                     (Value::Table(_), Value::Function(callback)) if callback.environment().is_some() => {
@@ -152,7 +152,7 @@ impl Callbacks {
                     // Invalid arguments: let the original raise the error.
                     _ => return forward(args, native),
                 };
-                callbacks.call(args, &run_state, native, callback)
+                callbacks.call(args, &execution, native, callback)
             })?;
         }
         Ok(())
@@ -177,7 +177,8 @@ impl Callbacks {
         if strings == length && longest > SHORT_STRING_BYTES_MAX {
             return Ok(Some(by_bytes.clone()));
         }
-        let length_max = if args.meter.short_runs { SHORT_RUN_SORT_MAX } else { UNINTERRUPTED_SORT_MAX };
+        let length_max =
+            if args.meter.short_scripts { SHORT_SCRIPT_SORT_MAX } else { UNINTERRUPTED_SORT_MAX };
         if length > length_max || (0 < strings && strings < length) {
             return Ok(Some(self.less.clone()));
         }
@@ -190,7 +191,7 @@ impl Callbacks {
     fn call<H>(
         &self,
         args: &Arguments<'_>,
-        run_state: &RunState<H>,
+        execution: &ExecutionState<H>,
         native: &Function,
         callback: Option<Function>,
     ) -> mlua::Result<MultiValue> {
@@ -210,7 +211,7 @@ impl Callbacks {
                 return Err(ScriptError::Text(message[space + 1..].to_vec()).into());
             }
         }
-        pcall_result(run_state, (false, raised)).map(|_| results)
+        pcall_result(execution, (false, raised)).map(|_| results)
     }
 }
 

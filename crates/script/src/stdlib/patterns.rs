@@ -5,7 +5,7 @@
 use crate::arguments::{Arguments, metered, type_name};
 use crate::error::{ScriptError, raise, stop};
 use crate::limits::{BYTES_PER_INSTRUCTION, COPIED_BYTES_PER_INSTRUCTION, Meter};
-use crate::redis::RunState;
+use crate::redis::ExecutionState;
 use crate::sandbox::pcall_result;
 use crate::stdlib::compare;
 use mlua::{Error, Function, Lua, LuaString, MultiValue, Table, Value};
@@ -29,7 +29,7 @@ pub(crate) fn add<H: 'static>(
     lua: &Lua,
     string: &Table,
     meter: &Rc<Meter>,
-    run_state: &Rc<RunState<H>>,
+    execution: &Rc<ExecutionState<H>>,
     pcall: &Function,
     iterator: Function,
 ) -> mlua::Result<()> {
@@ -43,13 +43,13 @@ pub(crate) fn add<H: 'static>(
     })?;
     string.raw_set("gmatch", &gmatch)?;
     string.raw_set("gfind", gmatch)?;
-    let (run_state, pcall) = (Rc::clone(run_state), pcall.clone());
+    let (execution, pcall) = (Rc::clone(execution), pcall.clone());
     let gsub = metered(lua, meter, "gsub", move |args| {
         let replacer = Gsub { args, pcall: &pcall };
         match replacer.run(args.meter) {
             Err(Raised::Error(error)) => Err(error),
             Err(Raised::Value(value)) => {
-                Err(pcall_result(&run_state, (false, value)).err().unwrap_or(ScriptError::Stashed.into()))
+                Err(pcall_result(&execution, (false, value)).err().unwrap_or(ScriptError::Stashed.into()))
             }
             Ok(replaced) => Ok(replaced),
         }

@@ -26,7 +26,7 @@ pub const BATCH_INSTRUCTIONS_MAX: u64 = 4_000_000;
 /// Or once its replies and writes are this large.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// A speculative run ends once it has found this many missing keys.
+/// A speculative execution ends once it has found this many missing keys.
 const MISSING_MAX: usize = 1 << 20;
 
 /// Where steps run, which determines how they get the keys that aren't loaded.
@@ -40,7 +40,7 @@ pub enum Place {
     Coroutine(Rc<Yielder<Supplies, Needs>>),
 }
 
-/// The outcome of a run.
+/// The outcome of an execution.
 #[derive(Debug, Default)]
 pub struct Execution {
     /// The results of the first steps.
@@ -50,8 +50,8 @@ pub struct Execution {
 }
 
 impl ScriptRunner {
-    /// Begins a run and executes `steps`. After one has missed keys, the rest run speculatively, so that
-    /// their missing keys are fetched in the same round.
+    /// Begins an execution and executes `steps`. After one has missed keys, the rest run speculatively, so
+    /// that their missing keys are fetched in the same round.
     pub fn execute(
         &mut self,
         mut workspace: Box<Workspace>,

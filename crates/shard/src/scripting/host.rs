@@ -26,7 +26,7 @@ const PUBLISHED_BYTES_MAX: usize = 32 << 20;
 /// The most that one page of a job may emit.
 const EMITTED_BYTES_MAX: usize = 64 << 20;
 
-/// A speculative run ends if it finds fewer than one missing key in this many calls.
+/// A speculative execution ends if it finds fewer than one missing key in this many calls.
 const SPECULATIVE_CALLS_PER_KEY: usize = 32;
 
 /// A script's log output beyond this is dropped.
@@ -38,7 +38,7 @@ const DENIED_BYTES_MAX: usize = 16 << 20;
 /// The approximate memory overhead of one argument.
 const ARG_OVERHEAD_BYTES: usize = 32;
 
-/// The context shared by all scripts of one run.
+/// The context shared by all scripts of one execution.
 #[derive(Debug)]
 pub struct ScriptContext {
     /// The approximate execution time, by which keys expire.
@@ -46,13 +46,13 @@ pub struct ScriptContext {
     /// What TIME returns to the first step, in microseconds. Each further step is one later: scripts derive
     /// names from the time, and rely on no two calls seeing the same one.
     pub script_micros: u64,
-    /// Whether the steps are separate requests, so that the run may end after any of them.
+    /// Whether the steps are separate requests, so that the execution may end after any of them.
     pub is_batch: bool,
     /// A script's instruction budget on the engine's thread.
     pub inline_instructions_max: u64,
-    /// The databases by index, each with whether it has the mode that the run began in.
+    /// The databases by index, each with whether it has the mode that the execution began in.
     pub databases: Vec<Option<(DatabaseId, bool)>>,
-    /// Whether memory was full when the run began.
+    /// Whether memory was full when the execution began.
     pub memory_is_full: bool,
     /// The number of other nodes guaranteed to have all earlier acknowledged writes; the reply to WAIT.
     pub acked_replicas: usize,
@@ -104,7 +104,7 @@ pub(crate) struct ScriptHost {
 }
 
 impl ScriptHost {
-    /// The host for the `nth` step of a run.
+    /// The host for the `nth` step of an execution.
     pub(crate) fn new(
         mut workspace: Box<Workspace>,
         request: &OwnedInvocation,
@@ -250,7 +250,7 @@ impl ScriptHost {
         Ok(())
     }
 
-    /// The node's answer to a command, or `None` if the run can't wait for it and is speculative now.
+    /// The node's answer to a command, or `None` if the execution can't wait for it and is speculative now.
     fn ask_node(&mut self, args: &[&[u8]], protocol: Protocol) -> Result<Option<Bytes>, Halt> {
         let ask = |workspace: &mut Workspace| workspace.answer(Question::to_node(args, protocol));
         match self.place.satisfy(&mut self.workspace, &mut self.missing, |_| {}, ask) {

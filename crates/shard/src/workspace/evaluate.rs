@@ -123,7 +123,7 @@ impl StateMachine {
             return Err(Halt::Conflict);
         }
         let earlier = transaction.write_set.iter().flat_map(WriteSet::mutations);
-        apply_write_set(&mut workspace.run.keyspace, None, earlier, time);
+        apply_write_set(&mut workspace.execution.keyspace, None, earlier, time);
         workspace.in_script = in_script;
         let (command, mut reply) = (&transaction.commands[0], Vec::new());
         workspace.execute(command, has_waited, seed, false, None, &mut reply)?;
@@ -131,7 +131,7 @@ impl StateMachine {
         put_slice(&mut answer, &reply);
         put_slice(
             &mut answer,
-            &workspace.run.writes.iter().map(|(_, bytes)| bytes).collect::<Vec<_>>().concat(),
+            &workspace.execution.writes.iter().map(|(_, bytes)| bytes).collect::<Vec<_>>().concat(),
         );
         let after = |named: &NamedKey<'_>| {
             let wanted = FetchKey {
@@ -139,7 +139,7 @@ impl StateMachine {
                 key: named.key,
                 level: FetchLevel::SmallValue(small_bytes_max),
             };
-            fetch_key(&mut workspace.run.keyspace.database(named.database, time), &wanted, 0)
+            fetch_key(&mut workspace.execution.keyspace.database(named.database, time), &wanted, 0)
         };
         let keys = named_keys(command, 0).iter().map(after).collect();
         answer.extend(ReadSet { time, keys }.encode().ok_or_else(too_large)?);

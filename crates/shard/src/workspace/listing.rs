@@ -16,8 +16,8 @@ use command::id;
 use command::scatter::{self, Cursor, Scan};
 use resp::Writer;
 
-/// After this many SCANs, a run is taken to walk the whole database, and gets larger pages: each costs a
-/// round trip.
+/// After this many SCANs, an execution is taken to walk the whole database, and gets larger pages: each costs
+/// a round trip.
 const SMALL_PAGES_MAX: u64 = 8;
 
 /// The minimum COUNT of those pages.
@@ -80,7 +80,7 @@ impl Workspace {
         scan: &Scan<'_>,
     ) -> Result<(Vec<Part>, Option<ScanPosition>), Halt> {
         let count =
-            if self.run.scans < SMALL_PAGES_MAX { scan.count } else { scan.count.max(LARGE_PAGE_KEYS) };
+            if self.execution.scans < SMALL_PAGES_MAX { scan.count } else { scan.count.max(LARGE_PAGE_KEYS) };
         let (mut listed, mut found, mut at) = (Vec::new(), 0, scan.cursor.position());
         let next = loop {
             let group = self.layout.slots.group_of(at.slot);
@@ -100,13 +100,13 @@ impl Workspace {
                 _ => break next_in_shard.or(next_shard),
             }
         };
-        self.run.scans += 1;
+        self.execution.scans += 1;
         Ok((self.record_listings(listed), next))
     }
 
     fn list(&self, group: GroupId, command: &Invocation<'_>) -> Result<Listed, Halt> {
         let transaction = Transaction { commands: vec![command.clone()], ..Transaction::default() };
-        // The shard uses its own time, so that the question is the same in every run.
+        // The shard uses its own time, so that the question is the same in every execution.
         let evaluation = Evaluation {
             time: UnixMillis(0),
             seed: 0,
@@ -129,7 +129,7 @@ impl Workspace {
 
     fn record_listings(&mut self, listed: Vec<Listed>) -> Vec<Part> {
         let (parts, checks): (Vec<_>, Vec<_>) = listed.into_iter().unzip();
-        self.run.listings.extend(checks);
+        self.execution.listings.extend(checks);
         parts
     }
 
@@ -142,7 +142,7 @@ impl Workspace {
         matches: impl Fn(&[u8], Kind) -> bool,
     ) -> Vec<Vec<u8>> {
         let created = if with_created { self.created_keys(database) } else { Vec::new() };
-        let db = self.run.keyspace.database(database, self.run.now);
+        let db = self.execution.keyspace.database(database, self.execution.now);
         let is_listed = |key: &[u8]| db.kind(key).is_some_and(|kind| matches(key, kind));
         let stored = parts.into_iter().flat_map(|part| part.keys).map(|key| key.to_vec());
         let stored = stored.filter(|key| {
@@ -153,14 +153,14 @@ impl Workspace {
     }
 
     fn created_keys(&mut self, database: DatabaseId) -> Vec<Vec<u8>> {
-        let db = self.run.keyspace.database(database, self.run.now);
+        let db = self.execution.keyspace.database(database, self.execution.now);
         let absent =
             self.keys.of(database).map(|loaded| &loaded.fetched).filter(|fetched| fetched.content.is_none());
         absent.filter(|fetched| db.kind(&fetched.key).is_some()).map(|fetched| fetched.key.to_vec()).collect()
     }
 
     fn deleted_count(&mut self, database: DatabaseId) -> usize {
-        let db = self.run.keyspace.database(database, self.run.now);
+        let db = self.execution.keyspace.database(database, self.execution.now);
         let present =
             self.keys.of(database).map(|loaded| &loaded.fetched).filter(|fetched| fetched.content.is_some());
         present.filter(|fetched| db.kind(&fetched.key).is_none()).count()

@@ -1,13 +1,13 @@
 //! Brings keys into a workspace: from this node's replicas, from supplies, or as guesses.
 //!
-//! Invariant: a run sees each key in one version, and never sees a key expired that its shard has reported
-//! alive.
+//! Invariant: an execution sees each key in one version, and never sees a key expired that its shard has
+//! reported alive.
 
 use super::keys::LoadedKey;
 use super::needs::{Needs, Replicas, Supplies};
 use super::read_plan::NamedKey;
 use super::read_set::{self, Content, FetchedKey, VERSION_CHANGING, WORKSPACE_BYTES_MAX};
-use super::{Halt, Run, Workspace};
+use super::{ExecutionState, Halt, Workspace};
 use crate::errors::RequestError;
 use crate::op::{FetchKey, FetchLevel};
 use base::UnixMillis;
@@ -19,13 +19,13 @@ use keyspace::View;
 use keyspace::rdb::{self, Value};
 
 impl Workspace {
-    /// Begins a run on the loaded keys at `time`. The time is lowered if necessary, so that nothing loaded
-    /// has expired.
+    /// Begins an execution on the loaded keys at `time`. The time is lowered if necessary, so that nothing
+    /// loaded has expired.
     pub fn begin(&mut self, time: UnixMillis) -> Result<(), Halt> {
         let fetched: Vec<FetchedKey> = self.keys.drain().collect();
         let first = fetched.iter().filter_map(|fetched| fetched.content.as_ref()?.first_expiry).min();
         let now = first.map_or(time, |first| time.min(UnixMillis(first.0.saturating_sub(1))));
-        (self.run, self.has_begun) = (Run::new(&self.layout, now), true);
+        (self.execution, self.has_begun) = (ExecutionState::new(&self.layout, now), true);
         for fetched in fetched {
             self.store(&fetched)?;
             self.keys.insert(LoadedKey::new(fetched));
@@ -33,14 +33,15 @@ impl Workspace {
         Ok(())
     }
 
-    /// Adds what a command has needed. The run can continue with that command, unless it is spoiled now.
+    /// Adds what a command has needed. The execution can continue with that command, unless it is spoiled
+    /// now.
     pub fn supply(&mut self, supplies: Supplies) -> Result<(), Halt> {
         self.answers.extend(supplies.answers);
         supplies.keys.into_iter().try_for_each(|fetched| self.insert(fetched, false))
     }
 
-    /// Spoils the run, and assumes that the needed keys are absent. Commands can then continue, and reveal
-    /// which further keys they need.
+    /// Spoils the execution, and assumes that the needed keys are absent. Commands can then continue, and
+    /// reveal which further keys they need.
     pub(crate) fn guess(&mut self, needs: &Needs) {
         self.spoil();
         for (database, key) in needs.keys.keys() {
@@ -101,7 +102,7 @@ impl Workspace {
     }
 
     fn peek(&self, wanted: FetchKey<'_>, replicas: Option<&dyn Replicas>) -> Option<FetchedKey> {
-        replicas?.peek(self.layout.slots.group_of_key(wanted.key), wanted, self.run.now)
+        replicas?.peek(self.layout.slots.group_of_key(wanted.key), wanted, self.execution.now)
     }
 
     /// Adds a key, or the value of one that was loaded without it.
@@ -122,16 +123,17 @@ impl Workspace {
             is_current = known.is_placeholder.get() && !known.has_diverged;
         }
         let has_expired =
-            content.and_then(|content| content.first_expiry).is_some_and(|at| at <= self.run.now);
-        self.run.is_spoiled |= has_expired || !is_current;
+            content.and_then(|content| content.first_expiry).is_some_and(|at| at <= self.execution.now);
+        self.execution.is_spoiled |= has_expired || !is_current;
         let value = content.and_then(|content| content.value.as_ref());
         self.bytes += fetched.key.len() as u64 + value.map_or(0, read_set::Value::copied_bytes);
         if self.bytes > WORKSPACE_BYTES_MAX {
             return Err(Halt::Failed(read_set::too_large()));
         }
-        // The next run stores all keys. Only a speculative one needs this before, unless it is costly to
-        // decode.
-        if self.has_begun && (!self.run.is_spoiled || !matches!(value, Some(read_set::Value::Serialized(_))))
+        // The next execution stores all keys. Only a speculative one needs this before, unless it is costly
+        // to decode.
+        if self.has_begun
+            && (!self.execution.is_spoiled || !matches!(value, Some(read_set::Value::Serialized(_))))
         {
             self.store(&fetched)?;
         }
@@ -144,7 +146,7 @@ impl Workspace {
     /// Puts a key into the keyspace, if it exists.
     pub(super) fn store(&mut self, fetched: &FetchedKey) -> Result<(), Halt> {
         let Some(content) = &fetched.content else { return Ok(()) };
-        let mut db = self.run.keyspace.database(fetched.database, self.run.now);
+        let mut db = self.execution.keyspace.database(fetched.database, self.execution.now);
         // Only a shard of another release could send a value that can't be decoded.
         put(&mut db, &fetched.key, content).ok_or_else(|| Halt::Failed(RequestError::UnknownReply.to_resp()))
     }

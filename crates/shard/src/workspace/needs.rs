@@ -26,7 +26,7 @@ pub struct Needs {
 }
 
 /// Something that a workspace can't compute from keys. It includes everything that its answer depends on,
-/// apart from the state of the one asked, so an answer also serves the next run of the same attempt.
+/// apart from the state of the one asked, so an answer also serves the next execution of the same attempt.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Question {
     /// An encoded `Op::Evaluate`, for a shard's leader.

@@ -7,13 +7,13 @@ use base::{DatabaseId, GroupId};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// The type of a key before and after a run.
+/// The type of a key before and after an execution.
 type KindChange = (Option<Kind>, Option<Kind>);
 
 impl Workspace {
     /// Whether the commit executes commands, any of which may fail.
     pub fn has_deferred_commands(&self) -> bool {
-        !self.run.deferred.is_empty()
+        !self.execution.deferred.is_empty()
     }
 
     /// The sub-transaction that has nothing but the checkpoint, if there is one.
@@ -21,7 +21,7 @@ impl Workspace {
         let part = |(group, checkpoint): &(GroupId, Bytes)| {
             (*group, SubTransaction::of_checkpoint(checkpoint.clone()))
         };
-        self.run.checkpoint.iter().map(part).collect()
+        self.execution.checkpoint.iter().map(part).collect()
     }
 
     /// The type of a loaded key. It joins the read set.
@@ -31,32 +31,33 @@ impl Workspace {
         Some(loaded.fetched.content.as_ref()?.kind)
     }
 
-    /// Whether the run has accessed a key.
+    /// Whether the execution has accessed a key.
     pub(crate) fn has_accessed(&self, database: DatabaseId, key: &[u8]) -> bool {
         self.keys.get(database, key).is_some_and(|loaded| loaded.is_touched.get())
     }
 
-    /// Has the shard of `key` execute a command in the commit. The run must not access that key.
+    /// Has the shard of `key` execute a command in the commit. The execution must not access that key.
     pub(crate) fn defer(&mut self, key: &[u8], command: OwnedInvocation) {
-        self.run.deferred.push((self.layout.slots.group_of_key(key), command));
+        self.execution.deferred.push((self.layout.slots.group_of_key(key), command));
     }
 
     /// Makes an encoded checkpoint part of the commit.
     pub(crate) fn set_checkpoint(&mut self, group: GroupId, checkpoint: Bytes) {
-        self.run.checkpoint = Some((group, checkpoint));
+        self.execution.checkpoint = Some((group, checkpoint));
     }
 
     /// Forgets all mutations and deferred commands. No command may follow.
     pub(crate) fn discard_writes(&mut self) {
-        self.run.deferred.clear();
-        self.run.writes.truncate(0);
+        self.execution.deferred.clear();
+        self.execution.writes.truncate(0);
     }
 
-    /// The keys of a database that the run has written.
+    /// The keys of a database that the execution has written.
     pub(crate) fn changed_keys(&mut self, database: DatabaseId) -> BTreeMap<Bytes, KindChange> {
-        let (view, mut changes) = (self.run.keyspace.database(database, self.run.now), BTreeMap::new());
+        let (view, mut changes) =
+            (self.execution.keyspace.database(database, self.execution.now), BTreeMap::new());
         let mutations =
-            self.run.writes.iter().filter_map(|(_, mut encoded)| Mutation::decode(&mut encoded).ok());
+            self.execution.writes.iter().filter_map(|(_, mut encoded)| Mutation::decode(&mut encoded).ok());
         let written = mutations.flat_map(|mutation| mutation.written_keys());
         for (_, key) in written.filter(|(of, _)| *of == database) {
             let Some(loaded) = self.keys.get(database, key) else { continue };

@@ -99,13 +99,13 @@ impl Workspace {
         for loaded in self.keys.iter().filter(is_wanted) {
             needs.add_key((loaded.fetched.database, loaded.fetched.key.clone()), FetchLevel::Value);
         }
-        self.run.is_spoiled |= has_diverged;
+        self.execution.is_spoiled |= has_diverged;
         needs
     }
 
     /// Reduces a pop from several keys to one from the first that exists.
     fn narrow_pop<'a>(&mut self, invocation: &Invocation<'a>, named: &[NamedKey<'_>]) -> Invocation<'a> {
-        let db = self.run.keyspace.database(invocation.database, self.run.now);
+        let db = self.execution.keyspace.database(invocation.database, self.execution.now);
         let nth = named.iter().position(|key| db.kind(key.key).is_some()).unwrap_or(0);
         let first = invocation.spec.key_refs(&invocation.args)[0].index;
         let mut args = Args::from_slice(&invocation.args[..first]);
@@ -129,11 +129,11 @@ impl Workspace {
         let (source, destination) = (args[1], args[2]);
         // Without keys, the command checks its arguments and gives the reply for an absent source.
         let (mut unmoved, mut empty) = (Vec::new(), keyspace::Keyspace::new(self.layout.hash_key));
-        let mut db = empty.database(database, self.run.now);
+        let mut db = empty.database(database, self.execution.now);
         let context = invocation.context(&mut db, seed, &mut unmoved);
         let in_script = self.in_script;
         let _ = command::run(spec, &mut command::Context { target: None, has_waited, in_script, ..context });
-        let db = self.run.keyspace.database(database, self.run.now);
+        let db = self.execution.keyspace.database(database, self.execution.now);
         let kind = if spec.id == id::SMOVE { Kind::Set } else { Kind::List };
         if unmoved.first() == Some(&b'-') || db.kind(source).is_none() {
             out.extend_from_slice(&unmoved);
@@ -208,7 +208,7 @@ impl Workspace {
             args: Args::from_slice(&invocation.args),
         });
         let evaluation = Evaluation {
-            time: self.run.now,
+            time: self.execution.now,
             seed,
             has_waited,
             in_script: self.in_script,
@@ -229,7 +229,7 @@ impl Workspace {
 
     /// The earlier mutations that a command depends on, and the versions of the keys involved.
     fn context_of(&self, group: GroupId, named: &[NamedKey<'_>]) -> SubTransaction {
-        let of_shard = self.run.writes.iter().filter(|(of, _)| *of == group);
+        let of_shard = self.execution.writes.iter().filter(|(of, _)| *of == group);
         let mutations: Vec<_> = of_shard
             .filter_map(|(_, bytes)| Some((Mutation::decode(&mut &bytes[..]).ok()?, bytes)))
             .collect();
@@ -271,13 +271,13 @@ impl Workspace {
             Prepared::Remote(group, evaluated) => (group, evaluated),
         };
         out.extend_from_slice(&evaluated.reply);
-        let writes_before = self.run.writes.count();
-        evaluated.mutations().for_each(|mutation| self.run.writes.push(group, &mutation));
-        if self.run.writes.count() == writes_before {
+        let writes_before = self.execution.writes.count();
+        evaluated.mutations().for_each(|mutation| self.execution.writes.push(group, &mutation));
+        if self.execution.writes.count() == writes_before {
             return Ok(());
         }
         for after in &evaluated.keys {
-            self.run.keyspace.database(after.database, self.run.now).remove(&after.key);
+            self.execution.keyspace.database(after.database, self.execution.now).remove(&after.key);
             self.store(after)?;
             let Some(loaded) = self.keys.get_mut(after.database, &after.key) else { continue };
             loaded.is_placeholder.set(after.content.as_ref().is_some_and(|content| content.value.is_none()));

@@ -382,12 +382,12 @@ impl<P: Program> World<P> {
                 Effect::JoinReply { ticket, reply } => self.send_join_reply(host, ticket, reply),
                 Effect::Disk(request) => self.submit_disk(host, request),
                 // The simulation has no MIGRATE target.
-                Effect::Migrate { job, .. } => {
-                    self.inject(host, Input::Migrated { job, outcome: MigrateOutcome::Unreachable });
+                Effect::Migrate { id, .. } => {
+                    self.inject(host, Input::Migrated { id, outcome: MigrateOutcome::Unreachable });
                 }
-                Effect::ScriptJob(mut work) => {
+                Effect::ScriptTask(mut work) => {
                     work.run(&mut self.interpreter);
-                    self.inject(host, Input::ScriptJobDone(work));
+                    self.inject(host, Input::ScriptTaskDone(work));
                 }
                 Effect::LongOperation(operation) => self.start_long_operation(host, operation),
                 Effect::Archive(request) => self.send_to_archive(host, request),
@@ -590,13 +590,13 @@ fn source_of(input: &Input) -> (u8, u64) {
         | Input::Peer { from: node, .. }
         | Input::Removed { by: node } => (1, node.0.into()),
         Input::Join { ticket, .. } => (2, *ticket),
-        Input::Disk(_) | Input::ScriptJobDone(_) | Input::LongOperationDone(_) => (3, 0),
+        Input::Disk(_) | Input::ScriptTaskDone(_) | Input::LongOperationDone(_) => (3, 0),
         Input::WallClock(_)
         | Input::SystemStats(_)
         | Input::Shutdown
         | Input::Located(_)
         | Input::AddressLost => (4, 0),
-        Input::Migrated { job, .. } => (5, *job),
+        Input::Migrated { id, .. } => (5, *id),
         Input::Archived { id, .. } => (6, *id),
     }
 }

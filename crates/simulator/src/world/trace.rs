@@ -72,13 +72,13 @@ impl Trace {
             Input::Peer { from, bytes } => self.with(7, from.0.into(), bytes),
             Input::Join { ticket, request } => self.with(8, *ticket, &request.nonce.to_le_bytes()),
             Input::Disk(completion) => self.completion(completion),
-            Input::ScriptJobDone(work) => self.with(14, work.trace_id().0, &work.trace_id().1.to_le_bytes()),
+            Input::ScriptTaskDone(work) => self.with(14, work.trace_id().0, &work.trace_id().1.to_le_bytes()),
             Input::LongOperationDone(operation) => self.two(15, operation.group.0.into()),
             Input::WallClock(UnixMillis(millis)) => self.two(10, *millis),
             Input::SystemStats(machine) => self.two(11, machine.disk_free_bytes),
             Input::Shutdown => self.word(12),
             Input::ReadClosed { client } => self.two(13, client.0),
-            Input::Migrated { job, .. } => self.two(14, *job),
+            Input::Migrated { id, .. } => self.two(14, *id),
             Input::Archived { id, result } => self.two(18 + (u64::from(result.is_ok()) << 8), *id),
         }
     }
@@ -121,7 +121,7 @@ impl Trace {
                 JoinReply::Rejected(why) => self.with(48, *ticket, why.as_bytes()),
             },
             Effect::LongOperation(operation) => self.two(57, operation.group.0.into()),
-            Effect::ScriptJob(work) => self.with(56, work.trace_id().0, &work.trace_id().1.to_le_bytes()),
+            Effect::ScriptTask(work) => self.with(56, work.trace_id().0, &work.trace_id().1.to_le_bytes()),
             Effect::Disk(DiskRequest::Write { token, ops, .. }) => {
                 self.with(49, token.0, &ops.len().to_le_bytes());
             }
@@ -145,7 +145,7 @@ impl Trace {
                 };
                 self.with(52, level, text.as_bytes());
             }
-            Effect::Migrate { job, bytes, .. } => self.with(56, *job, bytes),
+            Effect::Migrate { id, bytes, .. } => self.with(56, *id, bytes),
             Effect::Archive(request) => {
                 self.two(59, request.id);
                 if let ArchiveAction::Put(object) = &request.action {

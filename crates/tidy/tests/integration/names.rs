@@ -24,6 +24,7 @@ const RETIRED: &[(&[&str], &str)] = &[
     (&["house"], "tick"),
     (&["hub"], "env, context"),
     (&["inheritance", "heir"], "retirement, successor"),
+    (&["lane"], "forwarding session, batch queue"),
     (&["ledger"], "transaction table"),
     (&["loan", "wish"], "snapshot lease, request"),
     (&["manner"], "condition, policy"),

@@ -58,7 +58,7 @@ impl Frontend<'_> {
     pub(super) fn is_exporting(&self) -> bool {
         self.state
             .exports
-            .jobs
+            .active
             .values()
             .any(|export| matches!(export.barrier, Barrier::Released(_) | Barrier::Captured))
     }
@@ -77,10 +77,10 @@ impl Frontend<'_> {
     }
 
     /// Starts the barrier transaction, if a replica of every shard is ready.
-    pub(super) fn request_barrier(&mut self, job: u64) {
+    pub(super) fn request_barrier(&mut self, export_id: u64) {
         let now = self.env.now();
         let Some(Export { ticket: reply_to, barrier: Barrier::Waiting { not_before }, parts, .. }) =
-            self.state.exports.jobs.get(&job)
+            self.state.exports.active.get(&export_id)
         else {
             return;
         };
@@ -91,7 +91,7 @@ impl Frontend<'_> {
         if let Some(group) =
             self.raft.view().shards.iter().copied().find(|group| self.raft.lacks_majority(self.env, *group))
         {
-            return self.fail_export(job, &RequestError::NoQuorum(group).to_resp());
+            return self.fail_export(export_id, &RequestError::NoQuorum(group).to_resp());
         }
         if !parts.iter().all(|part| self.is_part_ready(part)) {
             return;
@@ -103,20 +103,20 @@ impl Frontend<'_> {
             .map(lock_database);
         let part = Part { locks: Locks::new(locks), ..lock_set::read_part(Transaction::default()) };
         let parts = self.raft.view().shards.iter().map(|group| (*group, part.clone())).collect();
-        let ticket = self.coordinator.freeze(self.env, job, client, parts);
-        if let Some(export) = self.state.exports.jobs.get_mut(&job) {
+        let ticket = self.coordinator.freeze(self.env, export_id, client, parts);
+        if let Some(export) = self.state.exports.active.get_mut(&export_id) {
             export.barrier = Barrier::Requested { ticket };
         }
     }
 
     /// Handles the barrier transaction being prepared on all shards.
-    pub(crate) fn handle_barrier_held(&mut self, job: u64, ticket: u64) {
+    pub(crate) fn handle_barrier_held(&mut self, export_id: u64, ticket: u64) {
         let until = self.env.now() + HOLD_MAX;
         let id = self.coordinator.frozen_txn(ticket);
-        match (self.state.exports.jobs.get_mut(&job), id) {
+        match (self.state.exports.active.get_mut(&export_id), id) {
             (Some(Export { barrier: barrier @ Barrier::Requested { .. }, .. }), Some(id)) => {
                 *barrier = Barrier::Held { ticket, until, id };
-                self.request_snapshot_leases(job);
+                self.request_snapshot_leases(export_id);
                 self.snapshot_at_barrier();
             }
             _ => self.coordinator.unfreeze(self.env, ticket),
@@ -124,15 +124,15 @@ impl Frontend<'_> {
     }
 
     /// Handles a failure of the barrier transaction, and schedules a retry.
-    pub(crate) fn handle_barrier_failed(&mut self, job: u64, error: &[u8]) {
+    pub(crate) fn handle_barrier_failed(&mut self, export_id: u64, error: &[u8]) {
         let Some(Export { barrier: Barrier::Requested { .. }, stall, .. }) =
-            self.state.exports.jobs.get_mut(&job)
+            self.state.exports.active.get_mut(&export_id)
         else {
             return;
         };
         let error = String::from_utf8_lossy(error.strip_prefix(b"-").unwrap_or(error).trim_ascii());
         stall.last_failure = Some(format!("the shards didn't agree on a point in time ({error})"));
-        self.restart_barrier(job, self.barrier_after_failure());
+        self.restart_barrier(export_id, self.barrier_after_failure());
     }
 
     fn barrier_after_failure(&self) -> Barrier {
@@ -149,11 +149,11 @@ impl Frontend<'_> {
         let held = self
             .state
             .exports
-            .jobs
+            .active
             .iter()
             .filter(|(_, export)| matches!(export.barrier, Barrier::Held { .. }));
-        for job in held.map(|(job, _)| *job).collect::<Vec<u64>>() {
-            let Some(export) = self.state.exports.jobs.get_mut(&job) else { continue };
+        for export_id in held.map(|(export_id, _)| *export_id).collect::<Vec<u64>>() {
+            let Some(export) = self.state.exports.active.get_mut(&export_id) else { continue };
             let Barrier::Held { until, id, .. } = export.barrier else { continue };
             for part in
                 export.parts.iter_mut().filter(|part| !part.is_remote && matches!(part.stage, Stage::Pending))
@@ -180,7 +180,7 @@ impl Frontend<'_> {
                     base::mark!("replica_misses_export_barrier");
                     export.stall.last_failure =
                         Some(format!("the replica of {} lags behind its leader", late.group));
-                    self.restart_barrier(job, self.barrier_after_failure());
+                    self.restart_barrier(export_id, self.barrier_after_failure());
                 }
                 Some(_) => {}
             }
@@ -188,8 +188,8 @@ impl Frontend<'_> {
     }
 
     /// Abandons the snapshots that have begun, releases the barrier, and continues in state `next`.
-    pub(super) fn restart_barrier(&mut self, job: u64, next: Barrier) {
-        let Some(export) = self.state.exports.jobs.get_mut(&job) else { return };
+    pub(super) fn restart_barrier(&mut self, export_id: u64, next: Barrier) {
+        let Some(export) = self.state.exports.active.get_mut(&export_id) else { return };
         let barrier = std::mem::replace(&mut export.barrier, next);
         for part in &mut export.parts {
             // The snapshot may have existed before, and the replica may be writing another by now.

@@ -31,8 +31,8 @@ impl Frontend<'_> {
     }
 
     /// Switches to snapshots in memory if the disk is unusable, and begins them as soon as possible.
-    pub(super) fn step_diskless(&mut self, job: u64) -> Result<(), String> {
-        let Some(export) = self.state.exports.jobs.get(&job) else { return Ok(()) };
+    pub(super) fn step_diskless(&mut self, export_id: u64) -> Result<(), String> {
+        let Some(export) = self.state.exports.active.get(&export_id) else { return Ok(()) };
         let is_switched = matches!(export.barrier, Barrier::Diskless);
         let needs_disk = export.parts.iter().any(|part| part.snapshot_index().is_none());
         if !needs_disk || !(is_switched || self.is_disk_unusable()) {
@@ -40,20 +40,20 @@ impl Frontend<'_> {
         }
         if self.is_sole_voter() {
             if !is_switched {
-                self.restart_barrier(job, Barrier::Diskless);
+                self.restart_barrier(export_id, Barrier::Diskless);
             }
-            self.capture_in_memory(job);
+            self.capture_in_memory(export_id);
         } else if self.env.disk().lacks_space() {
             return Err("this node's disk is full; free some space, or export through another node".into());
         } else if is_switched {
-            self.restart_barrier(job, Barrier::default());
+            self.restart_barrier(export_id, Barrier::default());
         }
         Ok(())
     }
 
-    fn capture_in_memory(&mut self, job: u64) {
+    fn capture_in_memory(&mut self, export_id: u64) {
         let is_busy = self.is_exporting();
-        let Some(export) = self.state.exports.jobs.get_mut(&job).filter(|_| !is_busy) else { return };
+        let Some(export) = self.state.exports.active.get_mut(&export_id).filter(|_| !is_busy) else { return };
         let replica_of = |part: &ExportPart| self.raft.replica(part.group);
         if !export.parts.iter().all(|part| replica_of(part).is_some_and(Replica::is_quiescent)) {
             return;
@@ -69,10 +69,10 @@ impl Frontend<'_> {
     }
 
     /// Converts the next chunks, or ends the file. The caller has checked that the snapshots still run.
-    pub(super) fn read_from_memory(&mut self, job: u64) -> Result<(), String> {
-        let Some(export) = self.state.exports.jobs.get_mut(&job) else { return Ok(()) };
+    pub(super) fn read_from_memory(&mut self, export_id: u64) -> Result<(), String> {
+        let Some(export) = self.state.exports.active.get_mut(&export_id) else { return Ok(()) };
         if export.part_index == export.parts.len() {
-            self.end_export(job);
+            self.end_export(export_id);
             return Ok(());
         }
         let mut read_bytes = 0;

@@ -27,20 +27,24 @@ pub(super) struct SnapshotSource {
 impl Frontend<'_> {
     /// Requests or renews the lease of every remote part that isn't sent yet, and repeats an overdue chunk
     /// request.
-    pub(super) fn request_snapshot_leases(&mut self, job: u64) {
-        let Some(export) = self.state.exports.jobs.get(&job) else { return };
+    pub(super) fn request_snapshot_leases(&mut self, export_id: u64) {
+        let Some(export) = self.state.exports.active.get(&export_id) else { return };
         let barrier = export.barrier.transaction();
         for part in export.parts[export.part_index..].iter().filter(|part| part.is_remote) {
             let bound = part.source.filter(|_| barrier.is_some()).map(|source| source.node);
             if let Some(node) = bound.or_else(|| self.raft.leader_of(self.env, part.group)) {
                 self.env.send(
                     node,
-                    &PeerMessage::LeaseSnapshot(SnapshotLeaseRequest { group: part.group, job, barrier }),
+                    &PeerMessage::LeaseSnapshot(SnapshotLeaseRequest {
+                        group: part.group,
+                        export_id,
+                        barrier,
+                    }),
                 );
             }
         }
         if let Some((node, name, requested_at)) =
-            self.state.exports.jobs.get_mut(&job).and_then(|export| export.fetching.as_mut())
+            self.state.exports.active.get_mut(&export_id).and_then(|export| export.fetching.as_mut())
             && self.env.now().since(*requested_at) >= CHUNK_RETRY_INTERVAL
         {
             *requested_at = self.env.now();
@@ -63,7 +67,7 @@ impl Frontend<'_> {
         request: SnapshotLeaseRequest,
         grant: SnapshotLeaseGrant,
     ) {
-        let Some(export) = self.state.exports.jobs.get_mut(&request.job) else { return };
+        let Some(export) = self.state.exports.active.get_mut(&request.export_id) else { return };
         let Some(part) = export.parts.iter_mut().find(|part| part.group == request.group) else { return };
         if !part.is_remote || request.barrier != export.barrier.transaction() {
             return;
@@ -84,11 +88,11 @@ impl Frontend<'_> {
 
     /// Handles a chunk from a peer, if an export has requested it.
     pub fn handle_remote_export_chunk(&mut self, from: NodeId, name: ChunkId, bytes: Option<&Bytes>) {
-        let job = self.state.exports.jobs.iter_mut().find_map(|(job, export)| {
-            export.fetching.take_if(|(node, wanted, _)| (*node, *wanted) == (from, name)).map(|_| *job)
+        let export_id = self.state.exports.active.iter_mut().find_map(|(export_id, export)| {
+            export.fetching.take_if(|(node, wanted, _)| (*node, *wanted) == (from, name)).map(|_| *export_id)
         });
-        if let Some(job) = job {
-            self.handle_export_chunk(job, bytes.cloned());
+        if let Some(export_id) = export_id {
+            self.handle_export_chunk(export_id, bytes.cloned());
         }
     }
 }

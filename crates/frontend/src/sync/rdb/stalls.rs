@@ -36,19 +36,20 @@ impl Stall {
 
 impl Frontend<'_> {
     /// Fails an export that has waited too long, and names the cause.
-    pub(super) fn check_stall(&mut self, job: u64) {
-        let Some(export) = self.state.exports.jobs.get(&job).filter(|export| !export.has_begun()) else {
+    pub(super) fn check_stall(&mut self, export_id: u64) {
+        let Some(export) = self.state.exports.active.get(&export_id).filter(|export| !export.has_begun())
+        else {
             return;
         };
         let cause = self.stall_cause(export);
-        let Some(Export { stall, .. }) = self.state.exports.jobs.get_mut(&job) else { return };
+        let Some(Export { stall, .. }) = self.state.exports.active.get_mut(&export_id) else { return };
         let elapsed = self.env.now().since(std::mem::replace(&mut stall.checked_at, self.env.now()));
         let Some((timeout, why)) = cause else { return };
         stall.waited += elapsed;
         if stall.waited > timeout {
             let seconds = stall.waited.as_millis() / 1000;
             let error = format!("-TRYAGAIN no snapshot of all shards within {seconds} s: {why}\r\n");
-            self.fail_export(job, error.as_bytes());
+            self.fail_export(export_id, error.as_bytes());
         }
     }
 

@@ -7,8 +7,8 @@ use env::Env;
 use shard::op::upload::{Piece, UploadId};
 use shard::state_machine::uploads::ABANDONED_AFTER_MS;
 
-/// A complete upload that waits for the others of its job gets an empty piece this often, or its shard would
-/// drop it.
+/// A complete upload that waits for the others of its transfer gets an empty piece this often, or its shard
+/// would drop it.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(ABANDONED_AFTER_MS / 6);
 
 /// The gateway's state of one upload.

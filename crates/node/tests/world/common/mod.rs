@@ -45,8 +45,8 @@ pub struct ClientState {
 /// A MIGRATE request that a node wants to send to another server.
 #[derive(Debug)]
 pub struct Migration {
-    /// The job id.
-    pub job: u64,
+    /// Its id.
+    pub id: u64,
     /// The target server.
     pub address: String,
     /// The encoded commands.
@@ -80,7 +80,7 @@ pub struct Member {
     pub exit_reason: Option<String>,
     /// Its outgoing MIGRATE requests.
     pub migrations: Vec<Migration>,
-    /// The number of script jobs that it has run.
+    /// The number of script tasks that it has run.
     pub script_runs: usize,
     /// If set, long operations and runs on workers wait here instead of returning to the node.
     pub held_operations: Option<Vec<Input>>,
@@ -735,13 +735,17 @@ impl World {
                 self.join_replies.insert(ticket, reply);
             }
             Effect::Disk(request) => member.disk_queue.push(request),
-            Effect::Migrate { job, address, bytes, replies, .. } => {
-                member.migrations.push(Migration { job, address, bytes, replies });
+            Effect::Migrate { id, address, bytes, replies, .. } => {
+                member.migrations.push(Migration { id, address, bytes, replies });
             }
-            Effect::ScriptJob(mut work) => {
+            Effect::ScriptTask(mut work) => {
                 member.script_runs += 1;
                 work.run(&mut member.interpreter);
-                member.held_operations.as_mut().unwrap_or(&mut member.inbox).push(Input::ScriptJobDone(work));
+                member
+                    .held_operations
+                    .as_mut()
+                    .unwrap_or(&mut member.inbox)
+                    .push(Input::ScriptTaskDone(work));
             }
             Effect::LongOperation(mut operation) => {
                 operation.fork.run();

@@ -1,4 +1,4 @@
-//! Script jobs in progress. A job is handed to the driver as an effect, and returns as an input. It can be
+//! Script tasks in progress. A task is handed to the driver as an effect, and returns as an input. It can be
 //! killed in the meantime, by SCRIPT KILL or FUNCTION KILL, or when its request times out.
 
 use super::Scripts;
@@ -16,12 +16,12 @@ use script::{Call, CallMode, Source};
 use shard::scripting::call_log::CallObservers;
 use shard::scripting::host::ScriptContext;
 use shard::scripting::step::{Script, ScriptCode, Step, StepKind};
-use shard::scripting::{RunState, RunTask, ScriptJob, Task};
+use shard::scripting::{ExecutionStage, ExecutionTask, ScriptTask, Work};
 use shard::workspace::{OwnedInvocation, Workspace};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A run that is at the driver or paused.
+/// An execution that is at the driver or paused.
 #[derive(Debug)]
 pub struct RunningScript {
     killed: Arc<AtomicBool>,
@@ -35,7 +35,7 @@ pub struct RunningScript {
     logged: bool,
 }
 
-/// The jobs that a KILL command ends.
+/// The tasks that a KILL command ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KillTarget {
     /// EVAL and its variants.
@@ -64,8 +64,8 @@ pub(crate) struct FunctionCall {
 
 impl Coordinator {
     /// Submits a read-only function to the driver, on the workspace in `page` or an empty one. Returns the
-    /// job's id, or `None` if this node isn't ready.
-    pub(crate) fn submit_function_job(
+    /// task's id, or `None` if this node isn't ready.
+    pub(crate) fn submit_function_task(
         &mut self,
         env: &mut Env,
         raft: &MultiRaft,
@@ -100,24 +100,28 @@ impl Coordinator {
         let (id, context) = (self.occ.next_id(), Arc::new(self.scripts.context(env, raft, database, time)));
         self.scripts.submit(
             env,
-            RunTask { run: id, round: 0, state: RunState::New { workspace, steps, context, pauses: false } },
+            ExecutionTask {
+                id,
+                round: 0,
+                state: ExecutionStage::New { workspace, steps, context, pauses: false },
+            },
         );
         Some(id)
     }
 
-    /// Handles a finished job of a transaction, or of a function outside any.
-    pub fn handle_script_run(&mut self, io: &mut Io, raft: &mut MultiRaft, task: RunTask) {
-        let is_map_reduce = self.map_reduce.has_job(task.run);
-        if !is_map_reduce && !self.jobs.has_function(task.run) {
-            return self.handle_occ_job(io, raft, task);
+    /// Handles a finished task of a transaction, or of a function outside any.
+    pub fn handle_execution_task(&mut self, io: &mut Io, raft: &mut MultiRaft, task: ExecutionTask) {
+        let is_map_reduce = self.map_reduce.has_task(task.id);
+        if !is_map_reduce && !self.jobs.has_function(task.id) {
+            return self.handle_occ_task(io, raft, task);
         }
-        let is_killed = self.scripts.is_killed(task.run);
-        self.scripts.running.remove(&task.run);
+        let is_killed = self.scripts.is_killed(task.id);
+        self.scripts.running.remove(&task.id);
         let execution = task.state.into_execution();
         if is_map_reduce {
-            self.handle_map_reduce_job(io, task.run, &execution);
+            self.handle_map_reduce_task(io, task.id, &execution);
         } else {
-            self.handle_job_function(io, raft, task.run, Some(&execution).filter(|_| !is_killed));
+            self.handle_job_function(io, raft, task.id, Some(&execution).filter(|_| !is_killed));
         }
         let effects =
             execution.results.into_iter().map(|result| Event::ScriptEffects(Box::new(result.effects)));
@@ -153,7 +157,7 @@ impl Coordinator {
 }
 
 impl Scripts {
-    /// The context for a run in a database at `time`.
+    /// The context for an execution in a database at `time`.
     pub(crate) fn context(
         &self,
         env: &Env,
@@ -177,10 +181,10 @@ impl Scripts {
         }
     }
 
-    /// Hands a run to the driver. All runs of one attempt share a kill flag.
-    pub(crate) fn submit(&mut self, env: &mut Env, task: RunTask) {
-        let running = self.running.entry(task.run).or_insert_with(|| {
-            let steps = if let RunState::New { steps, .. } = &task.state { &steps[..] } else { &[] };
+    /// Hands an execution to the driver. All executions of one attempt share a kill flag.
+    pub(crate) fn submit(&mut self, env: &mut Env, task: ExecutionTask) {
+        let running = self.running.entry(task.id).or_insert_with(|| {
+            let steps = if let ExecutionStage::New { steps, .. } = &task.state { &steps[..] } else { &[] };
             let script = steps.iter().find(|step| step.as_script().is_some()).map(|step| &step.request);
             RunningScript {
                 killed: Arc::default(),
@@ -192,27 +196,27 @@ impl Scripts {
             }
         });
         let killed = Arc::clone(&running.killed);
-        env.emit(Effect::ScriptJob(Box::new(ScriptJob { task: Task::Run(Box::new(task)), killed })));
+        env.emit(Effect::ScriptTask(Box::new(ScriptTask { work: Work::Execute(Box::new(task)), killed })));
     }
 
-    /// Forgets a run whose attempt executes no more. One that `is_at_driver` is killed, and forgotten when it
-    /// comes back.
+    /// Forgets an execution whose attempt executes no more. One that `is_at_driver` is killed, and forgotten
+    /// when it comes back.
     pub(crate) fn abandon(&mut self, id: u64, is_at_driver: bool) {
         if is_at_driver { self.cancel(id) } else { drop(self.running.remove(&id)) }
     }
 
-    /// Whether a run has been killed.
+    /// Whether an execution has been killed.
     pub(crate) fn is_killed(&self, id: u64) -> bool {
         self.running.get(&id).is_some_and(|running| running.killed.load(Ordering::Relaxed))
     }
 
-    /// The jobs at the driver, oldest first.
+    /// The tasks at the driver, oldest first.
     pub fn running(&self) -> impl Iterator<Item = &RunningScript> {
         self.running.values()
     }
 
-    /// Kills the running jobs of one kind. Returns Redis's NOTBUSY error if nothing runs, or BUSY if only the
-    /// other kind does.
+    /// Kills the running tasks of one kind. Returns Redis's NOTBUSY error if nothing runs, or BUSY if only
+    /// the other kind does.
     pub fn kill(&self, target: KillTarget) -> Result<(), &'static str> {
         let matches_target =
             |running: &&RunningScript| running.is_function == (target == KillTarget::Functions);
@@ -238,7 +242,7 @@ impl Scripts {
         }
     }
 
-    /// Kills a job whose result is no longer wanted.
+    /// Kills a task whose result is no longer wanted.
     pub(crate) fn cancel(&self, id: u64) {
         if let Some(running) = self.running.get(&id) {
             running.killed.store(true, Ordering::Relaxed);

@@ -1,14 +1,14 @@
 //! The requests of this node's clients, until they have their results. A connection's consecutive scripts
-//! form one pipeline; any other request is a pipeline of its own.
+//! form one step queue; any other request is a step queue of its own.
 //!
-//! A pipeline hands out one *run* of steps at a time: to the leader of their shard, to a local batch, or to a
-//! transaction of their own. The run comes back with the results of its first steps.
+//! A step queue hands out one *run* of steps at a time: to the leader of their shard, to a local batch, or to
+//! a transaction of their own. The run comes back with the results of its first steps.
 //!
-//! Invariant: a step starts only after all earlier steps of its pipeline have ended, or in one transaction
+//! Invariant: a step starts only after all earlier steps of its step queue have ended, or in one transaction
 //! with them.
 
 use super::OccOwner;
-use super::batch::{LaneKey, SCRIPTS_MAX, leaderless_shards, queue_of};
+use super::batch::{BatchKey, SCRIPTS_MAX, leaderless_shards, queue_of};
 use super::txn::{Conditions, Origin, Remainder, Run};
 use crate::commit::pipeline::{error_behind, stops_pipeline};
 use crate::coordinator::Coordinator;
@@ -24,11 +24,11 @@ use std::collections::{BTreeMap, VecDeque};
 /// After a run was forwarded this often without a result, it is executed here.
 const FORWARDS_MAX: u32 = 2;
 
-/// All pipelines.
+/// All step queues.
 #[derive(Debug, Default)]
-pub(super) struct Pipelines {
-    all: BTreeMap<u64, Pipeline>,
-    /// The pipelines that a connection's next script joins.
+pub(super) struct StepQueues {
+    all: BTreeMap<u64, StepQueue>,
+    /// The step queues that a connection's next script joins.
     by_client: BTreeMap<ClientId, u64>,
     /// Those that can hand out a run.
     ready: Vec<u64>,
@@ -37,7 +37,7 @@ pub(super) struct Pipelines {
 }
 
 #[derive(Debug)]
-struct Pipeline {
+struct StepQueue {
     /// One for each step without a result, including those handed out. An EXEC has one for all.
     owners: VecDeque<OccOwner>,
     /// The steps that aren't handed out.
@@ -56,8 +56,8 @@ struct Pipeline {
     txn: Option<u64>,
 }
 
-impl Pipelines {
-    /// Adds a request, and returns the id of its pipeline: `id`, unless it joins one.
+impl StepQueues {
+    /// Adds a request, and returns the id of its step queue: `id`, unless it joins one.
     pub(super) fn push(
         &mut self,
         id: u64,
@@ -68,14 +68,14 @@ impl Pipelines {
     ) -> u64 {
         if let (OccOwner::Client(ticket), None) = (owner, &alone) {
             let known = *self.by_client.entry(ticket.client()).or_insert(id);
-            if let Some(pipeline) = self.all.get_mut(&known) {
-                pipeline.owners.push_back(owner);
-                pipeline.steps.extend(steps);
+            if let Some(queue) = self.all.get_mut(&known) {
+                queue.owners.push_back(owner);
+                queue.steps.extend(steps);
                 return known;
             }
         }
         let owners = VecDeque::from([owner]);
-        let pipeline = Pipeline {
+        let queue = StepQueue {
             owners,
             steps,
             since: now,
@@ -86,7 +86,7 @@ impl Pipelines {
             is_handed_out: false,
             txn: None,
         };
-        self.all.insert(id, pipeline);
+        self.all.insert(id, queue);
         self.ready.push(id);
         id
     }
@@ -95,21 +95,21 @@ impl Pipelines {
         !self.ready.is_empty()
     }
 
-    /// Whether a pipeline exists and has handed out nothing.
+    /// Whether a step queue exists and has handed out nothing.
     pub(super) fn is_waiting(&self, id: u64) -> bool {
-        self.all.get(&id).is_some_and(|pipeline| !pipeline.is_handed_out)
+        self.all.get(&id).is_some_and(|queue| !queue.is_handed_out)
     }
 
-    /// Records that a transaction has taken a pipeline's run.
+    /// Records that a transaction has taken a step queue's run.
     pub(super) fn set_txn(&mut self, origin: Origin, txn: u64) {
-        if let Origin::Pipeline(id) = origin
-            && let Some(pipeline) = self.all.get_mut(&id)
+        if let Origin::Queue(id) = origin
+            && let Some(queue) = self.all.get_mut(&id)
         {
-            pipeline.txn = Some(txn);
+            queue.txn = Some(txn);
         }
     }
 
-    /// The last transaction that has taken a run of a pipeline. It may have ended.
+    /// The last transaction that has taken a run of a step queue. It may have ended.
     pub(super) fn txn_of(&self, id: u64) -> Option<u64> {
         self.all.get(&id)?.txn
     }
@@ -123,23 +123,24 @@ impl Pipelines {
 }
 
 impl Coordinator {
-    /// Hands out a run of every pipeline that is ready.
-    pub(super) fn dispatch_pipelines(&mut self, io: &mut Io, raft: &mut MultiRaft) {
-        if !self.occ.pipelines.has_ready() {
+    /// Hands out a run of every step queue that is ready.
+    pub(super) fn dispatch_step_queues(&mut self, io: &mut Io, raft: &mut MultiRaft) {
+        if !self.occ.step_queues.has_ready() {
             return;
         }
         let leaderless: Vec<GroupId> = leaderless_shards(raft).collect();
-        for id in std::mem::take(&mut self.occ.pipelines.ready) {
-            self.dispatch_pipeline(io, raft, id, self.occ.last_id, &leaderless);
+        for id in std::mem::take(&mut self.occ.step_queues.ready) {
+            self.dispatch_step_queue(io, raft, id, self.occ.last_id, &leaderless);
         }
     }
 
-    /// Lets the pipelines continue that have waited for a transaction which has now ended.
-    pub(super) fn release_held_pipelines(&mut self) {
-        let (queues, Pipelines { all, ready, held, .. }) = (&self.occ.queues, &mut self.occ.pipelines);
+    /// Lets the step queues continue that have waited for a transaction which has now ended.
+    pub(super) fn release_held_step_queues(&mut self) {
+        let (key_queues, StepQueues { all, ready, held, .. }) =
+            (&self.occ.key_queues, &mut self.occ.step_queues);
         held.retain(|(id, newest)| {
-            let Some(pipeline) = all.get(id) else { return false };
-            let must_wait = queues.blocks(&pipeline.steps, *newest);
+            let Some(queue) = all.get(id) else { return false };
+            let must_wait = key_queues.blocks(&queue.steps, *newest);
             if !must_wait {
                 ready.push(*id);
             }
@@ -147,7 +148,7 @@ impl Coordinator {
         });
     }
 
-    fn dispatch_pipeline(
+    fn dispatch_step_queue(
         &mut self,
         io: &mut Io,
         raft: &mut MultiRaft,
@@ -156,62 +157,61 @@ impl Coordinator {
         leaderless: &[GroupId],
     ) {
         let now = io.env.now();
-        let Some(pipeline) = self.occ.pipelines.all.get_mut(&id).filter(|pipeline| !pipeline.is_handed_out)
-        else {
+        let Some(queue) = self.occ.step_queues.all.get_mut(&id).filter(|queue| !queue.is_handed_out) else {
             return;
         };
-        let owner = pipeline.owners[0];
-        let count = pipeline.steps.len().min(SCRIPTS_MAX);
+        let owner = queue.owners[0];
+        let count = queue.steps.len().min(SCRIPTS_MAX);
         let needs_leaderless = |step: &Step| {
             step.keys()
                 .iter()
                 .any(|key| leaderless.contains(&raft.view().group_of(step.request.database, key)))
         };
-        if owner.is_blocked() && pipeline.has_waited {
+        if owner.is_blocked() && queue.has_waited {
             // The command's own timeout covers the wait for other transactions.
-            pipeline.since = now;
+            queue.since = now;
         }
         // A batch has the deadline of its oldest member, and waits for the shards of all.
-        let is_alone = pipeline.alone.is_some()
-            || pipeline.is_next_alone
-            || now.since(pipeline.since) >= io.env.config().request_timeout / 2
-            || !leaderless.is_empty() && pipeline.steps[..count].iter().any(needs_leaderless);
+        let is_alone = queue.alone.is_some()
+            || queue.is_next_alone
+            || now.since(queue.since) >= io.env.config().request_timeout / 2
+            || !leaderless.is_empty() && queue.steps[..count].iter().any(needs_leaderless);
         if !is_alone
-            && !std::mem::replace(&mut pipeline.has_waited, true)
-            && self.occ.queues.blocks(&pipeline.steps, newest)
+            && !std::mem::replace(&mut queue.has_waited, true)
+            && self.occ.key_queues.blocks(&queue.steps, newest)
         {
             // Otherwise a stream of short scripts would abort a long one for ever.
             base::mark!("batch_waits_for_long_transaction");
-            return self.occ.pipelines.held.push((id, newest));
+            return self.occ.step_queues.held.push((id, newest));
         }
-        let count = match pipeline.alone {
-            Some(_) => pipeline.steps.len(),
+        let count = match queue.alone {
+            Some(_) => queue.steps.len(),
             None if is_alone => 1,
             None => count,
         };
-        let rest = pipeline.steps.split_off(count);
-        let steps = std::mem::replace(&mut pipeline.steps, rest);
-        let run = Run { origin: Origin::Pipeline(id), since: pipeline.since, steps };
-        (pipeline.is_handed_out, pipeline.is_next_alone, pipeline.has_waited) = (true, false, false);
+        let rest = queue.steps.split_off(count);
+        let steps = std::mem::replace(&mut queue.steps, rest);
+        let run = Run { origin: Origin::Queue(id), since: queue.since, steps };
+        (queue.is_handed_out, queue.is_next_alone, queue.has_waited) = (true, false, false);
         if is_alone {
-            let conditions = pipeline.alone.take().unwrap_or_default();
+            let conditions = queue.alone.take().unwrap_or_default();
             return self.start_alone(io, raft, run, owner, conditions);
         }
         let home = home_of(raft, &run.steps);
         let leader = home
-            .filter(|_| pipeline.forwards < FORWARDS_MAX)
+            .filter(|_| queue.forwards < FORWARDS_MAX)
             .and_then(|home| Some((home, Self::executor_of(io.env, raft, home)?)));
         match leader {
             Some((home, leader)) => {
-                pipeline.forwards += 1;
+                queue.forwards += 1;
                 self.forward_run(io.env, raft, (home, leader), run, owner.is_blocked());
             }
-            None => self.occ.lanes.push(LaneKey::of(raft, home, &run), run),
+            None => self.occ.batch_queues.push(BatchKey::of(raft, home, &run), run),
         }
     }
 
     /// Takes back a run: reports its results, and goes on with the remainder.
-    pub(super) fn return_to_pipeline(
+    pub(super) fn return_to_step_queue(
         &mut self,
         io: &mut Io,
         id: u64,
@@ -219,19 +219,19 @@ impl Coordinator {
         results: Vec<StepResult>,
         remainder: Remainder,
     ) {
-        let Some(pipeline) = self.occ.pipelines.all.get_mut(&id) else { return };
-        let (last_owner, since) = (pipeline.owners[pipeline.owners.len() - 1], pipeline.since);
+        let Some(queue) = self.occ.step_queues.all.get_mut(&id) else { return };
+        let (last_owner, since) = (queue.owners[queue.owners.len() - 1], queue.since);
         if let OccOwner::Exec(_) = last_owner {
             let result = if let Remainder::Failed(error) = remainder { Err(error) } else { Ok(results) };
             self.events.push_back(Event::Executed { owner: last_owner, request: None, since, result });
-            return self.occ.pipelines.remove(id, last_owner.client());
+            return self.occ.step_queues.remove(id, last_owner.client());
         }
         let mut outcomes: Vec<_> =
             results.into_iter().take(steps.len()).map(|result| Ok(vec![result])).collect();
         if let Remainder::Failed(error) = &remainder {
             outcomes.resize_with(steps.len(), || Err(error.clone()));
         }
-        steps.append(&mut pipeline.steps);
+        steps.append(&mut queue.steps);
         // Later steps may rely on one that is missing, or whose outcome its client will never learn.
         if let Remainder::Failed(error) = &remainder
             && let reply = error.to_resp()
@@ -242,25 +242,25 @@ impl Coordinator {
             outcomes.resize_with(steps.len(), || Err(RequestError::LeaderChanged));
         }
         if !outcomes.is_empty() {
-            (pipeline.since, pipeline.forwards) = (io.env.now(), 0);
+            (queue.since, queue.forwards) = (io.env.now(), 0);
         }
-        let ended = steps.drain(..outcomes.len()).zip(pipeline.owners.drain(..outcomes.len()));
+        let ended = steps.drain(..outcomes.len()).zip(queue.owners.drain(..outcomes.len()));
         for ((step, owner), result) in ended.zip(outcomes) {
             self.events.push_back(Event::Executed { owner, request: Some(step.request), since, result });
         }
         if steps.is_empty() {
-            return self.occ.pipelines.remove(id, last_owner.client());
+            return self.occ.step_queues.remove(id, last_owner.client());
         }
-        (pipeline.steps, pipeline.is_handed_out) = (steps, false);
-        pipeline.is_next_alone = remainder == Remainder::Alone;
-        self.occ.pipelines.ready.push(id);
+        (queue.steps, queue.is_handed_out) = (steps, false);
+        queue.is_next_alone = remainder == Remainder::Alone;
+        self.occ.step_queues.ready.push(id);
     }
 
-    /// Ends a pipeline that has handed out nothing, as not executed.
-    pub(super) fn fail_waiting_pipeline(&mut self, io: &mut Io, id: u64) {
-        let Some(pipeline) = self.occ.pipelines.all.get_mut(&id) else { return };
-        let steps = std::mem::take(&mut pipeline.steps);
-        self.return_to_pipeline(io, id, steps, Vec::new(), Remainder::Failed(RequestError::Contention));
+    /// Ends a step queue that has handed out nothing, as not executed.
+    pub(super) fn fail_waiting_step_queue(&mut self, io: &mut Io, id: u64) {
+        let Some(queue) = self.occ.step_queues.all.get_mut(&id) else { return };
+        let steps = std::mem::take(&mut queue.steps);
+        self.return_to_step_queue(io, id, steps, Vec::new(), Remainder::Failed(RequestError::Contention));
     }
 }
 

@@ -19,7 +19,7 @@ fn replied(reply: &str) -> Outcome {
 #[test]
 fn compiled_scripts_survive_a_stop_but_not_a_modified_sandbox() {
     let cached = format!("return 1 --{}", "x".repeat(5000));
-    for mut interpreter in [Interpreter::new(), Interpreter::for_short_runs()] {
+    for mut interpreter in [Interpreter::new(), Interpreter::for_short_scripts()] {
         run(&mut interpreter, &cached);
         assert!(interpreter.spent() > 5000);
         for (script, reason) in [
@@ -65,7 +65,7 @@ fn a_source_that_the_budget_does_not_cover_is_not_compiled() {
     assert_eq!(interpreter.eval(&huge, &small_call(), StringHost::default()).0, stopped);
     assert_eq!(interpreter.fcall(&huge, "f", &small_call(), StringHost::default()).0, stopped);
 
-    let mut short = Interpreter::for_short_runs();
+    let mut short = Interpreter::for_short_scripts();
     let of_length = |bytes| format!("return 1 --{}", "x".repeat(bytes));
     assert_eq!(run(&mut short, &of_length(90_000)), replied(":1\r\n"));
     assert_eq!(run(&mut short, &of_length(110_000)), stopped);
@@ -102,8 +102,8 @@ fn small_conversions_count_against_the_memory_limit() {
 }
 
 #[test]
-fn short_runs_bound_the_work_of_operators() {
-    let mut interpreter = Interpreter::for_short_runs();
+fn short_scripts_bound_the_work_of_operators() {
+    let mut interpreter = Interpreter::for_short_scripts();
     let appending = "local s = '' for i = 1, 100000 do s = s .. 'ten bytes.' end";
     assert!(matches!(run(&mut interpreter, appending), Outcome::Stopped(_)));
     let comparing = "local a = ('x'):rep(1e6) local b = a .. 'y' for i = 1, 100000 do local less = a < b end";
@@ -165,7 +165,7 @@ fn recurse(interpreter: &mut Interpreter<StringHost>, recursion: &str, levels: u
 #[test]
 fn the_deepest_recursion_of_a_short_run_fits_two_mebibytes() {
     on_stack(2 << 20, || {
-        let mut interpreter = Interpreter::for_short_runs();
+        let mut interpreter = Interpreter::for_short_scripts();
         for recursion in [
             "f()",
             "assert(pcall(f))",

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The transaction ids in each queue. The lowest may run.
 #[derive(Debug, Default)]
-pub(super) struct Queues(BTreeMap<DatabaseKey, BTreeSet<u64>>);
+pub(super) struct KeyQueues(BTreeMap<DatabaseKey, BTreeSet<u64>>);
 
-impl Queues {
+impl KeyQueues {
     /// Adds a transaction to these queues.
     pub(super) fn join(&mut self, id: u64, keys: &[DatabaseKey]) {
         for key in keys {

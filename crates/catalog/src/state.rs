@@ -88,16 +88,6 @@ pub const ANNOTATIONS_VERSION: u32 = 6;
 /// From this version on, incarnations are numbered, and retired after they end.
 pub const RETIREMENT_VERSION: u32 = 5;
 
-/// From this version on, nodes can ask each other whether they have applied a catalog change.
-pub const CATALOG_SYNC_VERSION: u32 = 4;
-
-/// From this version on, a host may have several engines, and nodes change addresses, lease snapshots and
-/// report their quorum sizes.
-pub const ENGINES_VERSION: u32 = 3;
-
-/// From this version on, there are transaction batches, commit notifications and numbered broadcasts.
-pub const BATCHES_VERSION: u32 = 2;
-
 /// The state of the meta group.
 #[derive(Clone, PartialEq)]
 pub struct Catalog {

@@ -112,7 +112,7 @@ pub enum PeerMessage {
     },
     /// A request or notification to all other nodes.
     Broadcast {
-        /// Its position among the sender's broadcasts. `None` at cluster version 1.
+        /// Its position among the sender's broadcasts. Every release sends it.
         serial: Option<BroadcastSerial>,
         /// The request id; 0 if no reply is wanted.
         id: u64,

@@ -14,7 +14,6 @@ use crate::event::{Committed, Event};
 use crate::split::Split;
 use base::{Duration, GroupId, Time};
 use bytes::Bytes;
-use catalog::state::BATCHES_VERSION;
 use command::{Scope, Spec};
 use env::linger::Linger;
 use env::request::{ReplyTicket, Waiter};
@@ -196,7 +195,6 @@ impl Coordinator {
         // A batch has the deadline of its oldest member, and a trace should show a single transaction.
         if now < self.commits.batches.disabled_until
             || now.since(since) > SPLIT_AFTER
-            || env.cluster_version() < BATCHES_VERSION
             || env.tracer().is_on()
             || bytes > BYTES_MAX
         {
@@ -254,9 +252,8 @@ impl Coordinator {
             raft.commit_one_phase(io, Waiter::Commit { id, client: None, since }, &parts);
             return id;
         }
-        let is_divisible = members.len() > 1
-            || (io.env.cluster_version() >= BATCHES_VERSION
-                && members[0].pipeline().is_some_and(|pipeline| pipeline.len() > 1));
+        let is_divisible =
+            members.len() > 1 || members[0].pipeline().is_some_and(|pipeline| pipeline.len() > 1);
         let condition = if is_divisible { CommitCondition::Batch } else { CommitCondition::Always };
         let parts = parts.iter().map(|(group, part)| match decode_op(&mut &part[..]) {
             Ok(Op::Transaction(part)) => (*group, write_part(condition, part)),

@@ -11,7 +11,7 @@ use crate::coordinator::Coordinator;
 use crate::event::Event;
 use base::{DatabaseId, GroupId};
 use bytes::Bytes;
-use catalog::state::{BATCHES_VERSION, RECEIPTS_VERSION};
+use catalog::state::RECEIPTS_VERSION;
 use env::request::Waiter;
 use env::trace::TraceKey;
 use env::trace::record::Kind;
@@ -274,7 +274,6 @@ impl Coordinator {
 
 /// The queries for `needs`. If `reads_locally`, large values are taken from local followers.
 fn queries_for(env: &mut Env, raft: &mut MultiRaft, needs: Needs, reads_locally: bool) -> Vec<Query> {
-    let reads_locally = reads_locally && env.cluster_version() >= BATCHES_VERSION;
     let mut by_group = BTreeMap::<GroupId, Vec<KeysQuery>>::new();
     for ((database, key), level) in needs.keys {
         let group = raft.view().group_of(database, &key);

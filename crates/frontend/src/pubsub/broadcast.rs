@@ -12,7 +12,6 @@ use super::Subscriptions;
 use crate::frontend::Frontend;
 use base::{Duration, Index, NodeId, Time};
 use bytes::Bytes;
-use catalog::state::{BATCHES_VERSION, CATALOG_SYNC_VERSION};
 use coordinator::optimistic::QuestionId;
 use env::api::ClientId;
 use env::request::{ConnectionId, ReplyTicket};
@@ -142,9 +141,6 @@ impl Frontend<'_> {
     /// Replies to a catalog change once all responsive nodes have applied it, so that any later command on
     /// those nodes sees it.
     pub(crate) fn reply_when_catalog_applied(&mut self, ticket: ReplyTicket, as_of: Index, reply: Bytes) {
-        if self.env.cluster_version() < CATALOG_SYNC_VERSION {
-            return self.reply_to_catalog_change(ticket, &reply);
-        }
         self.await_peers(BroadcastRequest::CatalogApplied(as_of), PendingReply::CatalogChange(ticket, reply));
     }
 
@@ -188,7 +184,7 @@ impl Frontend<'_> {
             .sent
             .get_or_insert_with(|| BroadcastSerial { incarnation: self.env.rng().next_u64(), number: 0 });
         sent.number += 1;
-        let serial = (self.env.cluster_version() >= BATCHES_VERSION).then_some(*sent);
+        let serial = Some(*sent);
         self.env.send_to_all(&PeerMessage::Broadcast { serial, id, request });
     }
 

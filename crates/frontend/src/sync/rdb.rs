@@ -14,7 +14,6 @@ use crate::frontend::Frontend;
 use barrier::Barrier;
 use base::{DatabaseId, Duration, GroupId, Index, NodeId, Time, UnixMillis};
 use bytes::Bytes;
-use catalog::state::ENGINES_VERSION;
 use catalog::state::databases::Mode;
 use command::{Spec, id};
 use env::Env;
@@ -185,7 +184,7 @@ impl Export {
     /// Checks that a part without a local replica can still be obtained from another node.
     fn check_remote_part(&self, at: usize, env: &Env) -> Result<(), String> {
         let ExportPart { group, stage, is_remote, source, .. } = self.parts[at];
-        if !is_remote || env.cluster_version() < ENGINES_VERSION {
+        if !is_remote {
             return Err(format!(
                 "this node has no replica of {group} at the moment; use a node that has one"
             ));

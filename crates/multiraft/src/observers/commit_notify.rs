@@ -8,7 +8,6 @@
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Shared;
 use base::{Duration, NodeId, Time};
-use catalog::state::BATCHES_VERSION;
 use env::Env;
 use env::wire::PeerMessage;
 use std::collections::BTreeMap;
@@ -38,7 +37,7 @@ impl CommitSubscribers {
 impl Shared {
     /// Subscribes at all peers, ahead of the next message sent.
     pub(crate) fn subscribe_to_commits(&mut self, env: &mut Env) {
-        if env.now() >= self.commit_notify.renew_at && env.cluster_version() >= BATCHES_VERSION {
+        if env.now() >= self.commit_notify.renew_at {
             self.commit_notify.renew_at = env.now() + RENEW_INTERVAL;
             env.send_to_all(&PeerMessage::WantCommitNotify);
         }

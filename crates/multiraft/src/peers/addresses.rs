@@ -12,8 +12,8 @@ use base::codec::Encode;
 use base::{Duration, GroupId, NodeId, Time};
 use catalog::command::CatalogCommand;
 use catalog::member::{Addresses, PeerAddress};
+use catalog::state::HEALTH_VERSION;
 use catalog::state::databases::Mode;
-use catalog::state::{ENGINES_VERSION, HEALTH_VERSION};
 use env::api::{Effect, Level};
 use env::peer::Peer;
 use env::request::Waiter;
@@ -136,7 +136,7 @@ impl MultiRaft {
             self.share_addresses(io.env, &own);
         }
         if has_moved {
-            if io.env.cluster_version() >= ENGINES_VERSION {
+            if self.view.known {
                 io.env.send_to_all(&PeerMessage::AddressChanged(own.clone()));
             }
             self.handle_address_change(io, io.env.me(), own);

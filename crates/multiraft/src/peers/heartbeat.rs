@@ -5,7 +5,7 @@ use super::GROUPS_MAX;
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use base::{Duration, NodeId, Time};
-use catalog::state::{ENGINES_VERSION, GATHER_VERSION, HEALTH_VERSION, ZONES_VERSION};
+use catalog::state::{GATHER_VERSION, HEALTH_VERSION, ZONES_VERSION};
 use env::peer::Peer;
 use env::wire::{Heartbeat, Leadership, PeerMessage};
 use env::{Env, Io};
@@ -56,7 +56,7 @@ impl MultiRaft {
                 io.env.send(node, &PeerMessage::NotServing);
             }
         }
-        if let Some(majority) = majority.filter(|_| io.env.cluster_version() >= ENGINES_VERSION) {
+        if let Some(majority) = majority.filter(|_| self.view.known) {
             io.env.send_to_all(&PeerMessage::Majority(majority));
         }
         if health.is_constrained() {

@@ -9,7 +9,6 @@
 use crate::groups::MultiRaft;
 use crate::replica::validation::IsRead;
 use base::GroupId;
-use catalog::state::BATCHES_VERSION;
 use env::request::Waiter;
 use env::{Env, Io};
 use shard::op::{Op, Transaction, decode_op, encode_op};
@@ -45,8 +44,7 @@ impl MultiRaft {
             })
         };
         // A trace should show the protocol.
-        if io.env.tracer().is_on() || io.env.cluster_version() < BATCHES_VERSION || !are_current(self, io.env)
-        {
+        if io.env.tracer().is_on() || !are_current(self, io.env) {
             return None;
         }
         let encode = |(group, part): (&GroupId, &Transaction<'_>)| {

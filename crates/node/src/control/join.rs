@@ -7,7 +7,7 @@ use base::codec::Encode;
 use bytes::Bytes;
 use catalog::command::{CatalogCommand, CatalogOutcome, outcome_of};
 use catalog::member::{JoinRequest, PeerAddress};
-use catalog::state::{ENGINES_VERSION, ZONES_VERSION, setting};
+use catalog::state::{ZONES_VERSION, setting};
 use env::api::{Effect, JoinReply, Level};
 use env::request::Waiter;
 use shard::op::Op;
@@ -46,12 +46,8 @@ impl Node {
     pub(crate) fn handle_join_request(&mut self, ticket: u64, mut request: JoinRequest) {
         // The node then records its zone itself, once the cluster version allows.
         request.zone.take_if(|_| self.env.cluster_version() < ZONES_VERSION);
-        if request.host.is_some() && self.env.cluster_version() < ENGINES_VERSION {
-            // Otherwise this node doesn't know the peers' versions yet, and the joining node retries.
-            if self.env.peers().values().any(|peer| (1..ENGINES_VERSION).contains(&peer.version())) {
-                let reason = "some nodes run a release that supports only one engine: upgrade all nodes to this release first";
-                self.env.emit(Effect::JoinReply { ticket, reply: JoinReply::Rejected(reason.into()) });
-            }
+        if request.host.is_some() && !self.raft.view().known {
+            // A further engine retries until this node has the catalog.
             return;
         }
         let command = CatalogCommand::AddNode { request: request.clone() }.to_bytes();

@@ -197,14 +197,3 @@ fn disconnected_clients_script_never_commits_without_its_predecessors() {
     world.run_for(Duration::from_secs(1));
     assert_eq!(world.call(other, "DBSIZE"), ":0\r\n");
 }
-
-#[test]
-fn no_batching_at_cluster_version_1() {
-    let mut world =
-        World::cluster_with(3, node::Config { cluster_version_max: 1, ..crate::common::config() });
-    // A pipeline is one ordinary transaction, which every release executes.
-    let clients = [(); 3].map(|()| world.connect(1));
-    clients.iter().for_each(|client| world.send(*client, &b"MSET a 1 b 2\r\n".repeat(2)));
-    clients.iter().for_each(|client| assert_eq!(lines(&mut world, *client, 2), ["+OK"; 2]));
-    assert_eq!(transactions_begun(&world, 1), 3);
-}

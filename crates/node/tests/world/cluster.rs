@@ -631,26 +631,28 @@ fn commands_of_redis_8_wait_for_their_cluster_version_also_in_the_log() {
 
 #[test]
 fn cluster_version_rises_after_the_last_upgrade_and_rejects_old_nodes() {
+    // That of release 0.1.0.
+    let old = catalog::state::DEFERRING_VERSION;
     let mut world =
-        World::cluster_with(3, node::Config { cluster_version_max: 1, ..crate::common::config() });
+        World::cluster_with(3, node::Config { cluster_version_max: old, ..crate::common::config() });
     let restart = |world: &mut World, node: u32, version: u32| {
         world.crash(node);
         world.member(node).config.cluster_version_max = version;
         world.restart(node);
     };
     for node in [1, 2] {
-        restart(&mut world, node, 2);
+        restart(&mut world, node, old + 1);
         world.until_ready();
     }
     world.run_for(Duration::from_secs(5));
     // The old node may still restart without upgrading.
-    restart(&mut world, 3, 1);
+    restart(&mut world, 3, old);
     world.until_ready();
-    restart(&mut world, 3, 2);
+    restart(&mut world, 3, old + 1);
     world.until_ready();
     world.run_for(Duration::from_secs(5));
     let too_old = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        restart(&mut world, 1, 1);
+        restart(&mut world, 1, old);
         world.run_for(Duration::from_secs(5));
     }));
     let message = too_old.expect_err("it must not take part").downcast::<String>().expect("a sentence");

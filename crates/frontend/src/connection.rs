@@ -155,7 +155,7 @@ impl Connections {
         self.by_id.get(&id).copied()
     }
 
-    /// A client's connection, unless its connection is closing.
+    /// A client's connection, unless it is closing.
     pub(crate) fn find_open(&self, id: ClientId) -> Option<ConnectionId> {
         let connection = self.find(id)?;
         (!self.at(connection)?.closing).then_some(connection)

@@ -9,7 +9,7 @@ use crate::table::COMMANDS;
 macro_rules! ids {
     ($($name:ident)*) => {
         $(
-            #[doc = concat!("The id of ", stringify!($name), ".")]
+            /// The id of the command of this name.
             pub const $name: CommandId =
                 find(&COMMANDS, stringify!($name).as_bytes()).expect("the table has this command");
         )*

@@ -27,8 +27,9 @@ def of_console(binary: Path, folder: Path, options: Namespace) -> list[str]:
         nodes = start_cluster(stack, folder, 3, binary=binary)
         pour_keys(nodes[0].port)
         for test in ("set", "get"):
-            load: Measure = TimedLoad(options.seconds, 1, test, ports_of(nodes))
-            rates = in_turns(options.pairs, [partial(_with_console, nodes[0].http_port, load), load])
+            load = TimedLoad(options.seconds, 1, test, ports_of(nodes))
+            measures: list[Measure] = [partial(_with_console, nodes[0].http_port, load), load]
+            rates = in_turns(options.pairs, measures)
             rows.append(ratio_row(f"{test.upper()}, three nodes, {CLIENTS} clients", 0.98, *rates))
         pages = [_page(nodes[0].http_port, path) for path in PAGES]
     sizes = table([f"page, with {KEYS:,} keys", "HTML, kB", "response, ms"], pages)

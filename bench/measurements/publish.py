@@ -73,7 +73,9 @@ def _run(report: Report, binary: Path, folder: Path, options: Namespace, facts: 
     origin = "given by `--sihai`, in a checkout of" if options.sihai else "the release build of"
     peers = f"{report.valkey.name}, {report.redis.name}, etcd {facts['etcd']}"
     clients = f"redis-benchmark {version('redis-benchmark')}, BullMQ {report.bullmq.version}, Node.js {version('node')}"
-    rounds = f"{report.rounds} of about {report.seconds:g} s, but {report.slow_rounds} for latency, restart and failover"
+    rounds = (
+        f"{report.rounds} of about {report.seconds:g} s, but {report.slow_rounds} for latency, restart and failover"
+    )
     slow_rounds = f"{report.slow_rounds} of {report.slow_seconds:g} s for BullMQ and etcd"
     return [
         *(["- **A quick run, not to be quoted.**"] if options.quick else []),

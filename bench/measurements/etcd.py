@@ -37,10 +37,11 @@ def write_rates(binary: Path, folder: Path, rounds: int, seconds: float) -> list
 def _etcd_rate(etcd: Etcd, folder: Path, seconds: float) -> float:
     """The check reports only after a minute, so this counts the revisions of a shorter time. Each put makes one."""
 
-    def revision() -> int:
-        return int(json.loads(web.fetch(etcd.ports[0], "/v3/maintenance/status", "{}"))["header"]["revision"])
+    def status(name: str) -> int:
+        return int(json.loads(web.fetch(etcd.ports[0], "/v3/maintenance/status", "{}"))["header"][name])
 
-    first = revision()
+    revision = partial(status, "revision")
+    first, term = revision(), status("raft_term")
     check = ["check", "perf", "--load=xl", f"--prefix=/{next(_runs)}/"]
     with Process(["etcdctl", f"--endpoints={','.join(etcd.endpoints)}", *check], folder / "etcdctl.log") as client:
         client.wait_until("all clients write", lambda: revision() > first + 3 * XL_CLIENTS)
@@ -48,5 +49,6 @@ def _etcd_rate(etcd: Etcd, folder: Path, seconds: float) -> float:
         time.sleep(seconds)
         rate = (revision() - before) / (time.perf_counter() - begun)
         client.require_running()
+    require(status("raft_term") == term, "etcd has held an election, so its rate says nothing: is the machine idle?")
     require(rate < 0.9 * XL_RATE_MAX, "etcd is near the rate limit of its check, so its capacity wasn't measured")
     return rate

@@ -76,7 +76,9 @@ def _run(report: Report, binary: Path, folder: Path, options: Namespace, facts: 
     rounds = (
         f"{report.rounds} of about {report.seconds:g} s, but {report.slow_rounds} for latency, restart and failover"
     )
-    slow_rounds = f"{report.slow_rounds} of {report.slow_seconds:g} s for BullMQ and etcd"
+    slow_rounds = (
+        f"{report.slow_rounds} of {report.slow_seconds:g} s for BullMQ, and of {report.etcd_seconds:g} s for etcd"
+    )
     return [
         *(["- **A quick run, not to be quoted.**"] if options.quick else []),
         f"- Measured: `{run(binary, '--version')}`, {origin} commit `{facts['commit']}`, on {facts['date']}.",

@@ -50,8 +50,12 @@ class Report:
         self.seconds: float = options.seconds
         # For what has a long start, so that the whole takes under ten minutes.
         self.slow_rounds, self.slow_seconds = min(self.rounds, 3), 2 * self.seconds
+        # etcd answers its clients in large batches, of which a turn must see many.
+        self.etcd_seconds = 6 * self.seconds
         self._binary, self._folder, self._begun = binary, folder, time.monotonic()
         self.bullmq = BullMq(folder / "bullmq")
+        self.etcd_rates = etcd.write_rates(binary, folder / "etcd", self.slow_rounds, self.etcd_seconds)
+        self._progress(f"Sihai and etcd: {', '.join(map(median_cell, self.etcd_rates))}")
         with ExitStack() as stack:
             sides = self._start_single_servers(stack)
             load_keys(sides, self.keys)
@@ -62,8 +66,6 @@ class Report:
             sides = self._start_clusters(stack)
             load_keys([side for side in sides if side.name != AT_FOLLOWER], self.keys)
             self.three = self._measure(sides)
-        self.etcd_rates = etcd.write_rates(binary, folder / "etcd", self.slow_rounds, self.slow_seconds)
-        self._progress(f"Sihai and etcd: {', '.join(map(median_cell, self.etcd_rates))}")
         self.failover_seconds = {number: self._failovers(number) for number in recovery.SIGNALS}
 
     def _start_single_servers(self, stack: ExitStack) -> list[Side]:

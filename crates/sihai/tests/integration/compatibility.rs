@@ -1,44 +1,93 @@
-//! Compatibility with release 0.1.0: programs written against it keep working, its data opens without loss,
-//! and its nodes run beside newer ones. `0.1.0/` holds recordings from its binary, and is never rewritten.
+//! Compatibility with the releases: programs written against them keep working, their data opens without
+//! loss, and their nodes run beside newer ones. `0.1.0/` and `0.2.0/` hold recordings from their binaries,
+//! and are never rewritten.
 //!
-//! `SIHAI` names another binary to test. The ignored tests need 0.1.0 itself, in `OLD_SIHAI`:
-//! `.ci/long upgrade` runs those of `rolling` and `replay`, and those of `recording` made the files in
-//! `0.1.0/`.
+//! `SIHAI` names another binary to test. A test of something that 0.1.0 lacks has `0_2_0` in its name, so
+//! that 0.1.0 can be given the others. The ignored tests need a release's own binary: `.ci/long upgrade` runs
+//! those of `rolling` and `replay`, and those of `recording` made the recordings.
 
+/// The recorded backups.
+mod backups;
 /// Subcommands, flags, environment variables, keys of the configuration file and exit statuses.
 mod command_line;
-/// The recorded data directory.
+/// The data of a node, as text.
+mod contents;
+/// The recorded data directories.
 mod data_directory;
 /// Error codes.
 mod errors;
-/// Commands, settings, routes, JSON keys, INFO fields and metrics.
+/// The recorded log, and its digests.
+mod log;
+/// Commands, settings, routes, JSON keys, INFO fields, metrics and Python exports.
 mod names;
-/// How the files in `0.1.0/` were made.
+/// How the recordings were made.
 mod recording;
-/// One log, applied by both releases.
+/// One log, applied by a release and by the binary under test.
 mod replay;
+/// Random writes.
+mod requests;
 /// Rolling upgrades and rollbacks under load.
 mod rolling;
 
-use crate::common;
 use crate::common::timing::Timing;
-use crate::common::{Client, Dir, Node, Ports, RunOutput};
+use crate::common::{self, Client, Dir, Node, Ports, RunOutput};
 use resp::Frame;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// A release, in the order of their age.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Release {
+    V0_1_0,
+    V0_2_0,
+}
+
+impl Release {
+    fn name(self) -> &'static str {
+        match self {
+            Self::V0_1_0 => "0.1.0",
+            Self::V0_2_0 => "0.2.0",
+        }
+    }
+
+    /// The newest that it supports.
+    fn cluster_version(self) -> u32 {
+        match self {
+            Self::V0_1_0 => 8,
+            Self::V0_2_0 => 16,
+        }
+    }
+
+    fn binary(self) -> Binary {
+        let variable = match self {
+            Self::V0_1_0 => "OLD_SIHAI",
+            Self::V0_2_0 => "OLD_SIHAI_0_2_0",
+        };
+        let path = std::env::var_os(variable);
+        Binary(path.unwrap_or_else(|| panic!("{variable} must name a binary of {}", self.name())).into())
+    }
+
+    /// The path of something that was recorded from it.
+    fn recorded(self, name: &str) -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("tests/integration/compatibility")
+            .join(self.name())
+            .join(name)
+    }
+
+    fn recorded_text(self, name: &str) -> String {
+        std::fs::read_to_string(self.recorded(name)).expect("it is checked in")
+    }
+}
+
 /// A build of `sihai`.
+#[derive(Clone)]
 struct Binary(PathBuf);
 
 impl Binary {
     /// The one under test.
     fn current() -> Self {
         Self(std::env::var_os("SIHAI").unwrap_or_else(|| env!("CARGO_BIN_EXE_sihai").into()).into())
-    }
-
-    /// Release 0.1.0.
-    fn old() -> Self {
-        Self(std::env::var_os("OLD_SIHAI").expect("OLD_SIHAI names a binary built from 540e29f").into())
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
@@ -51,6 +100,19 @@ impl Binary {
 
     fn start(&self, ports: Ports, flags: &[&str]) -> Node {
         Node::start_by(self.command(&["serve"]), ports, flags)
+    }
+
+    /// Runs a subcommand that must succeed.
+    fn succeed(&self, arguments: &[&str]) {
+        let output = self.run(arguments);
+        assert_eq!(output.code, Some(0), "{arguments:?}: {}{}", output.out, output.err);
+    }
+
+    /// Starts a node whose working directory is `dir`.
+    fn start_in(&self, dir: &Dir, ports: Ports, flags: &[&str]) -> Node {
+        let mut command = self.command(&["serve"]);
+        command.current_dir(dir.path());
+        Node::start_by(command, ports, &[flags, &Timing::SlowElections.flags()].concat())
     }
 
     /// A ready cluster whose nodes keep their data in `0`, `1`, … of `dir`.
@@ -75,9 +137,14 @@ impl Binary {
     }
 }
 
-/// The path of something that was recorded from 0.1.0.
-fn recorded(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/compatibility/0.1.0").join(name)
+/// The flag of a subcommand that names this node.
+fn addr(node: &Node) -> String {
+    format!("--addr=127.0.0.1:{}", node.ports.client)
+}
+
+/// The same for a node with the password of the recordings.
+fn addr_with_password(node: &Node) -> String {
+    format!("--addr=redis://default:{}@127.0.0.1:{}", data_directory::PASSWORD, node.ports.client)
 }
 
 /// Sends a command whose arguments are separated by spaces.
@@ -115,6 +182,12 @@ fn render(reply: &Frame) -> String {
         Frame::Array(all) => format!("[{}]", all.iter().map(render).collect::<Vec<_>>().join(", ")),
         other => format!("{other:?}"),
     }
+}
+
+/// The value of a field in a reply of names and values.
+fn field<'a>(reply: &'a Frame, name: &str) -> &'a Frame {
+    let pair = elements(reply).chunks(2).find(|pair| text(&pair[0]) == name);
+    &pair.unwrap_or_else(|| panic!("{} has no {name}", render(reply)))[1]
 }
 
 /// The value of a field of INFO.

@@ -1,12 +1,18 @@
-//! A data directory that 0.1.0 wrote opens without loss. `recording` describes its contents.
+//! A data directory that a release wrote opens without loss. `recording` describes its contents.
 
-use super::{Binary, call, elements, info_field, recorded, render, succeed, text, texts};
-use crate::common::timing::Timing;
+use super::contents::{assert_same_lines, contents};
+use super::{Binary, Release, call, field, info_field, succeed, text, texts};
 use crate::common::{Client, Dir, Node, Ports, bulk, error_code, ok, wait_for};
+use flate2::read::GzDecoder;
 use resp::Frame;
+use std::io::Read;
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 
+/// Of the default user, in the recordings of all releases.
 pub const PASSWORD: &str = "password-of-0.1.0";
+/// Everything is recorded twice, under names that say where it is stored.
+pub const PHASES: [&str; 2] = ["snapshot", "log"];
 pub const ENGINES: u16 = 2;
 /// Holds the keys of the undecided transactions, which `contents` leaves out.
 pub const TRANSACTIONS_DATABASE: &str = "7";
@@ -14,6 +20,14 @@ pub const TRANSACTIONS_DATABASE: &str = "7";
 pub const PREPARED_AT_BOTH: [&str; 2] = ["{b}committed", "{d}committed"];
 /// Prepared on the second key's shard only, so it is undone.
 pub const PREPARED_ONCE: [&str; 2] = ["{c}aborted", "{a}aborted"];
+/// From 0.2.0: the keys of two large writes whose uploads are unfinished, in the log and in a snapshot.
+pub const UPLOADING: [&str; 2] = ["{d}uploading", "{a}uploading"];
+/// The size of their values, just above that from which a write is uploaded.
+pub const UPLOAD_BYTES: usize = 1300 << 10;
+/// From 0.2.0: the number of counters that a paused job increments. Counter 0 is no number.
+pub const JOB_KEYS: usize = 12;
+/// From 0.2.0: the zone of the node.
+pub const ZONE: &str = "north";
 /// Settings of the whole cluster that were changed, with their values.
 pub const SETTINGS: [(&str, &str); 6] = [
     ("maxmemory", "1073741824"),
@@ -29,18 +43,36 @@ const SCRIPT_SHA1: &str = "4ad389dc3307b1215d0fede626d6c9ebcbefd13b";
 
 #[test]
 fn a_data_directory_of_0_1_0_opens_without_loss() {
+    check_opening(Release::V0_1_0);
+}
+
+#[test]
+fn a_data_directory_of_0_2_0_opens_without_loss() {
+    check_opening(Release::V0_2_0);
+}
+
+#[test]
+fn a_data_directory_of_0_1_0_is_recovered_without_loss() {
+    check_recovery(Release::V0_1_0);
+}
+
+#[test]
+fn a_data_directory_of_0_2_0_is_recovered_without_loss() {
+    check_recovery(Release::V0_2_0);
+}
+
+fn check_opening(release: Release) {
     let (binary, dir) = (Binary::current(), Dir::new("old-data"));
     let data = dir.at("data");
-    copy_directory(&recorded("data"), Path::new(&data));
-    let expected = std::fs::read_to_string(recorded("contents.txt")).expect("it is checked in");
-    let check = || {
-        let output = binary.run(&["check", "--dir", &data]);
-        assert_eq!(output.code, Some(0), "{}{}", output.out, output.err);
-    };
+    copy_directory(&release.recorded("data"), Path::new(&data));
+    if release >= Release::V0_2_0 {
+        copy_directory(&release.recorded("running-backup"), &dir.path().join("continuous"));
+    }
+    let check = || binary.succeed(&["check", "--dir", &data]);
     check();
 
-    let mut node = open(&binary, &data);
-    assert_contents(&node, &expected);
+    let mut node = open(&binary, &dir);
+    assert_contents(&node, release);
     // Had an outcome been in the directory, there would have been nothing to recover.
     let recoveries = engine_clients(&node).into_iter().map(|mut client| {
         let count = info_field(&mut client, "transactions_recoveries").expect("INFO has it");
@@ -53,61 +85,108 @@ fn a_data_directory_of_0_1_0_opens_without_loss() {
     node.kill();
 
     // Now with what this release has written to it.
-    let mut node = open(&binary, &data);
-    assert_contents(&node, &expected);
+    let mut node = open(&binary, &dir);
+    assert_contents(&node, release);
     let mut client = authenticated(node.ports.client);
     succeed(&mut client, &format!("SELECT {TRANSACTIONS_DATABASE}"));
     assert_eq!(texts(&call(&mut client, "MGET {a}new {b}new")), ["1", "2"]);
+    if release >= Release::V0_2_0 {
+        assert_eq!(node.status().expect("it is served")["zones"][0]["name"], ZONE);
+        wait_for("the uploads are dropped", || (uploading_shards(&node)? == 0).then_some(()));
+        assert_producers_are_remembered(&node);
+        finish_paused_jobs(&node);
+        wait_backed_up(&node);
+    }
     assert!(node.terminate().success());
     check();
 }
 
-#[test]
-fn a_data_directory_of_0_1_0_is_recovered_without_loss() {
+fn check_recovery(release: Release) {
     let (binary, dir) = (Binary::current(), Dir::new("old-recovered"));
     let data = dir.at("data");
-    copy_directory(&recorded("data"), Path::new(&data));
+    copy_directory(&release.recorded("data"), Path::new(&data));
     let output = binary.run(&["recover", "--dir", &data, "--accept-data-loss"]);
     assert_eq!(output.code, Some(0), "{}{}", output.out, output.err);
     assert!(output.out.contains("1 are committed and 1 rolled back"), "{}", output.out);
 
-    let flags = [&["--dir", &data, "--engines", "2"][..], &Timing::SlowElections.flags()].concat();
-    let mut node = binary.start(Ports::for_engines(ENGINES), &flags);
+    let mut node = binary.start_in(&dir, Ports::for_engines(ENGINES), &["--dir", &data, "--engines", "2"]);
     node.wait_ready();
-    assert_contents(&node, &std::fs::read_to_string(recorded("contents.txt")).expect("it is checked in"));
+    assert_contents(&node, release);
 }
 
-fn open(binary: &Binary, data: &str) -> Node {
-    let flags = [&["--dir", data, "--segment-bytes", "1mb"][..], &Timing::SlowElections.flags()].concat();
-    let mut node = binary.start(Ports::for_engines(ENGINES), &flags);
+fn open(binary: &Binary, dir: &Dir) -> Node {
+    let flags = ["--dir", &dir.at("data"), "--segment-bytes", "1mb"];
+    let mut node = binary.start_in(dir, Ports::for_engines(ENGINES), &flags);
     node.wait_ready();
     node
 }
 
-fn assert_contents(node: &Node, expected: &str) {
-    let found = contents(node);
-    for (number, (found, expected)) in (1..).zip(found.lines().zip(expected.lines())) {
-        assert_eq!(found, expected, "line {number} of contents.txt");
+fn assert_contents(node: &Node, release: Release) {
+    assert_same_lines(&contents(node, release), &release.recorded_text("contents.txt"));
+    assert_settings_and_users(node);
+    let mut client = authenticated(node.ports.client);
+    succeed(&mut client, &format!("SELECT {TRANSACTIONS_DATABASE}"));
+    for (keys, value) in [(PREPARED_AT_BOTH, "new"), (PREPARED_ONCE, "old")] {
+        assert_eq!(texts(&client.call(&["MGET", keys[0], keys[1]])), [value, value], "{keys:?}");
     }
-    assert_eq!(found.lines().count(), expected.lines().count());
+    assert_eq!(client.call(&["EXISTS", UPLOADING[0], UPLOADING[1]]), Frame::Integer(0));
+}
 
+/// The settings, the script and the users of a recording are in effect.
+pub fn assert_settings_and_users(node: &Node) {
     let mut client = authenticated(node.ports.client);
     for (name, value) in SETTINGS {
         assert_eq!(texts(&client.call(&["CONFIG", "GET", name])), [name, value]);
     }
     assert_eq!(client.call(&["EVALSHA", SCRIPT_SHA1, "0"]), bulk("a script of 0.1.0"));
-    succeed(&mut client, &format!("SELECT {TRANSACTIONS_DATABASE}"));
-    for (keys, value) in [(PREPARED_AT_BOTH, "new"), (PREPARED_ONCE, "old")] {
-        assert_eq!(texts(&client.call(&["MGET", keys[0], keys[1]])), [value, value], "{keys:?}");
-    }
 
     let mut client = node.client();
     assert_eq!(error_code(&call(&mut client, "GET key")).as_deref(), Some("NOAUTH"));
-    for phase in ["snapshot", "log"] {
+    for phase in PHASES {
         succeed(&mut client, &format!("AUTH reader-{phase} secret-{phase}"));
         assert_eq!(call(&mut client, &format!("GET {phase}:spread:0")), bulk("0"));
         assert_eq!(error_code(&call(&mut client, "GET other")).as_deref(), Some("NOPERM"));
     }
+}
+
+/// A message that is sent again gets the id of its entry, and adds none.
+pub fn assert_producers_are_remembered(node: &Node) {
+    let mut client = authenticated(node.ports.client);
+    for key in ["{b}snapshot:produced", "{d}log:produced"] {
+        assert_eq!(call(&mut client, &format!("XADD {key} IDMP ann first * n 2")), bulk("4102444800000-2"));
+        assert_eq!(call(&mut client, &format!("XADD {key} IDMPAUTO bob * n 3")), bulk("4102444800000-3"));
+    }
+}
+
+/// The jobs continue at their cursors: no counter is left out, and none is incremented again.
+fn finish_paused_jobs(node: &Node) {
+    let mut client = authenticated(node.ports.client);
+    for phase in PHASES {
+        assert_eq!(job_state(&mut client, &format!("paused-{phase}")), "paused");
+        succeed(&mut client, &format!("SET {phase}:job:0 0"));
+        succeed(&mut client, &format!("JOB RESUME paused-{phase}"));
+        assert_eq!(text(&succeed(&mut client, &format!("JOB WAIT paused-{phase} 0"))), "done");
+        for key in (0..JOB_KEYS).map(|number| format!("{phase}:job:{number}")) {
+            assert_eq!(client.call(&["GET", &key]), bulk("1"), "{key}");
+        }
+    }
+}
+
+pub fn job_state(client: &mut Client, job: &str) -> String {
+    text(field(&succeed(client, &format!("JOB STATUS {job}")), "state"))
+}
+
+/// The number of the first engine's shards that have reserved the memory for an upload.
+pub fn uploading_shards(node: &Node) -> Option<usize> {
+    let status = node.status()?;
+    let sizes = status["groups"].as_array()?.iter().filter_map(|group| group["own"]["memory_bytes"].as_u64());
+    Some(sizes.filter(|bytes| *bytes >= UPLOAD_BYTES as u64).count())
+}
+
+/// Waits until the continuous backup can restore the present moment.
+pub fn wait_backed_up(node: &Node) {
+    let now_ms = UNIX_EPOCH.elapsed().expect("it is after 1970").as_millis() as u64;
+    wait_for("the backup", || (node.status()?["backup"]["restorable_ms"].as_u64()? > now_ms).then_some(()));
 }
 
 /// A client of a node that has finished loading.
@@ -122,95 +201,7 @@ pub fn engine_clients(node: &Node) -> Vec<Client> {
     (node.ports.client..).take(ENGINES.into()).map(authenticated).collect()
 }
 
-/// All databases, keys, users and functions: a command and its reply on each line.
-pub fn contents(node: &Node) -> String {
-    let mut clients = engine_clients(node);
-    let mut transcript = Transcript { client: &mut clients[0], text: String::new() };
-    transcript.add("ACL LIST");
-    for phase in ["snapshot", "log"] {
-        transcript.add(&format!("FCALL greet_{phase} 0 reader"));
-    }
-    let status = node.status().expect("it is served");
-    for database in status["databases"].as_array().expect("it has databases") {
-        let (index, name, mode) = (database["index"].to_string(), &database["name"], &database["mode"]);
-        if index != TRANSACTIONS_DATABASE {
-            transcript.text += &format!("database {index}: {name}, {mode}\n");
-            transcript.add_database(&index);
-        }
-    }
-    // Each engine has its own replica of an available database.
-    let text = transcript.text + "the second engine\n";
-    let mut transcript = Transcript { client: &mut clients[1], text };
-    transcript.add_database("carts");
-    transcript.text
-}
-
-struct Transcript<'a> {
-    client: &'a mut Client,
-    text: String,
-}
-
-impl Transcript<'_> {
-    fn add(&mut self, command: &str) {
-        self.text += &format!("{command} -> {}\n", render(&succeed(self.client, command)));
-    }
-
-    /// For replies in no defined order, whose entries are `width` elements each.
-    fn add_sorted(&mut self, command: &str, width: usize) {
-        let reply = succeed(self.client, command);
-        let entry = |entry: &[Frame]| entry.iter().map(render).collect::<Vec<_>>().join(": ");
-        let mut entries: Vec<String> = elements(&reply).chunks(width).map(entry).collect();
-        entries.sort();
-        self.text += &format!("{command} -> {{{}}}\n", entries.join(", "));
-    }
-
-    fn add_database(&mut self, database: &str) {
-        succeed(self.client, &format!("SELECT {database}"));
-        let keys = wait_for("the initial sync", || {
-            Some(call(self.client, "KEYS *")).filter(|reply| error_code(reply).as_deref() != Some("LOADING"))
-        });
-        let mut keys = texts(&keys);
-        keys.sort();
-        keys.iter().for_each(|key| self.add_key(key));
-    }
-
-    fn add_key(&mut self, key: &str) {
-        match text(&self.client.call(&["TYPE", key])).as_str() {
-            "string" => self.add(&format!("GET {key}")),
-            "list" => self.add(&format!("LRANGE {key} 0 -1")),
-            "set" => self.add_sorted(&format!("SMEMBERS {key}"), 1),
-            "zset" => self.add(&format!("ZRANGE {key} 0 -1 WITHSCORES")),
-            "hash" => self.add_sorted(&format!("HGETALL {key}"), 2),
-            "stream" => self.add_stream(key),
-            other => panic!("{key} is of the type {other}"),
-        }
-        if self.client.call(&["PEXPIRETIME", key]) != Frame::Integer(-1) {
-            self.add(&format!("PEXPIRETIME {key}"));
-        }
-        if key.ends_with(":hash-with-ttls") {
-            self.add(&format!("HPEXPIRETIME {key} FIELDS 2 expiring lasting"));
-        }
-    }
-
-    fn add_stream(&mut self, key: &str) {
-        self.add(&format!("XRANGE {key} - +"));
-        let groups = succeed(self.client, &format!("XINFO GROUPS {key}"));
-        let stream = succeed(self.client, &format!("XINFO STREAM {key}"));
-        self.add_fields(&stream, &["last-generated-id", "max-deleted-entry-id", "entries-added"]);
-        for group in elements(&groups) {
-            self.add_fields(group, &["name", "consumers", "last-delivered-id", "entries-read"]);
-            self.add(&format!("XPENDING {key} {}", text(&elements(group)[1])));
-        }
-    }
-
-    /// Only these fields of a reply, to which a later release may add others.
-    fn add_fields(&mut self, reply: &Frame, names: &[&str]) {
-        for pair in elements(reply).chunks(2).filter(|pair| names.contains(&text(&pair[0]).as_str())) {
-            self.text += &format!("  {}: {}\n", text(&pair[0]), render(&pair[1]));
-        }
-    }
-}
-
+/// Copies a directory, and decompresses the files whose names end in `.gz`.
 pub fn copy_directory(from: &Path, to: &Path) {
     std::fs::create_dir(to).expect("it can be made");
     for entry in std::fs::read_dir(from).expect("it is there") {
@@ -218,6 +209,10 @@ pub fn copy_directory(from: &Path, to: &Path) {
         let to = to.join(from.file_name().expect("it has a name"));
         if from.is_dir() {
             copy_directory(&from, &to);
+        } else if from.extension().is_some_and(|extension| extension == "gz") {
+            let (file, mut bytes) = (std::fs::File::open(from).expect("it can be read"), Vec::new());
+            GzDecoder::new(file).read_to_end(&mut bytes).expect("it is intact");
+            std::fs::write(to.with_extension(""), bytes).expect("it can be written");
         } else {
             // Not `fs::copy`, which would keep the permissions of a read-only checkout.
             std::fs::write(to, std::fs::read(from).expect("it can be read")).expect("it can be written");

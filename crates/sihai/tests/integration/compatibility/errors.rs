@@ -1,5 +1,5 @@
-//! Errors keep the codes that they had in 0.1.0, since clients branch on them. `DENIED` (a client on another
-//! machine) and `READONLY` (a node that is being removed) are tested in `crates/node/tests/world`.
+//! Errors keep the codes that they had in a release, since clients branch on them. `DENIED` (a client on
+//! another machine) and `READONLY` (a node that is being removed) are tested in `crates/node/tests/world`.
 
 use super::{Binary, call, render, succeed};
 use crate::common::timing::Timing;
@@ -24,9 +24,28 @@ const CASES: [(&[&str], &str, &str); 14] = [
     (&["AUTH default none", "CONFIG SET requirepass secret", "RESET"], "GET string", "NOAUTH"),
 ];
 
+/// The same for commands that 0.2.0 has added.
+const CASES_0_2_0: [(&[&str], &str, &str); 8] = [
+    (&["SET string 1"], "JSON.GET string", "WRONGTYPE"),
+    (&[], "BF.ADD string a", "WRONGTYPE"),
+    (&["JSON.SET document $ {}"], "GET document", "WRONGTYPE"),
+    (&[], "JSON.SET document $ {", "ERR"),
+    (&["BF.RESERVE filter 0.01 10"], "BF.RESERVE filter 0.01 10", "ERR"),
+    (&["XADD stream 1-1 a b"], "XNACK stream other FAIL IDS 1 1-1", "NOGROUP"),
+    (&[], "JOB STATUS none", "ERR"),
+    (&["CONFIG SET maxmemory 1"], "JSON.SET document $.a 1", "OOM"),
+];
+
 #[track_caller]
 fn assert_error(reply: &Frame, code: &str) {
     assert_eq!(error_code(reply).as_deref(), Some(code), "{}", render(reply));
+}
+
+fn assert_cases(client: &mut Client, cases: &[(&[&str], &str, &str)]) {
+    for (setup, command, code) in cases {
+        setup.iter().for_each(|command| _ = succeed(client, command));
+        assert_error(&call(client, command), code);
+    }
 }
 
 fn wait_error(client: &mut Client, command: &str, code: &str) {
@@ -38,16 +57,20 @@ fn command_errors_keep_their_codes() {
     let dir = Dir::new("errors");
     let node = Binary::current().single(&dir);
     let mut client = node.client();
-    for (setup, command, code) in CASES {
-        setup.iter().for_each(|command| _ = succeed(&mut client, command));
-        assert_error(&call(&mut client, command), code);
-    }
+    assert_cases(&mut client, &CASES);
     succeed(&mut client, "AUTH secret");
     let nobody = Ports::free().client;
     assert_error(&call(&mut client, &format!("MIGRATE 127.0.0.1 {nobody} string 0 1000")), "IOERR");
     succeed(&mut client, "MULTI");
     assert_error(&call(&mut client, "GET"), "ERR");
     assert_error(&call(&mut client, "EXEC"), "EXECABORT");
+}
+
+#[test]
+fn command_errors_of_0_2_0_keep_their_codes() {
+    let dir = Dir::new("new-errors");
+    let node = Binary::current().single(&dir);
+    assert_cases(&mut node.client(), &CASES_0_2_0);
 }
 
 #[test]
@@ -93,4 +116,12 @@ fn a_node_without_a_majority_replies_noquorum() {
     let mut nodes = Binary::current().cluster(&dir, 2, &[]);
     nodes[0].kill();
     wait_error(&mut nodes[1].client(), "GET key", "NOQUORUM");
+}
+
+#[test]
+fn a_node_without_a_majority_refuses_its_slots_with_clusterdown_like_0_2_0() {
+    let dir = Dir::new("cluster-down");
+    let mut nodes = Binary::current().cluster(&dir, 2, &[]);
+    nodes[0].kill();
+    wait_error(&mut nodes[1].client(), "CLUSTER SLOTS", "CLUSTERDOWN");
 }

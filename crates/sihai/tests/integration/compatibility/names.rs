@@ -1,22 +1,36 @@
-//! The names that a running 0.1.0 showed still exist. `0.1.0/names.txt` has one a line, after its kind; new
+//! The names that a running release showed still exist. Its `names.txt` has one a line, after its kind; new
 //! names pass.
 
-use super::{Binary, call, elements, recorded, render, succeed, text, texts};
+use super::{Binary, Release, addr, call, elements, field, render, succeed, text, texts};
 use crate::common::timing::Timing;
 use crate::common::{Client, Dir, Node, WAIT_TIMEOUT, ok, request, wait_for};
+use resp::Frame;
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Lines as in `names.txt`.
 pub type Names = BTreeSet<String>;
 
-/// Reported only by a node that isn't ready, and whose peers lack a write.
-const WHEN_PARTITIONED: [&str; 2] = ["info sihai not_ready_N", "info sihai available_copy_N age_ms"];
+/// The probes and reports, and the console's pages.
+const ROUTES: [&str; 11] = [
+    "/healthz",
+    "/readyz",
+    "/servez",
+    "/servez?mode=available",
+    "/metrics",
+    "/status",
+    "/",
+    "/databases",
+    "/jobs",
+    "/keys",
+    "/terminal",
+];
 
 /// The recorded names of these kinds.
-pub fn pinned(kinds: &[&str]) -> Names {
-    let all = std::fs::read_to_string(recorded("names.txt")).expect("it is checked in");
+pub fn pinned(release: Release, kinds: &[&str]) -> Names {
+    let all = release.recorded_text("names.txt");
     let mut names = Names::new();
     for kind in kinds {
         let before = names.len();
@@ -26,24 +40,73 @@ pub fn pinned(kinds: &[&str]) -> Names {
     names
 }
 
+/// Reported only by a node that isn't ready, has lost its peers, and has a write that they lack.
+fn when_partitioned(release: Release) -> Vec<&'static str> {
+    let mut names = vec!["info sihai not_ready_N", "info sihai available_copy_N age_ms"];
+    if release >= Release::V0_2_0 {
+        names.push("gather history .reports[].report.events[].peer");
+    }
+    names
+}
+
 pub fn assert_all_exist(pinned: &Names, found: &Names) {
     let gone: Vec<&str> = pinned.difference(found).map(String::as_str).collect();
-    assert!(gone.is_empty(), "0.1.0 has these names, which must keep working:\n{}", gone.join("\n"));
+    assert!(gone.is_empty(), "a release has these names, which must keep working:\n{}", gone.join("\n"));
 }
 
 #[test]
-fn commands_subcommands_and_settings_still_exist() {
+fn commands_subcommands_and_settings_of_0_1_0_still_exist() {
+    check_commands_and_settings(Release::V0_1_0);
+}
+
+#[test]
+fn commands_subcommands_and_settings_of_0_2_0_still_exist() {
+    check_commands_and_settings(Release::V0_2_0);
+}
+
+#[test]
+fn routes_json_keys_info_fields_and_metrics_of_0_1_0_still_exist() {
+    check_reports(Release::V0_1_0, &["route", "json", "log", "info", "metric"]);
+}
+
+#[test]
+fn routes_json_keys_info_fields_and_metrics_of_0_2_0_still_exist() {
+    check_reports(Release::V0_2_0, &["route", "json", "log", "info", "metric", "gather", "reply"]);
+}
+
+#[test]
+fn python_exports_of_0_2_0_still_exist() {
+    assert_all_exist(&pinned(Release::V0_2_0, &["python"]), &python_exports());
+}
+
+fn check_commands_and_settings(release: Release) {
     let dir = Dir::new("commands");
     let node = Binary::current().single(&dir);
-    assert_all_exist(&pinned(&["command", "setting"]), &commands_and_settings(&mut node.client()));
+    assert_all_exist(&pinned(release, &["command", "setting"]), &commands_and_settings(&mut node.client()));
 }
 
-#[test]
-fn routes_json_keys_info_fields_and_metrics_still_exist() {
-    let pinned = pinned(&["route", "json", "log", "info", "metric"]);
-    let is_complete =
-        |found: &Names| pinned.difference(found).all(|name| WHEN_PARTITIONED.contains(&name.as_str()));
-    assert_all_exist(&pinned, &reported_names(&Binary::current(), is_complete));
+fn check_reports(release: Release, kinds: &[&str]) {
+    let (pinned, later) = (pinned(release, kinds), when_partitioned(release));
+    let is_complete = |found: &Names| pinned.difference(found).all(|name| later.contains(&name.as_str()));
+    assert_all_exist(&pinned, &reported_names(&Binary::current(), release, is_complete));
+}
+
+/// The names in the `__all__` of each public module of this checkout's Python package, and Spark's options.
+pub fn python_exports() -> Names {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../python/src/sihai");
+    let mut names = Names::new();
+    for (file, list, kind) in [
+        ("__init__.py", "__all__", "sihai"),
+        ("dask.py", "__all__", "sihai.dask"),
+        ("spark.py", "__all__", "sihai.spark"),
+        ("spark.py", "OPTIONS", "sihai.spark option"),
+    ] {
+        let source = std::fs::read_to_string(package.join(file)).expect("the module exists");
+        let (_, rest) = source.split_once(&format!("\n{list} = ")).expect("the module has this list");
+        let quoted = rest.split([']', ')']).next().unwrap_or_default().split('"').skip(1).step_by(2);
+        names.extend(quoted.map(|name| format!("python {kind} {name}")));
+    }
+    names
 }
 
 /// A setting counts if CONFIG GET shows it and CONFIG SET takes that value.
@@ -63,11 +126,15 @@ pub fn commands_and_settings(client: &mut Client) -> Names {
     names
 }
 
-/// The names in the reports of a cluster that uses every reported feature. Some appear only once nodes have
-/// exchanged messages, so they are collected until `is_complete`.
-pub fn reported_names(binary: &Binary, is_complete: impl Fn(&Names) -> bool) -> Names {
+/// The names in the reports of a cluster that uses every reported feature of a release. Some appear only once
+/// nodes have exchanged messages, so they are collected until `is_complete`.
+pub fn reported_names(binary: &Binary, release: Release, is_complete: impl Fn(&Names) -> bool) -> Names {
     let dir = Dir::new("reports");
-    let flags = [&["--log-format", "json", "--shards", "2"][..], &Timing::SlowElections.flags()].concat();
+    let mut flags = [&["--log-format", "json", "--shards", "2"][..], &Timing::SlowElections.flags()].concat();
+    if release >= Release::V0_2_0 {
+        // The console is served only under known host names.
+        flags.extend(["--zone", "north", "--http-host", "sihai"]);
+    }
     let nodes = binary.cluster(&dir, 3, &flags);
     let mut client = nodes[0].client();
     succeed(&mut client, "SET key value");
@@ -75,14 +142,17 @@ pub fn reported_names(binary: &Binary, is_complete: impl Fn(&Names) -> bool) -> 
     succeed(&mut client, "SELECT carts");
     wait_for("the initial sync", || (call(&mut client, "SET key value") == ok()).then_some(()));
     assert!(call(&mut client, "NOSUCHCOMMAND").error().is_some());
+    let mut names = Names::new();
+    if release >= Release::V0_2_0 {
+        binary.succeed(&["backup", "start", &dir.at("backup"), &addr(&nodes[0])]);
+        reply_fields(&mut nodes[0].client(), &mut names);
+    }
     let mut replica = nodes[0].client();
     succeed(&mut replica, "REPLCONF listening-port 6380 capa eof capa psync2");
     replica.send(&request(&["PSYNC", "?", "-1"])).expect("it is open");
 
-    let mut names = Names::new();
     collect_until(&nodes[0], &mut names, is_complete);
-    let printed =
-        binary.run(&["status", "--json", "--addr", &format!("127.0.0.1:{}", nodes[0].ports.client)]);
+    let printed = binary.run(&["status", "--json", &addr(&nodes[0])]);
     for report in [printed.out, text(&call(&mut client, "SIHAI STATUS"))] {
         let report: Value = serde_json::from_str(&report).expect("it is JSON");
         let served = nodes[0].status().expect("it is served");
@@ -95,8 +165,30 @@ pub fn reported_names(binary: &Binary, is_complete: impl Fn(&Names) -> bool) -> 
 
     succeed(&mut client, "DEBUG ISOLATE 1");
     succeed(&mut client, "SET key unheard");
-    collect_until(&nodes[0], &mut names, |names| WHEN_PARTITIONED.iter().all(|name| names.contains(*name)));
+    let awaited = when_partitioned(release);
+    collect_until(&nodes[0], &mut names, |names| awaited.iter().all(|name| names.contains(*name)));
     names
+}
+
+/// The fields in the replies of Sihai's own commands.
+fn reply_fields(client: &mut Client, names: &mut Names) {
+    let library = "#!lua name=failing\nredis.register_function('fail', function() error('no') end)";
+    assert_eq!(client.call(&["FUNCTION", "LOAD", library]).error(), None);
+    let setup =
+        ["CONFIG SET slowlog-log-slower-than 0", "DATABASE CREATE cache MODE local", "JOB START job fail"];
+    setup.iter().for_each(|command| _ = succeed(client, command));
+    assert_eq!(text(&succeed(client, "JOB WAIT job 0")), "paused");
+    let mut add = |name: &str, reply: &Frame| {
+        names.extend(elements(reply).iter().step_by(2).map(|field| format!("reply {name} {}", text(field))));
+    };
+    let status = succeed(client, "JOB STATUS job");
+    add("job|status", &status);
+    add("job|status shards", &elements(field(&status, "shards"))[0]);
+    add("job|list", &elements(&succeed(client, "JOB LIST"))[0]);
+    add("job|errors", &elements(&succeed(client, "JOB ERRORS job"))[0]);
+    for database in ["0", "carts", "cache"] {
+        add("database|info", &succeed(client, &format!("DATABASE INFO {database}")));
+    }
 }
 
 /// Not `wait_for`: past the deadline, the caller says which names are missing.
@@ -109,7 +201,7 @@ fn collect_until(node: &Node, names: &mut Names, is_complete: impl Fn(&Names) ->
 }
 
 fn collect(node: &Node, names: &mut Names) {
-    for route in ["/healthz", "/readyz", "/metrics", "/status"] {
+    for route in ROUTES {
         let Some((200, body)) = node.http(route) else { continue };
         names.insert(format!("route {route}"));
         match route {
@@ -118,7 +210,13 @@ fn collect(node: &Node, names: &mut Names) {
             _ => {}
         }
     }
-    info_fields(&mut node.client(), names);
+    let mut client = node.client();
+    info_fields(&mut client, names);
+    for topic in ["history", "transactions", "slowlog", "clients"] {
+        // 0.1.0 replies with an error.
+        let Frame::Bulk(report) = call(&mut client, &format!("SIHAI GATHER {topic}")) else { continue };
+        json_keys(&format!("gather {topic} "), &serde_json::from_slice(&report).expect("it is JSON"), names);
+    }
     for line in node.log().lines() {
         let line = serde_json::from_str(line).unwrap_or_else(|error| panic!("{line}: {error}"));
         json_keys("log ", &line, names);

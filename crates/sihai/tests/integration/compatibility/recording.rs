@@ -1,8 +1,11 @@
-//! The programs that made the files in `0.1.0/`. They refuse to replace a file:
+//! The programs that made the recordings. They refuse to replace a file:
 //!
 //! ```sh
-//! OLD_SIHAI=PATH cargo test -p sihai --test compatibility -- --ignored recording
+//! OLD_SIHAI_0_2_0=PATH cargo test -p sihai recording:: -- --ignored --test-threads 1
 //! ```
+//!
+//! They record the release in `RELEASE`, and are run in a checkout of it, because the digests of the log and
+//! the Python exports come from the source.
 //!
 //! The data directory is that of one process with two engines. Engines are members with shards of their own,
 //! so a transaction over both has two phases, and yet one directory holds the whole cluster. It has:
@@ -13,23 +16,46 @@
 //! - all of that once in snapshots (names with `snapshot`) and once in the log behind them (names with
 //!   `log`);
 //! - two transactions without an outcome: one prepared on both its shards, in the log, and one prepared on
-//!   one of its shards, in a snapshot with its undo record.
+//!   one of its shards, in a snapshot with its undo record;
+//! - from 0.2.0, documents, filters, stream producers, and finished and paused jobs, likewise twice; a zone;
+//!   raised revisions; a running continuous backup, whose objects are in `running-backup/`; and two unfinished
+//!   uploads, one in the log and one in a snapshot.
+//!
+//! The backups have the same data, without transactions and uploads. In the continuous one, the names with
+//! `log` are only in its log.
+
+/// The data in the directories and backups.
+mod dataset;
+/// The log of new commands.
+mod log;
 
 use super::command_line::documented_names;
+use super::contents::contents;
 use super::data_directory::{
-    ENGINES, PASSWORD, PREPARED_AT_BOTH, PREPARED_ONCE, SCRIPT, SETTINGS, TRANSACTIONS_DATABASE,
-    authenticated, contents, copy_directory, engine_clients,
+    ENGINES, PASSWORD, PREPARED_AT_BOTH, PREPARED_ONCE, TRANSACTIONS_DATABASE, UPLOAD_BYTES, UPLOADING, ZONE,
+    authenticated, engine_clients, uploading_shards, wait_backed_up,
 };
-use super::names::{commands_and_settings, reported_names};
-use super::{Binary, call, info_field, recorded, succeed};
+use super::log::StoredGroup;
+use super::names::{commands_and_settings, python_exports, reported_names};
+use super::{Release, addr_with_password, info_field, succeed};
 use crate::common::network::{self, Network};
-use crate::common::timing::Timing;
 use crate::common::{Client, Dir, Node, Ports, ok, request, wait_for};
-use resp::Frame;
+use dataset::{LOG, SNAPSHOT};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
+/// The newest release.
+const RELEASE: Release = Release::V0_2_0;
+
+/// The catalog stores the absolute path of a continuous backup. This one names no directory of the recording
+/// machine, and leads a node that opens the recording to its own working directory.
+const CONTINUOUS_BACKUP: &str = "/proc/self/cwd/continuous";
+/// Larger files are compressed: they are mostly preallocated space and padding.
+const UNCOMPRESSED_BYTES_MAX: usize = 4096;
 /// The directory stores its ports, and an engine dials the other's old one when it is opened. No test listens
 /// here.
 const PORTS: Ports = Ports { client: 9540, peer: 9550, http: 9560 };
@@ -38,71 +64,72 @@ const LEADERS: [u32; 4] = [2, 2, 1, 1];
 /// The group in which each engine keeps available and local databases.
 const LOCAL_GROUP: u32 = 5;
 
-/// Commands for a database of any mode; `@` stands for the prefix of the keys.
-const ANY_MODE: [&str; 15] = [
-    "SET @:string héllo",
-    "SET @:string-with-ttl value PXAT 4102444800001",
-    "INCRBY @:counter 41",
-    "INCR @:counter",
-    "SET @:deleted value",
-    "DEL @:deleted",
-    "SADD @:set a b c removed",
-    "SREM @:set removed",
-    "SADD @:set-of-integers 1 -2 3000000000",
-    "PEXPIREAT @:set-of-integers 4102444800002",
-    "HSET @:hash field value other 1 removed 1",
-    "HDEL @:hash removed",
-    "HINCRBY @:hash visits 3",
-    "ZADD @:zset 1.5 a -inf b 1e100 c",
-    "PFADD @:hyperloglog a b c",
-];
-
-/// Commands that an available database rejects.
-const NOT_AVAILABLE: [&str; 20] = [
-    "SETBIT @:bitmap 77 1",
-    "INCRBYFLOAT @:float 0.25",
-    "RPUSH @:list first a b c",
-    "LPOP @:list",
-    "HSET @:hash-with-ttls expiring 1 lasting 2",
-    "HPEXPIREAT @:hash-with-ttls 4102444800003 FIELDS 1 expiring",
-    "GEOADD @:geo 116.39 39.91 beijing 13.40 52.52 berlin",
-    "XADD @:stream 1-1 field one",
-    "XADD @:stream 2-1 field two other 2",
-    "XADD @:stream 3-1 field three",
-    "XADD @:stream 4-1 field four",
-    "XGROUP CREATE @:stream workers 0",
-    "XREADGROUP GROUP workers ann COUNT 3 STREAMS @:stream >",
-    "XACK @:stream workers 1-1",
-    "XCLAIM @:stream workers bob 0 3-1",
-    "XDEL @:stream 4-1",
-    "SADD @:popped a b c d",
-    "SPOP @:popped",
-    "COPY @:hash @:copied",
-    "EVAL redis.call('SET',KEYS[1],'by-a-script') 1 @:scripted",
-];
-
 #[test]
-#[ignore = "made 0.1.0/names.txt"]
+#[ignore = "made names.txt, from the release's binary"]
 fn record_names() {
-    let (binary, dir) = (Binary::old(), Dir::new("record-names"));
+    let (binary, dir) = (RELEASE.binary(), Dir::new("record-names"));
     let mut names = documented_names(&binary);
     names.extend(commands_and_settings(&mut binary.single(&dir).client()));
+    names.extend(python_exports());
     let started = Instant::now();
-    names.extend(reported_names(&binary, |_| started.elapsed() > Duration::from_secs(20)));
-    write_new("names.txt", &names.into_iter().map(|name| name + "\n").collect::<String>());
+    names.extend(reported_names(&binary, RELEASE, |_| started.elapsed() > Duration::from_secs(20)));
+    write_new("names.txt", names.into_iter().map(|name| name + "\n").collect::<String>());
 }
 
 #[test]
-#[ignore = "made 0.1.0/data and 0.1.0/contents.txt"]
+#[ignore = "made data/, running-backup/ and contents.txt, from the release's binary"]
 fn record_data_directory() {
-    let (binary, dir) = (Binary::old(), Dir::new("record-data"));
+    let dir = Dir::new("record-data");
+    let data = dir.at("data");
     let network = Network::default();
     (PORTS.peer..).take(ENGINES.into()).for_each(|port| network.serve(port));
-    let data = dir.at("data");
-    let small = "--shards 4 --engines 2 --segment-bytes 48kb --log-bytes-max 12kb --log-segments-max 99";
-    let mut flags = vec!["--dir", &data, "--advertise", network::HOST];
-    flags.extend(small.split(' ').chain(Timing::SlowElections.flags()));
-    let mut node = binary.start(PORTS, &flags);
+    let mut node = start_with_snapshot_phase(&dir, PORTS, network::HOST);
+    let mut clients = engine_clients(&node);
+    // The meta group is last, because the reports of the backup keep filling its log.
+    for group in (0..=LOCAL_GROUP).rev() {
+        force_snapshot(&mut clients[0], &data, group, 2000);
+    }
+    let mut before = snapshots(&data);
+    dataset::write_local_groups(&mut clients, RELEASE, LOG);
+    dataset::write_replicated_groups(&mut clients[0], RELEASE, LOG);
+    let contents = contents(&node, RELEASE);
+
+    wait_backed_up(&node);
+    leave_writes_unfinished(&node, &network, &data);
+    node.kill();
+    let after = snapshots(&data);
+    before.insert(4, after[&4]);
+    assert_eq!(after, before, "the second half is in the log only, except in the shard with the upload");
+    println!("{}", RELEASE.binary().run(&["check", "--dir", &data]).out);
+    assert_newest_formats_and_uploads(Path::new(&data));
+    write_new("contents.txt", contents);
+    write_directory("data", Path::new(&data));
+    write_directory("running-backup", &dir.path().join("continuous"));
+}
+
+#[test]
+#[ignore = "made backups/, from the release's binary"]
+fn record_backups() {
+    let (binary, dir) = (RELEASE.binary(), Dir::new("record-backups"));
+    let node = start_with_snapshot_phase(&dir, Ports::for_engines(ENGINES), "127.0.0.1");
+    // The log of a backup has no available or local databases.
+    dataset::write_replicated_groups(&mut authenticated(node.ports.client), RELEASE, LOG);
+    wait_backed_up(&node);
+    binary.succeed(&["backup", "stop", &addr_with_password(&node)]);
+    binary.succeed(&["backup", "create", &dir.at("full"), &addr_with_password(&node)]);
+    write_new("backups/contents.txt", contents(&node, RELEASE));
+    for name in ["full", "continuous"] {
+        write_directory(&format!("backups/{name}"), &dir.path().join(name));
+    }
+}
+
+/// A node with the first half of the data, and a continuous backup whose full backup has that half.
+fn start_with_snapshot_phase(dir: &Dir, ports: Ports, host: &str) -> Node {
+    let small = "--shards 4 --engines 2 --segment-bytes 48kb --log-bytes-max 24kb --log-segments-max 99";
+    let mut flags = vec!["--dir", "data", "--advertise", host, "--zone", ZONE];
+    flags.extend(small.split(' '));
+    let binary = RELEASE.binary();
+    let node = binary.start_in(dir, ports, &flags);
     wait_for("each engine keeps two shards", || {
         let status = node.status()?;
         let shards = status["groups"].as_array()?.get(1..)?;
@@ -112,88 +139,65 @@ fn record_data_directory() {
         (shards.len() == LEADERS.len() && shards.iter().zip(LEADERS).all(is_placed)).then_some(())
     });
     succeed(&mut node.client(), &format!("CONFIG SET requirepass {PASSWORD}"));
+    // A restore raises the revisions.
+    binary.succeed(&["backup", "create", &dir.at("empty"), &addr_with_password(&node)]);
+    binary.succeed(&["restore", &dir.at("empty"), &addr_with_password(&node)]);
+
     let mut clients = engine_clients(&node);
-    for command in [
-        "DATABASE CREATE dropped MODE consistent",
-        "DATABASE CREATE carts MODE available",
-        "DATABASE CREATE cache MODE local",
-        "DATABASE CREATE orders MODE consistent INDEX 40",
-        "SELECT dropped",
-        "SET key value",
-        "SELECT 0",
-        "DATABASE DROP dropped FORCE",
-    ] {
-        succeed(&mut clients[0], command);
-    }
-    assert!(clients[0].call(&["SCRIPT", "LOAD", SCRIPT]).error().is_none());
-
-    write_everything(&mut clients, "snapshot", "{b}", &SETTINGS[..3]);
-    write_large_collections(&mut clients[0]);
-    for group in 0..=LOCAL_GROUP {
-        force_snapshot(&mut clients[0], &data, group);
-    }
-    let before = snapshots(&data);
-    write_everything(&mut clients, "log", "{d}", &SETTINGS[3..]);
-    write_new("contents.txt", &contents(&node));
-    assert_eq!(snapshots(&data), before, "the second half is in the log only");
-
-    leave_transactions_undecided(&node, &network, &data);
-    node.kill();
-    println!("{}", binary.run(&["check", "--dir", &data]).out);
-    copy_directory(data.as_ref(), &recorded("data"));
+    dataset::prepare(&mut clients[0], RELEASE);
+    dataset::write_local_groups(&mut clients, RELEASE, SNAPSHOT);
+    dataset::write_replicated_groups(&mut clients[0], RELEASE, SNAPSHOT);
+    dataset::write_large_collections(&mut clients[0]);
+    // No test that opens the recording may find it too old to keep.
+    binary.succeed(&["backup", "start", CONTINUOUS_BACKUP, "--keep", "forever", &addr_with_password(&node)]);
+    wait_backed_up(&node);
+    node
 }
 
-fn write_new(name: &str, text: &str) {
-    let mut file = std::fs::File::create_new(recorded(name)).expect("it wasn't recorded yet");
-    file.write_all(text.as_bytes()).expect("it can be written");
+fn write_new(name: &str, bytes: impl AsRef<[u8]>) {
+    let path = RELEASE.recorded(name);
+    std::fs::create_dir_all(path.parent().expect("it is in a directory")).expect("it can be made");
+    let mut file = std::fs::File::create_new(path).expect("it wasn't recorded yet");
+    file.write_all(bytes.as_ref()).expect("it can be written");
 }
 
-fn write_everything(clients: &mut [Client], phase: &str, tag: &str, settings: &[(&str, &str)]) {
-    let run = |client: &mut Client, prefix: &str, commands: &[&str]| {
-        commands.iter().for_each(|command| _ = succeed(client, &command.replace('@', prefix)));
-    };
-    let prefix = format!("{tag}{phase}");
-    for client in clients.iter_mut() {
-        succeed(client, "SELECT carts");
-        wait_for("the initial sync", || matches!(call(client, "DBSIZE"), Frame::Integer(_)).then_some(()));
-        run(client, &prefix, &ANY_MODE);
-    }
-    wait_for("both engines have both counts", || {
-        let counter = format!("GET {prefix}:counter");
-        let hash = format!("HGET {prefix}:hash visits");
-        let has_all = |client: &mut Client| {
-            call(client, &counter).as_bytes() == Some(b"84") && call(client, &hash).as_bytes() == Some(b"6")
-        };
-        clients.iter_mut().all(has_all).then_some(())
-    });
-    let client = &mut clients[0];
-    for database in ["cache", "0"] {
-        succeed(client, &format!("SELECT {database}"));
-        run(client, &prefix, &ANY_MODE);
-        run(client, &prefix, &NOT_AVAILABLE);
-    }
-    // Transactions over several shards, and other databases.
-    run(client, phase, &["MSET @:spread:0 0 @:spread:1 1 @:spread:2 2 @:spread:3 3", "SET {a}@ moves"]);
-    run(client, phase, &["RENAME {a}@ {c}@", "SELECT orders", "SET @ 40", "SELECT 3", "SET @ 3"]);
-    run(client, phase, &["ACL SETUSER reader-@ on >secret-@ ~@:* &news +get"]);
-    let library = format!(
-        "#!lua name=library_{phase}\n\
-         redis.register_function('greet_{phase}', function(keys, args) return '{phase} greets ' .. args[1] end)"
-    );
-    assert!(client.call(&["FUNCTION", "LOAD", &library]).error().is_none());
-    for (name, value) in settings {
-        assert_eq!(client.call(&["CONFIG", "SET", name, value]), ok());
+/// Records a directory, as `copy_directory` reads it.
+fn write_directory(name: &str, from: &Path) {
+    for entry in std::fs::read_dir(from).expect("it is there") {
+        let entry = entry.expect("it can be read");
+        let name = format!("{name}/{}", entry.file_name().display());
+        if entry.path().is_dir() {
+            write_directory(&name, &entry.path());
+            continue;
+        }
+        // Only its size matters, and a node makes a new one.
+        if entry.file_name() == "reserve" {
+            continue;
+        }
+        let bytes = std::fs::read(entry.path()).expect("it can be read");
+        if bytes.len() <= UNCOMPRESSED_BYTES_MAX {
+            write_new(&name, bytes);
+        } else {
+            let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+            encoder.write_all(&bytes).expect("it is in memory");
+            write_new(&format!("{name}.gz"), encoder.finish().expect("it is in memory"));
+        }
     }
 }
 
-/// Collections beyond the compact encodings.
-fn write_large_collections(client: &mut Client) {
-    succeed(client, "SELECT 0");
-    let singles: String = (0..600).map(|number| format!(" m{number}")).collect();
-    let pairs: String = (0..600).map(|number| format!(" {number} m{number}")).collect();
-    for (command, arguments) in [("RPUSH", &singles), ("SADD", &singles), ("HSET", &pairs), ("ZADD", &pairs)]
-    {
-        succeed(client, &format!("{command} {{c}}snapshot:large-{}{arguments}", command.to_lowercase()));
+/// Checks the parts of the directory that no client sees.
+fn assert_newest_formats_and_uploads(data: &Path) {
+    let meta = StoredGroup::read(data, 0);
+    let catalog = meta.machine.catalog().expect("it is the meta group");
+    assert_eq!(base::codec::Encode::to_bytes(catalog)[0], 6, "the version of the catalog's state");
+    for (shard, leader) in (1..).zip(LEADERS) {
+        let engine = if leader == 1 { data.to_path_buf() } else { data.join("engine-2") };
+        let StoredGroup { header, mut machine, entries } = StoredGroup::read(&engine, shard);
+        assert_eq!(header[0], 6, "the version of shard {shard}'s snapshot");
+        assert!(machine.jobs().all().count() > 0, "shard {shard}'s snapshot has a job");
+        assert_eq!(!machine.uploads().is_empty(), shard == 4, "an upload in shard {shard}'s snapshot");
+        entries.iter().for_each(|entry| machine.replay(entry).expect("it can be decoded"));
+        assert_eq!(!machine.uploads().is_empty(), shard >= 3, "an upload at the end of shard {shard}'s log");
     }
 }
 
@@ -214,8 +218,8 @@ fn snapshots(data: &str) -> BTreeMap<u32, u64> {
 }
 
 /// Writes and deletes padding until the group has begun and finished a snapshot.
-fn force_snapshot(client: &mut Client, data: &str, group: u32) {
-    let padding = "x".repeat(2000);
+fn force_snapshot(client: &mut Client, data: &str, group: u32, padding_bytes: usize) {
+    let padding = "x".repeat(padding_bytes);
     let tag = ["", "{b}", "{c}", "{d}", "{a}", ""][group as usize];
     succeed(client, if group == LOCAL_GROUP { "SELECT carts" } else { "SELECT 9" });
     let groups: &[u32] = if group == LOCAL_GROUP { &[LOCAL_GROUP, LOCAL_GROUP + 1] } else { &[group] };
@@ -238,8 +242,8 @@ fn force_snapshot(client: &mut Client, data: &str, group: u32) {
 }
 
 /// With the first engine muted, the second one's prepare is logged by both and never confirmed, and the first
-/// one's prepare never reaches the second.
-fn leave_transactions_undecided(node: &Node, network: &Network, data: &str) {
+/// one's prepare never reaches the second. The second one's uploads stop after their first pieces.
+fn leave_writes_unfinished(node: &Node, network: &Network, data: &str) {
     let mut gateways = engine_clients(node);
     let mut observers = engine_clients(node);
     for client in &mut gateways {
@@ -249,6 +253,10 @@ fn leave_transactions_undecided(node: &Node, network: &Network, data: &str) {
         assert_eq!(gateways[0].call(&["SET", key, "old"]), ok());
     }
     let mut padder = authenticated(node.ports.client);
+    let mut uploaders = UPLOADING.map(|key| (key, authenticated(node.ports.client + 1)));
+    for (_, uploader) in &mut uploaders {
+        succeed(uploader, &format!("SELECT {TRANSACTIONS_DATABASE}"));
+    }
     network.mute(1);
     for (gateway, [first, second]) in gateways.iter_mut().zip([PREPARED_ONCE, PREPARED_AT_BOTH]) {
         gateway.send(&request(&["MSET", first, "new", second, "new"])).expect("it is open");
@@ -257,7 +265,14 @@ fn leave_transactions_undecided(node: &Node, network: &Network, data: &str) {
         observers.iter_mut().filter_map(|client| info_field(client, "transactions_prepared")).collect()
     };
     wait_for("three prepares", || (prepared() == ["2", "1"]).then_some(()));
-    force_snapshot(&mut padder, data, 4);
+    for (key, uploader) in &mut uploaders {
+        uploader.send(&request(&["SET", key, &"u".repeat(UPLOAD_BYTES)])).expect("it is open");
+    }
+    wait_for("two uploads", || (uploading_shards(node)? == 2).then_some(()));
+    // Or it would discard them when it gives up.
+    network.mute(2);
+    // A shard with an upload takes no snapshot until its log is twice as long.
+    force_snapshot(&mut padder, data, 4, UPLOAD_BYTES / 2);
     // Wait for the periodic sync of `appendfsync everysec`, too.
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!(prepared(), ["2", "1"], "no outcome was logged");

@@ -1,74 +1,53 @@
-//! Both releases apply one log alike. If they didn't, the replicas of a cluster would diverge during its
-//! upgrade, and no client would notice until a leader changed.
+//! A release and the binary under test apply one log alike. If they didn't, the replicas of a cluster would
+//! diverge during its upgrade, and no client would notice until a leader changed.
 
-use super::{Binary, call, elements, render, text, texts};
+use super::requests::{SINCE_0_1_0, SINCE_0_2_0, fill, prepare_0_2_0};
+use super::{Binary, Release, call, elements, render, text, texts};
 use crate::common::{Client, Dir, Node, exclusive, is_rejection, wait_for, wait_voters};
 use base::Rng;
+use resp::Frame;
 use std::collections::BTreeMap;
 
 const CLIENTS_PER_NODE: u64 = 16;
 const REQUESTS_PER_CLIENT: usize = 400;
 const FLAGS: [&str; 2] = ["--shards", "4"];
 
-/// The requests, with `;` between their commands. A capital letter after `$` stands for one of a few keys of
-/// a type, so that transactions conflict, and `$n` for a small number.
-const REQUESTS: &[&str] = &[
-    "INCRBY $C $n",
-    "APPEND $T $n",
-    "SETRANGE $T $n x",
-    "MSETNX $T $n $T $n",
-    "GETEX $T EX 900$n",
-    "BITOP XOR $T $T $T",
-    "RENAME $T $T",
-    "COPY $L $L REPLACE",
-    "DEL $T $S $Z",
-    "PFADD $P $n",
-    "PFMERGE $P $P",
-    "RPUSH $L $n $n",
-    "LREM $L 1 $n",
-    "LMOVE $L $L LEFT RIGHT",
-    "BLMOVE $L $L RIGHT LEFT 0.01",
-    "BRPOP $L $L $L 0.01",
-    "SORT $S STORE $L",
-    "SADD $S $n $n $n",
-    "SPOP $S",
-    "SMOVE $S $S $n",
-    "SDIFFSTORE $S $S $S",
-    "HINCRBYFLOAT $H $n 0.$n",
-    "HEXPIRE $H 900$n FIELDS 1 $n",
-    "HDEL $H $n",
-    "ZINCRBY $Z 0.$n $n",
-    "ZUNIONSTORE $Z 2 $Z $S AGGREGATE MAX",
-    "BZPOPMIN $Z $Z 0.01",
-    "XADD $X MAXLEN ~ 1$n * n $n",
-    "XGROUP CREATE $X group 0 MKSTREAM;XREADGROUP GROUP group $n COUNT 2 STREAMS $X >",
-    "MGET $C $C $T",
-    "WATCH $C $L;MULTI;INCR $C;LPUSH $L $n;EXEC",
-    "WATCH $C $L;MULTI;GET $C;LLEN $L;EXEC",
-    "EVAL redis.call('RPUSH',KEYS[1],redis.call('INCR',ARGV[1])) 1 $L $C",
-    "EVAL return{redis.call('GET',KEYS[1]),redis.call('LLEN',ARGV[1])} 1 $C $L",
-];
-
 #[test]
 #[ignore = "needs 0.1.0: run .ci/long upgrade"]
-fn the_logs_of_a_mixed_cluster_give_both_releases_the_same_data() {
+fn the_logs_of_a_cluster_mixed_with_0_1_0_give_both_binaries_the_same_data() {
+    check_replay(Release::V0_1_0);
+}
+
+#[test]
+#[ignore = "needs 0.2.0: run .ci/long upgrade"]
+fn the_logs_of_a_cluster_mixed_with_0_2_0_give_both_binaries_the_same_data() {
+    check_replay(Release::V0_2_0);
+}
+
+fn check_replay(release: Release) {
     let _exclusive = exclusive();
     let dir = Dir::new("replay");
-    let mut nodes = Binary::old().cluster(&dir, 3, &FLAGS);
+    let mut nodes = release.binary().cluster(&dir, 3, &FLAGS);
     nodes.iter().for_each(|node| wait_voters(node, 3));
-    restart(&dir, &mut nodes, &[Binary::current(), Binary::old(), Binary::current()]);
+    restart(&dir, &mut nodes, &[Binary::current(), release.binary(), Binary::current()]);
+    let mut templates = SINCE_0_1_0.to_vec();
+    if release >= Release::V0_2_0 {
+        templates.extend(SINCE_0_2_0);
+        let mut client = nodes[0].client();
+        prepare_0_2_0().for_each(|command| _ = retry(&mut client, &command));
+    }
     std::thread::scope(|scope| {
         for (seed, node) in (0..CLIENTS_PER_NODE * 3).zip(nodes.iter().cycle()) {
-            let client = node.client();
-            scope.spawn(move || send_requests(client, Rng::new(seed)));
+            let (client, templates) = (node.client(), &templates);
+            scope.spawn(move || send_requests(client, templates, Rng::new(seed)));
         }
     });
     let before = contents(&nodes[0]);
     assert!(before.len() > 20, "the clients have written: {before:?}");
     // A killed node takes no snapshot, so each start applies the whole log.
-    for release in [Binary::old, Binary::current] {
-        restart(&dir, &mut nodes, &[release(), release(), release()]);
-        assert_eq!(contents(&nodes[0]), before, "as {:?} applies the log", release().0);
+    for binary in [release.binary(), Binary::current()] {
+        restart(&dir, &mut nodes, &[binary.clone(), binary.clone(), binary.clone()]);
+        assert_eq!(contents(&nodes[0]), before, "as {:?} applies the log", binary.0);
     }
 }
 
@@ -81,31 +60,24 @@ fn restart(dir: &Dir, nodes: &mut [Node], binaries: &[Binary]) {
 }
 
 /// Any reply will do: only the logs count.
-fn send_requests(mut client: Client, mut rng: Rng) {
+fn send_requests(mut client: Client, templates: &[&str], mut rng: Rng) {
     for _ in 0..REQUESTS_PER_CLIENT {
-        for command in rng.pick(REQUESTS).expect("there are some").split(';') {
-            let mut parts = command.split('$');
-            let mut filled = parts.next().unwrap_or_default().to_string();
-            for (kind, rest) in parts.map(|part| part.split_at(1)) {
-                filled += &match kind {
-                    "n" => format!("{}{rest}", rng.below(20)),
-                    _ => format!("{kind}{}{rest}", rng.below(5)),
-                };
-            }
-            call(&mut client, &filled);
-        }
+        let template = rng.pick(templates).expect("there are some");
+        fill(template, &mut rng).iter().for_each(|command| _ = call(&mut client, command));
     }
+}
+
+/// The reply to a command that must not fail, retried while it is rejected.
+fn retry(client: &mut Client, command: &str) -> Frame {
+    let reply = wait_for(command, || Some(call(client, command)).filter(|reply| !is_rejection(reply)));
+    assert_eq!(reply.error(), None, "{command}");
+    reply
 }
 
 /// Each key's revision, expiry time and value.
 fn contents(node: &Node) -> BTreeMap<String, Vec<String>> {
     let mut client = node.client();
-    let mut read = |command: &str| {
-        let reply =
-            wait_for(command, || Some(call(&mut client, command)).filter(|reply| !is_rejection(reply)));
-        assert_eq!(reply.error(), None, "{command}");
-        reply
-    };
+    let mut read = |command: &str| retry(&mut client, command);
     let mut contents = BTreeMap::new();
     for key in texts(&read("KEYS *")) {
         let mut lines = vec![render(&read(&format!("OBJECT REVISION {key}")))];
@@ -119,6 +91,8 @@ fn contents(node: &Node) -> BTreeMap<String, Vec<String>> {
             "set" => lines.push(render(&read(&format!("SORT {key}")))),
             "hash" => lines.push(render(&read(&format!("HGETALL {key}")))),
             "zset" => lines.push(render(&read(&format!("ZRANGE {key} 0 -1 WITHSCORES")))),
+            "ReJSON-RL" => lines.push(render(&read(&format!("JSON.GET {key}")))),
+            "MBbloom--" => lines.push(render(&read(&format!("DUMP {key}")))),
             _ => lines.push(render(&read(&format!("GET {key}")))),
         }
         contents.insert(key, lines);

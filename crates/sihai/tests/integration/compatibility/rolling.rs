@@ -1,13 +1,14 @@
-//! A cluster of three 0.1.0 nodes is upgraded, and rolled back, node by node under load, and loses no
+//! A cluster of three nodes of a release is upgraded, and rolled back, node by node under load, and loses no
 //! acknowledged write. `common::load` checks single keys of a consistent database; the writers here add
 //! cross-shard transactions and an available database.
 
-use super::{Binary, call, elements, info_field, render, succeed, text, texts};
+use super::{Binary, Release, call, elements, info_field, render, succeed, text, texts};
 use crate::common::load::Load;
 use crate::common::timing::Timing;
 use crate::common::{
     Client, Dir, Node, Ports, error_code, exclusive, is_rejection, ok, wait_for, wait_voters,
 };
+use catalog::state::CLUSTER_VERSION;
 use resp::Frame;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,64 +16,101 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// The cluster version of 0.1.0.
-const OLD_VERSION: u32 = 8;
 /// Logs so short that a node that was away is sent snapshots, so that each release reads the other's.
 const FLAGS: [&str; 8] =
     ["--shards", "4", "--log-bytes-max", "16kb", "--log-cache-bytes", "4kb", "--segment-bytes", "1mb"];
 
 #[test]
 #[ignore = "needs 0.1.0: run .ci/long upgrade"]
-fn an_upgrade_loses_nothing_and_raises_the_cluster_version() {
-    let _exclusive = exclusive();
-    let mut cluster = Cluster::start("upgrade");
-    cluster.replace(0, Release::New, Stop::Terminate);
-    cluster.replace(1, Release::New, Stop::Kill);
-    assert_eq!(cluster.version(0), OLD_VERSION, "one node is still old");
-    check_blocking_pops(&cluster.nodes);
-    cluster.replace(2, Release::New, Stop::Terminate);
-    cluster.wait_new_version();
-    cluster.finish();
+fn an_upgrade_from_0_1_0_loses_nothing_and_ends_at_the_newest_cluster_version() {
+    check_upgrade(Release::V0_1_0);
+}
+
+#[test]
+#[ignore = "needs 0.2.0: run .ci/long upgrade"]
+fn an_upgrade_from_0_2_0_loses_nothing_and_ends_at_the_newest_cluster_version() {
+    check_upgrade(Release::V0_2_0);
 }
 
 #[test]
 #[ignore = "needs 0.1.0: run .ci/long upgrade"]
-fn under_the_hold_an_upgrade_can_be_rolled_back_and_afterwards_not() {
+fn an_upgrade_from_0_1_0_can_be_rolled_back_until_the_cluster_version_rises() {
+    check_rollback(Release::V0_1_0);
+}
+
+#[test]
+#[ignore = "needs 0.2.0: run .ci/long upgrade"]
+fn an_upgrade_from_0_2_0_can_be_rolled_back_until_the_cluster_version_rises() {
+    check_rollback(Release::V0_2_0);
+}
+
+#[test]
+#[ignore = "needs 0.1.0: run .ci/long upgrade"]
+fn a_single_node_of_0_1_0_that_was_upgraded_with_the_hold_can_be_rolled_back() {
+    check_single_rollback(Release::V0_1_0);
+}
+
+#[test]
+#[ignore = "needs 0.2.0: run .ci/long upgrade"]
+fn a_single_node_of_0_2_0_that_was_upgraded_with_the_hold_can_be_rolled_back() {
+    check_single_rollback(Release::V0_2_0);
+}
+
+fn check_upgrade(release: Release) {
     let _exclusive = exclusive();
-    let mut cluster = Cluster::start("rollback");
-    cluster.replace(2, Release::New, Stop::Terminate);
+    let mut cluster = Cluster::start(release, "upgrade");
+    cluster.replace(0, Build::New, Stop::Terminate);
+    cluster.replace(1, Build::New, Stop::Kill);
+    assert_eq!(cluster.version(0), release.cluster_version(), "one node is still old");
+    check_blocking_pops(&cluster.nodes);
+    cluster.replace(2, Build::New, Stop::Terminate);
+    cluster.wait_new_version();
+    cluster.finish();
+}
+
+fn check_rollback(release: Release) {
+    let _exclusive = exclusive();
+    let mut cluster = Cluster::start(release, "rollback");
+    cluster.replace(2, Build::New, Stop::Terminate);
     cluster.set_hold(2, "yes");
-    cluster.replace(1, Release::New, Stop::Terminate);
-    cluster.replace(0, Release::New, Stop::Kill);
+    cluster.replace(1, Build::New, Stop::Terminate);
+    cluster.replace(0, Build::New, Stop::Kill);
     cluster.assert_held();
 
-    cluster.replace(1, Release::Old, Stop::Terminate);
-    cluster.replace(0, Release::Old, Stop::Kill);
-    cluster.replace(2, Release::Old, Stop::Terminate);
+    cluster.replace(1, Build::Old, Stop::Terminate);
+    cluster.replace(0, Build::Old, Stop::Kill);
+    cluster.replace(2, Build::Old, Stop::Terminate);
 
-    // 0.1.0 keeps the setting without knowing it.
-    (0..3).for_each(|number| cluster.replace(number, Release::New, Stop::Terminate));
+    // The setting was kept, by 0.1.0 without knowing it.
+    (0..3).for_each(|number| cluster.replace(number, Build::New, Stop::Terminate));
     cluster.assert_held();
     cluster.set_hold(0, "no");
     cluster.wait_new_version();
 
     cluster.stop(1, Stop::Terminate);
-    let mut old = cluster.launch(1, Release::Old);
-    assert_eq!(old.wait_exit().code(), Some(1), "0.1.0 refuses to start");
-    old.wait_log("too old");
-    println!("0.1.0 says: {}", old.log().lines().last().unwrap_or_default());
+    if release.cluster_version() < CLUSTER_VERSION {
+        let mut old = cluster.launch(1, Build::Old);
+        assert_eq!(old.wait_exit().code(), Some(1), "{} refuses to start", release.name());
+        old.wait_log("too old");
+        println!("{} says: {}", release.name(), old.log().lines().last().unwrap_or_default());
+    } else {
+        // There was no newer version to rise to, so the way back is still open.
+        cluster.restart(1, Build::Old);
+        cluster.stop(1, Stop::Terminate);
+    }
     // The attempt has done no harm.
-    cluster.restart(1, Release::New);
+    cluster.restart(1, Build::New);
     cluster.finish();
 }
 
-#[test]
-#[ignore = "needs 0.1.0: run .ci/long upgrade"]
-fn a_single_node_that_was_started_with_the_hold_can_be_rolled_back() {
+fn check_single_rollback(release: Release) {
     let (dir, ports) = (Dir::new("single"), Ports::free());
     let data = dir.at("data");
-    let starts =
-        [(Binary::old(), None), (Binary::current(), Some("--cluster-version-hold")), (Binary::old(), None)];
+    let starts = [
+        (release.binary(), None),
+        (Binary::current(), Some("--cluster-version-hold")),
+        (release.binary(), None),
+    ];
     for (count, (binary, hold)) in (1..).zip(starts) {
         let flags = [&["--dir", &data][..], &Timing::SlowElections.flags(), hold.as_slice()].concat();
         let mut node = binary.start(ports, &flags);
@@ -89,7 +127,7 @@ fn a_single_node_that_was_started_with_the_hold_can_be_rolled_back() {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Release {
+enum Build {
     Old,
     New,
 }
@@ -101,6 +139,8 @@ enum Stop {
 }
 
 struct Cluster {
+    /// The release of the old binary.
+    release: Release,
     nodes: Vec<Node>,
     load: Load,
     writers: Vec<Writer>,
@@ -108,9 +148,9 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start(name: &str) -> Self {
+    fn start(release: Release, name: &str) -> Self {
         let dir = Dir::new(name);
-        let nodes = Binary::old().cluster(&dir, 3, &FLAGS);
+        let nodes = release.binary().cluster(&dir, 3, &FLAGS);
         nodes.iter().for_each(|node| wait_voters(node, 3));
         let mut client = nodes[0].client();
         wait_for("the available database", || {
@@ -122,7 +162,7 @@ impl Cluster {
             [Kind::Transaction, Kind::Available].map(|kind| Writer::start(kind, node.ports.client))
         };
         let writers = nodes.iter().flat_map(of_node).collect();
-        let cluster = Self { nodes, load, writers, dir };
+        let cluster = Self { release, nodes, load, writers, dir };
         cluster.work();
         cluster
     }
@@ -133,10 +173,10 @@ impl Cluster {
         self.writers.iter().for_each(Writer::wait_progress);
     }
 
-    fn replace(&mut self, number: usize, release: Release, stop: Stop) {
-        println!("node {}: {stop:?}, then the {release:?} release", number + 1);
+    fn replace(&mut self, number: usize, build: Build, stop: Stop) {
+        println!("node {}: {stop:?}, then the {build:?} binary", number + 1);
         self.stop(number, stop);
-        self.restart(number, release);
+        self.restart(number, build);
     }
 
     fn stop(&mut self, number: usize, stop: Stop) {
@@ -148,17 +188,17 @@ impl Cluster {
         self.load.wait_progress(|_| true);
     }
 
-    fn launch(&self, number: usize, release: Release) -> Node {
-        let binary = match release {
-            Release::Old => Binary::old(),
-            Release::New => Binary::current(),
+    fn launch(&self, number: usize, build: Build) -> Node {
+        let binary = match build {
+            Build::Old => self.release.binary(),
+            Build::New => Binary::current(),
         };
         let data = self.dir.at(&number.to_string());
         binary.start(self.nodes[number].ports, &[&["--dir", &data][..], &FLAGS].concat())
     }
 
-    fn restart(&mut self, number: usize, release: Release) {
-        self.nodes[number] = self.launch(number, release);
+    fn restart(&mut self, number: usize, build: Build) {
+        self.nodes[number] = self.launch(number, build);
         self.nodes.iter_mut().for_each(Node::wait_ready);
         self.work();
     }
@@ -179,19 +219,20 @@ impl Cluster {
     }
 
     fn assert_held(&self) {
+        let held = self.release.cluster_version();
         // Without the hold the version rises with the next heartbeat; these rounds take hundreds of them.
         (0..5).for_each(|_| self.work());
         for (number, node) in self.nodes.iter().enumerate() {
-            assert_eq!(self.version(number), OLD_VERSION);
+            assert_eq!(self.version(number), held);
             let hold = call(&mut node.client(), "CONFIG GET cluster-version-hold");
             assert_eq!(texts(&hold), ["cluster-version-hold", "yes"]);
         }
-        println!("all nodes are upgraded, and the hold keeps the cluster at version {OLD_VERSION}");
+        println!("all nodes are upgraded, and the hold keeps the cluster at version {held}");
     }
 
     fn wait_new_version(&self) {
-        wait_for("a newer cluster version", || {
-            (0..3).all(|number| self.version(number) > OLD_VERSION).then_some(())
+        wait_for("the newest cluster version", || {
+            (0..3).all(|number| self.version(number) == CLUSTER_VERSION).then_some(())
         });
         println!("the cluster version is {}", self.version(0));
         self.work();

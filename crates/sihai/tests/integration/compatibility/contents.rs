@@ -1,0 +1,155 @@
+//! The data of a node as text: a command and its reply on each line.
+
+use super::data_directory::{PHASES, TRANSACTIONS_DATABASE, engine_clients};
+use super::{Release, call, elements, render, succeed, text, texts};
+use crate::common::{Client, Node, error_code, wait_for};
+use resp::Frame;
+
+/// The fields of XINFO STREAM. The last six appear once a stream has had producers.
+const STREAM_FIELDS: [&str; 9] = [
+    "last-generated-id",
+    "max-deleted-entry-id",
+    "entries-added",
+    "idmp-duration",
+    "idmp-maxsize",
+    "pids-tracked",
+    "iids-tracked",
+    "iids-added",
+    "iids-duplicates",
+];
+const FILTER_FIELDS: [&str; 4] =
+    ["Capacity", "Number of filters", "Number of items inserted", "Expansion rate"];
+const JOB_FIELDS: [&str; 7] = ["name", "function", "user", "state", "seen", "changed", "skipped"];
+
+#[track_caller]
+pub fn assert_same_lines(found: &str, expected: &str) {
+    for (number, (found, expected)) in (1..).zip(found.lines().zip(expected.lines())) {
+        assert_eq!(found, expected, "line {number} of the recording");
+    }
+    assert_eq!(found.lines().count(), expected.lines().count());
+}
+
+/// All databases, keys, users, functions and finished jobs of a recording from this release.
+pub fn contents(node: &Node, release: Release) -> String {
+    let mut clients = engine_clients(node);
+    let mut transcript = Transcript { client: &mut clients[0], text: String::new() };
+    transcript.add("ACL LIST");
+    for phase in PHASES {
+        transcript.add(&format!("FCALL greet_{phase} 0 reader"));
+        if release >= Release::V0_2_0 {
+            let status = succeed(transcript.client, &format!("JOB STATUS done-{phase}"));
+            transcript.add_fields(&status, &JOB_FIELDS);
+            transcript.add(&format!("JOB RESULT done-{phase}"));
+        }
+    }
+    let status = node.status().expect("it is served");
+    for database in status["databases"].as_array().expect("it has databases") {
+        let (index, name, mode) = (database["index"].to_string(), &database["name"], &database["mode"]);
+        if index != TRANSACTIONS_DATABASE {
+            transcript.text += &format!("database {index}: {name}, {mode}\n");
+            transcript.add_database(&index);
+        }
+    }
+    // Each engine has its own replica of an available database.
+    let text = transcript.text + "the second engine\n";
+    let mut transcript = Transcript { client: &mut clients[1], text };
+    transcript.add_database("carts");
+    transcript.text
+}
+
+/// The keys of one database.
+pub fn database_contents(client: &mut Client, database: &str) -> String {
+    let mut transcript = Transcript { client, text: String::new() };
+    transcript.add_database(database);
+    transcript.text
+}
+
+struct Transcript<'a> {
+    client: &'a mut Client,
+    text: String,
+}
+
+impl Transcript<'_> {
+    fn add(&mut self, command: &str) {
+        self.text += &format!("{command} -> {}\n", render(&succeed(self.client, command)));
+    }
+
+    /// For replies in no defined order, whose entries are `width` elements each.
+    fn add_sorted(&mut self, command: &str, width: usize) {
+        let reply = succeed(self.client, command);
+        let entry = |entry: &[Frame]| entry.iter().map(render).collect::<Vec<_>>().join(": ");
+        let mut entries: Vec<String> = elements(&reply).chunks(width).map(entry).collect();
+        entries.sort();
+        self.text += &format!("{command} -> {{{}}}\n", entries.join(", "));
+    }
+
+    fn add_database(&mut self, database: &str) {
+        succeed(self.client, &format!("SELECT {database}"));
+        let keys = wait_for("the initial sync", || {
+            Some(call(self.client, "KEYS *")).filter(|reply| error_code(reply).as_deref() != Some("LOADING"))
+        });
+        let mut keys = texts(&keys);
+        keys.sort();
+        keys.iter().for_each(|key| self.add_key(key));
+    }
+
+    fn add_key(&mut self, key: &str) {
+        match text(&self.client.call(&["TYPE", key])).as_str() {
+            "string" => self.add(&format!("GET {key}")),
+            "list" => self.add(&format!("LRANGE {key} 0 -1")),
+            "set" => self.add_sorted(&format!("SMEMBERS {key}"), 1),
+            "zset" => self.add(&format!("ZRANGE {key} 0 -1 WITHSCORES")),
+            "hash" => self.add_sorted(&format!("HGETALL {key}"), 2),
+            "stream" => self.add_stream(key),
+            "ReJSON-RL" => self.add(&format!("JSON.GET {key}")),
+            "MBbloom--" => self.add_filter(key),
+            other => panic!("{key} is of the type {other}"),
+        }
+        if self.client.call(&["PEXPIRETIME", key]) != Frame::Integer(-1) {
+            self.add(&format!("PEXPIRETIME {key}"));
+        }
+        if key.ends_with(":hash-with-ttls") {
+            self.add(&format!("HPEXPIRETIME {key} FIELDS 2 expiring lasting"));
+        }
+    }
+
+    fn add_stream(&mut self, key: &str) {
+        self.add(&format!("XRANGE {key} - +"));
+        let groups = succeed(self.client, &format!("XINFO GROUPS {key}"));
+        let stream = succeed(self.client, &format!("XINFO STREAM {key}"));
+        self.add_fields(&stream, &STREAM_FIELDS);
+        for group in elements(&groups) {
+            self.add_fields(group, &["name", "consumers", "last-delivered-id", "entries-read"]);
+            self.add(&format!("XPENDING {key} {}", text(&elements(group)[1])));
+        }
+    }
+
+    fn add_filter(&mut self, key: &str) {
+        self.add(&format!("BF.MEXISTS {key} a b c absent"));
+        let info = succeed(self.client, &format!("BF.INFO {key}"));
+        self.add_fields(&info, &FILTER_FIELDS);
+        for (_, chunk) in filter_chunks(self.client, key) {
+            self.text += &format!("  chunk: {}\n", chunk.escape_ascii());
+        }
+    }
+
+    /// Only these fields of a reply, to which a later release may add others.
+    fn add_fields(&mut self, reply: &Frame, names: &[&str]) {
+        for pair in elements(reply).chunks(2).filter(|pair| names.contains(&text(&pair[0]).as_str())) {
+            self.text += &format!("  {}: {}\n", text(&pair[0]), render(&pair[1]));
+        }
+    }
+}
+
+/// The chunks of a Bloom filter, each with the cursor that BF.LOADCHUNK needs.
+pub fn filter_chunks(client: &mut Client, key: &str) -> Vec<(String, Vec<u8>)> {
+    let (mut chunks, mut cursor) = (Vec::new(), "0".to_string());
+    loop {
+        let reply = succeed(client, &format!("BF.SCANDUMP {key} {cursor}"));
+        cursor = render(&elements(&reply)[0]);
+        if cursor == "0" {
+            return chunks;
+        }
+        chunks.push((cursor.clone(), elements(&reply)[1].as_bytes().expect("it is a string").to_vec()));
+    }
+}

@@ -1,0 +1,194 @@
+//! The data in the recorded directories and backups.
+
+use crate::common::{Client, ok, wait_for};
+use crate::compatibility::data_directory::{JOB_KEYS, SCRIPT, SETTINGS};
+use crate::compatibility::{Release, call, succeed, text};
+use resp::Frame;
+
+/// Commands for a database of any mode; `@` stands for the prefix of the keys.
+const ANY_MODE: [&str; 15] = [
+    "SET @:string héllo",
+    "SET @:string-with-ttl value PXAT 4102444800001",
+    "INCRBY @:counter 41",
+    "INCR @:counter",
+    "SET @:deleted value",
+    "DEL @:deleted",
+    "SADD @:set a b c removed",
+    "SREM @:set removed",
+    "SADD @:set-of-integers 1 -2 3000000000",
+    "PEXPIREAT @:set-of-integers 4102444800002",
+    "HSET @:hash field value other 1 removed 1",
+    "HDEL @:hash removed",
+    "HINCRBY @:hash visits 3",
+    "ZADD @:zset 1.5 a -inf b 1e100 c",
+    "PFADD @:hyperloglog a b c",
+];
+
+/// Commands that an available database rejects.
+const NOT_AVAILABLE: [&str; 20] = [
+    "SETBIT @:bitmap 77 1",
+    "INCRBYFLOAT @:float 0.25",
+    "RPUSH @:list first a b c",
+    "LPOP @:list",
+    "HSET @:hash-with-ttls expiring 1 lasting 2",
+    "HPEXPIREAT @:hash-with-ttls 4102444800003 FIELDS 1 expiring",
+    "GEOADD @:geo 116.39 39.91 beijing 13.40 52.52 berlin",
+    "XADD @:stream 1-1 field one",
+    "XADD @:stream 2-1 field two other 2",
+    "XADD @:stream 3-1 field three",
+    "XADD @:stream 4-1 field four",
+    "XGROUP CREATE @:stream workers 0",
+    "XREADGROUP GROUP workers ann COUNT 3 STREAMS @:stream >",
+    "XACK @:stream workers 1-1",
+    "XCLAIM @:stream workers bob 0 3-1",
+    "XDEL @:stream 4-1",
+    "SADD @:popped a b c d",
+    "SPOP @:popped",
+    "COPY @:hash @:copied",
+    "EVAL redis.call('SET',KEYS[1],'by-a-script') 1 @:scripted",
+];
+
+/// The same, from 0.2.0. The stream's ids are in the year 2100, so its producers' messages don't expire.
+const SINCE_0_2_0: [&str; 21] = [
+    r#"JSON.SET @:document $ {"z":1,"a":[1.5,-2,1e100,18446744073709551615,null,true],"o":{"s":"héllo"},"x":0}"#,
+    "JSON.NUMINCRBY @:document $.z 0.1",
+    "JSON.ARRAPPEND @:document $.a {} []",
+    "JSON.DEL @:document $.x",
+    r#"JSON.SET @:document-with-ttl $ "scalar""#,
+    "PEXPIREAT @:document-with-ttl 4102444800004",
+    r#"EVAL redis.call('JSON.MERGE',KEYS[1],'$.o','{"scripted":1}') 1 @:document"#,
+    "BF.RESERVE @:filter 0.01 2 EXPANSION 3",
+    "BF.MADD @:filter a b c d e f g h i j",
+    "BF.INSERT @:fixed-filter CAPACITY 20 ERROR 0.001 NONSCALING ITEMS a b",
+    "EVAL redis.call('BF.ADD',KEYS[1],'c') 1 @:fixed-filter",
+    "XADD @:produced 4102444800000-1 n 1",
+    "XCFGSET @:produced IDMP-DURATION 3600 IDMP-MAXSIZE 50",
+    "XADD @:produced IDMP ann first * n 2",
+    "XADD @:produced IDMP ann first * n 2",
+    "XADD @:produced IDMPAUTO bob * n 3",
+    "XIDMPRECORD @:produced ann earlier 4102444800000-1",
+    "XGROUP CREATE @:produced workers 0",
+    "XREADGROUP GROUP workers ann STREAMS @:produced >",
+    "XNACK @:produced workers FAIL IDS 1 4102444800000-2",
+    "INCREX @:bounded BYINT 9 UBOUND 5 SATURATE PXAT 4102444800005",
+];
+
+/// The functions of the jobs.
+const JOBS_LIBRARY: &str = "#!lua name=jobs
+redis.register_function('increment', function(keys)
+  for _, key in ipairs(keys) do redis.call('INCR', key) end
+  return #keys
+end)
+redis.register_function('sum', function(counts)
+  local sum = 0
+  for _, count in ipairs(counts) do sum = sum + count end
+  return sum
+end)";
+
+/// One of the two halves of the data.
+#[derive(Clone, Copy)]
+pub struct Phase {
+    name: &'static str,
+    /// The hash tag of most of its keys.
+    tag: &'static str,
+    settings: &'static [(&'static str, &'static str)],
+}
+
+pub const SNAPSHOT: Phase = Phase { name: "snapshot", tag: "{b}", settings: SETTINGS.split_at(3).0 };
+pub const LOG: Phase = Phase { name: "log", tag: "{d}", settings: SETTINGS.split_at(3).1 };
+
+/// Creates the databases, and loads the script.
+pub fn prepare(client: &mut Client, release: Release) {
+    for command in [
+        "DATABASE CREATE dropped MODE consistent",
+        "DATABASE CREATE carts MODE available",
+        "DATABASE CREATE cache MODE local",
+        "DATABASE CREATE orders MODE consistent INDEX 40",
+        "SELECT dropped",
+        "SET key value",
+        "SELECT 0",
+        "DATABASE DROP dropped FORCE",
+    ] {
+        succeed(client, command);
+    }
+    assert!(client.call(&["SCRIPT", "LOAD", SCRIPT]).error().is_none());
+    if release >= Release::V0_2_0 {
+        assert!(client.call(&["FUNCTION", "LOAD", JOBS_LIBRARY]).error().is_none());
+    }
+}
+
+fn run(client: &mut Client, prefix: &str, commands: &[&str]) {
+    commands.iter().for_each(|command| _ = succeed(client, &command.replace('@', prefix)));
+}
+
+fn write_every_type(client: &mut Client, release: Release, database: &str, prefix: &str) {
+    succeed(client, &format!("SELECT {database}"));
+    run(client, prefix, &ANY_MODE);
+    run(client, prefix, &NOT_AVAILABLE);
+    if release >= Release::V0_2_0 {
+        run(client, prefix, &SINCE_0_2_0);
+    }
+}
+
+/// Writes to the available database at both engines, and to the local one.
+pub fn write_local_groups(clients: &mut [Client], release: Release, phase: Phase) {
+    let prefix = format!("{}{}", phase.tag, phase.name);
+    for client in clients.iter_mut() {
+        succeed(client, "SELECT carts");
+        wait_for("the initial sync", || matches!(call(client, "DBSIZE"), Frame::Integer(_)).then_some(()));
+        run(client, &prefix, &ANY_MODE);
+    }
+    wait_for("both engines have both counts", || {
+        let counter = format!("GET {prefix}:counter");
+        let hash = format!("HGET {prefix}:hash visits");
+        let has_all = |client: &mut Client| {
+            call(client, &counter).as_bytes() == Some(b"84") && call(client, &hash).as_bytes() == Some(b"6")
+        };
+        clients.iter_mut().all(has_all).then_some(())
+    });
+    write_every_type(&mut clients[0], release, "cache", &prefix);
+}
+
+/// Writes to the consistent databases and to the catalog.
+pub fn write_replicated_groups(client: &mut Client, release: Release, phase: Phase) {
+    let Phase { name: phase, tag, settings } = phase;
+    write_every_type(client, release, "0", &format!("{tag}{phase}"));
+    if release >= Release::V0_2_0 {
+        run_jobs(client, phase);
+    }
+    // Transactions over several shards, and other databases.
+    run(client, phase, &["MSET @:spread:0 0 @:spread:1 1 @:spread:2 2 @:spread:3 3", "SET {a}@ moves"]);
+    run(client, phase, &["RENAME {a}@ {c}@", "SELECT orders", "SET @ 40", "SELECT 3", "SET @ 3"]);
+    run(client, phase, &["ACL SETUSER reader-@ on >secret-@ ~@:* &news +get"]);
+    let library = format!(
+        "#!lua name=library_{phase}\n\
+         redis.register_function('greet_{phase}', function(keys, args) return '{phase} greets ' .. args[1] end)"
+    );
+    assert!(client.call(&["FUNCTION", "LOAD", &library]).error().is_none());
+    for (name, value) in settings {
+        assert_eq!(client.call(&["CONFIG", "SET", name, value]), ok());
+    }
+}
+
+/// Leaves a job that is done and has skipped a key, and one that such a key has paused.
+fn run_jobs(client: &mut Client, phase: &str) {
+    for (state, keys, options) in
+        [("done", "counted", "SKIP 1 COMBINE sum"), ("paused", "job", "COMBINE sum")]
+    {
+        (1..JOB_KEYS).for_each(|number| _ = succeed(client, &format!("SET {phase}:{keys}:{number} 0")));
+        succeed(client, &format!("SET {phase}:{keys}:0 no-number"));
+        succeed(client, &format!("JOB START {state}-{phase} increment MATCH {phase}:{keys}:* {options}"));
+        assert_eq!(text(&succeed(client, &format!("JOB WAIT {state}-{phase} 0"))), state);
+    }
+}
+
+/// Collections beyond the compact encodings.
+pub fn write_large_collections(client: &mut Client) {
+    succeed(client, "SELECT 0");
+    let singles: String = (0..600).map(|number| format!(" m{number}")).collect();
+    let pairs: String = (0..600).map(|number| format!(" {number} m{number}")).collect();
+    for (command, arguments) in [("RPUSH", &singles), ("SADD", &singles), ("HSET", &pairs), ("ZADD", &pairs)]
+    {
+        succeed(client, &format!("{command} {{c}}snapshot:large-{}{arguments}", command.to_lowercase()));
+    }
+}

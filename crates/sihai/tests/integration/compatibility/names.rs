@@ -45,6 +45,11 @@ fn when_partitioned(release: Release) -> Vec<&'static str> {
     let mut names = vec!["info sihai not_ready_N", "info sihai available_copy_N age_ms"];
     if release >= Release::V0_2_0 {
         names.push("gather history .reports[].report.events[].peer");
+        names.extend([
+            "info replication master_host",
+            "info replication master_port",
+            "info replication master_link_status",
+        ]);
     }
     names
 }

@@ -18,8 +18,8 @@
 //! - two transactions without an outcome: one prepared on both its shards, in the log, and one prepared on
 //!   one of its shards, in a snapshot with its undo record;
 //! - from 0.2.0, documents, filters, stream producers, and finished and paused jobs, likewise twice; a zone;
-//!   raised revisions; a running continuous backup, whose objects are in `running-backup/`; and two unfinished
-//!   uploads, one in the log and one in a snapshot.
+//!   raised revisions; a running continuous backup, whose objects are in `running-backup/`; and two
+//!   unfinished uploads, one in the log and one in a snapshot.
 //!
 //! The backups have the same data, without transactions and uploads. In the continuous one, the names with
 //! `log` are only in its log.

@@ -91,6 +91,9 @@ pub struct World {
     pub isolated: BTreeSet<GroupId>,
     filters: Vec<Filter>,
     held_back: Vec<Sent>,
+    /// The journaled steps of each transaction on each shard, and how much of each journal that covers.
+    outcomes: BTreeMap<TxId, BTreeMap<GroupId, Vec<store::Step>>>,
+    journal_checked: BTreeMap<GroupId, usize>,
     pub configure_shard: fn(&mut twophase::ParticipantConfig),
     pub configure_coordinator: fn(&mut CoordinatorConfig),
 }
@@ -129,6 +132,8 @@ impl World {
             isolated: BTreeSet::new(),
             filters: Vec::new(),
             held_back: Vec::new(),
+            outcomes: BTreeMap::new(),
+            journal_checked: BTreeMap::new(),
             configure_shard,
             configure_coordinator,
         };
@@ -409,23 +414,23 @@ impl World {
         }
     }
 
-    /// Checks that no transaction has different outcomes on two shards or executes twice.
+    /// Checks that no transaction has different outcomes on two shards or executes twice. Only a new step in a
+    /// journal can change the verdict on its transaction.
     pub fn check_atomicity(&mut self) {
         use store::Step;
-        let mut outcomes: BTreeMap<TxId, BTreeMap<GroupId, Vec<Step>>> = BTreeMap::new();
-        for (group, shard) in &self.shards {
-            for (id, step) in &shard.store.journal {
-                outcomes.entry(*id).or_default().entry(*group).or_default().push(*step);
-            }
-        }
         let mut faults = Vec::new();
-        for (id, shards) in &outcomes {
-            let has = |step| shards.values().any(|steps| steps.contains(&step));
-            if has(Step::Committed) && has(Step::Reverted) {
-                faults.push(format!("{id:?} was committed here and reverted there: {shards:?}"));
-            }
-            if shards.values().any(|steps| steps.len() > 2) {
-                faults.push(format!("{id:?} was executed twice on a shard: {shards:?}"));
+        for (group, shard) in &self.shards {
+            let checked = self.journal_checked.insert(*group, shard.store.journal.len()).unwrap_or(0);
+            for (id, step) in &shard.store.journal[checked..] {
+                let shards = self.outcomes.entry(*id).or_default();
+                shards.entry(*group).or_default().push(*step);
+                let has = |step| shards.values().any(|steps| steps.contains(&step));
+                if has(Step::Committed) && has(Step::Reverted) {
+                    faults.push(format!("{id:?} was committed here and reverted there: {shards:?}"));
+                }
+                if shards.values().any(|steps| steps.len() > 2) {
+                    faults.push(format!("{id:?} was executed twice on a shard: {shards:?}"));
+                }
             }
         }
         faults.into_iter().for_each(|fault| self.fail(fault));

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use gossip::{Config, Delta, Effect, Gossip, Input, Message, Source};
 use replica::{Change, Replica};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 pub fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -17,6 +18,26 @@ pub fn ms(millis: u64) -> Duration {
 
 /// The framing overhead: length, checksum and kind.
 pub const FRAME_BYTES: u64 = 9;
+
+/// The first two words of a message's `Debug` text, such as "Broadcast Push".
+fn kind_of(message: &Message) -> String {
+    /// Stops the formatter at the third word, because the contents are slow to print.
+    struct TwoWords(String);
+    impl fmt::Write for TwoWords {
+        fn write_str(&mut self, text: &str) -> fmt::Result {
+            for letter in text.chars().map(|letter| if letter == '(' { ' ' } else { letter }) {
+                if letter == ' ' && self.0.contains(' ') {
+                    return Err(fmt::Error);
+                }
+                self.0.push(letter);
+            }
+            Ok(())
+        }
+    }
+    let mut words = TwoWords(String::with_capacity(32));
+    _ = fmt::write(&mut words, format_args!("{message:?}"));
+    words.0
+}
 
 /// Network conditions.
 #[derive(Clone, Debug)]
@@ -224,9 +245,7 @@ impl World {
 
     fn send(&mut self, from: NodeId, to: NodeId, message: &Message) {
         let bytes = message.to_bytes();
-        let name = format!("{message:?}");
-        let name: String = name.split(['(', ' ']).take(2).collect::<Vec<_>>().join(" ");
-        let sent = self.sent.entry(name).or_default();
+        let sent = self.sent.entry(kind_of(message)).or_default();
         sent.0 += bytes.len() as u64 + FRAME_BYTES;
         sent.1 += 1;
         if let Some(captured) = &mut self.captured {

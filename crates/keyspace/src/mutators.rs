@@ -155,12 +155,14 @@ impl Store {
     /// Panics if the accounting or an index doesn't match the entries.
     pub(crate) fn check(&self, placement: &Placement) {
         self.table.check();
-        let (mut memory_bytes, mut collections) = (0, 0);
+        let (mut memory_bytes, mut collections, mut volatile, mut with_volatile_fields) = (0, 0, 0, 0);
         for Entry { position, record } in self.table.iter() {
             base::invariant!("an entry's position matches its key", *position == placement.of(record.key()));
             let is_short = record.value().len() <= ANNOTATED_BYTES_MAX;
             base::invariant!("a long string has no annotation", is_short || record.annotation().is_empty());
             memory_bytes += self.table.cost(record);
+            volatile += u64::from(record.deadline().is_some());
+            with_volatile_fields += u64::from(record.field_expiry().first.is_some());
             if let Some(collection) = self.table.collection(record) {
                 collections += 1;
                 collection.contents().check(placement.members());
@@ -175,12 +177,19 @@ impl Store {
         }
         base::invariant!("the memory total matches the entries", memory_bytes == self.memory_bytes);
         base::invariant!("every collection has its key", collections == self.table.collections.len());
-        self.check_deadlines(&self.deadlines, Record::deadline);
-        self.check_deadlines(&self.field_deadlines, |record| record.field_expiry().first);
+        self.check_deadlines(&self.deadlines, volatile, Record::deadline);
+        self.check_deadlines(&self.field_deadlines, with_volatile_fields, |record| {
+            record.field_expiry().first
+        });
     }
 
-    fn check_deadlines(&self, deadlines: &Deadlines, of: impl Fn(&Record) -> Option<UnixMillis>) {
-        let volatile = self.table.iter().filter(|entry| of(&entry.record).is_some()).count() as u64;
+    /// `volatile` is the number of records for which `of` gives a deadline.
+    fn check_deadlines(
+        &self,
+        deadlines: &Deadlines,
+        volatile: u64,
+        of: impl Fn(&Record) -> Option<UnixMillis>,
+    ) {
         base::invariant!("the index has one deadline for each volatile key", volatile == deadlines.len());
         let indexed: u64 = deadlines
             .due(UnixMillis(u64::MAX))

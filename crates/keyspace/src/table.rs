@@ -32,10 +32,6 @@ struct Page {
 struct Occupied([u64; SLOTS / 64]);
 
 impl Occupied {
-    fn has(&self, slot: usize) -> bool {
-        self.0[slot / 64] >> (slot % 64) & 1 == 1
-    }
-
     fn set(&mut self, slot: usize, is_occupied: bool) {
         let bit = 1 << (slot % 64);
         if is_occupied {
@@ -241,20 +237,21 @@ impl Table {
         let mut len = 0;
         for (number, page) in self.pages.iter().enumerate() {
             let Some(page) = page else { continue };
+            // Tests call this after every step and most slots are empty, so each is visited only once.
+            let (mut counted, mut next_occupied) = (0, page.occupied.next(0));
             for (slot, entries) in page.slots.iter().enumerate() {
-                base::invariant!(
-                    "a page knows which slots hold something",
-                    page.occupied.has(slot) == (entries.len() > 0)
-                );
                 if entries.len() == 0 {
                     continue;
                 }
+                base::invariant!("a page knows which slots hold something", next_occupied == Some(slot));
+                next_occupied = page.occupied.next(slot + 1);
+                counted += entries.len() as u64;
                 entries.check();
                 let at = (number * SLOTS + slot) as u16;
                 let first = entries.slice_from(Position::of_slot(at)).first();
                 base::invariant!("an entry is in its slot", first.is_none_or(|e| e.position.slot() == at));
             }
-            let counted: u64 = page.slots.iter().map(|slot| slot.len() as u64).sum();
+            base::invariant!("a page knows which slots are empty", next_occupied.is_none());
             base::invariant!("a page knows how many entries it has", counted == page.len);
             base::invariant!("an empty page is freed", counted > 0);
             len += counted;

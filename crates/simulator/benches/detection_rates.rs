@@ -1,5 +1,4 @@
-//! Prints how many seeds detect each injected bug. Run it after changing fault plans or workloads, and to
-//! find a new `first` seed for a case in `tests/integration/bugs/cases.rs`:
+//! Prints how many seeds detect each injected bug. Run it after changing fault plans or workloads:
 //!
 //! ```text
 //! cargo bench -p simulator --bench detection_rates -- forgotten-vote
@@ -8,13 +7,13 @@
 //! It isn't a subcommand, because only the node that tests and benchmarks build can inject bugs.
 
 #[path = "../tests/integration/bugs/cases.rs"]
-#[expect(dead_code, reason = "only the tests read a case's seeds")]
+#[expect(dead_code, reason = "only the tests run a case without its bug")]
 mod cases;
+#[path = "../tests/integration/bugs/scripts.rs"]
+mod scripts;
 
 use clap::Parser;
 use clap::builder::PossibleValuesParser;
-use node::Node;
-use simulator::run::run_world;
 
 /// Prints how many seeds detect each injected bug.
 #[derive(Parser)]
@@ -34,10 +33,7 @@ fn main() {
     let Cli { bugs, seeds, .. } = Cli::parse();
     let is_wanted = |name: &str| bugs.is_empty() || bugs.iter().any(|bug| bug == name);
     for (name, case) in cases::ALL.iter().filter(|(name, _)| is_wanted(name)) {
-        let detects = |seed: &u64| {
-            let (buggy, _) = case.settings_for(*seed);
-            cases::safety_violation(run_world::<Node>(buggy)).is_some()
-        };
+        let detects = |seed: &u64| case.run_with_bug(*seed).violations.iter().any(cases::is_unsafe);
         let detecting: Vec<u64> = (1..=seeds).filter(detects).collect();
         println!("{name}: {} of {seeds} seeds: {detecting:?}", detecting.len());
     }

@@ -157,6 +157,15 @@ impl Injector {
         }
     }
 
+    /// Appends a fault to the plan, and returns its index.
+    pub(crate) fn add(&mut self, planned: PlannedFault) -> usize {
+        self.plan.push(planned);
+        self.active.push(Vec::new());
+        self.second_step.push(Vec::new());
+        self.has_target.push(false);
+        self.plan.len() - 1
+    }
+
     /// The index and start time of each fault.
     pub fn start_times(&self) -> Vec<(usize, u64)> {
         self.plan.iter().enumerate().map(|(number, planned)| (number, planned.at)).collect()

@@ -215,8 +215,36 @@ pub fn run_world<P: Program>(settings: Settings) -> Outcome {
 
 /// Runs the given settings with the given fault plan.
 pub fn run_plan<P: Program>(settings: Settings, plan: Vec<PlannedFault>) -> Outcome {
-    let mut world: World<P> = World::new(settings, Injector::new(plan));
-    if let Err(message) = panics::catch(|| run_phases(&mut world)) {
+    run_phases(World::<P>::new(settings, Injector::new(plan)), |world| {
+        world.run_until(LOAD);
+        if !world.violations().is_empty() {
+            return;
+        }
+        heal_and_check(world);
+        world.run_until(SECONDS_MIN * SECOND);
+        if world.violations().is_empty() {
+            check_run_size(world);
+        }
+    })
+}
+
+/// Like [`run_plan`], but the load lasts for as long as `script` advances the world, and the script may start
+/// more faults. No minimum of time or faults is demanded.
+pub fn run_script<P: Program>(
+    settings: Settings,
+    plan: Vec<PlannedFault>,
+    script: impl FnOnce(&mut World<P>),
+) -> Outcome {
+    run_phases(World::new(settings, Injector::new(plan)), |world| {
+        script(world);
+        if world.violations().is_empty() {
+            heal_and_check(world);
+        }
+    })
+}
+
+fn run_phases<P: Program>(mut world: World<P>, phases: impl FnOnce(&mut World<P>)) -> Outcome {
+    if let Err(message) = panics::catch(|| phases(&mut world)) {
         world.report(Violation::new("invariant", message));
     }
     let mut violations = world.violations();
@@ -238,11 +266,7 @@ pub fn run_plan<P: Program>(settings: Settings, plan: Vec<PlannedFault>) -> Outc
     Outcome { trace: world.trace(), violations, log: world.log_lines().map(str::to_string).collect(), stats }
 }
 
-fn run_phases<P: Program>(world: &mut World<P>) {
-    world.run_until(LOAD);
-    if !world.violations().is_empty() {
-        return;
-    }
+fn heal_and_check<P: Program>(world: &mut World<P>) {
     world.heal();
     let healed = world.now();
     check_recovery(world);
@@ -262,9 +286,6 @@ fn run_phases<P: Program>(world: &mut World<P>) {
     check_final_reads(world);
     check_backup_catches_up(world, healed);
     check_convergence(world);
-    if world.violations().is_empty() {
-        check_run_size(world);
-    }
 }
 
 /// Advances in small steps until `done` holds. Returns false if that takes longer than `at_most`.
@@ -355,7 +376,6 @@ fn check_convergence<P: Program>(world: &mut World<P>) {
         world.report(Violation::new("progress", text));
     }
     world.compare_replicas();
-    world.run_until(SECONDS_MIN * SECOND);
 }
 
 fn check_run_size<P: Program>(world: &mut World<P>) {

@@ -36,7 +36,7 @@ use crate::checkers::Violation;
 use crate::checkers::elections::Elections;
 use crate::checkers::logs::Logs;
 use crate::checkers::replicas::Digests;
-use crate::faults::{Injector, Style};
+use crate::faults::{Fault, Injector, PlannedFault, Style};
 use crate::workload::{ClientEffect, Workload, WorkloadSet};
 use archive::Archive;
 use base::{NodeId, Rng};
@@ -365,6 +365,18 @@ impl<P: Program> World<P> {
         if let Some((at, begins)) = next {
             self.queue.schedule(at, Event::Fault { number, begins });
         }
+    }
+
+    /// Starts a fault now, for a script that chooses its faults by the cluster's state. Returns its number.
+    pub fn start_fault(&mut self, fault: Fault, duration: u64) -> usize {
+        let number = self.injector.add(PlannedFault { at: self.now, duration, fault });
+        self.handle_fault(number, true);
+        number
+    }
+
+    /// Ends the fault with this number before its time.
+    pub fn end_fault(&mut self, number: usize) {
+        self.handle_fault(number, false);
     }
 
     /// Ends all faults and injects no more.

@@ -24,7 +24,7 @@ impl<P: Program> World<P> {
 
     /// The host and term of a group's leader, if any. If several replicas claim to lead, the one with the
     /// latest term.
-    pub(crate) fn leader_of(&self, group: GroupId) -> Option<(usize, Term)> {
+    pub fn leader_of(&self, group: GroupId) -> Option<(usize, Term)> {
         let leaders = self.replicas_of(group).filter(|(_, probe)| probe.leads);
         leaders.map(|(host, probe)| (host, probe.term)).max_by_key(|(_, term)| *term)
     }
@@ -43,7 +43,7 @@ impl<P: Program> World<P> {
     }
 
     /// The hosts with a replica of the group, and each replica's state.
-    pub(crate) fn replicas_of(&self, group: GroupId) -> impl Iterator<Item = (usize, Probe)> {
+    pub fn replicas_of(&self, group: GroupId) -> impl Iterator<Item = (usize, Probe)> {
         self.hosts.iter().enumerate().filter_map(move |(number, host)| {
             let mut found = None;
             host.process.as_ref()?.program.probe(&mut |probe| {

@@ -1,41 +1,38 @@
-//! Proves that the checkers can fail: each known bug, injected on purpose, is detected within a bounded
-//! number of seeds, and the same run without the bug passes.
+//! Proves that the checkers can fail: each known bug, injected on purpose, is detected within the first few
+//! seeds, and the same run without the bug passes.
 
 mod cases;
+mod scripts;
 
 use cases::*;
-use node::Node;
 use simulator::checkers::Violation;
-use simulator::faults::{Fault, PlannedFault};
-use simulator::run::{run_plan, run_world, settings};
-use simulator::workload::WorkloadSet;
-use simulator::world::{SECOND, Settings};
+
+/// No seed is pinned, because any change of a protocol changes every run. Instead, each case must expose its
+/// bug in about half of all seeds or more. `detection_rates` measures that; a rarer one needs a script.
+const SEEDS_MAX: u64 = 16;
 
 impl Case {
-    /// Runs seeds until one exposes the bug, and asserts that the same seed passes without it.
     fn assert_detected(&self) {
-        for seed in (self.first..=self.seeds).chain(1..self.first) {
-            let (buggy, correct) = self.settings_for(seed);
-            let Some(violation) = safety_violation(run_world::<Node>(buggy)) else { continue };
-            if let Some(violation) = safety_violation(run_world::<Node>(correct)) {
-                panic!("seed {seed} without the bug: {violation}");
-            }
+        self.assert_detected_as(is_unsafe);
+    }
+
+    /// Runs seeds until one has the expected violation, and asserts that it passes without the bug.
+    fn assert_detected_as(&self, is_expected: fn(&Violation) -> bool) {
+        for seed in 1..=SEEDS_MAX {
+            let Some(violation) = self.run_with_bug(seed).violations.into_iter().find(is_expected) else {
+                continue;
+            };
+            assert_eq!(self.run_without_bug(seed).violations, [], "seed {seed} without the bug");
             println!("seed {seed}: {violation}");
             return;
         }
-        panic!("none of {} seeds found it", self.seeds);
+        panic!("none of {SEEDS_MAX} seeds found it");
     }
 }
 
-/// A `DEL` that is executed twice releases the next holder's lock, or finds none.
 #[test]
 fn doubly_held_lock_is_detected() {
-    let case = Case { workloads: WorkloadSet { locks: true, ..BASE_ONLY }, ..FORWARDED_TWICE };
-    let violation = (1..=case.seeds).find_map(|seed| {
-        let violations = run_world::<Node>(case.settings_for(seed).0).violations;
-        violations.into_iter().find(|violation| violation.checker == "locks")
-    });
-    println!("{}", violation.expect("one of the seeds shows it"));
+    LOCK_RELEASED_TWICE.assert_detected_as(|violation| violation.checker == "locks");
 }
 
 #[test]
@@ -148,33 +145,11 @@ fn missing_requeue_is_detected() {
     NOT_REQUEUED.assert_detected();
 }
 
-/// Over slow links, some pop is in flight when all nodes are partitioned from each other for longer than the
-/// request timeout.
 #[test]
 fn job_lost_with_an_abandoned_pop_is_detected() {
-    let slow = (0..5).map(|host| PlannedFault {
-        at: 2 * SECOND,
-        duration: 23 * SECOND,
-        fault: Fault::SlowLinks(host, 20),
+    ABANDONED_POP.assert_detected_as(|violation| {
+        violation.checker == "jobs" && violation.text.contains("reached no worker")
     });
-    let cuts = [5, 13, 21].into_iter().flat_map(|second| {
-        (0..5).map(move |host| {
-            let fault = Fault::Partition { side: vec![host], both: true, breaks: true };
-            PlannedFault { at: second * SECOND, duration: 5 * SECOND, fault }
-        })
-    });
-    let plan: Vec<PlannedFault> = slow.chain(cuts).collect();
-    let violations = |seed, gives_up| {
-        let mut settings =
-            Settings { workloads: WorkloadSet { jobs: true, ..BASE_ONLY }, clients: 1, ..settings(seed) };
-        settings.config.bugs.twophase.persistent_gives_up = gives_up;
-        run_plan::<Node>(settings, plan.clone()).violations
-    };
-    let is_lost =
-        |violation: &Violation| violation.checker == "jobs" && violation.text.contains("reached no worker");
-    let seed =
-        (3..=22).find(|seed| violations(*seed, true).iter().any(is_lost)).expect("one of the seeds shows it");
-    assert_eq!(violations(seed, false), [], "seed {seed} without the bug");
 }
 
 #[test]

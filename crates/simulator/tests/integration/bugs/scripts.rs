@@ -1,0 +1,188 @@
+//! Scripted faults on three hosts, for the bugs that random plans seldom expose. A script chooses its targets
+//! and moments by the cluster's state, so it works for most seeds and outlives changes of the protocols.
+//!
+//! The same script runs without the bug, where the state that it waits for may never come. So a wait gives up
+//! after a while, and only the checkers judge.
+
+use base::{GroupId, Index};
+use node::Node;
+use simulator::faults::Fault;
+use simulator::world::{MILLI, SECOND, World};
+
+type Cluster = World<Node>;
+
+/// The cluster has formed by this time.
+pub const START: u64 = 3 * SECOND;
+
+const META: GroupId = GroupId(0);
+const SHARD: GroupId = GroupId(1);
+/// The duration of a fault that the script or the final healing ends.
+const UNTIL_ENDED: u64 = 60 * SECOND;
+const WAIT_MAX: u64 = 3 * SECOND;
+/// Shorter than a message takes, so that a fault can fall between its sending and its arrival.
+const POLL_INTERVAL: u64 = MILLI / 25;
+
+/// Only in a healthy cluster do the checkers excuse no loss.
+pub fn no_faults(world: &mut Cluster) {
+    world.workload.set_healthy(world.now());
+    run_for(world, 8_000);
+}
+
+/// Transactions hold their locks for long.
+pub fn slow_links(world: &mut Cluster) {
+    delay_messages(world, 10);
+    run_for(world, 10_000);
+}
+
+/// Replies to forwarded requests are lost.
+pub fn break_slow_links(world: &mut Cluster) {
+    delay_messages(world, 10);
+    for host in (0..3).cycle().take(40) {
+        world.start_fault(Fault::BreakLinks(host), MILLI);
+        run_for(world, 200);
+    }
+}
+
+/// Some pop is in flight when all nodes are partitioned from each other for longer than the request timeout.
+pub fn outlast_the_request_timeout(world: &mut Cluster) {
+    delay_messages(world, 20);
+    for _ in 0..3 {
+        run_for(world, 2_000);
+        let cuts = [0, 1].map(|host| isolate(world, host));
+        run_for(world, 5_000);
+        cuts.into_iter().for_each(|cut| world.end_fault(cut));
+    }
+}
+
+/// A voter elects one leader, restarts, and is asked for its vote in the same term by another candidate.
+pub fn restart_a_voter_between_two_candidates(world: &mut Cluster) {
+    let Some(Rivals { voter, first_cut, .. }) = isolate_two_leaders(world) else { return };
+    world.start_fault(Fault::Kill(vec![voter]), MILLI);
+    world.end_fault(first_cut);
+    run_for(world, 2_000);
+}
+
+/// Figure 8 of the Raft paper. The first leader returns and copies an entry of its old term to a majority,
+/// but none of its new term. Then the second leader returns, and overwrites that entry.
+pub fn figure_8(world: &mut Cluster) {
+    let Some(Rivals { first, first_cut, second_cut, .. }) = isolate_two_leaders(world) else { return };
+    let before = committed(world, first);
+    world.end_fault(first_cut);
+    wait_for(world, |world| (committed(world, first) > before).then_some(()));
+    isolate(world, first);
+    world.end_fault(second_cut);
+    run_for(world, 2_000);
+}
+
+/// The leader reads old replies to its heartbeats when it resumes, and knows nothing of its successor.
+pub fn pause_the_leader_with_replies_in_flight(world: &mut Cluster) {
+    delay_messages(world, 20);
+    for _ in 0..6 {
+        let Some(leader) = wait_for(world, leader) else { return };
+        world.start_fault(Fault::Pause(vec![leader], false), 1_500 * MILLI);
+        run_for(world, 45);
+        world.start_fault(Fault::Partition { side: vec![leader], both: true, breaks: false }, 1_900 * MILLI);
+        run_for(world, 3_000);
+    }
+}
+
+/// A slow disk has a batch in flight whenever the power fails.
+pub fn cut_the_power_of_slow_disks(world: &mut Cluster) {
+    for host in 0..3 {
+        world.start_fault(Fault::SlowDisk(host, 100), UNTIL_ENDED);
+    }
+    for _ in 0..6 {
+        run_for(world, 1_500);
+        world.start_fault(Fault::PowerLossOfReplicas(SHARD), 20 * MILLI);
+    }
+}
+
+/// The follower loses its disk.
+pub fn wipe_the_only_current_follower(world: &mut Cluster) {
+    damage_the_only_current_follower(world, Fault::Replace);
+}
+
+/// The follower loses the end of its log.
+pub fn corrupt_the_only_current_follower(world: &mut Cluster) {
+    damage_the_only_current_follower(world, Fault::CorruptTail);
+}
+
+/// A shard's leader goes on with a job, because it doesn't learn that the catalog has stopped it.
+pub fn separate_shard_leaders_from_the_catalog(world: &mut Cluster) {
+    for _ in 0..20 {
+        if let Some((meta, _)) = world.leader_of(META) {
+            let other = (meta + 1 + world.faults() % 2) % 3;
+            world.start_fault(Fault::PartitionPair(meta, other), 250 * MILLI);
+        }
+        run_for(world, 700);
+    }
+}
+
+/// One follower is partitioned while the other helps to commit entries. That one is then damaged, and the two
+/// meet without the leader.
+fn damage_the_only_current_follower(world: &mut Cluster, damage: fn(usize) -> Fault) {
+    let Some(leader) = wait_for(world, leader) else { return };
+    let (current, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+    let cut = isolate(world, behind);
+    run_for(world, 400);
+    let before = committed(world, leader);
+    wait_for(world, |world| (committed(world, leader) > before).then_some(()));
+    isolate(world, leader);
+    world.start_fault(damage(current), MILLI);
+    world.end_fault(cut);
+    run_for(world, 3_000);
+}
+
+/// Two successive leaders, each isolated by the fault with that number, and the host that elected both.
+struct Rivals {
+    first: usize,
+    first_cut: usize,
+    second_cut: usize,
+    voter: usize,
+}
+
+/// Isolates the leader, and then its successor before any of its entries has arrived.
+fn isolate_two_leaders(world: &mut Cluster) -> Option<Rivals> {
+    let first = wait_for(world, leader)?;
+    // The newest entry is the first leader's alone.
+    wait_for(world, |world| {
+        let (own, others): (Vec<_>, Vec<_>) = world.replicas_of(SHARD).partition(|(host, _)| *host == first);
+        others.iter().all(|(_, other)| own.iter().any(|(_, own)| own.last > other.last)).then_some(())
+    })?;
+    let first_cut = isolate(world, first);
+    let second = wait_for(world, |world| leader(world).filter(|host| *host != first))?;
+    let second_cut = isolate(world, second);
+    Some(Rivals { first, first_cut, second_cut, voter: 3 - first - second })
+}
+
+fn leader(world: &Cluster) -> Option<usize> {
+    world.leader_of(SHARD).map(|(host, _)| host)
+}
+
+fn committed(world: &Cluster, host: usize) -> Option<Index> {
+    world.replicas_of(SHARD).find(|(other, _)| *other == host).map(|(_, probe)| probe.committed)
+}
+
+/// Partitions a host from the others, which drops the messages in flight. Returns the fault's number.
+fn isolate(world: &mut Cluster, host: usize) -> usize {
+    world.start_fault(Fault::Partition { side: vec![host], both: true, breaks: true }, UNTIL_ENDED)
+}
+
+fn delay_messages(world: &mut Cluster, extra_ms_max: u64) {
+    for host in 0..3 {
+        world.start_fault(Fault::SlowLinks(host, extra_ms_max), UNTIL_ENDED);
+    }
+}
+
+fn run_for(world: &mut Cluster, duration_ms: u64) {
+    world.run_until(world.now() + duration_ms * MILLI);
+}
+
+/// Runs until `find` finds something, but at most for `WAIT_MAX`.
+fn wait_for<T>(world: &mut Cluster, find: impl Fn(&Cluster) -> Option<T>) -> Option<T> {
+    let start = world.now();
+    (0..WAIT_MAX / POLL_INTERVAL).find_map(|step| {
+        world.run_until(start + step * POLL_INTERVAL);
+        find(world)
+    })
+}

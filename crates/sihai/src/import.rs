@@ -3,7 +3,8 @@
 //!
 //! Every source becomes an RDB stream: a file (`input`), a replayed append-only file (`aof`), or a server's
 //! full sync to a replica (`live`, `cluster`). `run` reads it and hands its keys to `load`, and progress is
-//! saved next to a file (`state`). With `--follow`, the origin's replication stream comes next (`follow`, `apply`).
+//! saved next to a file (`state`). With `--follow`, the origin's replication stream comes next (`follow`,
+//! `apply`).
 //!
 //! An import never overwrites a key unless asked to, and never exits with status 0 while data are missing.
 

@@ -31,8 +31,8 @@ pub(crate) fn fetch_json(address: &str, credentials: &Credentials) -> Result<Str
     fetch_status(address, credentials, TIMEOUT)
 }
 
-/// Like [`fetch_report`], with each group as its leader reports it, if that answers. A node without a replica knows only
-/// the desired placement.
+/// Like [`fetch_report`], with each group as its leader reports it, if that answers. A node without a replica
+/// knows only the desired placement.
 pub(crate) fn fetch_leaders_view(address: &str, credentials: &Credentials) -> Result<Report, String> {
     let report = fetch_report(address, credentials)?;
     let peers = fetch_peer_reports(&report, credentials);

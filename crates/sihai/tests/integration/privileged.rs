@@ -1,4 +1,5 @@
-//! Tests that need what not every machine allows. `cargo test --workspace -- --ignored privileged::` runs them.
+//! Tests that need what not every machine allows. `cargo test --workspace -- --ignored privileged::` runs
+//! them.
 
 mod full_disks;
 mod many_clients;

@@ -2,11 +2,11 @@
 //! and the benchmark `detection_rates`.
 
 use super::scripts;
-use Faults::{Random, Scripted};
+use Faults::{Random, Scripted, WholePlan};
 use node::Node;
 use simulator::checkers::Violation;
 use simulator::faults::Style;
-use simulator::run::{Outcome, plan, run_script, settings};
+use simulator::run::{Outcome, plan, run_script, run_world, settings};
 use simulator::workload::WorkloadSet;
 use simulator::world::{SECOND, Settings, World};
 
@@ -77,8 +77,10 @@ pub struct Case {
 
 /// The faults of a case.
 pub enum Faults {
-    /// The seed's own plan.
+    /// The beginning of the seed's own plan.
     Random(Style),
+    /// All of it.
+    WholePlan(Style),
     /// One of `scripts`, for a bug that random plans seldom expose.
     Scripted(fn(&mut World<Node>)),
 }
@@ -101,6 +103,7 @@ impl Case {
                 let plan = plan(&settings);
                 run_script::<Node>(settings, plan, |world| world.run_until(RANDOM_FAULTS_UNTIL))
             }
+            WholePlan(style) => run_world::<Node>(Settings { style, ..settings }),
             Scripted(script) => run_script(settings, Vec::new(), |world| {
                 world.run_until(scripts::START);
                 script(world);
@@ -205,7 +208,7 @@ pub const WIPED_KEEPS_NODE_ID: Case = Case {
 };
 
 pub const CORRUPT_TAIL: Case = Case {
-    faults: Scripted(scripts::corrupt_the_only_current_follower),
+    faults: WholePlan(Style::CorruptTails),
     bug: |settings| settings.bugs.corrupt_tail_treated_as_torn = true,
     workloads: BASE_ONLY,
 };

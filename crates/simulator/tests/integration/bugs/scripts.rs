@@ -97,16 +97,6 @@ pub fn cut_the_power_of_slow_disks(world: &mut Cluster) {
     }
 }
 
-/// The follower loses its disk.
-pub fn wipe_the_only_current_follower(world: &mut Cluster) {
-    damage_the_only_current_follower(world, Fault::Replace);
-}
-
-/// The follower loses the end of its log.
-pub fn corrupt_the_only_current_follower(world: &mut Cluster) {
-    damage_the_only_current_follower(world, Fault::CorruptTail);
-}
-
 /// A shard's leader goes on with a job, because it doesn't learn that the catalog has stopped it.
 pub fn separate_shard_leaders_from_the_catalog(world: &mut Cluster) {
     for _ in 0..20 {
@@ -118,9 +108,9 @@ pub fn separate_shard_leaders_from_the_catalog(world: &mut Cluster) {
     }
 }
 
-/// One follower is partitioned while the other helps to commit entries. That one is then damaged, and the two
-/// meet without the leader.
-fn damage_the_only_current_follower(world: &mut Cluster, damage: fn(usize) -> Fault) {
+/// One follower is partitioned while the other helps to commit entries. That one then loses its disk, and the
+/// two meet without the leader.
+pub fn wipe_the_only_current_follower(world: &mut Cluster) {
     let Some(leader) = wait_for(world, leader) else { return };
     let (current, behind) = ((leader + 1) % 3, (leader + 2) % 3);
     let cut = isolate(world, behind);
@@ -128,7 +118,7 @@ fn damage_the_only_current_follower(world: &mut Cluster, damage: fn(usize) -> Fa
     let before = committed(world, leader);
     wait_for(world, |world| (committed(world, leader) > before).then_some(()));
     isolate(world, leader);
-    world.start_fault(damage(current), MILLI);
+    world.start_fault(Fault::Replace(current), MILLI);
     world.end_fault(cut);
     run_for(world, 3_000);
 }

@@ -145,6 +145,7 @@ pub(crate) fn nodes(report: &Report, peers: &PeerReports) -> String {
         let lag = match lags.get(&node.id).copied().flatten() {
             None => "?".to_string(),
             Some(0) => "none".to_string(),
+            Some(1) => "1 entry".to_string(),
             Some(lag) => format!("{lag} entries"),
         };
         let clock = node.clock_ahead_ms.map_or("-".to_string(), |ahead| format!("{ahead:+} ms"));

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 const RUN_EXAMPLES: &str = "\
 Examples:
-  sihai job run word_count.lua count --type string --combine add --merge top -- ARGS 10
+  sihai job run word_count.lua count_words --type string --combine add_counts --merge top_words -- ARGS 10
   sihai job run migrate.lua split_names --match 'user:*' --rate 5000 --dry-run
   sihai job run migrate.lua split_names MATCH 'user:*' SKIP 10
 

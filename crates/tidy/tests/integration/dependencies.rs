@@ -42,9 +42,21 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("node", &[ALL_ABOVE]),
     ("client", &["base", "resp"]),
     ("console", &["base", "resp", "command", "status"]),
-    ("server", &["base", "resp", "storage", "catalog", "shard", "status", "backup", "node", "client", "console"]),
-    ("sihai", &["base", "resp", "storage", "keyspace", "catalog", "shard", "recovery", "status", "backup", "node", "client", "console", "server"]),
-    ("simulator", &["base", "resp", "storage", "keyspace", "catalog", "shard", "recovery", "status", "backup", "node"]),
+    (
+        "server",
+        &["base", "resp", "storage", "catalog", "shard", "status", "backup", "node", "client", "console"],
+    ),
+    (
+        "sihai",
+        &[
+            "base", "resp", "storage", "keyspace", "catalog", "shard", "recovery", "status", "backup",
+            "node", "client", "console", "server",
+        ],
+    ),
+    (
+        "simulator",
+        &["base", "resp", "storage", "keyspace", "catalog", "shard", "recovery", "status", "backup", "node"],
+    ),
     ("tidy", &[]),
 ];
 

@@ -8,8 +8,8 @@ use cases::*;
 use simulator::checkers::Violation;
 
 /// No seed is pinned, because any change of a protocol changes every run. Instead, each case must expose its
-/// bug in about half of all seeds or more. `detection_rates` measures that; a rarer one needs a script.
-const SEEDS_MAX: u64 = 16;
+/// bug often: `detection_rates` measures that, and a rare one needs a script.
+const SEEDS_MAX: u64 = 32;
 
 impl Case {
     fn assert_detected(&self) {

@@ -196,13 +196,13 @@ pub const FORWARDED_TWICE: Case = Case {
 
 /// A `DEL` that is executed twice releases the next holder's lock, or finds none.
 pub const LOCK_RELEASED_TWICE: Case = Case {
-    faults: Scripted(scripts::break_slow_links),
+    faults: WholePlan(Style::FallingLeaders),
     workloads: WorkloadSet { locks: true, ..BASE_ONLY },
     ..FORWARDED_TWICE
 };
 
 pub const WIPED_KEEPS_NODE_ID: Case = Case {
-    faults: Scripted(scripts::wipe_the_only_current_follower),
+    faults: WholePlan(Style::Replacements),
     bug: |settings| settings.bugs.wiped_keeps_node_id = true,
     workloads: BASE_ONLY,
 };

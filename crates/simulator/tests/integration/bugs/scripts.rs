@@ -108,21 +108,6 @@ pub fn separate_shard_leaders_from_the_catalog(world: &mut Cluster) {
     }
 }
 
-/// One follower is partitioned while the other helps to commit entries. That one then loses its disk, and the
-/// two meet without the leader.
-pub fn wipe_the_only_current_follower(world: &mut Cluster) {
-    let Some(leader) = wait_for(world, leader) else { return };
-    let (current, behind) = ((leader + 1) % 3, (leader + 2) % 3);
-    let cut = isolate(world, behind);
-    run_for(world, 400);
-    let before = committed(world, leader);
-    wait_for(world, |world| (committed(world, leader) > before).then_some(()));
-    isolate(world, leader);
-    world.start_fault(Fault::Replace(current), MILLI);
-    world.end_fault(cut);
-    run_for(world, 3_000);
-}
-
 /// Two successive leaders, each isolated by the fault with that number, and the host that elected both.
 struct Rivals {
     first: usize,

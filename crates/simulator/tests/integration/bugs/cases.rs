@@ -259,7 +259,7 @@ pub const ABORT_NOT_UNDONE: Case = Case {
 };
 
 pub const LOCKS_IGNORED: Case = Case {
-    faults: Scripted(scripts::slow_links),
+    faults: Scripted(scripts::kill_coordinators_amid_prepares),
     bug: |settings| settings.config.bugs.plain_commands_ignore_locks = true,
     workloads: CROSS_SHARD,
 };
@@ -328,7 +328,7 @@ pub const UNCOMMITTED_LIST_READ: Case = Case { workloads: LIST_APPEND, ..LOCKS_I
 pub const LIST_ABORT_NOT_UNDONE: Case = Case { workloads: LIST_APPEND, ..ABORT_NOT_UNDONE };
 
 pub const RESURRECTED_DELETION: Case = Case {
-    faults: Random(Style::Mixed),
+    faults: WholePlan(Style::Mixed),
     bug: |settings| settings.config.bugs.crdt.removals_leave_context = true,
     workloads: WorkloadSet { available: true, ..BASE_ONLY },
 };

@@ -28,10 +28,13 @@ pub fn no_faults(world: &mut Cluster) {
     run_for(world, 8_000);
 }
 
-/// Transactions hold their locks for long.
-pub fn slow_links(world: &mut Cluster) {
-    delay_messages(world, 10);
-    run_for(world, 10_000);
+/// A transaction whose coordinator dies between its prepares holds its locks for long, and is then aborted.
+pub fn kill_coordinators_amid_prepares(world: &mut Cluster) {
+    delay_messages(world, 20);
+    for host in (0..3).cycle().take(12) {
+        run_for(world, 2_000);
+        world.start_fault(Fault::PowerLoss(vec![host]), 300 * MILLI);
+    }
 }
 
 /// Replies to forwarded requests are lost.

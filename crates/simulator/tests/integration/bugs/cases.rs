@@ -328,7 +328,7 @@ pub const UNCOMMITTED_LIST_READ: Case = Case { workloads: LIST_APPEND, ..LOCKS_I
 pub const LIST_ABORT_NOT_UNDONE: Case = Case { workloads: LIST_APPEND, ..ABORT_NOT_UNDONE };
 
 pub const RESURRECTED_DELETION: Case = Case {
-    faults: WholePlan(Style::Mixed),
+    faults: Scripted(scripts::partition_each_host),
     bug: |settings| settings.config.bugs.crdt.removals_leave_context = true,
     workloads: WorkloadSet { available: true, ..BASE_ONLY },
 };

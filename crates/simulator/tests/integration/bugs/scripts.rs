@@ -37,6 +37,16 @@ pub fn kill_coordinators_amid_prepares(world: &mut Cluster) {
     }
 }
 
+/// Each host misses some deletions, and then offers the deleted elements in anti-entropy.
+pub fn partition_each_host(world: &mut Cluster) {
+    for host in 0..3 {
+        let cut = isolate(world, host);
+        run_for(world, 500);
+        world.end_fault(cut);
+        run_for(world, 500);
+    }
+}
+
 /// Replies to forwarded requests are lost.
 pub fn break_slow_links(world: &mut Cluster) {
     delay_messages(world, 10);

@@ -414,8 +414,8 @@ impl World {
         }
     }
 
-    /// Checks that no transaction has different outcomes on two shards or executes twice. Only a new step in a
-    /// journal can change the verdict on its transaction.
+    /// Checks that no transaction has different outcomes on two shards or executes twice. Only a new step
+    /// in a journal can change the verdict on its transaction.
     pub fn check_atomicity(&mut self) {
         use store::Step;
         let mut faults = Vec::new();

@@ -1,7 +1,7 @@
 //! Which failures may pass, and the one loop that repeats an attempt while a node restarts or a shard elects
 //! a leader.
 //!
-//! The caller decides whether its commands are safe to repeat: a [`Failure::Transient`] may have been
+//! The caller decides whether its commands are safe to repeat: a `Failure::Transient` may have been
 //! executed.
 
 use std::io;

@@ -1,7 +1,7 @@
 //! TLS on rustls, as far as clients and nodes share it.
 //!
-//! [`pem`] reads certificates and keys, a [`Verifier`] checks the other side's, and a [`Session`] encrypts
-//! one connection. [`Connector`] puts them together for a client.
+//! `pem` reads certificates and keys, a `Verifier` checks the other side's, and a `Session` encrypts
+//! one connection. `Connector` puts them together for a client.
 
 mod connector;
 pub mod errors;

@@ -1,7 +1,7 @@
 //! Where backups are stored.
 //!
-//! The node decides what a backup holds (the crate `backup`). This side only stores objects: [`envelope`]
-//! compresses and encrypts them, and [`store`] puts them into a directory or a bucket (`s3`). `driver` does
+//! The node decides what a backup holds (the crate `backup`). This side only stores objects: `envelope`
+//! compresses and encrypts them, and `store` puts them into a directory or a bucket (`s3`). `driver` does
 //! that for a node's continuous backup; the subcommands use the store directly.
 
 /// Executes a node's requests to the store.

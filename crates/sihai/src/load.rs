@@ -1,4 +1,4 @@
-//! Writes keys into a running cluster: [`plan`] turns each into commands, and [`sender`] delivers batches of
+//! Writes keys into a running cluster: `plan` turns each into commands, and `sender` delivers batches of
 //! them over several connections.
 
 mod counts;

@@ -1,4 +1,4 @@
-//! What a program needs to talk to a node, or to a Redis: the subcommands, MIGRATE and the tests use it.
+//! A blocking client of a node or a Redis, for the subcommands, MIGRATE and the tests.
 //!
 //! [`connection`] is the client, [`url`] and [`tls`] say where it connects and how, and [`retry`] decides
 //! which failures are worth another attempt. The crate knows nothing of a node's insides.

@@ -12,7 +12,7 @@ pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two attempts.
 const BACKOFF: Duration = Duration::from_millis(200);
 
-/// What an error reply says about its command.
+/// The outcome of a command that got an error reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
     /// Not executed; another attempt may succeed.

@@ -1,4 +1,4 @@
-//! What has become of the keys that were read.
+//! Counts of the keys that were read, by outcome.
 
 use client::human::{duration, grouped, keys};
 use serde::{Deserialize, Serialize};

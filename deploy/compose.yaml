@@ -11,6 +11,8 @@ x-node: &node
     - --requirepass-file=/run/secrets/password
   secrets: [cluster-secret, password]
   read_only: true
+  # For the log that `sihai restore` sorts.
+  tmpfs: [/tmp]
   cap_drop: [ALL]
   restart: unless-stopped
   # A drain takes at most --drain-delay and 8 s.

@@ -40,8 +40,10 @@ metadata:
 spec:
   serviceName: sihai-nodes
   replicas: 3
-  # No node gets ready alone, so an ordered start would wait for ever. Updates still go pod by pod.
+  # No node gets ready alone, so an ordered start would wait for ever.
   podManagementPolicy: Parallel
+  # Under that policy, a rolling update would stop a second pod while one is down. docs/deploy.md has the steps.
+  updateStrategy: {type: OnDelete}
   minReadySeconds: 5
   selector:
     matchLabels: {app.kubernetes.io/name: sihai}
@@ -78,8 +80,8 @@ spec:
             - serve
             - --initial-members=sihai-0.$(DOMAIN):16379,sihai-1.$(DOMAIN):16379,sihai-2.$(DOMAIN):16379
             - --advertise=$(POD).$(DOMAIN)
-            - --cluster-secret-file=/run/secrets/cluster-secret
-            - --requirepass-file=/run/secrets/password
+            - --cluster-secret-file=/etc/sihai/secrets/cluster-secret
+            - --requirepass-file=/etc/sihai/secrets/password
             # Time for the Service to stop sending new connections.
             - --drain-delay=5s
           env:
@@ -99,7 +101,7 @@ spec:
             - {name: redis, containerPort: 6379}
             - {name: http, containerPort: 8379}
             - {name: peer, containerPort: 16379}
-          # A pod isn't ready before this has passed once, so rollouts and evictions wait until it has caught up.
+          # A pod isn't ready before this has passed once, so evictions wait until it has caught up.
           # A restart wouldn't help a node that waits for its peers, hence a limit of a day.
           startupProbe:
             httpGet: {path: /readyz, port: http}
@@ -127,10 +129,15 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
-            - {name: secrets, mountPath: /run/secrets, readOnly: true}
+            # Not /run/secrets, below which EKS and Kubernetes mount their tokens.
+            - {name: secrets, mountPath: /etc/sihai/secrets, readOnly: true}
+            # For the log that `sihai restore` sorts.
+            - {name: tmp, mountPath: /tmp}
       volumes:
         - name: secrets
           secret: {secretName: sihai}
+        - name: tmp
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -122,3 +122,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The continuous backup is behind. Run 'sihai status' for the cause."
+      - alert: SihaiNoBackup
+        expr: max by (job) (sihai_backup_running) == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "No continuous backup is running. Start one, or remove this rule."
+      - alert: SihaiBackupHasProblems
+        expr: max by (job) (sihai_backup_problems) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Retention, full backups or a node's access fail. Run 'sihai backup status' for the cause."
+      - alert: SihaiBackupLostObjects
+        expr: time() - max by (job) (sihai_backup_loss_timestamp_seconds > 0) < 3600
+        labels: {severity: critical}
+        annotations:
+          summary: "Stored objects have gone, so earlier moments can't be restored. Is the location still mounted?"

@@ -212,3 +212,30 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: sihai}
             exp_annotations: {summary: "The continuous backup is behind. Run 'sihai status' for the cause."}
+  - interval: 1m
+    input_series:
+      - {series: 'sihai_backup_running{job="sihai",instance="a"}', values: 1x29 0x60}
+      - {series: 'sihai_backup_problems{job="sihai",instance="a"}', values: 0x29 1x60}
+      - {series: 'sihai_backup_loss_timestamp_seconds{job="sihai",instance="a"}', values: 0x29 1800x90}
+    alert_rule_test:
+      - {alertname: SihaiNoBackup, eval_time: 30m}
+      - alertname: SihaiNoBackup
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sihai}
+            exp_annotations: {summary: "No continuous backup is running. Start one, or remove this rule."}
+      - {alertname: SihaiBackupHasProblems, eval_time: 30m}
+      - alertname: SihaiBackupHasProblems
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sihai}
+            exp_annotations:
+              summary: "Retention, full backups or a node's access fail. Run 'sihai backup status' for the cause."
+      - {alertname: SihaiBackupLostObjects, eval_time: 29m}
+      - {alertname: SihaiBackupLostObjects, eval_time: 100m}
+      - alertname: SihaiBackupLostObjects
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sihai}
+            exp_annotations:
+              summary: "Stored objects have gone, so earlier moments can't be restored. Is the location still mounted?"

@@ -93,6 +93,9 @@ class Container:
         """Drops its packets silently."""
         run("ip", "link", "set", self._name, *(["nomaster"] if partitioned else ["master", BRIDGE]))
 
+    def execute(self, *command: str) -> str:
+        return run(*self._inside(list(command)))
+
     def passes(self, probe: str) -> bool:
         try:
             run(*self._inside(self.spec.probes[probe]))
@@ -124,6 +127,8 @@ class Container:
         files |= {path: self.engine.directory / name for path, name in self.spec.secrets.items()}
         for path, source in files.items():
             words += ["--dir", os.path.dirname(path), "--ro-bind", str(source), path]
+        for path in self.spec.scratch:
+            words += ["--perms", "1777", "--tmpfs", path]
         words += ["--bind", str(self.volume), self.spec.volume_path, "--remount-ro", "/", "--chdir", "/"]
         for name, value in {"PATH": "/usr/local/bin:/usr/bin", **self.spec.environment}.items():
             words += ["--setenv", name, value]

@@ -28,6 +28,8 @@ class Spec:
     # Commands that succeed inside a healthy container.
     probes: dict[str, list[str]]
     grace_s: int
+    # The writable directories beside the volume.
+    scratch: tuple[str, ...] = ()
 
 
 def instruction(name: str) -> str:
@@ -60,6 +62,7 @@ def compose() -> list[Spec]:
             secrets={secret["target"]: secret["source"] for secret in service["secrets"]},
             probes={"healthcheck": service["healthcheck"]["test"][1:]},
             grace_s=int(service["stop_grace_period"].removesuffix("s")),
+            scratch=tuple(service["tmpfs"]),
         )
         for name, service in project["services"].items()
     ]
@@ -107,6 +110,7 @@ def pod(ordinal: int, zone: str) -> Spec:
             key: ["curl", "-fs", f"http://{host}:{ports[get['port']]}{get['path']}"] for key, get in requests.items()
         },
         grace_s=template["terminationGracePeriodSeconds"],
+        scratch=tuple(mounts[volume["name"]] for volume in template["volumes"] if "emptyDir" in volume),
     )
 
 

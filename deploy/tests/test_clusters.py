@@ -124,6 +124,15 @@ def test_a_cluster_survives_a_change_of_all_addresses(nodes: list[Container]) ->
     assert_one_cluster_with_the_data(nodes)
 
 
+def test_a_backup_is_restored_inside_a_container(nodes: list[Container]) -> None:
+    found(nodes)
+    (password,) = (path for path, name in nodes[0].spec.secrets.items() if name == "password")
+    nodes[0].execute("sihai", "backup", "create", "/data/backups", "--password-file", password)
+    nodes[0].client().flushall()
+    nodes[0].execute("sihai", "restore", "/data/backups", "--password-file", password)
+    assert_one_cluster_with_the_data(nodes)
+
+
 def test_the_others_serve_throughout_a_rollout(nodes: list[Container]) -> None:
     found(nodes)
     for node in reversed(nodes):

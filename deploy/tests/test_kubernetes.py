@@ -28,4 +28,11 @@ def test_pods_start_as_the_other_tests_assume() -> None:
     (service,) = (each["spec"] for each in resources("Service") if each["metadata"]["name"] == spec["serviceName"])
     assert service["clusterIP"] == "None" and service["publishNotReadyAddresses"]
     assert spec["podManagementPolicy"] == "Parallel"
+    assert spec["updateStrategy"] == {"type": "OnDelete"}
     assert not spec["template"]["spec"]["enableServiceLinks"]
+
+
+def test_no_volume_hides_the_tokens_that_a_platform_mounts() -> None:
+    (container,) = resources("StatefulSet")[0]["spec"]["template"]["spec"]["containers"]
+    paths = [mount["mountPath"] for mount in container["volumeMounts"]]
+    assert not any(path.startswith(("/run", "/var/run")) for path in paths)

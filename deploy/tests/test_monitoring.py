@@ -94,7 +94,7 @@ def test_the_metrics_of_tls_and_backups_exist(engine: Engine) -> None:
 
 def test_alerts_notice_a_lost_node_and_a_lost_majority(scraped: Engine) -> None:
     # The spreading of a new cluster's leaderships may make this one pending; its `for` outlasts that.
-    assert active_alerts() <= {"SihaiLeadersUnstable"}
+    assert active_alerts() - {"SihaiLeadersUnstable"} == {"SihaiNoBackup"}
     scraped.containers[0].kill()
     wait_until("a lost node is noticed", lambda: {"SihaiNodeDown", "SihaiNodeUnreachable"} <= active_alerts())
     scraped.containers[1].kill()

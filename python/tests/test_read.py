@@ -42,6 +42,14 @@ def test_every_type_becomes_its_column(cluster):
         assert rows(f"{cluster.url}/1", sihai.Query(type=kind)) == [{"key": key, "value": value}]
 
 
+def test_a_url_may_name_its_database(cluster):
+    number = cluster.client(0).execute_command("DATABASE", "CREATE", "named", "MODE", "consistent")
+    cluster.client(number).set("key", "value")
+    assert rows(f"{cluster.url}/named") == [{"key": "key", "value": "value"}]
+    with pytest.raises(redis.ResponseError):
+        rows(f"{cluster.url}/misspelt")
+
+
 def test_binary_values_need_decode_false(cluster):
     cluster.client(2).mset({"{k}text": "", "{k}image": b"\xff\x00"})
     with pytest.raises(ValueError, match="image.*decode=False"):

@@ -1,9 +1,9 @@
 //! The layers below, and the ways out of this one: messages to nodes, and requests to the store.
 
 use base::NodeId;
-use catalog::backup::{BackupPlan, Location};
+use catalog::backup::{Location, option};
 use env::Io;
-use env::api::{ArchiveAction, ArchiveRequest, Effect, Object};
+use env::api::{ArchiveAction, ArchiveError, ArchiveRequest, Effect};
 use env::wire::PeerMessage;
 use env::wire::backup::BackupMessage;
 use multiraft::MultiRaft;
@@ -12,11 +12,14 @@ use std::collections::VecDeque;
 /// A block of a full backup, or a segment, holds about this many snapshot chunks' worth of bytes.
 const OBJECT_CHUNKS: usize = 16;
 
-/// The messages that this node has yet to handle, and the last id of a request to the store.
+/// The result of a request to the store.
+pub(crate) type Archived = Result<(), ArchiveError>;
+
+/// The messages and the store's results that this node has yet to handle.
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
     pub(crate) inbox: VecDeque<(NodeId, BackupMessage)>,
-    last_request: u64,
+    pub(crate) archived: VecDeque<(u64, Archived)>,
 }
 
 /// The context of one call.
@@ -44,23 +47,37 @@ impl Context<'_, '_> {
 
     /// Sends a request to the store, and returns its id.
     pub(crate) fn request(&mut self, location: &Location, action: ArchiveAction) -> u64 {
-        self.mailbox.last_request += 1;
-        let id = self.mailbox.last_request;
-        self.io.env.emit(Effect::Archive(Box::new(ArchiveRequest {
-            id,
-            location: location.clone(),
-            action,
-        })));
+        let (id, mut location) = (self.io.env.rng().next_u64(), location.clone());
+        if location.options.remove(option::NODE_KEY).is_some() {
+            let Some(path) = self.io.env.config().backup_key_file.clone() else {
+                let cause =
+                    "it has no --backup-key-file (SIHAI_BACKUP_KEY_FILE), and the backup uses the nodes' key";
+                self.mailbox.archived.push_back((id, Err(ArchiveError::Failed(cause.into()))));
+                return id;
+            };
+            location.options.insert(option::KEY_FILE.into(), path);
+        }
+        self.io.env.emit(Effect::Archive(Box::new(ArchiveRequest { id, location, action })));
         id
+    }
+
+    /// The same through any node. Another's reply may be lost.
+    pub(crate) fn request_via(&mut self, node: NodeId, location: &Location, action: ArchiveAction) -> u64 {
+        if node == self.io.env.me() {
+            return self.request(location, action);
+        }
+        let id = self.io.env.rng().next_u64();
+        self.send(node, BackupMessage::Relay(ArchiveRequest { id, location: location.clone(), action }));
+        id
+    }
+
+    /// The cluster's id.
+    pub(crate) fn cluster(&self) -> u128 {
+        self.raft.catalog().map_or(0, |catalog| catalog.cluster())
     }
 
     /// The size from which an object is full.
     pub(crate) fn object_bytes(&self) -> usize {
         self.io.env.config().snapshot_chunk_bytes * OBJECT_CHUNKS
     }
-}
-
-/// The object by which a node recognizes the location of a plan.
-pub(crate) fn plan_object(plan: &BackupPlan) -> Object {
-    Object { name: format!("{}{:016x}", crate::format::PLANS, plan.id), pieces: Vec::new() }
 }

@@ -90,7 +90,7 @@ impl Download {
             }
             Stage::Barrier(barrier) => match barrier.poll(cx) {
                 Some(Ok(cut)) => {
-                    let series = series_name(ONCE, cut.mark.time, cx.io.env.rng().next_u64());
+                    let series = series_name(ONCE, cut.mark.time, cx.io.env.rng().next_u64(), cx.cluster());
                     Stage::Reading(Box::new(Full::new(cx, full_name(&series, cut.mark.time, 0), cut)))
                 }
                 Some(Err(why)) => retry(why),

@@ -14,6 +14,9 @@ mod tests;
 pub const PLANS: &str = "plans/";
 /// The last object of a full backup, within its folder.
 pub const MANIFEST: &str = "manifest";
+/// Precedes the number of blocks in the name of an empty object. An encrypted full backup has one, so that
+/// retention can tell without the key whether it is whole.
+pub(crate) const BLOCK_COUNT: &str = "blocks-";
 
 /// The most blocks of one snapshot: several terabytes.
 const BLOCKS_MAX: u32 = 999_999;
@@ -81,9 +84,28 @@ pub struct Segment {
     pub ranges: Vec<(GroupId, Bytes)>,
 }
 
+/// The name of the object by which the nodes recognize the location of a plan.
+pub(crate) fn plan_name(id: u64) -> String {
+    format!("{PLANS}{id:016x}")
+}
+
+/// Whether a folder at a location has the name of a series.
+pub fn is_series(folder: &str) -> bool {
+    parse_series(folder).is_some()
+}
+
+/// Whether a series is continuous, its time, and its cluster unless release 0.2.0 has named it.
+pub(crate) fn parse_series(folder: &str) -> Option<(bool, u64, Option<u128>)> {
+    let [kind @ (CONTINUOUS | ONCE), time, rest] = folder.split('-').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let cluster = rest.split_once('_').and_then(|(_, cluster)| u128::from_str_radix(cluster, 16).ok());
+    Some((kind == CONTINUOUS, time.parse().ok()?, cluster))
+}
+
 /// The name of a series: a single full backup, or a log without gaps and the full backups along it.
-pub(crate) fn series_name(kind: &str, time: UnixMillis, random: u64) -> String {
-    format!("{kind}-{}-{:08x}", time.0, random as u32)
+pub(crate) fn series_name(kind: &str, time: UnixMillis, random: u64, cluster: u128) -> String {
+    format!("{kind}-{}-{:08x}_{cluster:032x}", time.0, random as u32)
 }
 
 /// The folder of a full backup, whose log continues in segment `first_segment`.
@@ -94,6 +116,13 @@ pub(crate) fn full_name(series: &str, time: UnixMillis, first_segment: u64) -> S
 /// The name of a segment. The meta group's term keeps a deposed leader from overwriting its successor's.
 pub(crate) fn segment_name(series: &str, number: u64, mark: Option<UnixMillis>, term: Term) -> String {
     format!("{series}/log/{number:010}-{}-{}", mark.map_or(0, |time| time.0), term.0)
+}
+
+impl Manifest {
+    /// The name of the object that tells its number of blocks, in the full backup's folder.
+    pub fn block_count_name(&self, full: &str) -> String {
+        format!("{full}/{BLOCK_COUNT}{}", self.parts.iter().map(|part| u64::from(part.blocks)).sum::<u64>())
+    }
 }
 
 impl Part {

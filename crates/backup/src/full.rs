@@ -75,8 +75,7 @@ impl Full {
             };
             Some(format!("database {} ('{}'): {why}", index.0, database.name.as_deref().unwrap_or_default()))
         });
-        let (omitted, cluster) =
-            (omitted.collect(), cx.raft.catalog().map_or(0, |catalog| catalog.cluster()));
+        let (omitted, cluster) = (omitted.collect(), cx.cluster());
         let sources = held.into_iter().map(|(owner, (node, held))| Source {
             part: Part { owner, blocks: 0, bytes: 0 },
             node,

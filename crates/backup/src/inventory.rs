@@ -1,15 +1,20 @@
-//! The backups at a location, as the names of its objects tell them: the moments that can be restored, and
-//! the objects that retention may delete. Objects with other names are ignored, and never deleted.
+//! The backups at a location, and the moments that can be restored. Objects with other names are ignored, and
+//! never deleted.
+//!
+//! The names tell most: a moment needs a full backup with a manifest, and every segment from there on.
+//! `inspection` checks the full backups against their manifests, and `retention` chooses what to delete.
 
-use crate::format::{CONTINUOUS, MANIFEST, ONCE};
+use crate::format::{MANIFEST, parse_series};
 use base::UnixMillis;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+mod inspection;
+mod retention;
 #[cfg(test)]
 mod tests;
 
-/// A backup without a manifest counts as interrupted once nothing has been added for this long.
-const ABANDONED_AFTER_MS: u64 = 3_600_000;
+pub use inspection::{Browse, Content, Probe, audit};
+pub use retention::Scope;
 
 /// An object in a listing.
 #[derive(Clone, Debug)]
@@ -36,6 +41,8 @@ pub struct Series {
     pub name: String,
     /// Whether it belongs to a continuous backup.
     pub is_continuous: bool,
+    /// The cluster that it is of. Of release 0.2.0's, only a readable manifest tells that.
+    pub cluster: Option<u128>,
     /// Oldest first.
     pub fulls: Vec<StoredFull>,
     /// By number. Two leaders may have stored one with the same number.
@@ -51,10 +58,26 @@ pub struct StoredFull {
     pub time: UnixMillis,
     /// The segment in which its log continues.
     pub first_segment: u64,
-    /// Whether it has a manifest.
-    pub is_complete: bool,
+    /// Whether it is whole.
+    pub condition: Condition,
+    /// Whether it is encrypted, if it has a manifest that tells.
+    pub is_encrypted: Option<bool>,
     /// Its objects, the manifest first.
     pub objects: Vec<Listed>,
+}
+
+/// The state of a full backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Condition {
+    /// It has no manifest: it is being written, or was interrupted.
+    #[default]
+    Incomplete,
+    /// It has a manifest, but its blocks can't be checked without another key.
+    Unchecked,
+    /// All its blocks are there.
+    Sound,
+    /// It can't be restored, for this reason.
+    Faulty(String),
 }
 
 /// A segment.
@@ -83,17 +106,13 @@ pub struct Point<'a> {
 
 impl Inventory {
     /// Sorts a listing.
-    pub fn new(listing: impl IntoIterator<Item = Listed>) -> Self {
+    fn new(listing: impl IntoIterator<Item = Listed>) -> Self {
         let mut all: BTreeMap<(u64, String), Series> = BTreeMap::new();
         for object in listing {
             let name = object.name.clone();
             let [folder, within, file] = name.split('/').collect::<Vec<_>>()[..] else { continue };
-            let [kind @ (CONTINUOUS | ONCE), time, _] = folder.split('-').collect::<Vec<_>>()[..] else {
-                continue;
-            };
-            let Ok(time) = time.parse() else { continue };
-            let new =
-                || Series { name: folder.into(), is_continuous: kind == CONTINUOUS, ..Series::default() };
+            let Some((is_continuous, time, cluster)) = parse_series(folder) else { continue };
+            let new = || Series { name: folder.into(), is_continuous, cluster, ..Series::default() };
             all.entry((time, folder.into())).or_insert_with(new).add(within, file, object);
         }
         let mut series: Vec<Series> = all.into_values().collect();
@@ -110,42 +129,75 @@ impl Inventory {
         self.series.iter().filter_map(|series| series.point(time)).max_by_key(|point| point.time)
     }
 
-    /// The objects that no restore to `cutoff` or later needs, in an order in which their deletion may be
-    /// interrupted. The newest backup always stays. Single backups count only `with_single`.
-    pub fn expired(&self, cutoff: UnixMillis, now: UnixMillis, with_single: bool) -> Vec<&Listed> {
-        let all = || self.series.iter().filter(|series| series.is_continuous || with_single);
-        let newest = all().filter_map(Series::newest).max_by_key(|point| point.time);
-        let is_recent = |object: &Listed| object.stored_at.until(now) < ABANDONED_AFTER_MS;
-        let mut expired = Vec::new();
-        for series in all() {
-            let reaches_cutoff = series.newest().is_some_and(|point| point.time >= cutoff);
-            let bases = [newest, series.point(cutoff).filter(|_| reaches_cutoff)];
-            let is_kept = |full: &&StoredFull| match full.is_complete {
-                true => full.time >= cutoff || bases.iter().flatten().any(|base| base.full.name == full.name),
-                false => full.objects.iter().any(is_recent),
-            };
-            let (kept, dropped): (Vec<_>, Vec<_>) = series.fulls.iter().partition(is_kept);
-            expired.extend(dropped.iter().flat_map(|full| &full.objects));
-            let first = kept.iter().map(|full| full.first_segment).min();
-            // Without a full backup, the first may have just begun.
-            let is_expired = |segment: &&StoredSegment| {
-                first.map_or(!is_recent(&segment.object), |first| segment.number < first)
-            };
-            expired.extend(series.segments.iter().filter(is_expired).map(|segment| &segment.object));
+    /// Why the moment that was last stored at or before `time` can't be restored, if it can't.
+    pub fn fault_at(&self, time: UnixMillis) -> Option<String> {
+        let stored = self.series.iter().filter_map(|series| Some((series.last_stored(time)?, series)));
+        let (at, series) = stored.max_by_key(|(at, _)| *at)?;
+        if self.point(time).is_some_and(|point| point.time >= at) {
+            return None;
         }
-        expired
+        let full = series.fulls.iter().rfind(|full| full.is_complete() && full.time <= at)?;
+        match &full.condition {
+            Condition::Faulty(fault) => Some(fault.clone()),
+            _ => series.gap_after(full).map(|number| series.missing_segment(number)),
+        }
+    }
+
+    /// The clusters that have complete backups; `None` stands for the unknown ones.
+    pub fn clusters(&self) -> BTreeSet<Option<u128>> {
+        let complete = self.series.iter().filter(|series| series.fulls.iter().any(StoredFull::is_complete));
+        complete.map(|series| series.cluster).collect()
+    }
+}
+
+impl StoredFull {
+    /// Whether it has a manifest.
+    pub fn is_complete(&self) -> bool {
+        self.condition != Condition::Incomplete
+    }
+
+    /// Whether it is complete, and no fault is known.
+    pub fn is_usable(&self) -> bool {
+        matches!(self.condition, Condition::Sound | Condition::Unchecked)
     }
 }
 
 impl Series {
-    /// Its last moment at or before `time`.
+    /// Its last moment at or before `time` that has all its objects.
     pub fn point(&self, time: UnixMillis) -> Option<Point<'_>> {
-        let full = self.fulls.iter().rfind(|full| full.is_complete && full.time <= time)?;
-        let log = self.log_of(full);
-        let is_wanted = |segment: &StoredSegment| segment.mark.is_some_and(|at| full.time < at && at <= time);
+        let full = self.fulls.iter().rfind(|full| full.is_usable() && full.time <= time)?;
+        let (log, gap) = (self.log_of(full), self.gap_after(full));
+        let is_wanted = |segment: &StoredSegment| {
+            segment.mark.is_some_and(|at| full.time < at && at <= time)
+                && gap.is_none_or(|gap| segment.number < gap)
+        };
         let segments = &log[..log.iter().rposition(is_wanted).map_or(0, |last| last + 1)];
         let time = segments.last().and_then(|last| last.mark).unwrap_or(full.time);
         Some(Point { time, series: self, full, segments })
+    }
+
+    /// The number of the first segment after a full backup that is missing, although a later one is there.
+    pub fn gap_after(&self, full: &StoredFull) -> Option<u64> {
+        let mut next = full.first_segment;
+        for segment in self.log_of(full) {
+            if segment.number > next {
+                return Some(next);
+            }
+            next = segment.number.saturating_add(1);
+        }
+        None
+    }
+
+    /// Says that a segment is missing. Only the beginning of its name is known.
+    pub fn missing_segment(&self, number: u64) -> String {
+        format!("{}/log/{number:010}-* is missing", self.name)
+    }
+
+    /// The time of the last moment at or before `time` that was stored, whatever has become of it.
+    fn last_stored(&self, time: UnixMillis) -> Option<UnixMillis> {
+        let full = self.fulls.iter().rfind(|full| full.is_complete() && full.time <= time)?;
+        let marks = self.log_of(full).iter().filter_map(|segment| segment.mark);
+        marks.filter(|at| *at <= time).chain([full.time]).max()
     }
 
     /// Its last moment.
@@ -182,7 +234,9 @@ impl Series {
             self.fulls.len() - 1
         });
         let full = &mut self.fulls[at];
-        full.is_complete |= file == MANIFEST;
+        if file == MANIFEST {
+            full.condition = Condition::Unchecked;
+        }
         full.objects.insert(if file == MANIFEST { 0 } else { full.objects.len() }, object);
         Some(())
     }

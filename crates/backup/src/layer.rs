@@ -3,13 +3,14 @@
 use crate::context::{Context, Mailbox};
 use crate::download::{Download, Piece};
 use crate::participant::Participant;
+use crate::relay::Relay;
 use crate::shipper::Shipper;
 use crate::start::Checks;
 use base::{GroupId, NodeId, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::backup::BackupPlan;
 use env::Io;
-use env::api::ClientId;
+use env::api::{ArchiveError, ClientId};
 use env::request::ReplyTicket;
 use env::wire::ChunkId;
 use env::wire::backup::BackupMessage;
@@ -26,12 +27,11 @@ const BACKLOG_SHARE: u64 = 8;
 #[derive(Debug, Default)]
 pub struct Backups {
     mailbox: Mailbox,
-    /// The store's results that haven't been handled.
-    archived: Vec<(u64, Result<(), String>)>,
     /// Whether the next flush has something to do.
     is_due: bool,
     has_available: bool,
     participant: Participant,
+    relay: Relay,
     checks: Checks,
     downloads: BTreeMap<ClientId, Download>,
     shipper: Option<Box<Shipper>>,
@@ -45,8 +45,8 @@ impl Backups {
     }
 
     /// Queues a result of the store.
-    pub fn handle_archived(&mut self, id: u64, result: Result<(), String>) {
-        self.archived.push((id, result));
+    pub fn handle_archived(&mut self, id: u64, result: Result<(), ArchiveError>) {
+        self.mailbox.archived.push_back((id, result));
         self.is_due = true;
     }
 
@@ -81,15 +81,17 @@ impl Backups {
 
     fn advance(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         self.follow_catalog(io.env.now(), raft);
-        let Self { mailbox, archived, participant, checks, downloads, shipper, .. } = self;
+        let Self { mailbox, participant, relay, checks, downloads, shipper, .. } = self;
         let cx = &mut Context { io, raft, mailbox, has_available: self.has_available };
-        for (id, result) in archived.drain(..) {
-            checks.handle_archived(cx, id, &result);
-            shipper.iter_mut().for_each(|shipper| shipper.handle_archived(cx, id, &result));
-        }
         loop {
+            while let Some((id, result)) = cx.mailbox.archived.pop_front() {
+                relay.handle_archived(cx, id, &result);
+                checks.handle_archived(cx, id, &result);
+                shipper.iter_mut().for_each(|shipper| shipper.handle_archived(cx, id, &result));
+            }
             while let Some((from, message)) = cx.mailbox.inbox.pop_front() {
                 participant.handle_message(cx, from, &message);
+                relay.handle_message(cx, from, &message);
                 checks.handle_message(cx, from, &message);
                 downloads.values_mut().for_each(|download| download.handle_message(cx, from, &message));
                 shipper.iter_mut().for_each(|shipper| shipper.handle_message(cx, from, &message));
@@ -97,7 +99,7 @@ impl Backups {
             participant.advance(cx);
             downloads.values_mut().for_each(|download| download.advance(cx));
             shipper.iter_mut().for_each(|shipper| shipper.advance(cx));
-            if cx.mailbox.inbox.is_empty() {
+            if cx.mailbox.inbox.is_empty() && cx.mailbox.archived.is_empty() {
                 return;
             }
         }

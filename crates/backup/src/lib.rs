@@ -12,14 +12,17 @@
 //! | `download` | hands a full backup to a client |
 //! | `start` | checks that all nodes see a location, before a continuous backup starts |
 //! | `shipper`, `tail` | run the continuous backup on the meta group's leader, and collect the logs |
+//! | `access`, `relay` | find a node that reaches the location, and send the requests through it |
+//! | `maintenance` | schedules the audits of what is stored, and retention |
 //! | [`format`](mod@format) | the names and contents of the objects |
-//! | [`inventory`] | finds the restorable moments in a listing, and what retention may delete |
+//! | [`inventory`] | finds the restorable moments at a location, what is missing, and what may be deleted |
 //! | [`restore`] | turns a moment into a catalog and keys; `footprint` bounds its memory |
 //!
 //! Invariants: a manifest is produced only after all its blocks, and a mark only after all its entries.
 //! Nothing that a backup waits for delays a write for longer than an election timeout.
 #![forbid(unsafe_code)]
 
+mod access;
 mod barrier;
 mod context;
 mod download;
@@ -28,7 +31,9 @@ pub mod format;
 mod full;
 pub mod inventory;
 mod layer;
+mod maintenance;
 mod participant;
+mod relay;
 pub mod restore;
 mod shipper;
 mod start;

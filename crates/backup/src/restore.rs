@@ -9,7 +9,7 @@ use crate::footprint::Footprint;
 use crate::format::{MANIFEST, Manifest, Mark, Owner, Part, Segment, chunks_of, entries_of};
 use crate::inventory::{Point, StoredFull, StoredSegment};
 use base::codec::{Decode, Encode, Encoder};
-use base::{DatabaseId, Entry, GroupId, Index};
+use base::{DatabaseId, Entry, GroupId, Index, UnixMillis};
 use bytes::Bytes;
 use catalog::Catalog;
 use catalog::state::databases::Mode;
@@ -108,6 +108,15 @@ pub fn read_manifest(archive: &dyn Archive, full: &str) -> Result<Manifest, Stri
     Ok(manifest)
 }
 
+/// Why a moment can't be opened.
+#[derive(Debug)]
+pub struct OpenError {
+    /// The cause.
+    pub cause: String,
+    /// The last moment whose log was read before it.
+    pub readable_until: Option<UnixMillis>,
+}
+
 /// One moment of a backup, ready to be read.
 pub struct Restore<'a> {
     archive: &'a dyn Archive,
@@ -125,12 +134,13 @@ impl<'a> Restore<'a> {
         archive: &'a dyn Archive,
         spool: &'a mut dyn Spool,
         point: Point<'_>,
-    ) -> Result<Self, String> {
-        let manifest = read_manifest(archive, &point.full.name)?;
+    ) -> Result<Self, OpenError> {
+        let failed = |cause| OpenError { cause, readable_until: None };
+        let manifest = read_manifest(archive, &point.full.name).map_err(failed)?;
         let (mut log, mut mark) = (LogReader::new(point.full, &manifest), manifest.mark.clone());
         let names: Vec<String> = point.segments.iter().map(|segment| segment.object.name.clone()).collect();
         let (mut segments, mut range) = (point.segments.iter(), Vec::new());
-        archive.read(&names, &mut |name, content| {
+        let read = archive.read(&names, &mut |name, content| {
             let stored = segments.next().ok_or_else(|| unreadable(name, "it wasn't asked for"))?;
             let read = log.read(stored, content, |group, entries| {
                 range.clear();
@@ -139,11 +149,12 @@ impl<'a> Restore<'a> {
             })?;
             mark = read.unwrap_or(std::mem::take(&mut mark));
             Ok(())
-        })?;
+        });
+        read.map_err(|cause| OpenError { cause, readable_until: Some(mark.time.max(point.full.time)) })?;
         if mark.time != point.time
             || mark.indexes.iter().zip(&manifest.mark.indexes).any(|(at, base)| at < base)
         {
-            return Err(format!("the log after {} has no mark of that time", point.full.name));
+            return Err(failed(format!("the log after {} has no mark of that time", point.full.name)));
         }
         Ok(Self { archive, spool, full: point.full.name.clone(), manifest, mark, loads_everything: false })
     }
@@ -165,11 +176,14 @@ impl<'a> Restore<'a> {
 
     /// The catalog at that moment.
     pub fn catalog(&self) -> Result<Catalog, String> {
-        let is_meta = |part: &&Part| part.owner == Owner::Group(GroupId::META);
-        let part = self.manifest.parts.iter().find(is_meta).ok_or_else(|| self.bad("it has no catalog"))?;
-        let mut machine = self.load(part, &mut Footprint::default(), &mut |_| Ok(()))?;
+        let mut machine = self.load_catalog()?;
         self.visit_log(GroupId::META, &mut |entry| self.replay(&mut machine, entry))?;
         machine.catalog().cloned().ok_or_else(|| self.bad("it has no catalog"))
+    }
+
+    /// The catalog at the moment of the full backup.
+    pub fn catalog_of_full(&self) -> Result<Catalog, String> {
+        self.load_catalog()?.catalog().cloned().ok_or_else(|| self.bad("it has no catalog"))
     }
 
     /// Whether a part is the source of a database in this mode.
@@ -203,6 +217,12 @@ impl<'a> Restore<'a> {
             self.assemble(&mut assembler, &chunk, &|_, _| true, emit)?;
         }
         Ok(())
+    }
+
+    fn load_catalog(&self) -> Result<StateMachine, String> {
+        let is_meta = |part: &&Part| part.owner == Owner::Group(GroupId::META);
+        let part = self.manifest.parts.iter().find(is_meta).ok_or_else(|| self.bad("it has no catalog"))?;
+        self.load(part, &mut Footprint::default(), &mut |_| Ok(()))
     }
 
     /// Loads a snapshot's keys within the footprint, and emits the others.

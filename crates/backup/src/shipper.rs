@@ -3,18 +3,24 @@
 //!
 //! Invariant: a segment is stored only once the catalog has recorded the one before. So a deposed leader
 //! leaves at most one that its successor doesn't know, and both continue the same log.
+//!
+//! A moment is reported as restorable only after the store has been seen to hold the segment before it. While
+//! nothing changes, most marks aren't stored: the last stored one has the same data.
 
+use crate::access::Access;
 use crate::barrier::{Barrier, Cut, NO_SNAPSHOT, Snapshots};
-use crate::context::{Context, plan_object};
+use crate::context::{Archived, Context};
 use crate::format::{CONTINUOUS, full_name, segment_name, series_name};
 use crate::full::Full;
+use crate::maintenance::Maintenance;
 use crate::tail::Tail;
 use base::codec::Encode;
 use base::{Duration, GroupId, Index, NodeId, Term, Time, UnixMillis};
 use bytes::Bytes;
-use catalog::backup::{BackupChange, BackupPlan, BackupProgress, ContinuousBackup, SeriesProgress};
+use catalog::backup::{BackupChange, BackupPlan, BackupProgress, ContinuousBackup, Findings, SeriesProgress};
 use catalog::command::CatalogCommand;
-use env::api::{ArchiveAction, Level, Object};
+use catalog::state::RELAY_VERSION;
+use env::api::{ArchiveError, Level, Object};
 use env::request::Waiter;
 use env::wire::ChunkId;
 use env::wire::backup::BackupMessage;
@@ -26,14 +32,17 @@ const MARK_INTERVAL: Duration = Duration::from_secs(2);
 const MARK_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Void marks are reported once there has been no other for this long.
 const MARK_OVERDUE: Duration = Duration::from_secs(8);
-/// The time after a failure of the store.
-const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// A full backup is given up if a block still fails after this long. Its snapshots keep the nodes' WALs from
+/// being compacted.
+const BLOCK_TIMEOUT: Duration = Duration::from_secs(120);
 /// The time after a full backup was given up. It doubles with every further one, up to the second value.
 const FULL_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(64));
 /// A full backup is due early when the log since the last is twice its size, and at least this long.
 const LOG_BYTES_MIN: u64 = 4 << 30;
 /// The longest error that the catalog keeps.
 const ERROR_CHARS_MAX: usize = 400;
+/// The most problems that the catalog keeps.
+const PROBLEMS_MAX: usize = 16;
 
 /// The continuous backup, as this leader runs it.
 #[derive(Debug)]
@@ -44,7 +53,8 @@ pub(crate) struct Shipper {
     /// The progress that the catalog has, and the report in flight with its deadline.
     recorded: BackupProgress,
     report: Option<(BackupProgress, Time)>,
-    store: Store,
+    access: Access,
+    maintenance: Maintenance,
     barrier: Option<(Barrier, Option<Position>)>,
     mark_at: Time,
     marked_at: Time,
@@ -62,14 +72,6 @@ pub(crate) struct Shipper {
     errors: Errors,
 }
 
-/// Whether the location is known to be the right one. That is checked again after every failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Store {
-    CheckAt(Time),
-    Checking(u64),
-    Ready,
-}
-
 /// The place in a series at which the barrier of a full backup began.
 #[derive(Debug)]
 struct Position {
@@ -81,7 +83,8 @@ struct Position {
 /// A segment on its way to the store.
 #[derive(Debug)]
 struct Upload {
-    object: Object,
+    /// `None` for a mark that needn't be stored.
+    object: Option<Object>,
     request: Option<u64>,
     mark: Option<UnixMillis>,
     shipped: Vec<Index>,
@@ -92,14 +95,21 @@ struct FullUpload {
     full: Full,
     series: String,
     began: Time,
-    /// The request in flight, and whether it stores the manifest.
-    request: Option<(u64, bool)>,
+    block: Option<Block>,
+}
+
+/// An object of a full backup on its way to the store.
+#[derive(Debug)]
+struct Block {
+    object: Object,
+    is_manifest: bool,
+    since: Time,
+    request: Option<u64>,
 }
 
 /// The last failure of each activity, until it succeeds.
 #[derive(Debug, Default)]
 struct Errors {
-    store: Option<String>,
     mark: Option<String>,
     full: Option<String>,
 }
@@ -113,12 +123,18 @@ impl Shipper {
             progress: backup.progress.clone(),
             recorded: backup.progress.clone(),
             report: None,
-            store: Store::CheckAt(now),
+            access: Access::new(&backup.plan, backup.progress.error.clone()),
+            maintenance: Maintenance::new(backup.progress.findings.retention.clone()),
             barrier: None,
             mark_at: now,
             marked_at: now,
-            last_mark: series
-                .map_or(UnixMillis(0), |series| series.mark_at.max(series.full_at.unwrap_or_default())),
+            last_mark: series.map_or(UnixMillis(0), |series| {
+                series.mark_at.max(
+                    series.full_at.map_or(UnixMillis(0), |at| {
+                        at.max(backup.progress.restorable_at.unwrap_or_default())
+                    }),
+                )
+            }),
             tail: series.map(|series| Tail::new(&series.shipped)),
             segment: None,
             full: None,
@@ -126,7 +142,7 @@ impl Shipper {
             may_begin_full: false,
             full_failures: 0,
             fulls_given_up: 0,
-            errors: Errors { store: backup.progress.error.clone(), ..Errors::default() },
+            errors: Errors::default(),
         }
     }
 
@@ -156,37 +172,53 @@ impl Shipper {
         self.full.iter_mut().for_each(|upload| upload.full.handle_chunk(from, id, bytes));
     }
 
-    pub(crate) fn handle_archived(&mut self, cx: &mut Context, id: u64, result: &Result<(), String>) {
-        let is_check = self.store == Store::Checking(id);
-        let is_segment =
-            self.segment.as_mut().is_some_and(|upload| upload.request.take_if(|it| *it == id).is_some());
-        let block =
-            self.full.as_mut().and_then(|upload| upload.request.take_if(|(request, _)| *request == id));
-        match result {
-            Err(error) if is_check || is_segment || block.is_some() => {
-                self.store = Store::CheckAt(cx.io.env.now() + STORE_RETRY_INTERVAL);
-                self.errors.store = Some(error.clone());
-                // Its snapshots would keep the nodes' WALs from being compacted.
-                if self.full.is_some() {
-                    self.fail_full(cx, error.clone());
-                }
+    pub(crate) fn handle_archived(&mut self, cx: &mut Context, id: u64, result: &Archived) {
+        self.access.handle_archived(cx, id, result);
+        if let Some((series, what)) = self.maintenance.handle_archived(cx, id, result) {
+            self.handle_loss(cx, &series, what);
+        }
+        let is_mine = |request: &mut Option<u64>| request.take_if(|request| *request == id).is_some();
+        if self.segment.as_mut().is_some_and(|upload| is_mine(&mut upload.request)) {
+            match result {
+                Ok(()) => self.record_segment(),
+                Err(ArchiveError::Missing(_)) => self.maintenance.request_audit(),
+                Err(ArchiveError::Failed(_)) => {}
             }
-            Ok(()) if is_check => self.store = Store::Ready,
-            Ok(()) if is_segment => self.record_segment(),
-            Ok(()) if block.is_some_and(|(_, is_manifest)| is_manifest) => self.record_full(cx),
-            Ok(()) | Err(_) => {}
+        }
+        let Some(FullUpload { block, .. }) = &mut self.full else { return };
+        let Some(Block { request, is_manifest, since, .. }) = block else { return };
+        match result {
+            _ if !is_mine(request) => {}
+            Ok(()) if *is_manifest => self.record_full(cx),
+            Ok(()) => *block = None,
+            Err(ArchiveError::Failed(_)) if cx.io.env.now().since(*since) < BLOCK_TIMEOUT => {
+                base::mark!("backup_block_is_retried")
+            }
+            Err(error) => self.fail_full(cx, error.to_string()),
         }
     }
 
     pub(crate) fn advance(&mut self, cx: &mut Context) {
-        if matches!(self.store, Store::CheckAt(at) if cx.io.env.now() >= at) {
-            let check = ArchiveAction::Expect(plan_object(&self.plan).name);
-            self.store = Store::Checking(cx.request(&self.plan.location, check));
+        self.access.advance(cx);
+        self.progress.restorable_at.take_if(|_| self.access.is_gone());
+        if let Some(series) = &self.progress.series {
+            self.maintenance.advance(cx, &self.access, series, self.plan.keep_ms);
         }
         self.advance_barrier(cx);
         self.advance_log(cx);
         self.advance_full(cx);
         self.report(cx);
+    }
+
+    /// Begins a new series, since an audit has found objects of the current one missing.
+    fn handle_loss(&mut self, cx: &mut Context, series: &str, what: String) {
+        if self.progress.series.as_ref().is_none_or(|current| current.name != series) {
+            return;
+        }
+        base::mark!("backup_objects_are_lost");
+        self.end_series(cx, &format!("{what} in {}", self.plan.location.url));
+        (self.full, self.full_at, self.progress.restorable_at) = (None, cx.io.env.now(), None);
+        self.progress.findings.loss = Some((cx.io.env.agreed_wall(), shorten(&what)));
     }
 
     fn advance_barrier(&mut self, cx: &mut Context) {
@@ -205,7 +237,7 @@ impl Shipper {
             self.last_mark = UnixMillis(0);
         }
         let position = self.position_of_due_full(cx).filter(|_| self.may_begin_full);
-        let has_room = self.tail.as_ref().map_or(self.store == Store::Ready, Tail::has_room_for_mark);
+        let has_room = self.tail.as_ref().map_or(self.access.is_ready(), Tail::has_room_for_mark);
         let snapshots = match position {
             Some(_) if self.full_failures < 4 => Snapshots::All,
             Some(_) => Snapshots::Possible,
@@ -224,7 +256,7 @@ impl Shipper {
         let is_due =
             series.full_at.is_none_or(is_old) || series.log_bytes > LOG_BYTES_MIN.max(2 * series.full_bytes);
         // A store that takes no segments would take no blocks either.
-        let is_possible = self.store == Store::Ready && self.errors.store.is_none();
+        let is_possible = self.access.is_ready() && self.access.error().is_none();
         (is_due && is_possible && self.full.is_none() && cx.io.env.now() >= self.full_at).then(|| Position {
             series: series.name.clone(),
             segment: self
@@ -253,7 +285,7 @@ impl Shipper {
         (self.mark_at, self.marked_at, self.last_mark) = (now + MARK_INTERVAL, now, mark.time);
         self.errors.mark = None;
         let tail = self.tail.get_or_insert_with(|| {
-            let name = series_name(CONTINUOUS, mark.time, cx.io.env.rng().next_u64());
+            let name = series_name(CONTINUOUS, mark.time, cx.io.env.rng().next_u64(), cx.cluster());
             let shipped = mark.indexes.clone();
             self.progress.series = Some(SeriesProgress { name, shipped, ..SeriesProgress::default() });
             Tail::new(&mark.indexes)
@@ -272,7 +304,7 @@ impl Shipper {
             return self.fail_full(cx, "a shard's leader lags behind its followers".into());
         }
         let full = Full::new(cx, full_name(&series, mark.time, segment), cut);
-        self.full = Some(FullUpload { full, series, began: now, request: None });
+        self.full = Some(FullUpload { full, series, began: now, block: None });
     }
 
     fn advance_log(&mut self, cx: &mut Context) {
@@ -283,37 +315,39 @@ impl Shipper {
                 &format!("the nodes have dropped entries of {group} before they were stored"),
             );
         }
-        let (Some(series), Some(tail), Store::Ready) = (&self.progress.series, &mut self.tail, self.store)
+        let (Some(series), Some(tail), true) =
+            (&self.progress.series, &mut self.tail, self.access.is_ready())
         else {
             return;
         };
-        if self.segment.is_none()
-            && self
-                .recorded
-                .series
-                .as_ref()
-                .is_some_and(|it| it.name == series.name && it.segments == series.segments)
-            && let Some(segment) = tail.poll_segment(cx.object_bytes(), &series.last_segment)
-        {
-            let mark = segment.mark.as_ref().map(|mark| mark.time);
-            let name = segment_name(&series.name, series.segments, mark, self.term);
-            let object = Object { name, pieces: segment.into_pieces() };
-            self.segment = Some(Upload { object, request: None, mark, shipped: tail.collected() });
+        let is_recorded = |it: &SeriesProgress| it.name == series.name && it.segments == series.segments;
+        if self.segment.is_none() && self.recorded.series.as_ref().is_some_and(is_recorded) {
+            let idle_until = series.mark_at.plus(cx.io.env.config().backup_idle_interval.as_millis() as u64);
+            if let mark @ Some(_) = tail.poll_idle_mark(cx, idle_until) {
+                self.segment = Some(Upload { object: None, request: None, mark, shipped: Vec::new() });
+            } else if let Some(segment) = tail.poll_segment(cx.object_bytes(), &series.last_segment) {
+                let mark = segment.mark.as_ref().map(|mark| mark.time);
+                let name = segment_name(&series.name, series.segments, mark, self.term);
+                let object = Some(Object { name, pieces: segment.into_pieces() });
+                self.segment = Some(Upload { object, request: None, mark, shipped: tail.collected() });
+            }
         }
         if let Some(upload) = self.segment.as_mut().filter(|upload| upload.request.is_none()) {
-            upload.request = Some(cx.request(&self.plan.location, ArchiveAction::Put(upload.object.clone())));
+            let after = Some(series.last_segment.as_str()).filter(|name| !name.is_empty());
+            upload.request = self.access.append(cx, after, upload.object.as_ref());
         }
     }
 
     fn record_segment(&mut self) {
         let (Some(upload), Some(series)) = (self.segment.take(), &mut self.progress.series) else { return };
-        self.errors.store = None;
-        series.segments += 1;
-        series.log_bytes += upload.object.bytes() as u64;
-        (series.last_segment, series.shipped) = (upload.object.name, upload.shipped);
-        series.mark_at = upload.mark.unwrap_or(series.mark_at);
-        if let Some(full_at) = series.full_at {
-            self.progress.restorable_at = Some(full_at.max(series.mark_at));
+        if let Some(object) = upload.object {
+            series.segments += 1;
+            series.log_bytes += object.bytes() as u64;
+            (series.last_segment, series.shipped) = (object.name, upload.shipped);
+            series.mark_at = upload.mark.unwrap_or(series.mark_at);
+        }
+        if let Some((full_at, mark)) = series.full_at.zip(upload.mark) {
+            self.progress.restorable_at = Some(full_at.max(mark));
         }
     }
 
@@ -330,12 +364,17 @@ impl Shipper {
         if let Err(why) = upload.full.advance(cx) {
             return self.fail_full(cx, why);
         }
-        if upload.request.is_none() {
+        let now = cx.io.env.now();
+        if upload.block.is_none() {
             let block = upload.full.poll_block().map(|block| (block, false));
             let next = block.or_else(|| Some((upload.full.manifest_object()?, true)));
-            upload.request = next.map(|(object, is_manifest)| {
-                (cx.request(&self.plan.location, ArchiveAction::Put(object)), is_manifest)
-            });
+            upload.block =
+                next.map(|(object, is_manifest)| Block { object, is_manifest, since: now, request: None });
+        }
+        let Some(block) = upload.block.as_mut().filter(|block| block.request.is_none()) else { return };
+        block.request = self.access.append(cx, None, Some(&block.object));
+        if block.request.is_none() && now.since(block.since) >= BLOCK_TIMEOUT {
+            self.fail_full(cx, "no node reaches the location".into());
         }
     }
 
@@ -367,14 +406,12 @@ impl Shipper {
         for database in &full.manifest().omitted {
             cx.io.env.log(Level::Warn, format!("a full backup leaves out {database}"));
         }
-        let cutoff = UnixMillis(time.0.saturating_sub(self.plan.keep_ms));
-        cx.request(&self.plan.location, ArchiveAction::Prune(cutoff));
+        self.maintenance.handle_full_stored();
     }
 
     fn report(&mut self, cx: &mut Context) {
-        let Errors { store, mark, full } = &self.errors;
-        let error = store.as_ref().or(mark.as_ref()).or(full.as_ref());
-        let error = error.map(|error| error.chars().take(ERROR_CHARS_MAX).collect::<String>());
+        let Errors { mark, full } = &self.errors;
+        let error = self.access.error().or(mark.as_ref()).or(full.as_ref()).map(|error| shorten(error));
         match (&self.progress.error, &error) {
             (None, Some(error)) => {
                 cx.io.env.log(Level::Warn, format!("the continuous backup is failing: {error}"))
@@ -383,6 +420,7 @@ impl Shipper {
             _ => {}
         }
         self.progress.error = error;
+        self.update_findings(cx);
         // A change of the catalog would void the barrier.
         if self.report.is_some() || self.barrier.is_some() || self.progress == self.recorded {
             return;
@@ -392,4 +430,24 @@ impl Shipper {
         cx.raft.write(cx.io, GroupId::META, Waiter::None, &Op::Catalog(&report.to_bytes()));
         self.report = Some((self.progress.clone(), cx.io.env.now() + cx.io.env.config().request_timeout));
     }
+
+    fn update_findings(&mut self, cx: &mut Context) {
+        let findings = &mut self.progress.findings;
+        if cx.io.env.cluster_version() < RELAY_VERSION {
+            *findings = Findings::default();
+            return;
+        }
+        let audits = self.maintenance.problem();
+        let problems = self.errors.full.iter().chain(&audits).chain(self.access.problems());
+        let problems: Vec<String> = problems.take(PROBLEMS_MAX).map(|problem| shorten(problem)).collect();
+        for problem in problems.iter().filter(|problem| !findings.problems.contains(problem)) {
+            cx.io.env.log(Level::Warn, format!("the continuous backup: {problem}"));
+        }
+        (findings.problems, findings.retention) =
+            (problems, self.maintenance.prune_error().map(|it| shorten(it)));
+    }
+}
+
+fn shorten(text: &str) -> String {
+    text.chars().take(ERROR_CHARS_MAX).collect()
 }

@@ -1,9 +1,12 @@
 //! The check before a continuous backup starts: this node stores the plan's object; every member must find
 //! it. So all have the same directory or bucket, working credentials, and the same key.
+//!
+//! A plan without a key adopts that of the nodes, if any of them has one.
 
-use crate::context::{Context, plan_object};
+use crate::context::{Archived, Context};
+use crate::format::plan_name;
 use base::{Duration, NodeId, Time};
-use catalog::backup::BackupPlan;
+use catalog::backup::{BackupPlan, option};
 use env::api::ArchiveAction;
 use env::request::ReplyTicket;
 use env::wire::backup::BackupMessage;
@@ -36,7 +39,7 @@ impl Checks {
         &mut self,
         cx: &mut Context,
         ticket: ReplyTicket,
-        plan: BackupPlan,
+        mut plan: BackupPlan,
     ) -> Result<(), String> {
         if self.own.is_some() {
             return Err("another start is being checked".into());
@@ -48,7 +51,10 @@ impl Checks {
                 "node {node} is down, and every node must reach the location: start it, or remove it"
             ));
         }
-        let put = cx.request(&plan.location, ArchiveAction::Put(plan_object(&plan)));
+        if lacks_own_key(cx, &plan) {
+            plan.location.options.insert(option::NODE_KEY.into(), "yes".into());
+        }
+        let put = cx.request(&plan.location, ArchiveAction::Create(plan_name(plan.id)));
         let deadline = cx.io.env.now() + TIMEOUT;
         self.own = Some(Check { ticket, plan, put, awaited, errors: BTreeMap::new(), deadline });
         Ok(())
@@ -56,8 +62,14 @@ impl Checks {
 
     pub(crate) fn handle_message(&mut self, cx: &mut Context, from: NodeId, message: &BackupMessage) {
         match (message, &mut self.own) {
+            (BackupMessage::Check(plan), _) if lacks_own_key(cx, plan) => {
+                let cause = format!(
+                    "it has --backup-key-file (SIHAI_BACKUP_KEY_FILE), and node {from} hasn't: give all nodes the same key"
+                );
+                cx.send(from, BackupMessage::Checked(plan.id, Some(cause)));
+            }
             (BackupMessage::Check(plan), _) => {
-                let request = cx.request(&plan.location, ArchiveAction::Expect(plan_object(plan).name));
+                let request = cx.request(&plan.location, ArchiveAction::Expect(plan_name(plan.id)));
                 self.asked.insert(request, (from, plan.id));
             }
             (BackupMessage::Checked(plan, error), Some(check)) if *plan == check.plan.id => {
@@ -68,9 +80,9 @@ impl Checks {
         }
     }
 
-    pub(crate) fn handle_archived(&mut self, cx: &mut Context, id: u64, result: &Result<(), String>) {
+    pub(crate) fn handle_archived(&mut self, cx: &mut Context, id: u64, result: &Archived) {
         if let Some((node, plan)) = self.asked.remove(&id) {
-            cx.send(node, BackupMessage::Checked(plan, result.clone().err()));
+            cx.send(node, BackupMessage::Checked(plan, result.as_ref().err().map(ToString::to_string)));
         }
         let Some(check) = self.own.as_mut().filter(|check| check.put == id) else { return };
         match result {
@@ -79,7 +91,7 @@ impl Checks {
             }
             Err(error) => {
                 check.awaited.clear();
-                check.errors.insert(cx.io.env.me(), error.clone());
+                check.errors.insert(cx.io.env.me(), error.to_string());
             }
         }
     }
@@ -93,4 +105,9 @@ impl Checks {
         let errors: Vec<String> = errors.chain(late).collect();
         Some((check.ticket, if errors.is_empty() { Ok(check.plan) } else { Err(errors.join("; ")) }))
     }
+}
+
+/// Whether a plan has no key, although this node has one.
+fn lacks_own_key(cx: &Context, plan: &BackupPlan) -> bool {
+    !plan.location.is_encrypted() && cx.io.env.config().backup_key_file.is_some()
 }

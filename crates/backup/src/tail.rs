@@ -4,9 +4,13 @@
 use crate::context::Context;
 use crate::format::{Mark, Segment};
 use crate::participant::read_range;
-use base::codec::{Encode, Encoder};
-use base::{Duration, GroupId, Index, NodeId, Time};
+use base::codec::{Decode, Encode, Encoder};
+use base::{Duration, Entry, GroupId, Index, NodeId, Payload, Time, UnixMillis};
+use bytes::Bytes;
+use catalog::backup::BackupChange;
+use catalog::command::CatalogCommand;
 use env::wire::backup::{BackupMessage, EntryRange};
+use shard::op::{BadBatch, BatchReader, Op};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Collecting stops at this many objects' worth of bytes. The replicas' backlogs hold the rest.
@@ -37,6 +41,10 @@ struct Log {
     /// The last collected entry.
     last: Index,
     range: Vec<u8>,
+    /// The last collected entry that changes what a restore gives.
+    changed: Index,
+    /// Its position at the last mark that a segment has taken.
+    marked: Option<Index>,
     /// Counts the requests that have brought nothing, to choose another replica.
     turn: usize,
     misses: u32,
@@ -45,7 +53,8 @@ struct Log {
 impl Tail {
     /// Continues after these entries.
     pub(crate) fn new(shipped: &[Index]) -> Self {
-        let logs = shipped.iter().map(|&last| Log { last, range: Vec::new(), turn: 0, misses: 0 }).collect();
+        let log = |&last| Log { last, range: Vec::new(), changed: last, marked: None, turn: 0, misses: 0 };
+        let logs = shipped.iter().map(log).collect();
         Self { logs, marks: VecDeque::new(), fetch_at: BTreeMap::new(), miss_at: Time::ZERO }
     }
 
@@ -117,13 +126,25 @@ impl Tail {
         Ok(())
     }
 
+    /// Takes the next mark, if it is before `until` and the last segment's mark has the same data.
+    #[cfg_attr(not(feature = "bugs"), expect(unused_variables))]
+    pub(crate) fn poll_idle_mark(&mut self, cx: &Context, until: UnixMillis) -> Option<UnixMillis> {
+        let is_idle = self.logs.iter().all(|log| log.marked.is_some_and(|marked| log.changed <= marked));
+        #[cfg(feature = "bugs")]
+        let is_idle = is_idle || cx.io.env.config().bugs.backup_misses_changes;
+        let mark =
+            self.marks.pop_front_if(|mark| is_idle && mark.time < until && is_complete(mark, &self.logs));
+        mark.map(|mark| mark.time)
+    }
+
     /// Takes a segment, if a mark is complete or there is enough to fill one.
     pub(crate) fn poll_segment(&mut self, object_bytes: usize, previous: &str) -> Option<Segment> {
-        let is_complete =
-            |mark: &mut Mark| mark.indexes.iter().zip(&self.logs).all(|(index, log)| log.last >= *index);
-        let mark = self.marks.pop_front_if(is_complete);
+        let mark = self.marks.pop_front_if(|mark| is_complete(mark, &self.logs));
         if mark.is_none() && self.bytes() < object_bytes {
             return None;
+        }
+        for (log, index) in self.logs.iter_mut().zip(mark.iter().flat_map(|mark| &mark.indexes)) {
+            log.marked = Some(*index);
         }
         let logs = (0..).map(GroupId).zip(&mut self.logs).filter(|(_, log)| !log.range.is_empty());
         let ranges = logs.map(|(group, log)| (group, std::mem::take(&mut log.range).into())).collect();
@@ -149,10 +170,36 @@ impl Log {
             if entry.index == self.last.next() {
                 entry.encode(&mut Encoder::new(&mut self.range));
                 (self.last, self.misses) = (entry.index, 0);
+                if changes_data(entry).unwrap_or(true) {
+                    self.changed = entry.index;
+                }
             }
         }
         self.last > before
     }
+}
+
+/// Whether all entries of a mark have been collected.
+fn is_complete(mark: &Mark, logs: &[Log]) -> bool {
+    mark.indexes.iter().zip(logs).all(|(index, log)| log.last >= *index)
+}
+
+/// False for elections, and for the entries by which the backup itself confirms and records its marks.
+fn changes_data(entry: &Entry) -> Result<bool, BadBatch> {
+    let Payload::Command(batch) = &entry.payload else { return Ok(false) };
+    let is_report = |command: &[u8]| {
+        let command = CatalogCommand::from_bytes(Bytes::copy_from_slice(command));
+        matches!(command, Ok(CatalogCommand::Backup(BackupChange::Report(..))))
+    };
+    let mut batch = BatchReader::new(batch)?;
+    while let Some((_, op)) = batch.next()? {
+        match op {
+            Op::Tick => {}
+            Op::Catalog(command) if is_report(command) => {}
+            _ => return Ok(true),
+        }
+    }
+    Ok(false)
 }
 
 /// The other nodes that may have a group's entries, its leader first.

@@ -3,14 +3,38 @@
 
 use crate::acl::User;
 use crate::jobs::Job;
-use crate::state::codec::{decode_map, encode_map};
-use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{DatabaseIndex, Index, UnixMillis};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
+mod codec;
+
 /// A continuous backup counts as behind once its newest restorable moment is older than this.
 pub const LAG_MS_MAX: u64 = 10_000;
+
+/// The key that holds the record of a restore, in each database that it is filling. So the record goes
+/// wherever the keys go: it is flushed, dropped and swapped with them.
+pub const RESTORE_KEY: &[u8] = b"sihai:restore-in-progress";
+
+/// The names of a location's options.
+pub mod option {
+    /// The file with the encryption key.
+    pub const KEY_FILE: &str = "key-file";
+    /// Present if each node encrypts with the key of its own `--backup-key-file`.
+    pub const NODE_KEY: &str = "node-key";
+    /// The file with the bucket's credentials.
+    pub const CREDENTIALS_FILE: &str = "credentials-file";
+    /// The URL of an S3 server.
+    pub const ENDPOINT: &str = "endpoint";
+    /// The bucket's region.
+    pub const REGION: &str = "region";
+    /// Present if a metadata service may be asked for credentials.
+    pub const IAM_ROLE: &str = "iam-role";
+    /// The file with the CAs of an S3 server.
+    pub const CA_FILE: &str = "ca-file";
+    /// Present if the bucket's name is part of the server's host name.
+    pub const VIRTUAL_HOSTED: &str = "virtual-hosted";
+}
 
 /// Where backups are stored. It holds no secret, only the names of files that do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,6 +43,13 @@ pub struct Location {
     pub url: String,
     /// The driver's options by name, such as the endpoint.
     pub options: BTreeMap<String, String>,
+}
+
+impl Location {
+    /// Whether its objects are encrypted.
+    pub fn is_encrypted(&self) -> bool {
+        [option::KEY_FILE, option::NODE_KEY].iter().any(|name| self.options.contains_key(*name))
+    }
 }
 
 /// The arguments of a continuous backup.
@@ -45,6 +76,15 @@ pub struct ContinuousBackup {
     pub progress: BackupProgress,
 }
 
+/// A continuous backup that has ended. A new start at its location keeps its intervals.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoppedBackup {
+    /// Its arguments.
+    pub plan: BackupPlan,
+    /// Whether a recovery has stopped it, and no operator has confirmed that.
+    pub is_by_recovery: bool,
+}
+
 /// The state from which any leader of the meta group continues a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackupProgress {
@@ -56,6 +96,26 @@ pub struct BackupProgress {
     pub restorable_at: Option<UnixMillis>,
     /// The last failure, until something succeeds.
     pub error: Option<String>,
+    /// What else an operator must know. Empty before cluster version 17.
+    pub findings: Findings,
+}
+
+/// Faults of a continuous backup that needn't make it fall behind.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// When stored objects were last found missing, so that a new series began, and which.
+    pub loss: Option<(UnixMillis, String)>,
+    /// Why old backups weren't deleted, until they are.
+    pub retention: Option<String>,
+    /// The nodes that don't reach the location, and full backups that fail, as sentences.
+    pub problems: Vec<String>,
+}
+
+impl Findings {
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// The end of a series: a log without gaps, and the full backups along it.
@@ -88,158 +148,22 @@ pub enum BackupChange {
     Stop,
     /// Records the progress of the plan with this id.
     Report(u64, BackupProgress),
-    /// Notes how far a restore has come, in a text that only the restoring client reads. `None` ends it.
+    /// Notes how far a restore of release 0.2.0 has come, in a text that only it reads. `None` ends it.
     RestoreNote(Option<String>),
     /// Adds a job of a backup, for the database at this index. A job of the same name is kept instead.
     RestoreJob(DatabaseIndex, Box<Job>),
     /// Sets the settings and users of a backup, and ends the restore.
     RestoreAccess(BTreeMap<String, String>, BTreeMap<Bytes, User>),
+    /// Fails the jobs on the database at this index, whose keys a restore replaces.
+    FailJobs(DatabaseIndex),
 }
 
 impl BackupChange {
     /// Whether a restoring client may ask for it.
     pub fn is_of_restore(&self) -> bool {
-        matches!(self, Self::RestoreNote(_) | Self::RestoreJob(..) | Self::RestoreAccess(..))
+        matches!(
+            self,
+            Self::RestoreNote(_) | Self::RestoreJob(..) | Self::RestoreAccess(..) | Self::FailJobs(_)
+        )
     }
-}
-
-impl Encode for BackupChange {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
-            Self::Start(plan, at) => {
-                to.u8(1);
-                plan.encode(to);
-                to.u64(at.0);
-            }
-            Self::Stop => to.u8(2),
-            Self::Report(plan, progress) => {
-                to.u8(3);
-                to.u64(*plan);
-                progress.encode(to);
-            }
-            Self::RestoreNote(note) => {
-                to.u8(4);
-                to.option(note.as_ref());
-            }
-            Self::RestoreJob(database, job) => {
-                to.u8(5);
-                to.u32(database.0);
-                job.encode(to);
-            }
-            Self::RestoreAccess(settings, users) => {
-                to.u8(6);
-                encode_table(to, settings);
-                encode_table(to, users);
-            }
-        }
-    }
-}
-
-impl Decode for BackupChange {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match from.u8()? {
-            1 => Self::Start(BackupPlan::decode(from)?, UnixMillis(from.u64()?)),
-            2 => Self::Stop,
-            3 => Self::Report(from.u64()?, BackupProgress::decode(from)?),
-            4 => Self::RestoreNote(from.option()?),
-            5 => Self::RestoreJob(DatabaseIndex(from.u32()?), Box::new(Job::decode(from)?)),
-            6 => Self::RestoreAccess(decode_table(from)?, decode_table(from)?),
-            _ => return Err(DecodeError::Invalid("a backup change's kind")),
-        })
-    }
-}
-
-impl Encode for BackupPlan {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u64(self.id);
-        to.str(&self.location.url);
-        encode_table(to, &self.location.options);
-        to.u64(self.full_every_ms);
-        to.u64(self.keep_ms);
-    }
-}
-
-impl Decode for BackupPlan {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(Self {
-            id: from.u64()?,
-            location: Location { url: from.string()?, options: decode_table(from)? },
-            full_every_ms: from.u64()?,
-            keep_ms: from.u64()?,
-        })
-    }
-}
-
-impl Encode for ContinuousBackup {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        self.plan.encode(to);
-        to.u64(self.started_at.0);
-        self.progress.encode(to);
-    }
-}
-
-impl Decode for ContinuousBackup {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let (plan, started_at) = (BackupPlan::decode(from)?, UnixMillis(from.u64()?));
-        Ok(Self { plan, started_at, progress: BackupProgress::decode(from)? })
-    }
-}
-
-impl Encode for BackupProgress {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.u64(self.version);
-        to.option(self.series.as_ref());
-        to.option(self.restorable_at.map(|at| at.0).as_ref());
-        to.option(self.error.as_ref());
-    }
-}
-
-impl Decode for BackupProgress {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(Self {
-            version: from.u64()?,
-            series: from.option()?,
-            restorable_at: from.option()?.map(UnixMillis),
-            error: from.option()?,
-        })
-    }
-}
-
-impl Encode for SeriesProgress {
-    fn encode(&self, to: &mut Encoder<'_>) {
-        to.str(&self.name);
-        to.u64(self.segments);
-        to.str(&self.last_segment);
-        to.list(self.shipped.iter().map(|index| &index.0));
-        to.u64(self.mark_at.0);
-        to.option(self.full_at.map(|at| at.0).as_ref());
-        to.u64(self.full_bytes);
-        to.u64(self.log_bytes);
-    }
-}
-
-impl Decode for SeriesProgress {
-    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(Self {
-            name: from.string()?,
-            segments: from.u64()?,
-            last_segment: from.string()?,
-            shipped: from.list()?.into_iter().map(Index).collect(),
-            mark_at: UnixMillis(from.u64()?),
-            full_at: from.option()?.map(UnixMillis),
-            full_bytes: from.u64()?,
-            log_bytes: from.u64()?,
-        })
-    }
-}
-
-fn encode_table<K: Encode, V: Encode>(to: &mut Encoder<'_>, table: &BTreeMap<K, V>) {
-    encode_map(to, table, |to, key, value| {
-        key.encode(to);
-        value.encode(to);
-    });
-}
-
-fn decode_table<K: Decode + Ord, V: Decode>(from: &mut Decoder) -> Result<BTreeMap<K, V>, DecodeError> {
-    decode_map(from, |from| Ok((K::decode(from)?, V::decode(from)?)))
 }

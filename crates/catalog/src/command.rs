@@ -8,7 +8,7 @@ use crate::member::{Addresses, JoinRequest};
 use crate::state::databases::{Holder, Mode};
 use crate::state::scripts::{LibraryRecord, RestorePolicy};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, DatabaseIndex, GroupId, Index, JobId, NodeId, ReplicaId};
+use base::{DatabaseId, DatabaseIndex, GroupId, Index, JobId, NodeId, ReplicaId, SessionId};
 use bytes::Bytes;
 
 /// The version that is written.
@@ -165,6 +165,15 @@ pub enum CatalogCommand {
     },
     /// Steers the continuous backup, or takes a step of a restore.
     Backup(BackupChange),
+    /// Allows a node to stop, unless a group needs it for its majority.
+    BeginDrain {
+        /// The node's incarnation.
+        asker: SessionId,
+        /// The members that it sees down or not serving.
+        down: Vec<NodeId>,
+    },
+    /// A later incarnation of a drained node serves.
+    EndDrain(SessionId),
 }
 
 /// A change to one setting.
@@ -247,6 +256,8 @@ impl CatalogCommand {
             CatalogCommand::RebuildReplica { .. } => 25,
             CatalogCommand::MarkAlive { .. } => 26,
             CatalogCommand::Backup(_) => 27,
+            CatalogCommand::BeginDrain { .. } => 28,
+            CatalogCommand::EndDrain(_) => 29,
         }
     }
 }
@@ -324,6 +335,11 @@ impl Encode for CatalogCommand {
             }
             CatalogCommand::MarkAlive { host } => host.encode(to),
             CatalogCommand::Backup(change) => change.encode(to),
+            CatalogCommand::BeginDrain { asker, down } => {
+                encode_session(to, *asker);
+                to.list(down.iter());
+            }
+            CatalogCommand::EndDrain(returned) => encode_session(to, *returned),
         }
     }
 }
@@ -382,6 +398,8 @@ impl Decode for CatalogCommand {
             },
             26 => CatalogCommand::MarkAlive { host: NodeId::decode(from)? },
             27 => CatalogCommand::Backup(BackupChange::decode(from)?),
+            28 => CatalogCommand::BeginDrain { asker: decode_session(from)?, down: from.list()? },
+            29 => CatalogCommand::EndDrain(decode_session(from)?),
             _ => return Err(DecodeError::Invalid("a catalog command's kind")),
         })
     }
@@ -455,6 +473,15 @@ impl Decode for CatalogOutcome {
             _ => return Err(DecodeError::Invalid("a catalog outcome's kind")),
         })
     }
+}
+
+fn encode_session(to: &mut Encoder<'_>, session: SessionId) {
+    session.node.encode(to);
+    to.u64(session.incarnation);
+}
+
+fn decode_session(from: &mut Decoder) -> Result<SessionId, DecodeError> {
+    Ok(SessionId { node: NodeId::decode(from)?, incarnation: from.u64()? })
 }
 
 fn check_version(from: &mut Decoder) -> Result<(), DecodeError> {

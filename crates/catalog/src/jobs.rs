@@ -3,6 +3,7 @@
 //!
 //! The progress here is only a report. The shards' own logs decide which keys have been processed.
 
+use crate::state::scripts::LibraryRecord;
 use base::database::{Kind, ScanPosition};
 use base::{DatabaseId, GroupId, JobId, NodeId};
 use bytes::Bytes;
@@ -194,6 +195,8 @@ pub enum JobChange {
         spec: Box<JobSpec>,
         /// The client's node, which runs a job in an available database.
         gateway: NodeId,
+        /// The library of its functions, if that isn't a loaded one.
+        library: Option<Box<LibraryRecord>>,
     },
     /// A client's command about a job.
     Control(JobId, Control),

@@ -9,7 +9,7 @@
 
 use crate::acl::password::PasswordDigest;
 use crate::acl::{DEFAULT, User};
-use crate::backup::ContinuousBackup;
+use crate::backup::{ContinuousBackup, StoppedBackup};
 use crate::digest::fnv1a;
 use crate::member::Addresses;
 use base::codec::Encode;
@@ -29,6 +29,7 @@ mod apply;
 mod backup;
 pub(crate) mod codec;
 pub mod databases;
+mod drains;
 pub mod jobs;
 pub mod placement;
 mod recovery;
@@ -38,7 +39,17 @@ mod tests;
 pub mod topology;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = TYPES_VERSION;
+pub const CLUSTER_VERSION: u32 = DRAINS_VERSION;
+
+/// From this version on the catalog decides which nodes may be drained.
+pub const DRAINS_VERSION: u32 = 17;
+
+/// From this version on any node can store for the continuous backup, the catalog keeps that backup's
+/// findings and the plan of a stopped one, and a restore fails the jobs on what it replaces.
+pub const RELAY_VERSION: u32 = 17;
+
+/// From this version on a job can be started with a library that isn't loaded.
+pub const JOB_LIBRARY_VERSION: u32 = 17;
 
 /// From this version on there are documents and filters, and streams have idempotent producers and released
 /// entries.
@@ -109,6 +120,9 @@ pub struct Catalog {
     jobs: JobTable,
     topology: Topology,
     backup: Option<Box<ContinuousBackup>>,
+    stopped_backup: Option<Box<StoppedBackup>>,
+    /// The nodes that were allowed to stop and aren't back, each with the incarnation that has asked.
+    drains: BTreeMap<NodeId, u64>,
 }
 
 /// A current or former member.
@@ -208,6 +222,8 @@ impl Catalog {
             jobs: JobTable::default(),
             topology: Topology::default(),
             backup: None,
+            stopped_backup: None,
+            drains: BTreeMap::new(),
         };
         catalog.place();
         catalog
@@ -462,7 +478,7 @@ pub mod setting {
     pub const PRIMARY: &str = "sentinel-primary";
     /// The number of hosts that a new cluster waits for; unset once it has formed. CONFIG doesn't show it.
     pub const INITIAL_MEMBERS: &str = "initial-members";
-    /// The note of a restore that has not ended. CONFIG doesn't show it.
+    /// The note of a restore that release 0.2.0 has begun and not ended. CONFIG doesn't show it.
     pub(crate) const RESTORE: &str = "restore";
     /// The ids of the clusters that this one was recovered from. CONFIG doesn't show it.
     pub const RECOVERED_FROM: &str = "recovered-from";

@@ -89,9 +89,8 @@ impl Connection {
                     "no node answers at {address}: {error}. Is it running, and is that its client port?"
                 ),
             })?;
-        let rejection = connection
-            .authenticate(credentials)
-            .map_err(|error| format!("the connection to {address} broke: {error}"))?;
+        let rejection =
+            connection.authenticate(credentials).map_err(|error| Failure::broken(address, &error))?;
         match rejection {
             None => Ok(connection),
             Some(error) => Err(format!("{address} doesn't accept the user or the password: {error}")),

@@ -102,7 +102,8 @@ pub fn retry<T>(attempt: impl FnMut(&mut Deadline) -> Result<T, Failure>) -> Res
     retry_within(RETRY_TIMEOUT, attempt)
 }
 
-fn retry_within<T>(
+/// Like [`retry`], with another timeout.
+pub fn retry_within<T>(
     timeout: Duration,
     mut attempt: impl FnMut(&mut Deadline) -> Result<T, Failure>,
 ) -> Result<T, String> {

@@ -17,6 +17,9 @@ pub use session::Session;
 pub use validity::format_date;
 pub use verifier::{Verifier, server_name, verify_name};
 
+use rustls::CipherSuite::{
+    TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
+};
 use rustls::crypto::CryptoProvider;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,5 +30,12 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The cryptography of all connections.
 #[expect(deprecated, reason = "ring has no post-quantum key exchange, but a far shorter build than aws-lc")]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    let mut provider = rustls::crypto::ring::default_provider();
+    // TLS 1.2 can't change keys, so rustls closes a connection with AES-GCM after 2^24 records.
+    provider.cipher_suites.sort_by_key(|suite| match suite.suite() {
+        _ if suite.tls13().is_some() => 0,
+        TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256 | TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256 => 1,
+        _ => 2,
+    });
+    Arc::new(provider)
 }

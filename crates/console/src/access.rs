@@ -19,6 +19,9 @@ use sessions::{Credentials, Sessions};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+/// The most characters of a user's name in the log.
+const LOGGED_CHARS_MAX: usize = 64;
+
 /// The state of access control.
 pub(crate) struct Access {
     hosts: Vec<String>,
@@ -67,7 +70,12 @@ impl Access {
             Ok(connection)
         };
         match result.await {
-            Err(Error::LoginRequired) => Err(Rejection::WrongPassword),
+            Err(Error::LoginRequired) => {
+                // The rate limit bounds these lines.
+                let user: String = credentials.user.chars().take(LOGGED_CHARS_MAX).collect();
+                tracing::warn!("a login as {user:?} from {address} on the HTTP port has failed");
+                Err(Rejection::WrongPassword)
+            }
             other => {
                 lock(&self.failures).refund(address);
                 other.map_err(Rejection::Failed)

@@ -42,7 +42,7 @@ impl FromRequestParts<Console> for Viewer {
 
 impl Viewer {
     pub(crate) fn of(parts: &Parts, console: &Console) -> Self {
-        let cookie = |name: &str| cookie(&parts.headers, name);
+        let cookie = |name: &str| cookies(&parts.headers, name).next();
         let accepted = parts.headers.get(header::ACCEPT_LANGUAGE).and_then(|value| value.to_str().ok());
         let chosen_node = cookie("sihai_node").and_then(|node| node.parse().ok());
         let is_https = parts.extensions.get::<Https>().is_some();
@@ -99,7 +99,7 @@ impl Viewer {
         }
     }
 
-    pub(crate) fn end_session(&self) {
+    fn end_session(&self) {
         if let Some(token) = &self.token {
             self.console.access.sessions().end(token);
         }
@@ -124,11 +124,12 @@ impl Viewer {
     }
 }
 
-fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+/// The values of the cookies of this name.
+pub(crate) fn cookies<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a str> {
     // Not `to_str`: another application's cookie on this host may hold any bytes.
     let pairs =
         headers.get_all(header::COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
     pairs
         .filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='))
-        .find_map(|(key, value)| (key == name).then_some(value))
+        .filter_map(move |(key, value)| (key == name).then_some(value))
 }

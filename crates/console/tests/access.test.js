@@ -83,6 +83,23 @@ test("with a password, nothing is shown or executed before the login", async (t)
   assert.match((await http("/", { cookie: `${name}=${value}` })).body, /action="\/login"/);
 });
 
+test("a logout ends all of a browser's sessions, and a TLS proxy gets a secure cookie", async () => {
+  const logInFrom = async (headers) => {
+    const reply = await http("/login", { origin: node.url, ...headers }, { user: "", password: ADMIN[1], next: "/" });
+    return reply.headers["set-cookie"][0];
+  };
+  const pair = (cookie) => cookie.split(";")[0];
+  const isValid = async (cookie) => !(await http("/", { cookie })).body.includes('action="/login"');
+  const first = await logInFrom({});
+  assert.doesNotMatch(first, /Secure/);
+  const proxied = await logInFrom({ origin: node.url.replace("http", "https"), cookie: pair(first) });
+  assert.match(proxied, /; Secure/);
+  const other = pair(await logInFrom({}));
+  assert.deepEqual(await Promise.all([pair(first), pair(proxied), other].map(isValid)), [false, true, true]);
+  await http("/logout", { origin: node.url, cookie: `${pair(proxied)}; __Host-${other}` }, {});
+  assert.deepEqual(await Promise.all([pair(proxied), other].map(isValid)), [false, false]);
+});
+
 test("a restricted user sees and does only what its commands allow", async (t) => {
   await node.call(ADMIN, ["ACL", "SETUSER", "reader", "on", ">pass", "~public:*", "+get", "+sihai|status"], ["MSET", "public:a", "1", "private", "2"]);
   const page = await open(t, browser, node.url);

@@ -3,10 +3,10 @@
 //! A node is sans-IO. Two drivers exist: `server` (real sockets, disks and clocks) and `simulator` (a seeded
 //! simulation).
 
+pub use crate::archive::{ArchiveAction, ArchiveError, ArchiveRequest, Extent, Object};
 use crate::request::Waiter;
 use base::{Duration, GroupId, Index, NodeId, UnixMillis};
 use bytes::Bytes;
-use catalog::backup::Location;
 pub use catalog::member::{Addresses, JoinRequest, PeerAddress};
 use catalog::seeds::Seeds;
 use catalog::state::{CLUSTER_VERSION, InitialCluster, Timing};
@@ -148,7 +148,7 @@ pub enum Input {
         /// The request's id.
         id: u64,
         /// The cause, if it has failed.
-        result: Result<(), String>,
+        result: Result<(), ArchiveError>,
     },
     /// System statistics that the driver samples periodically, for INFO.
     SystemStats(SystemStats),
@@ -247,44 +247,6 @@ pub enum Effect {
     /// The node can't continue, e.g. after a failed fsync. The process must exit with a failure status and
     /// this message.
     Fatal(String),
-}
-
-/// A request to the store of a continuous backup. The driver compresses, encrypts and checksums the objects.
-#[derive(Debug)]
-pub struct ArchiveRequest {
-    /// Unique within this incarnation of the node.
-    pub id: u64,
-    /// The store.
-    pub location: Location,
-    /// The operation.
-    pub action: ArchiveAction,
-}
-
-/// An operation on the store of a continuous backup.
-#[derive(Debug)]
-pub enum ArchiveAction {
-    /// Store an object durably and atomically.
-    Put(Object),
-    /// Fail unless an object of this name is stored.
-    Expect(String),
-    /// Delete the continuous backups that only a restore to a moment before this one would need.
-    Prune(UnixMillis),
-}
-
-/// An object of a backup.
-#[derive(Clone, Debug)]
-pub struct Object {
-    /// Its name, relative to the location.
-    pub name: String,
-    /// Its content, in pieces so that the node needn't copy them.
-    pub pieces: Vec<Bytes>,
-}
-
-impl Object {
-    /// The size of its content.
-    pub fn bytes(&self) -> usize {
-        self.pieces.iter().map(Bytes::len).sum()
-    }
 }
 
 /// The result of sending commands to another server.
@@ -404,6 +366,10 @@ pub struct Config {
     pub log_cache_bytes: u64,
     /// The bytes of applied entries that all replicas together keep until a continuous backup has them.
     pub backup_backlog_bytes: u64,
+    /// How often a continuous backup stores a mark while nothing changes.
+    pub backup_idle_interval: Duration,
+    /// The file with the key that a continuous backup adopts if it is started without one.
+    pub backup_key_file: Option<String>,
     /// The approximate size limit of one append message. It always carries at least one entry, however large.
     pub append_bytes_max: usize,
     /// The size of the pieces into which a large operation is split. At least 1.
@@ -578,6 +544,8 @@ impl Default for Config {
             log_segments_max: 4,
             log_cache_bytes: 4 << 20,
             backup_backlog_bytes: 128 << 20,
+            backup_idle_interval: Duration::from_secs(60),
+            backup_key_file: None,
             append_bytes_max: 1 << 20,
             piece_bytes: 256 << 10,
             snapshot_chunk_bytes: 256 << 10,

@@ -8,7 +8,7 @@
 //!
 //! A write travels through:
 //!
-//! 1. [`api`]: the driver's inputs and effects, and the configuration.
+//! 1. [`api`]: the driver's inputs and effects (`archive` has those of backups), and the configuration.
 //! 2. [`environment`]: `Env` itself.
 //! 3. [`request`]: a request to a Raft group, and the waiter that gets its outcome.
 //! 4. [`wire`] and [`peer`]: the messages to other nodes, and the links that carry them.
@@ -20,6 +20,7 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
+mod archive;
 pub mod clock;
 pub mod environment;
 pub mod events;

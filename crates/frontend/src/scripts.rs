@@ -5,7 +5,8 @@ use crate::frontend::Frontend;
 use base::Time;
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
-use catalog::state::scripts::RestorePolicy;
+use catalog::jobs::{JobChange, JobSpec};
+use catalog::state::scripts::{LibraryRecord, RestorePolicy};
 use env::Io;
 use env::api::Effect;
 use env::request::{ConnectionId, ReplyTicket};
@@ -31,12 +32,25 @@ pub(crate) struct ScriptLoads {
 #[derive(Debug)]
 struct PendingLoad {
     ticket: ReplyTicket,
-    /// How to treat libraries that already exist.
-    policy: RestorePolicy,
-    /// Whether the reply is the library's name instead of OK.
-    replies_name: bool,
+    purpose: Purpose,
     since: Time,
     killed: Arc<AtomicBool>,
+}
+
+/// What becomes of a source that is valid.
+#[derive(Debug)]
+pub(crate) enum Purpose {
+    /// It is stored as a script.
+    Script,
+    /// It is stored as libraries.
+    Libraries {
+        /// How to treat those that already exist.
+        policy: RestorePolicy,
+        /// Whether the reply is the library's name instead of OK.
+        replies_name: bool,
+    },
+    /// It is the library of this job alone.
+    Job { name: String, spec: Box<JobSpec> },
 }
 
 impl Frontend<'_> {
@@ -73,29 +87,18 @@ impl Frontend<'_> {
 
     /// Submits a script for validation, for SCRIPT LOAD.
     pub(crate) fn check_script(&mut self, connection: ConnectionId, text: Bytes) {
-        self.begin_script_load(connection, RestorePolicy::Replace, false, |id| Work::Check {
-            id,
-            text,
-            result: None,
-        });
+        self.begin_script_load(connection, Purpose::Script, |id| Work::Check { id, text, result: None });
     }
 
-    /// Submits libraries for validation, for FUNCTION LOAD and RESTORE.
-    pub(crate) fn load_libraries(
-        &mut self,
-        connection: ConnectionId,
-        texts: Vec<Bytes>,
-        policy: RestorePolicy,
-        replies_name: bool,
-    ) {
-        self.begin_script_load(connection, policy, replies_name, |id| Work::Load { id, texts, result: None });
+    /// Submits libraries for validation, for FUNCTION LOAD and RESTORE, and JOB START.
+    pub(crate) fn load_libraries(&mut self, connection: ConnectionId, texts: Vec<Bytes>, purpose: Purpose) {
+        self.begin_script_load(connection, purpose, |id| Work::Load { id, texts, result: None });
     }
 
     fn begin_script_load(
         &mut self,
         connection: ConnectionId,
-        policy: RestorePolicy,
-        replies_name: bool,
+        purpose: Purpose,
         work: impl FnOnce(u64) -> Work,
     ) {
         let ticket = self.connections.ticket(connection, None);
@@ -103,8 +106,7 @@ impl Frontend<'_> {
         self.connections.suspend(connection);
         self.state.script_loads.last_id += 1;
         let task = ScriptTask { work: work(self.state.script_loads.last_id), killed: Arc::default() };
-        let load =
-            PendingLoad { ticket, policy, replies_name, since: self.env.now(), killed: task.kill_flag() };
+        let load = PendingLoad { ticket, purpose, since: self.env.now(), killed: task.kill_flag() };
         self.state.script_loads.pending.insert(self.state.script_loads.last_id, load);
         self.env.emit(Effect::ScriptTask(Box::new(task)));
     }
@@ -132,16 +134,22 @@ impl Frontend<'_> {
         let Some(load) = self.state.script_loads.pending.remove(&id) else { return };
         match result {
             Some(Ok(libraries)) => {
-                let name = libraries.first().map(|(library, _)| library.name.clone()).unwrap_or_default();
-                let libraries = libraries.into_iter().map(|(library, code)| (library, code).into()).collect();
+                let mut libraries: Vec<LibraryRecord> = libraries.into_iter().map(Into::into).collect();
                 let mut reply = Vec::new();
-                resp::Writer::new(&mut reply, resp::Protocol::Resp2).text(&name);
-                let reply = load.replies_name.then(|| reply.into());
-                self.change_catalog_for(
-                    load.ticket,
-                    &CatalogCommand::PutLibraries { libraries, policy: load.policy },
-                    reply,
-                );
+                resp::Writer::new(&mut reply, resp::Protocol::Resp2)
+                    .text(libraries.first().map_or("", |library| &library.name));
+                let (command, reply) = match load.purpose {
+                    Purpose::Libraries { policy, replies_name } => (
+                        CatalogCommand::PutLibraries { libraries, policy },
+                        replies_name.then(|| reply.into()),
+                    ),
+                    Purpose::Job { name, spec } => {
+                        let (gateway, library) = (self.env.me(), libraries.pop().map(Box::new));
+                        (CatalogCommand::Job(JobChange::Start { name, spec, gateway, library }), None)
+                    }
+                    Purpose::Script => return,
+                };
+                self.change_catalog_for(load.ticket, &command, reply);
             }
             Some(Err(error)) => {
                 self.connections.reply(load.ticket, format!("-{}\r\n", one_line(&error)).as_bytes())

@@ -222,6 +222,12 @@ impl Keyspace {
         entry.is_some_and(|entry| !entry.record.is_live(now))
     }
 
+    /// Whether a key is stored, even if it has expired.
+    pub fn contains(&self, id: DatabaseId, key: &[u8]) -> bool {
+        self.store(id)
+            .is_some_and(|index| self.stores[index].table.get(self.placement.of(key), key).is_some())
+    }
+
     /// Records events of these classes, and no others, for `take_events`.
     pub fn listen(&mut self, classes: EventClasses) {
         self.listening = classes;

@@ -130,6 +130,12 @@ impl Node {
         self.backups.pending_marks()
     }
 
+    /// The newest time that the catalog calls restorable, for checkers. Only its leader knows the latest.
+    pub fn restorable_at(&self) -> Option<UnixMillis> {
+        let catalog = self.raft.catalog().filter(|_| self.raft.is_serving(GroupId::META))?;
+        catalog.backup()?.progress.restorable_at
+    }
+
     /// Whether any request is being traced on this node.
     pub fn is_tracing(&self) -> bool {
         self.env.tracer().is_on()

@@ -20,6 +20,7 @@ impl Node {
             self.tick_cluster_version();
             self.tick_formation();
             self.tick_zone();
+            self.tick_drain_record();
             self.tick_primary();
             self.tick_rebuilds();
         }

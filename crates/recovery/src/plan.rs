@@ -41,6 +41,8 @@ impl Options {
 pub struct Plan {
     /// The old cluster's catalog, with the adopted databases.
     pub catalog: Catalog,
+    /// The node whose directory and addresses the new one takes.
+    pub survivor: NodeId,
     /// The replica that it comes from. Without a readable one, it is that of a new cluster.
     pub meta: Option<ReplicaReport>,
     /// The chosen replica of every shard; `None` if none survives.
@@ -128,6 +130,7 @@ impl<D: Disk> Survivors<D> {
         let mut plan = Plan {
             shards: catalog.slots().groups().into_iter().map(|shard| (shard, None)).collect(),
             catalog,
+            survivor: self.nodes[0].id,
             meta,
             local_groups: Vec::new(),
             available_from: None,

@@ -37,7 +37,7 @@ impl<D: Disk> Survivors<D> {
         let floor = revision_floor(reports().map(|report| report.revision).max().unwrap_or(0), now);
         let local = plan.local_groups.iter().flat_map(|own| plan.local_databases(own.node)).collect();
         let mut catalog = plan.catalog.clone();
-        let node = catalog.recover(cluster, self.nodes[0].id, &local);
+        let node = catalog.recover(cluster, plan.survivor, &local);
         for (group, replica) in catalog.replicas_on(node) {
             let mut machine = match group.is_meta() {
                 true => StateMachine::new(State::Catalog(Box::new(catalog.clone()))),

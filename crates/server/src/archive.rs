@@ -1,9 +1,13 @@
 //! Where backups are stored.
 //!
 //! The node decides what a backup holds (the crate `backup`). This side only stores objects: `envelope`
-//! compresses and encrypts them, and `store` puts them into a directory or a bucket (`s3`). `driver` does
+//! compresses and encrypts them, and `store` puts them into a `directory` or a bucket (`s3`). `driver` does
 //! that for a node's continuous backup; the subcommands use the store directly.
 
+/// The credentials of a file.
+mod credentials;
+/// A directory of backups.
+mod directory;
 /// Executes a node's requests to the store.
 pub(crate) mod driver;
 /// Compression, encryption and checksums.

@@ -167,6 +167,7 @@ pub(crate) async fn watch_membership(engine: Rc<Engine<Node>>, settings: Setting
     engine.links().address.replace(settings.node.addresses.peer.clone());
     for hint in settings.member_hints() {
         spawn_local(discovery::probe(engine.clone(), hint.clone()));
+        spawn_local(discovery::invite(engine.clone(), hint.clone()));
     }
     if settings.node.guesses_address {
         spawn_local(discovery::watch_own_address(engine.clone()));

@@ -231,6 +231,12 @@ impl Options {
             seeds: Seeds { members: Some(initial_members.len()).filter(|count| *count > 1), ..self.seeds()? },
             initial_members,
             zone: zone.map(String::from),
+            // It is read when a backup needs it: a node must start without its backup.
+            backup_key_file: self
+                .backup_key_file
+                .clone()
+                .map(files::path)
+                .map(|path| std::path::absolute(&path).unwrap_or(path).to_string_lossy().into_owned()),
             hold_cluster_version: self.cluster_version_hold.is_some_and(|choice| choice.0),
             ..node::Config::default()
         })

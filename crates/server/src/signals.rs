@@ -1,4 +1,7 @@
 //! SIGTERM, SIGINT and SIGHUP, which stop a node, a demo or an import.
+//!
+//! SIGHUP does so only in a terminal, which it reports closed. Elsewhere it is meant as a reload, and a
+//! supervisor wouldn't restart a process that has exited with 0.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -8,6 +11,7 @@ pub struct Signals {
     interrupt: Signal,
     /// SIGHUP; `None` if the process was started with it ignored (`nohup`).
     hangup: Option<Signal>,
+    has_terminal: bool,
 }
 
 impl Signals {
@@ -19,16 +23,22 @@ impl Signals {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
             hangup: (!ignores_hangup()).then(|| listen(SignalKind::hangup())).transpose()?,
+            has_terminal: std::fs::File::open("/dev/tty").is_ok(),
         })
     }
 
     /// Waits for one of them.
     pub async fn next(&mut self) {
         let hangup = async {
-            match &mut self.hangup {
-                Some(signal) => signal.recv().await,
-                None => std::future::pending().await,
+            while let Some(signal) = &mut self.hangup
+                && signal.recv().await.is_some()
+            {
+                if self.has_terminal {
+                    return;
+                }
+                tracing::info!("SIGHUP is ignored: TLS files are reloaded by themselves, and SIGTERM stops");
             }
+            std::future::pending().await
         };
         tokio::select! {
             _ = self.terminate.recv() => {}

@@ -45,6 +45,10 @@ pub struct TlsSettings {
     pub key_file: PathBuf,
     /// The CAs of peers and clients.
     pub ca_file: PathBuf,
+    /// The certificate that it shows to peers and its key, if that is another.
+    pub peer_identity: Option<(PathBuf, PathBuf)>,
+    /// The CAs of peers, if those are others.
+    pub peer_ca_file: Option<PathBuf>,
     /// Whether plain connections are allowed.
     pub mode: Mode,
     /// Whether clients need a certificate.
@@ -78,7 +82,7 @@ impl NodeTls {
         &self.settings
     }
 
-    /// When the certificate in use, or one that it depends on, expires; in Unix seconds.
+    /// When a certificate in use, or one that it depends on, expires; in Unix seconds.
     pub fn expiry_s(&self) -> u64 {
         self.configs().validity.not_after_s
     }
@@ -122,10 +126,15 @@ impl std::fmt::Debug for NodeTls {
 
 impl TlsSettings {
     fn read_files(&self) -> Result<configs::Files, String> {
+        let read_peer = |(cert, key): &(PathBuf, PathBuf)| {
+            Ok::<_, String>((PemFile::read("peer certificate", cert)?, PemFile::read("peer key", key)?))
+        };
         Ok(configs::Files {
             cert: PemFile::read("certificate", &self.cert_file)?,
             key: PemFile::read("key", &self.key_file)?,
             ca: PemFile::read("CA", &self.ca_file)?,
+            peer_identity: self.peer_identity.as_ref().map(read_peer).transpose()?,
+            peer_ca: self.peer_ca_file.as_ref().map(|ca| PemFile::read("peer CA", ca)).transpose()?,
         })
     }
 }

@@ -62,4 +62,8 @@ pub struct Bugs {
     pub barrier_pauses_nothing: bool,
     /// A backup's mark counts every transaction that one shard has prepared as committed.
     pub mark_commits_all_prepared: bool,
+    /// A continuous backup doesn't check that its objects are still stored.
+    pub backup_skips_audits: bool,
+    /// A continuous backup takes a cluster for idle although its keys have changed.
+    pub backup_misses_changes: bool,
 }

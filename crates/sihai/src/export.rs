@@ -11,10 +11,13 @@ mod offline;
 use self::arguments::Export;
 use self::destination::Destination;
 use crate::Exit;
+use crate::gateways::Gateways;
 use crate::origin::{FullSync, Origin};
 use crate::progress::Progress;
+use crate::restart::with_restarts;
 use client::connection::Connection;
 use client::human::{bytes, duration, keys};
+use client::retry::Failure;
 use client::uninterrupted::Uninterrupted;
 use keyspace::rdb::VERSION_FIELD_EXPIRY;
 use keyspace::rdb::file::{Item, Reader};
@@ -56,9 +59,18 @@ pub fn run(arguments: &Export) -> Result<Exit, String> {
         version: arguments.rdb_version,
     };
     let mut progress = Progress::new(0, None);
-    let mut source = request_file(&origin)?;
-    let copied = copy(&mut source, &mut destination, &mut progress);
-    progress.end();
+    // A wrong address or password doesn't pass.
+    let mut first = Some(connect(&origin)?);
+    let copied = with_restarts(&Gateways::of_cluster(&origin.address, &origin.credentials), |address| {
+        let origin = Origin { address: address.into(), ..origin.clone() };
+        let mut source = request_file(&origin, first.take().map_or_else(|| connect(&origin), Ok)?)?;
+        let copied = copy(&mut source, &mut destination, &mut progress);
+        progress.end();
+        match copied {
+            Err(Failure::Transient(why)) if !destination.rewind() => Err(Failure::Permanent(why)),
+            copied => copied,
+        }
+    });
     let contents = copied
         .and_then(|contents| destination.finish().map(|()| contents))
         .map_err(|why| format!("{why}. {}", destination.after_failure()))?;
@@ -74,8 +86,7 @@ pub fn run(arguments: &Export) -> Result<Exit, String> {
 }
 
 /// Requests the file and waits until it starts, which takes as long as the shards need for their snapshots.
-fn request_file(origin: &Origin) -> Result<FullSync, String> {
-    let connection = connect(origin)?;
+fn request_file(origin: &Origin, connection: Connection) -> Result<FullSync, Failure> {
     let (began, (waiting, ended)) = (Instant::now(), channel::<()>());
     std::thread::scope(|scope| {
         scope.spawn(move || {
@@ -90,18 +101,10 @@ fn request_file(origin: &Origin) -> Result<FullSync, String> {
 }
 
 /// Like [`Origin::connect`], but its errors don't name the flags of `import`.
-fn connect(origin: &Origin) -> Result<Connection, String> {
-    let address = &origin.address;
-    let mut connection = Connection::to_node(address, &origin.credentials, TIMEOUT)?;
-    let pong =
-        connection.call(&[b"PING"]).map_err(|error| format!("the connection to {address} broke: {error}"))?;
-    match pong.error() {
-        Some(error) if error.starts_with("NOAUTH") => {
-            Err(format!("{address} wants a password: --password-file FILE, or SIHAI_AUTH in the environment"))
-        }
-        Some(error) => Err(format!("{address} answers: {error}")),
-        None => Ok(connection),
-    }
+fn connect(origin: &Origin) -> Result<Connection, Failure> {
+    let connection = Connection::to_node(&origin.address, &origin.credentials, TIMEOUT);
+    let mut connection = connection.map_err(Failure::Transient)?;
+    connection.execute(&[b"PING"]).map(|_| connection)
 }
 
 /// Copies a file, and parses it on the way.
@@ -109,18 +112,18 @@ fn copy(
     source: &mut impl Read,
     destination: &mut Destination,
     progress: &mut Progress,
-) -> Result<Contents, String> {
+) -> Result<Contents, Failure> {
     let mut reader = Reader::new();
     let mut chunk = vec![0; CHUNK_BYTES];
     let mut contents = Contents::default();
     loop {
         let count = Uninterrupted(&mut *source).read(&mut chunk).map_err(|error| {
-            format!(
+            Failure::Transient(format!(
                 "the node ended the file too early, at byte {} ({error}); its log says why",
                 contents.bytes
-            )
+            ))
         })?;
-        destination.write(&chunk[..count])?;
+        destination.write(&chunk[..count]).map_err(Failure::Permanent)?;
         contents.header.extend(chunk[..count].iter().take(HEADER_BYTES - contents.header.len()));
         contents.bytes += count as u64;
         if count == 0 {
@@ -137,10 +140,10 @@ fn copy(
                 Ok(Some(_)) => {}
                 Ok(None) => break,
                 Err(error) => {
-                    return Err(format!(
+                    return Err(Failure::Permanent(format!(
                         "the received data can't be parsed after byte {}: {error}",
                         reader.position()
-                    ));
+                    )));
                 }
             }
         }

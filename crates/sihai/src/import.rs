@@ -74,6 +74,7 @@ impl DbMapping {
 pub fn run(arguments: &Import) -> Result<Exit, String> {
     let target = Target {
         address: arguments.asked.addr.clone(),
+        gateways: None,
         credentials: arguments.asked.credentials()?,
         existing: match (arguments.replace, arguments.skip_existing) {
             (true, _) => Existing::Replace,

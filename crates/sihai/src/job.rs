@@ -5,6 +5,7 @@ mod render;
 
 use crate::Exit;
 use crate::cli::NodeArgs;
+use crate::gateways::Gateways;
 use arguments::{Job, Named, Run};
 use client::connection::{Connection, Credentials};
 use client::retry::{Failure, RETRY_TIMEOUT, retry};
@@ -47,14 +48,26 @@ fn control(subcommand: &str, Named { name, asked }: &Named, outcome: &str) -> Re
 }
 
 fn start(run: &Run) -> Result<Exit, String> {
+    run.check_words()?;
     let (library, name) = (read_library(&run.file)?, run.name());
     let mut session = Session::open(&run.asked)?;
     session.database = Some(run.db.clone());
     session.connection = None;
-    session.retry(&[b"FUNCTION", b"LOAD", b"REPLACE", library.as_bytes()])?;
+    if !run.is_dry_run() {
+        session.retry(&[b"FUNCTION", b"LOAD", b"REPLACE", library.as_bytes()])?;
+    }
     let known = session.status(&name).ok();
-    let args = run.start_command();
-    session.retry(&args.iter().map(String::as_bytes).collect::<Vec<_>>())?;
+    let start = |session: &mut Session, library| {
+        session.retry(&run.start_command(library).iter().map(String::as_bytes).collect::<Vec<_>>())
+    };
+    match start(&mut session, Some(&library[..]).filter(|_| run.is_dry_run())) {
+        // Before cluster version 17, a job can only use a loaded library.
+        Err(error) if run.is_dry_run() && error.contains("LIBRARY") => {
+            session.load_unless_other(&library)?;
+            start(&mut session, None)
+        }
+        started => started,
+    }?;
     match known {
         Some(known) => eprintln!(
             "Job '{name}' exists already and is {}, so nothing new was started. To run it again, use --name, or \
@@ -83,7 +96,7 @@ fn read_library(path: &Path) -> Result<String, String> {
 
 /// A connection that is opened again when it has broken.
 struct Session {
-    address: String,
+    gateways: Gateways,
     credentials: Credentials,
     database: Option<String>,
     connection: Option<Connection>,
@@ -92,7 +105,7 @@ struct Session {
 impl Session {
     fn open(asked: &NodeArgs) -> Result<Self, String> {
         let mut session = Self {
-            address: asked.addr.clone(),
+            gateways: Gateways::only(&asked.addr),
             credentials: asked.credentials()?,
             database: None,
             connection: None,
@@ -102,8 +115,8 @@ impl Session {
     }
 
     fn connect(&self) -> Result<Connection, Failure> {
-        let mut connection =
-            Connection::to_node(&self.address, &self.credentials, TIMEOUT).map_err(Failure::Transient)?;
+        let mut connection = Connection::to_node(self.gateways.current(), &self.credentials, TIMEOUT)
+            .map_err(Failure::Transient)?;
         connection.execute(&[b"HELLO", b"3"])?;
         if let Some(database) = self.database.as_ref().filter(|database| *database != "0") {
             connection.execute(&[b"SELECT", database.as_bytes()])?;
@@ -124,7 +137,10 @@ impl Session {
     fn retry(&mut self, args: &[&[u8]]) -> Result<Frame, String> {
         let mut has_warned = false;
         retry(|_| {
-            let reply = self.call(args);
+            let (address, reply) = (self.gateways.current().to_string(), self.call(args));
+            if matches!(reply, Err(Failure::Transient(_))) {
+                self.gateways.pass_over(&address);
+            }
             if let Err(Failure::Transient(message)) = &reply
                 && !std::mem::replace(&mut has_warned, true)
             {
@@ -135,6 +151,20 @@ impl Session {
         })
     }
 
+    /// Loads a library, and fails if another of its name is loaded.
+    fn load_unless_other(&mut self, library: &str) -> Result<(), String> {
+        let loaded = self.retry(&[b"FUNCTION", b"LIST", b"WITHCODE"])?;
+        let has_code = |loaded: &Frame| matches!(loaded, Frame::Map(fields) if fields.iter().any(|(_, it)| it.as_bytes() == Some(library.as_bytes())));
+        if loaded.elements().unwrap_or_default().iter().any(has_code) {
+            return Ok(());
+        }
+        self.retry(&[b"FUNCTION", b"LOAD", library.as_bytes()]).map(drop).map_err(|error| {
+            format!(
+                "{error}. A dry run replaces no library: rename this one, or finish the cluster's upgrade"
+            )
+        })
+    }
+
     fn status(&mut self, name: &str) -> Result<Status, String> {
         self.retry(&[b"JOB", b"STATUS", name.as_bytes()]).map(Status)
     }
@@ -142,6 +172,7 @@ impl Session {
     /// Shows the progress until the job stops, and prints its result.
     fn follow(&mut self, name: &str) -> Result<Exit, String> {
         let mut bar = ProgressBar::new();
+        self.gateways = Gateways::of_cluster(self.gateways.current(), &self.credentials);
         let status = loop {
             self.retry(&[b"JOB", b"WAIT", name.as_bytes(), WAIT_SECONDS])?;
             let status = self.status(name)?;

@@ -22,6 +22,8 @@ mod dispatch;
 mod exit;
 /// `sihai export`: writes a cluster's data as an RDB file.
 mod export;
+/// The nodes that long work may go through.
+pub mod gateways;
 /// `sihai import`: loads a Redis file or copies a running Redis.
 mod import;
 /// `sihai job`.
@@ -38,6 +40,8 @@ mod progress;
 mod query;
 /// `sihai recover`: makes a new cluster of what is left of one.
 mod recover;
+/// Repeats a backup or an export that a failure has interrupted.
+mod restart;
 /// `sihai restore`: writes a backup into a cluster.
 mod restore;
 /// `sihai status`: reports cluster health.

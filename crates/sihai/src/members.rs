@@ -5,6 +5,7 @@ use crate::query::{call, fetch_leaders_view, fetch_peer_reports, fetch_report, l
 use clap::{Args, Subcommand};
 use client::connection::{Connection, Credentials};
 use client::human::{duration, printable};
+use client::retry::Failure;
 use status::json::{Group, Node, Report};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -13,6 +14,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval at which unchanged progress is printed again.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than a node's `request-timeout`, so that its own error arrives first.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The subcommands of `sihai node`.
 #[derive(Debug, Subcommand)]
@@ -97,19 +100,12 @@ fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -
             group.name
         ));
     }
-    let mut connection = Connection::to_node(address, credentials, CONNECT_TIMEOUT)?;
-    // SHUTDOWN replies only if it fails.
-    connection
-        .send(b"SHUTDOWN\r\nPING\r\n")
-        .map_err(|error| format!("the connection to {address} broke: {error}"))?;
-    if let Some(error) = connection.receive().ok().as_ref().and_then(|reply| reply.error()) {
-        return Err(format!("{address} answers: {error}"));
-    }
-    drop(connection);
+    request_stop(address, credentials, force)?;
     wait.follow(|| match fetch_report(address, credentials) {
         // A supervisor has restarted it already.
         Ok(report) if !report.draining && report.uptime_ms < there.uptime_ms => None,
         Ok(report) => Some(match member(&report, id).map_or(0, |node| node.leads) {
+            _ if !report.draining => format!("node {id} hasn't begun to drain"),
             0 => format!("node {id} leads nothing, and waits for its clients to move"),
             leads => format!("node {id} hands over {leads} leaderships"),
         }),
@@ -119,6 +115,22 @@ fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -
     })?;
     println!("Node {id} is drained and has stopped. It is still a member.");
     Ok(())
+}
+
+/// Tells a node to stop. The check before it can't see another drain that begins at the same time, so the node
+/// also asks the catalog, unless forced.
+fn request_stop(address: &str, credentials: &Credentials, force: bool) -> Result<(), String> {
+    let mut connection = Connection::to_node(address, credentials, STOP_TIMEOUT)?;
+    // SHUTDOWN replies only if it fails.
+    let request = if force { "SHUTDOWN\r\nPING\r\n" } else { "SHUTDOWN SAFE\r\nPING\r\n" };
+    connection.send(request.as_bytes()).map_err(|error| Failure::broken(address, &error))?;
+    match connection.receive().ok().as_ref().and_then(|reply| reply.error()) {
+        Some(error) if error.contains("keeps running") => {
+            Err(format!("{}. --force stops it anyway", error.trim_start_matches("ERR ")))
+        }
+        Some(error) => Err(format!("{address} answers: {error}")),
+        None => Ok(()),
+    }
 }
 
 fn remove(id: u32, force: bool, wait: &Wait, credentials: &Credentials) -> Result<(), String> {

@@ -1,6 +1,7 @@
 //! The replication handshake: requests a full sync from a running Redis, as a new replica does.
 
 use client::connection::{Connection, Credentials};
+use client::retry::{ErrorKind, Failure};
 use client::tls::{Connector, ConnectorOptions};
 use client::url::Url;
 use std::io::{self, Read};
@@ -12,6 +13,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const OFFSET_TIMEOUT: Duration = Duration::from_secs(5);
 /// The newest Valkey whose format is read.
 const VALKEY_VERSION: &[u8] = b"9.1.0";
+/// Phrases of the errors with which a Sihai node refuses a full sync while its replicas move or catch up.
+const PASSING_CAUSES: [&str; 3] = ["; retry", "has no replica of", "its snapshot was replaced"];
 /// The length of the end mark of a transfer whose length isn't announced.
 pub(crate) const END_MARK_BYTES: usize = 40;
 /// The read size while searching for that mark.
@@ -45,7 +48,7 @@ impl Origin {
 
     /// The error message for a broken connection.
     pub fn connection_error(&self, error: &io::Error) -> String {
-        format!("the connection to {} broke: {error}", self.address)
+        Failure::broken(&self.address, error).into()
     }
 
     /// An authenticated connection.
@@ -81,9 +84,9 @@ impl Origin {
 
     /// Requests a full sync on a connection from [`Origin::connect`]. With `follow`, the replication stream
     /// comes after it.
-    pub fn sync(&self, mut connection: Connection, follow: bool) -> Result<FullSync, String> {
+    pub fn sync(&self, mut connection: Connection, follow: bool) -> Result<FullSync, Failure> {
         let address = &self.address;
-        let broke = |error: io::Error| self.connection_error(&error);
+        let broke = |error: io::Error| Failure::broken(address, &error);
         // An older Redis may reject some of these, which is harmless.
         connection.call(&[b"REPLCONF", b"listening-port", b"0"]).map_err(broke)?;
         connection.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).map_err(broke)?;
@@ -99,7 +102,7 @@ impl Origin {
             let version = version.to_string();
             let reply = connection.call(&[b"REPLCONF", b"rdb-version", version.as_bytes()]).map_err(broke)?;
             if let Some(error) = reply.error() {
-                return Err(format!("{address} answers: {error}"));
+                return Err(Failure::answered(address, &error));
             }
         }
         let mut request = Vec::new();
@@ -115,7 +118,10 @@ impl Origin {
                 }
                 false => "",
             };
-            return Err(format!("{address} gives no copy of its data: {reply_text}{advice}"));
+            let message = format!("{address} gives no copy of its data: {reply_text}{advice}");
+            let may_pass = ErrorKind::of(reply_text) != ErrorKind::Rejected
+                || PASSING_CAUSES.iter().any(|cause| reply_text.contains(cause));
+            return Err(if may_pass { Failure::Transient(message) } else { Failure::Permanent(message) });
         };
         let (replid, offset) = position.split_once(' ').unwrap_or((position, ""));
         let (replid, offset) = (replid.to_string(), offset.parse().unwrap_or(0));
@@ -125,7 +131,11 @@ impl Origin {
                 Extent::UntilMark(mark.as_bytes()[4..].to_vec())
             }
             Some(count) if count.parse::<u64>().is_ok() => Extent::Bytes(count.parse().unwrap_or(0)),
-            _ => return Err(format!("{address} announces its data in a way that isn't known: {line}")),
+            _ => {
+                return Err(Failure::Permanent(format!(
+                    "{address} announces its data in a way that isn't known: {line}"
+                )));
+            }
         };
         Ok(FullSync { connection, extent, replid, offset, taken: 0, lookahead: Vec::new(), ended: false })
     }

@@ -33,7 +33,7 @@ pub fn run(arguments: &Recover) -> Result<(), String> {
         if install::is_pending(dirs) {
             let _locks = lock(dirs)?;
             println!("An earlier recovery was interrupted after it had written everything; finishing it.");
-            println!("{}", report::next_steps(&install::finish(dirs)?));
+            println!("{}", report::next_steps(&install::finish(dirs)?, None));
             return Ok(());
         }
     }
@@ -50,7 +50,8 @@ pub fn run(arguments: &Recover) -> Result<(), String> {
         format!("{why}\nThe node's files are as they were.")
     })?;
     let kept = install::commit(dirs, &text).and_then(|()| install::finish(dirs))?;
-    println!("This is node {node} of the new cluster {cluster:032x} now. {}", report::next_steps(&kept));
+    let steps = report::next_steps(&kept, Some(&plan));
+    println!("This is node {node} of the new cluster {cluster:032x} now. {steps}");
     Ok(())
 }
 

@@ -60,7 +60,7 @@ fn render(mut report: Report, peers: &PeerReports) -> String {
     text += &zones(report);
     text += &available(report);
     if let Some(backup) = &report.backup {
-        let _ = writeln!(text, "{}", crate::backup::describe(backup));
+        text += &crate::backup::describe(backup);
     }
     let mut seen: Vec<&Report> = peers.reports.iter().chain([report]).collect();
     seen.sort_by_key(|report| report.node);

@@ -140,6 +140,8 @@ pub fn settings(seed: u64) -> Settings {
         delta_lifetime_max: base::Duration::from_secs(1 + seed % 5),
         // Small enough that an outage of the store leaves a gap in the log.
         backup_backlog_bytes: if seed % 3 == 1 { 24 << 10 } else { Config::default().backup_backlog_bytes },
+        // Short, or a run would end before an idle cluster's next mark is stored.
+        backup_idle_interval: base::Duration::from_secs(5),
         version: "simulated",
         ..Config::default()
     };

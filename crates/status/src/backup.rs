@@ -2,7 +2,7 @@
 
 use crate::info::one_line;
 use base::UnixMillis;
-use catalog::backup::{ContinuousBackup, LAG_MS_MAX};
+use catalog::backup::{BackupPlan, ContinuousBackup, LAG_MS_MAX, StoppedBackup};
 use serde::{Deserialize, Serialize};
 
 /// The continuous backup.
@@ -20,6 +20,79 @@ pub struct BackupStatus {
     pub behind: bool,
     /// The last failure, until something succeeds.
     pub error: Option<String>,
+    /// Its settings. Release 0.2.0 doesn't report them, nor the following.
+    #[serde(default)]
+    pub settings: Option<BackupSettings>,
+    /// The faults that don't make it fall behind, as sentences.
+    #[serde(default)]
+    pub problems: Vec<String>,
+    /// The last time that stored objects were found missing.
+    #[serde(default)]
+    pub loss: Option<Loss>,
+}
+
+/// The settings of a continuous backup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupSettings {
+    /// Whether it is encrypted.
+    pub encrypted: bool,
+    /// The time between two full backups.
+    pub full_every_ms: u64,
+    /// How far back it can be restored; `None` is forever.
+    pub keep_ms: Option<u64>,
+}
+
+/// A loss of stored objects, after which a new series began.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Loss {
+    /// When it was found, in Unix milliseconds.
+    pub at_ms: u64,
+    /// What was missing.
+    pub cause: String,
+}
+
+/// The last continuous backup, while none is running.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoppedBackupStatus {
+    /// Its location.
+    pub url: String,
+    /// Its settings.
+    pub settings: BackupSettings,
+    /// Whether a recovery has stopped it, and no operator has confirmed that.
+    pub by_recovery: bool,
+}
+
+impl BackupSettings {
+    /// The value of a plan's `keep_ms` that stands for forever.
+    pub const FOREVER_MS: u64 = i64::MAX as u64;
+
+    /// Those of a plan.
+    pub fn of(plan: &BackupPlan) -> Self {
+        let keep_ms = Some(plan.keep_ms).filter(|keep_ms| *keep_ms < Self::FOREVER_MS);
+        Self { encrypted: plan.location.is_encrypted(), full_every_ms: plan.full_every_ms, keep_ms }
+    }
+}
+
+impl StoppedBackupStatus {
+    /// Its state.
+    pub fn of(StoppedBackup { plan, is_by_recovery }: &StoppedBackup) -> Self {
+        Self {
+            url: plan.location.url.clone(),
+            settings: BackupSettings::of(plan),
+            by_recovery: *is_by_recovery,
+        }
+    }
+
+    /// A sentence for the operator, if no operator has stopped it.
+    pub fn warning(&self) -> Option<String> {
+        self.by_recovery.then(|| {
+            one_line(&format!(
+                "the recovery has stopped the continuous backup to {}: 'sihai backup start' begins a new one, and \
+                 'sihai backup stop' ends this warning",
+                self.url
+            ))
+        })
+    }
 }
 
 impl BackupStatus {
@@ -27,23 +100,35 @@ impl BackupStatus {
     pub fn of(backup: &ContinuousBackup, now: UnixMillis) -> Self {
         let progress = &backup.progress;
         let lag_ms = progress.restorable_at.unwrap_or(backup.started_at).until(now);
+        let findings = &progress.findings;
+        let retention = findings.retention.iter().map(|cause| format!("old backups aren't deleted: {cause}"));
         Self {
             url: backup.plan.location.url.clone(),
             restorable_ms: progress.restorable_at.map(|at| at.0),
             full_ms: progress.series.as_ref().and_then(|series| series.full_at).map(|at| at.0),
             lag_ms,
-            behind: lag_ms > LAG_MS_MAX,
+            behind: lag_ms > LAG_MS_MAX
+                || progress.restorable_at.is_none() && (progress.error.is_some() || findings.loss.is_some()),
             error: progress.error.clone(),
+            settings: Some(BackupSettings::of(&backup.plan)),
+            problems: retention.chain(findings.problems.iter().cloned()).collect(),
+            loss: findings.loss.clone().map(|(at, cause)| Loss { at_ms: at.0, cause }),
         }
     }
 
-    /// A sentence for the operator, if it is behind. It is the same on all nodes.
-    pub fn warning(&self) -> Option<String> {
+    /// Sentences for the operator. They are the same on all nodes.
+    pub fn warnings(&self) -> Vec<String> {
         let cause = match (&self.error, self.full_ms) {
             (Some(error), _) => error,
+            (None, None) if self.restorable_ms.is_none() && self.loss.is_some() => {
+                "stored objects have gone, so a new full backup is being taken"
+            }
             (None, None) => "a full backup is being taken",
             (None, Some(_)) => "its store is slow, or a shard has no leader",
         };
-        self.behind.then(|| one_line(&format!("the continuous backup to {} is behind: {cause}", self.url)))
+        let behind = self.behind.then(|| format!(" is behind: {cause}"));
+        let problems = self.problems.iter().filter(|problem| !self.behind || *problem != cause);
+        let all = behind.into_iter().chain(problems.map(|problem| format!(": {problem}")));
+        all.map(|what| one_line(&format!("the continuous backup to {}{what}", self.url))).collect()
     }
 }

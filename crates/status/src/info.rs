@@ -330,6 +330,7 @@ fn sihai(fields: &mut Fields, status: &Status, config: &Config) {
     if let Some(backup) = &status.backup {
         fields.field("backup_lag_ms", backup.lag_ms);
         fields.flag("backup_behind", backup.behind);
+        fields.flag("backup_encrypted", backup.settings.is_some_and(|settings| settings.encrypted));
     }
     fields.field("nodes", status.nodes.len());
     fields.field("nodes_linked", status.nodes.iter().filter(|node| node.connected).count());

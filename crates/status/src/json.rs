@@ -5,7 +5,7 @@
 //! `#[serde(default)]`, so that the reports of older nodes can still be read. 128-bit ids are hex strings,
 //! because JavaScript numbers can't hold them. Unknown values are `null`.
 
-use crate::backup::BackupStatus;
+use crate::backup::{BackupStatus, StoppedBackupStatus};
 use crate::format::{
     acknowledged_on_disks, keyspace_bytes, replica_lag, replicas_held, replicas_voting, zones,
 };
@@ -55,6 +55,9 @@ pub struct Report {
     /// The continuous backup, if there is one.
     #[serde(default)]
     pub backup: Option<BackupStatus>,
+    /// The last one, while there is none.
+    #[serde(default)]
+    pub stopped_backup: Option<StoppedBackupStatus>,
     /// The cluster version.
     #[serde(default)]
     pub cluster_version: u32,
@@ -358,6 +361,7 @@ impl Report {
                 .collect(),
             warnings: status.warnings.clone(),
             backup: status.backup.clone(),
+            stopped_backup: status.stopped_backup.clone(),
             cluster_version: status.cluster_version,
             cluster_version_hold: status.cluster_version_hold,
             loading: status.loading,

@@ -2,7 +2,7 @@
 //! `sihai status`, the readiness probe, the metrics and the console all render this one structure, so they
 //! can't disagree.
 
-use crate::backup::BackupStatus;
+use crate::backup::{BackupStatus, StoppedBackupStatus};
 use crate::replication::ReplicationStatus;
 use base::{GroupId, Index, NodeId, ReplicaId, Term, UnixMillis};
 use catalog::member::Addresses;
@@ -57,6 +57,8 @@ pub struct Status {
     pub warnings: Vec<String>,
     /// The continuous backup, if there is one.
     pub backup: Option<BackupStatus>,
+    /// The last one, while there is none.
+    pub stopped_backup: Option<StoppedBackupStatus>,
     /// The peers whose messages this node drops (DEBUG DROP).
     pub dropped_peers: Vec<NodeId>,
     /// The cluster version.

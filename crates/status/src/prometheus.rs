@@ -358,17 +358,38 @@ fn system_metrics(page: &mut Page, status: &Status) {
         let help = "When the TLS certificate or its CA expires; absent without TLS.";
         page.gauge("tls_certificate_expiry_timestamp_seconds", help, expiry_s);
     }
-    if let Some(backup) = &status.backup {
-        let help = "The time since the continuous backup's newest restorable moment; absent without one.";
-        page.gauge("backup_lag_seconds", help, seconds(backup.lag_ms, 3));
-        let help = "Whether a restore would lose more than ten seconds; absent without a continuous backup.";
-        page.gauge("backup_behind", help, u8::from(backup.behind));
-    }
+    backup_metrics(page, status);
     let (user, system) = machine.cpu_us;
     page.family(
         "cpu_seconds_total",
         "counter",
         "Processor time of the process.",
         [(label("mode", "user"), seconds(user, 6)), (label("mode", "system"), seconds(system, 6))],
+    );
+}
+
+fn backup_metrics(page: &mut Page, status: &Status) {
+    // A node without a catalog can't tell.
+    if !status.nodes.is_empty() {
+        let help = "Whether there is a continuous backup.";
+        page.gauge("backup_running", help, u8::from(status.backup.is_some()));
+    }
+    let is_interrupted = status.stopped_backup.as_ref().is_some_and(|stopped| stopped.by_recovery);
+    if let Some(behind) =
+        status.backup.as_ref().map(|backup| backup.behind).or(is_interrupted.then_some(true))
+    {
+        let help = "Whether a restore would lose more than ten seconds; absent without a continuous backup.";
+        page.gauge("backup_behind", help, u8::from(behind));
+    }
+    let Some(backup) = &status.backup else { return };
+    let help = "The time since the continuous backup's newest restorable moment; absent without one.";
+    page.gauge("backup_lag_seconds", help, seconds(backup.lag_ms, 3));
+    let help = "Faults of the continuous backup's retention, full backups and nodes; absent without one.";
+    page.gauge("backup_problems", help, backup.problems.len());
+    let help = "When objects of the continuous backup were last found missing, or 0; absent without one.";
+    page.gauge(
+        "backup_loss_timestamp_seconds",
+        help,
+        backup.loss.as_ref().map_or(0, |loss| loss.at_ms / 1000),
     );
 }

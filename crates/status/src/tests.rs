@@ -64,6 +64,7 @@ fn sample_status() -> Status {
     let catalog = GroupStatus { local: None, ..shard(0, &[], Some(2)) };
     Status {
         backup: None,
+        stopped_backup: None,
         incarnation: 9,
         changes: Vec::new(),
         not_serving: None,
@@ -345,7 +346,7 @@ fn status_json_is_stable() {
     let expected = "{\"version\":\"0.1.0\",\"cluster\":\"00000000000000000000000000000abc\",\"node\":1,\"epoch\":3,\
         \"wall_ms\":1700000000000,\"uptime_ms\":90061500,\"ready\":false,\
         \"not_ready\":[\"node 3 can't be \\\"reached\\\"\"],\"changes\":[],\"draining\":false,\"primary\":1,\"zones\":[],\
-        \"warnings\":[],\"backup\":null,\"cluster_version\":9,\"cluster_version_hold\":false,\
+        \"warnings\":[],\"backup\":null,\"stopped_backup\":null,\"cluster_version\":9,\"cluster_version_hold\":false,\
         \"loading\":false,\"shards\":2,\"copies_wanted\":3,\
         \"copies_held\":1,\"copies_voting\":1,\"acknowledged_on_disks\":1,\
         \"nodes\":[{\"id\":1,\"host\":1,\"me\":true,\"client\":\"10.0.0.1:6379\",\"peer\":\"10.0.0.1:16379\",\

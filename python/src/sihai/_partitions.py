@@ -4,6 +4,7 @@ import json
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any, NamedTuple
+from urllib.parse import unquote, urlsplit
 
 import redis
 from redis.backoff import NoBackoff
@@ -40,6 +41,10 @@ def connect(url: str, address: Address | None = None) -> Any:
     """A client with the URL's credentials and database. It doesn't retry by itself."""
     options: dict[str, Any] = {"socket_connect_timeout": CONNECT_SECONDS, "socket_timeout": REPLY_SECONDS}
     options |= parse_url(url)  # type: ignore[no-untyped-call, unused-ignore]
+    # redis-py drops a path that is no number. It sends `db` with SELECT, which takes a name too.
+    parts = urlsplit(url)
+    if parts.scheme != "unix" and (database := unquote(parts.path).strip("/")):
+        options.setdefault("db", database)
     options |= {"protocol": 2, "decode_responses": False, "retry": Retry(NoBackoff(), 0)}
     if address:
         options |= address._asdict()
@@ -47,7 +52,7 @@ def connect(url: str, address: Address | None = None) -> Any:
 
 
 def partitions(url: str, splits: int = 1) -> list[Partition]:
-    """The partitions of the database at `redis://[user:password@]host:port/number`: `splits` for each shard."""
+    """The partitions of the database at `redis://[user:password@]host:port/database`: `splits` for each shard."""
     if splits < 1:
         raise ValueError(f"splits must be at least 1, not {splits}")
     with connect(url) as client:
@@ -84,7 +89,7 @@ def _slot_ranges(client: Any) -> Any:
     return ranges
 
 
-def _is_sharded(client: Any, database: int) -> bool:
+def _is_sharded(client: Any, database: int | str) -> bool:
     try:
         info = client.execute_command("DATABASE", "INFO", database)
     except redis.exceptions.NoPermissionError:

@@ -152,6 +152,13 @@ impl Access {
         self.unrestricted
     }
 
+    /// Whether the user can log in and change users, and so undo any restriction.
+    pub fn can_administer(&self) -> bool {
+        let args: &[&[u8]] = &[b"acl", b"setuser", b"default"];
+        let has_login = self.user.enabled && (self.user.any_password || !self.user.passwords.is_empty());
+        has_login && command::resolve(args).is_ok_and(|spec| self.check(spec, args).is_ok())
+    }
+
     /// Checks a command. A single selector must allow the command with all its keys and channels.
     pub fn check(&self, spec: &Spec, args: &[&[u8]]) -> Result<(), Denied> {
         if self.unrestricted {

@@ -1,6 +1,7 @@
 //! The encoding of jobs and their changes, as specified in `docs/formats/jobs.md`.
 
 use super::{Control, Counts, Job, JobChange, JobDefinition, JobSpec, KeyFailure, Phase, Report, Verdict};
+use crate::state::scripts::LibraryRecord;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::{Kind, ScanPosition};
 use base::{DatabaseId, GroupId, JobId, NodeId};
@@ -180,11 +181,12 @@ impl Decode for KeyFailure {
 impl Encode for JobChange {
     fn encode(&self, to: &mut Encoder<'_>) {
         match self {
-            JobChange::Start { name, spec, gateway } => {
-                to.u8(1);
+            JobChange::Start { name, spec, gateway, library } => {
+                to.u8(if library.is_some() { 5 } else { 1 });
                 to.str(name);
                 spec.encode(to);
                 gateway.encode(to);
+                library.iter().for_each(|library| library.encode(to));
             }
             JobChange::Control(job, control) => {
                 to.u8(2);
@@ -213,10 +215,11 @@ impl Encode for JobChange {
 impl Decode for JobChange {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         Ok(match from.u8()? {
-            1 => JobChange::Start {
+            kind @ (1 | 5) => JobChange::Start {
                 name: from.string()?,
                 spec: Box::new(JobSpec::decode(from)?),
                 gateway: NodeId::decode(from)?,
+                library: (kind == 5).then(|| LibraryRecord::decode(from)).transpose()?.map(Box::new),
             },
             2 => JobChange::Control(JobId(from.u64()?), Control::decode(from)?),
             3 => {

@@ -72,6 +72,8 @@ impl Catalog {
             CatalogCommand::SetZone { node, zone } => self.set_zone(node, zone),
             CatalogCommand::RebuildReplica { group, dead, on } => self.rebuild_replica(group, dead, on),
             CatalogCommand::MarkAlive { host } => Ok(self.mark_alive(host)),
+            CatalogCommand::BeginDrain { asker, down } => self.begin_drain(asker, &down),
+            CatalogCommand::EndDrain(returned) => Ok(self.end_drain(returned)),
         };
         self.finish_closings();
         self.settle_jobs();
@@ -277,10 +279,11 @@ impl Catalog {
     /// Marks `node` and its host's additional engines as removed. The caller must then call `place`.
     fn mark_removed(&mut self, node: NodeId) {
         self.topology.remove(node);
-        for (_, member) in
+        for (id, member) in
             self.nodes.iter_mut().filter(|(id, member)| **id == node || member.host == Some(node))
         {
             member.state = MemberState::Removed;
+            self.drains.remove(id);
         }
     }
 

@@ -1,8 +1,8 @@
 //! Applies the catalog changes of backups and restores.
 
-use super::{Catalog, setting};
+use super::{Catalog, RELAY_VERSION, setting};
 use crate::acl::{DEFAULT, USERS_MAX, User};
-use crate::backup::{BackupChange, BackupPlan, BackupProgress, ContinuousBackup};
+use crate::backup::{BackupChange, BackupPlan, BackupProgress, ContinuousBackup, StoppedBackup};
 use crate::command::CatalogOutcome;
 use crate::settings::upgrade;
 use base::UnixMillis;
@@ -18,7 +18,12 @@ impl Catalog {
         self.backup.as_deref()
     }
 
-    /// The note of a restore that has begun and not ended.
+    /// The last continuous backup, while none is running.
+    pub fn stopped_backup(&self) -> Option<&StoppedBackup> {
+        self.stopped_backup.as_deref()
+    }
+
+    /// The note of a restore that release 0.2.0 has begun and not ended.
     pub fn restore_note(&self) -> Option<&str> {
         self.setting(setting::RESTORE)
     }
@@ -40,7 +45,7 @@ impl Catalog {
     pub(super) fn change_backup(&mut self, change: BackupChange) -> Result<CatalogOutcome, String> {
         match change {
             BackupChange::Start(plan, at) => self.start_backup(plan, at)?,
-            BackupChange::Stop => _ = self.backup.take().ok_or("no continuous backup is running")?,
+            BackupChange::Stop => self.stop_backup()?,
             BackupChange::Report(plan, progress) => {
                 let backup = self.backup.as_mut().filter(|backup| {
                     backup.plan.id == plan && backup.progress.version.checked_add(1) == Some(progress.version)
@@ -50,6 +55,7 @@ impl Catalog {
             BackupChange::RestoreNote(Some(note)) => _ = self.set(setting::RESTORE.into(), note)?,
             BackupChange::RestoreNote(None) => _ = self.settings.remove(setting::RESTORE),
             BackupChange::RestoreJob(database, job) => self.restore_job(database, *job)?,
+            BackupChange::FailJobs(database) => self.fail_jobs_on(database),
             BackupChange::RestoreAccess(settings, users) => {
                 let mut changed = self.clone();
                 changed.restore_access(settings, users)?;
@@ -73,7 +79,23 @@ impl Catalog {
             None => {
                 let progress = BackupProgress::default();
                 self.backup = Some(Box::new(ContinuousBackup { plan, started_at, progress }));
+                self.stopped_backup = None;
             }
+        }
+        Ok(())
+    }
+
+    fn stop_backup(&mut self) -> Result<(), String> {
+        let plan = match self.backup.take() {
+            Some(running) => running.plan,
+            // The operator confirms what a recovery has done.
+            None => {
+                let stopped = self.stopped_backup.take_if(|stopped| stopped.is_by_recovery);
+                stopped.ok_or("no continuous backup is running")?.plan
+            }
+        };
+        if self.version >= RELAY_VERSION {
+            self.stopped_backup = Some(Box::new(StoppedBackup { plan, is_by_recovery: false }));
         }
         Ok(())
     }

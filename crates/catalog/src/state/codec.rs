@@ -6,7 +6,7 @@
 use super::{Catalog, Member, MemberState, initial_users, setting};
 use crate::acl::User;
 use crate::acl::password::PasswordDigest;
-use crate::backup::ContinuousBackup;
+use crate::backup::{ContinuousBackup, Findings};
 use crate::member::Addresses;
 use crate::state::databases::{Closing, DatabaseRecord, DatabaseState, Holder, Mode, Successor};
 use crate::state::jobs::JobTable;
@@ -19,7 +19,11 @@ use routing::SlotMap;
 use std::collections::BTreeMap;
 
 /// The newest version.
-const FORMAT: u8 = 6;
+const FORMAT: u8 = 7;
+
+/// The version without drains, a stopped backup, and a running one's findings. It is written while there are
+/// none.
+const WITHOUT_DRAINS: u8 = 6;
 
 /// The version without a continuous backup. It is written while there is none.
 const WITHOUT_BACKUP: u8 = 5;
@@ -38,8 +42,11 @@ const WITHOUT_USERS: u8 = 1;
 
 impl Encode for Catalog {
     fn encode(&self, to: &mut Encoder<'_>) {
+        let findings = self.backup.as_ref().map(|backup| &backup.progress.findings);
         let format = match (self.topology.is_empty(), self.jobs.revision()) {
-            _ if self.backup.is_some() => FORMAT,
+            _ if !self.drains.is_empty() || self.stopped_backup.is_some() => FORMAT,
+            _ if findings.is_some_and(|findings| !findings.is_empty()) => FORMAT,
+            _ if self.backup.is_some() => WITHOUT_DRAINS,
             (true, 0) => WITHOUT_JOBS,
             (true, _) => WITHOUT_TOPOLOGY,
             (false, _) => WITHOUT_BACKUP,
@@ -83,7 +90,17 @@ impl Encode for Catalog {
             to.option(Some(&self.jobs).filter(|jobs| jobs.revision() > 0));
             self.topology.encode(to);
         }
-        self.backup.iter().for_each(|backup| backup.encode(to));
+        if format == WITHOUT_DRAINS {
+            self.backup.iter().for_each(|backup| backup.encode(to));
+        } else if format > WITHOUT_DRAINS {
+            to.option(self.backup.as_deref());
+            findings.iter().for_each(|findings| findings.encode(to));
+            to.option(self.stopped_backup.as_deref());
+            encode_map(to, &self.drains, |to, node, incarnation| {
+                node.encode(to);
+                to.u64(*incarnation);
+            });
+        }
     }
 }
 
@@ -117,6 +134,8 @@ impl Decode for Catalog {
             jobs: JobTable::default(),
             topology: Topology::default(),
             backup: None,
+            stopped_backup: None,
+            drains: BTreeMap::new(),
         };
         if format > WITHOUT_USERS {
             catalog.users = decode_map(from, |from| Ok((from.bytes()?, User::decode(from)?)))?;
@@ -133,8 +152,15 @@ impl Decode for Catalog {
             catalog.jobs = from.option()?.unwrap_or_default();
             catalog.topology = Topology::decode(from)?;
         }
-        if format > WITHOUT_BACKUP {
+        if format == WITHOUT_DRAINS {
             catalog.backup = Some(Box::new(ContinuousBackup::decode(from)?));
+        } else if format > WITHOUT_DRAINS {
+            catalog.backup = from.option()?.map(Box::new);
+            if let Some(backup) = &mut catalog.backup {
+                backup.progress.findings = Findings::decode(from)?;
+            }
+            catalog.stopped_backup = from.option()?.map(Box::new);
+            catalog.drains = decode_map(from, |from| Ok((NodeId::decode(from)?, from.u64()?)))?;
         }
         catalog.verify().map_err(DecodeError::Invalid)?;
         Ok(catalog)

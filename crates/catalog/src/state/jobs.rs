@@ -4,6 +4,7 @@
 
 use super::Catalog;
 use super::databases::{Mode, is_available};
+use super::scripts::{RestorePolicy, ScriptStore};
 use crate::command::CatalogOutcome;
 use crate::jobs::{
     ACTIVE_JOBS_MAX, Control, FAILURES_MAX, JOBS_BYTES_MAX, JOBS_MAX, Job, JobChange, JobDefinition, JobSpec,
@@ -165,7 +166,14 @@ impl Catalog {
 
     pub(super) fn change_jobs(&mut self, change: JobChange) -> Result<CatalogOutcome, String> {
         match change {
-            JobChange::Start { name, spec, gateway } => self.start_job(name, *spec, gateway)?,
+            JobChange::Start { name, spec, gateway, library: None } => {
+                self.start_job(name, define_job(&self.scripts, *spec)?, gateway)?
+            }
+            JobChange::Start { name, spec, gateway, library: Some(library) } => {
+                let mut own = ScriptStore::default();
+                own.put(vec![*library], RestorePolicy::Add)?;
+                self.start_job(name, define_job(&own, *spec)?, gateway)?
+            }
             JobChange::Control(id, control) => return self.jobs.control(id, control),
             JobChange::Reports(reports) => {
                 reports.into_iter().for_each(|(id, group, report)| self.jobs.record_report(id, group, report))
@@ -179,8 +187,7 @@ impl Catalog {
         Ok(CatalogOutcome::Done)
     }
 
-    fn start_job(&mut self, name: String, spec: JobSpec, gateway: NodeId) -> Result<(), String> {
-        let definition = self.define_job(spec)?;
+    fn start_job(&mut self, name: String, definition: JobDefinition, gateway: NodeId) -> Result<(), String> {
         if let Some(known) = self.jobs.named(name.as_bytes()) {
             return (*known.definition == definition).then_some(()).ok_or_else(|| {
                 format!(
@@ -261,23 +268,18 @@ impl Catalog {
         Ok(())
     }
 
-    /// Finds the library of a job's functions, and spells their names as it does.
-    fn define_job(&self, mut spec: JobSpec) -> Result<JobDefinition, String> {
-        let find = |name: &str| {
-            self.scripts
-                .function(name)
-                .ok_or_else(|| format!("Function not found: '{}'", name.escape_debug()))
-        };
-        let (library, function) = find(&spec.function)?;
-        spec.function.clone_from(&function.name);
-        for name in spec.combine.iter_mut().chain(&mut spec.merge) {
-            let (other_library, other) = find(name)?;
-            if other_library != library {
-                return Err(format!("'{}' and '{}' aren't in the same library", function.name, other.name));
-            }
-            name.clone_from(&other.name);
+    /// Fails the jobs on a database whose keys a restore replaces: their cursors mean nothing then.
+    pub(super) fn fail_jobs_on(&mut self, database: DatabaseIndex) {
+        let database = self.databases.get(&database).map(|record| record.id);
+        let affected = self.jobs.active().filter(|job| Some(job.definition.spec.database) == database);
+        for (id, phase) in affected.map(|job| (job.id, job.phase)).collect::<Vec<_>>() {
+            let next = match phase {
+                Phase::Running | Phase::Pausing => Phase::Failing,
+                Phase::Paused => Phase::Failed,
+                _ => continue,
+            };
+            self.jobs.interrupt(id, next, "ERR a restore has replaced the keys of its database".into());
         }
-        Ok(JobDefinition { spec, library: library.clone(), flags: function.flags })
     }
 
     /// Completes the stops that all shards have confirmed, and fails the jobs whose data is gone.
@@ -303,6 +305,23 @@ impl Catalog {
             }
         }
     }
+}
+
+/// Finds the library of a job's functions, and spells their names as it does.
+fn define_job(scripts: &ScriptStore, mut spec: JobSpec) -> Result<JobDefinition, String> {
+    let find = |name: &str| {
+        scripts.function(name).ok_or_else(|| format!("Function not found: '{}'", name.escape_debug()))
+    };
+    let (library, function) = find(&spec.function)?;
+    spec.function.clone_from(&function.name);
+    for name in spec.combine.iter_mut().chain(&mut spec.merge) {
+        let (other_library, other) = find(name)?;
+        if other_library != library {
+            return Err(format!("'{}' and '{}' aren't in the same library", function.name, other.name));
+        }
+        name.clone_from(&other.name);
+    }
+    Ok(JobDefinition { spec, library: library.clone(), flags: function.flags })
 }
 
 impl Encode for JobTable {

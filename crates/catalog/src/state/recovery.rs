@@ -3,7 +3,8 @@
 
 use super::databases::{DatabaseRecord, DatabaseState, Mode, number_of};
 use super::topology::Topology;
-use super::{BACKUP_VERSION, Catalog, Member, MemberState, setting};
+use super::{BACKUP_VERSION, Catalog, Member, MemberState, RELAY_VERSION, setting};
+use crate::backup::StoppedBackup;
 use base::{DatabaseId, DatabaseIndex, NodeId};
 use std::collections::BTreeSet;
 
@@ -53,8 +54,12 @@ impl Catalog {
         self.settings.insert(setting::RECOVERED_FROM.into(), former.join(","));
         self.settings.insert(setting::PRIMARY.into(), node.to_string());
         self.settings.remove(setting::INITIAL_MEMBERS);
-        // Its retention would delete the old cluster's backups, which may have what this one lacks.
-        self.backup = None;
+        self.drains.clear();
+        // The new logs don't continue the stored ones, and the new nodes may not reach the location.
+        if let Some(backup) = self.backup.take() {
+            self.stopped_backup = Some(Box::new(StoppedBackup { plan: backup.plan, is_by_recovery: true }));
+            self.version = self.version.max(RELAY_VERSION);
+        }
         (self.cluster, self.version) = (cluster, self.version.max(BACKUP_VERSION));
 
         for record in self.databases.values_mut() {

@@ -60,6 +60,12 @@ pub fn certificate_fault(error: &Error) -> String {
         CertificateError::InvalidPurposeContext { required, .. } => {
             format!("doesn't allow {required} (extendedKeyUsage)")
         }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "is signed in an unsupported way, or its chain is: have it signed by ECDSA (P-256, P-384) with SHA-256 or \
+             SHA-384, by Ed25519, or by RSA with SHA-256 to SHA-512"
+                .into()
+        }
         // rustls passes these on from its verifier without a variant of their own.
         CertificateError::Other(other) => match other.to_string().as_str() {
             "CaUsedAsEndEntity" => "is self-signed or a CA's own, and isn't in the CA file".into(),

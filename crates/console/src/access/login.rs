@@ -4,9 +4,9 @@ use super::Rejection;
 use super::sessions::Credentials;
 use crate::layout::{self, Tone};
 use crate::routes::Console;
-use crate::viewer::Viewer;
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Redirect, Response};
+use crate::viewer::{Viewer, cookies};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use axum::{Form, Router};
 use maud::{Markup, html};
@@ -26,13 +26,16 @@ struct LoginForm {
     next: String,
 }
 
-async fn log_in(viewer: Viewer, Form(input): Form<LoginForm>) -> Response {
+async fn log_in(viewer: Viewer, headers: HeaderMap, Form(input): Form<LoginForm>) -> Response {
     let (access, language) = (&viewer.console.access, viewer.language);
     let credentials = Credentials::new(&input.user, &input.password);
     let (status, message) = match access.authenticate(&viewer, &credentials).await {
         Ok(_) => {
+            // The new cookie replaces the old one, whose session no logout could then end.
+            end_sessions(&viewer, &headers);
             let token = access.sessions().begin(credentials);
-            let cookie = session_cookie(&viewer, &token);
+            let cookie =
+                session_cookie(&access.cookie_name(viewer.is_https), &token, uses_tls(&viewer, &headers));
             return ([(header::SET_COOKIE, cookie)], Redirect::to(local_path(&input.next))).into_response();
         }
         Err(Rejection::WrongPassword) => (
@@ -57,15 +60,33 @@ async fn log_in(viewer: Viewer, Form(input): Form<LoginForm>) -> Response {
     (status, page(&viewer, &input.user, &input.next, Some(&message))).into_response()
 }
 
-async fn log_out(viewer: Viewer) -> Response {
-    viewer.end_session();
-    let cookie = session_cookie(&viewer, "") + "; Max-Age=0";
-    ([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response()
+async fn log_out(viewer: Viewer, headers: HeaderMap) -> Response {
+    end_sessions(&viewer, &headers);
+    let names = [false, true].into_iter().filter(|is_https| !is_https || viewer.is_https);
+    let expired = names.map(|is_https| {
+        let cookie =
+            session_cookie(&viewer.console.access.cookie_name(is_https), "", uses_tls(&viewer, &headers));
+        (header::SET_COOKIE, cookie + "; Max-Age=0")
+    });
+    (AppendHeaders(expired.collect::<Vec<_>>()), Redirect::to("/")).into_response()
 }
 
-fn session_cookie(viewer: &Viewer, token: &str) -> String {
-    let name = viewer.console.access.cookie_name(viewer.is_https);
-    let secure = if viewer.is_https { "; Secure" } else { "" };
+/// Ends the sessions of all tokens in a request. One port may serve both schemes, each with its cookie.
+fn end_sessions(viewer: &Viewer, headers: &HeaderMap) {
+    let access = &viewer.console.access;
+    for name in [false, true].map(|is_https| access.cookie_name(is_https)) {
+        cookies(headers, &name).for_each(|token| access.sessions().end(token));
+    }
+}
+
+/// Whether the browser uses TLS, perhaps only up to a proxy. It names its scheme in every POST's `Origin`.
+fn uses_tls(viewer: &Viewer, headers: &HeaderMap) -> bool {
+    let is_https = |name| headers.get(name).is_some_and(|value| value.as_bytes().starts_with(b"https"));
+    viewer.is_https || is_https("origin") || is_https("x-forwarded-proto")
+}
+
+fn session_cookie(name: &str, token: &str, is_secure: bool) -> String {
+    let secure = if is_secure { "; Secure" } else { "" };
     format!("{name}={token}; Path=/; HttpOnly; SameSite=Strict{secure}")
 }
 

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 /// A session ends after this long without a request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(8 * 3600);
+/// A session ends this long after its login. An open page makes requests by itself, so it is never idle.
+const LIFETIME: Duration = Duration::from_secs(24 * 3600);
 /// How many sessions one user may have. Beyond that, the least recently used one ends.
 const SESSIONS_PER_USER_MAX: usize = 100;
 
@@ -41,13 +43,21 @@ pub(crate) struct Sessions(HashMap<String, Session>);
 
 struct Session {
     credentials: Arc<Credentials>,
+    began: Instant,
     used: Instant,
+}
+
+impl Session {
+    fn is_valid(&self, now: Instant) -> bool {
+        now - self.used < IDLE_TIMEOUT && now - self.began < LIFETIME
+    }
 }
 
 impl Sessions {
     /// Begins a session and returns its token.
     pub(super) fn begin(&mut self, credentials: Credentials) -> String {
-        self.0.retain(|_, session| session.used.elapsed() < IDLE_TIMEOUT);
+        let now = Instant::now();
+        self.0.retain(|_, session| session.is_valid(now));
         let own = self.0.iter().filter(|(_, session)| session.credentials.user == credentials.user);
         if own.clone().count() >= SESSIONS_PER_USER_MAX
             && let Some(oldest) = own.min_by_key(|(_, session)| session.used).map(|(token, _)| token.clone())
@@ -55,14 +65,15 @@ impl Sessions {
             self.end(&oldest);
         }
         let token = random_token();
-        self.0.insert(token.clone(), Session { credentials: Arc::new(credentials), used: Instant::now() });
+        self.0.insert(token.clone(), Session { credentials: Arc::new(credentials), began: now, used: now });
         token
     }
 
     /// The credentials of a session that hasn't ended.
     pub(crate) fn resume(&mut self, token: &str) -> Option<Arc<Credentials>> {
-        let session = self.0.get_mut(token).filter(|session| session.used.elapsed() < IDLE_TIMEOUT)?;
-        session.used = Instant::now();
+        let now = Instant::now();
+        let session = self.0.get_mut(token).filter(|session| session.is_valid(now))?;
+        session.used = now;
         Some(session.credentials.clone())
     }
 
@@ -76,4 +87,18 @@ pub(crate) fn random_token() -> String {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).expect("the operating system has a random number generator");
     format!("{:032x}", u128::from_le_bytes(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_in_constant_use_ends_too() {
+        let began = Instant::now();
+        let is_valid = |used: Instant| {
+            Session { credentials: Credentials::new("", "").into(), began, used }.is_valid(used)
+        };
+        assert!(is_valid(began + LIFETIME / 2) && !is_valid(began + LIFETIME));
+    }
 }

@@ -16,7 +16,16 @@ struct Finding {
 
 /// The banner, with the id `health`.
 pub(crate) fn banner(viewer: &Viewer, cluster: &Cluster) -> Markup {
-    let checks = [starting, leaderless, capacity, missing_nodes, broken_links, catching_up, backup_behind];
+    let checks = [
+        starting,
+        leaderless,
+        capacity,
+        missing_nodes,
+        broken_links,
+        catching_up,
+        backup_behind,
+        backup_problem,
+    ];
     let finding =
         checks.iter().find_map(|check| check(viewer, cluster)).unwrap_or_else(|| healthy(viewer, cluster));
     let language = viewer.language;
@@ -235,6 +244,17 @@ fn catching_up(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
             "This usually passes by itself. It reports: {reason}.",
             "通常会自行恢复。节点报告：{reason}。"
         ),
+    })
+}
+
+fn backup_problem(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
+    let (language, report) = (viewer.language, cluster.base()?);
+    let stopped = report.stopped_backup.as_ref().and_then(|stopped| stopped.warning());
+    let problem = report.backup.as_ref().and_then(|backup| backup.problems.first().cloned()).or(stopped)?;
+    Some(Finding {
+        tone: Tone::Warn,
+        headline: tr!(language, "The continuous backup needs attention.", "持续备份需要处理。"),
+        advice: tr!(language, "Writes go on. It reports: {problem}", "写入不受影响。备份报告：{problem}"),
     })
 }
 

@@ -4,7 +4,6 @@
 //! No protocol's safety depends on the order of messages, and the simulator's lossy links check that. Order
 //! within a flow only avoids retries.
 
-use crate::wire::backup::BackupMessage;
 use crate::wire::{PeerMessage, TxnMessage};
 use base::GroupId;
 use base::codec::{Decode, Decoder};
@@ -53,7 +52,7 @@ impl Flow {
             | PeerMessage::TraceStart { group, .. }
             | PeerMessage::TraceEvents { group, .. } => Flow::Requests(*group),
             PeerMessage::Backup(message) if message.is_urgent() => Flow::Heartbeats,
-            PeerMessage::Backup(message) if matches!(**message, BackupMessage::Fetched(_)) => Flow::Snapshots,
+            PeerMessage::Backup(message) if message.is_bulk() => Flow::Snapshots,
             PeerMessage::ChunkRequest(_) | PeerMessage::Chunk { .. } => Flow::Snapshots,
             // A leader drops a run that a later one has overtaken, whatever their groups.
             PeerMessage::RunRequest(_)

@@ -1,6 +1,7 @@
 //! The messages of backups (`docs/decisions/0040-backup.md`). None is retransmitted: a lost one fails its
 //! barrier, or is made up for by the next round.
 
+use crate::archive::{ArchiveError, ArchiveRequest};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Entry, GroupId, Index};
 use catalog::backup::BackupPlan;
@@ -54,6 +55,10 @@ pub enum BackupMessage {
     Check(BackupPlan),
     /// The reply to `Check`: the plan's id, and the error if there is one.
     Checked(u64, Option<String>),
+    /// Pass this request on to the store.
+    Relay(ArchiveRequest),
+    /// The reply to `Relay`: the request's id, and the error if there is one.
+    Relayed(u64, Option<ArchiveError>),
 }
 
 /// A group's state at a barrier.
@@ -127,6 +132,11 @@ impl BackupMessage {
     pub fn is_urgent(&self) -> bool {
         matches!(self, Self::Hold { .. } | Self::Held { .. } | Self::Release { .. } | Self::Abort(_))
     }
+
+    /// Whether it may carry megabytes.
+    pub fn is_bulk(&self) -> bool {
+        matches!(self, Self::Fetched(_) | Self::Relay(_))
+    }
 }
 
 impl Encode for BackupMessage {
@@ -174,6 +184,15 @@ impl Encode for BackupMessage {
                 to.u64(*plan);
                 to.option(error.as_ref());
             }
+            Self::Relay(request) => {
+                to.u8(12);
+                request.encode(to);
+            }
+            Self::Relayed(request, error) => {
+                to.u8(13);
+                to.u64(*request);
+                to.option(error.as_ref());
+            }
         }
     }
 }
@@ -192,6 +211,8 @@ impl Decode for BackupMessage {
             9 => Self::Fetched(from.list()?),
             10 => Self::Check(BackupPlan::decode(from)?),
             11 => Self::Checked(from.u64()?, from.option()?),
+            12 => Self::Relay(ArchiveRequest::decode(from)?),
+            13 => Self::Relayed(from.u64()?, from.option()?),
             _ => return Err(DecodeError::Invalid("a backup message's kind")),
         })
     }

@@ -2,6 +2,7 @@ use super::{
     ChunkId, ForwardOp, ForwardReply, ForwardRequest, ForwardResult, Heartbeat, Leadership, PeerMessage,
     TxnMessage,
 };
+use crate::archive::{ArchiveAction, ArchiveError, ArchiveRequest, Extent, Object};
 use crate::peer::Health;
 use crate::trace::propagation::SpanId;
 use crate::trace::record::{Kind, TraceEvent};
@@ -337,8 +338,17 @@ fn backup_examples() -> impl Iterator<Item = (PeerMessage, &'static str)> {
     let states = [SnapshotState::Complete { chunks: 1, bytes: 3 }, SnapshotState::Gone];
     let range = |entries| vec![EntryRange { group, first: Index(9), entries }];
     let location = Location { url: "/b".into(), options: [("k".into(), "v".into())].into() };
-    let plan = BackupPlan { id: 7, location, full_every_ms: 1, keep_ms: 2 };
+    let plan = BackupPlan { id: 7, location: location.clone(), full_every_ms: 1, keep_ms: 2 };
     let seven = "0700000000000000";
+    let relay = |action, golden: &str| {
+        let request = ArchiveRequest { id: 7, location: location.clone(), action };
+        (
+            BackupMessage::Relay(request),
+            format!("0c {seven} 02000000 2f62 01000000 010000006b 0100000076 {golden}"),
+        )
+    };
+    let object = Some(Object { name: "o".into(), pieces: vec!["p".into()] });
+    let extent = Extent { series: "s".into(), full_at: None, segments: 7 };
     [
         (BackupMessage::Hold { barrier, snapshots: true, local: false }, format!("01 {seven} 01 00")),
         (
@@ -368,6 +378,21 @@ fn backup_examples() -> impl Iterator<Item = (PeerMessage, &'static str)> {
             ),
         ),
         (BackupMessage::Checked(7, Some("e".into())), format!("0b {seven} 01 0100000065")),
+        relay(ArchiveAction::Create("n".into()), "01 010000006e"),
+        relay(ArchiveAction::Expect("n".into()), "02 010000006e"),
+        relay(
+            ArchiveAction::Append { after: "n".into(), object },
+            "03 010000006e 01 010000006f 01000000 0100000070",
+        ),
+        relay(ArchiveAction::Audit(extent), &format!("04 0100000073 00 {seven}")),
+        relay(
+            ArchiveAction::Prune { cluster: 7, cutoff: UnixMillis(7) },
+            &format!("05 {seven} 0000000000000000 {seven}"),
+        ),
+        (
+            BackupMessage::Relayed(7, Some(ArchiveError::Missing("e".into()))),
+            format!("0d {seven} 01 01 0100000065"),
+        ),
     ]
     .into_iter()
     .map(|(message, golden)| (PeerMessage::Backup(Box::new(message)), &*format!("27 {golden}").leak()))

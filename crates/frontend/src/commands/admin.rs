@@ -2,6 +2,9 @@
 
 use super::{CommandResult, is, syntax};
 use crate::frontend::Frontend;
+use bytes::Bytes;
+use catalog::command::CatalogCommand;
+use catalog::state::DRAINS_VERSION;
 use command::Spec;
 use env::request::ConnectionId;
 
@@ -50,7 +53,7 @@ impl Frontend<'_> {
             ("failover", _) => {
                 Err("ERR leaders change by themselves, shard by shard; SHUTDOWN transfers this node's leaderships".into())
             }
-            ("shutdown", options) => self.shutdown_command(options),
+            ("shutdown", _) => self.shutdown_command(connection, args),
             ("module|list", _) => {
                 let cluster_version = self.env.cluster_version();
                 self.reply(connection, |reply| status::format::write_modules(cluster_version, reply));
@@ -66,8 +69,9 @@ impl Frontend<'_> {
     }
 
     /// Drains and stops the node, as on SIGTERM. As in Redis, the caller gets no reply and sees its
-    /// connection close.
-    fn shutdown_command(&mut self, options: &[&[u8]]) -> CommandResult {
+    /// connection close. With SAFE, the catalog must allow it first.
+    fn shutdown_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
+        let options = &args[1..];
         let known = ["nosave", "save", "now", "force", "abort", "safe", "failover"];
         if options.iter().any(|arg| !known.iter().any(|known| is(arg, known))) {
             return Err(syntax());
@@ -84,7 +88,20 @@ impl Frontend<'_> {
             (true, ..) | (_, true, _) => return Err(syntax()),
             _ => {}
         }
-        self.raft.stop(self.env);
+        let asks_catalog = has("safe") && !has("force") && self.env.cluster_version() >= DRAINS_VERSION;
+        match self.raft.catalog().filter(|catalog| asks_catalog && catalog.replicas_wanted() > 1) {
+            // No majority counts on a node that doesn't serve.
+            Some(catalog) if self.raft.serves_clients(self.env, self.env.me()) => {
+                let members = catalog.active().map(|(node, _)| node);
+                let down = members.filter(|node| !self.raft.serves_clients(self.env, *node)).collect();
+                let drain = CatalogCommand::BeginDrain { asker: self.env.session(), down };
+                // The node stops when it has applied the change, even if this reply is lost.
+                if let Some(ticket) = self.await_catalog_change(connection, args) {
+                    self.change_catalog_for(ticket, &drain, Some(Bytes::new()));
+                }
+            }
+            _ => self.raft.stop(self.env),
+        }
         Ok(())
     }
 }

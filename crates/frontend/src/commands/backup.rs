@@ -5,9 +5,9 @@ use crate::frontend::Frontend;
 use base::GroupId;
 use base::codec::Decode;
 use bytes::Bytes;
-use catalog::backup::{BackupChange, BackupPlan, Location};
+use catalog::backup::{BackupChange, BackupPlan, Location, option};
 use catalog::command::CatalogCommand;
-use catalog::state::BACKUP_VERSION;
+use catalog::state::{BACKUP_VERSION, RELAY_VERSION};
 use env::Io;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
 use resp::number::parse_integer;
@@ -87,6 +87,9 @@ impl Frontend<'_> {
                 let change = BackupChange::from_bytes(Bytes::copy_from_slice(change)).ok();
                 let change =
                     change.filter(BackupChange::is_of_restore).ok_or("ERR that is no step of a restore")?;
+                if matches!(change, BackupChange::FailJobs(_)) && self.env.cluster_version() < RELAY_VERSION {
+                    return Err(format!("ERR that step needs cluster version {RELAY_VERSION}").into());
+                }
                 // The slow log mustn't show the digests of passwords.
                 self.change_catalog(connection, &args[..3], &CatalogCommand::Backup(change));
             }
@@ -103,16 +106,29 @@ impl Frontend<'_> {
         }
     }
 
-    fn start_backup(&mut self, connection: ConnectionId, args: &[&[u8]], plan: BackupPlan) {
+    fn start_backup(&mut self, connection: ConnectionId, args: &[&[u8]], mut plan: BackupPlan) {
         let Some(ticket) = self.await_catalog_change(connection, args) else { return };
         // A running backup keeps its id and its location, so there is nothing to check.
-        if self.raft.catalog().is_some_and(|catalog| catalog.backup().is_some()) {
+        if let Some(running) = self.raft.catalog().and_then(|catalog| catalog.backup()) {
+            if self.asks_for(&plan.location, &running.plan.location) {
+                plan.location = running.plan.location.clone();
+            }
             return self.finish_start(ticket, Ok(plan));
         }
         let io = &mut Io::new(self.env, self.connections);
         if let Err(why) = self.backups.begin_check(io, self.raft, ticket, plan) {
             self.finish_start(ticket, Err(why));
         }
+    }
+
+    /// Whether a location is the running one, with some of its options left out.
+    fn asks_for(&self, given: &Location, running: &Location) -> bool {
+        let uses_own_key = running.options.contains_key(option::NODE_KEY);
+        let own_key = self.env.config().backup_key_file.as_ref().filter(|_| uses_own_key);
+        let is_kept = |(name, value): (&String, &String)| {
+            running.options.get(name).or(own_key.filter(|_| name == option::KEY_FILE)) == Some(value)
+        };
+        given.url == running.url && given.options.iter().all(is_kept)
     }
 
     fn finish_start(&mut self, ticket: ReplyTicket, checked: Result<BackupPlan, String>) {

@@ -3,6 +3,7 @@
 
 use super::{CommandResult, is, lossy};
 use crate::frontend::Frontend;
+use crate::scripts::Purpose;
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::state::scripts::{LibraryRecord, RestorePolicy};
@@ -100,7 +101,11 @@ impl Frontend<'_> {
                 {
                     return Err(format!("ERR Library '{}' already exists", header.name).into());
                 }
-                self.load_libraries(connection, vec![Bytes::copy_from_slice(code)], policy, true);
+                self.load_libraries(
+                    connection,
+                    vec![Bytes::copy_from_slice(code)],
+                    Purpose::Libraries { policy, replies_name: true },
+                );
                 Ok(())
             }
             ("delete", [name]) => {
@@ -149,7 +154,7 @@ impl Frontend<'_> {
                 };
                 self.check_library_memory()?;
                 let texts = libraries_in_dump(payload)?;
-                self.load_libraries(connection, texts, policy, false);
+                self.load_libraries(connection, texts, Purpose::Libraries { policy, replies_name: false });
                 Ok(())
             }
             ("kill", _) => {

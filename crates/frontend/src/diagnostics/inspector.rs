@@ -6,6 +6,7 @@ use crate::frontend::{Frontend, FrontendState};
 use available::Replicator;
 use base::{GroupId, Term, Time};
 use catalog::Catalog;
+use catalog::backup::RESTORE_KEY;
 use catalog::settings::upgrade;
 use catalog::state::databases::Mode;
 use coordinator::Coordinator;
@@ -15,7 +16,7 @@ use env::stats::{Counters, TransactionStats};
 use multiraft::MultiRaft;
 use multiraft::replica::Replica;
 use status::Status;
-use status::backup::BackupStatus;
+use status::backup::{BackupStatus, StoppedBackupStatus};
 use status::model::{DatabaseStatus, GroupStatus, LocalReplica, NodeStatus, ReplicaStatus};
 use std::collections::BTreeMap;
 
@@ -99,8 +100,10 @@ impl<'a> Inspector<'a> {
             .warnings
             .extend(status.system.warnings.iter().map(|text| format!("node {}: {text}", status.me)));
         status.backup = meta.backup().map(|backup| BackupStatus::of(backup, self.env.agreed_wall()));
-        status.warnings.extend(status.backup.as_ref().and_then(BackupStatus::warning));
-        if meta.restore_note().is_some() {
+        status.stopped_backup = meta.stopped_backup().map(StoppedBackupStatus::of);
+        status.warnings.extend(status.backup.iter().flat_map(BackupStatus::warnings));
+        status.warnings.extend(status.stopped_backup.as_ref().and_then(StoppedBackupStatus::warning));
+        if self.has_unfinished_restore(meta) {
             status
                 .warnings
                 .push("a restore is running, or was interrupted: the same command resumes it".into());
@@ -110,6 +113,17 @@ impl<'a> Inspector<'a> {
         status.ready = status.not_ready.is_empty();
         status.is_empty = self.is_empty(meta, &status);
         status
+    }
+
+    /// Whether a local replica holds the record of a restore, or release 0.2.0 has left one.
+    fn has_unfinished_restore(&self, meta: &Catalog) -> bool {
+        let has_record = |database| {
+            let replica = self.raft.replica(self.raft.view().group_of(database, RESTORE_KEY));
+            replica
+                .and_then(|it| it.machine().keyspace())
+                .is_some_and(|it| it.contains(database, RESTORE_KEY))
+        };
+        meta.restore_note().is_some() || self.raft.view().databases.iter().flatten().copied().any(has_record)
     }
 
     fn counters(&self) -> Counters {

@@ -2,11 +2,12 @@
 
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
+use crate::scripts::Purpose;
 use base::database::Kind;
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::jobs::{ARGUMENTS_BYTES_MAX, JobChange, JobSpec, NAME_BYTES_MAX};
-use catalog::state::JOBS_VERSION;
+use catalog::state::{JOB_LIBRARY_VERSION, JOBS_VERSION};
 use command::args::is;
 use env::request::ConnectionId;
 
@@ -23,11 +24,15 @@ impl Frontend<'_> {
             )
             .into());
         }
-        let (name, mut spec) = (name(args[2])?, parse(args[3], &args[4..])?);
+        let (name, (mut spec, library)) = (name(args[2])?, parse(args[3], &args[4..])?);
+        if library.is_some() && self.env.cluster_version() < JOB_LIBRARY_VERSION {
+            return Err(format!("ERR LIBRARY needs cluster version {JOB_LIBRARY_VERSION}").into());
+        }
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
-        // A job shows its function the names of all keys, and runs it: that is what these two allow.
-        for needed in [&[&b"scan"[..], b"0"][..], &[b"fcall", args[3], b"0"]] {
-            let command = command::resolve(needed).expect("both are in the table");
+        // A job shows its function the names of all keys, and runs it: that is what the first two allow.
+        let needs = [&[&b"scan"[..], b"0"][..], &[b"fcall", args[3], b"0"], &[b"function", b"load", b""]];
+        for needed in needs.into_iter().take(if library.is_some() { 3 } else { 2 }) {
+            let command = command::resolve(needed).expect("all are in the table");
             if client.user.check(command, needed).is_err() {
                 return Err(format!("NOPERM a job takes a user who may run '{}'", command.name).into());
             }
@@ -38,7 +43,12 @@ impl Frontend<'_> {
         if let Some(error) = self.available.initial_sync_error(self.env, spec.database) {
             return Err(error.into());
         }
-        let start = JobChange::Start { name, spec: Box::new(spec), gateway: self.env.me() };
+        let spec = Box::new(spec);
+        if let Some(code) = library {
+            self.load_libraries(connection, vec![code], Purpose::Job { name, spec });
+            return Ok(());
+        }
+        let start = JobChange::Start { name, spec, gateway: self.env.me(), library: None };
         self.change_catalog(connection, args, &CatalogCommand::Job(start));
         Ok(())
     }
@@ -52,9 +62,11 @@ fn name(arg: &[u8]) -> Result<String, String> {
     })
 }
 
-fn parse(function: &[u8], mut options: &[&[u8]]) -> Result<JobSpec, String> {
+/// Returns the job, and the source of its own library.
+fn parse(function: &[u8], mut options: &[&[u8]]) -> Result<(JobSpec, Option<Bytes>), String> {
     let text = |arg: &[u8]| String::from_utf8_lossy(&arg[..arg.len().min(FUNCTION_BYTES_MAX)]).into_owned();
     let mut spec = JobSpec { function: text(function), ..JobSpec::default() };
+    let mut library = None;
     while let [option, rest @ ..] = options {
         if is(option, "args") {
             spec.arguments = rest.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
@@ -73,6 +85,7 @@ fn parse(function: &[u8], mut options: &[&[u8]]) -> Result<JobSpec, String> {
                 let kind = Kind::named(value()?);
                 spec.kind = Some(kind.ok_or("ERR TYPE is one of string, list, set, hash, zset and stream")?);
             }
+            b"library" => library = Some(Bytes::copy_from_slice(value()?)),
             b"combine" => spec.combine = Some(text(value()?)),
             b"merge" => spec.merge = Some(text(value()?)),
             b"rate" => spec.rate = count(value()?, "RATE")?,
@@ -90,7 +103,7 @@ fn parse(function: &[u8], mut options: &[&[u8]]) -> Result<JobSpec, String> {
             "ERR a job's arguments take at most {ARGUMENTS_BYTES_MAX} bytes (job-arguments-bytes-max)"
         ));
     }
-    Ok(spec)
+    Ok((spec, library))
 }
 
 /// Parses the value of RATE or SKIP.

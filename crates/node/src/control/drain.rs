@@ -1,9 +1,12 @@
 //! Graceful shutdown, in two phases. First the node keeps serving, while its leaderships move and load
 //! balancers and Sentinel clients turn away. Then it answers the commands that it has read, and closes its
 //! connections. Each phase has a timeout.
+//!
+//! A signal begins it at once, and `SHUTDOWN SAFE` when the catalog has allowed it.
 
 use crate::Node;
-use base::{Duration, Time};
+use base::{Duration, GroupId, Time};
+use catalog::command::CatalogCommand;
 use env::api::{Effect, Level};
 
 /// How long clients get to read their last replies and close. An exit resets the sockets that have unread
@@ -23,6 +26,20 @@ pub(crate) enum Drain {
 }
 
 impl Node {
+    /// Stops if the catalog has allowed this incarnation to, and reports back if it has an earlier one.
+    pub(crate) fn tick_drain_record(&mut self) {
+        let session = self.env.session();
+        let Some(drained) = self.raft.catalog().and_then(|it| it.drained_incarnation(session.node)) else {
+            return;
+        };
+        if drained == session.incarnation && !self.raft.is_stopping() {
+            self.raft.stop(&self.env);
+        } else if self.raft.serves_clients(&self.env, session.node) && !self.raft.is_forwarding(GroupId::META)
+        {
+            self.change_catalog(&CatalogCommand::EndDrain(session));
+        }
+    }
+
     pub(crate) fn advance_drain(&mut self) {
         let Some(stopping_since) = self.raft.stopping_since() else { return };
         let now = self.env.now();

@@ -3,34 +3,49 @@
 
 use super::store::Store;
 use crate::clock;
-use backup::format::PLANS;
+use backup::inventory::{Scope, audit};
 use catalog::backup::Location;
-use node::api::{ArchiveAction, ArchiveRequest};
+use node::api::{ArchiveAction, ArchiveError, ArchiveRequest};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// The node retries by itself, and reports the failure meanwhile.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most requests at a time. Those to a share that hangs never end.
+const THREADS_MAX: usize = 64;
 
-type Request = (Box<ArchiveRequest>, oneshot::Sender<Result<(), String>>);
+type Request = (Box<ArchiveRequest>, oneshot::Sender<Result<(), ArchiveError>>);
+
+/// A store in which an object was found or created. So it is the right place, and its key is the right one.
+struct Checked {
+    location: Location,
+    store: Arc<Store>,
+    object: String,
+}
 
 /// The thread that starts the others. They would inherit an engine's CPU affinity if that started them.
 static DISPATCHER: LazyLock<Sender<Request>> = LazyLock::new(|| {
     let (sender, requests) = channel::<Request>();
     // If a thread can't be started, its requests are dropped, and so fail.
     let _ = std::thread::Builder::new().name("backup".into()).spawn(|| {
+        let mut threads: Vec<std::thread::JoinHandle<_>> = Vec::new();
         for (request, done) in requests {
-            let _ =
-                std::thread::Builder::new().name("backup".into()).spawn(move || done.send(execute(&request)));
+            threads.retain(|thread| !thread.is_finished());
+            if threads.len() >= THREADS_MAX {
+                let _ =
+                    done.send(Err(
+                        format!("{} hangs: earlier requests haven't ended", request.location.url).into()
+                    ));
+                continue;
+            }
+            let thread = std::thread::Builder::new().name("backup".into());
+            threads.extend(thread.spawn(move || _ = done.send(execute(&request))));
         }
     });
     sender
 });
 
-/// The store of the last request, for its open connections.
-static LAST: Mutex<Option<(Location, Arc<Store>)>> = Mutex::new(None);
+/// The store that has last passed a check.
+static CHECKED: Mutex<Option<Arc<Checked>>> = Mutex::new(None);
 
 /// Prepares for requests. Call it before any thread is pinned to a core.
 pub(crate) fn start() {
@@ -38,39 +53,70 @@ pub(crate) fn start() {
 }
 
 /// Executes a request on another thread.
-pub(crate) async fn run(request: Box<ArchiveRequest>) -> Result<(), String> {
+pub(crate) async fn run(request: Box<ArchiveRequest>) -> Result<(), ArchiveError> {
     let (done, result) = oneshot::channel();
     let _ = DISPATCHER.send((request, done));
-    result.await.unwrap_or_else(|_| Err("no thread can be started for the backup".into()))
+    result
+        .await
+        .unwrap_or_else(|_| Err(ArchiveError::Failed("no thread can be started for the backup".into())))
 }
 
-fn execute(ArchiveRequest { location, action, .. }: &ArchiveRequest) -> Result<(), String> {
-    let store = store_for(location, action)?;
+fn execute(ArchiveRequest { location, action, .. }: &ArchiveRequest) -> Result<(), ArchiveError> {
+    let last = checked().clone().filter(|last| last.location == *location);
+    let last = last.as_deref().ok_or_else(|| format!("{} has failed its last check", location.url));
     match action {
-        ArchiveAction::Put(object) => store.put(&object.name, &object.pieces).map(drop),
-        ArchiveAction::Expect(name) => store.get(name).map(drop).map_err(|error| {
-            let url = &location.url;
-            format!("{url} isn't the place where the backup was started, or it is unreachable: {error}")
+        ArchiveAction::Create(name) => check(location, name, || {
+            let store = Store::open_with(location, true, false)?;
+            store.put(name, &[])?;
+            Ok(store.into())
         }),
-        ArchiveAction::Prune(cutoff) => {
-            let pruned =
-                store.inventory().and_then(|all| store.delete(&all.expired(*cutoff, clock::wall(), false)));
-            pruned.inspect_err(|error| tracing::warn!("old backups weren't deleted: {error}"))
+        ArchiveAction::Expect(name) => check(location, name, || {
+            let reused = last.ok().map(|last| last.store.clone()).filter(|store| store.is_reusable(location));
+            let store = reused.map_or_else(|| Store::open_with(location, false, false).map(Arc::new), Ok)?;
+            store.expect(name).map(|()| store).map_err(|error| match error {
+                ArchiveError::Missing(what) => ArchiveError::Missing(format!(
+                    "{} isn't the place where the backup was started: {what}",
+                    location.url
+                )),
+                error => error,
+            })
+        }),
+        ArchiveAction::Append { after, object } => {
+            let store = &last?.store;
+            store.find(after)?;
+            Ok(object.iter().try_for_each(|object| store.put(&object.name, &object.pieces).map(drop))?)
+        }
+        ArchiveAction::Audit(extent) => {
+            let Checked { store, object, .. } = last?;
+            // A node whose share was just unmounted misses everything.
+            audit(&**store, extent).or_else(|error| {
+                store.find(object).map_err(|gone| gone.to_string())?;
+                Err(error)
+            })
+        }
+        ArchiveAction::Prune { cluster, cutoff } => {
+            let store = &last?.store;
+            let inventory = store.inventory()?;
+            let expired = inventory.expired(Scope::Continuous(*cluster), *cutoff, clock::wall());
+            Ok(store.delete(expired.iter().map(|object| object.name.as_str()))?)
         }
     }
 }
 
-/// Every failure is followed by a check, for which the store is opened again. That picks up new credentials.
-fn store_for(location: &Location, action: &ArchiveAction) -> Result<Arc<Store>, String> {
-    let last = || LAST.lock().unwrap_or_else(PoisonError::into_inner);
-    let creates = matches!(action, ArchiveAction::Put(object) if object.name.starts_with(PLANS));
-    let reopens = creates || matches!(action, ArchiveAction::Expect(_));
-    if let Some((_, store)) = last().as_ref().filter(|(opened, _)| opened == location && !reopens) {
-        return Ok(store.clone());
-    }
-    let store = Arc::new(Store::open_with(location, creates, RETRY_TIMEOUT)?);
+/// Keeps the store that `open` gives for the following requests. After a failure, it is opened again.
+fn check(
+    location: &Location,
+    object: &str,
+    open: impl FnOnce() -> Result<Arc<Store>, ArchiveError>,
+) -> Result<(), ArchiveError> {
+    let opened =
+        open().map(|store| Arc::new(Checked { location: location.clone(), store, object: object.into() }));
     // Closing a store may wait for its requests, so it happens outside the lock.
-    let replaced = last().replace((location.clone(), store.clone()));
+    let replaced = std::mem::replace(&mut *checked(), opened.as_ref().ok().cloned());
     drop(replaced);
-    Ok(store)
+    opened.map(drop)
+}
+
+fn checked() -> MutexGuard<'static, Option<Arc<Checked>>> {
+    CHECKED.lock().unwrap_or_else(PoisonError::into_inner)
 }

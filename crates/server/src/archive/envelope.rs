@@ -18,7 +18,8 @@ const LEVEL: i32 = 1;
 const KEY_BYTES_MIN: usize = 32;
 const KEY_FILE_BYTES_MAX: u64 = 64 << 10;
 
-const NOT_ENCRYPTED: &str = "isn't encrypted: leave out --key-file";
+const DAMAGED: &str = "is damaged: it was truncated, changed or renamed";
+const NOT_ENCRYPTED: &str = "isn't encrypted: leave out --key-file, and unset SIHAI_BACKUP_KEY_FILE";
 const ENCRYPTED: &str = "is encrypted: give its key with --key-file";
 const OTHER_KEY: &str = "was encrypted with another key";
 
@@ -28,6 +29,7 @@ pub fn blames_key(error: &str) -> bool {
 }
 
 /// The secret of encrypted backups.
+#[derive(PartialEq, Eq)]
 pub struct Key(Vec<u8>);
 
 impl Key {
@@ -71,20 +73,27 @@ pub fn seal(name: &str, pieces: &[Bytes], key: Option<&Key>) -> io::Result<Vec<u
     Ok(sealed)
 }
 
+/// Whether an object is encrypted. Fails if it is damaged, which needs no key to tell.
+pub(super) fn is_encrypted(name: &str, sealed: &[u8]) -> Result<bool, String> {
+    Ok(body_of(name, sealed)?.get(1) == Some(&1))
+}
+
+/// The bytes between the magic word and the checksum, if both are right.
+fn body_of<'a>(name: &str, sealed: &'a [u8]) -> Result<&'a [u8], String> {
+    let (covered, sum) = sealed.split_last_chunk().ok_or(DAMAGED)?;
+    let body = covered.strip_prefix(MAGIC).filter(|_| checksum(name, covered) == u32::from_le_bytes(*sum));
+    body.ok_or_else(|| DAMAGED.into())
+}
+
 /// Unpacks an object. The error completes a sentence that begins with its name.
 pub fn open(name: &str, sealed: &[u8], key: Option<&Key>) -> Result<Bytes, String> {
-    let damaged = || "is damaged: it was truncated, changed or renamed".to_string();
-    let (covered, sum) = sealed.split_last_chunk().ok_or_else(damaged)?;
-    if checksum(name, covered) != u32::from_le_bytes(*sum) {
-        return Err(damaged());
-    }
     let mut decrypted;
-    let compressed = match (covered.strip_prefix(MAGIC).ok_or_else(damaged)?, key) {
+    let compressed = match (body_of(name, sealed)?, key) {
         ([VERSION, 0, body @ ..], None) => body,
         ([VERSION, 0, ..], Some(_)) => return Err(NOT_ENCRYPTED.into()),
         ([VERSION, 1, ..], None) => return Err(ENCRYPTED.into()),
         ([VERSION, 1, rest @ ..], Some(key)) => {
-            let (salt, body) = rest.split_at_checked(SALT_BYTES).ok_or_else(damaged)?;
+            let (salt, body) = rest.split_at_checked(SALT_BYTES).ok_or(DAMAGED)?;
             let (key, nonce) = key.of_object(salt);
             decrypted = body.to_vec();
             key.open_in_place(nonce, Aad::from(name), &mut decrypted).map_err(|_| OTHER_KEY)?
@@ -92,7 +101,7 @@ pub fn open(name: &str, sealed: &[u8], key: Option<&Key>) -> Result<Bytes, Strin
         ([version, ..], _) if *version != VERSION => {
             return Err(format!("has format version {version}, which this release can't read"));
         }
-        _ => return Err(damaged()),
+        _ => return Err(DAMAGED.into()),
     };
     zstd::decode_all(compressed).map(Bytes::from).map_err(|error| format!("can't be decompressed: {error}"))
 }

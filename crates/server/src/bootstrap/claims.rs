@@ -79,7 +79,7 @@ pub(super) async fn guard(engine: Rc<Engine<Node>>, settings: Settings) {
 }
 
 /// Whether all members are engines of this process.
-fn is_alone(status: &Status) -> bool {
+pub(super) fn is_alone(status: &Status) -> bool {
     status.nodes.iter().filter(|node| node.host.is_none()).count() == 1
 }
 

@@ -1,12 +1,12 @@
 //! Address discovery for a node that is a member already: `--join` names places where other members may be
-//! now.
+//! now. A node that `sihai recover` has made a cluster also invites the empty nodes at those places.
 
 use crate::clock;
 use crate::engine::Engine;
-use crate::handshake::{self, DialRequest, Identity};
+use crate::handshake::{self, DialRequest, HandshakeError, Identity};
 use crate::peers::{self, Links};
 use crate::random;
-use base::Duration;
+use base::{Duration, NodeId};
 use node::Node;
 use node::api::{Input, PeerAddress};
 use std::io::ErrorKind;
@@ -16,6 +16,8 @@ use tokio::time::sleep;
 
 /// The interval between probes.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between invitations. Empty initial members take longer than this to create a cluster.
+const INVITATION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Identifies the nodes at `hint`: at startup, and then whenever a member has no link.
 pub(super) async fn probe(engine: Rc<Engine<Node>>, hint: String) {
@@ -25,7 +27,8 @@ pub(super) async fn probe(engine: Rc<Engine<Node>>, hint: String) {
         // One name may stand for several members.
         for address in peers::resolve(&hint).await.unwrap_or_default() {
             let address = address.to_string();
-            let Some(Identity { cluster, node }) = identify(&address, engine.links()).await else { continue };
+            let found = identify(&address, engine.links()).await.filter(|found| found.node != NodeId::NONE);
+            let Some(Identity { cluster, node }) = found else { continue };
             if cluster == me.cluster {
                 engine.step(clock::now(), Input::Located(PeerAddress { node, address }));
             } else if engine.former_clusters().contains(&cluster) {
@@ -50,12 +53,45 @@ pub(super) async fn probe(engine: Rc<Engine<Node>>, hint: String) {
     }
 }
 
-/// The node at `address`, if it knows the secret and has a cluster.
+/// While this node is a recovered cluster's only one, tells an empty node at `hint` its address. If it isn't
+/// among that node's initial members, they would otherwise create a second cluster.
+pub(super) async fn invite(engine: Rc<Engine<Node>>, hint: String) {
+    while engine.status().loading {
+        sleep(INVITATION_INTERVAL).await;
+    }
+    let links = engine.links();
+    while !engine.former_clusters().is_empty() && super::claims::is_alone(&engine.status()) {
+        let mut pause = INVITATION_INTERVAL;
+        for address in peers::resolve(&hint).await.unwrap_or_default() {
+            let Some(found) = identify(&address.to_string(), links).await else { continue };
+            pause = INTERVAL;
+            if found.node == NodeId::NONE {
+                claim(&address.to_string(), links).await;
+            }
+        }
+        sleep(pause).await;
+    }
+}
+
+/// Dials an empty node as if it had been a member, which makes it ask for this node's address.
+async fn claim(address: &str, links: &Links) -> Option<()> {
+    let mut stream = peers::connect(address, links.secret(), links.tls()).await.ok()?;
+    let (secret, me) = (&links.secret().bound_to(&stream), links.me().clone());
+    let request = DialRequest::Member { to: NodeId(me.node.0 - 1), me, link_silent: false };
+    let Err(HandshakeError::Displaced(_)) =
+        handshake::dial(&mut stream, &request, secret, random::bytes()).await
+    else {
+        return None;
+    };
+    let own = links.address.borrow().clone();
+    handshake::send_address(&mut stream, &own).await.ok()
+}
+
+/// The node at `address`, if it knows the secret. One without a cluster has the id `NONE`.
 async fn identify(address: &str, links: &Links) -> Option<Identity> {
     let mut stream = peers::connect(address, links.secret(), links.tls()).await.ok()?;
     let secret = &links.secret().bound_to(&stream);
-    let found = handshake::dial(&mut stream, &DialRequest::Joiner, secret, random::bytes()).await.ok()?;
-    (found.node != base::NodeId::NONE).then_some(found)
+    handshake::dial(&mut stream, &DialRequest::Joiner, secret, random::bytes()).await.ok()
 }
 
 /// For a node that listens on all addresses: notices that the machine doesn't have the recorded one, as after

@@ -49,6 +49,9 @@ pub struct Options {
     /// This node's failure domain. The replicas of a shard are spread over the zones [default: as before].
     #[arg(long, value_name = "NAME", env = "SIHAI_ZONE")]
     pub zone: Option<String>,
+    /// The key that encrypts a continuous backup which is started without one. All nodes need the same.
+    #[arg(long, value_name = "FILE", env = "SIHAI_BACKUP_KEY_FILE")]
+    pub backup_key_file: Option<PathBuf>,
     /// How many shards a new cluster gets [default: 16].
     #[arg(long, value_name = "N", env = "SIHAI_SHARDS", value_parser = number::<u32>)]
     pub shards: Option<u32>,
@@ -172,7 +175,7 @@ pub struct Tuning {
 #[command(next_help_heading = "TLS")]
 pub struct Tls {
     /// This node's certificate, with any intermediate ones. Turns TLS on for clients, peers and HTTP. The
-    /// three files are reloaded when they change; sihai certs makes them.
+    /// files are reloaded when they change; sihai certs makes them.
     #[arg(long, value_name = "FILE", env = "SIHAI_TLS_CERT_FILE")]
     pub tls_cert_file: Option<PathBuf>,
     /// The certificate's private key.
@@ -181,6 +184,15 @@ pub struct Tls {
     /// The CAs that sign the certificates of nodes and clients.
     #[arg(long, value_name = "FILE", env = "SIHAI_TLS_CA_FILE")]
     pub tls_ca_file: Option<PathBuf>,
+    /// Another certificate for the links between nodes, which needs clientAuth [default: --tls-cert-file].
+    #[arg(long, value_name = "FILE", env = "SIHAI_TLS_PEER_CERT_FILE")]
+    pub tls_peer_cert_file: Option<PathBuf>,
+    /// Its private key.
+    #[arg(long, value_name = "FILE", env = "SIHAI_TLS_PEER_KEY_FILE", hide_env_values = true)]
+    pub tls_peer_key_file: Option<PathBuf>,
+    /// The CAs that sign the certificates between nodes [default: --tls-ca-file].
+    #[arg(long, value_name = "FILE", env = "SIHAI_TLS_PEER_CA_FILE")]
+    pub tls_peer_ca_file: Option<PathBuf>,
     /// Whether connections must use TLS [default: required].
     #[arg(long, value_name = "MODE", env = "SIHAI_TLS_MODE", ignore_case = true)]
     pub tls_mode: Option<Mode>,
@@ -224,6 +236,7 @@ impl Options {
             advertise: first!(advertise),
             advertise_peer: first!(advertise_peer),
             zone: first!(zone),
+            backup_key_file: first!(backup_key_file),
             initial_members: if self.initial_members.is_empty() {
                 other.initial_members
             } else {
@@ -261,6 +274,9 @@ impl Options {
                 tls_cert_file: first!(tls.tls_cert_file),
                 tls_key_file: first!(tls.tls_key_file),
                 tls_ca_file: first!(tls.tls_ca_file),
+                tls_peer_cert_file: first!(tls.tls_peer_cert_file),
+                tls_peer_key_file: first!(tls.tls_peer_key_file),
+                tls_peer_ca_file: first!(tls.tls_peer_ca_file),
                 tls_mode: first!(tls.tls_mode),
                 tls_auth_clients: first!(tls.tls_auth_clients),
             },

@@ -10,7 +10,14 @@ impl Tls {
     /// Loads the files; `None` if TLS is off.
     pub(super) fn load(&self) -> Result<Option<Arc<NodeTls>>, String> {
         let auth_clients = self.tls_auth_clients.is_some_and(|choice| choice.0);
-        let files = [&self.tls_cert_file, &self.tls_key_file, &self.tls_ca_file];
+        let files = [
+            &self.tls_cert_file,
+            &self.tls_key_file,
+            &self.tls_ca_file,
+            &self.tls_peer_cert_file,
+            &self.tls_peer_key_file,
+            &self.tls_peer_ca_file,
+        ];
         if files.iter().all(|file| file.is_none()) && self.tls_mode.is_none() && !auth_clients {
             return Ok(None);
         }
@@ -32,6 +39,11 @@ impl Tls {
             cert_file: path(&self.tls_cert_file, "--tls-cert-file")?,
             key_file: path(&self.tls_key_file, "--tls-key-file")?,
             ca_file: path(&self.tls_ca_file, "--tls-ca-file")?,
+            peer_identity: match (&self.tls_peer_cert_file, &self.tls_peer_key_file) {
+                (None, None) => None,
+                (cert, key) => Some((path(cert, "--tls-peer-cert-file")?, path(key, "--tls-peer-key-file")?)),
+            },
+            peer_ca_file: self.tls_peer_ca_file.clone().map(files::path),
             mode,
             auth_clients,
         };

@@ -1,4 +1,4 @@
-//! Checks a node's three files against each other, and builds the rustls configurations from them.
+//! Checks a node's files against each other, and builds the rustls configurations from them.
 
 use super::Service;
 use client::tls::pem::PemFile;
@@ -19,6 +19,8 @@ pub(super) struct Files {
     pub cert: PemFile,
     pub key: PemFile,
     pub ca: PemFile,
+    pub peer_identity: Option<(PemFile, PemFile)>,
+    pub peer_ca: Option<PemFile>,
 }
 
 /// Everything that a reload replaces.
@@ -36,29 +38,29 @@ pub(super) struct Configs {
 
 impl Configs {
     pub(super) fn new(files: Files, auth_clients: bool) -> Result<Self, String> {
-        let Files { cert, key, ca } = &files;
-        let (identity, verifier) = (identity(cert, key)?, Verifier::new(ca)?);
-        let chain = &identity.cert;
-        verifier
-            .check_server(chain)
-            .map_err(|fault| format!("the certificate in {cert} {fault} (checked with {ca})"))?;
-        let validity = Validity::of_chain(chain, verifier.trusted())
-            .ok_or_else(|| format!("{cert} has a certificate whose dates can't be read"))?;
+        let Files { cert, key, ca, peer_identity, peer_ca } = &files;
+        let (identity, verifier, validity) = check(cert, key, ca)?;
+        let (peer_cert, peer_key) = peer_identity.as_ref().map_or((cert, key), |(cert, key)| (cert, key));
+        let (peer_identity, peer_verifier, peer_validity) =
+            check(peer_cert, peer_key, peer_ca.as_ref().unwrap_or(ca))?;
         let asking = |is_mandatory| Arc::new(verifier.clone().with_mandatory_certificate(is_mandatory));
         // A browser that is asked for a certificate asks its user. Probes have none, so the routes decide.
         let http: Arc<dyn ClientCertVerifier> =
             if auth_clients { asking(false) } else { Arc::new(NoClientAuth) };
         Ok(Self {
-            certificate: chain[0].clone(),
-            validity,
-            dialing_fault: verifier.check_client(chain).err().map(|fault| {
-                format!("the certificate in {cert} {fault}, so other nodes and engines refuse this one")
+            certificate: identity.cert[0].clone(),
+            validity: std::cmp::min_by_key(validity, peer_validity, |validity| validity.not_after_s),
+            dialing_fault: peer_verifier.check_client(&peer_identity.cert).err().map(|fault| {
+                format!(
+                    "the certificate in {peer_cert} {fault}, so other nodes and engines refuse this one. \
+                     --tls-peer-cert-file gives it another for them"
+                )
             }),
             client: server_config(rustls::ALL_VERSIONS, asking(auth_clients), &identity),
-            peer: server_config(PEER_VERSIONS, asking(true), &identity),
+            peer: server_config(PEER_VERSIONS, Arc::new(peer_verifier.clone()), &peer_identity),
             http: server_config(rustls::ALL_VERSIONS, http, &identity),
             // Members move, and are dialed at discovered addresses. The cluster secret identifies them.
-            dialer: client_config(PEER_VERSIONS, verifier.with_name_check(false), Some(identity)),
+            dialer: client_config(PEER_VERSIONS, peer_verifier.with_name_check(false), Some(peer_identity)),
             files,
         })
     }
@@ -70,6 +72,21 @@ impl Configs {
             Service::Http => self.http.clone(),
         }
     }
+}
+
+/// Checks that a certificate has this key, and is signed by this CA.
+fn check(
+    cert: &PemFile,
+    key: &PemFile,
+    ca: &PemFile,
+) -> Result<(Arc<CertifiedKey>, Verifier, Validity), String> {
+    let (identity, verifier) = (identity(cert, key)?, Verifier::new(ca)?);
+    verifier
+        .check_server(&identity.cert)
+        .map_err(|fault| format!("the certificate in {cert} {fault} (checked with {ca})"))?;
+    let validity = Validity::of_chain(&identity.cert, verifier.trusted())
+        .ok_or_else(|| format!("{cert} has a certificate whose dates can't be read"))?;
+    Ok((identity, verifier, validity))
 }
 
 fn server_config(
@@ -85,5 +102,7 @@ fn server_config(
     // A resumed session would skip the check of a certificate that has expired since.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
+    // Most clients prefer AES-GCM, which limits a TLS 1.2 connection's life.
+    config.ignore_client_order = true;
     Arc::new(config)
 }

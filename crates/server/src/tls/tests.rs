@@ -25,16 +25,32 @@ impl TestFiles {
     }
 
     pub(crate) fn load(&self) -> Result<Arc<NodeTls>, String> {
+        NodeTls::load(self.settings())
+    }
+
+    fn settings(&self) -> TlsSettings {
         let [cert_file, key_file, ca_file] = ["node.crt", "node.key", "ca.crt"].map(|name| self.0.join(name));
-        NodeTls::load(TlsSettings { cert_file, key_file, ca_file, mode: Mode::Required, auth_clients: false })
+        let (peer_identity, peer_ca_file) = (None, None);
+        TlsSettings {
+            cert_file,
+            key_file,
+            ca_file,
+            peer_identity,
+            peer_ca_file,
+            mode: Mode::Required,
+            auth_clients: false,
+        }
     }
 
     /// Writes a new key, and its certificate for this many days.
     fn renew(&self, days: u64) {
+        self.issue(days, vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth]);
+    }
+
+    fn issue(&self, days: u64, usages: Vec<ExtendedKeyUsagePurpose>) {
         let mut params = CertificateParams::new(["127.0.0.1".into()]).expect("it is an address");
         params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(now_s() + days * DAY_S);
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
+        params.extended_key_usages = usages;
         let key = KeyPair::generate().expect("it is random");
         let certificate = params.signed_by(&key, &self.1).expect("the key fits");
         self.write("node.key", pem::encode("PRIVATE KEY", key.serialized_der()));
@@ -127,6 +143,56 @@ async fn each_side_of_a_link_refuses_a_foreign_certificate() {
     assert!(link(&foreign, &ours).await.1.is_none());
     let error = link(&ours, &foreign).await.0.expect_err("it isn't trusted");
     assert!(error.to_string().contains("isn't signed by a trusted CA") && !is_not_tls(&error), "{error}");
+}
+
+#[tokio::test]
+async fn peers_link_with_a_certificate_of_their_own() {
+    let (public, private) = (TestFiles::new(), TestFiles::new());
+    public.issue(100, vec![ExtendedKeyUsagePurpose::ServerAuth]);
+    private.renew(50);
+    let single = public.load().expect("they fit");
+    assert!(link(&single, &single).await.1.is_none());
+    let TlsSettings { cert_file, key_file, ca_file, .. } = private.settings();
+    let (peer_identity, peer_ca_file) = (Some((cert_file, key_file)), Some(ca_file));
+    let tls =
+        NodeTls::load(TlsSettings { peer_identity, peer_ca_file, ..public.settings() }).expect("they fit");
+    connected(&tls).await;
+    assert_eq!(tls.configs().certificate, single.configs().certificate);
+    assert_eq!((tls.expiry_s() - now_s()).div_ceil(DAY_S), 50);
+}
+
+#[test]
+fn a_signature_with_ecdsa_and_sha_512_is_explained() {
+    let files = TestFiles::new();
+    let file = PemFile::read("certificate", &files.settings().cert_file).expect("it exists");
+    let mut der = file.certificates().expect("it has one")[0].to_vec();
+    let with_sha_256 = [0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
+    while let Some(at) = der.windows(8).position(|oid| oid == with_sha_256) {
+        der[at + 7] = 4;
+    }
+    files.write("node.crt", der);
+    let error = files.load().expect_err("it can't be verified");
+    assert!(error.contains("have it signed by") && error.len() < 600, "{error}");
+}
+
+#[test]
+fn tls_1_2_gets_chacha20_although_the_client_prefers_aes() {
+    let files = TestFiles::new();
+    let ca = PemFile::read("CA", &files.settings().ca_file).expect("it exists");
+    let mut provider = client::tls::provider().as_ref().clone();
+    provider.cipher_suites.reverse();
+    let builder = rustls::ClientConfig::builder_with_provider(provider.into());
+    let builder = builder.with_protocol_versions(&[&rustls::version::TLS12]).expect("it has that");
+    let verifier = Arc::new(client::tls::Verifier::new(&ca).expect("it is one"));
+    let config = builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+    let mut client =
+        ClientConnection::new(config.into(), std::net::Ipv4Addr::LOCALHOST.into()).expect("it fits");
+    let config = files.load().expect("they fit").configs().server(Service::Client);
+    let (mut server, mut hello) = (rustls::ServerConnection::new(config).expect("it fits"), Vec::new());
+    client.write_tls(&mut hello).and_then(|_| server.read_tls(&mut &hello[..])).expect("it is in memory");
+    server.process_new_packets().expect("it is a hello");
+    let suite = format!("{:?}", server.negotiated_cipher_suite());
+    assert!(suite.contains("CHACHA20"), "{suite}");
 }
 
 #[tokio::test]

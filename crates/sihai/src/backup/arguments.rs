@@ -1,15 +1,11 @@
 //! The command line of `sihai backup`. Doc comments on the clap types are the help texts.
 
+use super::span::{Keep, Span};
 use crate::cli::NodeArgs;
-use catalog::backup::Location;
+use catalog::backup::{Location, option};
 use clap::{Args, Subcommand};
-use client::human::duration;
-use server::archive::store::option;
-use server::config::Time;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
-use std::time::Duration;
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
@@ -29,7 +25,7 @@ pub enum Backup {
     /// Starts a continuous backup, from which any moment can be restored.
     ///
     /// The nodes write to URL. So a directory must be shared by all of them, and the files that the flags
-    /// name are read on each node. Given again with the same URL, it only changes the intervals.
+    /// name are read on each node. Given again with the same URL, it changes only the intervals that are given.
     Start(Start),
     /// Stops the continuous backup.
     Stop {
@@ -37,7 +33,17 @@ pub enum Backup {
         #[command(flatten)]
         node: NodeArgs,
     },
+    /// Shows the continuous backup's state and settings.
+    ///
+    /// It exits with 3 if there is none, or if it is behind or has another fault.
+    Status {
+        /// The node to connect to, and the credentials.
+        #[command(flatten)]
+        node: NodeArgs,
+    },
     /// Lists the moments that can be restored.
+    ///
+    /// It exits with 3 if objects are missing, and names them. Only `verify` reads them all.
     List {
         /// The location.
         #[command(flatten)]
@@ -51,15 +57,17 @@ pub enum Backup {
         #[command(flatten)]
         store: StoreArgs,
     },
-    /// Deletes old and interrupted backups. The newest complete one always stays.
+    /// Deletes old and interrupted backups. The newest sound one of each cluster always stays.
+    ///
+    /// It reads those first. It exits with 3 if it has found a backup that is damaged, or can't be judged.
     Prune {
         /// The location.
         #[command(flatten)]
         store: StoreArgs,
-        /// How far back a restore must remain possible: 36h, 30d, or forever.
+        /// How far back a restore must remain possible: 36h, 30d, 26w, 1y, or forever.
         #[arg(long, value_name = "TIME")]
         keep: Keep,
-        /// Only say how much would be deleted.
+        /// Only say what would be deleted.
         #[arg(long)]
         dry_run: bool,
     },
@@ -71,12 +79,17 @@ pub struct Start {
     /// The location.
     #[command(flatten)]
     pub store: StoreArgs,
-    /// The time between two full backups. Available and local databases are only in those.
-    #[arg(long, value_name = "TIME", default_value = "6h", value_parser = interval)]
-    pub full_every: Time,
-    /// How far back a restore must remain possible: 36h, 30d, or forever.
-    #[arg(long, value_name = "TIME", default_value = "7d")]
-    pub keep: Keep,
+    /// The time between two full backups. Available and local databases are only in those [default: as
+    /// before at this URL, or 6h].
+    #[arg(long, value_name = "TIME", value_parser = interval)]
+    pub full_every: Option<Span>,
+    /// How far back a restore must remain possible: 36h, 30d, 26w, 1y, or forever [default: as before at this
+    /// URL, or 7d].
+    #[arg(long, value_name = "TIME")]
+    pub keep: Option<Keep>,
+    /// Accept a directory that a node on this machine sees and this command doesn't, as in a container.
+    #[arg(long)]
+    pub nodes_only: bool,
     /// The node to connect to, and the credentials.
     #[command(flatten)]
     pub node: NodeArgs,
@@ -104,21 +117,18 @@ pub struct StoreArgs {
     /// Get credentials from the machine's or the container's IAM role.
     #[arg(long, help_heading = "S3", conflicts_with = "credentials_file")]
     iam_role: bool,
+    /// The CAs that sign the server's certificate [default: AWS_CA_BUNDLE, or the system's].
+    #[arg(long, value_name = "FILE", help_heading = "S3")]
+    s3_ca_file: Option<PathBuf>,
+    /// Put the bucket's name into the host name, not into the path. Alibaba OSS and Tencent COS get that anyway.
+    #[arg(long, help_heading = "S3")]
+    virtual_hosted: bool,
 }
 
 impl StoreArgs {
     /// The location, with absolute paths: a node has another working directory.
     pub(crate) fn location(&self) -> Result<Location, String> {
-        let url = self.url.trim();
-        let url = match url.split_once("://") {
-            Some(("s3", _)) if url.contains('@') => return Err("an s3:// URL holds no credentials".into()),
-            Some(("s3", _)) => url.trim_end_matches('/').to_string(),
-            Some(("file", path)) => absolute(Path::new(path))?,
-            Some((scheme, _)) => {
-                return Err(format!("URL is a directory or s3://BUCKET/PREFIX, not {scheme}://"));
-            }
-            None => absolute(Path::new(url))?,
-        };
+        let url = parse_url(self.url.trim())?;
         if self.endpoint.as_ref().is_some_and(|endpoint| endpoint.contains('@')) {
             return Err("the endpoint holds no credentials: give them with --credentials-file".into());
         }
@@ -128,9 +138,36 @@ impl StoreArgs {
             (option::ENDPOINT, self.endpoint.clone()),
             (option::REGION, self.region.clone()),
             (option::IAM_ROLE, self.iam_role.then(|| "yes".into())),
+            (option::CA_FILE, self.s3_ca_file.as_deref().map(absolute).transpose()?),
+            (option::VIRTUAL_HOSTED, self.virtual_hosted.then(|| "yes".into())),
         ];
+        if !url.starts_with("s3://") && options[1..].iter().any(|(_, value)| value.is_some()) {
+            return Err(format!(
+                "'{}' is a directory, but flags for S3 are given: a bucket is s3://BUCKET/PREFIX",
+                self.url
+            ));
+        }
         let options = options.into_iter().filter_map(|(name, value)| Some((name.to_string(), value?)));
         Ok(Location { url, options: options.collect() })
+    }
+}
+
+/// Refuses what was meant as a URL or a remote path, and would become a local directory.
+fn parse_url(url: &str) -> Result<String, String> {
+    let first = url.split('/').next().unwrap_or_default();
+    match url.split_once("://").map(|(scheme, rest)| (scheme.to_lowercase(), rest)) {
+        Some((scheme, _)) if scheme == "s3" && url.contains('@') => {
+            Err("an s3:// URL holds no credentials".into())
+        }
+        Some((scheme, rest)) if scheme == "s3" => Ok(format!("s3://{}", rest.trim_end_matches('/'))),
+        Some((scheme, path)) if scheme == "file" => absolute(Path::new(path)),
+        Some((scheme, _)) => Err(format!("URL is a directory or s3://BUCKET/PREFIX, not {scheme}://")),
+        None if first.contains(':') || first.starts_with('~') || url.to_lowercase().starts_with("s3//") => {
+            Err(format!(
+                "'{url}' is neither s3://BUCKET/PREFIX nor an ordinary path. For a directory of that name, put ./ before it"
+            ))
+        }
+        None => absolute(Path::new(url)),
     }
 }
 
@@ -140,34 +177,7 @@ fn absolute(path: &Path) -> Result<String, String> {
     path.into_os_string().into_string().map_err(|_| invalid(&"it isn't UTF-8"))
 }
 
-fn interval(text: &str) -> Result<Time, String> {
-    let time: Time = text.parse()?;
-    if time.0 < Duration::from_secs(1) { Err("it must be at least 1s".into()) } else { Ok(time) }
-}
-
-/// How long backups are kept; `None` is forever.
-#[derive(Clone, Copy, Debug)]
-pub struct Keep(Option<Duration>);
-
-impl Keep {
-    pub(super) fn millis(self) -> u64 {
-        self.0.map_or(i64::MAX as u64, |time| time.as_millis() as u64)
-    }
-}
-
-impl FromStr for Keep {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        Ok(Self(if text == "forever" { None } else { Some(text.parse::<Time>()?.0) }))
-    }
-}
-
-impl fmt::Display for Keep {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(time) => write!(f, "for {}", duration(time)),
-            None => f.write_str("forever"),
-        }
-    }
+fn interval(text: &str) -> Result<Span, String> {
+    let span: Span = text.parse()?;
+    if span.0 < 1000 { Err("it must be at least 1s".into()) } else { Ok(span) }
 }

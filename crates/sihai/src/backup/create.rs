@@ -1,17 +1,19 @@
 //! `sihai backup create`: reads a full backup from a node object by object, and stores it. The manifest is
 //! stored only once all other objects are, so an interrupted backup is never taken for complete.
 
-use super::{TIMEOUT, moment};
+use super::{TIMEOUT, encryption, moment};
 use crate::Exit;
 use crate::cli::NodeArgs;
+use crate::gateways::Gateways;
 use crate::progress::Progress;
-use crate::query::call_on;
+use crate::restart::with_restarts;
 use backup::format::{MANIFEST, Manifest};
 use base::codec::Decode;
 use bytes::Bytes;
 use catalog::backup::Location;
 use client::connection::Connection;
 use client::human::{bytes, duration, printable};
+use client::retry::Failure;
 use node::api::Object;
 use resp::Frame;
 use server::archive::store::Store;
@@ -25,25 +27,36 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Takes the backup. An exception is that it lacks the databases that were reported.
 pub(super) fn run(location: &Location, node: &NodeArgs) -> Result<Exit, String> {
-    let mut connection = Connection::to_node(&node.addr, &node.credentials()?, TIMEOUT)?;
+    let credentials = node.credentials()?;
+    // A wrong address or password doesn't pass.
+    let mut first = Some(Connection::to_node(&node.addr, &credentials, TIMEOUT)?);
     let store = Store::create(location)?;
-    call_on(&mut connection, &node.addr, &[b"SIHAI", b"BACKUP", b"OPEN"])?;
     let mut progress = Progress::new(0, None);
-    let copied = copy(&store, &mut || read_object(&mut connection, &node.addr, &mut progress));
-    progress.end();
+    let copied = with_restarts(&Gateways::of_cluster(&node.addr, &credentials), |address| {
+        let connection = first.take().map_or_else(|| Connection::to_node(address, &credentials, TIMEOUT), Ok);
+        let mut connection = connection.map_err(Failure::Transient)?;
+        connection.execute(&[b"SIHAI", b"BACKUP", b"OPEN"])?;
+        let mut names = Vec::new();
+        let copied = copy(&store, &mut || {
+            read_object(&mut connection, address, &mut progress)
+                .inspect(|object| names.push(object.name.clone()))
+        });
+        progress.end();
+        if matches!(copied, Err(Failure::Transient(_))) {
+            // If this fails, `prune` deletes them.
+            let _ = store.delete(names.iter().map(String::as_str));
+        }
+        copied
+    });
     let (manifest, stored) = copied
         .map_err(|why| format!("{why}. There is no backup; 'sihai backup prune' deletes what was stored"))?;
     println!(
-        "The cluster as of {} is in {}: {}, stored as {}{}. That took {}.",
+        "The cluster as of {} is in {}: {}, stored as {}, {}. That took {}.",
         moment::format(manifest.mark.time),
         location.url,
         bytes(manifest.parts.iter().map(|part| part.bytes).sum()),
         bytes(stored),
-        if location.options.contains_key(server::archive::store::option::KEY_FILE) {
-            ", encrypted"
-        } else {
-            ""
-        },
+        encryption(location.is_encrypted()),
         duration(progress.elapsed())
     );
     for database in &manifest.omitted {
@@ -53,7 +66,10 @@ pub(super) fn run(location: &Location, node: &NodeArgs) -> Result<Exit, String> 
 }
 
 /// Stores objects up to the manifest. Returns that, and the stored size.
-fn copy(store: &Store, next: &mut dyn FnMut() -> Result<Object, String>) -> Result<(Manifest, u64), String> {
+fn copy(
+    store: &Store,
+    next: &mut dyn FnMut() -> Result<Object, Failure>,
+) -> Result<(Manifest, u64), Failure> {
     std::thread::scope(|scope| {
         let (mut uploads, mut stored) =
             (VecDeque::<std::thread::ScopedJoinHandle<Result<u64, String>>>::new(), 0);
@@ -62,12 +78,19 @@ fn copy(store: &Store, next: &mut dyn FnMut() -> Result<Object, String>) -> Resu
             let is_manifest = object.name.rsplit('/').next() == Some(MANIFEST);
             let allowed = if is_manifest { 0 } else { UPLOADS_MAX - 1 };
             for upload in uploads.drain(..uploads.len().saturating_sub(allowed)) {
-                stored += upload.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+                stored += upload
+                    .join()
+                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+                    .map_err(Failure::Permanent)?;
             }
             if is_manifest {
-                let manifest = Manifest::from_bytes(object.pieces.concat().into())
-                    .map_err(|error| format!("the node's manifest can't be decoded: {error}"))?;
-                return Ok((manifest, stored + store.put(&object.name, &object.pieces)?));
+                let manifest = Manifest::from_bytes(object.pieces.concat().into()).map_err(|error| {
+                    Failure::Permanent(format!("the node's manifest can't be decoded: {error}"))
+                })?;
+                return Ok((
+                    manifest,
+                    stored + store.put(&object.name, &object.pieces).map_err(Failure::Permanent)?,
+                ));
             }
             uploads.push_back(scope.spawn(move || store.put(&object.name, &object.pieces)));
         }
@@ -78,11 +101,15 @@ fn read_object(
     connection: &mut Connection,
     address: &str,
     progress: &mut Progress,
-) -> Result<Object, String> {
+) -> Result<Object, Failure> {
     let mut pieces = Vec::new();
     loop {
-        let unexpected = || format!("{address} sent an unexpected reply");
-        let Frame::Array(mut reply) = call_on(connection, address, &[b"SIHAI", b"BACKUP", b"READ"])? else {
+        let unexpected = || Failure::Permanent(format!("{address} sent an unexpected reply"));
+        // The backup was opened, so a node has failed or a replica has moved.
+        let reply = connection
+            .execute(&[b"SIHAI", b"BACKUP", b"READ"])
+            .map_err(|it| Failure::Transient(it.into()))?;
+        let Frame::Array(mut reply) = reply else {
             return Err(unexpected());
         };
         match &mut reply[..] {

@@ -1,9 +1,9 @@
-//! Times as operators read and write them: RFC 3339, or a distance from now.
+//! Times as operators read and write them: a date with a zone, a Unix time, or a distance from now.
 
+use super::span::Span;
 use base::UnixMillis;
 use chrono::DateTime;
 use client::human::{self, DateStyle};
-use server::config::Time;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -31,15 +31,47 @@ impl FromStr for Moment {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        if let Some(ago) = text.strip_prefix('-') {
-            return ago.parse().map(|Time(ago)| Self::Ago(ago));
+        if let Some(ago) = text.strip_prefix('-').or_else(|| text.strip_suffix("ago")) {
+            // Here a capital M has always meant minutes, and the moment is printed.
+            return ago.to_lowercase().parse().map(|Span(ms)| Self::Ago(Duration::from_millis(ms)));
         }
-        let time = DateTime::parse_from_rfc3339(text).map_err(|_| {
-            "give a time with seconds and a zone, as in 2027-01-31T09:30:00Z or 2027-01-31T17:30:00+08:00, or one \
-             before now, as in -10m"
-        })?;
-        Ok(Self::At(UnixMillis(time.timestamp_millis().max(0) as u64)))
+        let time = parse_unix(text).or_else(|| parse_date(text)).ok_or(
+            "give a time with a zone, as in 2027-01-31T09:30Z, '2027-01-31 17:30:00 +0800' or '2027-01-31 09:30:00 UTC'; \
+             a Unix time in seconds or milliseconds; or one before now, as in -1h30m",
+        )?;
+        Ok(Self::At(UnixMillis(time.max(0) as u64)))
     }
+}
+
+/// Only as many digits as a present time has: others may be a date without separators.
+fn parse_unix(text: &str) -> Option<i64> {
+    let text = text.trim_start_matches('@');
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let is_digits = [whole, fraction].iter().all(|part| part.bytes().all(|byte| byte.is_ascii_digit()));
+    match whole.len() {
+        10 if is_digits => format!("{whole}{fraction:0<3.3}").parse().ok(),
+        13 if is_digits => whole.parse().ok(),
+        _ => None,
+    }
+}
+
+/// A date and a time of day, with or without seconds, and a zone.
+fn parse_date(text: &str) -> Option<i64> {
+    let text = text.to_uppercase();
+    let (date, rest) = text.split_once(['T', ' '])?;
+    let rest = rest.trim_start();
+    let (time, zone) = rest.split_at(rest.find(|it: char| !it.is_ascii_digit() && !":.,".contains(it))?);
+    let offset = ["UTC", "GMT", "Z"]
+        .iter()
+        .fold(zone.trim(), |zone, name| zone.trim_start_matches(name).trim_end_matches(name));
+    let offset = match offset.trim() {
+        "" => "+00:00".to_string(),
+        hours if hours.len() == 3 => format!("{hours}:00"),
+        offset => offset.to_string(),
+    };
+    let seconds = if time.matches(':').count() == 1 { ":00" } else { "" };
+    let text = format!("{date} {}{seconds} {offset}", time.replace(',', "."));
+    DateTime::parse_from_str(&text, "%F %T%.f %z").ok().map(|time| time.timestamp_millis())
 }
 
 /// A time in RFC 3339, in UTC.
@@ -55,11 +87,29 @@ mod tests {
     fn times_need_a_zone_or_a_minus() {
         let at = UnixMillis(1_801_387_800_250);
         assert_eq!(format(at), "2027-01-31T09:30:00.250Z");
-        for text in ["2027-01-31T09:30:00.250Z", "2027-01-31 17:30:00.25+08:00"] {
-            assert_eq!(text.parse(), Ok(Moment::At(at)));
+        for text in
+            ["2027-01-31T09:30:00.250Z", "2027-01-31 17:30:00.25+08:00", "1801387800250", "@1801387800.25"]
+        {
+            assert_eq!(text.parse(), Ok(Moment::At(at)), "{text}");
         }
-        assert_eq!("-10m".parse::<Moment>().unwrap().resolve(at), UnixMillis(at.0 - 600_000));
-        for bad in ["2027-01-31T09:30:00", "10m", "-10", "yesterday"] {
+        let whole = UnixMillis(at.0 - 250);
+        let printed = [DateStyle::Minutes, DateStyle::Seconds].map(|style| human::date(at, style));
+        let typed = ["2027-01-31t09:30z", "2027-01-31T09:30:00+0000", "2027-01-31 04:30 -05", "1801387800"];
+        for text in typed.into_iter().chain(printed.iter().map(String::as_str)) {
+            assert_eq!(text.parse(), Ok(Moment::At(whole)), "{text}");
+        }
+        for (text, ms) in [("-10m", 600_000), ("-1h30m", 5_400_000), ("2 hours ago", 7_200_000)] {
+            assert_eq!(text.parse::<Moment>().unwrap().resolve(at), UnixMillis(at.0 - ms));
+        }
+        for bad in [
+            "2027-01-31T09:30:00",
+            "2027-01-31 09:30 CST",
+            "20270131",
+            "202701310930",
+            "10m",
+            "-10",
+            "yesterday",
+        ] {
             assert!(bad.parse::<Moment>().is_err(), "{bad}");
         }
     }

@@ -2,7 +2,7 @@
 //! renamed when it is complete and synced. Standard output, a pipe or a device is written directly.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal, Seek, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
@@ -71,6 +71,12 @@ impl Destination {
     /// Appends bytes.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
         self.file().and_then(|file| file.write_all(bytes)).map_err(|error| self.unwritable(&error))
+    }
+
+    /// Discards what was written, and returns whether that was possible.
+    pub fn rewind(&mut self) -> bool {
+        !self.is_stream()
+            && self.file.as_mut().is_none_or(|file| file.set_len(0).and_then(|()| file.rewind()).is_ok())
     }
 
     /// Syncs a regular file and durably renames it to its final name.

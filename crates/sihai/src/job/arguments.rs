@@ -12,12 +12,15 @@ Examples:
 
 Exit status: 0 if the job is done, 3 if it has skipped keys, and 1 if it is paused, cancelled or failed.";
 
+/// The options of JOB START.
+const OPTIONS: [&str; 8] = ["dryrun", "match", "type", "combine", "merge", "rate", "skip", "library"];
+
 /// The subcommands of `sihai job`.
 #[derive(Debug, Subcommand)]
 pub enum Job {
     /// Loads a library, starts a job in the cluster, and follows it to its result. Ctrl-C detaches.
     ///
-    /// The library replaces one of the same name. Repeating the command starts nothing new.
+    /// The library replaces one of the same name, except in a dry run. Repeating the command starts nothing new.
     #[command(after_help = RUN_EXAMPLES)]
     Run(Box<Run>),
     /// Follows a job to its result.
@@ -83,6 +86,9 @@ pub struct Run {
     /// Run the function and count its changes, but discard them.
     #[arg(long)]
     dry_run: bool,
+    /// Pass words such as DRYRUN or MATCH to the function, although they follow ARGS.
+    #[arg(long)]
+    literal_args: bool,
     /// Return once the job has started.
     #[arg(long)]
     pub detach: bool,
@@ -92,17 +98,33 @@ pub struct Run {
 }
 
 impl Run {
-    /// The job's name. A dry run doesn't take that of the real one.
-    pub(super) fn name(&self) -> String {
+    /// Whether the job's changes are discarded.
+    pub(super) fn is_dry_run(&self) -> bool {
         let mut options = self.words.iter().take_while(|word| !word.eq_ignore_ascii_case("args"));
-        let is_dry_run = self.dry_run || options.any(|word| word.eq_ignore_ascii_case("dryrun"));
-        self.name
-            .clone()
-            .unwrap_or_else(|| format!("{}{}", self.function, if is_dry_run { "-dry-run" } else { "" }))
+        self.dry_run || options.any(|word| word.eq_ignore_ascii_case("dryrun"))
     }
 
-    /// The JOB START command.
-    pub(super) fn start_command(&self) -> Vec<String> {
+    /// Refuses an option after ARGS, where the function would get it, and the job would run without it.
+    pub(super) fn check_words(&self) -> Result<(), String> {
+        let is_option =
+            |word: &&String| OPTIONS.contains(&word.replace(['-', '_'], "").to_lowercase().as_str());
+        match self.words.iter().skip_while(|word| !word.eq_ignore_ascii_case("args")).find(is_option) {
+            Some(word) if !self.literal_args => Err(format!(
+                "{word} follows ARGS, so it would be an argument of the function, and no option of the job. Nothing was \
+                 started: put it before ARGS, or add --literal-args"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// The job's name. A dry run doesn't take that of the real one.
+    pub(super) fn name(&self) -> String {
+        let suffix = if self.is_dry_run() { "-dry-run" } else { "" };
+        self.name.clone().unwrap_or_else(|| format!("{}{suffix}", self.function))
+    }
+
+    /// The JOB START command, for a library of the job's own or a loaded one.
+    pub(super) fn start_command(&self, library: Option<&str>) -> Vec<String> {
         let options = [
             ("MATCH", self.pattern.clone()),
             ("TYPE", self.kind.clone()),
@@ -110,6 +132,7 @@ impl Run {
             ("MERGE", self.merge.clone()),
             ("RATE", self.rate.map(|rate| rate.to_string())),
             ("SKIP", self.skip.map(|skip| skip.to_string())),
+            ("LIBRARY", library.map(String::from)),
         ];
         let mut args = vec!["JOB".into(), "START".into(), self.name(), self.function.clone()];
         args.extend(

@@ -6,6 +6,7 @@
 
 use super::Counts;
 use super::plan::{Command, RestorePlan, pipelines, to_command};
+use crate::gateways::Gateways;
 use base::UnixMillis;
 use client::connection::{Connection, Credentials};
 use client::human::quoted;
@@ -41,6 +42,8 @@ pub enum Existing {
 pub struct Target {
     /// HOST:PORT.
     pub address: String,
+    /// The nodes to switch between, in place of `address`, if any will do.
+    pub gateways: Option<Gateways>,
     /// The credentials for that node.
     pub credentials: Credentials,
     /// The policy for existing keys.
@@ -240,6 +243,11 @@ impl Worker {
     ) -> Result<T, String> {
         retry(|deadline| match attempt(self, deadline) {
             Err(failure) if self.stop.load(Ordering::Relaxed) => Err(Failure::Permanent(failure.into())),
+            Err(failure @ Failure::Transient(_)) if let Some(gateways) = &self.target.gateways => {
+                gateways.pass_over(&self.target.address);
+                self.connection = None;
+                Err(failure)
+            }
             result => result,
         })
     }
@@ -319,6 +327,9 @@ impl Worker {
     fn prepare(&mut self, database: u64) -> Result<(), Failure> {
         if self.connection.is_none() {
             self.database = None;
+            if let Some(gateways) = &self.target.gateways {
+                self.target.address = gateways.current().into();
+            }
             self.connection = Some(self.target.connect().map_err(Failure::Transient)?);
         }
         if self.database == Some(database) {

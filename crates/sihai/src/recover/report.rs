@@ -38,13 +38,29 @@ pub fn plan(plan: &Plan) -> String {
 }
 
 /// What to do after a recovery that has moved the old files into `kept`.
-pub fn next_steps(kept: &[PathBuf]) -> String {
+pub fn next_steps(kept: &[PathBuf], plan: Option<&Plan>) -> String {
     let kept: Vec<String> = kept.iter().map(|dir| dir.display().to_string()).collect();
     let kept = if kept.is_empty() { "its subdirectory before-recovery".into() } else { kept.join(", ") };
-    format!(
-        "Start it as before, then start the other nodes with empty directories.\n\
-         The old files and this plan are in {kept}; delete them once the data is verified."
-    )
+    let mut steps = "Start it as before".to_string();
+    if plan.is_none_or(|plan| plan.catalog.hosts().engines.len() > 1) {
+        let member = plan.and_then(|plan| plan.catalog.nodes().get(&plan.survivor));
+        let address = member.map_or("HOST:PEERPORT", |member| &member.addresses.peer);
+        steps += &format!(
+            ", and wait until it serves.\nThen start the other nodes with empty directories. Unless their \
+             --initial-members has this node, give them --join {} in its place, or they may create a second, empty cluster",
+            printable(address)
+        );
+    }
+    if let Some(backup) = plan.and_then(|plan| plan.catalog.backup()) {
+        let command = crate::backup::start_command(&backup.plan);
+        steps += &format!(
+            ".\nThe continuous backup is STOPPED. Once all nodes serve, start it again: {}",
+            printable(&command)
+        );
+    } else {
+        steps += ".";
+    }
+    format!("{steps}\nThe old files and this plan are in {kept}; delete them once the data is verified.")
 }
 
 /// The data that is known to be missing or doubtful, as sentences.
@@ -253,6 +269,10 @@ fn changes(plan: &Plan) -> Vec<String> {
             }
         }
     }
+    lines.extend(plan.catalog.backup().map(|backup| {
+        let url = &backup.plan.location.url;
+        format!("The continuous backup to {url} stops. What it has stored stays, and no later retention of the nodes deletes it.")
+    }));
     for job in plan.catalog.jobs().active() {
         lines.push(format!("Job '{}' fails: it can't go on exactly once.", job.name));
     }

@@ -13,15 +13,16 @@ Examples:
 
 /// Restores a backup into an empty cluster of any size, or one database beside live data.
 ///
-/// An interrupted restore is resumed by the same command. It exits with 3 if the backup lacks the keys of a
-/// local or an available database.
+/// An interrupted restore is resumed by the same command. It exits with 0 once it has counted all keys in the
+/// cluster, and with 3 if it has left something out, which it names.
 #[derive(Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Arguments {
     /// The location.
     #[command(flatten)]
     pub store: StoreArgs,
-    /// Restore the last moment at or before this time: RFC 3339, or one like -10m [default: the newest].
+    /// Restore the last moment at or before this time: one with a zone, a Unix time, or one like -1h30m
+    /// [default: the newest].
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     pub at: Option<Moment>,
     /// Restore only the keys of this database of the backup, by name or number.
@@ -30,7 +31,16 @@ pub struct Arguments {
     /// Put them into this empty database. One that doesn't exist is created.
     #[arg(long, value_name = "DATABASE", requires = "db")]
     pub into: Option<String>,
-    /// Only say which moment would be restored.
+    /// The cluster whose backup to restore, if URL has those of several: its id, or the beginning of that.
+    #[arg(long, value_name = "ID")]
+    pub cluster: Option<String>,
+    /// Restore users and passwords, although the backup is this cluster's own.
+    #[arg(long, conflicts_with = "db")]
+    pub access: bool,
+    /// Restore settings, functions and jobs, although the backup is this cluster's own.
+    #[arg(long, conflicts_with = "db")]
+    pub settings: bool,
+    /// Read and check everything, and change nothing.
     #[arg(long)]
     pub dry_run: bool,
     /// The node to connect to, and the credentials.

@@ -1,28 +1,36 @@
 //! The commands that a restore sends to its cluster, other than the keys. All may be repeated, so they are
-//! retried while a node is down or a shard elects a leader.
+//! retried, also through other nodes, while one is down or a shard elects a leader.
 
 use super::databases::Destination;
 use crate::cli::NodeArgs;
+use crate::gateways::Gateways;
 use crate::query;
+use base::UnixMillis;
 use base::codec::Encode;
 use catalog::backup::BackupChange;
 use client::connection::{Connection, Credentials};
 use client::retry::{Failure, retry};
 use resp::Frame;
 use status::json::{Database, Report};
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 /// The timeout for one reply.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The cluster that is restored into.
 pub(super) struct Cluster {
+    /// The node that was named.
     address: String,
+    gateways: Gateways,
     credentials: Credentials,
-    /// Its state before the restore.
+    /// Its state before the restore, and when that was.
     report: Report,
-    connection: Option<(String, Connection)>,
+    reported_at: Instant,
+    /// The keys that each node had evicted by then.
+    evictions: BTreeMap<u32, u64>,
+    /// By address. They stay logged in when the users are restored.
+    connections: BTreeMap<String, Connection>,
 }
 
 impl Cluster {
@@ -30,13 +38,20 @@ impl Cluster {
         let credentials = node.credentials()?;
         let mut cluster = Self {
             report: query::fetch_report(&node.addr, &credentials)?,
+            reported_at: Instant::now(),
             address: node.addr.clone(),
+            gateways: Gateways::only(&node.addr),
             credentials,
-            connection: None,
+            evictions: BTreeMap::new(),
+            connections: BTreeMap::new(),
         };
-        // A node that is starting gives a report, but doesn't know its databases yet.
-        cluster.restore_note()?;
+        // This waits for a node that is starting, which gives a report but doesn't know its databases yet. It
+        // also fails early for a user who may not restore.
+        cluster.call(&[b"SIHAI", b"RESTORE", b"NOTE"])?;
         cluster.report = query::fetch_report(&node.addr, &cluster.credentials)?;
+        cluster.reported_at = Instant::now();
+        cluster.gateways = Gateways::of_cluster(&node.addr, &cluster.credentials);
+        cluster.evictions = cluster.count_evictions();
         Ok(cluster)
     }
 
@@ -44,50 +59,68 @@ impl Cluster {
         &self.credentials
     }
 
+    pub(super) fn has_id(&self, id: u128) -> bool {
+        self.report.cluster == format!("{id:032x}")
+    }
+
+    pub(super) fn version(&self) -> u32 {
+        self.report.cluster_version
+    }
+
+    /// The time by which its keys expire, whatever this machine's clock says.
+    pub(super) fn now(&self) -> UnixMillis {
+        UnixMillis(self.report.wall_ms).plus(self.reported_at.elapsed().as_millis() as u64)
+    }
+
     /// The databases that were declared or had keys before the restore.
     pub(super) fn databases(&self) -> &[Database] {
         &self.report.databases
     }
 
-    /// The client address through which a database is reached.
-    pub(super) fn address_of(&self, database: Option<&Database>) -> String {
-        let home = database.and_then(|database| database.node).filter(|home| *home != self.report.node);
-        let node = self.report.nodes.iter().find(|node| Some(node.id) == home);
-        node.map_or(&self.address, |node| &node.client).clone()
-    }
-
-    /// The number of keys in a database.
-    pub(super) fn count_keys(&mut self, index: u32) -> Result<u64, String> {
-        let database = self.databases().iter().find(|database| database.index == index);
-        let (address, number) = (self.address_of(database), index.to_string());
-        // Under `cluster-emulation yes`, a plain DBSIZE counts only the shards that its node leads.
-        let count: &[&[&[u8]]] = match database.is_none_or(|database| database.mode == "consistent") {
-            true => &[&[b"MULTI"], &[b"DBSIZE"], &[b"EXEC"]],
-            false => &[&[b"DBSIZE"]],
-        };
-        let select: &[&[&[u8]]] = &[&[b"SELECT", number.as_bytes()]];
-        let reply = self.call_at(&address, &[select, count].concat())?;
-        match reply.elements().and_then(<[Frame]>::first).unwrap_or(&reply) {
-            Frame::Integer(keys) => Ok(*keys as u64),
-            _ => Err(format!("{address} didn't count the keys of database {index}")),
+    /// The nodes through which a database is written. Unless it is consistent, only one sees all writes at once:
+    /// its `home`, or the node that was named.
+    pub(super) fn gateways_of(&self, is_consistent: bool, home: Option<u32>) -> Gateways {
+        let home = self.report.nodes.iter().find(|node| Some(node.id) == home && !node.me);
+        if is_consistent {
+            self.gateways.clone()
+        } else {
+            Gateways::only(home.map_or(&self.address, |node| &node.client))
         }
     }
 
-    /// The note of a restore that hasn't ended.
-    pub(super) fn restore_note(&mut self) -> Result<Option<String>, String> {
-        let reply = self.call(&[b"SIHAI", b"RESTORE", b"NOTE"])?;
-        Ok(reply.as_bytes().map(|note| String::from_utf8_lossy(note).into_owned()))
+    /// The number of keys in a database.
+    pub(super) fn count_keys(
+        &mut self,
+        gateways: &Gateways,
+        index: u32,
+        is_consistent: bool,
+    ) -> Result<u64, String> {
+        // Under `cluster-emulation yes`, a plain DBSIZE counts only the shards that its node leads.
+        let count: &[&[&[u8]]] =
+            if is_consistent { &[&[b"MULTI"], &[b"DBSIZE"], &[b"EXEC"]] } else { &[&[b"DBSIZE"]] };
+        let reply = self.call_in(gateways, index, count)?;
+        match reply.elements().and_then(<[Frame]>::first).unwrap_or(&reply) {
+            Frame::Integer(keys) => Ok(*keys as u64),
+            _ => Err(format!("{} didn't count the keys of database {index}", gateways.current())),
+        }
+    }
+
+    /// Whether a node that answers has evicted keys since the restore began.
+    pub(super) fn has_evicted(&self) -> bool {
+        self.count_evictions()
+            .iter()
+            .any(|(node, now)| self.evictions.get(node).is_some_and(|before| now > before))
     }
 
     /// Raises the revisions of all shards, and of the local groups that get keys.
     pub(super) fn raise_revisions(&mut self, floor: u64, destinations: &[Destination]) -> Result<(), String> {
-        let shards = (1..=self.report.shards).map(|shard| (self.address.clone(), shard));
-        let locals = destinations.iter().map(|destination| (destination.address.clone(), 0));
+        let shards = (1..=self.report.shards).map(|shard| (self.gateways.clone(), shard));
+        let locals = destinations.iter().filter(|it| !it.is_consistent).map(|it| (it.gateways.clone(), 0));
         let floor = floor.to_string();
-        for (address, shard) in shards.chain(locals).collect::<BTreeSet<_>>() {
+        for (gateways, shard) in shards.chain(locals).collect::<Vec<_>>() {
             let shard = shard.to_string();
-            self.call_at(
-                &address,
+            self.call_via(
+                &gateways,
                 &[&[b"SIHAI", b"RESTORE", b"REVISIONS", shard.as_bytes(), floor.as_bytes()]],
             )?;
         }
@@ -99,19 +132,44 @@ impl Cluster {
     }
 
     pub(super) fn call(&mut self, args: &[&[u8]]) -> Result<Frame, String> {
-        self.call_at(&self.address.clone(), &[args])
+        self.call_via(&self.gateways.clone(), &[args])
+    }
+
+    /// Like [`Self::call_via`], in a database.
+    pub(super) fn call_in(
+        &mut self,
+        gateways: &Gateways,
+        index: u32,
+        commands: &[&[&[u8]]],
+    ) -> Result<Frame, String> {
+        let number = index.to_string();
+        let select: &[&[&[u8]]] = &[&[b"SELECT", number.as_bytes()]];
+        self.call_via(gateways, &[select, commands].concat())
     }
 
     /// Sends commands one after the other, and returns the last reply.
-    fn call_at(&mut self, address: &str, commands: &[&[&[u8]]]) -> Result<Frame, String> {
+    pub(super) fn call_via(&mut self, gateways: &Gateways, commands: &[&[&[u8]]]) -> Result<Frame, String> {
         retry(|_| {
-            let mut connection = match self.connection.take() {
-                Some((to, connection)) if to == address => connection,
-                _ => Connection::to_node(address, &self.credentials, TIMEOUT).map_err(Failure::Transient)?,
+            let address = gateways.current();
+            let mut attempt = || {
+                let mut connection = match self.connections.remove(address) {
+                    Some(connection) => connection,
+                    None => Connection::to_node(address, &self.credentials, TIMEOUT)
+                        .map_err(Failure::Transient)?,
+                };
+                let reply = commands.iter().try_fold(Frame::Null, |_, args| connection.execute(args))?;
+                self.connections.insert(address.into(), connection);
+                Ok(reply)
             };
-            let reply = commands.iter().try_fold(Frame::Null, |_, args| connection.execute(args))?;
-            self.connection = Some((address.into(), connection));
-            Ok(reply)
+            attempt().inspect_err(|_| gateways.pass_over(address))
         })
+    }
+
+    fn count_evictions(&self) -> BTreeMap<u32, u64> {
+        let Ok(report) = query::fetch_report(self.gateways.current(), &self.credentials) else {
+            return BTreeMap::new();
+        };
+        let peers = query::fetch_peer_reports(&report, &self.credentials).reports;
+        peers.iter().chain([&report]).map(|report| (report.node, report.counters.evicted)).collect()
     }
 }

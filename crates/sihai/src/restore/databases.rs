@@ -3,8 +3,12 @@
 
 use super::arguments::Arguments;
 use super::cluster::Cluster;
-use base::DatabaseId;
+use super::record::{Record, Source};
+use crate::backup::moment;
+use crate::gateways::Gateways;
+use base::{DatabaseId, UnixMillis};
 use catalog::Catalog;
+use catalog::backup::RESTORE_KEY;
 use catalog::state::databases::{DATABASES, DatabaseRecord, Mode};
 use client::human;
 use resp::Frame;
@@ -16,46 +20,110 @@ pub(super) struct Destination {
     /// Its id and mode in the backup.
     pub(super) id: DatabaseId,
     pub(super) mode: Mode,
-    /// Its name and number in the cluster.
+    /// Its name and number in the cluster. [`declare`] gives it a number if it has none.
     pub(super) name: String,
-    pub(super) index: u32,
-    /// The node through which it is reached.
-    pub(super) address: String,
+    pub(super) index: Option<u32>,
+    /// Whether it is consistent there.
+    pub(super) is_consistent: bool,
+    /// The nodes through which it is reached.
+    pub(super) gateways: Gateways,
+    is_new: bool,
 }
 
-/// Says why the restore would mix its keys with others, if it would.
-pub(super) fn occupied(arguments: &Arguments, cluster: &mut Cluster) -> Result<Option<String>, String> {
-    let target = arguments.into.as_ref().or(arguments.db.as_ref());
-    let declared =
+/// A database of the cluster that isn't empty.
+#[derive(Debug)]
+pub(super) struct Contents {
+    pub(super) index: u32,
+    pub(super) gateways: Gateways,
+    pub(super) record: Option<Record>,
+    /// Without the record.
+    keys: u64,
+    is_consistent: bool,
+}
+
+impl Destination {
+    /// Its number, once it is declared.
+    pub(super) fn number(&self) -> u32 {
+        self.index.expect("keys are written only after the databases are declared")
+    }
+}
+
+impl Contents {
+    /// The interrupted restore that its keys come from.
+    pub(super) fn source(&self) -> Option<&Source> {
+        self.record.as_ref().filter(|_| self.keys > 0).map(|record| &record.source)
+    }
+}
+
+/// The databases that the restore may write to, unless they are empty.
+pub(super) fn survey(arguments: &Arguments, cluster: &mut Cluster) -> Result<Vec<Contents>, String> {
+    let beyond =
         cluster.databases().iter().map(|database| database.index).filter(|index| *index >= DATABASES);
-    let indexes: Vec<u32> = match target {
+    let indexes: Vec<u32> = match arguments.into.as_ref().or(arguments.db.as_ref()) {
         Some(target) => find(cluster, target).into_iter().collect(),
-        None => (0..DATABASES).chain(declared).collect(),
+        None => (0..DATABASES).chain(beyond).collect(),
     };
+    let mut all = Vec::new();
     for index in indexes {
-        let keys = cluster.count_keys(index)?;
+        let database = declared(cluster, index);
+        let is_consistent = database.is_none_or(|database| database.mode == Mode::Consistent.name());
+        let gateways = cluster.gateways_of(is_consistent, database.and_then(|database| database.node));
+        let keys = cluster.count_keys(&gateways, index, is_consistent)?;
         if keys > 0 {
-            let (what, advice) = match target {
-                Some(_) => ("the database", "name an empty or a new one with --into"),
-                None => (
-                    "the cluster",
-                    "restore into a new one, or one database beside the others with --db and --into",
-                ),
-            };
-            return Ok(Some(format!(
-                "{what} isn't empty (database {index} has {}): {advice}",
-                human::keys(keys)
-            )));
+            let stored = cluster.call_in(&gateways, index, &[&[b"GET", RESTORE_KEY]])?;
+            let record: Option<Record> = stored.as_bytes().and_then(|text| serde_json::from_slice(text).ok());
+            all.push(Contents {
+                index,
+                gateways,
+                keys: keys - u64::from(record.is_some()),
+                record,
+                is_consistent,
+            });
         }
     }
-    Ok(None)
+    Ok(all)
 }
 
-/// The databases to restore, which all exist afterwards.
-pub(super) fn prepare(
+/// Fails if the restore would mix its keys with others. If the backup `is_own`, it leaves available and local
+/// databases with keys alone instead, since FLUSHALL does; their numbers are returned.
+pub(super) fn check_empty(
+    arguments: &Arguments,
+    contents: &[Contents],
+    source: &Source,
+    is_own: bool,
+) -> Result<Vec<u32>, String> {
+    let mut spared = Vec::new();
+    for database in contents.iter().filter(|it| it.keys > 0 && it.source() != Some(source)) {
+        let (index, keys) = (database.index, human::keys(database.keys));
+        return Err(match (database.source(), &arguments.db) {
+            (Some(Source { series, time_ms, .. }), _) => format!(
+                "the keys in database {index} come from an interrupted restore of the moment {} of {series}: resume that \
+                 with its command, or flush them",
+                moment::format(UnixMillis(*time_ms))
+            ),
+            (None, None) if is_own && !database.is_consistent => {
+                spared.push(index);
+                continue;
+            }
+            (None, None) => format!(
+                "the cluster isn't empty (database {index} has {keys}): restore into a new one, or one database beside the \
+                 others with --db and --into"
+            ),
+            (None, Some(_)) => {
+                format!(
+                    "the database isn't empty (database {index} has {keys}): name an empty or a new one with --into"
+                )
+            }
+        });
+    }
+    Ok(spared)
+}
+
+/// The databases to restore.
+pub(super) fn plan(
     arguments: &Arguments,
     catalog: &Catalog,
-    cluster: &mut Cluster,
+    cluster: &Cluster,
 ) -> Result<Vec<Destination>, String> {
     let is_dropped = |record: &DatabaseRecord| record.closing().is_some_and(|closing| closing.force);
     let all = || {
@@ -65,7 +133,7 @@ pub(super) fn prepare(
         all().try_for_each(|(index, record)| check(cluster, index, record))?;
         let restore =
             |(index, record)| destination(cluster, record, name_of(index, record).as_deref(), Some(index));
-        return all().map(restore).collect();
+        return Ok(all().map(restore).collect());
     };
     let is_wanted = |(index, record): &(u32, &DatabaseRecord)| {
         record.name.as_ref() == Some(wanted) || wanted.parse() == Ok(*index)
@@ -84,7 +152,24 @@ pub(super) fn prepare(
         (_, Some(number)) => (Some(format!("restored-{number}")), Some(number)),
         (_, None) => (Some(target.clone()), Some(index).filter(is_free)),
     };
-    Ok(vec![destination(cluster, record, name.as_deref(), index)?])
+    Ok(vec![destination(cluster, record, name.as_deref(), index)])
+}
+
+/// Creates the databases that don't exist yet.
+pub(super) fn declare(destinations: &mut [Destination], cluster: &mut Cluster) -> Result<(), String> {
+    for Destination { name, mode, index, gateways, .. } in destinations.iter_mut().filter(|it| it.is_new) {
+        let number = index.map(|index| index.to_string());
+        let mut args = vec!["DATABASE", "CREATE", name, "MODE", mode.name()];
+        args.extend(number.iter().flat_map(|number| ["INDEX", number]));
+        let reply =
+            cluster.call_via(gateways, &[&args.into_iter().map(str::as_bytes).collect::<Vec<_>>()])?;
+        let Frame::Integer(created) = reply else {
+            return Err("the cluster didn't tell the number of a new database".into());
+        };
+        println!("Created database {created}: '{}', {}.", human::printable(name), mode.name());
+        *index = Some(created as u32);
+    }
+    Ok(())
 }
 
 /// The name under which a database must be declared. SWAPDB can move an unnamed one beyond number 15.
@@ -126,27 +211,24 @@ fn check(cluster: &Cluster, index: u32, record: &DatabaseRecord) -> Result<(), S
     }
 }
 
-/// The destination at `index`, or at a free number. With a `name`, it is declared unless it is already.
+/// The destination at `index`, or at a free number. With a `name`, it is to be declared unless it is already.
 fn destination(
-    cluster: &mut Cluster,
+    cluster: &Cluster,
     record: &DatabaseRecord,
     name: Option<&str>,
-    mut index: Option<u32>,
-) -> Result<Destination, String> {
+    index: Option<u32>,
+) -> Destination {
     let existing = index.and_then(|index| declared(cluster, index));
-    let (address, old_name) = (cluster.address_of(existing), existing.map(|existing| existing.name.clone()));
-    if let Some(name) = name.filter(|_| old_name.is_none()) {
-        let number = index.map(|index| index.to_string());
-        let mut args = vec!["DATABASE", "CREATE", name, "MODE", record.mode.name()];
-        args.extend(number.iter().flat_map(|number| ["INDEX", number]));
-        if let Frame::Integer(created) =
-            cluster.call(&args.into_iter().map(str::as_bytes).collect::<Vec<_>>())?
-        {
-            println!("Created database {created}: '{}', {}.", human::printable(name), record.mode.name());
-            index = u32::try_from(created).ok();
-        }
+    let is_consistent =
+        existing.map_or(record.mode.name(), |existing| &existing.mode) == Mode::Consistent.name();
+    let known_name = existing.map(|existing| existing.name.as_str()).or(name);
+    Destination {
+        id: record.id,
+        mode: record.mode,
+        name: known_name.map_or_else(|| index.unwrap_or_default().to_string(), String::from),
+        index,
+        is_consistent,
+        gateways: cluster.gateways_of(is_consistent, existing.and_then(|existing| existing.node)),
+        is_new: existing.is_none() && name.is_some(),
     }
-    let index = index.ok_or("the cluster didn't tell the number of a new database")?;
-    let name = old_name.or(name.map(String::from)).unwrap_or_else(|| index.to_string());
-    Ok(Destination { id: record.id, mode: record.mode, name, index, address })
 }

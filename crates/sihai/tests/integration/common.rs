@@ -8,6 +8,7 @@
 pub mod load;
 pub mod network;
 mod ports;
+pub mod s3;
 pub mod small_disk;
 pub mod timing;
 pub mod tls;
@@ -88,7 +89,7 @@ impl Drop for Dir {
     }
 }
 
-/// The binary with these arguments, and without inherited `SIHAI_*` variables.
+/// The binary with these arguments, and without inherited `SIHAI_*` and `AWS_*` variables.
 pub fn sihai(arguments: &[&str]) -> Command {
     sihai_at(Path::new(env!("CARGO_BIN_EXE_sihai")), arguments)
 }
@@ -97,7 +98,7 @@ pub fn sihai(arguments: &[&str]) -> Command {
 pub fn sihai_at(binary: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(binary);
     for (name, _) in std::env::vars() {
-        if name.starts_with("SIHAI_") {
+        if name.starts_with("SIHAI_") || name.starts_with("AWS_") {
             command.env_remove(name);
         }
     }

@@ -63,6 +63,20 @@ fn a_node_outlives_its_terminal_and_its_log() {
     assert!(node.terminate().success());
 }
 
+/// As a supervisor starts it, in a session without a terminal.
+#[test]
+fn sighup_stops_no_node_without_a_terminal() {
+    let dir = Dir::new("sighup");
+    let mut command = Command::new("env");
+    command.args(["--default-signal=HUP", "setsid", env!("CARGO_BIN_EXE_sihai"), "serve"]);
+    let mut node = Node::start_by(command, Ports::free(), &["--dir", &dir.at("data")]);
+    node.wait_ready();
+    node.sighup();
+    node.wait_log("SIGHUP is ignored");
+    assert_eq!(node.client().call(&["PING"]).error(), None);
+    assert!(node.terminate().success());
+}
+
 #[test]
 fn probes_and_prometheus_are_answered() {
     let dir = Dir::new("http");

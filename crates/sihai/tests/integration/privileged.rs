@@ -3,3 +3,4 @@
 
 mod full_disks;
 mod many_clients;
+mod private_directory;

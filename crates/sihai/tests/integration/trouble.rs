@@ -2,14 +2,20 @@
 
 /// Single backups, their damage, and what a restore refuses.
 mod backups;
+/// Buckets that are slow, strict or shared.
+mod buckets;
 /// Memory caps.
 mod capacity;
 /// Continuous backups, to a directory and to a bucket.
 mod continuous;
+/// Locations that are emptied, shared or mistyped, and their keys and retention.
+mod locations;
 /// Lost majorities and corrupt disks.
 mod recovery;
 /// Lost directories and new addresses.
 mod rejoining;
+/// Restores that are interrupted, too large, or into their own cluster.
+mod restores;
 /// The runbooks of the manual.
 mod runbooks;
 

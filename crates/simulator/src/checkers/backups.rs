@@ -1,6 +1,8 @@
 //! Backups: every moment that the store offers can be restored, and is the cluster's state at the instant of
 //! its mark. A restored pair of accounts counts as a read at that instant, which must be linearizable, so it
 //! splits no transfer. A write-once key is restored if it was acknowledged before, and not if sent after.
+//!
+//! The same must hold for every time that the catalog calls restorable, although its mark may not be stored.
 
 use super::linearizability::Call;
 use super::{Violation, transactions};
@@ -10,7 +12,7 @@ use crate::workload::codec;
 use backup::format::Owner;
 use backup::inventory::Point;
 use backup::restore::{Archive, Restore, Spool, Visit};
-use base::{DatabaseId, DatabaseIndex, GroupId};
+use base::{DatabaseId, DatabaseIndex, GroupId, UnixMillis};
 use bytes::Bytes;
 use keyspace::rdb::Value;
 use std::collections::BTreeMap;
@@ -23,7 +25,9 @@ const READS_MAX: usize = 16;
 type Keys = BTreeMap<(DatabaseId, Vec<u8>), Value>;
 
 /// The strings of database 0 at one moment, and when its mark was taken.
+#[derive(Clone)]
 struct Moment {
+    time: UnixMillis,
     taken: RangeInclusive<u64>,
     strings: BTreeMap<Vec<u8>, Vec<u8>>,
 }
@@ -45,7 +49,16 @@ fn restore_all(backups: &Backups) -> Result<Vec<Moment>, String> {
         while let Some(point) = next {
             let failed = |why| format!("{} at {}: {why}", series.name, point.time.0);
             moments.push(restore(backups, point).map_err(failed)?);
-            next = series.point(base::UnixMillis(point.time.0 - 1));
+            next = series.point(UnixMillis(point.time.0 - 1));
+        }
+    }
+    for (claimed, stored) in backups.claims.iter().filter(|(claimed, stored)| Some(**claimed) != **stored) {
+        let stored = stored.ok_or(format!("{} was called restorable, and nothing was", claimed.0))?;
+        // Retention may have deleted it since.
+        if let Some(moment) = moments.iter().find(|moment| moment.time == stored) {
+            let taken =
+                backups.marks.get(claimed).ok_or("no node has taken a mark that was reported")?.clone();
+            moments.push(Moment { taken, ..moment.clone() });
         }
     }
     Ok(moments)
@@ -54,7 +67,7 @@ fn restore_all(backups: &Backups) -> Result<Vec<Moment>, String> {
 fn restore(backups: &Backups, point: Point<'_>) -> Result<Moment, String> {
     let taken = backups.marks.get(&point.time).ok_or("no node has taken this mark")?.clone();
     let mut spool = MemorySpool::default();
-    let mut restore = Restore::open(backups, &mut spool, point)?;
+    let mut restore = Restore::open(backups, &mut spool, point).map_err(|error| error.cause)?;
     let default = restore.catalog()?.database(DatabaseIndex(0)).map(|(id, _)| id);
     let keys = read_shards(&restore)?;
     restore.loads_everything = true;
@@ -65,7 +78,7 @@ fn restore(backups: &Backups, point: Point<'_>) -> Result<Moment, String> {
         Value::String(string) if Some(database) == default => Some((key, string)),
         _ => None,
     });
-    Ok(Moment { taken, strings: strings.collect() })
+    Ok(Moment { time: point.time, taken, strings: strings.collect() })
 }
 
 fn read_shards(restore: &Restore<'_>) -> Result<Keys, String> {
@@ -85,7 +98,7 @@ fn read_shards(restore: &Restore<'_>) -> Result<Keys, String> {
     Ok(keys)
 }
 
-fn check_write_once(history: &History, Moment { taken, strings }: &Moment) -> Result<(), String> {
+fn check_write_once(history: &History, Moment { taken, strings, .. }: &Moment) -> Result<(), String> {
     for (number, key) in (0..).zip(&history.write_once) {
         let is_wrong = match strings.contains_key(&codec::write_once_key(number)) {
             true => key.called > *taken.end() || key.outcome == Outcome::Rejected,
@@ -104,7 +117,7 @@ fn check_pairs(
     moments: &[Moment],
 ) -> Result<(), String> {
     for (pair, calls) in pairs.iter().enumerate() {
-        let read = |Moment { taken, strings }: &Moment| {
+        let read = |Moment { taken, strings, .. }: &Moment| {
             let balance = |key| strings.get(&key).and_then(|it| str::from_utf8(it).ok()?.parse().ok());
             let reply = Some(keys(pair).map(|key| balance(key).unwrap_or(0)).into());
             let (called, returned) = (*taken.start(), Some(*taken.end()));

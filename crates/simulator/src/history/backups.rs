@@ -1,6 +1,6 @@
 //! The continuous backup: what its store holds, and when its marks were taken.
 
-use backup::inventory::{Inventory, Listed};
+use backup::inventory::{Browse, Content, Inventory, Listed, Probe};
 use base::UnixMillis;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -14,16 +14,17 @@ pub struct Backups {
     /// When the barrier of each mark was released. That is one instant, unless two nodes have read the same
     /// time from their clocks.
     pub marks: BTreeMap<UnixMillis, RangeInclusive<u64>>,
+    /// Each time that the catalog has called restorable, and the stored moment that a restore would then
+    /// have used. None are added after a loss of objects, which the nodes learn of later.
+    pub claims: BTreeMap<UnixMillis, Option<UnixMillis>>,
+    /// Whether the store has lost objects.
+    pub has_lost_objects: bool,
 }
 
 impl Backups {
     /// The backups in the store.
     pub fn inventory(&self) -> Inventory {
-        Inventory::new(self.objects.iter().map(|(name, (content, stored_at))| Listed {
-            name: name.clone(),
-            bytes: content.len() as u64,
-            stored_at: *stored_at,
-        }))
+        Inventory::read(self).expect("it is in memory")
     }
 
     /// The simulated times of the moments that can be restored, in order.
@@ -34,5 +35,26 @@ impl Backups {
         let mut times: Vec<u64> = marks.map(|(_, taken)| *taken.start()).collect();
         times.sort_unstable();
         times
+    }
+}
+
+impl Browse for Backups {
+    fn list(&self, prefix: &str, after: &str) -> Result<Vec<Listed>, String> {
+        let objects =
+            self.objects.iter().filter(|(name, _)| name.starts_with(prefix) && name.as_str() > after);
+        let listed = objects.map(|(name, (content, stored_at))| Listed {
+            name: name.clone(),
+            bytes: content.len() as u64,
+            stored_at: *stored_at,
+        });
+        Ok(listed.collect())
+    }
+
+    fn probe(&self, names: &[String]) -> Result<Vec<Probe>, String> {
+        let probe = |name| Probe {
+            is_encrypted: Some(false),
+            content: Content::Readable(self.objects[name].0.clone()),
+        };
+        Ok(names.iter().map(probe).collect())
     }
 }

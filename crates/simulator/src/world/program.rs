@@ -38,6 +38,10 @@ pub trait Program: Core<Input = Input, Effect = Effect> + Sized {
     fn pending_marks(&self) -> Vec<UnixMillis> {
         Vec::new()
     }
+    /// The newest time that its catalog calls restorable.
+    fn restorable_at(&self) -> Option<UnixMillis> {
+        None
+    }
     /// Its answer to an empty initial member.
     fn formation_answer(&self, cluster: u128, _now: Time) -> Answer {
         Answer::Member { cluster, is_cut_off: false }
@@ -88,6 +92,10 @@ impl Program for Node {
 
     fn pending_marks(&self) -> Vec<UnixMillis> {
         Node::pending_marks(self)
+    }
+
+    fn restorable_at(&self) -> Option<UnixMillis> {
+        Node::restorable_at(self)
     }
 
     fn formation_answer(&self, cluster: u128, now: Time) -> Answer {

@@ -148,7 +148,7 @@ impl Trace {
             Effect::Migrate { id, bytes, .. } => self.with(56, *id, bytes),
             Effect::Archive(request) => {
                 self.two(59, request.id);
-                if let ArchiveAction::Put(object) = &request.action {
+                if let ArchiveAction::Append { object: Some(object), .. } = &request.action {
                     object.pieces.iter().for_each(|piece| self.bytes(piece));
                 }
             }

@@ -3,7 +3,7 @@
 use crate::Catalog;
 use crate::acl::password::PasswordDigest;
 use crate::acl::{DEFAULT, User};
-use crate::backup::{BackupChange, BackupPlan, BackupProgress, Location, SeriesProgress};
+use crate::backup::{BackupChange, BackupPlan, BackupProgress, Findings, Location, SeriesProgress};
 use crate::command::{CatalogCommand, CatalogOutcome};
 use crate::state::InitialCluster;
 use base::codec::{Decode, Encode};
@@ -35,7 +35,11 @@ fn progress(version: u64) -> BackupProgress {
         full_bytes: 5,
         log_bytes: 6,
     };
-    BackupProgress { version, series: Some(series), restorable_at: None, error: Some("e".into()) }
+    BackupProgress { version, series: Some(series), error: Some("e".into()), ..BackupProgress::default() }
+}
+
+fn findings() -> Findings {
+    Findings { loss: Some((UnixMillis(1), "l".into())), retention: None, problems: vec!["p".into()] }
 }
 
 #[test]
@@ -52,8 +56,37 @@ fn only_the_next_report_of_the_running_plan_counts() {
     let backup = catalog.backup().unwrap();
     assert_eq!((backup.plan.id, backup.plan.keep_ms, &backup.progress), (1, 8, &progress(1)));
 
-    assert!(apply(&mut catalog, BackupChange::Stop));
-    assert_eq!(catalog.to_bytes(), self::catalog().to_bytes());
+    assert!(apply(
+        &mut catalog,
+        BackupChange::Report(1, BackupProgress { findings: findings(), ..progress(2) })
+    ));
+    assert_eq!(catalog.backup().unwrap().progress.findings, findings());
+    assert_eq!(Catalog::from_bytes(catalog.to_bytes()).unwrap(), catalog);
+}
+
+#[test]
+fn a_stopped_plan_is_remembered_from_cluster_version_17() {
+    for (version, keep_ms) in [(16, None), (17, Some(3))] {
+        let initial = InitialCluster { version, ..InitialCluster::with_shards(1) };
+        let mut catalog = Catalog::bootstrap(&initial, 7, [1, 2]);
+        let before = catalog.to_bytes();
+        assert!(apply(&mut catalog, start(1, "/a", 3)) && apply(&mut catalog, BackupChange::Stop));
+        assert!(!apply(&mut catalog, BackupChange::Stop));
+        assert_eq!(catalog.stopped_backup().map(|stopped| stopped.plan.keep_ms), keep_ms);
+        assert_eq!(catalog.to_bytes() == before, version == 16);
+        assert_eq!(Catalog::from_bytes(catalog.to_bytes()).unwrap(), catalog);
+    }
+}
+
+#[test]
+fn the_end_of_state_version_7_is_stable() {
+    let mut catalog = catalog();
+    assert!(apply(&mut catalog, start(1, "/a", 3)) && apply(&mut catalog, BackupChange::Stop));
+    catalog.drains.insert(base::NodeId(1), 5);
+    let hex: String = catalog.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
+    let end = "00 01 0100000000000000 020000002f61 01000000 010000006b 0100000076 0200000000000000 \
+               0300000000000000 00 01000000 01000000 0500000000000000";
+    assert!(hex.starts_with("07") && hex.ends_with(&end.replace(' ', "")), "{hex}");
 }
 
 #[test]
@@ -93,6 +126,12 @@ fn backup_encodings_are_stable() {
              01000000 0200000000000000 0300000000000000 01 0400000000000000 0500000000000000 \
              0600000000000000 00 01 0100000065",
         ),
+        (
+            BackupChange::Report(7, BackupProgress { findings: findings(), ..BackupProgress::default() }),
+            "011b07 0700000000000000 0000000000000000 00 00 00 01 0100000000000000 010000006c 00 01000000 \
+             0100000070",
+        ),
+        (BackupChange::FailJobs(base::DatabaseIndex(2)), "011b08 02000000"),
         (BackupChange::RestoreNote(Some("n".into())), "011b04 01 010000006e"),
         (
             BackupChange::RestoreAccess([("k".into(), "v".into())].into(), [].into()),

@@ -22,7 +22,7 @@ fn start() -> JobChange {
         arguments: vec!["a".into()],
         ..JobSpec::default()
     };
-    JobChange::Start { name: "j".into(), spec: Box::new(spec), gateway: NodeId(1) }
+    JobChange::Start { name: "j".into(), spec: Box::new(spec), gateway: NodeId(1), library: None }
 }
 
 /// A cluster of two shards with one job.

@@ -78,6 +78,9 @@ impl Inspector<'_> {
         if !meta.nodes().contains_key(&self.env.me()) {
             reasons.push("this node's catalog hasn't caught up".into());
         }
+        if meta.drained_incarnation(self.env.me()).is_some() && !self.raft.is_draining() {
+            reasons.push("the catalog still counts this node as drained".into());
+        }
         if self.env.disk().lacks_space() {
             reasons.push(disk_warning(self.env.me()));
         }

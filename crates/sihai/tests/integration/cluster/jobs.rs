@@ -55,6 +55,38 @@ fn the_word_count_runs_from_files_as_editors_save_them() {
 }
 
 #[test]
+fn a_dry_run_changes_neither_keys_nor_the_loaded_library() {
+    let dir = Dir::new("dry-run");
+    let mut node = Timing::NoElections.start(Ports::free(), &["--dir", &dir.at("data"), "--shards", "2"]);
+    node.wait_ready();
+    let library = |value| {
+        format!(
+            "#!lua name=lib\nredis.register_function('version', function() return '{value}' end)\n\
+             redis.register_function('mark', function(keys) for _, key in ipairs(keys) do redis.call('SET', key, '{value}') end end)"
+        )
+    };
+    let (mut client, file) = (node.client(), dir.at("lib.lua"));
+    assert_eq!(client.call(&["FUNCTION", "LOAD", &library("live")]), bulk("lib"));
+    assert_eq!(client.call(&["SET", "key", "old"]), ok());
+    std::fs::write(&file, library("draft")).expect("it can be written");
+    for (words, code, phrase) in [
+        ("mark --dry-run", 0, "1 changed"),
+        ("mark --name other DRYRUN ARGS 50", 0, "1 changed"),
+        ("mark ARGS 50 DRYRUN", 1, "DRYRUN follows ARGS"),
+        ("mark ARGS 50 match x*", 1, "--literal-args"),
+    ] {
+        let output = job(&node, Some(&file), words);
+        assert!(output.code == Some(code) && output.err.contains(phrase), "{words}: {}", output.err);
+        assert_eq!(
+            [&["GET", "key"][..], &["FCALL", "version", "0"]].map(|it| client.call(it)),
+            ["old", "live"].map(bulk)
+        );
+    }
+    assert_eq!(job(&node, Some(&file), "mark --literal-args ARGS DRYRUN").code, Some(0));
+    assert_eq!(client.call(&["GET", "key"]), bulk("draft"));
+}
+
+#[test]
 fn the_migration_converts_each_user_once_under_traffic_and_a_kill() {
     const USERS: usize = 600;
     let dir = Dir::new("migration");

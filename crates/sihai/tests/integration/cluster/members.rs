@@ -90,6 +90,73 @@ fn nodes_are_removed_and_drained_unless_a_majority_depends_on_them() {
 }
 
 #[test]
+fn of_two_drains_at_once_only_one_stops_its_node() {
+    let mut cluster = Cluster::start(Dir::in_memory("drains"), 3);
+    let mut clients = [1, 2].map(|at| cluster.nodes[at].client());
+    clients.iter_mut().for_each(|client| client.send(b"SHUTDOWN SAFE\r\nPING\r\n").expect("it is open"));
+    let refusals =
+        clients.map(|mut client| client.reply().ok().flatten().and_then(|it| it.error().map(String::from)));
+    let ([None, Some(refusal)] | [Some(refusal), None]) = &refusals else { panic!("{refusals:?}") };
+    assert!(refusal.contains("would have no majority"), "{refusal}");
+    let stopped = if refusals[0].is_none() { 1 } else { 2 };
+    assert_eq!(cluster.nodes[stopped].wait_exit().code(), Some(0));
+
+    cluster.nodes[stopped] = cluster.start_node(stopped, cluster.nodes[stopped].ports);
+    cluster.wait_healthy();
+    let output = cluster.sihai(&["node", "drain", &cluster.id(3 - stopped)]);
+    assert_eq!(output.code, Some(0), "{}", output.err);
+}
+
+#[test]
+fn the_initial_members_join_a_recovered_node_that_is_not_among_them() {
+    let mut cluster = Cluster::start(Dir::in_memory("unlisted"), 3);
+    cluster.nodes.push(cluster.start_node(3, Ports::free()));
+    cluster.wait_healthy();
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let output = run(&["recover", "--dir", &cluster.dir.at("3"), "--accept-data-loss"]);
+    assert!(
+        output.out.contains(&format!("--join 127.0.0.1:{}", cluster.nodes[3].ports.peer)),
+        "{}",
+        output.out
+    );
+    cluster.nodes[3] = cluster.start_node(3, cluster.nodes[3].ports);
+    cluster.nodes[3].wait_ready();
+    for at in 0..3 {
+        std::fs::remove_dir_all(cluster.dir.at(&at.to_string())).unwrap();
+        cluster.nodes[at] = cluster.start_node(at, cluster.nodes[at].ports);
+    }
+    cluster.wait_healthy();
+    let ids: Vec<_> = cluster.nodes.iter().map(|node| node.status().unwrap()["cluster"].clone()).collect();
+    assert!(ids.iter().all(|id| *id == ids[3]), "{ids:?}");
+}
+
+#[test]
+fn an_export_outlasts_the_moves_of_replicas() {
+    let mut cluster = Cluster::start(Dir::in_memory("export-moves"), 3);
+    assert_eq!(cluster.nodes[0].client().call(&["MSET", "a", "1", "b", "2", "c", "3"]), ok());
+    cluster.nodes.push(cluster.start_node(3, Ports::free()));
+    let (file, joined) =
+        (cluster.dir.at("dump.rdb"), format!("--addr=127.0.0.1:{}", cluster.nodes[3].ports.client));
+    wait_for("it has joined", || cluster.nodes[3].status().filter(|status| status["loading"] == false));
+    let mut removal = None;
+    wait_for("its replicas have come and gone", || {
+        for address in [&joined, &format!("--addr=127.0.0.1:{}", cluster.nodes[2].ports.client)] {
+            let output = run(&["export", "--overwrite", &file, address]);
+            assert!(
+                output.code == Some(0) && output.out.starts_with("3 keys"),
+                "{}{}",
+                output.out,
+                output.err
+            );
+        }
+        removal.get_or_insert_with(|| {
+            cluster.nodes[1].client().call(&["SIHAI", "REMOVE", "NODE", &cluster.id(0)])
+        });
+        cluster.nodes[0].has_exited().then_some(())
+    });
+}
+
+#[test]
 fn empty_nodes_that_join_each_other_name_the_cause() {
     let (dir, ports) = (Dir::in_memory("joiners"), [Ports::free(), Ports::free()]);
     let nodes = [0, 1]

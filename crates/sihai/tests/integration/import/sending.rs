@@ -64,7 +64,8 @@ fn mock_node(handler: impl Fn(&[String]) -> String + Send + Sync + 'static) -> S
 /// Sends one key to a node.
 fn send(address: &str, key: &Key, resumed: bool) -> Result<Counts, String> {
     let credentials = Default::default();
-    let target = Target { address: address.into(), credentials, existing: Existing::Fail, resumed };
+    let target =
+        Target { address: address.into(), gateways: None, credentials, existing: Existing::Fail, resumed };
     let mut pool = SenderPool::new(&target, 1).expect("a thread begins");
     assert!(pool.send(Batch { number: 0, database: 0, keys: vec![key.clone()], as_mset: false }));
     pool.finish();

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 const LIBRARY: &str = "#!lua name=lib\nredis.register_function('hello', function() return 'hello' end)";
 
 /// Runs the binary with words that spaces separate, expects an exit status, and returns all its output.
+#[track_caller]
 pub fn expect(status: i32, words: &str) -> String {
     let output = run(&words.split_whitespace().collect::<Vec<_>>());
     let text = output.out + &output.err;
@@ -40,7 +41,8 @@ pub fn ask(client: &mut Client, commands: &str) -> String {
     replies.collect::<Vec<_>>().join("\n")
 }
 
-fn assert_says(output: &str, phrase: &str) {
+#[track_caller]
+pub fn assert_says(output: &str, phrase: &str) {
     assert!(output.contains(phrase), "no {phrase:?} in\n{output}");
 }
 
@@ -79,7 +81,8 @@ fn revision(node: &Node, key: &str) -> i64 {
     revision
 }
 
-fn files(dir: &Path) -> Vec<PathBuf> {
+/// All files below a directory, in order.
+pub fn files(dir: &Path) -> Vec<PathBuf> {
     let entries =
         fs::read_dir(dir).expect("it is a directory").map(|entry| entry.expect("it is there").path());
     let mut all: Vec<_> =

@@ -149,7 +149,9 @@ fn a_store_that_is_gone_is_reported_and_writes_go_on() {
 
     fs::remove_file(&url).and_then(|()| fs::rename(dir.at("away"), &url)).expect("it is ours");
     wait_backed_up(&node);
-    expect(0, &format!("restore {url} --db 0 --into 1 {}", addr(&node)));
+    let cluster =
+        node.status().expect("it serves")["cluster"].as_str().map(String::from).expect("it has one");
+    expect(0, &format!("restore {url} --cluster {cluster} --db 0 --into 1 {}", addr(&node)));
     assert_eq!(ask(&mut node.client(), "SELECT 1; GET during"), "OK\n\"outage\"");
 }
 

@@ -8,8 +8,8 @@
 //! | any other | text that the output must contain, in this order; `…` stands for anything |
 //!
 //! A machine is a working directory and a set of loopback ports. Its commands get those ports as their
-//! defaults, and in place of `a.example:6379` and `a.example:16379`. All machines share `/mnt/backups`, and
-//! the time of the examples stands for one that the test chooses.
+//! defaults, and in place of `a.example:6379` and `a.example:16379`. All machines share `/mnt/backups` and
+//! `/mnt/keys`, and the time of the examples stands for one that the test chooses.
 
 use super::{now, wait_backed_up};
 use crate::common::eventually;
@@ -109,6 +109,7 @@ impl Machines {
     fn command(&self, machine: &str, typed: &str) -> Command {
         let mut typed =
             typed.replace("0.0.0.0", "127.0.0.1").replace("/mnt/backups", &self.dir.at("backups"));
+        typed = typed.replace("/mnt/keys/", &self.dir.at(""));
         typed = typed.replace("2027-01-31T09:30:00Z", &sihai::backup::moment::format(self.time));
         for (name, Ports { client, peer, .. }) in &self.ports {
             typed = typed.replace(&format!("{name}.example:6379"), &format!("127.0.0.1:{client}"));
@@ -190,6 +191,11 @@ fn undo_a_flushall() {
     machines.follow("Undo a FLUSHALL");
 
     assert_eq!(eventually(machines.node("c"), &["GET", "greeting"]), bulk("hello"));
+
+    machines.follow("Change the backup's key");
+    machines.execute(
+        "b$ sihai restore /mnt/backups --key-file /mnt/keys/backup-2.key --db 0 --into 2\nRestored 1 key",
+    );
 }
 
 #[test]

@@ -9,9 +9,14 @@ use simulator::workload::WorkloadSet;
 use simulator::world::{SECOND, Settings, World};
 
 fn world(seed: u64, backlog_bytes: u64, plan: Vec<PlannedFault>) -> World<Node> {
+    world_with(seed, plan, |settings| settings.config.backup_backlog_bytes = backlog_bytes)
+}
+
+fn world_with(seed: u64, plan: Vec<PlannedFault>, change: impl FnOnce(&mut Settings)) -> World<Node> {
     let workloads = WorkloadSet { backups: true, cross_shard_accounts: true, ..WorkloadSet::default() };
     let mut settings = Settings { workloads, clients: 2, lossy: false, ..settings(seed) };
-    settings.config.backup_backlog_bytes = backlog_bytes;
+    settings.config.backup_backlog_bytes = 1 << 20;
+    change(&mut settings);
     let mut world = World::new(settings, Injector::new(plan));
     world.set_archive_outage(0);
     world
@@ -55,4 +60,68 @@ fn dead_store_fails_no_write_and_a_new_series_follows() {
     let inventory = world.workload.history.backups.inventory();
     assert!(inventory.series.iter().filter(|series| series.is_continuous).count() >= 2);
     assert_exact(&world);
+}
+
+#[test]
+fn a_lost_segment_or_an_emptied_store_begins_a_new_series() {
+    for lost in ["/log/0000000002", ""] {
+        let mut world = world(1, 1 << 20, Vec::new());
+        world.run_until(8 * SECOND);
+        world.lose_archived(|name| name.contains(lost));
+        world.run_until(18 * SECOND);
+        assert!(world.is_backed_up_since(12 * SECOND), "{lost:?}");
+        assert_exact(&world);
+    }
+}
+
+#[test]
+fn the_others_ship_while_one_host_lacks_the_store() {
+    let mut world = world(1, 1 << 20, Vec::new());
+    for host in 0..5 {
+        let began = (5 + 8 * host as u64) * SECOND;
+        world.run_until(began);
+        world.unmount_archive(host, u64::MAX);
+        world.run_until(began + 8 * SECOND);
+        assert!(world.is_backed_up_since(began + 4 * SECOND), "host {host}");
+    }
+    let inventory = world.workload.history.backups.inventory();
+    assert_eq!(inventory.series.iter().filter(|series| series.is_continuous).count(), 1);
+    assert_exact(&world);
+}
+
+#[test]
+fn an_idle_cluster_stores_a_segment_a_minute_and_is_never_behind() {
+    let mut world = world_with(1, Vec::new(), |settings| {
+        (settings.clients, settings.workloads) = (0, WorkloadSet { backups: true, ..WorkloadSet::default() });
+        settings.config.backup_idle_interval = base::Duration::from_secs(60);
+    });
+    let segments = |world: &World<Node>| {
+        let names = world.workload.history.backups.objects.keys();
+        names.filter_map(|name| name.split_once("/log/")).map(|(_, file)| file.to_string()).max().unwrap()
+            [..10]
+            .parse::<u64>()
+            .unwrap()
+    };
+    world.run_until(20 * SECOND);
+    let (before, claims) = (segments(&world), world.workload.history.backups.claims.len());
+    world.run_until(140 * SECOND);
+    assert_eq!(segments(&world) - before, 2);
+    assert!(world.workload.history.backups.claims.len() >= claims + 50);
+    assert_exact(&world);
+}
+
+#[test]
+fn a_backup_without_audits_is_found_out() {
+    let mut world = world_with(1, Vec::new(), |settings| settings.config.bugs.backup_skips_audits = true);
+    world.run_until(8 * SECOND);
+    world.lose_archived(|_| true);
+    world.run_until(28 * SECOND);
+    assert!(!world.is_backed_up_since(9 * SECOND));
+}
+
+#[test]
+fn a_busy_cluster_that_is_taken_for_idle_is_found_out() {
+    let mut world = world_with(1, Vec::new(), |settings| settings.config.bugs.backup_misses_changes = true);
+    world.run_until(15 * SECOND);
+    assert_ne!(backups::check(&world.workload.history), []);
 }

@@ -1,83 +1,30 @@
-//! `sihai backup list`, `verify` and `prune`, which need no cluster.
+//! `sihai backup verify`: reads every object at a location.
 
-use super::arguments::Keep;
 use super::moment::format;
+use super::size_of_all;
 use crate::Exit;
 use crate::progress::Progress;
 use backup::inventory::{Inventory, Listed, Series, StoredFull, StoredSegment};
 use backup::restore::{LogReader, read_manifest};
 use base::UnixMillis;
 use catalog::backup::Location;
-use client::human::table;
-use client::human::{bytes, grouped, printable};
+use client::human::{bytes, printable};
 use server::archive::envelope::blames_key;
 use server::archive::store::Store;
-use server::clock;
-
-/// Prints one row for each full backup.
-pub(super) fn list(location: &Location) -> Result<(), String> {
-    let inventory = Store::open(location)?.inventory()?;
-    let rows =
-        inventory.series.iter().flat_map(|series| series.fulls.iter().map(move |full| row(series, full)));
-    let rows: Vec<_> = rows.collect();
-    match rows.is_empty() {
-        true => println!("There is no backup in {}.", location.url),
-        false => print!(
-            "{}",
-            table(["FULL BACKUP OF", "RESTORABLE UP TO", "SIZE", "LOG", "FOLDER"], rows.into_iter())
-        ),
-    }
-    Ok(())
-}
-
-fn row(series: &Series, full: &StoredFull) -> [String; 5] {
-    let next = series.fulls.iter().find(|next| next.is_complete && next.time > full.time);
-    let last =
-        series.point(UnixMillis(next.map_or(u64::MAX, |next| next.time.0 - 1))).filter(|_| full.is_complete);
-    let log = last.iter().flat_map(|last| last.segments).map(|segment| &segment.object);
-    [
-        format(full.time),
-        last.map_or("incomplete".into(), |last| format(last.time)),
-        bytes(size_of_all(&full.objects)),
-        if series.is_continuous && full.is_complete { bytes(size_of_all(log)) } else { "-".into() },
-        full.name.clone(),
-    ]
-}
-
-fn size_of_all<'a>(objects: impl IntoIterator<Item = &'a Listed>) -> u64 {
-    objects.into_iter().map(|object| object.bytes).sum()
-}
-
-/// Deletes what retention doesn't keep.
-pub(super) fn prune(location: &Location, keep: Keep, is_dry_run: bool) -> Result<(), String> {
-    let (store, now) = (Store::open(location)?, clock::wall());
-    let inventory = store.inventory()?;
-    let expired = inventory.expired(UnixMillis(now.0.saturating_sub(keep.millis())), now, true);
-    if !is_dry_run {
-        store.delete(&expired)?;
-    }
-    println!(
-        "{} objects ({}) {}.",
-        grouped(expired.len() as u64),
-        bytes(size_of_all(expired)),
-        if is_dry_run { "would be deleted" } else { "were deleted" }
-    );
-    Ok(())
-}
 
 /// Reads everything. An exception is that all is sound, but a backup is incomplete.
-pub(super) fn verify(location: &Location) -> Result<Exit, String> {
+pub(super) fn run(location: &Location) -> Result<Exit, String> {
     let store = Store::open(location)?;
     let inventory = store.inventory()?;
     let mut verifier = Verifier::new(&store, &inventory);
     for series in &inventory.series {
-        for full in series.fulls.iter().filter(|full| full.is_complete) {
+        for full in series.fulls.iter().filter(|full| full.is_complete()) {
             verifier.full(series, full)?;
         }
     }
     verifier.progress.end();
     let fulls = || inventory.series.iter().flat_map(|series| &series.fulls);
-    for full in fulls().filter(|full| !full.is_complete) {
+    for full in fulls().filter(|full| !full.is_complete()) {
         println!("{} has no manifest: it is being written, was interrupted, or has lost it", full.name);
     }
     match (verifier.faults, inventory.point(UnixMillis(u64::MAX))) {
@@ -85,7 +32,7 @@ pub(super) fn verify(location: &Location) -> Result<Exit, String> {
         (0, Some(newest)) => {
             let (read, newest) = (bytes(verifier.read_bytes), format(newest.time));
             println!("Everything is as it was written: {read}, restorable up to {newest}.");
-            Ok(Exit::complete_if(fulls().all(|full| full.is_complete)))
+            Ok(Exit::complete_if(fulls().all(|full| full.is_complete())))
         }
         (1, _) => Err(format!("1 fault was found in {}", location.url)),
         (faults, _) => Err(format!("{faults} faults were found in {}", location.url)),
@@ -127,7 +74,7 @@ impl<'a> Verifier<'a> {
             Ok(())
         })?;
         // The marks before the next full backup may lie in segments after its first.
-        let next = series.fulls.iter().find(|next| next.is_complete && next.time > full.time);
+        let next = series.fulls.iter().find(|next| next.is_complete() && next.time > full.time);
         let log = series.log_of(full);
         let is_needed = |segment: &StoredSegment| {
             next.is_none_or(|next| {
@@ -138,6 +85,7 @@ impl<'a> Verifier<'a> {
         let names: Vec<String> = log.iter().map(|segment| segment.object.name.clone()).collect();
         let (mut reader, mut segments) =
             (manifest.map(|manifest| LogReader::new(full, &manifest)), log.iter());
+        let faults = self.faults;
         self.store.get_each(&names, |_, content| {
             let Some(segment) = segments.next() else { return Ok(()) };
             let read = content.and_then(|content| match &mut reader {
@@ -148,7 +96,13 @@ impl<'a> Verifier<'a> {
             reader.take_if(|_| read.is_err());
             self.count(Some(&segment.object), read.err());
             Ok(())
-        })
+        })?;
+        // A restore asks for every number, also for that of a first segment which has nothing that it needs.
+        let gap = series.gap_after(full).filter(|gap| log.last().is_some_and(|last| *gap < last.number));
+        gap.filter(|_| self.faults == faults)
+            .iter()
+            .for_each(|gap| self.report(&series.missing_segment(*gap)));
+        Ok(())
     }
 
     fn count(&mut self, object: Option<&Listed>, fault: Option<String>) {

@@ -1,0 +1,76 @@
+//! Chooses the objects that retention deletes.
+//!
+//! Invariant: a complete full backup is deleted only if its cluster has a later one that is sound.
+
+use super::{Condition, Inventory, Listed, Series, StoredFull, StoredSegment};
+use base::UnixMillis;
+
+/// A backup counts as interrupted, and a continuous one as stopped, once nothing has been added for this long.
+const ABANDONED_AFTER_MS: u64 = 3_600_000;
+
+/// The backups that retention applies to.
+#[derive(Clone, Copy, Debug)]
+pub enum Scope {
+    /// All at the location.
+    All,
+    /// The continuous ones of this cluster.
+    Continuous(u128),
+}
+
+impl Scope {
+    fn contains(self, series: &Series) -> bool {
+        match self {
+            Self::All => true,
+            Self::Continuous(cluster) => series.is_continuous && series.cluster == Some(cluster),
+        }
+    }
+}
+
+impl Inventory {
+    /// The objects that no restore to `cutoff` or later needs.
+    pub fn expired(&self, scope: Scope, cutoff: UnixMillis, now: UnixMillis) -> Vec<&Listed> {
+        let is_recent = |object: &Listed| object.stored_at.until(now) < ABANDONED_AFTER_MS;
+        let mut expired = Vec::new();
+        for series in self.series.iter().filter(|series| scope.contains(series)) {
+            let reaches_cutoff = series.newest().is_some_and(|point| point.time >= cutoff);
+            let base = series.point(cutoff).filter(|_| reaches_cutoff).map(|point| point.full.time);
+            // A single backup doesn't replace the base of a continuous one that may be running.
+            let is_running = series.segments.last().is_some_and(|last| is_recent(&last.object));
+            let peers = self.series.iter().filter(|other| {
+                scope.contains(other)
+                    && (other.is_continuous || !is_running)
+                    && (other.name == series.name
+                        || other.cluster.is_some() && other.cluster == series.cluster)
+            });
+            let newest = peers.filter_map(Series::newest_sound).max();
+            let is_kept = |full: &&StoredFull| match full.is_complete() {
+                true => {
+                    full.time >= cutoff
+                        || Some(full.time) == base
+                        || newest.is_none_or(|(_, at)| at <= full.time)
+                }
+                false => full.objects.iter().any(is_recent),
+            };
+            let (kept, dropped): (Vec<_>, Vec<_>) = series.fulls.iter().partition(is_kept);
+            expired.extend(dropped.iter().flat_map(|full| &full.objects));
+            let first = kept.iter().map(|full| full.first_segment).min();
+            // The shipper looks for its last segment, which may precede the newest full backup. Without a full
+            // backup, the first may have just begun.
+            let is_expired = |segment: &&StoredSegment| {
+                first.map_or(!is_recent(&segment.object), |first| segment.number < first.saturating_sub(1))
+            };
+            expired.extend(series.segments.iter().filter(is_expired).map(|segment| &segment.object));
+        }
+        expired
+    }
+}
+
+impl Series {
+    /// The time of its last moment whose full backup is known to be sound, and the time of that one.
+    fn newest_sound(&self) -> Option<(UnixMillis, UnixMillis)> {
+        let full = self.fulls.iter().rfind(|full| full.condition == Condition::Sound)?;
+        let moment =
+            self.newest().filter(|point| point.full.time == full.time).map_or(full.time, |point| point.time);
+        Some((moment, full.time))
+    }
+}

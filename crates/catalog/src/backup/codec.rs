@@ -1,0 +1,209 @@
+//! The encodings of a backup's state and changes (`docs/formats/backup.md`).
+
+use super::{
+    BackupChange, BackupPlan, BackupProgress, ContinuousBackup, Findings, Location, SeriesProgress,
+    StoppedBackup,
+};
+use crate::jobs::Job;
+use crate::state::codec::{decode_map, encode_map};
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{DatabaseIndex, Index, UnixMillis};
+use std::collections::BTreeMap;
+
+impl Encode for BackupChange {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        match self {
+            Self::Start(plan, at) => {
+                to.u8(1);
+                plan.encode(to);
+                to.u64(at.0);
+            }
+            Self::Stop => to.u8(2),
+            Self::Report(plan, progress) => {
+                let findings = Some(&progress.findings).filter(|findings| !findings.is_empty());
+                to.u8(if findings.is_some() { 7 } else { 3 });
+                to.u64(*plan);
+                progress.encode(to);
+                findings.iter().for_each(|findings| findings.encode(to));
+            }
+            Self::RestoreNote(note) => {
+                to.u8(4);
+                to.option(note.as_ref());
+            }
+            Self::RestoreJob(database, job) => {
+                to.u8(5);
+                to.u32(database.0);
+                job.encode(to);
+            }
+            Self::RestoreAccess(settings, users) => {
+                to.u8(6);
+                encode_table(to, settings);
+                encode_table(to, users);
+            }
+            Self::FailJobs(database) => {
+                to.u8(8);
+                to.u32(database.0);
+            }
+        }
+    }
+}
+
+impl Decode for BackupChange {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(match from.u8()? {
+            1 => Self::Start(BackupPlan::decode(from)?, UnixMillis(from.u64()?)),
+            2 => Self::Stop,
+            3 => Self::Report(from.u64()?, BackupProgress::decode(from)?),
+            4 => Self::RestoreNote(from.option()?),
+            5 => Self::RestoreJob(DatabaseIndex(from.u32()?), Box::new(Job::decode(from)?)),
+            6 => Self::RestoreAccess(decode_table(from)?, decode_table(from)?),
+            7 => {
+                let (plan, progress) = (from.u64()?, BackupProgress::decode(from)?);
+                Self::Report(plan, BackupProgress { findings: Findings::decode(from)?, ..progress })
+            }
+            8 => Self::FailJobs(DatabaseIndex(from.u32()?)),
+            _ => return Err(DecodeError::Invalid("a backup change's kind")),
+        })
+    }
+}
+
+impl Encode for Location {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.str(&self.url);
+        encode_table(to, &self.options);
+    }
+}
+
+impl Decode for Location {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self { url: from.string()?, options: decode_table(from)? })
+    }
+}
+
+impl Encode for BackupPlan {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u64(self.id);
+        self.location.encode(to);
+        to.u64(self.full_every_ms);
+        to.u64(self.keep_ms);
+    }
+}
+
+impl Decode for BackupPlan {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self {
+            id: from.u64()?,
+            location: Location::decode(from)?,
+            full_every_ms: from.u64()?,
+            keep_ms: from.u64()?,
+        })
+    }
+}
+
+impl Encode for ContinuousBackup {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        self.plan.encode(to);
+        to.u64(self.started_at.0);
+        self.progress.encode(to);
+    }
+}
+
+impl Decode for ContinuousBackup {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let (plan, started_at) = (BackupPlan::decode(from)?, UnixMillis(from.u64()?));
+        Ok(Self { plan, started_at, progress: BackupProgress::decode(from)? })
+    }
+}
+
+impl Encode for StoppedBackup {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        self.plan.encode(to);
+        to.bool(self.is_by_recovery);
+    }
+}
+
+impl Decode for StoppedBackup {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self { plan: BackupPlan::decode(from)?, is_by_recovery: from.bool()? })
+    }
+}
+
+impl Encode for Findings {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.bool(self.loss.is_some());
+        if let Some((at, cause)) = &self.loss {
+            to.u64(at.0);
+            to.str(cause);
+        }
+        to.option(self.retention.as_ref());
+        to.list(self.problems.iter());
+    }
+}
+
+impl Decode for Findings {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let loss = if from.bool()? { Some((UnixMillis(from.u64()?), from.string()?)) } else { None };
+        Ok(Self { loss, retention: from.option()?, problems: from.list()? })
+    }
+}
+
+/// Without the findings, which follow it where the format has them.
+impl Encode for BackupProgress {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u64(self.version);
+        to.option(self.series.as_ref());
+        to.option(self.restorable_at.map(|at| at.0).as_ref());
+        to.option(self.error.as_ref());
+    }
+}
+
+impl Decode for BackupProgress {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self {
+            version: from.u64()?,
+            series: from.option()?,
+            restorable_at: from.option()?.map(UnixMillis),
+            error: from.option()?,
+            findings: Findings::default(),
+        })
+    }
+}
+
+impl Encode for SeriesProgress {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.str(&self.name);
+        to.u64(self.segments);
+        to.str(&self.last_segment);
+        to.list(self.shipped.iter().map(|index| &index.0));
+        to.u64(self.mark_at.0);
+        to.option(self.full_at.map(|at| at.0).as_ref());
+        to.u64(self.full_bytes);
+        to.u64(self.log_bytes);
+    }
+}
+
+impl Decode for SeriesProgress {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self {
+            name: from.string()?,
+            segments: from.u64()?,
+            last_segment: from.string()?,
+            shipped: from.list()?.into_iter().map(Index).collect(),
+            mark_at: UnixMillis(from.u64()?),
+            full_at: from.option()?.map(UnixMillis),
+            full_bytes: from.u64()?,
+            log_bytes: from.u64()?,
+        })
+    }
+}
+
+fn encode_table<K: Encode, V: Encode>(to: &mut Encoder<'_>, table: &BTreeMap<K, V>) {
+    encode_map(to, table, |to, key, value| {
+        key.encode(to);
+        value.encode(to);
+    });
+}
+
+fn decode_table<K: Decode + Ord, V: Decode>(from: &mut Decoder) -> Result<BTreeMap<K, V>, DecodeError> {
+    decode_map(from, |from| Ok((K::decode(from)?, V::decode(from)?)))
+}

@@ -1,0 +1,176 @@
+//! The requests to the store of a continuous backup, and their encodings for a node that relays them
+//! (`docs/formats/backup.md`). The driver compresses, encrypts and checksums the objects.
+
+use base::UnixMillis;
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use bytes::Bytes;
+use catalog::backup::Location;
+use std::fmt;
+
+/// A request to the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ArchiveRequest {
+    /// A random number.
+    pub id: u64,
+    /// The store.
+    pub location: Location,
+    /// The operation.
+    pub action: ArchiveAction,
+}
+
+/// An operation on the store. All may be repeated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ArchiveAction {
+    /// Store an empty object of this name, and make the directory if necessary.
+    Create(String),
+    /// Fail unless an object of this name is stored, and opens with this node's key. The other operations
+    /// use the key that has last passed.
+    Expect(String),
+    /// Store an object durably and atomically, unless an earlier one has gone.
+    Append {
+        /// The name of the earlier one.
+        after: String,
+        /// `None` only checks.
+        object: Option<Object>,
+    },
+    /// Fail unless everything is stored that the newest moment of a series needs.
+    Audit(Extent),
+    /// Delete the continuous backups of a cluster that only a restore to an earlier moment would need.
+    Prune {
+        /// The cluster's id.
+        cluster: u128,
+        /// The oldest moment to keep.
+        cutoff: UnixMillis,
+    },
+}
+
+/// What has been stored of a series.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Extent {
+    /// Its name.
+    pub series: String,
+    /// The time of its newest full backup.
+    pub full_at: Option<UnixMillis>,
+    /// The number of its segments.
+    pub segments: u64,
+}
+
+/// An object of a backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Object {
+    /// Its name, relative to the location.
+    pub name: String,
+    /// Its content, in pieces so that the node needn't copy them.
+    pub pieces: Vec<Bytes>,
+}
+
+/// Why an operation has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ArchiveError {
+    /// The store has answered that something which should be there isn't.
+    Missing(String),
+    /// Any other cause, which says nothing about what is stored.
+    Failed(String),
+}
+
+impl Object {
+    /// The size of its content.
+    pub fn bytes(&self) -> usize {
+        self.pieces.iter().map(Bytes::len).sum()
+    }
+}
+
+impl From<String> for ArchiveError {
+    fn from(cause: String) -> Self {
+        Self::Failed(cause)
+    }
+}
+
+impl fmt::Display for ArchiveError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Missing(cause) | Self::Failed(cause)) = self;
+        f.write_str(cause)
+    }
+}
+
+impl Encode for ArchiveRequest {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u64(self.id);
+        self.location.encode(to);
+        match &self.action {
+            ArchiveAction::Create(name) => {
+                to.u8(1);
+                to.str(name);
+            }
+            ArchiveAction::Expect(name) => {
+                to.u8(2);
+                to.str(name);
+            }
+            ArchiveAction::Append { after, object } => {
+                to.u8(3);
+                to.str(after);
+                to.option(object.as_ref());
+            }
+            ArchiveAction::Audit(Extent { series, full_at, segments }) => {
+                to.u8(4);
+                to.str(series);
+                to.option(full_at.map(|at| at.0).as_ref());
+                to.u64(*segments);
+            }
+            ArchiveAction::Prune { cluster, cutoff } => {
+                to.u8(5);
+                to.u64(*cluster as u64);
+                to.u64((cluster >> 64) as u64);
+                to.u64(cutoff.0);
+            }
+        }
+    }
+}
+
+impl Decode for ArchiveRequest {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let (id, location) = (from.u64()?, Location::decode(from)?);
+        let action = match from.u8()? {
+            1 => ArchiveAction::Create(from.string()?),
+            2 => ArchiveAction::Expect(from.string()?),
+            3 => ArchiveAction::Append { after: from.string()?, object: from.option()? },
+            4 => ArchiveAction::Audit(Extent {
+                series: from.string()?,
+                full_at: from.option()?.map(UnixMillis),
+                segments: from.u64()?,
+            }),
+            5 => ArchiveAction::Prune {
+                cluster: u128::from(from.u64()?) | u128::from(from.u64()?) << 64,
+                cutoff: UnixMillis(from.u64()?),
+            },
+            _ => return Err(DecodeError::Invalid("the kind of a request to a store")),
+        };
+        Ok(Self { id, location, action })
+    }
+}
+
+impl Encode for Object {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.str(&self.name);
+        to.list(self.pieces.iter());
+    }
+}
+
+impl Decode for Object {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self { name: from.string()?, pieces: from.list()? })
+    }
+}
+
+impl Encode for ArchiveError {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.bool(matches!(self, Self::Missing(_)));
+        to.str(&self.to_string());
+    }
+}
+
+impl Decode for ArchiveError {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(if from.bool()? { Self::Missing(from.string()?) } else { Self::Failed(from.string()?) })
+    }
+}

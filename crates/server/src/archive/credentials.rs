@@ -1,0 +1,69 @@
+//! The credentials for a bucket in a file. It is read for every request, so a renewed token counts at once.
+
+use client::files;
+use futures_util::future::{BoxFuture, ready};
+use object_store::CredentialProvider;
+use object_store::aws::AwsCredential;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+const FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// The path of such a file.
+#[derive(Debug)]
+pub(super) struct CredentialsFile(pub(super) PathBuf);
+
+impl CredentialsFile {
+    pub(super) fn read(&self) -> Result<AwsCredential, String> {
+        let shown = self.0.display();
+        let bytes = files::read(&self.0, FILE_BYTES_MAX)
+            .map_err(|error| format!("the credentials file {shown} can't be read: {error}"))?;
+        let text = files::decode(&bytes).unwrap_or_default();
+        let profile = std::env::var("AWS_PROFILE").unwrap_or_else(|_| "default".into());
+        let value = |name| value_of(&text, &profile, name).map(String::from);
+        let (Some(key_id), Some(secret_key)) = (value("aws_access_key_id"), value("aws_secret_access_key"))
+        else {
+            return Err(format!(
+                "the credentials file {shown} must set aws_access_key_id and aws_secret_access_key, at its top or under [{profile}]"
+            ));
+        };
+        Ok(AwsCredential { key_id, secret_key, token: value("aws_session_token") })
+    }
+}
+
+impl CredentialProvider for CredentialsFile {
+    type Credential = AwsCredential;
+
+    fn get_credential<'a, 'b>(&'a self) -> BoxFuture<'b, object_store::Result<Arc<AwsCredential>>>
+    where
+        'a: 'b,
+    {
+        let failed = |cause: String| object_store::Error::Generic { store: "S3", source: cause.into() };
+        Box::pin(ready(self.read().map(Arc::new).map_err(failed)))
+    }
+}
+
+/// A value in a file of the AWS command line, or in one of environment variables.
+fn value_of<'a>(text: &'a str, profile: &str, name: &str) -> Option<&'a str> {
+    let mut is_wanted = true;
+    text.lines().map(str::trim).find_map(|line| {
+        if let Some(section) = line.strip_prefix('[') {
+            is_wanted = section.trim_end_matches(']').trim().trim_start_matches("profile ") == profile;
+        }
+        let (key, value) = line.trim_start_matches("export ").split_once('=')?;
+        (is_wanted && key.trim().eq_ignore_ascii_case(name)).then(|| value.trim().trim_matches(['"', '\'']))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::value_of;
+
+    #[test]
+    fn credentials_are_read_from_profiles_and_from_variables() {
+        let file = "# keys\n[other]\naws_access_key_id = no\n\n[default]\naws_access_key_id = a+b=\n";
+        assert_eq!(value_of(file, "default", "aws_access_key_id"), Some("a+b="));
+        assert_eq!(value_of(file, "third", "aws_access_key_id"), None);
+        assert_eq!(value_of("export AWS_ACCESS_KEY_ID=\"x\"", "default", "aws_access_key_id"), Some("x"));
+    }
+}

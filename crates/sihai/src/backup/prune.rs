@@ -1,0 +1,97 @@
+//! `sihai backup prune`. It reads each cluster's newest full backup before it deletes older ones in its favour.
+
+use super::moment::format;
+use super::size_of_all;
+use super::span::Keep;
+use crate::Exit;
+use crate::progress::Progress;
+use backup::inventory::{Condition, Inventory, Listed, Scope, StoredFull};
+use base::UnixMillis;
+use catalog::backup::Location;
+use client::human::{bytes, grouped, printable};
+use server::archive::store::Store;
+use server::clock;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Deletes what retention doesn't keep. An exception is a backup that is damaged, or can't be judged.
+pub(super) fn run(location: &Location, keep: Keep, is_dry_run: bool) -> Result<Exit, String> {
+    let (store, now) = (Store::open(location)?, clock::wall());
+    let cutoff = UnixMillis(now.0.saturating_sub(keep.millis()));
+    let mut inventory = store.inventory()?;
+    match keep.0 {
+        Some(span) => println!(
+            "Keeping every moment since {} ({span} ago), and the newest sound backup of each cluster.",
+            format(cutoff)
+        ),
+        None => println!("Keeping every complete backup."),
+    }
+    if !inventory.expired(Scope::All, cutoff, now).is_empty() {
+        check_newest(&store, &mut inventory)?;
+    }
+    let expired = inventory.expired(Scope::All, cutoff, now);
+    let mut folders: BTreeMap<&str, Vec<&Listed>> = BTreeMap::new();
+    for object in &expired {
+        folders.entry(object.name.rsplit_once('/').unwrap_or_default().0).or_default().push(object);
+    }
+    let mut is_clean = true;
+    for full in inventory.series.iter().flat_map(|series| &series.fulls) {
+        let remark = match &full.condition {
+            _ if folders.contains_key(full.name.as_str()) => continue,
+            Condition::Faulty(fault) => format!("{fault}, so that backup doesn't count as sound"),
+            Condition::Unchecked if full.time < cutoff => {
+                format!("{} is kept: it can't be judged without its key (--key-file)", full.name)
+            }
+            _ => continue,
+        };
+        println!("{}", printable(&remark));
+        is_clean = false;
+    }
+    for (folder, objects) in &folders {
+        let verb = if is_dry_run { "Would delete" } else { "Deleting" };
+        println!("{verb} {} from {}", amount(objects), printable(folder));
+    }
+    if !is_dry_run {
+        store.delete(expired.iter().map(|object| object.name.as_str()))?;
+    }
+    println!("{} {}.", amount(&expired), if is_dry_run { "would be deleted" } else { "were deleted" });
+    Ok(Exit::complete_if(is_clean))
+}
+
+fn amount(objects: &[&Listed]) -> String {
+    format!("{} objects ({})", grouped(objects.len() as u64), bytes(size_of_all(objects.iter().copied())))
+}
+
+/// Reads the newest single and the newest continuous full backup of each cluster, down to the first whose
+/// checksums are right, and marks the others as faulty.
+fn check_newest(store: &Store, inventory: &mut Inventory) -> Result<(), String> {
+    let mut fulls = Vec::new();
+    for series in &mut inventory.series {
+        let sound = series.fulls.iter_mut().filter(|full| full.condition == Condition::Sound);
+        fulls.extend(sound.map(|full| ((series.cluster, series.is_continuous), full)));
+    }
+    fulls.sort_by_key(|(_, full)| std::cmp::Reverse(full.time));
+    let mut checked = BTreeSet::new();
+    for (kind, full) in fulls {
+        if checked.contains(&kind) {
+            continue;
+        }
+        match first_fault(store, full)? {
+            Some(fault) => full.condition = Condition::Faulty(fault),
+            None => _ = checked.insert(kind),
+        }
+    }
+    Ok(())
+}
+
+fn first_fault(store: &Store, full: &StoredFull) -> Result<Option<String>, String> {
+    let names: Vec<String> = full.objects.iter().map(|object| object.name.clone()).collect();
+    let (mut progress, mut sizes) = (Progress::new(0, None), full.objects.iter().map(|object| object.bytes));
+    let (total, mut done, mut first) = (size_of_all(&full.objects), 0, None);
+    let checked = store.check_each(&names, |_, fault| {
+        done += sizes.next().unwrap_or(0);
+        progress.show_bytes("checking the newest backup", done, total);
+        first = first.take().or(fault);
+    });
+    progress.end();
+    checked.map(|()| first)
+}

@@ -1,0 +1,41 @@
+//! Starts a copy of a whole cluster again if a node fails or replicas move under it. A copy is of one moment,
+//! so it can't be resumed.
+
+use crate::gateways::Gateways;
+use client::human::printable;
+use client::retry::{Failure, retry};
+use std::time::{Duration, Instant};
+
+/// An attempt that has lasted this long counts as progress, so that a long copy is repeated too.
+const LONG_ATTEMPT: Duration = Duration::from_secs(20);
+/// How often that happens.
+const LONG_ATTEMPTS_MAX: u32 = 3;
+
+/// Calls `copy` with one node's address after the other, for as long as its failure may pass.
+pub(crate) fn with_restarts<T>(
+    gateways: &Gateways,
+    mut copy: impl FnMut(&str) -> Result<T, Failure>,
+) -> Result<T, String> {
+    let (mut long_attempts, mut shown) = (0, Vec::new());
+    retry(|deadline| {
+        let (address, began) = (gateways.current(), Instant::now());
+        let why = match copy(address) {
+            Err(Failure::Transient(why)) => why,
+            result => return result,
+        };
+        gateways.pass_over(address);
+        // The cluster itself hasn't survived that.
+        if why.contains("NOQUORUM") && gateways.have_all_failed() {
+            return Err(Failure::Permanent(why));
+        }
+        if began.elapsed() >= LONG_ATTEMPT && long_attempts < LONG_ATTEMPTS_MAX {
+            long_attempts += 1;
+            deadline.renew();
+        }
+        if !shown.contains(&why) {
+            eprintln!("{}. Starting again", printable(&why));
+            shown.push(why.clone());
+        }
+        Err(Failure::Transient(why))
+    })
+}

@@ -1,0 +1,161 @@
+//! Restores functions, scripts, jobs, settings and users.
+//!
+//! A cluster's own backup is restored to get keys back. Its users and settings may have been changed for a
+//! reason since, so they are restored only on request. The operator's own login is never taken away.
+
+use super::arguments::Arguments;
+use super::cluster::Cluster;
+use super::databases::Destination;
+use base::DatabaseIndex;
+use bytes::Bytes;
+use catalog::Catalog;
+use catalog::acl::permissions::Access;
+use catalog::acl::{DEFAULT, User};
+use catalog::backup::BackupChange;
+use catalog::state::RELAY_VERSION;
+use client::connection::Credentials;
+use client::human::printable;
+use resp::Frame;
+use std::collections::BTreeMap;
+
+/// How long a job may take to stop, in seconds.
+const JOB_STOP_SECONDS: &[u8] = b"20";
+
+/// What the operator must know about the metadata.
+#[derive(Debug, Default)]
+pub(super) struct Remarks {
+    notes: Vec<String>,
+    omissions: Vec<String>,
+}
+
+impl Remarks {
+    /// Prints them, and returns whether nothing was left out.
+    pub(super) fn print(&self) -> bool {
+        self.notes.iter().for_each(|note| println!("{}", printable(note)));
+        self.omissions.iter().for_each(|omission| eprintln!("NOT restored: {}", printable(omission)));
+        self.omissions.is_empty()
+    }
+}
+
+/// Ends the jobs on the databases that are replaced, whose cursors would skip or repeat keys.
+pub(super) fn fail_jobs(destinations: &[Destination], cluster: &mut Cluster) -> Result<(), String> {
+    let jobs = cluster.call(&[b"JOB", b"LIST"])?;
+    for job in jobs.elements().unwrap_or_default() {
+        let fields = job.elements().unwrap_or_default().chunks_exact(2);
+        let field =
+            |name: &str| Some(&fields.clone().find(|pair| pair[0].as_bytes() == Some(name.as_bytes()))?[1]);
+        let is_active =
+            matches!(field("state").and_then(Frame::as_bytes), Some(b"running" | b"paused" | b"cancelling"));
+        let is_its = |destination: &&Destination| {
+            field("database") == Some(&Frame::Integer(destination.number().into()))
+        };
+        let (Some(name), Some(destination), true) =
+            (field("name").and_then(Frame::as_bytes), destinations.iter().find(is_its), is_active)
+        else {
+            continue;
+        };
+        match cluster.version() >= RELAY_VERSION {
+            true => cluster.change(&BackupChange::FailJobs(DatabaseIndex(destination.number())))?,
+            false => _ = cluster.call(&[b"JOB", b"CANCEL", name])?,
+        }
+        let shown = printable(&String::from_utf8_lossy(name)).into_owned();
+        if matches!(
+            cluster.call(&[b"JOB", b"WAIT", name, JOB_STOP_SECONDS])?.as_bytes(),
+            Some(b"running" | b"cancelling")
+        ) {
+            return Err(format!(
+                "job '{shown}' doesn't stop, so no key was restored: see `sihai job status`"
+            ));
+        }
+        println!("Job '{shown}' has ended, since the keys of its database are replaced.");
+    }
+    Ok(())
+}
+
+/// Restores what the arguments ask for, unless they are of a dry run. `is_own` if the backup is the cluster's.
+pub(super) fn restore(
+    arguments: &Arguments,
+    catalog: &Catalog,
+    is_own: bool,
+    cluster: &mut Cluster,
+) -> Result<Remarks, String> {
+    let mut remarks = Remarks::default();
+    let is_wanted = |is_asked| arguments.db.is_none() && (!is_own || is_asked);
+    let (has_settings, has_users) = (is_wanted(arguments.settings), is_wanted(arguments.access));
+    let (restored, kept) = match arguments.dry_run {
+        true => ("would be restored, too", "would stay as they are"),
+        false => ("are restored, too", "stay as they are"),
+    };
+    let parts = [
+        ("Functions, scripts, jobs and settings", has_settings, "--settings"),
+        ("Users", has_users, "--access"),
+    ];
+    remarks.notes.extend(parts.iter().filter(|_| arguments.db.is_none()).map(|(what, is_wanted, flag)| {
+        match is_wanted {
+            true => format!("{what} {restored}."),
+            false => format!("{what} {kept}, since the backup is this cluster's own; {flag} restores them."),
+        }
+    }));
+    let users =
+        if has_users { users_of(catalog, cluster.credentials(), &mut remarks) } else { BTreeMap::new() };
+    if arguments.dry_run {
+        return Ok(remarks);
+    }
+    if has_settings {
+        restore_programs(catalog, cluster)?;
+    }
+    let settings = if has_settings { catalog.portable_settings() } else { BTreeMap::new() };
+    // Both end the note of a restore by release 0.2.0.
+    match has_settings || has_users {
+        true => cluster.change(&BackupChange::RestoreAccess(settings, users))?,
+        false => cluster.change(&BackupChange::RestoreNote(None))?,
+    }
+    Ok(remarks)
+}
+
+fn restore_programs(catalog: &Catalog, cluster: &mut Cluster) -> Result<(), String> {
+    for library in catalog.scripts().libraries() {
+        cluster.call(&[b"FUNCTION", b"LOAD", b"REPLACE", &library.code])?;
+    }
+    for text in catalog.scripts().texts() {
+        cluster.call(&[b"SCRIPT", b"LOAD", text])?;
+    }
+    for job in catalog.jobs().all() {
+        let database = catalog.database_by_id(job.definition.spec.database);
+        let index = database.map_or(DatabaseIndex(u32::MAX), |(index, _)| index);
+        cluster.change(&BackupChange::RestoreJob(index, Box::new(job.clone())))?;
+    }
+    Ok(())
+}
+
+/// The backup's users, without the operator's if that would lock the operator out.
+fn users_of(catalog: &Catalog, operator: &Credentials, remarks: &mut Remarks) -> BTreeMap<Bytes, User> {
+    let mut users = catalog.users().clone();
+    let name = Bytes::copy_from_slice(operator.user.as_deref().map_or(DEFAULT, str::as_bytes));
+    let Some(user) = users.get(&name) else { return users };
+    let shown = String::from_utf8_lossy(&name).into_owned();
+    let accepts = user.accepts(operator.password.as_deref().unwrap_or_default());
+    let why = match Access::new(name.clone(), user.clone()).can_administer() {
+        // The catalog adds the cluster's own passwords to the default user's.
+        true if name == DEFAULT && operator.password.is_some() => {
+            remarks.notes.push("The password that this command has used stays valid.".into());
+            return users;
+        }
+        true if name == DEFAULT && !accepts => {
+            remarks
+                .notes
+                .push("The cluster requires the password of the backup's default user from now on.".into());
+            return users;
+        }
+        true if accepts => return users,
+        true => "has another password",
+        false if user.enabled => "can't change users",
+        false => "is off",
+    };
+    remarks.omissions.push(format!(
+        "the user '{shown}', who {why} in the backup: that would lock you out. It keeps its present password and rights, \
+         so restrict it with ACL SETUSER once you have logged in as another user"
+    ));
+    users.remove(&name);
+    users
+}

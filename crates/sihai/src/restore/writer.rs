@@ -1,0 +1,252 @@
+//! Writes the keys of all parts, keeps each database's record, and counts the keys at the end.
+
+use super::cluster::Cluster;
+use super::databases::{Contents, Destination};
+use super::keys::KeySender;
+use super::metered::Metered;
+use super::record::{Record, Source, Tally};
+use crate::gateways::Gateways;
+use backup::AssembledKey;
+use backup::format::Part;
+use backup::restore::Restore;
+use base::{DatabaseId, UnixMillis};
+use catalog::backup::RESTORE_KEY;
+use client::human::{self, grouped};
+use keyspace::rdb::Value;
+use resp::Frame;
+use shard::state_machine::revisions::revision_floor;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The advice after a failure.
+pub(super) const RESUME: &str = "The restore is NOT complete: the same command resumes it";
+const START_AGAIN: &str = "The restore is NOT complete: empty the database, and repeat it";
+
+/// The nodes' clocks may differ by this much.
+const CLOCK_MARGIN_MS: u64 = 2000;
+
+/// The keys of a restore.
+#[derive(Debug, Default)]
+pub(super) struct Totals {
+    pub(super) keys: u64,
+    /// Those that were left out, because they had expired.
+    pub(super) expired: u64,
+    /// The keys beyond them that the destinations have.
+    pub(super) others: u64,
+    /// The databases that were being restored when the backup was taken.
+    pub(super) unfinished: BTreeSet<DatabaseId>,
+}
+
+/// One run of a restore.
+pub(super) struct Writer<'a> {
+    restore: &'a Restore<'a>,
+    archive: &'a Metered<'a>,
+    source: Source,
+    /// This restore's records, by their databases' numbers.
+    records: BTreeMap<u32, Record>,
+    /// The databases that hold a record, of this restore or of one that left nothing else.
+    holders: BTreeMap<u32, Gateways>,
+    totals: Totals,
+    /// Whether a record has gone, so that the same command would be refused.
+    has_lost_record: bool,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(
+        restore: &'a Restore<'a>,
+        archive: &'a Metered<'a>,
+        source: Source,
+        contents: &[Contents],
+    ) -> Self {
+        let held = || contents.iter().filter_map(|database| Some((database, database.record.as_ref()?)));
+        let resumed =
+            held().filter(|(_, record)| record.source == source && record.full == restore.full_name());
+        Self {
+            restore,
+            archive,
+            records: resumed.map(|(database, record)| (database.index, record.clone())).collect(),
+            holders: held().map(|(database, _)| (database.index, database.gateways.clone())).collect(),
+            source,
+            totals: Totals::default(),
+            has_lost_record: false,
+        }
+    }
+
+    /// Reads and counts all keys, without writing any.
+    pub(super) fn read(&mut self, destinations: &[Destination], cluster: &Cluster) -> Result<Totals, String> {
+        // The first part is the catalog.
+        for part in self.restore.manifest().parts.iter().skip(1) {
+            let held = destinations.iter().filter(|destination| self.restore.holds(part, destination.mode));
+            self.read_part(part, held.collect(), cluster.now(), &mut |writer, _, _| {
+                writer.totals.keys += 1;
+                Ok(())
+            })?;
+        }
+        Ok(std::mem::take(&mut self.totals))
+    }
+
+    /// Writes all keys, and fails unless the cluster has them then.
+    pub(super) fn write(
+        &mut self,
+        destinations: &[Destination],
+        cluster: &mut Cluster,
+    ) -> Result<Totals, String> {
+        let written = self
+            .write_parts(destinations, cluster)
+            .and_then(|()| destinations.iter().try_for_each(|destination| self.count(destination, cluster)));
+        written
+            .map_err(|why| format!("{why}. {}", if self.has_lost_record { START_AGAIN } else { RESUME }))?;
+        Ok(std::mem::take(&mut self.totals))
+    }
+
+    /// Deletes the records.
+    pub(super) fn finish(self, cluster: &mut Cluster) -> Result<(), String> {
+        self.holders.iter().try_for_each(|(index, gateways)| {
+            cluster.call_in(gateways, *index, &[&[b"DEL", RESTORE_KEY]]).map(drop).map_err(|why| {
+                let key = human::quoted(RESTORE_KEY);
+                format!("{why}. All is restored, but the key {key} is left in database {index} and perhaps others: delete it")
+            })
+        })
+    }
+
+    fn write_parts(&mut self, destinations: &[Destination], cluster: &mut Cluster) -> Result<(), String> {
+        cluster.raise_revisions(revision_floor(self.restore.mark().revision, cluster.now()), destinations)?;
+        for (number, part) in self.restore.manifest().parts.iter().enumerate().skip(1) {
+            let is_due = |destination: &&Destination| {
+                self.restore.holds(part, destination.mode)
+                    && self.records.get(&destination.number()).is_none_or(|record| record.parts <= number)
+            };
+            let due: Vec<&Destination> = destinations.iter().filter(is_due).collect();
+            let mut sender = KeySender::new(cluster.credentials());
+            self.read_part(part, due.clone(), cluster.now(), &mut |writer, destination, key| {
+                if !writer.records.contains_key(&destination.number()) {
+                    writer.begin(destination, cluster)?;
+                }
+                writer
+                    .records
+                    .entry(destination.number())
+                    .and_modify(|record| record.keys.add(deadline_of(&key)));
+                sender.push(destination, key)
+            })?;
+            sender.finish()?;
+            for destination in due {
+                self.records.entry(destination.number()).and_modify(|record| record.parts = number + 1);
+                self.save(destination, cluster)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Calls `visit` with the keys of a part that belong to these databases, and haven't expired.
+    fn read_part<'d>(
+        &mut self,
+        part: &Part,
+        destinations: Vec<&'d Destination>,
+        now: UnixMillis,
+        visit: &mut dyn FnMut(&mut Self, &'d Destination, AssembledKey) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let (restore, archive) = (self.restore, self.archive);
+        let destinations: BTreeMap<_, _> = destinations.into_iter().map(|it| (it.id, it)).collect();
+        if destinations.is_empty() {
+            part.block_names(restore.full_name()).iter().for_each(|name| archive.count(name));
+            return Ok(());
+        }
+        restore.read_keys(part, &mut |key| {
+            archive.count_key();
+            match destinations.get(&key.database) {
+                Some(_) if key.key == RESTORE_KEY => _ = self.totals.unfinished.insert(key.database),
+                Some(_) if deadline_of(&key).is_some_and(|at| at <= now) => self.totals.expired += 1,
+                Some(destination) => visit(self, destination, key)?,
+                None => {}
+            }
+            Ok(())
+        })
+    }
+
+    /// Stores a database's first record, unless another restore has been faster.
+    fn begin(&mut self, destination: &Destination, cluster: &mut Cluster) -> Result<(), String> {
+        let (index, gateways) = (destination.number(), &destination.gateways);
+        let (source, full) = (self.source.clone(), self.restore.full_name().into());
+        let record = Record { source, full, parts: 0, keys: Tally::new(cluster.now()) };
+        let text = encode(&record);
+        // An available database has no NX.
+        let is_new = !self.holders.contains_key(&index) && destination.is_consistent;
+        let set = [b"SET", RESTORE_KEY, &text, b"NX"];
+        let stored = cluster.call_in(
+            gateways,
+            index,
+            &[&set[..if is_new { 4 } else { 3 }], &[b"GET", RESTORE_KEY]],
+        )?;
+        if stored.as_bytes() != Some(&text) {
+            return Err(format!("another restore has just begun to fill database {index}"));
+        }
+        self.holders.insert(index, gateways.clone());
+        self.records.insert(index, record);
+        Ok(())
+    }
+
+    /// Updates a database's record if it has one, and fails if that has gone.
+    fn save(&mut self, destination: &Destination, cluster: &mut Cluster) -> Result<(), String> {
+        let index = destination.number();
+        let Some(text) = self.records.get(&index).map(encode) else { return Ok(()) };
+        if cluster.call_in(&destination.gateways, index, &[&[b"SET", RESTORE_KEY, &text, b"XX"]])?
+            != Frame::Null
+        {
+            return Ok(());
+        }
+        self.has_lost_record = true;
+        Err(match cluster.has_evicted() {
+            true => format!("keys of database {index} were evicted: {EVICTION_ADVICE}"),
+            false => format!(
+                "database {index} was flushed or swapped meanwhile, or another restore into it has ended"
+            ),
+        })
+    }
+
+    /// Fails if a database has fewer keys than it was sent, beyond those that have expired since.
+    fn count(&mut self, destination: &Destination, cluster: &mut Cluster) -> Result<(), String> {
+        let index = destination.number();
+        let Some(sent) = self.records.get(&index).map(|record| record.keys.clone()) else { return Ok(()) };
+        let found =
+            cluster.count_keys(&destination.gateways, index, destination.is_consistent)?.saturating_sub(1);
+        let alive = sent.alive_at(cluster.now().plus(CLOCK_MARGIN_MS));
+        let was_evicted = found < *alive.end() && cluster.has_evicted();
+        let is_short = found < *alive.start() || was_evicted;
+        if is_short {
+            // The next attempt sends everything again.
+            let began = Tally::new(cluster.now());
+            self.records.entry(index).and_modify(|record| (record.parts, record.keys) = (0, began));
+        }
+        self.save(destination, cluster)?;
+        if is_short {
+            let cause = if was_evicted {
+                format!("evicted: {EVICTION_ADVICE}")
+            } else {
+                "deleted or evicted meanwhile".into()
+            };
+            let (found, sent) = (grouped(found), human::keys(sent.total()));
+            return Err(format!(
+                "database {index} has only {found} of the {sent} that were restored. The others were {cause}"
+            ));
+        }
+        self.totals.keys += sent.total();
+        self.totals.others += found.saturating_sub(sent.total());
+        Ok(())
+    }
+}
+
+const EVICTION_ADVICE: &str = "the data doesn't fit into maxmemory, so raise that";
+
+fn encode(record: &Record) -> Vec<u8> {
+    serde_json::to_vec(record).expect("it has only texts and numbers")
+}
+
+/// When a key ends: by its own TTL, or with the last field of a hash.
+fn deadline_of(key: &AssembledKey) -> Option<UnixMillis> {
+    let fields = match &key.value {
+        Value::Hash(fields) => {
+            fields.iter().try_fold(UnixMillis(0), |last, field| Some(last.max(field.expires_at?)))
+        }
+        _ => None,
+    };
+    key.expires_at.into_iter().chain(fields).min()
+}

@@ -50,11 +50,19 @@ fn segment_encoding_is_stable() {
 
 #[test]
 fn names_are_stable() {
-    let series = series_name(CONTINUOUS, UnixMillis(1_000), 0xab);
-    assert_eq!(segment_name(&series, 7, None, Term(2)), "continuous-1000-000000ab/log/0000000007-0-2");
+    let series = series_name(CONTINUOUS, UnixMillis(1_000), 0xab, 1 << 127);
+    assert_eq!(
+        segment_name(&series, 7, None, Term(2)),
+        "continuous-1000-000000ab_80000000000000000000000000000000/log/0000000007-0-2"
+    );
     let full = full_name(&series, UnixMillis(2_000), 7);
     let owners = [Owner::Group(GroupId::META), Owner::Group(GroupId(3)), Owner::Node(NodeId(2))];
     let names = owners.map(|owner| Part { owner, blocks: 1, bytes: 0 }.block_name(&full, 5));
     let wanted = ["catalog-000005", "shard-3-000005", "node-2-000005"];
-    assert_eq!(names, wanted.map(|name| format!("continuous-1000-000000ab/full-2000-7/{name}")));
+    assert_eq!(
+        names,
+        wanted.map(|name| format!(
+            "continuous-1000-000000ab_80000000000000000000000000000000/full-2000-7/{name}"
+        ))
+    );
 }

@@ -81,6 +81,7 @@ impl Browse for Store {
 
 const WHOLE: &[&str] = &["catalog-000000", "manifest"];
 const LATE: u64 = u64::MAX;
+const NOTHING: [usize; 0] = [];
 
 #[test]
 fn the_last_mark_with_a_complete_full_backup_is_chosen() {
@@ -114,8 +115,8 @@ fn an_audit_misses_exactly_the_objects_of_the_newest_moment() {
 #[test]
 fn retention_keeps_every_moment_since_the_cutoff_and_the_newest_backup() {
     let (store, own) = (Store::without(&[]), Scope::Continuous(7));
-    assert_eq!(store.expired(Scope::All, 1, 60), []);
-    assert_eq!(store.expired(own, 35, 60), []);
+    assert_eq!(store.expired(Scope::All, 1, 60), NOTHING);
+    assert_eq!(store.expired(own, 35, 60), NOTHING);
     assert_eq!(store.expired(Scope::All, 35, 60), [1, 2]);
     assert_eq!(store.expired(own, 40, 60), [3, 4, 5, 6, 7]);
     assert_eq!(store.expired(Scope::All, LATE, LATE), [1, 2, 3, 4, 5, 6, 7, 12]);
@@ -124,7 +125,7 @@ fn retention_keeps_every_moment_since_the_cutoff_and_the_newest_backup() {
 #[test]
 fn retention_keeps_the_newest_sound_backup_of_each_cluster() {
     let store = Store::without(&[]).with_full("continuous-60-0c_8/full-60-0", WHOLE);
-    assert_eq!(store.expired(Scope::Continuous(8), LATE, LATE), []);
+    assert_eq!(store.expired(Scope::Continuous(8), LATE, LATE), NOTHING);
     assert_eq!(store.expired(Scope::All, LATE, LATE), [1, 2, 3, 4, 5, 6, 7, 12]);
     let store = Store::without(&[9]).with_full("once-60-0c/full-60-0", &["manifest"]);
     assert_eq!(store.expired(Scope::All, LATE, LATE), [1, 2, 12]);

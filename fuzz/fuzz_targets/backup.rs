@@ -4,7 +4,7 @@
 use base::{GroupId, UnixMillis};
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use backup::inventory::{Inventory, Listed};
+use backup::inventory::{Browse, Content, Inventory, Listed, Probe, Scope};
 use backup::restore::{Archive, Restore, Spool, Visit};
 use server::archive::envelope;
 use std::collections::BTreeMap;
@@ -41,6 +41,21 @@ impl Archive for Objects {
     }
 }
 
+impl Browse for Objects {
+    fn list(&self, prefix: &str, after: &str) -> Result<Vec<Listed>, String> {
+        let names = self.0.keys().filter(|name| name.starts_with(prefix) && name.as_str() > after);
+        Ok(names.map(|name| Listed { name: name.clone(), bytes: 1, stored_at: UnixMillis(0) }).collect())
+    }
+
+    fn probe(&self, names: &[String]) -> Result<Vec<Probe>, String> {
+        let content = |name| match self.0.get(name) {
+            Some(bytes) => Content::Readable(bytes.clone().into()),
+            None => Content::Faulty("missing".into()),
+        };
+        Ok(names.iter().map(|name| Probe { is_encrypted: Some(false), content: content(name) }).collect())
+    }
+}
+
 #[derive(Default)]
 struct Runs(Vec<(GroupId, Bytes)>);
 
@@ -68,11 +83,11 @@ fuzz_target!(|input: (Vec<(u8, u16, u8)>, &str, &[u8])| {
         let at = usize::from(at) % content.len();
         content[at] = byte;
     }
-    let names = objects.0.keys().map(String::as_str).chain([name]);
-    let inventory =
-        Inventory::new(names.map(|name| Listed { name: name.into(), bytes: 0, stored_at: UnixMillis(0) }));
-    inventory.expired(UnixMillis(u64::MAX), UnixMillis(u64::MAX), true);
-    let (point, mut spool) = (inventory.point(UnixMillis(u64::MAX)).expect("there is one"), Runs::default());
+    objects.0.entry(name.into()).or_default();
+    let inventory = Inventory::read(&objects).expect("the store answers");
+    inventory.expired(Scope::All, UnixMillis(u64::MAX), UnixMillis(u64::MAX));
+    let Some(point) = inventory.point(UnixMillis(u64::MAX)) else { return };
+    let mut spool = Runs::default();
     let Ok(restore) = Restore::open(&objects, &mut spool, point) else { return };
     let _ = restore.catalog();
     for part in &restore.manifest().parts {

@@ -62,6 +62,8 @@ pub struct StoredFull {
     pub condition: Condition,
     /// Whether it is encrypted, if it has a manifest that tells.
     pub is_encrypted: Option<bool>,
+    /// The databases that it lacks, as far as its manifest can be read.
+    pub omitted: Vec<String>,
     /// Its objects, the manifest first.
     pub objects: Vec<Listed>,
 }
@@ -179,7 +181,7 @@ impl Series {
     /// The number of the first segment after a full backup that is missing, although a later one is there.
     pub fn gap_after(&self, full: &StoredFull) -> Option<u64> {
         let mut next = full.first_segment;
-        for segment in self.log_of(full) {
+        for segment in self.log_of(full).iter().filter(|segment| segment.object.bytes > 0) {
             if segment.number > next {
                 return Some(next);
             }

@@ -112,6 +112,8 @@ struct Block {
 struct Errors {
     mark: Option<String>,
     full: Option<String>,
+    /// What the newest full backup lacks.
+    omissions: Vec<String>,
 }
 
 impl Shipper {
@@ -403,14 +405,18 @@ impl Shipper {
         // A store that can't keep up mustn't cause one full backup after the other.
         self.full_at = now + now.since(began);
         (self.full_failures, self.fulls_given_up, self.errors.full) = (0, 0, None);
-        for database in &full.manifest().omitted {
-            cx.io.env.log(Level::Warn, format!("a full backup leaves out {database}"));
+        let omitted = full.manifest().omitted.iter();
+        self.errors.omissions = omitted.map(|it| format!("its newest full backup leaves out {it}")).collect();
+        if cx.io.env.cluster_version() < RELAY_VERSION {
+            for omission in &self.errors.omissions {
+                cx.io.env.log(Level::Warn, format!("the continuous backup: {omission}"));
+            }
         }
         self.maintenance.handle_full_stored();
     }
 
     fn report(&mut self, cx: &mut Context) {
-        let Errors { mark, full } = &self.errors;
+        let Errors { mark, full, .. } = &self.errors;
         let error = self.access.error().or(mark.as_ref()).or(full.as_ref()).map(|error| shorten(error));
         match (&self.progress.error, &error) {
             (None, Some(error)) => {
@@ -439,6 +445,7 @@ impl Shipper {
         }
         let audits = self.maintenance.problem();
         let problems = self.errors.full.iter().chain(&audits).chain(self.access.problems());
+        let problems = problems.chain(&self.errors.omissions);
         let problems: Vec<String> = problems.take(PROBLEMS_MAX).map(|problem| shorten(problem)).collect();
         for problem in problems.iter().filter(|problem| !findings.problems.contains(problem)) {
             cx.io.env.log(Level::Warn, format!("the continuous backup: {problem}"));

@@ -21,7 +21,8 @@ pub(crate) use self::continuous::{describe, start_command};
 
 use self::arguments::Backup;
 use crate::Exit;
-use backup::inventory::Listed;
+use backup::inventory::{Inventory, Listed};
+use client::human::printable;
 use std::time::Duration;
 
 /// How long a node may take to reply. It checks a location for 20 s at most.
@@ -46,4 +47,14 @@ fn size_of_all<'a>(objects: impl IntoIterator<Item = &'a Listed>) -> u64 {
 
 fn encryption(is_encrypted: bool) -> &'static str {
     if is_encrypted { "encrypted" } else { "NOT encrypted" }
+}
+
+/// Names the databases that full backups lack. Returns whether there are none.
+fn print_omissions(inventory: &Inventory) -> bool {
+    let fulls = inventory.series.iter().flat_map(|series| &series.fulls);
+    let omissions: Vec<String> = fulls
+        .flat_map(|full| full.omitted.iter().map(|it| format!("{} leaves out {it}", full.name)))
+        .collect();
+    omissions.iter().for_each(|omission| println!("{}", printable(omission)));
+    omissions.is_empty()
 }

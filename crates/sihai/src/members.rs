@@ -87,7 +87,10 @@ fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -
     let report = fetch_leaders_view(&wait.asked.addr, credentials)?;
     let node = member(&report, id.unwrap_or(report.node))?;
     let (id, address) = (node.id, if node.me { &wait.asked.addr } else { &node.client });
-    let there = fetch_report(address, credentials)?;
+    let there = fetch_report(address, credentials).map_err(|why| match node.linked {
+        true => format!("node {id} can't be asked to stop: {why}"),
+        false => format!("node {id} is down, or cut off from its cluster: {why}"),
+    })?;
     if (&there.cluster, there.node) != (&report.cluster, id) {
         return Err(format!("another node answers at {address}: give the address of node {id} with --addr"));
     }
@@ -101,7 +104,7 @@ fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -
         ));
     }
     request_stop(address, credentials, force)?;
-    wait.follow(|| match fetch_report(address, credentials) {
+    let progress = |id: u32, address: &str| match fetch_report(address, credentials) {
         // A supervisor has restarted it already.
         Ok(report) if !report.draining && report.uptime_ms < there.uptime_ms => None,
         Ok(report) => Some(match member(&report, id).map_or(0, |node| node.leads) {
@@ -112,13 +115,17 @@ fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -
         Err(_) => Connection::open(address, None, CONNECT_TIMEOUT)
             .is_ok()
             .then(|| format!("node {id} answers its last commands")),
-    })?;
+    };
+    // The engines of a process stop together.
+    let siblings = || report.nodes.iter().filter(|other| other.host == node.host && other.id != id);
+    wait.follow(|| progress(id, address).or_else(|| siblings().find_map(|it| progress(it.id, &it.client))))?;
     println!("Node {id} is drained and has stopped. It is still a member.");
+    siblings().for_each(|other| println!("So has node {}, another engine of its process.", other.id));
     Ok(())
 }
 
-/// Tells a node to stop. The check before it can't see another drain that begins at the same time, so the node
-/// also asks the catalog, unless forced.
+/// Tells a node to stop. The check before it can't see another drain that begins at the same time, so the
+/// node also asks the catalog, unless forced.
 fn request_stop(address: &str, credentials: &Credentials, force: bool) -> Result<(), String> {
     let mut connection = Connection::to_node(address, credentials, STOP_TIMEOUT)?;
     // SHUTDOWN replies only if it fails.

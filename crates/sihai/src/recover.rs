@@ -38,6 +38,11 @@ pub fn run(arguments: &Recover) -> Result<(), String> {
         }
     }
     let (survivors, plan) = read(dirs, sources).map_err(|why| format!("{why}\nNothing was changed."))?;
+    if sources.survivor.is_empty() && is_recovered(&plan) {
+        println!("This node was recovered already, and is whole. Nothing was changed.");
+        println!("{}", report::next_steps(&[], Some(&plan)));
+        return Ok(());
+    }
     let text = report::plan(&plan);
     println!("{text}");
     if !accept_data_loss {
@@ -53,6 +58,14 @@ pub fn run(arguments: &Recover) -> Result<(), String> {
     let steps = report::next_steps(&kept, Some(&plan));
     println!("This is node {node} of the new cluster {cluster:032x} now. {steps}");
     Ok(())
+}
+
+/// Whether the plan is of a recovery's result. Another recovery would hide what the first has lost.
+fn is_recovered(plan: &Plan) -> bool {
+    !plan.catalog.former_clusters().is_empty()
+        && plan.catalog.hosts().engines.len() == 1
+        && plan.warnings.is_empty()
+        && report::losses(plan).is_empty()
 }
 
 /// Locks a node's mirrors and the other survivors, each with all its engines, and makes the plan.

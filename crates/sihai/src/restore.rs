@@ -1,9 +1,9 @@
 //! `sihai restore`: reads one moment of a backup, and writes it into a running cluster as an ordinary client.
 //! So that cluster may have any size and number of shards.
 //!
-//! Everything that can be checked is checked before the first change. Then revisions are raised, and the `keys`
-//! are written part by part, with a `record` in each database from which an interrupted restore resumes. They
-//! are counted at the end. The `metadata` comes last, because users may change who can connect.
+//! Everything that can be checked is checked before the first change. Then revisions are raised, and the
+//! `keys` are written part by part, with a `record` in each database from which an interrupted restore
+//! resumes. They are counted at the end. The `metadata` comes last, because users may change who can connect.
 
 /// The command line.
 pub mod arguments;
@@ -100,12 +100,18 @@ fn report_keys(
     Totals { keys, expired, others, .. }: &Totals,
     took: std::time::Duration,
 ) {
+    let is_empty = keys + expired == 0;
     let keys = human::keys(*keys);
     let expired =
         if *expired > 0 { format!("; {} had expired since", human::keys(*expired)) } else { String::new() };
     match arguments.dry_run {
         true => println!("All of it can be read: {keys}{expired}. Nothing was changed."),
         false => println!("Restored {keys} in {}{expired}.", duration(took)),
+    }
+    if is_empty {
+        println!(
+            "That moment has no keys to restore. Check --at and --db: 'sihai backup list' shows the moments."
+        );
     }
     if *others > 0 {
         println!("Clients have added {} meanwhile.", human::keys(*others));

@@ -82,7 +82,8 @@ pub fn audit(store: &dyn Browse, extent: &Extent) -> Result<(), ArchiveError> {
         first = first.min(base.first_segment);
     }
     let log = Inventory::new(store.list(&format!("{name}/log/"), &format!("{name}/log/{first:010}"))?);
-    let stored: BTreeSet<u64> = log.series.iter().flat_map(|it| &it.segments).map(|it| it.number).collect();
+    let stored = log.series.iter().flat_map(|it| &it.segments).filter(|it| it.object.bytes > 0);
+    let stored: BTreeSet<u64> = stored.map(|it| it.number).collect();
     match (first..extent.segments).find(|number| !stored.contains(number)) {
         Some(number) => Err(ArchiveError::Missing(series.missing_segment(number))),
         None => Ok(()),
@@ -106,7 +107,7 @@ impl StoredFull {
             Content::Locked => self.count_blocks(),
             Content::Readable(bytes) => match Manifest::from_bytes(bytes) {
                 Ok(manifest) => {
-                    cluster = Some(manifest.cluster);
+                    (cluster, self.omitted) = (Some(manifest.cluster), manifest.omitted.clone());
                     self.find_blocks(&manifest)
                 }
                 Err(error) => {

@@ -1,11 +1,12 @@
 //! Chooses the objects that retention deletes.
 //!
-//! Invariant: a complete full backup is deleted only if its cluster has a later one that is sound.
+//! Invariant: a complete full backup is deleted only if its cluster has a later one that is sound, and
+//! that lacks no database unless this one does.
 
 use super::{Condition, Inventory, Listed, Series, StoredFull, StoredSegment};
 use base::UnixMillis;
 
-/// A backup counts as interrupted, and a continuous one as stopped, once nothing has been added for this long.
+/// A backup counts as interrupted, and a continuous one as stopped, once nothing was added for this long.
 const ABANDONED_AFTER_MS: u64 = 3_600_000;
 
 /// The backups that retention applies to.
@@ -42,11 +43,13 @@ impl Inventory {
                     && (other.name == series.name
                         || other.cluster.is_some() && other.cluster == series.cluster)
             });
-            let newest = peers.filter_map(Series::newest_sound).max();
+            let newest = peers.clone().filter_map(Series::newest_sound).max();
+            let is_whole = |full: &&StoredFull| full.condition == Condition::Sound && full.omitted.is_empty();
+            let newest_whole = peers.flat_map(|other| &other.fulls).filter(is_whole).map(|it| it.time).max();
             let is_kept = |full: &&StoredFull| match full.is_complete() {
                 true => {
                     full.time >= cutoff
-                        || Some(full.time) == base
+                        || [base, newest_whole].contains(&Some(full.time))
                         || newest.is_none_or(|(_, at)| at <= full.time)
                 }
                 false => full.objects.iter().any(is_recent),
@@ -54,8 +57,8 @@ impl Inventory {
             let (kept, dropped): (Vec<_>, Vec<_>) = series.fulls.iter().partition(is_kept);
             expired.extend(dropped.iter().flat_map(|full| &full.objects));
             let first = kept.iter().map(|full| full.first_segment).min();
-            // The shipper looks for its last segment, which may precede the newest full backup. Without a full
-            // backup, the first may have just begun.
+            // The shipper looks for its last segment, which may precede the newest full backup. Without a
+            // full backup, the first may have just begun.
             let is_expired = |segment: &&StoredSegment| {
                 first.map_or(!is_recent(&segment.object), |first| segment.number < first.saturating_sub(1))
             };

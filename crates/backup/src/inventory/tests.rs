@@ -70,10 +70,13 @@ impl Browse for Store {
 
     fn probe(&self, names: &[String]) -> Result<Vec<Probe>, String> {
         let parts = vec![Part { owner: Owner::Group(GroupId::META), blocks: 1, bytes: 1 }];
-        let manifest = Manifest { cluster: 7, parts, ..Manifest::default() }.to_bytes();
+        let manifest = |name: &str| {
+            let omitted = Vec::from_iter(name.contains("partial").then(|| "database 16".into()));
+            Manifest { cluster: 7, parts: parts.clone(), omitted, ..Manifest::default() }.to_bytes()
+        };
         let probe = |name: &String| match name.contains("locked") {
             true => Probe { is_encrypted: Some(true), content: Content::Locked },
-            false => Probe { is_encrypted: Some(false), content: Content::Readable(manifest.clone()) },
+            false => Probe { is_encrypted: Some(false), content: Content::Readable(manifest(name)) },
         };
         Ok(names.iter().map(probe).collect())
     }
@@ -151,4 +154,11 @@ fn without_the_key_only_a_block_count_proves_a_backup_sound() {
             expired
         );
     }
+}
+
+#[test]
+fn a_backup_that_lacks_a_database_does_not_replace_one_that_has_it() {
+    let with = |folder| Store(NAMES[1..3].iter().map(|it| it.to_string()).collect()).with_full(folder, WHOLE);
+    assert_eq!(with("once-60-whole/full-60-0").expired(Scope::All, 99, LATE), [1, 2]);
+    assert_eq!(with("once-60-partial/full-60-0").expired(Scope::All, 99, LATE), NOTHING);
 }

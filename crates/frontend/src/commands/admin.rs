@@ -2,6 +2,7 @@
 
 use super::{CommandResult, is, syntax};
 use crate::frontend::Frontend;
+use base::NodeId;
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::state::DRAINS_VERSION;
@@ -93,7 +94,11 @@ impl Frontend<'_> {
             // No majority counts on a node that doesn't serve.
             Some(catalog) if self.raft.serves_clients(self.env, self.env.me()) => {
                 let members = catalog.active().map(|(node, _)| node);
-                let down = members.filter(|node| !self.raft.serves_clients(self.env, *node)).collect();
+                let is_up = |node: NodeId| {
+                    self.raft.serves_clients(self.env, node)
+                        && (node == self.env.me() || self.env.is_in_contact(node))
+                };
+                let down = members.filter(|node| !is_up(*node)).collect();
                 let drain = CatalogCommand::BeginDrain { asker: self.env.session(), down };
                 // The node stops when it has applied the change, even if this reply is lost.
                 if let Some(ticket) = self.await_catalog_change(connection, args) {

@@ -173,7 +173,7 @@ impl Export {
             Stage::OnDisk { id, .. } if replica.snapshot().id() == id => {}
             Stage::OnDisk { .. } => {
                 return Err(format!(
-                    "the log of {group} has grown so much meanwhile that its snapshot was replaced; the client is too slow, or the \
+                    "the snapshot of {group} was replaced meanwhile: its replica has moved, the client is too slow, or the \
                      node too busy"
                 ));
             }

@@ -1,4 +1,4 @@
-//! A directory of backups. It may be the top of a volume, so a listing enters nothing but the folders of series.
+//! A directory of backups. It may be the top of a volume, so a listing enters only the folders of series.
 
 use backup::format::is_series;
 use backup::inventory::Listed;

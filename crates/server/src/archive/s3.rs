@@ -59,8 +59,8 @@ impl Bucket {
         ))
     }
 
-    /// One page of the objects whose names begin with `prefix` and sort after `after`, and the next one's token.
-    /// The server filters them, so other applications' keys needn't be valid paths.
+    /// One page of the objects whose names begin with `prefix` and sort after `after`, and the next one's
+    /// token. The server filters them, so other applications' keys needn't be valid paths.
     pub(super) async fn list(
         &self,
         (prefix, after): (&str, &str),

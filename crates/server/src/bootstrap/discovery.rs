@@ -39,9 +39,16 @@ pub(super) async fn probe(engine: Rc<Engine<Node>>, hint: String) {
                     );
                 }
             } else if !std::mem::replace(&mut has_warned, true) {
+                let advice = match engine.former_clusters().is_empty() {
+                    true => "To join, start it with an empty --dir",
+                    false => {
+                        "This one holds recovered data, perhaps the only copy: do NOT empty it. If the other cluster was \
+                         created by accident, stop its nodes, empty their directories, and give them --join with this node"
+                    }
+                };
                 tracing::error!(
-                    "this node has NOT joined {hint}: that belongs to cluster {cluster:032x}, and this directory to cluster {:032x}. To \
-                     join, start it with an empty --dir",
+                    "this node has NOT joined {hint}: that belongs to cluster {cluster:032x}, and this directory to cluster \
+                     {:032x}. {advice}",
                     me.cluster
                 );
             }

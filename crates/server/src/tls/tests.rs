@@ -166,8 +166,8 @@ fn a_signature_with_ecdsa_and_sha_512_is_explained() {
     let files = TestFiles::new();
     let file = PemFile::read("certificate", &files.settings().cert_file).expect("it exists");
     let mut der = file.certificates().expect("it has one")[0].to_vec();
-    let with_sha_256 = [0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
-    while let Some(at) = der.windows(8).position(|oid| oid == with_sha_256) {
+    let with_sha_384 = [0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 3];
+    while let Some(at) = der.windows(8).position(|oid| oid == with_sha_384) {
         der[at + 7] = 4;
     }
     files.write("node.crt", der);

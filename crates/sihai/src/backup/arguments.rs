@@ -25,7 +25,7 @@ pub enum Backup {
     /// Starts a continuous backup, from which any moment can be restored.
     ///
     /// The nodes write to URL. So a directory must be shared by all of them, and the files that the flags
-    /// name are read on each node. Given again with the same URL, it changes only the intervals that are given.
+    /// name are read on each node. Given again with the same URL, it changes only the given intervals.
     Start(Start),
     /// Stops the continuous backup.
     Stop {
@@ -120,7 +120,7 @@ pub struct StoreArgs {
     /// The CAs that sign the server's certificate [default: AWS_CA_BUNDLE, or the system's].
     #[arg(long, value_name = "FILE", help_heading = "S3")]
     s3_ca_file: Option<PathBuf>,
-    /// Put the bucket's name into the host name, not into the path. Alibaba OSS and Tencent COS get that anyway.
+    /// Put the bucket's name into the host name, not the path. Alibaba OSS and Tencent COS get that anyway.
     #[arg(long, help_heading = "S3")]
     virtual_hosted: bool,
 }

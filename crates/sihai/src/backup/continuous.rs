@@ -7,7 +7,7 @@ use crate::Exit;
 use crate::cli::NodeArgs;
 use crate::query;
 use base::UnixMillis;
-use catalog::backup::{BackupPlan, Location, option};
+use catalog::backup::{BackupPlan, LAG_MS_MAX, Location, option};
 use client::connection::Connection;
 use client::human::{duration, printable};
 use status::backup::{BackupSettings, BackupStatus};
@@ -17,10 +17,11 @@ use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::net::{ToSocketAddrs, UdpSocket};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const FULL_EVERY_MS: u64 = 6 * 3_600_000;
 const KEEP_MS: u64 = 7 * 86_400_000;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts the backup, or changes its intervals.
 pub(super) fn start(arguments: &Start) -> Result<(), String> {
@@ -62,6 +63,9 @@ pub(super) fn start(arguments: &Start) -> Result<(), String> {
             "Its key is that of the nodes' --backup-key-file. Keep a copy elsewhere: a restore needs it."
         );
     }
+    if !is_encrypted && before.stopped_backup.is_some_and(|last| last.settings.encrypted) {
+        println!("The last one WAS encrypted. For that, stop this one, and start it with --key-file.");
+    }
     if is_unseen {
         println!(
             "This machine doesn't see that directory. Check it with 'sihai backup list' where you would restore."
@@ -73,10 +77,25 @@ pub(super) fn start(arguments: &Start) -> Result<(), String> {
     Ok(())
 }
 
-/// Stops the backup.
+/// Stops the backup, once it has the writes so far, unless that takes longer than it should.
 pub(super) fn stop(node: &NodeArgs) -> Result<(), String> {
-    query::call(&node.addr, &node.credentials()?, &[b"SIHAI", b"BACKUP", b"STOP"])?;
+    let (credentials, began) = (node.credentials()?, Instant::now());
+    let mut report = query::fetch_report(&node.addr, &credentials)?;
+    let asked_ms = report.wall_ms;
+    while report.backup.as_ref().is_some_and(|it| !it.behind && it.restorable_ms < Some(asked_ms))
+        && began.elapsed() < Duration::from_millis(LAG_MS_MAX)
+    {
+        std::thread::sleep(POLL_INTERVAL);
+        report = query::fetch_report(&node.addr, &credentials)?;
+    }
+    query::call(&node.addr, &credentials, &[b"SIHAI", b"BACKUP", b"STOP"])?;
     println!("The continuous backup is stopped. What it has stored stays; 'sihai backup list' shows that.");
+    match report.backup.map(|backup| backup.restorable_ms) {
+        Some(Some(at)) if at >= asked_ms => println!("It has all writes from before this command."),
+        Some(Some(at)) => println!("The writes after {} may NOT be in it.", moment::format(UnixMillis(at))),
+        Some(None) => println!("It had NOT completed a full backup."),
+        None => {}
+    }
     Ok(())
 }
 

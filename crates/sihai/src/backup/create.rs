@@ -8,13 +8,14 @@ use crate::gateways::Gateways;
 use crate::progress::Progress;
 use crate::restart::with_restarts;
 use backup::format::{MANIFEST, Manifest};
+use backup::inventory::audit;
 use base::codec::Decode;
 use bytes::Bytes;
 use catalog::backup::Location;
 use client::connection::Connection;
 use client::human::{bytes, duration, printable};
 use client::retry::Failure;
-use node::api::Object;
+use node::api::{ArchiveError, Extent, Object};
 use resp::Frame;
 use server::archive::store::Store;
 use std::collections::VecDeque;
@@ -31,7 +32,7 @@ pub(super) fn run(location: &Location, node: &NodeArgs) -> Result<Exit, String> 
     // A wrong address or password doesn't pass.
     let mut first = Some(Connection::to_node(&node.addr, &credentials, TIMEOUT)?);
     let store = Store::create(location)?;
-    let mut progress = Progress::new(0, None);
+    let (mut progress, mut last) = (Progress::new(0, None), None);
     let copied = with_restarts(&Gateways::of_cluster(&node.addr, &credentials), |address| {
         let connection = first.take().map_or_else(|| Connection::to_node(address, &credentials, TIMEOUT), Ok);
         let mut connection = connection.map_err(Failure::Transient)?;
@@ -46,10 +47,15 @@ pub(super) fn run(location: &Location, node: &NodeArgs) -> Result<Exit, String> 
             // If this fails, `prune` deletes them.
             let _ = store.delete(names.iter().map(String::as_str));
         }
+        last = names.pop().or(last.take());
         copied
     });
+    let remains = if last.is_some() { "; 'sihai backup prune' deletes what was stored" } else { "" };
     let (manifest, stored) = copied
-        .map_err(|why| format!("{why}. There is no backup; 'sihai backup prune' deletes what was stored"))?;
+        .and_then(|(manifest, stored)| {
+            check(&store, last.as_deref().unwrap_or_default(), &manifest).map(|()| (manifest, stored))
+        })
+        .map_err(|why| format!("{why}. There is no backup{remains}"))?;
     println!(
         "The cluster as of {} is in {}: {}, stored as {}, {}. That took {}.",
         moment::format(manifest.mark.time),
@@ -63,6 +69,23 @@ pub(super) fn run(location: &Location, node: &NodeArgs) -> Result<Exit, String> 
         eprintln!("NOT in it: {}", printable(database));
     }
     Ok(Exit::complete_if(manifest.omitted.is_empty()))
+}
+
+/// Fails if the location has lost an object of the backup meanwhile. `name` is that of its manifest.
+fn check(store: &Store, name: &str, manifest: &Manifest) -> Result<(), String> {
+    let series = name.split('/').next().unwrap_or_default().into();
+    match audit(store, &Extent { series, full_at: Some(manifest.mark.time), segments: 0 }) {
+        Err(ArchiveError::Missing(fault)) => Err(format!("{fault}: the location was changed meanwhile")),
+        // A bucket may allow only writes.
+        Err(error) => {
+            eprintln!(
+                "All objects were accepted, but they can't be read back: {}",
+                printable(&error.to_string())
+            );
+            Ok(())
+        }
+        Ok(()) => Ok(()),
+    }
 }
 
 /// Stores objects up to the manifest. Returns that, and the stored size.

@@ -1,7 +1,7 @@
 //! `sihai backup list`: one row for each full backup, with the last moment that it and its log restore.
 
 use super::moment::format;
-use super::size_of_all;
+use super::{print_omissions, size_of_all};
 use crate::Exit;
 use backup::inventory::{Condition, Series, StoredFull};
 use base::UnixMillis;
@@ -22,6 +22,7 @@ pub(super) fn run(location: &Location) -> Result<Exit, String> {
     print!("{}", table(head, fulls().map(|(series, full)| row(series, full))));
     let faults: Vec<String> = fulls().filter_map(|(series, full)| fault(series, full)).collect();
     faults.iter().for_each(|fault| println!("{}", printable(fault)));
+    print_omissions(&inventory);
     if fulls().any(|(_, full)| full.condition == Condition::Unchecked) {
         println!(
             "Without their key, it can't be told whether all of these have their blocks: give --key-file."

@@ -1,4 +1,4 @@
-//! `sihai backup prune`. It reads each cluster's newest full backup before it deletes older ones in its favour.
+//! `sihai backup prune`. It reads each cluster's newest full backup before it deletes older ones for it.
 
 use super::moment::format;
 use super::size_of_all;
@@ -37,6 +37,10 @@ pub(super) fn run(location: &Location, keep: Keep, is_dry_run: bool) -> Result<E
     for full in inventory.series.iter().flat_map(|series| &series.fulls) {
         let remark = match &full.condition {
             _ if folders.contains_key(full.name.as_str()) => continue,
+            Condition::Incomplete => {
+                println!("{} has no manifest, and is kept for an hour: it may be in progress.", full.name);
+                continue;
+            }
             Condition::Faulty(fault) => format!("{fault}, so that backup doesn't count as sound"),
             Condition::Unchecked if full.time < cutoff => {
                 format!("{} is kept: it can't be judged without its key (--key-file)", full.name)

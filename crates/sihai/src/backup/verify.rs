@@ -1,7 +1,7 @@
 //! `sihai backup verify`: reads every object at a location.
 
 use super::moment::format;
-use super::size_of_all;
+use super::{print_omissions, size_of_all};
 use crate::Exit;
 use crate::progress::Progress;
 use backup::inventory::{Inventory, Listed, Series, StoredFull, StoredSegment};
@@ -27,12 +27,13 @@ pub(super) fn run(location: &Location) -> Result<Exit, String> {
     for full in fulls().filter(|full| !full.is_complete()) {
         println!("{} has no manifest: it is being written, was interrupted, or has lost it", full.name);
     }
+    let has_all = print_omissions(&inventory);
     match (verifier.faults, inventory.point(UnixMillis(u64::MAX))) {
         (0, None) => Err(format!("there is no complete backup in {}", location.url)),
         (0, Some(newest)) => {
             let (read, newest) = (bytes(verifier.read_bytes), format(newest.time));
             println!("Everything is as it was written: {read}, restorable up to {newest}.");
-            Ok(Exit::complete_if(fulls().all(|full| full.is_complete())))
+            Ok(Exit::complete_if(has_all && fulls().all(|full| full.is_complete())))
         }
         (1, _) => Err(format!("1 fault was found in {}", location.url)),
         (faults, _) => Err(format!("{faults} faults were found in {}", location.url)),

@@ -20,7 +20,8 @@ const OPTIONS: [&str; 8] = ["dryrun", "match", "type", "combine", "merge", "rate
 pub enum Job {
     /// Loads a library, starts a job in the cluster, and follows it to its result. Ctrl-C detaches.
     ///
-    /// The library replaces one of the same name, except in a dry run. Repeating the command starts nothing new.
+    /// The library replaces one of the same name, except in a dry run. Repeating the command starts nothing
+    /// new.
     #[command(after_help = RUN_EXAMPLES)]
     Run(Box<Run>),
     /// Follows a job to its result.
@@ -106,8 +107,15 @@ impl Run {
 
     /// Refuses an option after ARGS, where the function would get it, and the job would run without it.
     pub(super) fn check_words(&self) -> Result<(), String> {
-        let is_option =
-            |word: &&String| OPTIONS.contains(&word.replace(['-', '_'], "").to_lowercase().as_str());
+        let is_option = |word: &&String| {
+            // Documents turn two hyphens into a dash.
+            let flag = ["--", "–", "—"].into_iter().find_map(|dash| word.strip_prefix(dash));
+            let is_name =
+                |part: &str| OPTIONS.contains(&part.replace(['-', '_'], "").to_lowercase().as_str());
+            flag.is_some_and(|flag| flag.starts_with(char::is_alphabetic))
+                || is_name(word)
+                || word.split_whitespace().any(|part| part.eq_ignore_ascii_case("dryrun"))
+        };
         match self.words.iter().skip_while(|word| !word.eq_ignore_ascii_case("args")).find(is_option) {
             Some(word) if !self.literal_args => Err(format!(
                 "{word} follows ARGS, so it would be an argument of the function, and no option of the job. Nothing was \

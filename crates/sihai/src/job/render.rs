@@ -102,6 +102,7 @@ pub(super) fn list(jobs: &Frame) -> String {
     let rows = each(jobs).map(|job| {
         let [name, state, function, database] =
             ["name", "state", "function", "database"].map(|name| job.text(name));
+        let state = state + if job.number("dry_run") > 0 { " (dry run)" } else { "" };
         [name, state, function, database, job.text("percent") + " %", job.count("seen"), job.count("changed")]
     });
     table(["NAME", "STATE", "FUNCTION", "DATABASE", "PROGRESS", "SEEN", "CHANGED"], rows)

@@ -42,17 +42,23 @@ pub fn next_steps(kept: &[PathBuf], plan: Option<&Plan>) -> String {
     let kept: Vec<String> = kept.iter().map(|dir| dir.display().to_string()).collect();
     let kept = if kept.is_empty() { "its subdirectory before-recovery".into() } else { kept.join(", ") };
     let mut steps = "Start it as before".to_string();
-    if plan.is_none_or(|plan| plan.catalog.hosts().engines.len() > 1) {
+    let had_others =
+        |plan: &Plan| plan.catalog.hosts().engines.len() > 1 || !plan.catalog.former_clusters().is_empty();
+    if plan.is_none_or(had_others) {
         let member = plan.and_then(|plan| plan.catalog.nodes().get(&plan.survivor));
         let address = member.map_or("HOST:PEERPORT", |member| &member.addresses.peer);
         steps += &format!(
             ", and wait until it serves.\nThen start the other nodes with empty directories. Unless their \
-             --initial-members has this node, give them --join {} in its place, or they may create a second, empty cluster",
+             --initial-members has this node, give them --join {} instead of that flag, or they may create a second, empty \
+             cluster",
             printable(address)
         );
     }
-    if let Some(backup) = plan.and_then(|plan| plan.catalog.backup()) {
-        let command = crate::backup::start_command(&backup.plan);
+    let running = plan.and_then(|plan| plan.catalog.backup()).map(|backup| &backup.plan);
+    let stopped =
+        plan.and_then(|plan| plan.catalog.stopped_backup()).filter(|stopped| stopped.is_by_recovery);
+    if let Some(backup) = running.or(stopped.map(|stopped| &stopped.plan)) {
+        let command = crate::backup::start_command(backup);
         steps += &format!(
             ".\nThe continuous backup is STOPPED. Once all nodes serve, start it again: {}",
             printable(&command)

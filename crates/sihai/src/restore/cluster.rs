@@ -77,8 +77,8 @@ impl Cluster {
         &self.report.databases
     }
 
-    /// The nodes through which a database is written. Unless it is consistent, only one sees all writes at once:
-    /// its `home`, or the node that was named.
+    /// The nodes through which a database is written. Unless it is consistent, only one sees all writes at
+    /// once: its `home`, or the node that was named.
     pub(super) fn gateways_of(&self, is_consistent: bool, home: Option<u32>) -> Gateways {
         let home = self.report.nodes.iter().find(|node| Some(node.id) == home && !node.me);
         if is_consistent {
@@ -165,11 +165,24 @@ impl Cluster {
         })
     }
 
+    /// The memory that the data takes on the node that has the most.
+    pub(super) fn largest_node_bytes(&self) -> u64 {
+        let used =
+            |report: &Report| report.groups.iter().flat_map(|it| &it.own).map(|it| it.memory_bytes).sum();
+        self.reports().iter().map(used).max().unwrap_or(0)
+    }
+
     fn count_evictions(&self) -> BTreeMap<u32, u64> {
+        self.reports().iter().map(|report| (report.node, report.counters.evicted)).collect()
+    }
+
+    /// The reports of the nodes that answer.
+    fn reports(&self) -> Vec<Report> {
         let Ok(report) = query::fetch_report(self.gateways.current(), &self.credentials) else {
-            return BTreeMap::new();
+            return Vec::new();
         };
-        let peers = query::fetch_peer_reports(&report, &self.credentials).reports;
-        peers.iter().chain([&report]).map(|report| (report.node, report.counters.evicted)).collect()
+        let mut reports = query::fetch_peer_reports(&report, &self.credentials).reports;
+        reports.push(report);
+        reports
     }
 }

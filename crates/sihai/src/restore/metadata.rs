@@ -14,12 +14,14 @@ use catalog::acl::{DEFAULT, User};
 use catalog::backup::BackupChange;
 use catalog::state::RELAY_VERSION;
 use client::connection::Credentials;
-use client::human::printable;
+use client::human::{self, printable};
 use resp::Frame;
 use std::collections::BTreeMap;
 
 /// How long a job may take to stop, in seconds.
 const JOB_STOP_SECONDS: &[u8] = b"20";
+
+const MAXMEMORY: &str = "maxmemory";
 
 /// What the operator must know about the metadata.
 #[derive(Debug, Default)]
@@ -72,7 +74,7 @@ pub(super) fn fail_jobs(destinations: &[Destination], cluster: &mut Cluster) -> 
     Ok(())
 }
 
-/// Restores what the arguments ask for, unless they are of a dry run. `is_own` if the backup is the cluster's.
+/// Restores what the arguments ask for, except in a dry run. `is_own` if the backup is the cluster's.
 pub(super) fn restore(
     arguments: &Arguments,
     catalog: &Catalog,
@@ -96,6 +98,13 @@ pub(super) fn restore(
             false => format!("{what} {kept}, since the backup is this cluster's own; {flag} restores them."),
         }
     }));
+    for job in catalog.jobs().active().filter(|_| !has_settings) {
+        remarks.notes.push(format!(
+            "Job '{}' was unfinished at that moment, so it has processed only part of the keys as of then, whatever its \
+             status says now.",
+            job.name
+        ));
+    }
     let users =
         if has_users { users_of(catalog, cluster.credentials(), &mut remarks) } else { BTreeMap::new() };
     if arguments.dry_run {
@@ -104,7 +113,20 @@ pub(super) fn restore(
     if has_settings {
         restore_programs(catalog, cluster)?;
     }
-    let settings = if has_settings { catalog.portable_settings() } else { BTreeMap::new() };
+    let mut settings = if has_settings { catalog.portable_settings() } else { BTreeMap::new() };
+    // With fewer nodes than the original, each holds more.
+    let limit =
+        settings.get(MAXMEMORY).and_then(|bytes| bytes.parse::<u64>().ok()).filter(|bytes| *bytes > 0);
+    if let Some((limit, used)) =
+        limit.map(|it| (it, cluster.largest_node_bytes())).filter(|(it, used)| used > it)
+    {
+        settings.remove(MAXMEMORY);
+        remarks.omissions.push(format!(
+            "maxmemory, which was {}: a node holds {} here, and would evict keys or refuse writes",
+            human::bytes(limit),
+            human::bytes(used)
+        ));
+    }
     // Both end the note of a restore by release 0.2.0.
     match has_settings || has_users {
         true => cluster.change(&BackupChange::RestoreAccess(settings, users))?,

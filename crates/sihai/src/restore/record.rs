@@ -1,5 +1,5 @@
-//! The record of a restore in progress. Each database holds its own, as the key [`catalog::backup::RESTORE_KEY`],
-//! from before its first key until the restore has ended.
+//! The record of a restore in progress. Each database holds its own, as the key
+//! [`catalog::backup::RESTORE_KEY`], from before its first key until the restore has ended.
 
 use super::arguments::Arguments;
 use backup::inventory::{Inventory, Point};

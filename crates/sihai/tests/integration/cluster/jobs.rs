@@ -73,6 +73,8 @@ fn a_dry_run_changes_neither_keys_nor_the_loaded_library() {
         ("mark --dry-run", 0, "1 changed"),
         ("mark --name other DRYRUN ARGS 50", 0, "1 changed"),
         ("mark ARGS 50 DRYRUN", 1, "DRYRUN follows ARGS"),
+        ("mark -- ARGS 50 --db 1", 1, "--db follows ARGS"),
+        ("mark ARGS 50 —dry-run", 1, "follows ARGS"),
         ("mark ARGS 50 match x*", 1, "--literal-args"),
     ] {
         let output = job(&node, Some(&file), words);

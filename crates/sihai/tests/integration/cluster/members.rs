@@ -108,6 +108,17 @@ fn of_two_drains_at_once_only_one_stops_its_node() {
 }
 
 #[test]
+fn a_node_that_has_just_seen_another_die_is_not_drained() {
+    let mut cluster = Cluster::start(Dir::in_memory("drain-after-death"), 3);
+    cluster.nodes[2].kill();
+    wait_for("the link is down", || {
+        cluster.nodes[0].status()?["nodes"].as_array()?.iter().find(|node| node["linked"] == false).map(drop)
+    });
+    let reply = cluster.nodes[0].client().call(&["SHUTDOWN", "SAFE"]);
+    assert!(reply.error().is_some_and(|error| error.contains("would have no majority")), "{reply:?}");
+}
+
+#[test]
 fn the_initial_members_join_a_recovered_node_that_is_not_among_them() {
     let mut cluster = Cluster::start(Dir::in_memory("unlisted"), 3);
     cluster.nodes.push(cluster.start_node(3, Ports::free()));

@@ -35,6 +35,12 @@ fn an_emptied_location_gets_a_new_series_and_the_status_says_so() {
     wait_for("a lost block is noticed", || (node.status()?["backup"]["loss"] != first_loss).then_some(()));
     wait_backed_up(&node);
     expect(0, &format!("restore {url} --db 0 --into 2 {}", addr(&node)));
+
+    let second_loss = node.status().expect("it serves")["backup"]["loss"].clone();
+    fs::write(objects(&url, "/log/").pop().expect("there is one"), "").expect("it is ours");
+    wait_for("an emptied segment is noticed", || {
+        (node.status()?["backup"]["loss"] != second_loss).then_some(())
+    });
 }
 
 #[test]
@@ -195,7 +201,11 @@ fn a_recovery_says_that_it_has_stopped_the_backup_until_that_is_started_again() 
     wait_backed_up(&node);
     drop(node);
     let output = expect(0, &format!("recover --dir {} --accept-data-loss", dir.at("node")));
-    assert_says(&output, &format!("start it again: sihai backup start {url} --full-every 6h --keep 2y"));
+    let repeated = expect(0, &format!("recover --dir {} --accept-data-loss", dir.at("node")));
+    assert_says(&repeated, "was recovered already");
+    for output in [output, repeated] {
+        assert_says(&output, &format!("start it again: sihai backup start {url} --full-every 6h --keep 2y"));
+    }
     let node = single(&dir, "node", 1);
     assert_says(&expect(3, &format!("status --check {}", addr(&node))), "has stopped the continuous backup");
     let metrics = node.http("/metrics").expect("it serves").1;

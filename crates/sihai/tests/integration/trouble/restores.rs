@@ -143,3 +143,25 @@ fn a_backup_and_a_restore_go_on_through_another_node() {
     assert_eq!(eventually(&nodes[2], &["DBSIZE"]), resp::Frame::Integer(200));
     expect(0, &format!("backup verify {store}"));
 }
+
+#[test]
+fn a_maxmemory_that_the_data_exceeds_is_not_restored() {
+    let dir = Dir::new("restore-maxmemory");
+    let (source, target, url) = (single(&dir, "source", 1), single(&dir, "target", 1), dir.at("backups"));
+    fill(&source, 2000);
+    ask(&mut source.client(), "CONFIG SET maxmemory 10000");
+    expect(0, &format!("backup create {url} {}", addr(&source)));
+    assert_says(&expect(3, &format!("restore {url} {}", addr(&target))), "NOT restored: maxmemory");
+    assert_eq!(ask(&mut target.client(), "SET more keys"), "OK");
+}
+
+#[test]
+fn a_stopped_backup_has_the_last_write() {
+    let dir = Dir::new("restore-stopped");
+    let (node, url) = (single(&dir, "node", 1), dir.at("backups"));
+    expect(0, &format!("backup start {url} {}", addr(&node)));
+    ask(&mut node.client(), "SET last write");
+    assert_says(&expect(0, &format!("backup stop {}", addr(&node))), "It has all writes");
+    expect(0, &format!("restore {url} --db 0 --into 1 {}", addr(&node)));
+    assert_eq!(ask(&mut node.client(), "SELECT 1; GET last"), "OK\n\"write\"");
+}

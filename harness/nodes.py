@@ -1,5 +1,6 @@
 """Sihai nodes and clusters on loopback. Unless a binary is given, SIHAI names it."""
 
+import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -76,6 +77,28 @@ def wait_until_replicated(nodes: Sequence[Node]) -> None:
         return all(node.call.info()["copies_voting"] == str(len(nodes)) for node in nodes)
 
     wait_until("every node has every shard", is_replicated, DEADLINE_S)
+
+
+def wait_until_settled(nodes: Sequence[Node]) -> None:
+    """Waits until at most three nodes have every shard, and no leadership moves any more."""
+    wait_until_replicated(nodes)
+
+    def has_settled() -> bool:
+        # Longer than the pause between two attempts to transfer a leadership.
+        before = sum_of_terms(nodes[0])
+        time.sleep(4)
+        return sum_of_terms(nodes[0]) == before
+
+    if len(nodes) > 1:
+        wait_until("the leaders are balanced", has_settled, DEADLINE_S)
+
+
+def sum_of_terms(node: Node) -> int:
+    """It rises with every election."""
+    lines = web.fetch(node.http_port, "/metrics").splitlines()
+    found = [int(line.split()[-1]) for line in lines if line.startswith(b"sihai_group_term{")]
+    assert found
+    return sum(found)
 
 
 def wait_until_balanced(nodes: Sequence[Node]) -> None:

@@ -68,6 +68,24 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of node {{ $labels.node }} is full."
+      - alert: SihaiNodeFault
+        expr: max by (job, node, kind) (sihai_node_fault) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.node }} has the fault {{ $labels.kind }}. 'sihai status' says what to do."
+      - alert: SihaiReplicasDiffer
+        expr: max by (job) (sihai_comparison_differences) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Replicas of {{ $labels.job }} differ. 'sihai status' names them."
+      - alert: SihaiOverloaded
+        expr: sihai_admission_wait_seconds > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients of {{ $labels.instance }} wait for admission."
       - alert: SihaiMirrorFailed
         expr: sihai_mirrors_degraded > 0
         for: 1m

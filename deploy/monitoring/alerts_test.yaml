@@ -239,3 +239,33 @@ tests:
           - exp_labels: {severity: critical, job: sihai}
             exp_annotations:
               summary: "Stored objects have gone, so earlier moments can't be restored. Is the location still mounted?"
+  - interval: 1m
+    input_series:
+      - {series: 'sihai_node_fault{job="sihai",instance="a",node="2",kind="slow"}', values: 0x29 1x40}
+    alert_rule_test:
+      - {alertname: SihaiNodeFault, eval_time: 30m}
+      - alertname: SihaiNodeFault
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sihai, node: "2", kind: slow}
+            exp_annotations: {summary: "Node 2 has the fault slow. 'sihai status' says what to do."}
+  - interval: 1m
+    input_series:
+      - {series: 'sihai_comparison_differences{job="sihai",instance="a"}', values: 0x29 1x40}
+    alert_rule_test:
+      - {alertname: SihaiReplicasDiffer, eval_time: 30m}
+      - alertname: SihaiReplicasDiffer
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sihai}
+            exp_annotations: {summary: "Replicas of sihai differ. 'sihai status' names them."}
+  - interval: 1m
+    input_series:
+      - {series: 'sihai_admission_wait_seconds{job="sihai",instance="a"}', values: 0x29 3x40}
+    alert_rule_test:
+      - {alertname: SihaiOverloaded, eval_time: 30m}
+      - alertname: SihaiOverloaded
+        eval_time: 36m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sihai, instance: a}
+            exp_annotations: {summary: "Clients of a wait for admission."}

@@ -194,7 +194,7 @@ fn changes_data(entry: &Entry) -> Result<bool, BadBatch> {
     let mut batch = BatchReader::new(batch)?;
     while let Some((_, op)) = batch.next()? {
         match op {
-            Op::Tick => {}
+            Op::Tick | Op::Digest(_) => {}
             Op::Catalog(command) if is_report(command) => {}
             _ => return Ok(true),
         }

@@ -23,6 +23,8 @@
 pub mod acl;
 pub mod backup;
 pub mod command;
+/// The record of the last comparison of replicas.
+pub mod comparison;
 pub mod digest;
 pub mod jobs;
 pub mod member;

@@ -39,7 +39,13 @@ mod tests;
 pub mod topology;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = DRAINS_VERSION;
+pub const CLUSTER_VERSION: u32 = FAULTS_VERSION;
+
+/// From this cluster version on, nodes report their faults, and leaders announce long reads.
+pub const FAULTS_VERSION: u32 = 18;
+
+/// From this cluster version on, replicas are compared.
+pub const COMPARISON_VERSION: u32 = 18;
 
 /// From this version on the catalog decides which nodes may be drained.
 pub const DRAINS_VERSION: u32 = 17;
@@ -482,6 +488,10 @@ pub mod setting {
     pub(crate) const RESTORE: &str = "restore";
     /// The ids of the clusters that this one was recovered from. CONFIG doesn't show it.
     pub const RECOVERED_FROM: &str = "recovered-from";
+    /// The running or the last comparison of replicas.
+    pub const COMPARISON: &str = "comparison";
+    /// The newest request for one, as a number that only grows.
+    pub const COMPARISON_REQUEST: &str = "comparison-request";
 
     /// The settings on which lease safety depends, fixed at bootstrap. If two nodes differed, even while a
     /// change propagates, one could grant a shorter lease than the other relies on.

@@ -315,7 +315,7 @@ impl Coordinator {
     ) -> Option<RequestError> {
         let is_late = since + env.config().request_timeout <= env.now();
         let leaderless = groups.find(|group| raft.lacks_majority(env, *group));
-        leaderless.map(RequestError::NoQuorum).or_else(|| is_late.then_some(RequestError::LeaderChanged))
+        leaderless.map(RequestError::NoQuorum).or_else(|| is_late.then_some(RequestError::TimedOut))
     }
 
     /// Registers a commit and returns its id. `direct_parts` of its parts are submitted without 2PC.

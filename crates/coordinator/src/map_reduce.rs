@@ -140,7 +140,7 @@ impl Coordinator {
                 // A leader enforces the request timeout itself, so by now its result is lost or will never
                 // come.
                 _ if waited > timeout * 2 => {
-                    return self.finish_map_reduce(io, id, &RequestError::LeaderChanged.to_resp());
+                    return self.finish_map_reduce(io, id, &RequestError::TimedOut.to_resp());
                 }
                 (None, _) => {}
                 (Some(leader), Some((target, at))) if leader == target && now.since(at) <= timeout => {}
@@ -224,7 +224,7 @@ impl Coordinator {
         };
         match self.submit_function_task(io.env, raft, merge, None) {
             Some(task) => _ = self.map_reduce.merging.insert(task, (id, io.env.now())),
-            None => self.finish_map_reduce(io, id, &RequestError::LeaderChanged.to_resp()),
+            None => self.finish_map_reduce(io, id, &RequestError::NoCatalog.to_resp()),
         }
     }
 

@@ -302,6 +302,8 @@ pub struct SystemStats {
     pub cpu_us: (u64, u64),
     /// Free space on the data directory's file system.
     pub disk_free_bytes: u64,
+    /// Whether all data directories have disappeared.
+    pub is_directory_gone: bool,
     /// When the TLS certificate expires, in Unix seconds; `None` without TLS.
     pub tls_expiry_s: Option<u64>,
     /// The driver's warnings for the operator.
@@ -411,6 +413,8 @@ pub struct Config {
     /// Reading from a client pauses when its unanswered commands take this many bytes, until all are
     /// answered.
     pub client_pending_bytes_max: usize,
+    /// The range of the load that the node admits.
+    pub admission: AdmissionLimits,
     /// The size limit of the CLIENT TRACKING table; beyond it, keys are invalidated to make room. 0 means no
     /// limit.
     pub tracking_keys_max: usize,
@@ -431,6 +435,23 @@ pub struct Config {
     /// Injected bugs, with which the simulator proves that it would detect them.
     #[cfg(feature = "bugs")]
     pub bugs: Bugs,
+}
+
+/// The range of the admission limit. A small command counts as 1.
+#[derive(Clone, Copy, Debug)]
+pub struct AdmissionLimits {
+    /// The lowest.
+    pub min: u64,
+    /// That of a node without load.
+    pub idle: u64,
+    /// The highest.
+    pub max: u64,
+}
+
+impl Default for AdmissionLimits {
+    fn default() -> Self {
+        Self { min: 128, idle: 1024, max: 16_384 }
+    }
 }
 
 /// The output buffer limit of one client class. A client that exceeds it is disconnected.
@@ -565,6 +586,7 @@ impl Default for Config {
             busy_threshold: Duration::from_secs(5),
             client_pending_max: 16_384,
             client_pending_bytes_max: 8 << 20,
+            admission: AdmissionLimits::default(),
             tracking_keys_max: 1_000_000,
             clients_max: 10_000,
             clients_os_max: u32::MAX as usize,

@@ -7,6 +7,7 @@
 use crate::api::{Config, Effect, Level, SystemStats};
 use crate::clock::ClockAgreement;
 use crate::events::NodeEvent;
+use crate::faults::Fault;
 use crate::peer::Peer;
 use crate::stats::Counters;
 use crate::trace::Tracer;
@@ -52,8 +53,10 @@ pub struct Env {
     pub(crate) effects: Vec<Effect>,
     /// The other members.
     pub(crate) peers: BTreeMap<NodeId, Peer>,
-    /// Members that others reach but this node doesn't.
+    /// Members that others reach, while their link to this node fails in at least one direction.
     pub(crate) partitioned: Vec<NodeId>,
+    /// This node's own faults.
+    pub(crate) faults: Vec<Fault>,
     /// Whether a linked member reports a full disk or a memory limit.
     pub(crate) has_constrained_peer: bool,
     /// The operations of the next disk write.
@@ -102,6 +105,7 @@ impl Env {
             effects: Vec::new(),
             peers: BTreeMap::new(),
             partitioned: Vec::new(),
+            faults: Vec::new(),
             has_constrained_peer: false,
             disk_ops: Vec::new(),
             fsync: SyncPolicy::default(),

@@ -16,7 +16,8 @@
 //! 6. `io`: the [`ReplySink`] through which the reply reaches its client.
 //!
 //! Beside that path, [`clock`] corrects a skewed wall clock, [`trace`] records the steps of single requests,
-//! [`stats`] and [`histogram`] count them all, and [`events`] collects notable changes.
+//! [`stats`] and [`histogram`] count them all, [`events`] collects notable changes, and [`faults`] names grey
+//! failures.
 #![forbid(unsafe_code)]
 
 pub mod api;
@@ -24,6 +25,7 @@ mod archive;
 pub mod clock;
 pub mod environment;
 pub mod events;
+pub mod faults;
 pub mod histogram;
 mod io;
 mod limits;

@@ -4,6 +4,7 @@
 use crate::api::{Effect, PEER_FRAME_BYTES_MAX};
 use crate::clock::{CLOCK_SAMPLES, GROSS_SKEW_MS};
 use crate::environment::{Env, should_warn};
+use crate::faults::Fault;
 use crate::wire::{PeerMessage, REPLY_BYTES_MAX};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Duration, NodeId, Time};
@@ -47,6 +48,9 @@ pub struct Peer {
     serving: bool,
     removed: bool,
     active_peers: Vec<NodeId>,
+    /// Since when its heartbeats have said that it doesn't hear this node.
+    deaf_since: Option<Time>,
+    faults: Vec<Fault>,
     /// The number of consecutive checks in which it had been silent for too long.
     silent_checks: u32,
     /// Whether a second link was requested since it fell silent.
@@ -78,6 +82,8 @@ impl Peer {
             serving: false,
             removed: false,
             active_peers: Vec::new(),
+            deaf_since: None,
+            faults: Vec::new(),
             silent_checks: 0,
             second_link_requested: false,
             warned_at: None,
@@ -132,6 +138,24 @@ impl Peer {
         self.serving = !removed;
         (self.version, self.can_lead, self.removed) = (version, can_lead, removed);
         (self.active_peers, self.health) = (active_peers, Health::default());
+        self.faults.clear();
+    }
+
+    /// Records whether its last heartbeat has named `me` among the members that it hears.
+    pub fn record_hearing(&mut self, now: Time, me: NodeId) {
+        // One that hears nobody is cut off, and no other leader would serve it better.
+        let is_deaf = !self.active_peers.is_empty() && !self.active_peers.contains(&me);
+        self.deaf_since = is_deaf.then(|| self.deaf_since.unwrap_or(now));
+    }
+
+    /// Records the faults that it reports, until its next heartbeat.
+    pub fn record_faults(&mut self, faults: Vec<Fault>) {
+        self.faults = faults;
+    }
+
+    /// Its faults, as of its last heartbeat.
+    pub(crate) fn faults(&self) -> &[Fault] {
+        &self.faults
     }
 
     /// Records that clients should avoid it, until its next heartbeat.
@@ -346,26 +370,32 @@ impl Env {
         self.peers.iter().filter(|(_, peer)| self.is_active(peer)).map(|(node, _)| *node)
     }
 
-    /// Whether `node` is in contact with all of this node's active peers, and also with those partitioned
-    /// from it.
+    /// Whether `node` is in contact with all of this node's active peers in both directions, and also with
+    /// those partitioned from it.
     pub fn is_better_connected(&self, node: NodeId) -> bool {
         let mut others =
             self.active_peers().chain(self.partitioned.iter().copied()).filter(|other| *other != node);
+        let hears_it = |other: NodeId| {
+            let heard = &self.peers[&other].active_peers;
+            other == node || heard.is_empty() || heard.contains(&node)
+        };
         self.peers.get(&node).is_some_and(|peer| others.all(|other| peer.active_peers.contains(&other)))
+            && self.active_peers().all(hears_it)
     }
 
-    /// Updates `partitioned`: members that an active peer reaches, but that have been silent here for longer
-    /// than a reconnect takes. Their clients can't use the groups that this node leads.
+    /// Updates `partitioned`: members that an active peer reaches, but that have been silent here, or haven't
+    /// heard this node, for longer than a reconnect takes. Their clients can't use the groups that it leads.
     pub fn detect_partitions(&mut self) {
         // After a stall, a peer seems silent until its input is read.
         if self.just_resumed() {
             return;
         }
-        let lost = |peer: &Peer| self.now.since(peer.last_received) > self.silence_timeout() * 3 / 2;
-        let lost = self.peers.iter().filter(|(_, peer)| lost(peer)).map(|(node, _)| *node);
+        let is_long = |since: Time| self.now.since(since) > self.silence_timeout() * 3 / 2;
+        let is_deaf = |peer: &Peer| self.is_active(peer) && peer.deaf_since.is_some_and(is_long);
+        let lost = self.peers.iter().filter(|(_, peer)| is_long(peer.last_received) || is_deaf(peer));
         let is_alive =
             |node: &NodeId| self.active_peers().any(|other| self.peers[&other].active_peers.contains(node));
-        self.partitioned = lost.filter(is_alive).collect();
+        self.partitioned = lost.map(|(node, _)| *node).filter(is_alive).collect();
     }
 
     /// How long a peer may be silent before it is suspected.

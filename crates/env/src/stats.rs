@@ -76,6 +76,21 @@ pub struct Counters {
     pub snapshots_installed: u64,
     /// Statistics of cross-shard transactions.
     pub transactions: TransactionStats,
+    /// The state of admission control.
+    pub admission: AdmissionStats,
+}
+
+/// The state of admission control.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AdmissionStats {
+    /// Clients whose next command waits.
+    pub waiting: u64,
+    /// How long the first of them has waited.
+    pub wait_ms: u64,
+    /// The cost of the admitted commands that are unanswered.
+    pub load: u64,
+    /// The load at which commands wait.
+    pub limit: u64,
 }
 
 /// This node's statistics of cross-shard transactions.

@@ -11,6 +11,7 @@ use crate::request::ReplyTicket;
 use crate::wire::ChunkId;
 use base::{Duration, GroupId, Index, NodeId, ReplicaId, Time};
 use group_commit::GroupCommit;
+use shard::errors::RequestError;
 use std::collections::BTreeMap;
 use storage::{DiskRequest, Durability, Op, SnapshotId, Token};
 
@@ -127,6 +128,10 @@ pub struct DiskQueue {
     blocked: bool,
     /// The blocked write can't be dropped, unlike a snapshot chunk.
     full: bool,
+    /// The data directory was deleted. It counts as full for good.
+    is_directory_gone: bool,
+    /// When the last write was completed.
+    answered_at: Time,
     /// The store has had to use its reserve.
     uses_reserve: bool,
     /// Decides when open batches are proposed.
@@ -176,6 +181,28 @@ impl DiskQueue {
         !self.blocked && self.pending.values().next().is_none_or(|oldest| now.since(oldest.since) < timeout)
     }
 
+    /// How long the disk has had writes in flight without completing one.
+    pub fn stalled_for(&self, now: Time) -> Duration {
+        let oldest = self.pending.values().next().filter(|_| !self.blocked);
+        oldest.map_or(Duration::ZERO, |oldest| now.since(oldest.since.max(self.answered_at)))
+    }
+
+    /// Whether a write has found the data directory deleted.
+    pub fn is_directory_gone(&self) -> bool {
+        self.is_directory_gone
+    }
+
+    /// Handles a write that found the data directory deleted.
+    pub fn handle_directory_gone(&mut self, token: Token, now: Time) {
+        self.handle_full(token, now);
+        (self.full, self.is_directory_gone) = (true, true);
+    }
+
+    /// The error for a write that a full disk can't even log.
+    pub fn refusal(&self) -> RequestError {
+        if self.is_directory_gone { RequestError::LeaderDirectoryGone } else { RequestError::LeaderDiskFull }
+    }
+
     /// Queues a write behind all others, and submits it unless the queue is blocked.
     fn write(
         &mut self,
@@ -196,6 +223,7 @@ impl DiskQueue {
     /// Handles a completed write and returns its latency.
     pub fn handle_written(&mut self, token: Token, now: Time) -> Option<Duration> {
         let took = now.since(self.pending.remove(&token)?.since);
+        self.answered_at = now;
         self.group_commit.handle_written(token, now, took, self.pending.is_empty());
         Some(took)
     }

@@ -3,6 +3,7 @@
 //! The encoding is specified in `docs/formats/wire.md` and pinned by golden tests. An undecodable
 //! message is logged and dropped with the rest of its frame; senders that need a reply retry.
 
+use crate::faults::Fault;
 use crate::peer::Health;
 use crate::trace::propagation::SpanId;
 use crate::trace::record::TraceEvent;
@@ -20,6 +21,7 @@ use wait::WaitMessage;
 pub mod backup;
 pub mod broadcast;
 mod codec;
+pub mod digests;
 pub mod gather;
 pub mod page;
 pub mod run;
@@ -188,6 +190,19 @@ pub enum PeerMessage {
     Pong(Time),
     /// Follows each heartbeat of a node that clients should avoid: it is starting, cut off or draining.
     NotServing,
+    /// Follows a heartbeat: the sender's faults.
+    Faults(Vec<Fault>),
+    /// A replica's digests, for the node that compares them.
+    Digests(digests::Digests),
+    /// A forwarded read has seen its keys, and its reply will take long.
+    ReadStarted {
+        /// The group.
+        group: GroupId,
+        /// The gateway's session.
+        session: SessionId,
+        /// The request's id.
+        id: u64,
+    },
     /// Sent to the meta group's leader while a member is silent.
     Usage(usage::Usage),
     /// A step of a backup.

@@ -428,7 +428,7 @@ impl Frontend<'_> {
         if is_late
             && self.attempt_groups(id).into_iter().any(|group| self.raft.leader_of(self.env, group).is_none())
         {
-            return self.finish_blocked(id, &RequestError::LeaderChanged.to_resp());
+            return self.finish_blocked(id, &RequestError::NoLeader.to_resp());
         }
         // Lets the leader that sent the wake-up move on to its next waiter.
         self.deregister_blocked(id);

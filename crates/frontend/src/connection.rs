@@ -7,6 +7,7 @@
 
 use crate::diagnostics::command_stats::CommandStats;
 use crate::diagnostics::traffic::Traffic;
+use admission::Admission;
 use base::{GroupId, Time};
 use catalog::acl::permissions::Access;
 use command::Spec;
@@ -21,6 +22,7 @@ use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+mod admission;
 mod client;
 mod drain;
 pub(crate) mod eviction;
@@ -93,11 +95,17 @@ pub struct Connections {
     /// Clients whose output exceeds the soft limit.
     over_soft: BTreeSet<ConnectionId>,
     refusals: Refusals,
+    admission: Admission,
     /// The node is about to exit, and takes no more input.
     is_closing: bool,
 }
 
 impl Connections {
+    /// An empty table.
+    pub fn new(config: &env::api::Config) -> Self {
+        Self { admission: Admission::new(config.admission), ..Self::default() }
+    }
+
     /// Takes the time from the environment, for the latency of commands.
     #[inline]
     pub fn set_now(&mut self, env: &env::Env) {
@@ -124,7 +132,9 @@ impl Connections {
     /// Removes a connection. Later replies for it are dropped.
     fn close(&mut self, id: ClientId) -> bool {
         let Some(connection) = self.by_id.remove(&id) else { return false };
-        self.clients[connection.index()] = None;
+        if let Some(mut client) = self.clients[connection.index()].take() {
+            self.admission.release_all(&mut client);
+        }
         self.free.push(connection);
         true
     }
@@ -296,6 +306,7 @@ impl Connections {
         if let Some(group) = group {
             client.remove_pending(group);
         }
+        self.admission.release(client, now);
         if client.is_suspended() && !failed {
             // This command succeeded, so those suspended behind it get their full request timeout.
             client.arrived = now;
@@ -369,9 +380,9 @@ impl Connections {
         connections
     }
 
-    /// True if `take_resumable` would return a client.
+    /// True if a client may be able to resume parsing.
     pub(crate) fn has_resumable(&self) -> bool {
-        !self.resumable.is_empty()
+        !self.resumable.is_empty() || self.admission.ready_lane().is_some()
     }
 
     /// Schedules a suspended client to resume parsing.

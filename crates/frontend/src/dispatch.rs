@@ -108,8 +108,8 @@ impl Frontend<'_> {
 
     /// Checks a command and sends it on by its scope. Returns false if it must wait and be parsed again.
     pub(crate) fn dispatch_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
-        if self.state.startup.is_loading() && !self.is_served_while_loading(args) {
-            return self.defer_or_reject_while_loading(connection, args);
+        if self.state.startup.is_loading() && !self.is_served_while_loading(connection, args) {
+            return self.hold_or_reject_while_loading(connection, args);
         }
         let Some(spec) = self.resolve_command(connection, args) else { return true };
         let now = self.env.now();

@@ -173,6 +173,7 @@ impl<'a> Frontend<'a> {
         self.tick_pause();
         self.tick_sleepers();
         self.connections.tick_output();
+        self.connections.tick_admission();
         self.tick_broadcasts();
         self.tick_exports();
         self.tick_backups();

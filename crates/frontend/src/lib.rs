@@ -68,3 +68,4 @@ mod wait;
 pub use crate::connection::Connections;
 pub use crate::diagnostics::inspector::Inspector;
 pub use crate::frontend::{Frontend, FrontendState};
+pub use crate::startup::{HOLD_TIMEOUT, sets_up_connection};

@@ -126,7 +126,7 @@ impl Frontend<'_> {
             Some(Err(error)) => {
                 self.connections.reply(load.ticket, format!("-{}\r\n", one_line(&error)).as_bytes())
             }
-            None => self.connections.reply(load.ticket, &RequestError::LeaderChanged.to_resp()),
+            None => self.connections.reply(load.ticket, &RequestError::Interrupted.to_resp()),
         }
     }
 
@@ -154,7 +154,7 @@ impl Frontend<'_> {
             Some(Err(error)) => {
                 self.connections.reply(load.ticket, format!("-{}\r\n", one_line(&error)).as_bytes())
             }
-            None => self.connections.reply(load.ticket, &RequestError::LeaderChanged.to_resp()),
+            None => self.connections.reply(load.ticket, &RequestError::Interrupted.to_resp()),
         }
     }
 }

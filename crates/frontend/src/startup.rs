@@ -1,16 +1,27 @@
 //! Decides when a starting node stops answering `LOADING`.
 //!
-//! SIHAI GATHER, DEBUG DROP and AUTH need no shard, and are served sooner. But no command is served before
+//! Commands that set up a connection need no shard, and are served sooner. But no command is served before
 //! the catalog is current, since its stored users and passwords may have been replaced.
+//!
+//! Invariant: no such command is refused on a connection that stays open. Libraries ignore that error, and
+//! would go on in the wrong database, or outside their transaction.
 
 use crate::frontend::Frontend;
-use base::{GroupId, Time};
-use command::id;
+use base::{Duration, GroupId, Time};
+use command::spec::Group;
+use command::{Spec, id};
 use env::Io;
 use env::api::ClientId;
 use env::request::ConnectionId;
 use multiraft::groups::ReplicaState;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+
+/// How long a starting node holds a command that sets up a connection, before it closes that.
+pub const HOLD_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The commands that change a connection's state, and INFO, by which libraries wait for the end of loading.
+const SETUP_COMMANDS: &str = "auth client hello info monitor multi psubscribe punsubscribe quit readonly readwrite reset \
+                              select ssubscribe subscribe sunsubscribe unsubscribe watch";
 
 /// The start of this incarnation.
 #[derive(Debug)]
@@ -18,14 +29,14 @@ pub(crate) struct Startup {
     started: Time,
     loading: bool,
     knows_users: bool,
-    /// The clients whose command waits until the users are known.
-    waiting: BTreeSet<ClientId>,
+    /// The clients whose command is held, and since when.
+    held: BTreeMap<ClientId, Time>,
 }
 
 impl Startup {
     /// The state of a node that starts at `now`.
     pub(crate) fn new(now: Time) -> Self {
-        Self { started: now, loading: true, knows_users: false, waiting: BTreeSet::new() }
+        Self { started: now, loading: true, knows_users: false, held: BTreeMap::new() }
     }
 
     /// When the node started.
@@ -47,19 +58,27 @@ impl Startup {
 
 impl Frontend<'_> {
     /// Whether this command can be served although the node is loading.
-    pub(crate) fn is_served_while_loading(&self, args: &[&[u8]]) -> bool {
-        self.state.startup.knows_users
-            && (is_diagnostic(args) || command::resolve(args).is_ok_and(|spec| spec.id == id::AUTH))
+    pub(crate) fn is_served_while_loading(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
+        // The commands of a transaction need shards.
+        let is_setup = |spec: &Spec| is_setup(spec) && spec.group != Group::Transactions;
+        let is_served = self.state.startup.knows_users
+            && (is_diagnostic(args) || command::resolve(args).is_ok_and(is_setup));
+        if let Some(client) = self.connections.get(connection).filter(|_| is_served) {
+            self.state.startup.held.remove(&client.id);
+        }
+        is_served
     }
 
-    /// Replies LOADING, unless the command lacks only the users, which should be known soon. Returns false if
-    /// it waits and must be parsed again.
-    pub(crate) fn defer_or_reject_while_loading(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
+    /// Holds a command or replies LOADING. Returns false if it is held, and must be parsed again.
+    pub(crate) fn hold_or_reject_while_loading(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
+        let Some(client) = self.connections.get(connection) else { return true };
+        let (now, is_setup) = (self.env.now(), sets_up_connection(args));
+        let since = self.state.startup.held.remove(&client.id).unwrap_or(now);
         // Longer than the wait for leaders, after which a node without a quorum serves.
-        let may_wait = self.env.now().since(self.state.startup.started) <= self.env.silence_timeout() * 3;
-        if let Some(client) = self.connections.get(connection).filter(|_| may_wait && is_diagnostic(args)) {
+        let is_early = now.since(self.state.startup.started) <= self.env.silence_timeout() * 3;
+        if (is_setup && now.since(since) < HOLD_TIMEOUT) || (is_early && is_diagnostic(args)) {
             client.suspend();
-            self.state.startup.waiting.insert(client.id);
+            self.state.startup.held.insert(client.id, since);
             return false;
         }
         self.env.counters_mut().commands += 1;
@@ -73,15 +92,23 @@ impl Frontend<'_> {
             );
         }
         self.skip_command_stats(connection);
+        if is_setup {
+            self.close_after_reply(connection);
+        }
         true
     }
 
     /// Ends the loading phase once the replicas are loaded, the shards have leaders and the catalog is
     /// current. The wait for leaders and the catalog has a timeout.
     pub(crate) fn tick_startup(&mut self) {
-        for id in std::mem::take(&mut self.state.startup.waiting) {
-            self.connections.find(id).into_iter().for_each(|connection| self.connections.resume(connection));
-        }
+        let now = self.env.now();
+        self.state.startup.held.retain(|id, _| {
+            let Some(connection) = self.connections.find(*id) else { return false };
+            // The commands behind it get their full request timeout.
+            self.connections.get(connection).into_iter().for_each(|client| client.arrived = now);
+            self.connections.resume(connection);
+            true
+        });
         if !self.state.startup.is_loading() || !self.raft.view().known {
             return;
         }
@@ -106,10 +133,21 @@ impl Frontend<'_> {
         }
         if is_done {
             self.state.startup.loading = false;
+            self.state.startup.held.clear();
             self.raft.set_loaded();
             self.raft.warn_of_ignored_seeds(self.env);
         }
     }
+}
+
+/// Whether a starting node holds this command instead of refusing it.
+pub fn sets_up_connection(args: &[&[u8]]) -> bool {
+    command::resolve(args).is_ok_and(is_setup)
+}
+
+fn is_setup(spec: &Spec) -> bool {
+    let name = spec.name.split('|').next().unwrap_or_default();
+    SETUP_COMMANDS.split(' ').any(|setup| setup == name)
 }
 
 /// Whether this is SIHAI GATHER or DEBUG DROP.

@@ -12,17 +12,15 @@ use crate::record::{REVISION_MAX, Record, RecordMeta};
 use crate::shared::SharedValue;
 use crate::snapshot::Snapshot;
 use crate::types::hashes::HashValue;
-use crate::types::{Collection, FieldExpiry, digest_bytes};
+use crate::types::{Collection, FieldExpiry};
 use crate::undo::UndoScope;
 use crate::usage::Usage;
 use crate::view::View;
 use base::database::annotations::AnnotatedString;
 use base::database::{EventClass, EventClasses, Kind};
 use base::{DatabaseId, UnixMillis};
-use siphasher::sip::SipHasher13;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::hash::Hasher;
 
 /// How many entries of flushed and dropped databases are freed with every change.
 const FREED_PER_CHANGE: usize = 32;
@@ -493,37 +491,6 @@ impl Keyspace {
         })?;
         store.sync_field_expiry(position, head.key);
         Ok(())
-    }
-
-    /// A hash of the whole state: databases, keys, values, deadlines and revisions. Equal states have equal
-    /// digests regardless of their history, including snapshots. Reads all data.
-    pub fn digest(&self) -> u64 {
-        let mut hasher = SipHasher13::new_with_keys(0, 0);
-        for store in self.stores.iter().filter(|store| store.table.len() > 0) {
-            hasher.write(&store.id.0.to_le_bytes());
-            hasher.write(&store.table.len().to_le_bytes());
-            for entry in store.table.iter() {
-                let record = &entry.record;
-                let deadline = record.expires_at().map_or([0; 9], |at| {
-                    let mut marked = [1; 9];
-                    marked[1..].copy_from_slice(&at.0.to_le_bytes());
-                    marked
-                });
-                hasher.write(record.kind().name().as_bytes());
-                hasher.write(&deadline);
-                hasher.write(&record.revision().to_le_bytes());
-                digest_bytes(&mut hasher, record.key());
-                match store.table.collection(record) {
-                    Some(collection) => {
-                        hasher.write(&(collection.contents().count() as u64).to_le_bytes());
-                        collection.contents().digest(&mut hasher);
-                    }
-                    None => digest_bytes(&mut hasher, record.value()),
-                }
-                hasher.write(record.annotation());
-            }
-        }
-        hasher.finish()
     }
 
     /// Panics, naming the invariant, if order, structure, accounting or indexes don't match the entries.

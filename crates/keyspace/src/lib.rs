@@ -44,6 +44,8 @@ mod changed;
 mod chunk;
 /// The expiry index.
 mod deadlines;
+/// Digests by which replicas are compared.
+mod digest;
 /// Size limits for the replies of OBJECT ENCODING.
 mod encodings;
 /// Copies of a few keys, for operations on another thread.
@@ -78,6 +80,7 @@ mod undo;
 pub use crate::assemble::{AssembledKey, Assembler};
 pub use crate::changed::ChangedKey;
 pub use crate::chunk::BadChunk;
+pub use crate::digest::{DigestPage, KeyCursor, KeyDigest};
 pub use crate::encodings::{Compact, Encodings};
 pub use crate::keyspace::{Event, Keyspace};
 pub use crate::shared::SharedValue;

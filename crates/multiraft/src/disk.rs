@@ -177,6 +177,10 @@ impl MultiRaft {
                     );
                 }
             }
+            Failure::DirectoryGone => {
+                let now = io.env.now();
+                io.env.disk_mut().handle_directory_gone(token, now);
+            }
             Failure::Write(error) => io.env.fatal(error.to_string()),
         }
         None

@@ -9,7 +9,8 @@
 //! A read must not appear to execute after a later command of its connection. If a later write was sent and
 //! may have been executed, or a later read has been answered, the read is not resent but rejected with
 //! TRYAGAIN. And once a client has the reply to a resent command, replies to earlier attempts of its reads
-//! are ignored: they may be stale.
+//! are ignored: they may be stale. A long read is exempt once its leader has announced, in order, that it has
+//! started: it has seen its keys by then, and later replies may pass its own.
 //!
 //! A *persistent* write (a blocking command's attempt, a requeue) doesn't expire at `request-timeout` once it
 //! has been sent. The group keeps its reply for as long as the forwarder waits for it, so the outcome is
@@ -126,6 +127,8 @@ struct PendingRequest {
     overtaken_by_read: bool,
     /// For a client's read: the number of rewinds since it was first sent.
     attempt: u8,
+    /// It is a long read whose first attempt the target has started, so its late reply is no sign of a loss.
+    is_started: bool,
 }
 
 impl Forwarder {
@@ -175,6 +178,7 @@ impl Forwarder {
             overtaken: false,
             overtaken_by_read: false,
             attempt: 0,
+            is_started: false,
         });
         self.next_id += 1;
     }
@@ -213,7 +217,7 @@ impl Forwarder {
         if self.pending.is_empty() || cx.env.now() < self.not_before {
             return Vec::new();
         }
-        let oldest = self.pending.front().and_then(|first| first.sent_at);
+        let oldest = self.pending.iter().find(|pending| !pending.is_started).and_then(|first| first.sent_at);
         // A large reply may take longer than `RESEND_AFTER` to arrive; a resend would only queue a duplicate
         // behind it.
         let long_frame_at = cx.env.peers().get(&leader).and_then(|peer| peer.long_frame_at());
@@ -221,6 +225,7 @@ impl Forwarder {
         // would pile up and each be executed.
         let last_contact = cx.env.peers().get(&leader).map_or(cx.env.now(), |peer| peer.last_activity());
         let lost = self.sent > 0
+            && oldest.is_some()
             && oldest.max(long_frame_at).is_some_and(|at| last_contact.since(at) > RESEND_AFTER);
         if self.target != Some(leader) || lost {
             self.rewind(cx);
@@ -275,6 +280,15 @@ impl Forwarder {
             // because the local replica replies without time passing.
             (self.after_gap, self.not_before, self.resumed_at) = (false, cx.env.now(), Some(cx.env.now()));
         }
+    }
+
+    /// The leader has forked a long read.
+    pub(crate) fn handle_read_started(&mut self, from: NodeId, wire_id: u64) {
+        // The id of a later attempt matches no request.
+        let Ok(pos) = self.pending.binary_search_by_key(&wire_id, |pending| pending.id) else { return };
+        let is_in_order = self.target == Some(from) && pos < self.sent;
+        let read = &mut self.pending[pos];
+        read.is_started |= is_in_order && read.is_read() && read.attempt == 0 && !read.overtaken;
     }
 
     /// The link to `node` broke: requests sent to it may be lost.
@@ -372,6 +386,7 @@ impl Forwarder {
     /// Marks all unanswered requests for resending, and rejects the reads that can't be resent.
     fn rewind(&mut self, cx: &mut Context) {
         (self.sent, self.in_flight_bytes) = (0, 0);
+        self.pending.iter_mut().for_each(|pending| pending.is_started = false);
         let mut writers = BTreeSet::new();
         let mut overtaken = Vec::new();
         for pending in self.pending.iter().rev().filter(|pending| pending.sent_at.is_some()) {
@@ -394,7 +409,7 @@ impl Forwarder {
         for id in overtaken {
             base::mark!("read_overtaken");
             if let Some(pending) = self.take(id) {
-                cx.complete(self.group, pending.waiter, Outcome::Rejected(RequestError::LeaderChanged));
+                cx.complete(self.group, pending.waiter, Outcome::Rejected(RequestError::Overtaken));
             }
         }
         self.rewinds += 1;
@@ -439,8 +454,8 @@ impl Forwarder {
             return;
         }
         let outcome = match outcome {
-            Outcome::Done(_) if self.pending[pos].overtaken_by_read => {
-                Outcome::Rejected(RequestError::LeaderChanged)
+            Outcome::Done(_) if self.pending[pos].overtaken_by_read && !self.pending[pos].is_started => {
+                Outcome::Rejected(RequestError::Overtaken)
             }
             Outcome::Done(reply) => {
                 RequestError::of_logged(&reply).map_or(Outcome::Done(reply), Outcome::Rejected)

@@ -4,6 +4,7 @@
 //! `local` is the group that only this node has, and `probe` serves the simulator's checkers.
 
 use crate::disk::DiskState;
+use crate::faults::FaultDetector;
 use crate::flush::timers::ReplicaTimer;
 use crate::forward::Forwarder;
 use crate::memory::capacity::Capacity;
@@ -29,6 +30,7 @@ mod catalog_view;
 mod lifecycle;
 mod local;
 mod probe;
+mod quarantine;
 
 pub use catalog_view::ViewChange;
 pub(crate) use lifecycle::make_raft;
@@ -84,6 +86,9 @@ pub struct MultiRaft {
     /// When the round-trip times are measured next.
     pub(crate) next_ping: Time,
     pub(crate) service: ServiceState,
+    /// The groups whose replica a leader has contradicted.
+    pub(crate) quarantined: BTreeSet<GroupId>,
+    pub(crate) detector: FaultDetector,
 }
 
 /// This node's replica of one Raft group, if it has one.
@@ -135,6 +140,8 @@ impl MultiRaft {
             ticks: Ticks::default(),
             next_ping: now,
             service: ServiceState::default(),
+            quarantined: BTreeSet::new(),
+            detector: FaultDetector::default(),
         };
         raft.view.addresses = peers;
         raft.begin_loading(io, identity, groups);

@@ -50,6 +50,7 @@
 pub mod bootstrap;
 mod completion;
 pub mod disk;
+mod faults;
 mod flush;
 mod forward;
 pub mod groups;

@@ -38,6 +38,14 @@ impl MultiRaft {
             PeerMessage::NotServing => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_not_serving());
             }
+            PeerMessage::Faults(faults) => {
+                io.env.peers_mut().entry(from).and_modify(|peer| peer.record_faults(faults));
+            }
+            PeerMessage::ReadStarted { group, session, id } if session == io.env.session() => {
+                if let Some(forwarder) = self.forwarders.get_mut(group.0 as usize) {
+                    forwarder.handle_read_started(from, id);
+                }
+            }
             PeerMessage::Ping(sent_at) => io.env.send(from, &PeerMessage::Pong(sent_at)),
             PeerMessage::Pong(sent_at) => heartbeat::handle_pong(io.env, from, sent_at),
             PeerMessage::Request(request) => self.handle_forwarded_request(io, from, request),
@@ -90,6 +98,7 @@ impl MultiRaft {
         self.ensure_group(io.env, group);
         let index = group.0 as usize;
         match &mut self.replicas[index] {
+            _ if self.quarantined.contains(&group) => {}
             ReplicaState::Loading(_) => {}
             ReplicaState::Active(replica) if replica.id() == message.to => {
                 let sender = message.from;

@@ -62,7 +62,10 @@ impl MultiRaft {
         if node != env.me() {
             return env.is_peer_serving(node);
         }
-        self.service.is_loaded && self.service.outage.is_none() && !self.is_draining()
+        self.service.is_loaded
+            && self.service.outage.is_none()
+            && !self.is_draining()
+            && env.refusal().is_none()
     }
 
     /// The node for Sentinel clients: the recorded one while it serves, and otherwise the oldest that does.

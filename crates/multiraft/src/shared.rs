@@ -58,6 +58,8 @@ pub(crate) struct Shared {
     pub(crate) slow_ops: Vec<(ReplyTicket, Bytes, Vec<TraceEvent>)>,
     /// Blocked clients of this node that a local leader has woken.
     pub(crate) wakeups: Vec<u64>,
+    /// The digests that this node has asked its own replicas for.
+    pub(crate) own_digests: Vec<env::wire::digests::Digests>,
     /// Reads whose log position has been applied, but which first yield to other clients to be served at that
     /// position.
     pub(crate) deferred_reads: Vec<(GroupId, DeferredRead)>,

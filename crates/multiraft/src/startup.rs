@@ -38,6 +38,9 @@ impl MultiRaft {
         }
         for (group, mut recovered) in groups {
             self.ensure_group(io.env, group);
+            if self.quarantined.contains(&group) && !group.is_meta() {
+                continue;
+            }
             let id = recovered.replica;
             let is_initialized = recovered.snapshot.is_some() || !id.is_local();
             if let Some(reason) = recovered.damaged.take() {
@@ -110,6 +113,9 @@ impl MultiRaft {
         let mut replica = Replica::new(group, raft, machine);
         if id.is_local() {
             replica.raft.set_vote_embargo(env.now() + env.silence_timeout());
+        }
+        if self.quarantined.contains(&group) {
+            replica.raft.mark_contradicted(env.now());
         }
         replica.log_bytes = log_bytes;
         replica.applied_term = record.term;

@@ -12,7 +12,6 @@ use base::{GroupId, UnixMillis};
 use bytes::Bytes;
 use env::request::{Outcome, Request, Waiter};
 use env::{Env, Io};
-use shard::errors::RequestError;
 use shard::nil::NIL_REPLY;
 use shard::op::{Invocation, Op, encode_op};
 
@@ -46,11 +45,8 @@ impl MultiRaft {
         if let Some(replica) = local_leader(&mut self.replicas, &self.forwarders, group) {
             replica.record_attempt(&mut self.shared.context(io), op);
             if io.env.disk().is_full() {
-                self.shared.context(io).complete(
-                    group,
-                    waiter,
-                    Outcome::Rejected(RequestError::LeaderDiskFull),
-                );
+                let error = io.env.disk().refusal();
+                self.shared.context(io).complete(group, waiter, Outcome::Rejected(error));
             } else if matches!(op, Op::Command(invocation) if replica.must_queue(invocation)) {
                 self.shared.context(io).complete(group, waiter, Outcome::Done(Bytes::from_static(NIL_REPLY)));
             } else if self.shared.needs_admission(io.env)

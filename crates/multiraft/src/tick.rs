@@ -39,6 +39,8 @@ impl MultiRaft {
         self.update_timers(io.env);
         self.tick_forwarders(io);
         self.detect_outage(io.env);
+        self.tick_quarantine(io);
+        self.detect_faults(io.env);
         self.shared.tick_commit_subscriptions(io.env);
         self.tick_capacity(io.env);
         self.cancel_blocking_snapshot(io);
@@ -56,7 +58,7 @@ impl MultiRaft {
             replica.trim_log_cache(io.env.config());
             replica.tick_wait_queue(&mut self.shared.context(io));
             // A node with a full disk that finds no successor goes on leading.
-            let transfers = (stopping || io.env.disk().lacks_space())
+            let transfers = (stopping || io.env.disk().lacks_space() || io.env.has_disk_fault())
                 && replica.transfer_to_any(&mut self.shared.context(io));
             if let Some(wanted) = wanted.filter(|_| !stopping && !transfers) {
                 replica.tick_membership(&mut self.shared.context(io), wanted);

@@ -48,6 +48,9 @@ impl Node {
         self.coordinator.poll_apply_waits(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
         self.frontend().handle_coordinator_events();
         self.dispatch_completions();
+        for digests in self.raft.take_own_digests() {
+            self.handle_digests(self.env.me(), digests);
+        }
         for id in self.raft.take_wakeups() {
             self.frontend().handle_wakeup(id);
         }

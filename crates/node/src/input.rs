@@ -113,6 +113,8 @@ impl Node {
             | PeerMessage::Located(_)
             | PeerMessage::Health(_)
             | PeerMessage::NotServing
+            | PeerMessage::Faults(_)
+            | PeerMessage::ReadStarted { .. }
             | PeerMessage::Ping(_)
             | PeerMessage::Pong(_)
             | PeerMessage::Request(_)
@@ -134,6 +136,7 @@ impl Node {
             }
 
             PeerMessage::Backup(message) => self.backups.handle_message(from, *message),
+            PeerMessage::Digests(digests) => self.handle_digests(from, digests),
             PeerMessage::Usage(usage) => self.handle_usage(from, usage),
             PeerMessage::Txn(message) => {
                 self.coordinator.handle_txn_message(io, &mut self.raft, from, message)

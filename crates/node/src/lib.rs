@@ -34,4 +34,5 @@ pub use available::digest::AvailableDigest;
 pub use crdt::CrdtStats;
 pub use env::peer::flow;
 pub use env::{api, wire};
+pub use frontend::{HOLD_TIMEOUT, sets_up_connection};
 pub use multiraft::groups::Probe;

@@ -1,5 +1,6 @@
 //! `Node`: the layers, composed into one sans-IO state machine.
 
+use crate::control::comparison::Comparer;
 use crate::control::drain::Drain;
 use crate::control::drop_database::DatabaseDrops;
 use crate::control::rebuild::Rebuilds;
@@ -39,6 +40,7 @@ pub struct Node {
     pub(crate) drops: DatabaseDrops,
     pub(crate) rebuilds: Rebuilds,
     pub(crate) drain: Drain,
+    pub(crate) comparer: Comparer,
     /// Whether this incarnation has been in contact with its cluster as a member.
     pub(crate) was_member: bool,
     pub(crate) next_tick: Time,
@@ -63,7 +65,7 @@ impl Node {
         for warning in recovery.warnings {
             env.log(Level::Warn, warning.0);
         }
-        let mut connections = Connections::default();
+        let mut connections = Connections::new(env.config());
         let raft =
             MultiRaft::new(&mut Io::new(&mut env, &mut connections), &identity, recovery.groups, peers);
         Self {
@@ -78,6 +80,7 @@ impl Node {
             drops: DatabaseDrops::default(),
             rebuilds: Rebuilds::default(),
             drain: Drain::default(),
+            comparer: Comparer::default(),
             was_member: false,
             next_tick: now,
         }

@@ -23,6 +23,7 @@ impl Node {
             self.tick_drain_record();
             self.tick_primary();
             self.tick_rebuilds();
+            self.tick_comparison();
         }
         self.raft.tick(&mut Io::new(&mut self.env, &mut self.connections));
         self.available.tick_retirement(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);

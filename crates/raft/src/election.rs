@@ -217,6 +217,7 @@ impl Raft {
     /// committed membership changes.
     fn may_campaign(&self, now: Time) -> bool {
         self.membership.is_voter(self.config.id)
+            && !self.is_contradicted
             && !self.snapshots.is_restoring()
             && !self.disk.is_hung(now, self.config.disk_timeout)
             && self.changes.is_empty()

@@ -55,6 +55,8 @@ extern crate alloc;
 pub mod bugs;
 /// Settings, and the state recovered from disk.
 pub mod config;
+/// A leader that lacks a committed entry.
+mod contradiction;
 /// In-flight disk writes, and the messages held until they complete.
 mod disk;
 /// Leader election: timeouts, pre-votes, votes, leadership transfer and stepping down.

@@ -11,6 +11,8 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use base::{Entry, Index, Payload, Term};
 
+const COMPACTED_RUNS_MAX: usize = 64;
+
 /// The log of one replica, durable or not.
 #[derive(Clone, Debug)]
 pub struct Log {
@@ -19,6 +21,8 @@ pub struct Log {
     last: Index,
     /// The first index of each term, for the entries after `base`.
     runs: VecDeque<(Index, Term)>,
+    /// The same for the newest terms that began in entries which this process has compacted.
+    compacted_runs: VecDeque<(Index, Term)>,
     /// The entries from `cached_from` through `last`.
     entries: VecDeque<Entry>,
     bytes: usize,
@@ -27,7 +31,8 @@ pub struct Log {
 impl Log {
     /// An empty log, compacted through `base`.
     pub fn new(base: Index, base_term: Term) -> Self {
-        Self { base, base_term, last: base, runs: VecDeque::new(), entries: VecDeque::new(), bytes: 0 }
+        let (runs, compacted_runs, entries) = Default::default();
+        Self { base, base_term, last: base, runs, compacted_runs, entries, bytes: 0 }
     }
 
     /// The oldest index still available, in memory or on disk.
@@ -111,6 +116,9 @@ impl Log {
         let base = keep_from.prev().min(self.last);
         let Some(base_term) = self.term(base).filter(|_| base > self.base) else { return };
         self.release(base);
+        let begun = self.runs.iter().filter(|(first, term)| *first <= base && *term > self.base_term);
+        self.compacted_runs.extend(begun);
+        self.compacted_runs.drain(..self.compacted_runs.len().saturating_sub(COMPACTED_RUNS_MAX));
         self.base = base;
         self.base_term = base_term;
         while self.runs.get(1).is_some_and(|(first, _)| *first <= base.next()) {
@@ -121,6 +129,11 @@ impl Log {
         } else if let Some((first, _)) = self.runs.front_mut() {
             *first = (*first).max(base.next());
         }
+    }
+
+    /// The first entry of the oldest term after `term`, if it is compacted and still known.
+    pub fn compacted_start_after(&self, term: Term) -> Option<(Index, Term)> {
+        self.compacted_runs.iter().copied().find(|(_, later)| *later > term)
     }
 
     /// Releases the entries through `through` from memory.

@@ -54,6 +54,8 @@ pub struct Raft {
     pub(crate) loads: Loads,
     pub(crate) snapshots: Snapshots,
     pub(crate) tail: Tail,
+    /// A leader has contradicted a committed entry, so this replica takes no further part.
+    pub(crate) is_contradicted: bool,
     /// Messages to send at the end of this step.
     pub(crate) outgoing: Vec<Message>,
     reported_role: (Role, Term, Option<ReplicaId>),
@@ -83,6 +85,7 @@ impl Raft {
             pending_change: Index::ZERO,
             progress: BTreeMap::new(),
             uncommitted_bytes: 0,
+            is_contradicted: false,
             next_heartbeat: Time::MAX,
             is_commit_urgent: false,
             reads: Reads::default(),
@@ -275,7 +278,7 @@ impl Raft {
     }
 
     fn handle_message(&mut self, now: Time, message: Message, out: &mut Outbox<Effect>) {
-        if !self.is_acceptable(&message) {
+        if self.is_contradicted || !self.is_acceptable(&message) {
             base::mark!("raft: a message that can't be for us");
             return;
         }
@@ -343,6 +346,9 @@ impl Raft {
 
     fn dispatch(&mut self, now: Time, message: Message, out: &mut Outbox<Effect>) {
         let Message { from, term, body, .. } = message;
+        if !self.is_leader() && self.is_contradicted_by(&body) {
+            return self.mark_contradicted(now);
+        }
         match body {
             Body::PreVote { last_index, last_term } => {
                 self.handle_pre_vote(now, from, term, (last_term, last_index))

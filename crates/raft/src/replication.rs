@@ -135,7 +135,6 @@ impl Raft {
         let known = entries.iter().take_while(|entry| is_known(entry)).count();
         let Some(first) = entries.get(known).map(|entry| entry.index) else { return true };
         if first <= self.commit {
-            base::mark!("raft: a peer would replace what is committed");
             return false;
         }
         if first <= self.log.last_index() {
@@ -201,13 +200,14 @@ impl Raft {
     }
 
     pub(crate) fn handle_rejected(&mut self, from: ReplicaId, rejected: Index, hint: Index, hint_term: Term) {
-        let hint = if hint_term > Term(0) { self.log.find_conflict_by_term(hint, hint_term).0 } else { hint };
+        let next = if hint_term > Term(0) { self.log.find_conflict_by_term(hint, hint_term).0 } else { hint };
         let Some(progress) = self.progress.get_mut(&from) else { return };
-        if progress.handle_rejection(rejected, hint) {
+        if progress.handle_rejection(rejected, next) {
             if progress.state() == ProgressState::Replicate {
                 progress.become_probe();
             }
             progress.is_due = true;
+            self.show_compacted_conflict(from, hint, hint_term);
         }
     }
 

@@ -52,6 +52,9 @@ pub trait InputSink {
 
     /// The node's current status.
     fn status(&self) -> Status;
+
+    /// Makes the process exit with this error.
+    fn stop(&self, why: String);
 }
 
 /// Why the engine exited.
@@ -377,6 +380,10 @@ impl<C: NodeCore> InputSink for Engine<C> {
 
     fn status(&self) -> Status {
         Engine::status(self)
+    }
+
+    fn stop(&self, why: String) {
+        self.exit(ExitReason::Fatal(why));
     }
 }
 

@@ -20,6 +20,10 @@
 //! cluster's hello as the expected member, only to see the dialer's proof, and ends with `3:u8`, a message as
 //! in a rejection, and its own proof. The dialer then sends its peer address, encoded like that message.
 //!
+//! A member's nonce begins with `"SIHAIPID"` and a random id of its process, unless it is of release 0.2.0 or
+//! before. If the acceptor still hears another process of that member, it ends with `4:u8`, a message and its
+//! proof.
+//!
 //! A proof is HMAC-SHA256, under the cluster secret, of the prover's role and the transcript so far,
 //! including both nonces: it can't be replayed, reflected or moved to another handshake. The dialer proves
 //! first, so an unauthenticated party gets no proof to attack. Without a secret the key is empty, and only
@@ -46,6 +50,7 @@ const PREFACE_BYTES: usize = 7;
 const HELLO_BYTES: usize = PREFACE_BYTES + 1 + 16 + 4 + 4 + NONCE_BYTES;
 const RESPONSE_BYTES: usize = 16 + 4 + NONCE_BYTES;
 const NONCE_BYTES: usize = 32;
+const PROCESS_MARK: &[u8; 8] = b"SIHAIPID";
 const PROOF_BYTES: usize = 32;
 const TEXT_BYTES_MAX: usize = 512;
 
@@ -53,6 +58,7 @@ const REJECTED: u8 = 0;
 const ACCEPTED: u8 = 1;
 const REMOVED: u8 = 2;
 const DISPLACED: u8 = 3;
+const DUPLICATE: u8 = 4;
 const MEMBER: u8 = 1;
 const JOINER: u8 = 2;
 const SILENT_LINK: u8 = 3;
@@ -159,6 +165,17 @@ pub enum InboundPeer {
     Claimant(Claim),
 }
 
+/// An acceptor's decision about an authenticated member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It gets a link.
+    Accepted,
+    /// It was removed from the cluster.
+    Removed,
+    /// Another process of that member is still heard, from this address.
+    Duplicate(String),
+}
+
 /// How an acceptor treats the members of other clusters.
 #[derive(Clone, Debug, Default)]
 pub struct OtherClusters {
@@ -211,6 +228,8 @@ pub enum HandshakeError {
     ProofRejected(String),
     /// A node that knows the secret, but not this cluster, has the address. It waits for [`send_address`].
     Displaced(String),
+    /// The acceptor still hears another process with the dialer's id, as its message says.
+    Duplicate(String),
 }
 
 impl fmt::Display for HandshakeError {
@@ -255,6 +274,7 @@ impl fmt::Display for HandshakeError {
             HandshakeError::Malformed(error) => write!(f, "its handshake can't be read: {error}"),
             HandshakeError::Rejected(message)
             | HandshakeError::ProofRejected(message)
+            | HandshakeError::Duplicate(message)
             | HandshakeError::Displaced(message) => {
                 write!(f, "it refuses: {message}")
             }
@@ -329,6 +349,7 @@ pub async fn dial(
             ACCEPTED => Ok(found),
             REMOVED => Err(HandshakeError::Removed),
             DISPLACED => Err(HandshakeError::Displaced(read_text(stream).await?)),
+            DUPLICATE => Err(HandshakeError::Duplicate(read_text(stream).await?)),
             _ => {
                 secret.dialing.store((key_index + 1) % secret.key_count(), Ordering::Relaxed);
                 // All other rejections come before the proof.
@@ -352,14 +373,14 @@ pub async fn send_address(stream: &mut (impl AsyncWrite + Unpin), address: &str)
 }
 
 /// The acceptor's side of the handshake. Returns the authenticated peer, and sends a rejected one the reason.
-/// `nonce` must be random, and `was_removed` identifies removed members.
+/// `nonce` must be random, and `judge` decides about a member, given the id of its process.
 pub async fn accept(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     me: &Identity,
     secret: &Secret,
     nonce: [u8; NONCE_BYTES],
     others: &OtherClusters,
-    was_removed: impl Fn(NodeId) -> bool,
+    judge: impl AsyncFnOnce(NodeId, Option<u64>) -> Verdict,
 ) -> Result<InboundPeer, HandshakeError> {
     with_timeout(async {
         let mut hello = [0; HELLO_BYTES];
@@ -399,14 +420,43 @@ pub async fn accept(
             reject(stream, &HandshakeError::Secret, me).await?;
             return Err(HandshakeError::Secret);
         };
-        let is_removed =
-            matches!(peer, InboundPeer::Member(node) | InboundPeer::SilentLink(node) if was_removed(node));
-        let code = if is_removed { REMOVED } else { ACCEPTED };
+        let (code, message, result) = match peer {
+            InboundPeer::Member(node) | InboundPeer::SilentLink(node) => {
+                match judge(node, process_of(&hello)).await {
+                    Verdict::Accepted => (ACCEPTED, Vec::new(), Ok(peer)),
+                    Verdict::Removed => (REMOVED, Vec::new(), Err(HandshakeError::Removed)),
+                    Verdict::Duplicate(address) => {
+                        let text = format!(
+                            "node {} still hears another process of node {node}, from {address}",
+                            me.node
+                        );
+                        (DUPLICATE, encode_text(&text), Err(HandshakeError::Duplicate(text)))
+                    }
+                }
+            }
+            _ => (ACCEPTED, Vec::new(), Ok(peer)),
+        };
         let proof = prove(key, role_of(code), &[&transcript[..], &theirs].concat());
-        stream.write_all(&[&[code][..], &proof].concat()).await?;
-        if is_removed { Err(HandshakeError::Removed) } else { Ok(peer) }
+        stream.write_all(&[&[code][..], &message, &proof].concat()).await?;
+        result
     })
     .await
+}
+
+/// The judge of an acceptor that knows no members.
+pub async fn accept_any(_: NodeId, _: Option<u64>) -> Verdict {
+    Verdict::Accepted
+}
+
+/// Puts the id of this process into a random nonce.
+pub fn nonce_of_process(process: u64, mut nonce: [u8; NONCE_BYTES]) -> [u8; NONCE_BYTES] {
+    nonce[..16].copy_from_slice(&[*PROCESS_MARK, process.to_le_bytes()].concat());
+    nonce
+}
+
+fn process_of(hello: &[u8; HELLO_BYTES]) -> Option<u64> {
+    let id = hello[HELLO_BYTES - NONCE_BYTES..].strip_prefix(PROCESS_MARK)?.first_chunk()?;
+    Some(u64::from_le_bytes(*id))
 }
 
 /// A rejection in place of the response.
@@ -570,6 +620,7 @@ fn role_of(code: u8) -> &'static [u8] {
     match code {
         REMOVED => b"remover",
         DISPLACED => b"displacer",
+        DUPLICATE => b"duplicate",
         _ => b"acceptor",
     }
 }

@@ -1,10 +1,15 @@
 //! The peer port: inbound connections from members and joining nodes. A connection must prove the cluster
 //! secret before its messages are read. One that fails gets a rejection and a rate-limited log line.
 
+/// A member's accepted connection.
+mod incoming;
+
+pub(crate) use incoming::Incoming;
+
 use crate::clock;
 use crate::engine::InputSink;
 use crate::frame::{self, FrameError, FrameReader};
-use crate::handshake::{self, HANDSHAKE_TIMEOUT, HandshakeError, InboundPeer};
+use crate::handshake::{self, HANDSHAKE_TIMEOUT, HandshakeError, InboundPeer, Verdict};
 use crate::join::{self, PendingJoins, survey};
 use crate::peers::Links;
 use crate::ports::Listener;
@@ -22,7 +27,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 /// The limit on concurrent handshakes and join requests.
@@ -85,13 +89,18 @@ impl PeerAcceptor {
         let slot = HandshakeSlot::acquire(&self);
         let Some(mut stream) = stream.await else { return };
         let (me, secret) = (self.links.me(), &self.links.secret().bound_to(&stream));
-        let is_removed = |node| self.links.is_removed(node);
+        let mut process = None;
+        let judge = async |node, its_process| {
+            process = its_process;
+            self.judge(node, process).await
+        };
         let others = self.links.other_clusters.borrow().clone();
-        let accepted = handshake::accept(&mut stream, me, secret, random::bytes(), &others, is_removed).await;
+        let accepted = handshake::accept(&mut stream, me, secret, random::bytes(), &others, judge).await;
+        let incoming = Rc::new(Incoming::new(address, process));
         match accepted {
             Ok(InboundPeer::Member(node)) => {
                 drop(slot);
-                self.serve_member(stream, &[], node, address).await;
+                self.serve_member(stream, &[], node, incoming).await;
             }
             Ok(InboundPeer::SilentLink(node)) => {
                 drop(slot);
@@ -99,7 +108,7 @@ impl PeerAcceptor {
                 // that it still doesn't.
                 if let Ok(Ok(first)) = timeout(HANDSHAKE_TIMEOUT, stream.read_u8()).await {
                     self.links.replace(node);
-                    self.serve_member(stream, &[first], node, address).await;
+                    self.serve_member(stream, &[first], node, incoming).await;
                 }
             }
             Ok(InboundPeer::Joiner) => {
@@ -112,6 +121,11 @@ impl PeerAcceptor {
             Err(HandshakeError::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 tracing::debug!("{address} disconnected during the handshake");
             }
+            Err(HandshakeError::Duplicate(why)) => {
+                self.log.warn(format_args!(
+                    "peer {address} was refused: {why}. Does it run on a copy of a directory?"
+                ));
+            }
             Err(error) => {
                 self.log.warn(format_args!("peer {address} was refused: {error}"));
                 // Closing a socket with unread input sends a reset, which would discard the rejection.
@@ -121,29 +135,56 @@ impl PeerAcceptor {
         }
     }
 
+    /// Accepts a member's process, unless another of that member keeps answering.
+    async fn judge(&self, node: NodeId, process: Option<u64>) -> Verdict {
+        if self.links.is_removed(node) {
+            return Verdict::Removed;
+        }
+        loop {
+            let heard = self.links.incoming.borrow().get(&node).cloned();
+            let Some(other) = heard.filter(|heard| heard.process != process) else {
+                return Verdict::Accepted;
+            };
+            if other.keeps_answering().await {
+                return Verdict::Duplicate(other.address.ip().to_string());
+            }
+            // It may have replaced its connection meanwhile.
+            if self.links.incoming.borrow().get(&node).is_none_or(|newest| Rc::ptr_eq(newest, &other)) {
+                return Verdict::Accepted;
+            }
+        }
+    }
+
     /// Forwards a member's messages until its connection breaks or a newer one replaces it. `early` holds
     /// input that was already read.
-    async fn serve_member(&self, mut stream: Stream, early: &[u8], node: NodeId, address: SocketAddr) {
+    async fn serve_member(&self, mut stream: Stream, early: &[u8], node: NodeId, own: Rc<Incoming>) {
+        let address = own.address;
         tracing::info!("node {node} has linked up from {address}");
-        let ended = Rc::new(Notify::new());
-        if let Some(older) = self.links.incoming.borrow_mut().insert(node, ended.clone()) {
-            older.notify_one();
+        if let Some(older) = self.links.incoming.borrow_mut().insert(node, own.clone()) {
+            older.ended.notify_one();
         }
         let why = tokio::select! {
             // Once a newer connection exists, unread messages here are dropped, so that they can't arrive
             // after later ones.
             biased;
-            () = ended.notified() => "this node closed it".to_string(),
-            why = self.forward_frames(&mut stream, early, node) => why,
+            () = own.ended.notified() => "this node closed it".to_string(),
+            why = self.forward_frames(&mut stream, early, node, &own) => why,
         };
+        own.record_end();
         let mut incoming = self.links.incoming.borrow_mut();
-        if incoming.get(&node).is_some_and(|newest| Rc::ptr_eq(newest, &ended)) {
+        if incoming.get(&node).is_some_and(|newest| Rc::ptr_eq(newest, &own)) {
             incoming.remove(&node);
         }
         tracing::info!("the link of node {node} from {address} ended: {why}");
     }
 
-    async fn forward_frames(&self, stream: &mut Stream, early: &[u8], node: NodeId) -> String {
+    async fn forward_frames(
+        &self,
+        stream: &mut Stream,
+        early: &[u8],
+        node: NodeId,
+        own: &Incoming,
+    ) -> String {
         let (mut read, write) = (early.chain(&mut stream.read), &mut stream.write);
         let mut frames = FrameReader::new(frame::BYTES_MAX);
         let (mut is_first, mut turn_end) = (true, TURN_BYTES);
@@ -159,6 +200,7 @@ impl PeerAcceptor {
             }
             let now = clock::now();
             self.links.record_received(node, now);
+            own.record_read();
             loop {
                 match frames.next_frame() {
                     // A dialer that doesn't offer fragments would close the link at this byte.

@@ -1,5 +1,5 @@
-//! Serves the client port during bootstrap: every command gets LOADING at once. Connections stay open and are
-//! handed to the engine when the node has started.
+//! Serves the client port during bootstrap. A command gets LOADING at once, unless it sets up its connection:
+//! that one is held. Connections are handed to the engine when the node has started.
 
 use crate::ports::Listener;
 use crate::tls::Establishing;
@@ -17,13 +17,16 @@ const COMMAND_BYTES_MAX: usize = 1 << 20;
 /// How long accepting pauses when the process has no file descriptors left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// How long a refused client gets to read its reply.
+const LINGER: Duration = Duration::from_millis(100);
+
 /// A client that connected before the node started.
 pub struct EarlyClient {
     /// Its connection.
     pub stream: Establishing,
     /// Its address.
     pub address: SocketAddr,
-    /// The bytes of an incomplete command.
+    /// The bytes of its unanswered commands.
     pub bytes: Bytes,
 }
 
@@ -80,14 +83,24 @@ async fn serve_client(
         }
     };
     let mut reader = Reader::default();
-    let mut input = BytesMut::new();
+    let (mut input, mut is_held) = (BytesMut::new(), false);
     loop {
         tokio::select! {
             () = wait_started(&mut started) => {
                 let stream = Box::pin(std::future::ready(Some(stream)));
                 return Some(EarlyClient { stream, address, bytes: input.freeze() });
             }
-            read = stream.read_buf(&mut input) => if read.ok()? == 0 {
+            () = tokio::time::sleep(node::HOLD_TIMEOUT), if is_held => {
+                // Unread input would reset the connection, and the reply with it.
+                let close = async {
+                    stream.write_all(&line).await?;
+                    stream.shutdown().await?;
+                    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+                };
+                let _ = tokio::time::timeout(LINGER, close).await;
+                return None;
+            }
+            read = stream.read_buf(&mut input), if !is_held => if read.ok()? == 0 {
                 return None;
             },
         }
@@ -95,6 +108,10 @@ async fn serve_client(
         loop {
             match reader.next(&input) {
                 Ok(Progress::Command { consumed }) => {
+                    is_held = node::sets_up_connection(&reader.args(&input).collect::<Vec<_>>());
+                    if is_held {
+                        break;
+                    }
                     commands += 1;
                     input.advance(consumed);
                 }
@@ -125,7 +142,7 @@ mod tests {
     use tokio::runtime::{Builder, LocalOptions};
 
     #[test]
-    fn replies_loading_and_hands_over_partial_commands() {
+    fn replies_loading_and_hands_over_from_a_held_command_on() {
         let runtime = Builder::new_current_thread()
             .enable_all()
             .build_local(LocalOptions::default())
@@ -138,14 +155,14 @@ mod tests {
                 reply_loading(&listener.into(), 10, "sihai is starting", started).await
             });
             let mut client = TcpStream::connect(address).await.expect("somebody listens");
-            client.write_all(b"PING\r\n*1\r\n$4\r\nPING\r\n*2\r\n$3\r\nGET").await.expect("it is open");
+            client.write_all(b"PING\r\n*1\r\n$4\r\nPING\r\nSELECT 3\r\nGET k\r\n").await.expect("it is open");
             let mut replies = vec![0; 2 * b"-LOADING sihai is starting\r\n".len()];
             client.read_exact(&mut replies).await.expect("both are answered");
             assert_eq!(replies, b"-LOADING sihai is starting\r\n".repeat(2));
             begin.send(true).expect("somebody waits for it");
             let early = answering.await.expect("it ends");
             assert_eq!(early.len(), 1);
-            assert_eq!(&early[0].bytes[..], b"*2\r\n$3\r\nGET");
+            assert_eq!(&early[0].bytes[..], b"SELECT 3\r\nGET k\r\n");
         });
     }
 }

@@ -1,15 +1,27 @@
 //! Log setup (to stderr), the panic hook and the startup banner.
 
+/// The queue to the thread that writes.
+mod queue;
+
 use crate::config::{ConfigError, LogFormat, Settings};
 use client::human::printable;
 use node::api::Addresses;
+use queue::LogQueue;
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::{self, Write as _};
 use std::io::{IsTerminal, Write as _};
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::OnceLock;
+use std::time::Duration;
 use tracing::field::Field;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
+
+/// How long an exit waits for the log's reader.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+static QUEUE: OnceLock<LogQueue> = OnceLock::new();
 
 /// Starts logging to stderr.
 pub fn init(level: &str, format: LogFormat) -> Result<(), ConfigError> {
@@ -29,10 +41,11 @@ pub fn init(level: &str, format: LogFormat) -> Result<(), ConfigError> {
         return Err(wrong(String::new()));
     }
     let filter = EnvFilter::try_new(level).map_err(|error| wrong(format!(" ({error})")))?;
-    let builder =
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_target(false);
-    // Drop lines that can't be written: the log's disk may be full, or its reader may be gone.
-    let builder = builder.log_internal_errors(false);
+    let queue = LogQueue::start(std::io::stderr())
+        .map_err(|error| ConfigError(format!("the log's thread can't be started: {error}")))?;
+    let queue = QUEUE.get_or_init(|| queue);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| queue.clone());
+    let builder = builder.with_target(false).log_internal_errors(false);
     match format {
         LogFormat::Human => builder
             .with_ansi(std::io::stderr().is_terminal())
@@ -41,6 +54,18 @@ pub fn init(level: &str, format: LogFormat) -> Result<(), ConfigError> {
         LogFormat::Json => builder.json().flatten_event(true).init(),
     }
     Ok(())
+}
+
+/// Waits until the log is written, before an exit. Returns false if nobody reads it.
+pub fn flush() -> bool {
+    QUEUE.get().is_none_or(|queue| queue.wait_written(FLUSH_TIMEOUT))
+}
+
+/// Logs text as it is, whatever the level.
+fn write_raw(text: &str) {
+    if let Some(mut queue) = QUEUE.get().cloned() {
+        let _ = queue.write_all(format!("{text}\n").as_bytes());
+    }
 }
 
 /// Every field of every line passes through here, so no name that a client chose can forge a line or control
@@ -55,11 +80,15 @@ fn write_field(to: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fm
 /// Installs a hook that logs a panic and exits the process. A node with a broken invariant must not continue,
 /// and tokio would otherwise confine a panic to its task. A panic on the HTTP thread only fails that request.
 pub fn stop_on_panic() {
-    let default_hook = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        default_hook(panic);
+    std::panic::set_hook(Box::new(|panic| {
+        let (thread, backtrace) = (std::thread::current(), Backtrace::capture());
+        write_raw(&format!("thread '{}' {panic}", thread.name().unwrap_or_default()));
+        if backtrace.status() == BacktraceStatus::Captured {
+            write_raw(&backtrace.to_string());
+        }
         tracing::error!("{panic}");
-        if std::thread::current().name() != Some("http") {
+        if thread.name() != Some("http") {
+            flush();
             std::process::exit(101);
         }
     }));
@@ -117,8 +146,7 @@ pub fn banner(settings: &Settings, addresses: &Addresses, cluster: u128, node: u
     ] {
         let _ = writeln!(text, "  {}  {}", paint("2", &format!("{name:>8}")), printable(&value));
     }
-    // As with log lines, a failed write is ignored.
-    let _ = writeln!(std::io::stderr(), "{text}");
+    write_raw(&text);
 }
 
 fn http_scheme(settings: &Settings) -> &'static str {

@@ -7,7 +7,7 @@ mod memory_cap;
 use crate::tls::NodeTls;
 pub use memory_cap::fit_to_memory_cap;
 use node::api::SystemStats;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
 static OS: LazyLock<String> = LazyLock::new(|| {
@@ -15,17 +15,19 @@ static OS: LazyLock<String> = LazyLock::new(|| {
     format!("{} {} {}", kernel("ostype").trim(), kernel("osrelease").trim(), std::env::consts::ARCH)
 });
 
-/// Takes a measurement, in a few microseconds. `dir` is the data directory.
-pub fn measure(dir: &Path, tls: Option<&NodeTls>) -> SystemStats {
+/// Takes a measurement, in a few microseconds. `dirs` are the mirrors of the data directory.
+pub fn measure(dirs: &[PathBuf], tls: Option<&NodeTls>) -> SystemStats {
+    let is_gone = |dir: &PathBuf| dir.join(storage::FORMAT_FILE).try_exists().is_ok_and(|exists| !exists);
     SystemStats {
         process_id: std::process::id(),
         os: OS.clone(),
         memory_bytes: resident_bytes().unwrap_or(0),
         memory_total_bytes: total_bytes(),
         cpu_us: processor_us().unwrap_or((0, 0)),
-        disk_free_bytes: rustix::fs::statvfs(dir)
+        disk_free_bytes: rustix::fs::statvfs(&dirs[0])
             .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
             .unwrap_or(0),
+        is_directory_gone: dirs.iter().all(is_gone),
         tls_expiry_s: tls.map(NodeTls::expiry_s),
         warnings: tls.map(NodeTls::warnings).unwrap_or_default(),
     }
@@ -67,7 +69,7 @@ fn processor_us() -> Option<(u64, u64)> {
 mod tests {
     #[test]
     fn a_process_takes_some_memory_but_not_all_of_it() {
-        let machine = super::measure(std::path::Path::new("."), None);
+        let machine = super::measure(&[".".into()], None);
         assert!(machine.memory_bytes > 100_000, "{machine:?}");
         assert!(machine.memory_total_bytes > machine.memory_bytes, "{machine:?}");
         assert!(machine.disk_free_bytes > 0, "{machine:?}");

@@ -17,6 +17,7 @@ use crate::clock;
 use crate::engine::InputSink;
 use crate::frame;
 use crate::handshake::{self, Claim, DialRequest, HandshakeError, Identity, OtherClusters, Secret};
+use crate::inbound::Incoming;
 use crate::random;
 use crate::stream::{ReadHalf, Stream, WriteHalf, poll_send};
 use crate::tls::NodeTls;
@@ -49,6 +50,9 @@ const RETRY_MIN: Duration = Duration::from_millis(50);
 /// The maximum backoff.
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
+/// An older process never exits because another has its id.
+const NEWCOMER_AGE: Duration = Duration::from_secs(30);
+
 /// All links of a node.
 pub struct Links {
     me: Identity,
@@ -56,8 +60,10 @@ pub struct Links {
     tls: Option<Arc<NodeTls>>,
     rng: RefCell<Rng>,
     outgoing: RefCell<BTreeMap<NodeId, Rc<Link>>>,
-    /// Accepted connections, each with the signal that closes it.
-    pub(crate) incoming: RefCell<BTreeMap<NodeId, Rc<Notify>>>,
+    /// The random id of this process, and when it started.
+    process: (u64, Time),
+    /// Accepted connections.
+    pub(crate) incoming: RefCell<BTreeMap<NodeId, Rc<Incoming>>>,
     /// Removed members that the cluster has no further need of.
     removed: RefCell<Vec<NodeId>>,
     /// Links with output queued in this round.
@@ -104,6 +110,8 @@ struct Link {
     peer_reports_silence: Cell<bool>,
     /// When a second connection last replaced the current one.
     replaced: Cell<Option<Time>>,
+    /// It is connected, and waits for the handshake's result.
+    is_shaking_hands: Cell<bool>,
     retry: Notify,
     waker: RefCell<Option<Waker>>,
     task: RefCell<Option<AbortHandle>>,
@@ -118,6 +126,7 @@ impl Links {
             tls,
             rng: RefCell::new(Rng::new(random::u64())),
             outgoing: RefCell::default(),
+            process: (random::u64(), clock::now()),
             incoming: RefCell::default(),
             removed: RefCell::default(),
             dirty: RefCell::default(),
@@ -149,6 +158,7 @@ impl Links {
                 let link = Rc::new(Link::new(peer.node, peer.address));
                 let dialer = Dialer {
                     me: self.me.clone(),
+                    process: self.process,
                     address: self.address.clone(),
                     secret: self.secret.clone(),
                     tls: self.tls.clone(),
@@ -214,7 +224,7 @@ impl Links {
             link.retry.notify_one();
         }
         if let Some(incoming) = self.incoming.borrow().get(&node) {
-            incoming.notify_one();
+            incoming.ended.notify_one();
         }
     }
 
@@ -256,6 +266,13 @@ impl Links {
         self.outgoing.borrow().values().all(|link| link.output.lock().is_some())
     }
 
+    /// Whether this process is new, and a member at its recorded address has yet to accept or refuse it.
+    pub(crate) fn awaits_verdict(&self) -> bool {
+        let is_waiting = |link: &Rc<Link>| link.is_shaking_hands.get() && link.output.lock().is_none();
+        clock::now().since(self.process.1) < handshake::HANDSHAKE_TIMEOUT
+            && self.outgoing.borrow().values().any(is_waiting)
+    }
+
     /// This node's identity.
     pub fn me(&self) -> &Identity {
         &self.me
@@ -287,6 +304,7 @@ impl Link {
             second_wanted: Notify::new(),
             peer_reports_silence: Cell::new(false),
             replaced: Cell::new(None),
+            is_shaking_hands: Cell::new(false),
             retry: Notify::new(),
             waker: RefCell::default(),
             task: RefCell::default(),
@@ -397,6 +415,7 @@ fn poll_acceptance(read: &mut ReadHalf, context: &mut Context<'_>) -> Poll<io::R
 /// The task that maintains one link.
 struct Dialer {
     me: Identity,
+    process: (u64, Time),
     address: Rc<RefCell<String>>,
     secret: Secret,
     tls: Option<Arc<NodeTls>>,
@@ -408,7 +427,7 @@ impl Dialer {
     async fn maintain(mut self, link: Rc<Link>, sink: Rc<dyn InputSink>) {
         let (node, address) = (link.node, &link.address);
         let mut wait = RETRY_MIN;
-        let mut last_error = String::new();
+        let (mut last_error, mut was_up) = (String::new(), false);
         loop {
             match self.dial(&link, false).await {
                 Ok(mut stream) => {
@@ -418,7 +437,7 @@ impl Dialer {
                         (None, None) => "",
                     };
                     tracing::info!("link to node {node} at {address} is up{transport}");
-                    last_error.clear();
+                    (last_error, was_up) = (String::new(), true);
                     let since = clock::now();
                     let why = loop {
                         match link.run(stream, &sink, &mut self).await {
@@ -435,6 +454,14 @@ impl Dialer {
                         wait = RETRY_MIN;
                         continue;
                     }
+                }
+                Err(HandshakeError::Duplicate(why))
+                    if !was_up && clock::now().since(self.process.1) < NEWCOMER_AGE =>
+                {
+                    return sink.stop(format!(
+                        "{why}: this directory is a copy of a running node's. To move that node, stop it first. To make \
+                         a separate cluster of the copy, run `sihai recover --dir DIR` on it"
+                    ));
                 }
                 Err(error) => {
                     if matches!(error, HandshakeError::Removed) {
@@ -485,7 +512,10 @@ impl Dialer {
         let mut stream = connect(&link.address, &self.secret, self.tls.as_deref()).await?;
         let secret = self.secret.bound_to(&stream);
         let request = DialRequest::Member { me: self.me.clone(), to: link.node, link_silent };
-        let dialed = handshake::dial(&mut stream, &request, &secret, random::bytes()).await;
+        let nonce = handshake::nonce_of_process(self.process.0, random::bytes());
+        link.is_shaking_hands.set(true);
+        let dialed = handshake::dial(&mut stream, &request, &secret, nonce).await;
+        link.is_shaking_hands.set(false);
         if let Err(HandshakeError::Displaced(_)) = dialed {
             let address = self.address.borrow().clone();
             handshake::send_address(&mut stream, &address).await?;

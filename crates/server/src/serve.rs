@@ -21,7 +21,7 @@ use node::Node;
 use node::api::Input;
 use shard::scripting::ScriptTask;
 use status::Status;
-use std::path::Path;
+use std::path::PathBuf;
 use std::rc::Rc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
@@ -118,7 +118,7 @@ pub(crate) async fn run(
     }));
     spawn_local(forward_disk_completions(engine.clone(), completions));
     spawn_local(forward_script_results(engine.clone(), script_results));
-    spawn_local(tick(engine.clone(), settings.dirs[0].clone()));
+    spawn_local(tick(engine.clone(), settings.dirs.clone()));
     spawn_local(serve_status(engine.clone(), status_handle.open()));
     spawn_local(engine.peer_acceptor().accept(ports.peer));
     spawn_local(crate::bootstrap::watch_membership(engine.clone(), settings.clone()));
@@ -219,12 +219,12 @@ async fn forward_script_results(
 }
 
 /// Once a second, reports the wall time and the machine's measurements.
-async fn tick(engine: Rc<Engine<Node>>, dir: impl AsRef<Path>) {
+async fn tick(engine: Rc<Engine<Node>>, dirs: Vec<PathBuf>) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let machine = machine::measure(dir.as_ref(), engine.links().tls());
+        let machine = machine::measure(&dirs, engine.links().tls());
         let (now, wall) = (clock::now(), clock::wall());
         engine.step(now, Input::WallClock(wall));
         engine.step(now, Input::SystemStats(machine));

@@ -26,6 +26,14 @@ pub enum RequestError {
     NoQuorum(GroupId),
     /// The shard's leader changed.
     LeaderChanged,
+    /// A shard has no leader at the moment.
+    NoLeader,
+    /// The node hasn't loaded the catalog.
+    NoCatalog,
+    /// A reply was lost, and a later command of the connection rules out a repetition.
+    Overtaken,
+    /// The request's client has gone, or others keep it from running now.
+    Interrupted,
     /// A read, or a write that wasn't sent yet, reached `request-timeout`.
     TimedOut,
     /// A cross-shard transaction holds a key. The gateway may retry by itself.
@@ -42,6 +50,8 @@ pub enum RequestError {
     OutOfMemory,
     /// The disk of the shard's leader is full.
     LeaderDiskFull,
+    /// The data directory of the shard's leader was deleted.
+    LeaderDirectoryGone,
     /// Too few of the shard's replicas have room on their disks.
     MajorityDisksFull,
     /// The write has a relative TTL, and the current time isn't known.
@@ -57,9 +67,14 @@ pub enum RequestError {
 use RequestError::*;
 
 /// The variants with a fixed text.
-const FIXED: [RequestError; 14] = [
+const FIXED: [RequestError; 19] = [
     Unknown,
     LeaderChanged,
+    NoLeader,
+    NoCatalog,
+    Overtaken,
+    Interrupted,
+    LeaderDirectoryGone,
     TimedOut,
     Locked,
     ShardsBusy,
@@ -113,6 +128,7 @@ impl RequestError {
     pub fn is_outage(&self) -> bool {
         match self {
             Other(reply) => reply.starts_with(b"-NOQUORUM not executed: "),
+            NoLeader | NoCatalog | Overtaken | Interrupted => true,
             error => matches!(
                 error,
                 Unknown | NoQuorum(_) | LeaderChanged | TimedOut | Locked | ShardsBusy | ReadTimedOut
@@ -127,7 +143,10 @@ impl RequestError {
 
     /// Whether only other clients or a change of leader were in the way.
     pub fn is_contention(&self) -> bool {
-        matches!(self, Locked | TimedOut | LeaderChanged | Contention)
+        matches!(
+            self,
+            Locked | TimedOut | LeaderChanged | NoLeader | NoCatalog | Overtaken | Interrupted | Contention
+        )
     }
 
     /// The first word of an error is the same in every release, so this holds for `Other` too.
@@ -151,6 +170,19 @@ impl RequestError {
                  is slow); read before you retry\r\n"
             }
             LeaderChanged => "-TRYAGAIN not executed: the shard's leader changed meanwhile; retry\r\n",
+            NoLeader => "-TRYAGAIN not executed: a shard has no leader that this node reaches; retry\r\n",
+            NoCatalog => {
+                "-TRYAGAIN not executed: this node hasn't loaded the cluster's catalog yet; retry\r\n"
+            }
+            Overtaken => {
+                "-TRYAGAIN not executed: its reply was lost with a leader or a link, and repeating it would show a \
+                 later command of this connection; retry\r\n"
+            }
+            Interrupted => "-TRYAGAIN not executed: it was interrupted before it had any effect; retry\r\n",
+            LeaderDirectoryGone => {
+                "-TRYAGAIN not executed: the data directory of the shard's leader was deleted. Export its data before \
+                 that node stops, unless other nodes have it\r\n"
+            }
             TimedOut => {
                 "-TRYAGAIN not executed: no answer came in time (the shard's leader is slow, is catching up, or was \
                  lost); retry\r\n"

@@ -79,6 +79,7 @@ pub fn visit_locks<'a>(
         | Op::Jobs(_)
         | Op::Accumulator(_)
         | Op::RaiseRevisions(_)
+        | Op::Digest(_)
         | Op::Settle(_) => true,
     }
 }

@@ -96,6 +96,19 @@ pub enum Op<'a> {
     Accumulator(JobId),
     /// Gives the changes of later entries at least this revision.
     RaiseRevisions(u64),
+    /// Has every replica report the digests of a page of its keys, as of the end of this entry.
+    Digest(DigestRequest),
+}
+
+/// A request for digests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DigestRequest {
+    /// The node that compares them.
+    pub asker: NodeId,
+    /// Its id of the request.
+    pub id: u64,
+    /// Where the page begins.
+    pub from: keyspace::KeyCursor,
 }
 
 impl<'a> Op<'a> {

@@ -14,7 +14,7 @@
 use crate::bugs::Bugs;
 use crate::errors::RequestError;
 use crate::lock_set::DatabaseKey;
-use crate::op::{BadBatch, BatchReader, Op, RequestId, seed_of};
+use crate::op::{BadBatch, BatchReader, DigestRequest, Op, RequestId, seed_of};
 use crate::prefetch::prefetch_entry;
 use crate::state_machine::crdt::CrdtState;
 use crate::state_machine::fences::Fences;
@@ -98,6 +98,8 @@ pub struct StateMachine {
     reply: Vec<u8>,
     /// The first operation of the next entry, if it has run on another thread.
     fork: Option<Box<fork::Fork>>,
+    /// The last request for digests, until it is taken. Not part of the replicated state.
+    digest_request: Option<DigestRequest>,
     /// Whether a read is being served between two operations of one entry.
     in_entry: bool,
     /// The first chunk of the snapshot in progress, until it is taken.
@@ -158,6 +160,7 @@ impl StateMachine {
             changes: 0,
             reply: Vec::new(),
             fork: None,
+            digest_request: None,
             in_entry: false,
             snapshot_header: None,
             #[cfg(feature = "bugs")]
@@ -264,6 +267,12 @@ impl StateMachine {
         if let Some(available) = &mut self.available {
             available.end_incarnation();
         }
+    }
+
+    /// The request for digests in the entry that was just applied, if it had one.
+    #[inline]
+    pub fn take_digest_request(&mut self) -> Option<DigestRequest> {
+        self.digest_request.take()
     }
 
     /// Skips an entry that concerns only Raft.

@@ -62,6 +62,8 @@ pub enum Command {
     Job(Job),
     /// Verifies the files of a node that isn't running, and changes nothing.
     Check(Check),
+    /// Compares the replicas of every shard while the cluster serves. Ctrl-C detaches.
+    Verify(NodeArgs),
     // Here and below, a doc comment would replace the help text of the arguments.
     Import(Box<Import>),
     Export(Export),

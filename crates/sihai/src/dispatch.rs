@@ -3,6 +3,7 @@
 use crate::cli::{Cli, Command, manual};
 use crate::{
     Exit, backup, certs, check, database, demo, export, import, job, members, recover, restore, status,
+    verify,
 };
 use client::human;
 use server::config::{Options, Settings};
@@ -32,6 +33,7 @@ pub fn run() -> Exit {
         Command::Recover(arguments) => recover::run(&arguments).map(success),
         Command::Certs(arguments) => certs::run(&arguments).map(success),
         Command::Check(arguments) => check::run(&arguments.dir),
+        Command::Verify(node) => verify::run(&node),
         Command::Version => {
             print_version();
             Ok(Exit::Success)
@@ -51,7 +53,12 @@ fn serve(options: Options, warnings: &[String]) -> Result<Exit, String> {
             settings.node.version = crate::VERSION;
             logging::stop_on_panic();
             warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-            host::run(&settings).map(|()| Exit::Success)
+            let result = host::run(&settings);
+            match (logging::flush(), result) {
+                // Printing the error would block.
+                (false, Err(_)) => Ok(Exit::Failure),
+                (_, result) => result.map(|()| Exit::Success),
+            }
         }
         Err(error) => {
             // A misspelled variable may be the cause.

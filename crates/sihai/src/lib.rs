@@ -46,6 +46,8 @@ mod restart;
 mod restore;
 /// `sihai status`: reports cluster health.
 mod status;
+/// `sihai verify`: compares the replicas of a running cluster.
+mod verify;
 
 pub use dispatch::run;
 pub use exit::Exit;

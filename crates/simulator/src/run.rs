@@ -7,8 +7,7 @@ use crate::panics;
 use crate::workload::{Workload, WorkloadSet};
 use crate::world::{Bugs, MILLI, Program, SECOND, Settings, World};
 use base::Rng;
-use node::api::Config;
-use node::api::PipelineOrder;
+use node::api::{AdmissionLimits, Config, PipelineOrder};
 use std::fmt;
 use std::ops::AddAssign;
 
@@ -129,6 +128,11 @@ pub fn settings(seed: u64) -> Settings {
             9 => 48,
             10 => 0,
             _ => Config::default().inline_work_bytes_max,
+        },
+        // Small, so that commands wait for admission.
+        admission: match seed % 7 {
+            5 => AdmissionLimits { min: 2, idle: 4, max: 8 },
+            _ => AdmissionLimits::default(),
         },
         lease_reads: rng.chance(5, 6),
         pipeline_order: match rng.chance(1, 5) {

@@ -127,6 +127,11 @@ fn clients(fields: &mut Fields, status: &Status, config: &Config) {
     let [keys, on_loss] = status.counters.blocking_keys;
     fields.field("total_blocking_keys", keys);
     fields.field("total_blocking_keys_on_nokey", on_loss);
+    let admission = status.counters.admission;
+    fields.field("admission_waiting_clients", admission.waiting);
+    fields.field("admission_wait_ms", admission.wait_ms);
+    fields.field("admission_load", admission.load);
+    fields.field("admission_limit", admission.limit);
 }
 
 /// The approximate size of an empty replica. Tools divide by `used_memory`, which is never 0 in Redis.
@@ -380,6 +385,10 @@ fn sihai(fields: &mut Fields, status: &Status, config: &Config) {
     if !status.dropped_peers.is_empty() {
         let nodes: Vec<String> = status.dropped_peers.iter().map(ToString::to_string).collect();
         fields.field("debug_drop_from", nodes.join(","));
+    }
+    let faults = status.node(status.me).map_or(&[][..], |node| &node.faults);
+    if !faults.is_empty() {
+        fields.field("faults", faults.iter().map(|fault| fault.name()).collect::<Vec<_>>().join(","));
     }
     fields.flag("lease_reads", config.lease_reads);
     fields.flag("disk_full", is_disk_full(status));

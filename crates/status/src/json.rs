@@ -6,6 +6,7 @@
 //! because JavaScript numbers can't hold them. Unknown values are `null`.
 
 use crate::backup::{BackupStatus, StoppedBackupStatus};
+use crate::comparison::ComparisonStatus;
 use crate::format::{
     acknowledged_on_disks, keyspace_bytes, replica_lag, replicas_held, replicas_voting, zones,
 };
@@ -58,6 +59,9 @@ pub struct Report {
     /// The last one, while there is none.
     #[serde(default)]
     pub stopped_backup: Option<StoppedBackupStatus>,
+    /// The running or the last comparison of replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comparison: Option<ComparisonStatus>,
     /// The cluster version.
     #[serde(default)]
     pub cluster_version: u32,
@@ -132,6 +136,18 @@ pub struct Node {
     /// Whether clients should use it.
     #[serde(default)]
     pub serving: Option<bool>,
+    /// The faults that it reports.
+    #[serde(default)]
+    pub faults: Vec<Fault>,
+}
+
+/// A fault of a running node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Fault {
+    /// Its kind, as in the metrics.
+    pub kind: String,
+    /// What it means, and what to do.
+    pub text: String,
 }
 
 /// One zone.
@@ -327,6 +343,12 @@ pub struct Counters {
     pub errors_total: u64,
     /// Clients connected now.
     pub clients: u64,
+    /// Clients whose next command waits for admission.
+    #[serde(default)]
+    pub admission_waiting: u64,
+    /// How long the first of them has waited.
+    #[serde(default)]
+    pub admission_wait_ms: u64,
     /// Error replies, by error code.
     pub errors: BTreeMap<String, u64>,
 }
@@ -362,6 +384,7 @@ impl Report {
             warnings: status.warnings.clone(),
             backup: status.backup.clone(),
             stopped_backup: status.stopped_backup.clone(),
+            comparison: status.comparison.clone(),
             cluster_version: status.cluster_version,
             cluster_version_hold: status.cluster_version_hold,
             loading: status.loading,
@@ -411,6 +434,9 @@ impl Node {
             rtt_us: node.rtt_us,
             zone: node.zone.clone(),
             serving: Some(!node.not_serving),
+            faults: (node.faults.iter())
+                .map(|fault| Fault { kind: fault.name().into(), text: fault.describe(node.id) })
+                .collect(),
         }
     }
 }
@@ -507,6 +533,8 @@ impl Counters {
             snapshots_installed: counters.snapshots_installed,
             errors_total: counters.errors.values().sum(),
             clients: counters.clients,
+            admission_waiting: counters.admission.waiting,
+            admission_wait_ms: counters.admission.wait_ms,
             errors: counters.errors.clone(),
         }
     }

@@ -13,6 +13,8 @@
 
 pub mod backup;
 pub mod cluster;
+/// The last comparison of replicas.
+pub mod comparison;
 pub mod format;
 pub mod gather;
 pub mod info;

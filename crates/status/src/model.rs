@@ -3,12 +3,14 @@
 //! can't disagree.
 
 use crate::backup::{BackupStatus, StoppedBackupStatus};
+use crate::comparison::ComparisonStatus;
 use crate::replication::ReplicationStatus;
 use base::{GroupId, Index, NodeId, ReplicaId, Term, UnixMillis};
 use catalog::member::Addresses;
 use catalog::memory::MemoryLimits;
 use catalog::settings::failover::ClusterEmulation;
 use env::api::SystemStats;
+use env::faults::Fault;
 use env::peer::Health;
 use env::stats::{Counters, ScriptStats};
 
@@ -53,12 +55,14 @@ pub struct Status {
     pub primary: Option<NodeId>,
     /// `cluster-emulation`.
     pub emulation: ClusterEmulation,
-    /// Sentences about the full disks and reached memory limits of all members.
+    /// Sentences about the faults, full disks and reached memory limits of all members.
     pub warnings: Vec<String>,
     /// The continuous backup, if there is one.
     pub backup: Option<BackupStatus>,
     /// The last one, while there is none.
     pub stopped_backup: Option<StoppedBackupStatus>,
+    /// The running or the last comparison of replicas.
+    pub comparison: Option<ComparisonStatus>,
     /// The peers whose messages this node drops (DEBUG DROP).
     pub dropped_peers: Vec<NodeId>,
     /// The cluster version.
@@ -116,7 +120,7 @@ pub struct NodeStatus {
     pub addresses: Addresses,
     /// Whether this node has a link to it, and has heard from it recently (true for itself).
     pub connected: bool,
-    /// Whether clients should use another node: this one is starting, silent, cut off or draining.
+    /// Whether clients should use another node: this one is starting, silent, cut off, draining or faulty.
     pub not_serving: bool,
     /// Its zone.
     pub zone: Option<String>,
@@ -132,6 +136,15 @@ pub struct NodeStatus {
     pub rtt_us: Option<u64>,
     /// Its capacity.
     pub health: Health,
+    /// The faults that it reports.
+    pub faults: Vec<Fault>,
+}
+
+impl NodeStatus {
+    /// Sentences about its faults and its capacity.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        self.faults.iter().map(|fault| fault.describe(self.id)).chain(self.health.warnings(self.id))
+    }
 }
 
 /// One group, as this node sees it.

@@ -6,8 +6,9 @@ use crate::format::{
     zones,
 };
 use crate::model::{DatabaseStatus, GroupStatus, LocalReplica, NodeStatus, Status};
+use env::faults::Fault;
 use env::histogram::Histogram;
-use env::stats::{Counters, TransactionStats};
+use env::stats::{AdmissionStats, Counters, TransactionStats};
 use std::fmt::{Display, Write};
 use std::ops::RangeInclusive;
 
@@ -227,6 +228,23 @@ fn node_metrics(page: &mut Page, status: &Status) {
         "Whether the node has reached the limit that follows from its memory cap.",
         each(&|node| Some(u8::from(node.health.memory_full()).to_string())),
     );
+    let faults = status.nodes.iter().flat_map(|node| {
+        Fault::NAMES.map(|kind| {
+            let has_it = node.faults.iter().any(|fault| fault.name() == kind);
+            (format!("{},{}", label("node", node.id), label("kind", kind)), u8::from(has_it))
+        })
+    });
+    page.gauges("node_fault", "Whether the node reports this kind of fault.", faults);
+    let comparison = status.comparison.clone().unwrap_or_default();
+    let help = "Shards whose replicas the last comparison has found to differ, up to five.";
+    page.gauge("comparison_differences", help, comparison.differences.len());
+    if let Some(ms) = comparison.finished_ms {
+        page.gauge(
+            "comparison_timestamp_seconds",
+            "When the last comparison of replicas ended.",
+            seconds(ms, 3),
+        );
+    }
     let ahead = |node: &NodeStatus| {
         let ms = node.clock_ahead_ms?;
         Some(format!("{}{}", if ms < 0 { "-" } else { "" }, seconds(ms.unsigned_abs(), 3)))
@@ -312,6 +330,15 @@ fn database_metrics(page: &mut Page, status: &Status) {
 
 fn counter_metrics(page: &mut Page, counters: &Counters) {
     page.gauge("clients", "Clients connected now.", counters.clients);
+    let AdmissionStats { waiting, wait_ms, load, limit } = counters.admission;
+    page.gauge("admission_waiting_clients", "Clients whose next command waits for admission.", waiting);
+    page.gauge(
+        "admission_wait_seconds",
+        "The longest wait among the clients that wait for admission.",
+        seconds(wait_ms, 3),
+    );
+    page.gauge("admission_load", "The cost of the admitted commands that are unanswered.", load);
+    page.gauge("admission_limit", "The load at which commands wait.", limit);
     for (name, help, value) in transaction_gauges(&counters.transactions) {
         page.gauge(name, help, value);
     }

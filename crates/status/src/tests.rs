@@ -31,6 +31,7 @@ fn node(id: u32, connected: bool, leads: usize) -> NodeStatus {
         clock_ahead_ms: (id != 1).then_some(-2),
         rtt_us: (id != 1 && connected).then_some(250),
         health: Default::default(),
+        faults: Vec::new(),
     }
 }
 
@@ -65,6 +66,7 @@ fn sample_status() -> Status {
     Status {
         backup: None,
         stopped_backup: None,
+        comparison: None,
         incarnation: 9,
         changes: Vec::new(),
         not_serving: None,
@@ -138,7 +140,8 @@ fn info_output_is_stable() {
         # Server|redis_version:7.2.0|redis_git_sha1:00000000|redis_git_dirty:0|redis_mode:standalone|os:|arch_bits:64|process_id:4711|\
         run_id:0000000000000abc000000010000000000000009|tcp_port:6379|\
         server_time_usec:1700000000000000|uptime_in_seconds:90061|uptime_in_days:1||\
-        # Clients|connected_clients:1|maxclients:10000|blocked_clients:0|tracking_clients:0|pubsub_clients:0|total_blocking_keys:0|total_blocking_keys_on_nokey:0||\
+        # Clients|connected_clients:1|maxclients:10000|blocked_clients:0|tracking_clients:0|pubsub_clients:0|total_blocking_keys:0|total_blocking_keys_on_nokey:0|\
+        admission_waiting_clients:0|admission_wait_ms:0|admission_load:0|admission_limit:0||\
         # Memory|used_memory:10192|used_memory_human:9.95K|used_memory_rss:3500000|used_memory_rss_human:3.34M|\
         used_memory_peak:10192|used_memory_peak_human:9.95K|used_memory_peak_perc:100.00%|used_memory_overhead:8192|used_memory_dataset:2000|\
         total_system_memory:8589934592|total_system_memory_human:8.00G|maxmemory:0|maxmemory_human:0B|\
@@ -351,7 +354,7 @@ fn status_json_is_stable() {
         \"copies_held\":1,\"copies_voting\":1,\"acknowledged_on_disks\":1,\
         \"nodes\":[{\"id\":1,\"host\":1,\"me\":true,\"client\":\"10.0.0.1:6379\",\"peer\":\"10.0.0.1:16379\",\
         \"http\":\"10.0.0.1:8379\",\"linked\":true,\"silent_ms\":0,\"leads\":1,\"copies\":3,\"clock_ahead_ms\":null,\
-        \"disk_full\":false,\"memory_full\":false,\"rtt_us\":null,\"zone\":null,\"serving\":true}],\
+        \"disk_full\":false,\"memory_full\":false,\"rtt_us\":null,\"zone\":null,\"serving\":true,\"faults\":[]}],\
         \"groups\":[{\"group\":0,\"name\":\"meta\",\"slots\":[],\"leader\":2,\"term\":2,\"copies\":[\
         {\"node\":1,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null},\
         {\"node\":2,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null},\
@@ -366,7 +369,7 @@ fn status_json_is_stable() {
         \"counters\":{\"connections\":5,\"connections_refused\":0,\"commands\":70,\"forwarded\":0,\"bytes_in\":0,\
         \"bytes_out\":0,\"keyspace_hits\":6,\"keyspace_misses\":0,\"expired\":0,\"evicted\":0,\"proposals\":0,\"disk_writes\":0,\
         \"lease_reads\":0,\"round_reads\":0,\"elections_won\":0,\"snapshots_taken\":0,\"snapshots_installed\":0,\
-        \"errors_total\":3,\"clients\":1,\"errors\":{\"ERR\":2,\"NOQUORUM\":1}}}";
+        \"errors_total\":3,\"clients\":1,\"admission_waiting\":0,\"admission_wait_ms\":0,\"errors\":{\"ERR\":2,\"NOQUORUM\":1}}}";
     assert_eq!(status_json(&status), expected);
 }
 

@@ -56,6 +56,10 @@ pub trait DiskFile {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
+    /// Whether the file seems to have no name any more.
+    fn is_unlinked(&self) -> bool {
+        false
+    }
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, length: u64) -> io::Result<()>;
     /// Extends the file to `length` bytes and allocates its blocks, so that later writes into it can't find

@@ -67,6 +67,7 @@ mod unsynced;
 pub use check::{CheckReport, GroupReport, check};
 pub use disk::{Disk, DiskFile, LockError};
 pub use error::{OpenError, ReadError, WriteError};
+pub use format::FORMAT as FORMAT_FILE;
 pub use op::{
     ChunkInfo, Identity, Op, Options, RecoveredGroup, Recovery, Report, SnapshotId, SnapshotRecord,
     UncertainTail, Warning,

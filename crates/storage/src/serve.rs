@@ -1,12 +1,14 @@
 //! Disk requests and completions, and group commit: all queued writes become one batch with one sync. The
 //! entry point is `Store::serve`.
 
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskFile};
 use crate::error::{ReadError, WriteError};
+use crate::mirror::{Mirror, segment_name};
 use crate::op::{ChunkInfo, Op, Report, SnapshotId};
 use crate::store::Store;
 use base::{Entry, GroupId, Index};
 use bytes::Bytes;
+use std::io::{Error, ErrorKind};
 
 /// A request id, chosen by the caller and echoed in the completion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -127,6 +129,8 @@ pub enum DiskCompletion {
 pub enum Failure {
     /// A write failed.
     Write(WriteError),
+    /// The files of every mirror were deleted. No write succeeds any more, but reads continue.
+    DirectoryGone,
     /// A read failed.
     Read(ReadError),
 }
@@ -169,10 +173,39 @@ impl<D: Disk> Store<D> {
                 read => reads.push(read),
             }
         }
-        self.serve_writes(&writes, durability, out);
+        let first = out.len();
+        if !writes.is_empty() && !self.is_directory_gone() {
+            self.serve_writes(&writes, durability, out);
+        }
+        // A deleted file still takes writes and syncs, so only a check after them tells.
+        if !writes.is_empty() && self.is_directory_gone() {
+            out.truncate(first);
+            let failed = |(token, _): &(Token, _)| DiskCompletion::Failed {
+                token: *token,
+                failure: Failure::DirectoryGone,
+            };
+            out.extend(writes.iter().map(failed));
+        }
         for read in reads {
             out.push(self.serve_read(read));
         }
+    }
+
+    /// Whether the current segment was deleted on every mirror. Otherwise, drops those on which it was.
+    fn is_directory_gone(&mut self) -> bool {
+        let segment = self.current.segment;
+        let check = |mirror: &mut Mirror<D>| {
+            // Some file systems count no links, so the directory must confirm it.
+            let is_unlisted = || match mirror.disk.list() {
+                Ok(names) => !names.contains(&segment_name(segment)),
+                Err(error) => error.kind() == ErrorKind::NotFound,
+            };
+            match mirror.segments.get(&segment).is_some_and(DiskFile::is_unlinked) && is_unlisted() {
+                true => Err(Error::other("its files were deleted")),
+                false => Ok(()),
+            }
+        };
+        self.mirrors.each("finding the log", check).is_err()
     }
 
     fn serve_writes(
@@ -181,9 +214,6 @@ impl<D: Disk> Store<D> {
         durability: Durability,
         out: &mut Vec<DiskCompletion>,
     ) {
-        if writes.is_empty() {
-            return;
-        }
         let ops = writes.iter().flat_map(|(_, ops)| ops);
         let together = if self.rejected.is_some() {
             Err(earlier_write_rejected())

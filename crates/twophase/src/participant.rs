@@ -225,7 +225,7 @@ impl Participant {
         self.become_follower();
         self.is_leader = true;
         for id in table.all_prepared() {
-            self.track_prepared(now, id);
+            self.track_prepared(now, table, id);
         }
         self.watermarks.schedule(now);
         self.sync_clock_to_watermark(now, table);
@@ -364,7 +364,7 @@ impl Participant {
             Proposal::Prepare { id, from } => {
                 self.release_reservation(id);
                 if matches!(status, TxnStatus::Prepared(_)) {
-                    self.track_prepared(now, id);
+                    self.track_prepared(now, table, id);
                 } else {
                     self.freed = true;
                 }

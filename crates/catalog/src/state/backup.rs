@@ -35,6 +35,8 @@ impl Catalog {
             setting::INITIAL_MEMBERS,
             setting::RESTORE,
             setting::RECOVERED_FROM,
+            setting::COMPARISON,
+            setting::COMPARISON_REQUEST,
             upgrade::VERSION_HOLD,
         ];
         let mut settings = self.settings.clone();

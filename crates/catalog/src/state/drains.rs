@@ -30,8 +30,9 @@ impl Catalog {
         for (group, placement) in self.placement.iter().filter(|_| self.replicas_wanted() > 1) {
             let voters = &placement.replicas;
             let absences: Vec<String> = voters.iter().filter_map(|voter| absence(voter.node)).collect();
-            let is_bare_majority = voters.len() - absences.len() == voters.len() / 2 + 1;
-            if is_bare_majority && voters.iter().any(|voter| self.host_of(voter.node) == host) {
+            // Also if the majority seems lost already: `down` may be out of date.
+            let has_spare = voters.len() - absences.len() > voters.len() / 2 + 1;
+            if !has_spare && voters.iter().any(|voter| self.host_of(voter.node) == host) {
                 return Err(format!(
                     "node {node} keeps running: without it, {group} would have no majority{}",
                     absences.concat()
@@ -81,7 +82,7 @@ mod tests {
             let request = JoinRequest { nonce, addresses, host: None, zone: None };
             apply(catalog, CatalogCommand::AddNode { request });
         }
-        assert!(!may_stop(catalog, 1, &[3]));
+        assert!(!may_stop(catalog, 1, &[3]) && !may_stop(catalog, 1, &[2, 3]));
         assert!(may_stop(catalog, 1, &[]) && may_stop(catalog, 1, &[]));
         assert!(!may_stop(catalog, 2, &[]));
         apply(catalog, CatalogCommand::EndDrain(session(1, 5)));

@@ -273,6 +273,11 @@ const SIHAI: &[Spec] = &[
         "O(N) for N bytes in the arguments",
         "NOTE | REVISIONS <shard> <floor> | CATALOG <change>: the steps of 'sihai restore'.",
     ),
+    server(992, "sihai|verify", 2).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
+        "7.2.0",
+        "O(1)",
+        "Starts a comparison of all replicas, and returns the number by which SIHAI STATUS reports it.",
+    ),
     server(499, "sihai|help", 2).flags(&[F::LOADING, F::STALE]).docs(
         "7.2.0",
         "O(1)",

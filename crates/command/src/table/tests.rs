@@ -447,6 +447,7 @@ fn command_ids_never_change() {
         (937, "script|show"),
         (990, "sihai|backup"),
         (991, "sihai|restore"),
+        (992, "sihai|verify"),
         (700, "xnack"),
         (701, "xcfgset"),
         (702, "xidmprecord"),

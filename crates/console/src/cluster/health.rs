@@ -7,6 +7,9 @@ use crate::viewer::Viewer;
 use maud::{Markup, html};
 use status::json::Node;
 
+/// A shorter wait for admission is an ordinary burst.
+const OVERLOAD_WAIT_MS: u64 = 100;
+
 /// The most pressing thing to know.
 struct Finding {
     tone: Tone,
@@ -19,10 +22,13 @@ pub(crate) fn banner(viewer: &Viewer, cluster: &Cluster) -> Markup {
     let checks = [
         starting,
         leaderless,
+        faults,
+        divergence,
         capacity,
         missing_nodes,
         broken_links,
         catching_up,
+        overload,
         backup_behind,
         backup_problem,
     ];
@@ -124,6 +130,54 @@ fn leaderless(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
             language,
             "{remedy} Available databases keep serving.",
             "{remedy}可用模式的数据库仍可读写。"
+        ),
+    })
+}
+
+fn faults(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
+    let language = viewer.language;
+    // `broken_links` knows both ends.
+    let mut all = cluster.fresh().flat_map(|report| &report.nodes).flat_map(|node| {
+        node.faults.iter().filter(|fault| fault.kind != "broken_link").map(move |fault| (node, fault))
+    });
+    let (node, fault) = all.next()?;
+    let (name, text) = (viewer.node_name(node.id), &fault.text);
+    Some(Finding {
+        tone: if node.serving == Some(false) { Tone::Bad } else { Tone::Warn },
+        headline: tr!(language, "There is a fault on {name}.", "{name}出现故障。"),
+        advice: tr!(language, "It reports: {text}.", "节点报告：{text}。"),
+    })
+}
+
+fn divergence(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
+    let (language, difference) = (viewer.language, cluster.base()?.comparison.as_ref()?.differences.first()?);
+    Some(Finding {
+        tone: Tone::Bad,
+        headline: tr!(language, "Replicas differ.", "副本之间存在差异。"),
+        advice: tr!(
+            language,
+            "The last comparison reports: {difference}.",
+            "最近一次比对报告：{difference}。"
+        ),
+    })
+}
+
+fn overload(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
+    let language = viewer.language;
+    let report = cluster.fresh().find(|report| report.counters.admission_wait_ms >= OVERLOAD_WAIT_MS)?;
+    let (name, count) = (viewer.node_name(report.node), format::count(report.counters.admission_waiting));
+    let wait = format::duration(language, report.counters.admission_wait_ms);
+    Some(Finding {
+        tone: Tone::Warn,
+        headline: tr!(
+            language,
+            "Every shard serves, but {name} is overloaded.",
+            "所有分片均可用，但{name}过载。"
+        ),
+        advice: tr!(
+            language,
+            "Clients waiting for admission: {count}, for up to {wait}. Send less, or add nodes.",
+            "{count} 个客户端正在等待准入，最长已等待 {wait}。请降低负载或添加节点。"
         ),
     })
 }

@@ -37,6 +37,10 @@ const LINGER_MAX: Duration = Duration::from_millis(10);
 /// A batch in flight for this long is cancelled and split, unless it turns out to have committed.
 const SPLIT_AFTER: Duration = Duration::from_millis(100);
 
+/// Where commits are slow, a batch gets this many times their usual latency instead, up to ten times as long.
+/// Under load, splitting would only multiply the work.
+const SPLIT_LATENCIES: u32 = 5;
+
 /// Pipelines that need more quorums than this share batches whichever they need. In a large cluster, hardly
 /// two would need the same.
 const PIPELINE_QUORUMS_MAX: usize = 2;
@@ -58,6 +62,8 @@ pub(super) struct Batches {
     last_number: u64,
     /// Batching is off until this time after a split: the cause would probably stall the next batch too.
     disabled_until: Time,
+    /// The moving average of the time from a transaction's arrival to its commit.
+    latency: Duration,
 }
 
 #[derive(Debug)]
@@ -194,7 +200,7 @@ impl Coordinator {
         let now = env.now();
         // A batch has the deadline of its oldest member, and a trace should show a single transaction.
         if now < self.commits.batches.disabled_until
-            || now.since(since) > SPLIT_AFTER
+            || now.since(since) > self.commits.batches.split_after()
             || env.tracer().is_on()
             || bytes > BYTES_MAX
         {
@@ -272,9 +278,9 @@ impl Coordinator {
 
     /// Forces stalled batches to an outcome: most of their members may be unaffected by the cause.
     pub(crate) fn tick_txn_batches(&mut self, env: &Env) {
-        let now = env.now();
+        let (now, split_after) = (env.now(), self.commits.batches.split_after());
         while let Some(first) = self.commits.batches.in_flight.first_entry()
-            && now.since(*first.get()) >= SPLIT_AFTER
+            && now.since(*first.get()) >= split_after
         {
             let (ticket, _) = first.remove_entry();
             let owner = self.commits.pending.get(&ticket).map(|commit| &commit.owner);
@@ -299,6 +305,10 @@ impl Coordinator {
         self.commits.batches.record_completion(io.env.now(), id, if must_split { 0 } else { members.len() });
         if must_split {
             return self.split_txn_batch(io, raft, members);
+        }
+        if result.is_ok() {
+            let average = &mut self.commits.batches.latency;
+            *average = (*average * 7 + io.env.now().since(members[0].since).min(SPLIT_AFTER * 4)) / 8;
         }
         let is_stopped = result.as_ref().is_err_and(|error| stops_pipeline(&error.to_resp()));
         let since = if is_stopped { members[0].since } else { io.env.now() };
@@ -383,6 +393,10 @@ impl Batches {
             Some(until) => until.min(latest),
             None => first.since,
         })
+    }
+
+    fn split_after(&self) -> Duration {
+        (self.latency * SPLIT_LATENCIES).clamp(SPLIT_AFTER, SPLIT_AFTER * 10)
     }
 
     /// The number of transactions in open batches.

@@ -74,7 +74,7 @@ impl Coordinator {
                 Ok(())
             }
             (None, Remainder::Failed(error)) => Err(error),
-            (None, Remainder::Again | Remainder::Alone) => Err(RequestError::LeaderChanged),
+            (None, Remainder::Again | Remainder::Alone) => Err(RequestError::Interrupted),
         };
         self.occ.pages.remove(&id);
         self.jobs.end_page(id, result);

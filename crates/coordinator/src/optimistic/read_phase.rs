@@ -68,8 +68,7 @@ impl Coordinator {
     pub(super) fn begin_reading(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
         let Some(database) = self.occ.txns.get(&id).map(|txn| txn.database()) else { return };
         let Some(mut layout) = self.workspace_layout(io.env, raft, database) else {
-            // The node isn't ready without the catalog.
-            return self.fail_occ(io, raft, id, RequestError::LeaderChanged);
+            return self.fail_occ(io, raft, id, RequestError::NoCatalog);
         };
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         // Each step would take a round trip for a value that isn't fetched.

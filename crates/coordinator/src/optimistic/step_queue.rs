@@ -239,7 +239,7 @@ impl Coordinator {
         {
             outcomes.resize_with(steps.len(), || Err(error_behind(&reply)));
         } else if last_owner.is_gone(io) {
-            outcomes.resize_with(steps.len(), || Err(RequestError::LeaderChanged));
+            outcomes.resize_with(steps.len(), || Err(RequestError::Interrupted));
         }
         if !outcomes.is_empty() {
             (queue.since, queue.forwards) = (io.env.now(), 0);

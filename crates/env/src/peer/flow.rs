@@ -39,12 +39,14 @@ impl Flow {
             | PeerMessage::Majority(_)
             | PeerMessage::Health(_)
             | PeerMessage::NotServing
+            | PeerMessage::Faults(_)
             | PeerMessage::Usage(_)
             | PeerMessage::Ping(_)
             | PeerMessage::Pong(_) => Flow::Heartbeats,
             PeerMessage::Request(request) => Flow::Requests(request.group),
             PeerMessage::Reply(reply) => Flow::Requests(reply.group),
             PeerMessage::Txn(TxnMessage::Request { to: group, .. })
+            | PeerMessage::ReadStarted { group, .. }
             | PeerMessage::Wait { group, .. }
             | PeerMessage::Waits { group, .. }
             | PeerMessage::CancelWait { group, .. }

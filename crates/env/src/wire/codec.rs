@@ -2,6 +2,7 @@
 
 use super::backup::BackupMessage;
 use super::broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
+use super::digests::Digests;
 use super::gather::GatherRequest;
 use super::page::{PageId, PageRequest, PageResult};
 use super::run::{RunReply, RunRequest};
@@ -165,6 +166,20 @@ impl PeerMessage {
                 reply.encode(to);
             }
             PeerMessage::NotServing => to.u8(37),
+            PeerMessage::Faults(faults) => {
+                to.u8(41);
+                to.list(faults.iter());
+            }
+            PeerMessage::Digests(digests) => {
+                to.u8(43);
+                digests.encode(to);
+            }
+            PeerMessage::ReadStarted { group, session, id } => {
+                to.u8(42);
+                to.u32(group.0);
+                encode_session(*session, to);
+                to.u64(*id);
+            }
             PeerMessage::Usage(usage) => {
                 to.u8(38);
                 usage.encode(to);
@@ -284,6 +299,13 @@ impl Decode for PeerMessage {
             34 => PeerMessage::RunRequest(RunRequest::decode(from)?),
             35 => PeerMessage::RunReply(RunReply::decode(from)?),
             37 => PeerMessage::NotServing,
+            41 => PeerMessage::Faults(from.list()?),
+            43 => PeerMessage::Digests(Digests::decode(from)?),
+            42 => PeerMessage::ReadStarted {
+                group: GroupId(from.u32()?),
+                session: decode_session(from)?,
+                id: from.u64()?,
+            },
             38 => PeerMessage::Usage(Usage::decode(from)?),
             39 => PeerMessage::Backup(Box::new(BackupMessage::decode(from)?)),
             40 => PeerMessage::ClientCommand { request: GatherRequest::decode(from)?, args: from.list()? },

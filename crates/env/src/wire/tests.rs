@@ -3,6 +3,7 @@ use super::{
     TxnMessage,
 };
 use crate::archive::{ArchiveAction, ArchiveError, ArchiveRequest, Extent, Object};
+use crate::faults::Fault;
 use crate::peer::Health;
 use crate::trace::propagation::SpanId;
 use crate::trace::record::{Kind, TraceEvent};
@@ -302,6 +303,28 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
         ),
         (PeerMessage::Ping(Time::from_nanos(7)), "1e 0700000000000000"),
         (PeerMessage::NotServing, "25"),
+        (
+            PeerMessage::Digests(super::digests::Digests {
+                id: 1,
+                page: keyspace::DigestPage {
+                    keys: vec![keyspace::KeyDigest { at: Default::default(), name: "k".into(), digest: 2 }],
+                    next: None,
+                },
+            }),
+            "2b 0100000000000000 00 01000000 0000000000000000 0000 0000000000000000 01000000 6b 0200000000000000",
+        ),
+        (
+            PeerMessage::Faults(vec![Fault::Slow, Fault::Unheard(NodeId(2))]),
+            "29 02000000 03 00000000 04 02000000",
+        ),
+        (
+            PeerMessage::ReadStarted {
+                group: GroupId(1),
+                session: SessionId { node: NodeId(2), incarnation: 3 },
+                id: 4,
+            },
+            "2a 01000000 02000000 0300000000000000 0400000000000000",
+        ),
         (
             PeerMessage::Usage(Usage { free_bytes: 7, shard_bytes: [(GroupId(2), 9)].into() }),
             "26 0700000000000000 01000000 02000000 0900000000000000",

@@ -6,6 +6,7 @@ use crate::auth::log::Context;
 use crate::frontend::Frontend;
 use base::NodeId;
 use catalog::command::CatalogCommand;
+use catalog::state::{COMPARISON_VERSION, setting};
 use command::Spec;
 use env::request::ConnectionId;
 use env::wire::gather::Topic;
@@ -27,6 +28,7 @@ impl Frontend<'_> {
                 Ok(())
             }
             "gather" => self.gather(connection, &args[2..]),
+            "verify" => self.request_comparison(connection, args),
             "backup" => self.backup_command(connection, args),
             "restore" => self.restore_command(connection, args),
             "remove" => self.remove_node(connection, args),
@@ -36,6 +38,19 @@ impl Frontend<'_> {
                 Ok(())
             }
         }
+    }
+
+    fn request_comparison(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
+        let catalog = self.raft.catalog().filter(|catalog| catalog.version() >= COMPARISON_VERSION);
+        let catalog = catalog.ok_or(format!("ERR that needs cluster version {COMPARISON_VERSION}"))?;
+        // The clock keeps the number above those that this node's catalog hasn't applied yet.
+        let request = (catalog.comparison_request() + 1).max(self.env.agreed_wall().0);
+        let change =
+            CatalogCommand::Set { key: setting::COMPARISON_REQUEST.into(), value: request.to_string() };
+        if let Some(ticket) = self.await_catalog_change(connection, args) {
+            self.change_catalog_for(ticket, &change, Some(format!(":{request}\r\n").into()));
+        }
+        Ok(())
     }
 
     fn gather(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {

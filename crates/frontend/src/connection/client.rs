@@ -1,6 +1,7 @@
 //! The state of one connection.
 
 use super::QueuedReply;
+use super::admission::Share;
 use super::failure::Failure;
 use crate::diagnostics::traffic::Observed;
 use crate::multi::MultiState;
@@ -77,10 +78,12 @@ pub(crate) struct Client {
     pub(super) throttled: bool,
     /// The total size of the commands accepted since the reply queue was last empty.
     pub(super) pending_bytes: usize,
+    /// Its part of the node's load.
+    pub(super) share: Share,
     /// Received and not yet parsed.
     pub(crate) input: Vec<u8>,
-    /// The start time of the command being parsed: its arrival, or the completion of the last command that it
-    /// waited for.
+    /// The start time of the command being parsed: its admission, or the completion of the last command that
+    /// it waited for.
     pub(crate) arrived: Time,
     /// The RESP parser.
     pub(super) reader: Reader,
@@ -198,6 +201,7 @@ impl Client {
             failure: None,
             throttled: false,
             pending_bytes: 0,
+            share: Share::default(),
             input: Vec::new(),
             arrived: now,
             reader: Reader::default(),

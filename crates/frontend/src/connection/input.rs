@@ -1,6 +1,7 @@
 //! A connection's life and input: admits and closes it, parses its bytes into commands, and applies
 //! backpressure when too many are pending.
 
+use super::admission::Turn;
 use crate::auth::PROTECTED_MODE_ERROR;
 use crate::frontend::Frontend;
 use bytes::Bytes;
@@ -12,6 +13,8 @@ use shard::op::Args;
 
 /// The input that is buffered for a suspended client before reading from its socket stops.
 const SUSPENDED_BYTES_MAX: usize = 1 << 20;
+/// The same for one that waits for admission, as all clients may at once.
+const WAITING_BYTES_MAX: usize = 16 << 10;
 
 impl Frontend<'_> {
     /// Admits a new connection, unless `maxclients` or protected mode rejects it.
@@ -59,7 +62,9 @@ impl Frontend<'_> {
         }
         if client.is_suspended() || client.throttled {
             client.input.extend_from_slice(&bytes);
-            if client.input.len() > SUSPENDED_BYTES_MAX {
+            if client.input.len()
+                > if client.share.is_waiting { WAITING_BYTES_MAX } else { SUSPENDED_BYTES_MAX }
+            {
                 self.stop_reading(connection);
             }
         } else if client.input.is_empty() {
@@ -104,8 +109,7 @@ impl Frontend<'_> {
         // The client may have connected before the users were known.
         reader
             .set_limits(Limits { unauthenticated: !authenticated && !is_passwordless, ..Limits::default() });
-        let mut at = 0;
-        let mut prefetched = 0;
+        let (mut at, mut prefetched, mut turn) = (0, 0, Turn::default());
         loop {
             // Prefetch only at the start of a command, so that one that arrives in many fragments isn't
             // scanned repeatedly.
@@ -119,16 +123,16 @@ impl Frontend<'_> {
             ) {
                 Ok(Progress::Command { consumed }) => {
                     let args: Args<'_> = reader.args(&data[at..]).collect();
-                    let taken = self.process_command(connection, &args, at + consumed < data.len());
-                    drop(args);
-                    if !taken {
+                    if !self.admit(connection, &mut turn, &args, data.len() - at)
+                        || !self.process_command(connection, &args, at + consumed < data.len())
+                    {
                         // The command must wait, and will be parsed again.
                         break;
                     }
+                    self.charge(connection, &mut turn, &args, consumed);
+                    drop(args);
                     at += consumed;
-                    let limit = self.env.config().client_pending_max;
-                    let bytes_limit = self.env.config().client_pending_bytes_max;
-                    let output_limit = self.env.config().client_output_bytes_max / 8;
+                    let config = self.env.config();
                     let Some(client) = self.connections.get(connection) else { return data.len() };
                     client.consume_failure(consumed);
                     if client.closing {
@@ -141,9 +145,9 @@ impl Frontend<'_> {
                     }
                     client.pending_bytes =
                         if client.pending() > 0 { client.pending_bytes + consumed } else { 0 };
-                    if client.pending() >= limit
-                        || client.pending_bytes >= bytes_limit
-                        || client.unsent_bytes() >= output_limit
+                    if client.pending() >= config.client_pending_max
+                        || client.pending_bytes >= config.client_pending_bytes_max
+                        || client.unsent_bytes() >= config.client_output_bytes_max / 8
                     {
                         self.stop_reading(connection);
                         break;
@@ -198,37 +202,42 @@ impl Frontend<'_> {
     /// Resumes parsing for the suspended and throttled clients that can continue.
     pub fn resume_clients(&mut self) {
         for connection in self.connections.take_resumable() {
-            let limit = self.env.config().client_pending_max / 2;
-            let bytes_limit = self.env.config().client_pending_bytes_max;
-            let output_limit = self.env.config().client_output_bytes_max / 16;
-            let Some(client) = self.connections.get(connection) else { continue };
-            if !client.try_resume() {
-                continue;
-            }
-            if client.throttled {
-                // Time spent under backpressure doesn't count against the request timeout.
-                client.arrived = self.env.now();
-            }
-            if client.pending() == 0 {
-                client.pending_bytes = 0;
-            }
-            if client.throttled
-                && (client.pending() > limit
-                    || client.pending_bytes >= bytes_limit
-                    || client.unsent_bytes() > output_limit)
-            {
-                continue;
-            }
-            let id = client.id;
-            if std::mem::take(&mut client.throttled) {
-                self.env.emit(Effect::SetReading { client: id, on: true });
-            }
-            if !client.input.is_empty() {
-                self.parse_input(connection);
-            }
-            // If the client has closed its input, the connection may be done now.
-            self.connections.touch(connection);
+            self.resume_client(connection);
         }
+        self.admit_waiting_clients();
+    }
+
+    pub(super) fn resume_client(&mut self, connection: ConnectionId) {
+        let limit = self.env.config().client_pending_max / 2;
+        let bytes_limit = self.env.config().client_pending_bytes_max;
+        let output_limit = self.env.config().client_output_bytes_max / 16;
+        let Some(client) = self.connections.get(connection) else { return };
+        if client.share.is_waiting || !client.try_resume() {
+            return;
+        }
+        if client.throttled {
+            // Time spent under backpressure doesn't count against the request timeout.
+            client.arrived = self.env.now();
+        }
+        if client.pending() == 0 {
+            client.pending_bytes = 0;
+        }
+        if client.throttled
+            && (client.pending() > limit
+                || client.pending_bytes >= bytes_limit
+                || client.unsent_bytes() > output_limit)
+        {
+            return;
+        }
+        let id = client.id;
+        if std::mem::take(&mut client.throttled) {
+            self.env.emit(Effect::SetReading { client: id, on: true });
+        }
+        if !client.input.is_empty() {
+            self.parse_input(connection);
+        }
+        // If the client has closed its input, the connection may be done now.
+        self.connections.touch(connection);
     }
 
     /// Closes a connection at once, dropping its pending replies.

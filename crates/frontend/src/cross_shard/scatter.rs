@@ -144,7 +144,7 @@ impl Frontend<'_> {
                 None if self.raft.lacks_majority(self.env, shard) => {
                     return Err(RequestError::NoQuorum(shard));
                 }
-                None => return Err(RequestError::LeaderChanged),
+                None => return Err(RequestError::NoLeader),
             }
         }
         Ok(Some(shards))

@@ -11,6 +11,8 @@ use catalog::settings::upgrade;
 use catalog::state::databases::Mode;
 use coordinator::Coordinator;
 use env::Env;
+use env::faults::Fault;
+use env::peer::Health;
 use env::request::ConnectionId;
 use env::stats::{Counters, TransactionStats};
 use multiraft::MultiRaft;
@@ -95,7 +97,7 @@ impl<'a> Inspector<'a> {
         status.available = self.available.available_status(self.env, self.raft, now);
         status.cluster_version = meta.version();
         status.cluster_version_hold = upgrade::is_held(meta);
-        status.warnings = status.nodes.iter().flat_map(|node| node.health.warnings(node.id)).collect();
+        status.warnings = status.nodes.iter().flat_map(NodeStatus::warnings).collect();
         status
             .warnings
             .extend(status.system.warnings.iter().map(|text| format!("node {}: {text}", status.me)));
@@ -103,6 +105,8 @@ impl<'a> Inspector<'a> {
         status.stopped_backup = meta.stopped_backup().map(StoppedBackupStatus::of);
         status.warnings.extend(status.backup.iter().flat_map(BackupStatus::warnings));
         status.warnings.extend(status.stopped_backup.as_ref().and_then(StoppedBackupStatus::warning));
+        status.comparison = meta.comparison().map(Into::into);
+        status.warnings.extend(status.comparison.iter().flat_map(|it| it.differences.clone()));
         if self.has_unfinished_restore(meta) {
             status
                 .warnings
@@ -152,6 +156,7 @@ impl<'a> Inspector<'a> {
             errors: self.connections.errors().clone(),
             access_denied: self.state.acl_log.counts(),
             transactions: self.transaction_counts(),
+            admission: self.connections.admission_stats(self.env.now()),
             ..self.env.counters().clone()
         }
     }
@@ -242,6 +247,7 @@ impl<'a> Inspector<'a> {
                 let me = id == self.env.me();
                 let in_contact = self.env.is_in_contact(id);
                 let rtt = peer.filter(|_| in_contact).and_then(|peer| peer.rtt());
+                let (health, faults) = (self.raft.health_of(self.env, id), self.env.faults_of(id).to_vec());
                 NodeStatus {
                     id,
                     host: member.host,
@@ -252,7 +258,12 @@ impl<'a> Inspector<'a> {
                     silent_ms: peer.map_or(0, |peer| now.since(peer.last_received()).as_millis() as u64),
                     leads: groups.iter().filter(|group| group.leader == Some(id)).count(),
                     replicas: meta.replicas_on(id).count(),
-                    health: self.raft.health_of(self.env, id),
+                    // Leaders treat a disk that is gone like a full one.
+                    health: Health {
+                        disk_full: health.disk_full && !faults.contains(&Fault::DirectoryGone),
+                        ..health
+                    },
+                    faults,
                     clock_ahead_ms: if me { Some(0) } else { peer.and_then(|peer| peer.clock_ahead_ms()) },
                     rtt_us: rtt.map(|rtt| rtt.as_micros() as u64),
                 }

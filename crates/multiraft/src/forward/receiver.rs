@@ -151,7 +151,7 @@ impl Replica {
                 if sequence > state.last && cx.env.disk().is_full() =>
             {
                 // Without a log entry, the outcome of a resent write's other transmission is unknown.
-                let full = Outcome::Rejected(RequestError::LeaderDiskFull);
+                let full = Outcome::Rejected(cx.env.disk().refusal());
                 let outcome = if is_retry { Outcome::Unknown } else { full };
                 self.reject_write(cx, waiter, RequestId { session, sequence, watermark }, is_retry, outcome);
             }

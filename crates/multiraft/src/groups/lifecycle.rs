@@ -122,7 +122,8 @@ impl MultiRaft {
     /// grant proves nothing.
     fn is_unwanted(&self, group: GroupId, id: ReplicaId) -> bool {
         let Some(catalog) = self.catalog().filter(|catalog| catalog.has_allocated(id)) else { return false };
-        catalog.placement_of(group).is_some_and(|placement| placement.all().all(|wanted| wanted != id))
+        !self.quarantined.contains(&group)
+            && catalog.placement_of(group).is_some_and(|placement| placement.all().all(|wanted| wanted != id))
     }
 
     /// Takes a damaged replica out of service and asks the catalog for a replacement. Its data stays on disk
@@ -168,7 +169,7 @@ impl MultiRaft {
                     .placement_of(group)
                     .is_some_and(|placement| placement.all().any(|other| other == replica))
             });
-            if !here && wanted {
+            if !here && wanted && !self.quarantined.contains(&group) {
                 base::mark!("lost_replica_requested");
                 let command = CatalogCommand::ReplaceReplica { group, replica }.to_bytes();
                 self.ensure_group(io.env, GroupId::META);
@@ -184,6 +185,11 @@ impl MultiRaft {
         self.persist_identity(env);
         env.append_to_wal(DiskOp::DropReplica { group });
         self.replicas[group.0 as usize] = ReplicaState::Absent;
+        self.report_replica_gone();
+    }
+
+    /// Tells those who follow this node's changes that they will miss some.
+    pub(super) fn report_replica_gone(&mut self) {
         if self.shared.is_tracking {
             // This node won't see the group's later changes.
             self.shared.key_changes.push(KeyChange::anything());

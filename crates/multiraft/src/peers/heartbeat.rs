@@ -5,7 +5,7 @@ use super::GROUPS_MAX;
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use base::{Duration, NodeId, Time};
-use catalog::state::{GATHER_VERSION, HEALTH_VERSION, ZONES_VERSION};
+use catalog::state::{FAULTS_VERSION, GATHER_VERSION, HEALTH_VERSION, ZONES_VERSION};
 use env::peer::Peer;
 use env::wire::{Heartbeat, Leadership, PeerMessage};
 use env::{Env, Io};
@@ -44,7 +44,8 @@ impl MultiRaft {
         let health = self.shared.health_of(io.env, io.env.me());
         let disk_is_healthy =
             !health.disk_full && io.env.disk().is_responsive(io.env.now(), io.env.config().election_timeout);
-        let can_lead = !self.is_stopping() && !io.env.clock_skewed() && disk_is_healthy;
+        let can_lead =
+            !self.is_stopping() && !io.env.clock_skewed() && disk_is_healthy && !io.env.has_disk_fault();
         let version = io.env.offered_version();
         let (wall_ms, active_peers) = (io.env.wall().0, io.env.active_peers().collect());
         let removed = self.view.removed;
@@ -54,6 +55,12 @@ impl MultiRaft {
         if !self.serves_clients(io.env, io.env.me()) {
             for node in self.peers_of_version(io.env, ZONES_VERSION) {
                 io.env.send(node, &PeerMessage::NotServing);
+            }
+        }
+        let faults = io.env.faults_of(io.env.me()).to_vec();
+        if !faults.is_empty() {
+            for node in self.peers_of_version(io.env, FAULTS_VERSION) {
+                io.env.send(node, &PeerMessage::Faults(faults.clone()));
             }
         }
         if let Some(majority) = majority.filter(|_| self.view.known) {
@@ -75,9 +82,10 @@ impl MultiRaft {
 
     pub(super) fn handle_heartbeat(&mut self, env: &mut Env, from: NodeId, heartbeat: Heartbeat) {
         let Heartbeat { wall_ms, version, can_lead, leads, removed, active_peers } = heartbeat;
-        let now = env.now();
+        let (now, me) = (env.now(), env.me());
         if let Some(peer) = env.peers_mut().get_mut(&from) {
             peer.record_heartbeat(now, version, can_lead, removed, active_peers);
+            peer.record_hearing(now, me);
         }
         self.handle_clock_sample(env, from, wall_ms);
         for lead in leads {

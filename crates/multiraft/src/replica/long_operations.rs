@@ -13,9 +13,11 @@ use crate::forward::without_attempt;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
 use base::{Duration, Entry, GroupId, Time};
+use catalog::state::FAULTS_VERSION;
 use env::Io;
 use env::api::{Effect, LongOperation, LongOperationKind};
 use env::request::{Outcome, Waiter};
+use env::wire::PeerMessage;
 use shard::op::{Op, decode_op};
 use shard::state_machine::fork::Fork;
 
@@ -66,10 +68,13 @@ impl Replica {
 
 /// Starts a long read, unless it is running already: a gateway resends what takes long.
 pub(super) fn start_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, fork: Box<Fork>) {
-    if let Waiter::Forwarded { session, id } = waiter
-        && !cx.shared.long_reads.insert((group, session, without_attempt(id)))
-    {
-        return;
+    if let Waiter::Forwarded { session, id } = waiter {
+        if !cx.shared.long_reads.insert((group, session, without_attempt(id))) {
+            return;
+        }
+        if cx.env.cluster_version() >= FAULTS_VERSION {
+            cx.env.send(session.node, &PeerMessage::ReadStarted { group, session, id });
+        }
     }
     base::mark!("long_read_forked");
     let kind = LongOperationKind::Read(waiter);

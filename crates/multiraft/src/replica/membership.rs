@@ -7,6 +7,7 @@ use crate::shared::Context;
 use base::log::{ConfigStep, Transition};
 use base::{ConfigChange, Duration, Index, ReplicaId, Time};
 use bytes::Bytes;
+use catalog::state::FAULTS_VERSION;
 use catalog::state::placement::Placement;
 use env::Env;
 use raft::ProgressState;
@@ -139,17 +140,20 @@ impl Replica {
     }
 
     /// Transfers leadership to the preferred replica if it is ready or, during a partial partition, to a
-    /// better connected one.
+    /// better connected one. A slow node gives it to any that isn't.
     pub(crate) fn tick_leadership(&mut self, cx: &mut Context, wanted: &Placement, uptime_min: Duration) {
         let backs_off =
             cx.env.now().since(self.transfer_at) < TRANSFER_BACKOFF && self.transfer_at > Time::ZERO;
         if !self.is_serving() || backs_off || self.raft.transferring_to().is_some() {
             return;
         }
-        if !cx.env.partitioned().is_empty() {
+        // An earlier release would hand it back.
+        let is_slow = cx.env.is_slow(cx.env.me()) && cx.env.cluster_version() >= FAULTS_VERSION;
+        if is_slow || !cx.env.partitioned().is_empty() {
             let voters = self.raft.membership().voters.iter().copied();
             let successor = voters
                 .filter(|voter| cx.env.is_better_connected(voter.node))
+                .filter(|voter| !cx.env.is_slow(voter.node) || !cx.env.partitioned().is_empty())
                 .find(|voter| cx.env.peers()[&voter.node].can_lead() && self.has_caught_up(cx.env, *voter));
             if let Some(successor) = successor {
                 base::mark!("leader_yields_to_better_connected_peer");
@@ -162,6 +166,7 @@ impl Replica {
         let steady = link.is_some_and(|peer| {
             peer.is_up()
                 && peer.can_lead()
+                && !cx.env.is_slow(preferred.node)
                 && cx.env.now().since(peer.up_since()) > uptime_min
                 && cx.env.now().since(peer.last_activity()) < cx.env.config().heartbeat_interval * 3
         });
@@ -195,7 +200,12 @@ impl Replica {
             .into_iter()
             .filter(|replica| *replica != me && self.has_caught_up(cx.env, *replica))
             .filter(|replica| cx.env.peers().get(&replica.node).is_some_and(|peer| peer.can_lead()))
-            .max_by_key(|replica| self.raft.progress_of(*replica).map(|progress| progress.matched()));
+            .max_by_key(|replica| {
+                (
+                    !cx.env.is_slow(replica.node),
+                    self.raft.progress_of(*replica).map(|progress| progress.matched()),
+                )
+            });
         match successor {
             Some(_) if !self.close_read_windows(cx.env.now()) => true,
             Some(successor) => {

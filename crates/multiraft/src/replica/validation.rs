@@ -60,7 +60,7 @@ fn changes(op: &Op<'_>, is_read: IsRead<'_>) -> bool {
         }
         Op::Expire(keys) => keys.iter().any(|(database, key)| is_read(*database, key)),
         Op::Evict(keys) => keys.iter().any(|evicted| is_read(evicted.database, evicted.key)),
-        Op::Tick | Op::Reject(_) => false,
+        Op::Tick | Op::Reject(_) | Op::Digest(_) => false,
         _ => true,
     }
 }

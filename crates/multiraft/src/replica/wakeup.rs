@@ -319,6 +319,11 @@ impl MultiRaft {
         }
     }
 
+    /// Takes the digests that this node has asked its own replicas for.
+    pub fn take_own_digests(&mut self) -> Vec<env::wire::digests::Digests> {
+        std::mem::take(&mut self.shared.own_digests)
+    }
+
     /// Takes the ids of the blocked commands that local leaders have woken.
     pub fn take_wakeups(&mut self) -> Vec<u64> {
         std::mem::take(&mut self.shared.wakeups)

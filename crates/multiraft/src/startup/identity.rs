@@ -10,7 +10,7 @@ use catalog::member::PeerAddress;
 use catalog::state::Timing;
 use env::Env;
 use env::api::Level;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use storage::{Identity, Op as DiskOp};
 
 /// The minimum number of heartbeats per election timeout.
@@ -25,13 +25,15 @@ struct LocalMetadata {
     timing: Option<Timing>,
     /// The other members. A node that has lost its catalog, or never had one, needs a peer to get it from.
     peers: Vec<PeerAddress>,
+    /// The groups whose replica a leader has contradicted.
+    quarantined: BTreeSet<GroupId>,
 }
 
 impl MultiRaft {
     /// Restores the metadata that an earlier incarnation wrote.
     pub(crate) fn restore_metadata(&mut self, env: &mut Env, settings: Bytes) -> Result<(), DecodeError> {
-        let LocalMetadata { generations, timing, peers } = LocalMetadata::decode(settings)?;
-        self.generations = generations;
+        let LocalMetadata { generations, timing, peers, quarantined } = LocalMetadata::decode(settings)?;
+        (self.generations, self.quarantined) = (generations, quarantined);
         if let Some(timing) = timing {
             self.apply_timing(env, timing);
         }
@@ -47,6 +49,7 @@ impl MultiRaft {
         let metadata = LocalMetadata {
             generations: self.generations.clone(),
             timing: self.timing,
+            quarantined: self.quarantined.clone(),
             peers: self.view.addresses.iter().filter(|peer| peer.node != me).cloned().collect(),
         };
         env.append_to_wal(DiskOp::Identity(Identity {
@@ -115,6 +118,7 @@ impl LocalMetadata {
             to.u32(node.0);
             to.str(address);
         }
+        self.quarantined.iter().for_each(|group| to.u32(group.0));
         bytes.into()
     }
 
@@ -142,6 +146,9 @@ impl LocalMetadata {
         }
         for _ in 0..from.u32()? {
             metadata.peers.push(PeerAddress { node: NodeId(from.u32()?), address: from.string()? });
+        }
+        while !from.is_empty() {
+            metadata.quarantined.insert(GroupId(from.u32()?));
         }
         Ok(metadata)
     }
@@ -171,9 +178,11 @@ mod tests {
             lease_reads: true,
         };
         let peers = vec![PeerAddress { node: NodeId(7), address: "b:1".into() }];
-        let all = LocalMetadata { generations, timing: Some(timing), peers };
+        let all = LocalMetadata { generations, timing: Some(timing), peers, ..LocalMetadata::default() };
         let fresh = LocalMetadata { timing: None, generations: BTreeMap::new(), ..all.clone() };
+        let quarantined = LocalMetadata { quarantined: [GroupId(5)].into(), ..LocalMetadata::default() };
         for (metadata, golden) in [
+            (&quarantined, "00000000 0000000000000000 00000000 00 00000000 05000000"),
             (
                 &all,
                 "01000000 02000000 03000000 2c01000000000000 32000000 01 01000000 07000000 03000000 623a31",

@@ -14,6 +14,8 @@ impl MultiRaft {
         let now = env.now();
         let gap = self.ticks.last_at.replace(now).map_or(Duration::ZERO, |last| now.since(last));
         let stall = gap.saturating_sub(TICK_GAP_MAX);
+        let (user_us, system_us) = env.system_stats().cpu_us;
+        self.detector.starvation.record_tick(now, gap, stall, Duration::from_micros(user_us + system_us));
         if !stall.is_zero() {
             env.peers_mut().values_mut().for_each(|peer| peer.discount_stall(stall));
         }

@@ -395,7 +395,10 @@ fn idle_half_closed_client_is_disconnected_immediately() {
 fn write_deferred_by_a_full_log_keeps_its_order() {
     let _marks = ["forwarding_session_rewound", "requeued_requests_forwarded_first"].map(base::marks::expect);
     // Only this order sends a command to a shard whose log is full while an earlier one is pending there.
-    let mut world = World::with(Config { pipeline_order: node::api::PipelineOrder::Shard, ..config() });
+    let pipeline_order = node::api::PipelineOrder::Shard;
+    // Enough to fill the log.
+    let admission = node::api::AdmissionLimits { min: 4096, idle: 4096, max: 4096 };
+    let mut world = World::with(Config { pipeline_order, admission, ..config() });
     world.member(1).disk_hangs = true;
     let long = |bytes: usize| "x".repeat(bytes);
     let others: Vec<_> = (0..55).map(|_| world.connect(1)).collect();

@@ -180,3 +180,21 @@ fn forked_commands_have_the_same_replies_and_events() {
     let _marks = ["long_read_forked", "long_write_forked"].map(marks::expect);
     assert_eq!(transcript(0), expected);
 }
+
+#[test]
+fn a_later_read_may_pass_a_long_one_at_a_follower() {
+    let mut world = World::cluster_with(3, small_limit());
+    let leader = world.leader_of("a");
+    let client = world.connect(leader);
+    fill(&mut world, client);
+    hold(&mut world, leader);
+    // An earlier long frame is no sign of a lost request.
+    world.inject(leader % 3 + 1, node::Input::Peer { from: base::NodeId(leader), bytes: Default::default() });
+    world.run_for(Duration::from_secs(1));
+    let reader = send(&mut world, leader % 3 + 1, &["SUNION {a}low {a}high", "SCARD {a}low"]);
+    // Longer than a gateway waits before it resends.
+    world.run_for(Duration::from_secs(2));
+    assert_eq!(release(&mut world, leader), 1);
+    let replies = receive(&mut world, reader);
+    assert!(replies.starts_with("*3000\r\n") && replies.ends_with(":2000\r\n"), "{replies:.200}");
+}

@@ -3,6 +3,8 @@
 
 /// ACL users.
 mod acl;
+/// Admission control.
+mod admission;
 /// Log lines for destructive commands.
 mod audit;
 /// Available databases.
@@ -33,6 +35,8 @@ mod debug_journey;
 mod delays;
 /// Counterexamples to earlier designs.
 mod design_regressions;
+/// Replicas that differ.
+mod divergence;
 /// JSON documents and Bloom filters.
 mod documents;
 /// Nodes that host only some shards.
@@ -42,6 +46,8 @@ mod events;
 mod failover;
 /// SIHAI GATHER and DEBUG DROP.
 mod gather;
+/// Nodes that run, but not well.
+mod grey_failures;
 /// Writes that are split over several log entries.
 mod jobs;
 mod large_writes;

@@ -30,6 +30,10 @@ pub(super) async fn probe(engine: Rc<Engine<Node>>, hint: String) {
             let found = identify(&address, engine.links()).await.filter(|found| found.node != NodeId::NONE);
             let Some(Identity { cluster, node }) = found else { continue };
             if cluster == me.cluster {
+                // Copies of a running cluster must be refused there before they find each other.
+                while engine.links().awaits_verdict() {
+                    sleep(INVITATION_INTERVAL).await;
+                }
                 engine.step(clock::now(), Input::Located(PeerAddress { node, address }));
             } else if engine.former_clusters().contains(&cluster) {
                 if !std::mem::replace(&mut has_warned, true) {

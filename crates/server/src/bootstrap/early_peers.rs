@@ -49,9 +49,15 @@ impl EarlyPeers {
                 let (nobody, secret) =
                     (Identity { cluster: 0, node: NodeId::NONE }, secret.bound_to(&stream));
                 let others = OtherClusters { may_claim: true, former: Vec::new() };
-                let peer =
-                    handshake::accept(&mut stream, &nobody, &secret, random::bytes(), &others, |_| false)
-                        .await;
+                let peer = handshake::accept(
+                    &mut stream,
+                    &nobody,
+                    &secret,
+                    random::bytes(),
+                    &others,
+                    handshake::accept_any,
+                )
+                .await;
                 if let InboundPeer::Claimant(claim) = peer.ok()? {
                     return Some(EarlyPeer::Claimant(claim));
                 }

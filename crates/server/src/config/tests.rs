@@ -256,7 +256,8 @@ async fn links(ours: &Secret, theirs: &Secret) -> bool {
         let (mut near, mut far) = tokio::io::duplex(1024);
         let dialing = handshake::dial(&mut near, &DialRequest::Joiner, ours, [1; 32]);
         if let (Ok(_), Ok(_)) = tokio::join!(dialing, async {
-            handshake::accept(&mut far, &member, theirs, [2; 32], &Default::default(), |_| false).await
+            handshake::accept(&mut far, &member, theirs, [2; 32], &Default::default(), handshake::accept_any)
+                .await
         }) {
             return true;
         }

@@ -1,6 +1,6 @@
 use super::{
-    Claim, DialRequest, HandshakeError, Identity, InboundPeer, OtherClusters, Secret, VERSION, accept, dial,
-    send_address,
+    Claim, DialRequest, HandshakeError, Identity, InboundPeer, OtherClusters, Secret, VERSION, Verdict,
+    accept, accept_any, dial, send_address,
 };
 use base::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
@@ -23,7 +23,10 @@ async fn handshake(
     let dialing = async move { dial(&mut dialer, &request, &secret, [1; 32]).await };
     let (us, known) = (node(7, 2), Secret::new(&b"open sesame"[..]));
     let accepting = async move {
-        accept(&mut acceptor, &us, &known, [2; 32], &Default::default(), |node| node == NodeId(3)).await
+        accept(&mut acceptor, &us, &known, [2; 32], &Default::default(), async |node, _| {
+            if node == NodeId(3) { Verdict::Removed } else { Verdict::Accepted }
+        })
+        .await
     };
     tokio::join!(dialing, accepting)
 }
@@ -107,7 +110,7 @@ async fn garbage_is_rejected_at_its_first_bytes() {
     let (mut dialer, mut acceptor) = duplex(1024);
     dialer.write_all(b"GET / HTTP/1.1\r\n").await.expect("there is room");
     let accepted =
-        accept(&mut acceptor, &node(7, 2), &Secret::none(), [2; 32], &Default::default(), |_| false).await;
+        accept(&mut acceptor, &node(7, 2), &Secret::none(), [2; 32], &Default::default(), accept_any).await;
     assert!(matches!(accepted, Err(HandshakeError::NotSihai)), "{accepted:?}");
 }
 
@@ -116,7 +119,7 @@ async fn a_version_mismatch_reports_the_local_version() {
     let (mut dialer, mut acceptor) = duplex(1024);
     dialer.write_all(b"SIHAI\xff\x00").await.expect("there is room");
     let accepted =
-        accept(&mut acceptor, &node(7, 2), &Secret::none(), [2; 32], &Default::default(), |_| false).await;
+        accept(&mut acceptor, &node(7, 2), &Secret::none(), [2; 32], &Default::default(), accept_any).await;
     assert!(matches!(accepted, Err(HandshakeError::Version(255))), "{accepted:?}");
     drop(acceptor);
     let mut text = Vec::new();
@@ -129,7 +132,7 @@ async fn a_version_mismatch_reports_the_local_version() {
 async fn a_silent_dialer_times_out() {
     let (_dialer, mut acceptor) = duplex(1024);
     let accepted =
-        accept(&mut acceptor, &node(7, 2), &Secret::none(), [2; 32], &Default::default(), |_| false).await;
+        accept(&mut acceptor, &node(7, 2), &Secret::none(), [2; 32], &Default::default(), accept_any).await;
     assert!(matches!(accepted, Err(HandshakeError::Timeout)), "{accepted:?}");
 }
 
@@ -150,7 +153,7 @@ async fn capture(request: DialRequest) -> String {
     let known = secret.clone();
     let dialing = async move { dial(&mut dialer, &request, &secret, [1; 32]).await };
     let accepting = async move {
-        accept(&mut acceptor, &node(cluster, 2), &known, [2; 32], &Default::default(), |_| false).await
+        accept(&mut acceptor, &node(cluster, 2), &known, [2; 32], &Default::default(), accept_any).await
     };
     let listening = async move {
         let mut captured = String::new();
@@ -192,7 +195,7 @@ async fn claim(secret: &str, address: Option<&str>) -> (HandshakeError, Result<I
     let others = OtherClusters { may_claim: true, former: Vec::new() };
     tokio::join!(
         dialing,
-        async move { accept(&mut acceptor, &us, &known, [2; 32], &others, |_| false).await }
+        async move { accept(&mut acceptor, &us, &known, [2; 32], &others, accept_any).await }
     )
 }
 

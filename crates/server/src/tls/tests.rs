@@ -204,7 +204,7 @@ async fn a_proof_of_the_secret_is_valid_on_its_own_connection_only() {
     let others = handshake::OtherClusters::default();
     let (_, accepted) = tokio::join!(
         handshake::dial(&mut near, &DialRequest::Joiner, &elsewhere, [1; 32]),
-        handshake::accept(&mut far, &me, &here, [2; 32], &others, |_| false)
+        handshake::accept(&mut far, &me, &here, [2; 32], &others, handshake::accept_any)
     );
     assert!(matches!(accepted, Err(HandshakeError::Secret)), "{accepted:?}");
 }

@@ -2,8 +2,8 @@
 
 use super::upload::UploadOp;
 use super::{
-    Args, BadBatch, Evaluation, Evicted, FetchKey, FetchLevel, Invocation, ListingCheck, Op, Receipt,
-    RequestId, Transaction, Watched, WriteSet,
+    Args, BadBatch, DigestRequest, Evaluation, Evicted, FetchKey, FetchLevel, Invocation, ListingCheck, Op,
+    Receipt, RequestId, Transaction, Watched, WriteSet,
 };
 use crate::state_machine::fences::FenceAction;
 use crate::state_machine::jobs::JobFences;
@@ -95,6 +95,12 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
         Op::RaiseRevisions(floor) => {
             to.push(23);
             put_varint(to, *floor);
+        }
+        Op::Digest(DigestRequest { asker, id, from: (database, from) }) => {
+            to.push(24);
+            for number in [asker.0.into(), *id, database.0, from.slot.number().into(), from.hash] {
+                put_varint(to, number);
+            }
         }
         Op::Settle(id) => {
             to.push(15);
@@ -264,12 +270,7 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
             }
             Ok(Op::Fetch(keys))
         }
-        11 => {
-            let database = DatabaseId(varint(rest)?);
-            let slot = u16::try_from(varint(rest)?).ok().and_then(Slot::new);
-            let from = ScanPosition { slot: slot.ok_or(BadBatch("a slot"))?, hash: varint(rest)? };
-            Ok(Op::Scan { database, from })
-        }
+        11 => key_cursor(rest).map(|(database, from)| Op::Scan { database, from }),
         12 => {
             let (database, number) = (DatabaseId(varint(rest)?), varint(rest)?);
             let action = FenceAction::from_code(byte(rest)?).ok_or(BadBatch("a fence action"))?;
@@ -295,8 +296,18 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
         21 => Ok(Op::Jobs(Box::new(JobFences::from_bytes(Bytes::copy_from_slice(slice(rest)?))?))),
         22 => Ok(Op::Accumulator(JobId(varint(rest)?))),
         23 => Ok(Op::RaiseRevisions(varint(rest)?)),
+        24 => {
+            let asker = base::NodeId(u32::try_from(varint(rest)?).map_err(|_| BadBatch("a node"))?);
+            Ok(Op::Digest(DigestRequest { asker, id: varint(rest)?, from: key_cursor(rest)? }))
+        }
         _ => Err(BadBatch("an operation's kind")),
     }
+}
+
+fn key_cursor(rest: &mut &[u8]) -> Result<keyspace::KeyCursor, BadBatch> {
+    let database = DatabaseId(varint(rest)?);
+    let slot = u16::try_from(varint(rest)?).ok().and_then(Slot::new);
+    Ok((database, ScanPosition { slot: slot.ok_or(BadBatch("a slot"))?, hash: varint(rest)? }))
 }
 
 /// The minimum encoded size of a command: kind, flags, id, database, argument count, and a one-letter name.

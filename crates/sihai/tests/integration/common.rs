@@ -15,6 +15,7 @@ pub mod tls;
 
 pub use ports::Ports;
 
+use flate2::read::GzDecoder;
 use resp::Frame;
 use rustix::process::{Pid, Signal, kill_process};
 use socket2::{Domain, Socket, Type};
@@ -473,5 +474,24 @@ pub fn format_reply(frame: &Frame) -> Vec<String> {
             elements.iter().enumerate().map(element).collect()
         }
         other => panic!("no page shows such a reply: {other:?}"),
+    }
+}
+
+/// Copies a directory, and decompresses the files whose names end in `.gz`.
+pub fn copy_directory(from: &Path, to: &Path) {
+    std::fs::create_dir(to).expect("it can be made");
+    for entry in std::fs::read_dir(from).expect("it is there") {
+        let from = entry.expect("it can be read").path();
+        let to = to.join(from.file_name().expect("it has a name"));
+        if from.is_dir() {
+            copy_directory(&from, &to);
+        } else if from.extension().is_some_and(|extension| extension == "gz") {
+            let (file, mut bytes) = (std::fs::File::open(from).expect("it can be read"), Vec::new());
+            GzDecoder::new(file).read_to_end(&mut bytes).expect("it is intact");
+            std::fs::write(to.with_extension(""), bytes).expect("it can be written");
+        } else {
+            // Not `std::fs::copy`, which would keep the permissions of a read-only checkout.
+            std::fs::write(to, std::fs::read(from).expect("it can be read")).expect("it can be written");
+        }
     }
 }

@@ -2,7 +2,9 @@
 //! rejected or survived with a helpful message, and no acknowledged write is lost.
 
 use crate::common::timing::Timing::{NoElections, SlowElections};
-use crate::common::{Client, Dir, Node, Ports, bulk, cluster, exclusive, ok, request, run, wait_for};
+use crate::common::{
+    Client, Dir, Node, Ports, bulk, cluster, copy_directory, exclusive, ok, request, run, wait_for,
+};
 use resp::Frame;
 
 #[test]
@@ -58,19 +60,11 @@ fn a_copied_data_directory_is_detected() {
     // Node 1 runs; its directory, copied while it was stopped, is started where node 2 was.
     nodes[0].kill();
     nodes[1].kill();
-    copy(&dir.at("0"), &dir.at("copy"));
+    copy_directory(dir.at("0").as_ref(), dir.at("copy").as_ref());
     nodes[0] = Node::start(nodes[0].ports, &["--dir", &dir.at("0")]);
     let double = Node::start(nodes[1].ports, &["--dir", &dir.at("copy")]);
     nodes[0].wait_log("it refuses: this is node 1, as you say you are: is a data directory used twice");
     double.wait_log("is a data directory used twice");
-}
-
-fn copy(from: &str, to: &str) {
-    std::fs::create_dir(to).expect("it can be made");
-    for file in std::fs::read_dir(from).expect("it is there").map(|file| file.expect("it can be read")) {
-        let to = std::path::Path::new(to).join(file.file_name());
-        std::fs::copy(file.path(), to).expect("it can be copied");
-    }
 }
 
 #[test]

@@ -8,6 +8,8 @@ mod buckets;
 mod capacity;
 /// Continuous backups, to a directory and to a bucket.
 mod continuous;
+/// Deleted and copied directories, and nodes that are starting or whose log nobody reads.
+mod grey_failures;
 /// Locations that are emptied, shared or mistyped, and their keys and retention.
 mod locations;
 /// Lost majorities and corrupt disks.

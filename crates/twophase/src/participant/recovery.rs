@@ -16,6 +16,9 @@ use crate::table::{TxnStatus, TxnTable};
 use alloc::collections::BTreeSet;
 use base::{GroupId, Outbox, Time};
 
+/// The number of participants that begin a recovery without delay.
+const FIRST_RECOVERERS: usize = 4;
+
 /// The recovery state of a prepared transaction.
 #[derive(Debug)]
 pub(super) struct PreparedTxn {
@@ -40,8 +43,12 @@ impl Participant {
         })
     }
 
-    pub(super) fn track_prepared(&mut self, now: Time, id: TxId) {
-        let next = now + self.config.query_after;
+    /// Schedules a transaction's recovery. Each participant asks all others, which in a wide transaction that
+    /// is merely slow would overload the cluster. So a few begin, and their number doubles with each round.
+    pub(super) fn track_prepared<U>(&mut self, now: Time, table: &TxnTable<U>, id: TxId) {
+        let rank = table.prepared(id).and_then(|all| all.iter().position(|group| group == self.config.group));
+        let rounds = (rank.unwrap_or(0) / FIRST_RECOVERERS + 1).ilog2();
+        let next = now + self.config.query_after + self.config.query_every * rounds;
         let txn = PreparedTxn {
             since: now,
             next,

@@ -37,12 +37,13 @@ impl Frontend<'_> {
 impl Inspector<'_> {
     /// Why clients of consistent databases should use another node.
     pub(super) fn not_serving(&self) -> Option<&'static str> {
-        self.starting_or_draining().or(self.raft.outage().map(|_| CUT_OFF))
+        self.starting_or_draining().or(self.raft.outage().map(|_| CUT_OFF)).or(self.env.refusal())
     }
 
     /// The same for available databases.
     pub(super) fn not_serving_available(&self) -> Option<&'static str> {
-        self.starting_or_draining().or_else(|| self.available_reasons().next())
+        let fault = self.env.refusal().filter(|_| self.env.has_disk_fault());
+        self.starting_or_draining().or(fault).or_else(|| self.available_reasons().next())
     }
 
     /// Why this node isn't ready, and the changes in progress that don't affect that.
@@ -81,7 +82,9 @@ impl Inspector<'_> {
         if meta.drained_incarnation(self.env.me()).is_some() && !self.raft.is_draining() {
             reasons.push("the catalog still counts this node as drained".into());
         }
-        if self.env.disk().lacks_space() {
+        let faults = self.env.faults_of(self.env.me()).iter().filter(|fault| fault.is_grave());
+        reasons.extend(faults.map(|fault| fault.describe(self.env.me())));
+        if self.env.disk().lacks_space() && !self.env.disk().is_directory_gone() {
             reasons.push(disk_warning(self.env.me()));
         }
         if self.env.isolated() {

@@ -92,6 +92,11 @@ fn nodes_are_removed_and_drained_unless_a_majority_depends_on_them() {
 #[test]
 fn of_two_drains_at_once_only_one_stops_its_node() {
     let mut cluster = Cluster::start(Dir::in_memory("drains"), 3);
+    wait_for("each knows that all serve", || {
+        let knows =
+            |node: &Node| Some(node.status()?["nodes"].as_array()?.iter().all(|it| it["serving"] == true));
+        cluster.nodes.iter().all(|node| knows(node) == Some(true)).then_some(())
+    });
     let mut clients = [1, 2].map(|at| cluster.nodes[at].client());
     clients.iter_mut().for_each(|client| client.send(b"SHUTDOWN SAFE\r\nPING\r\n").expect("it is open"));
     let refusals =

@@ -3,10 +3,10 @@
 use super::contents::{assert_same_lines, contents, database_contents};
 use super::data_directory::{
     ENGINES, PASSWORD, PHASES, assert_producers_are_remembered, assert_settings_and_users, authenticated,
-    copy_directory, engine_clients, job_state,
+    engine_clients, job_state,
 };
 use super::{Binary, Release, addr_with_password, succeed};
-use crate::common::{Dir, Ports, wait_for};
+use crate::common::{Dir, Ports, copy_directory, wait_for};
 use std::path::Path;
 
 #[test]

@@ -2,10 +2,8 @@
 
 use super::contents::{assert_same_lines, contents};
 use super::{Binary, Release, call, field, info_field, succeed, text, texts};
-use crate::common::{Client, Dir, Node, Ports, bulk, error_code, ok, wait_for};
-use flate2::read::GzDecoder;
+use crate::common::{Client, Dir, Node, Ports, bulk, copy_directory, error_code, ok, wait_for};
 use resp::Frame;
-use std::io::Read;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
@@ -199,23 +197,4 @@ pub fn authenticated(port: u16) -> Client {
 
 pub fn engine_clients(node: &Node) -> Vec<Client> {
     (node.ports.client..).take(ENGINES.into()).map(authenticated).collect()
-}
-
-/// Copies a directory, and decompresses the files whose names end in `.gz`.
-pub fn copy_directory(from: &Path, to: &Path) {
-    std::fs::create_dir(to).expect("it can be made");
-    for entry in std::fs::read_dir(from).expect("it is there") {
-        let from = entry.expect("it can be read").path();
-        let to = to.join(from.file_name().expect("it has a name"));
-        if from.is_dir() {
-            copy_directory(&from, &to);
-        } else if from.extension().is_some_and(|extension| extension == "gz") {
-            let (file, mut bytes) = (std::fs::File::open(from).expect("it can be read"), Vec::new());
-            GzDecoder::new(file).read_to_end(&mut bytes).expect("it is intact");
-            std::fs::write(to.with_extension(""), bytes).expect("it can be written");
-        } else {
-            // Not `fs::copy`, which would keep the permissions of a read-only checkout.
-            std::fs::write(to, std::fs::read(from).expect("it can be read")).expect("it can be written");
-        }
-    }
 }

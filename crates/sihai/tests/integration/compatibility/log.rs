@@ -3,9 +3,8 @@
 //! the commands and options that 0.1.0 lacks.
 
 use super::contents::{assert_same_lines, database_contents};
-use super::data_directory::copy_directory;
 use super::{Binary, Release, render};
-use crate::common::{Dir, Ports, error_code};
+use crate::common::{Dir, Ports, copy_directory, error_code};
 use base::{Entry, GroupId, Payload};
 use catalog::digest::fnv1a;
 use resp::Frame;

@@ -1,0 +1,71 @@
+//! The record of the last comparison of replicas. The catalog keeps it as a setting, whose format is in
+//! `docs/formats/meta.md`.
+
+use crate::Catalog;
+use crate::command::CatalogCommand;
+use crate::state::setting;
+use base::UnixMillis;
+
+/// The record has at most this many findings of each kind, of this many bytes.
+const FINDINGS_MAX: usize = 5;
+const FINDING_BYTES_MAX: usize = 380;
+
+/// A comparison of the replicas of all shards.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Comparison {
+    /// The newest request that had been made when it began.
+    pub request: u64,
+    /// When it ended; 0 while it runs.
+    pub finished_at: UnixMillis,
+    /// The shards and keys that it has been through.
+    pub shards: u64,
+    /// See `shards`.
+    pub keys: u64,
+    /// Sentences about replicas that differ. While it runs, they are those of the one before.
+    pub differences: Vec<String>,
+    /// Sentences about replicas that it has left out.
+    pub omissions: Vec<String>,
+}
+
+impl Catalog {
+    /// The running or the last comparison, if there was one.
+    pub fn comparison(&self) -> Option<Comparison> {
+        let mut lines = self.setting(setting::COMPARISON)?.lines();
+        let numbers: Option<Vec<u64>> = lines.next()?.split(' ').map(|number| number.parse().ok()).collect();
+        let [request, finished_ms, shards, keys, ..] = numbers?[..] else { return None };
+        let findings =
+            |mark| lines.clone().filter_map(|line| line.strip_prefix(mark)).map(String::from).collect();
+        let (differences, omissions) = (findings('!'), findings('?'));
+        Some(Comparison {
+            request,
+            finished_at: UnixMillis(finished_ms),
+            shards,
+            keys,
+            differences,
+            omissions,
+        })
+    }
+
+    /// The newest request for a comparison; 0 if there was none.
+    pub fn comparison_request(&self) -> u64 {
+        self.setting(setting::COMPARISON_REQUEST).and_then(|number| number.parse().ok()).unwrap_or(0)
+    }
+}
+
+impl Comparison {
+    /// Whether it has ended.
+    pub fn is_finished(&self) -> bool {
+        self.finished_at > UnixMillis(0)
+    }
+
+    /// The change that records it.
+    pub fn to_command(&self) -> CatalogCommand {
+        let mut value = format!("{} {} {} {}", self.request, self.finished_at.0, self.shards, self.keys);
+        for (mark, findings) in [('!', &self.differences), ('?', &self.omissions)] {
+            for finding in findings.iter().take(FINDINGS_MAX) {
+                value += &format!("\n{mark}{}", &finding[..finding.floor_char_boundary(FINDING_BYTES_MAX)]);
+            }
+        }
+        CatalogCommand::Set { key: setting::COMPARISON.into(), value }
+    }
+}

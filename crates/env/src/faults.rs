@@ -1,0 +1,168 @@
+//! The grey failures that a node finds in itself, and reports to the others in its heartbeats.
+
+use crate::environment::Env;
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{GroupId, NodeId};
+
+/// A fault of a running node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    /// A write to its disk doesn't return.
+    DiskStalled,
+    /// Its data directory was deleted.
+    DirectoryGone,
+    /// It gets too little CPU time.
+    Slow,
+    /// It hears nothing from this node, although others do.
+    Unheard(NodeId),
+    /// Its links keep it from using this shard.
+    Unreachable(GroupId),
+    /// A leader has contradicted its replica of this group, and perhaps of later ones.
+    Contradicted(GroupId),
+    /// This shard, which it leads, has a time far ahead of the clocks.
+    TimeAhead(GroupId),
+    /// A kind that a later release reports.
+    Other,
+}
+
+impl Fault {
+    /// The names of all kinds.
+    pub const NAMES: [&str; 7] = [
+        "disk_stalled",
+        "directory_gone",
+        "slow",
+        "broken_link",
+        "shard_unreachable",
+        "contradicted",
+        "shard_time_ahead",
+    ];
+
+    /// The name of its kind in metrics and JSON.
+    pub fn name(self) -> &'static str {
+        Self::NAMES.get(usize::from(self.tag().0) - 1).unwrap_or(&"other")
+    }
+
+    /// Why clients should use another node, if this fault is a reason.
+    pub fn refusal(self) -> Option<&'static str> {
+        match self {
+            Self::DiskStalled => Some("this node's disk doesn't answer"),
+            Self::DirectoryGone => Some("this node's data directory was deleted"),
+            Self::Unreachable(_) => Some("this node's links don't reach the leader of a shard"),
+            Self::Contradicted(GroupId::META) => Some("this node's catalog no longer follows its cluster's"),
+            Self::Slow | Self::Unheard(_) | Self::Contradicted(_) | Self::TimeAhead(_) | Self::Other => None,
+        }
+    }
+
+    /// Whether the node isn't ready with it.
+    pub fn is_grave(self) -> bool {
+        self.refusal().is_some() || matches!(self, Self::Contradicted(_))
+    }
+
+    /// Whether the node can't store anything.
+    pub fn is_of_disk(self) -> bool {
+        matches!(self, Self::DiskStalled | Self::DirectoryGone)
+    }
+
+    /// A sentence for the operator.
+    pub fn describe(self, node: NodeId) -> String {
+        match self {
+            Self::DiskStalled => format!(
+                "the disk of node {node} doesn't complete its writes, so that node stores nothing. Repair the disk, or \
+                 replace the node"
+            ),
+            Self::DirectoryGone => format!(
+                "the data directory of node {node} was deleted, so that node stores nothing. Unless other nodes have its \
+                 data, run 'sihai export' BEFORE it stops"
+            ),
+            Self::Slow => format!(
+                "node {node} was starved of CPU time, so it leaves leaderships to others for a while. Check its CPU \
+                 quota, and what else runs there"
+            ),
+            Self::Unheard(other) => format!(
+                "node {node} hears nothing from node {other}, although other nodes do. Check the network between them"
+            ),
+            Self::Unreachable(group) => {
+                format!(
+                    "node {node} can't use {group}: its link to the leader is broken, or works one way only"
+                )
+            }
+            Self::Contradicted(group) => format!(
+                "node {node} has committed entries of {group} that its leader lacks, so it may hold the ONLY copy of \
+                 acknowledged writes: were other nodes started from old copies? Such replicas take no further part. Stop \
+                 that node, and save its data with 'sihai export --dir'. Then move its directory aside, and start it empty"
+            ),
+            Self::TimeAhead(group) => format!(
+                "the time of {group} is far ahead of the clock of node {node}: the clocks were ahead, or are behind now. \
+                 Until they catch up, its keys and locks expire late, and a key with an earlier deadline isn't stored"
+            ),
+            Self::Other => format!("node {node} reports a fault that this release doesn't know: see its log"),
+        }
+    }
+
+    fn tag(self) -> (u8, u32) {
+        match self {
+            Self::DiskStalled => (1, 0),
+            Self::DirectoryGone => (2, 0),
+            Self::Slow => (3, 0),
+            Self::Unheard(node) => (4, node.0),
+            Self::Unreachable(group) => (5, group.0),
+            Self::Contradicted(group) => (6, group.0),
+            Self::TimeAhead(group) => (7, group.0),
+            Self::Other => (u8::MAX, 0),
+        }
+    }
+}
+
+impl Env {
+    /// The faults of a member, which may be this node, as far as it is in contact.
+    pub fn faults_of(&self, node: NodeId) -> &[Fault] {
+        match self.peers.get(&node) {
+            _ if node == self.me => &self.faults,
+            Some(peer) if peer.is_up() => peer.faults(),
+            _ => &[],
+        }
+    }
+
+    /// Whether a member should lead only if no other can.
+    pub fn is_slow(&self, node: NodeId) -> bool {
+        self.faults_of(node).contains(&Fault::Slow)
+    }
+
+    /// Why this node's faults send clients away, if they do.
+    pub fn refusal(&self) -> Option<&'static str> {
+        self.faults.iter().find_map(|fault| fault.refusal())
+    }
+
+    /// Whether this node can't store anything, for another cause than a full disk.
+    pub fn has_disk_fault(&self) -> bool {
+        self.faults.iter().any(|fault| fault.is_of_disk())
+    }
+
+    /// Replaces this node's faults, and returns the former ones.
+    pub fn replace_faults(&mut self, faults: Vec<Fault>) -> Vec<Fault> {
+        std::mem::replace(&mut self.faults, faults)
+    }
+}
+
+impl Encode for Fault {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        let (kind, subject) = self.tag();
+        to.u8(kind);
+        to.u32(subject);
+    }
+}
+
+impl Decode for Fault {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(match (from.u8()?, from.u32()?) {
+            (1, _) => Self::DiskStalled,
+            (2, _) => Self::DirectoryGone,
+            (3, _) => Self::Slow,
+            (4, node) => Self::Unheard(NodeId(node)),
+            (5, group) => Self::Unreachable(GroupId(group)),
+            (6, group) => Self::Contradicted(GroupId(group)),
+            (7, group) => Self::TimeAhead(GroupId(group)),
+            _ => Self::Other,
+        })
+    }
+}

@@ -1,0 +1,240 @@
+//! Admission control: a node executes no more commands at once than it can answer soon, and the others wait
+//! unparsed (`docs/decisions/0044-admission.md`).
+//!
+//! Each admitted command adds its cost to the load until it is answered. One that is answered at once, or
+//! that waits by design, counts until the end of the flush, which bounds the work of a flush.
+
+use super::{Client, Connections, QueuedReply};
+use crate::frontend::Frontend;
+use base::{Duration, Time};
+use command::{Flags, Scope, Spec, id};
+use env::api::{AdmissionLimits, ClientId};
+use env::request::ConnectionId;
+use env::stats::AdmissionStats;
+use limit::Limit;
+use std::collections::VecDeque;
+
+mod limit;
+
+/// A connection with at most this much input is in the lane for small requests.
+const SMALL_INPUT_BYTES: usize = 512;
+/// Each lane may fill one part in this many of the limit, whatever the other does.
+const RESERVED_SHARE: u64 = 4;
+/// The cost of a script or an EXEC, and the most of any command. A small command costs 1.
+const SCRIPT_COST: u64 = 8;
+const COST_MAX: u64 = 64;
+/// A connection that has had no reply for this long waits for something else than load, such as a lock.
+const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The load of a node, and the clients that wait.
+#[derive(Debug, Default)]
+pub(super) struct Admission {
+    limit: Limit,
+    /// For small requests, and for the others.
+    lanes: [Lane; 2],
+    /// The connection whose turn it is, while it is being resumed.
+    admitted: Option<ConnectionId>,
+    /// The time of the last flush, and the load that has counted since.
+    last_flush: (Time, u64),
+}
+
+#[derive(Debug, Default)]
+struct Lane {
+    load: u64,
+    /// The part of it that ends with this flush.
+    flush_load: u64,
+    waiting: VecDeque<(ClientId, Time)>,
+}
+
+/// A connection's part of the load.
+#[derive(Debug, Default)]
+pub(super) struct Share {
+    lane: usize,
+    cost: u64,
+    commands: u64,
+    changed_at: Time,
+    /// Whether the connection is in a lane's queue.
+    pub(super) is_waiting: bool,
+}
+
+/// The admitted part of a connection's input.
+#[derive(Debug, Default)]
+pub(super) struct Turn {
+    lane: usize,
+    cost_left: u64,
+}
+
+impl Admission {
+    pub(super) fn new(limits: AdmissionLimits) -> Self {
+        Self { limit: Limit::new(limits), ..Self::default() }
+    }
+
+    /// Gives back the cost of one of a client's commands.
+    #[inline]
+    pub(super) fn release(&mut self, client: &mut Client, now: Time) {
+        let share = &mut client.share;
+        if share.commands > 0 {
+            let cost = if share.cost == share.commands { 1 } else { share.cost / share.commands };
+            (share.cost, share.commands, share.changed_at) = (share.cost - cost, share.commands - 1, now);
+            self.lanes[share.lane].load -= cost;
+            self.limit.record_answer(cost);
+        }
+    }
+
+    /// Gives back a client's whole share.
+    pub(super) fn release_all(&mut self, client: &mut Client) {
+        client.share.commands = 0;
+        self.lanes[client.share.lane].load -= std::mem::take(&mut client.share.cost);
+    }
+
+    /// Ends the load that counts for one flush.
+    pub(super) fn end_flush(&mut self, now: Time) {
+        let mut cost = 0;
+        for lane in &mut self.lanes {
+            lane.load -= lane.flush_load;
+            cost += std::mem::take(&mut lane.flush_load);
+        }
+        // Only while clients wait does the next flush follow at once, and tell how long this one took.
+        let load = self.load() + if self.has_waiting() { cost } else { 0 };
+        let (flushed_at, former_load) = std::mem::replace(&mut self.last_flush, (now, load));
+        self.limit.record_load(former_load, now.since(flushed_at));
+        self.limit.record_answer(cost);
+        self.limit.adapt(now);
+    }
+
+    /// The lane whose first client can be admitted now.
+    pub(super) fn ready_lane(&self) -> Option<usize> {
+        (0..self.lanes.len()).find(|lane| !self.lanes[*lane].waiting.is_empty() && self.has_room(*lane))
+    }
+
+    fn has_waiting(&self) -> bool {
+        self.lanes.iter().any(|lane| !lane.waiting.is_empty())
+    }
+
+    #[inline]
+    fn load(&self) -> u64 {
+        self.lanes[0].load + self.lanes[1].load
+    }
+
+    #[inline]
+    fn has_room(&self, lane: usize) -> bool {
+        self.load() < self.limit.value()
+            || self.lanes[lane].load < self.limit.value().div_ceil(RESERVED_SHARE)
+    }
+}
+
+impl Connections {
+    /// Stops counting the commands that have waited too long to be delayed by load.
+    pub(crate) fn tick_admission(&mut self) {
+        if !self.admission.has_waiting() {
+            return;
+        }
+        for client in self.clients.iter_mut().flatten() {
+            if client.share.cost > 0 && self.now.since(client.share.changed_at) >= SHARE_TIMEOUT {
+                base::mark!("admission_share_expired");
+                self.admission.release_all(client);
+            }
+        }
+    }
+
+    /// The state of admission control.
+    pub(crate) fn admission_stats(&self, now: Time) -> AdmissionStats {
+        let Admission { lanes, limit, .. } = &self.admission;
+        let first = lanes.iter().filter_map(|lane| lane.waiting.front()).map(|(_, since)| *since).min();
+        AdmissionStats {
+            waiting: lanes.iter().map(|lane| lane.waiting.len() as u64).sum(),
+            wait_ms: first.map_or(0, |since| now.since(since).as_millis() as u64),
+            load: self.admission.load(),
+            limit: limit.value(),
+        }
+    }
+}
+
+impl Frontend<'_> {
+    /// Whether a command may be dispatched now. If not, its client is suspended until its turn.
+    /// `input_bytes` are those of the command and all behind it.
+    #[inline]
+    pub(super) fn admit(
+        &mut self,
+        connection: ConnectionId,
+        turn: &mut Turn,
+        args: &[&[u8]],
+        input_bytes: usize,
+    ) -> bool {
+        if turn.cost_left > 0 {
+            return true;
+        }
+        let (admission, lane) =
+            (&mut self.connections.admission, usize::from(input_bytes > SMALL_INPUT_BYTES));
+        let is_open = admission.lanes[lane].waiting.is_empty() && admission.has_room(lane);
+        if admission.admitted.take() == Some(connection) || is_open {
+            // A long pipeline stays one transaction on a node that has nothing else to do.
+            let factor = if admission.load() == 0 && !admission.has_waiting() { 4 } else { 1 };
+            *turn = Turn { lane, cost_left: admission.limit.value() * factor };
+            return true;
+        }
+        !command::resolve(args).is_ok_and(needs_admission) || self.await_admission(connection, lane)
+    }
+
+    #[cold]
+    fn await_admission(&mut self, connection: ConnectionId, lane: usize) -> bool {
+        let Connections { clients, admission, now, .. } = &mut *self.connections;
+        let Some(client) = clients[connection.index()].as_deref_mut() else { return false };
+        base::mark!("command_waits_for_admission");
+        client.suspend();
+        // With commands pending, it asks again when they are answered.
+        if client.pending() == 0 && !std::mem::replace(&mut client.share.is_waiting, true) {
+            admission.lanes[lane].waiting.push_back((client.id, *now));
+        }
+        false
+    }
+
+    /// Adds the command that was just dispatched to the load.
+    #[inline]
+    pub(super) fn charge(&mut self, connection: ConnectionId, turn: &mut Turn, args: &[&[u8]], bytes: usize) {
+        let Connections { clients, admission, now, .. } = &mut *self.connections;
+        let client = clients[connection.index()].as_deref_mut();
+        let Some(client) = client.filter(|client| needs_admission(client.current)) else { return };
+        let spec = client.current;
+        let base = if spec.scope == Scope::Script || spec.id == id::EXEC { SCRIPT_COST } else { 1 };
+        let cost = (base + args.len() as u64 / 4 + bytes as u64 / 1024).min(COST_MAX);
+        turn.cost_left = turn.cost_left.saturating_sub(cost);
+        let has_leader =
+            |group| self.raft.leader_state(group).is_none_or(|hint| hint.missing_since.is_none());
+        let holds_share = client.reply_state == super::ReplyState::Pending
+            && matches!(client.queue.back(), Some(QueuedReply::Pending { group, .. }) if group.is_none_or(has_leader))
+            && !(spec.flags.has(Flags::BLOCKING) && command::blocking::timeout_ms(spec, args).is_some());
+        if holds_share {
+            let share = &mut client.share;
+            if share.commands == 0 {
+                (share.lane, share.changed_at) = (turn.lane, *now);
+            }
+            (share.cost, share.commands) = (share.cost + cost, share.commands + 1);
+            admission.lanes[share.lane].load += cost;
+        } else {
+            let lane = &mut admission.lanes[turn.lane];
+            (lane.load, lane.flush_load) = (lane.load + cost, lane.flush_load + cost);
+        }
+    }
+
+    /// Resumes the waiting clients that there is room for, in the order of their arrival.
+    pub(super) fn admit_waiting_clients(&mut self) {
+        while let Some(lane) = self.connections.admission.ready_lane() {
+            let Some((id, _)) = self.connections.admission.lanes[lane].waiting.pop_front() else { return };
+            let Some(connection) = self.connections.find(id) else { continue };
+            let Some(client) = self.connections.get(connection) else { continue };
+            (client.share.is_waiting, client.arrived) = (false, self.env.now());
+            self.connections.admission.admitted = Some(connection);
+            self.resume_client(connection);
+            self.connections.admission.admitted = None;
+        }
+    }
+}
+
+/// Whether a command reads or changes data. The others are cheap, and some must get through an overload.
+#[inline]
+fn needs_admission(spec: &Spec) -> bool {
+    matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster)
+        || spec.id == id::EXEC
+        || spec.is_publish()
+}

@@ -1,0 +1,107 @@
+//! The load that a node admits, adapted so that admitted commands are answered within a target time.
+//!
+//! The mean latency is the mean load divided by the throughput (Little's law). Unlike the latencies of
+//! answered commands, that includes those which are stuck. Under overload it grows with the load, so the
+//! limit is scaled by the ratio of the target to it.
+
+use base::{Duration, Time};
+use env::api::AdmissionLimits;
+
+/// The target is this much more than twice the latency at rest.
+const QUEUEING_DELAY: Duration = Duration::from_millis(60);
+const TARGET_MAX: Duration = Duration::from_millis(800);
+/// The range of the interval between two changes.
+const INTERVAL_MIN: Duration = Duration::from_millis(50);
+const INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// The limit, and the measurements since it was last adapted.
+#[derive(Debug, Default)]
+pub(super) struct Limit {
+    range: AdmissionLimits,
+    value: u64,
+    /// What the network and the disks take without load.
+    rest_latency: Duration,
+    adapted_at: Time,
+    peak_load: u64,
+    answered_cost: u64,
+    /// The integral of the load over time, in microseconds.
+    load_us: u64,
+}
+
+impl Limit {
+    pub(super) fn new(range: AdmissionLimits) -> Self {
+        Self { range, value: range.idle, ..Self::default() }
+    }
+
+    #[inline]
+    pub(super) fn value(&self) -> u64 {
+        self.value
+    }
+
+    pub(super) fn record_load(&mut self, load: u64, duration: Duration) {
+        self.peak_load = self.peak_load.max(load);
+        self.load_us += load * duration.as_micros() as u64;
+    }
+
+    #[inline]
+    pub(super) fn record_answer(&mut self, cost: u64) {
+        self.answered_cost += cost;
+    }
+
+    /// Adapts the limit, if about as much has been answered as was in flight.
+    pub(super) fn adapt(&mut self, now: Time) {
+        let elapsed = now.since(self.adapted_at);
+        if elapsed < INTERVAL_MIN || (self.answered_cost < self.peak_load && elapsed < INTERVAL_MAX) {
+            return;
+        }
+        self.adapted_at = now;
+        let (peak, answered) = (std::mem::take(&mut self.peak_load), std::mem::take(&mut self.answered_cost));
+        let latency_us = (std::mem::take(&mut self.load_us) / answered.max(1)).max(1);
+        let (latency, AdmissionLimits { min, idle, max }) = (Duration::from_micros(latency_us), self.range);
+        let is_at_rest = (self.value <= min || peak <= min) && latency < TARGET_MAX;
+        if answered > 0 && (is_at_rest || latency < self.rest_latency) {
+            self.rest_latency = latency;
+        }
+        let target = (QUEUEING_DELAY + self.rest_latency * 2).min(TARGET_MAX);
+        let wanted = match peak < self.value / 2 {
+            // The next commands may cost more than the last.
+            true => idle.max(peak * 2),
+            // The constant lets the gateways of one cluster converge to equal limits.
+            false => self.value * target.as_micros() as u64 / latency_us + min / 4,
+        };
+        self.value = wanted.clamp(self.value / 2, self.value * 2).clamp(min, max);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The latency in milliseconds and the rate after a minute of unlimited demand, on a node with this
+    /// capacity and this latency at rest.
+    fn settle(per_second: u64, rest_ms: u64) -> (u64, u64) {
+        let (mut limit, mut now) = (Limit::new(AdmissionLimits::default()), Time::ZERO);
+        let latency_ms = |load: u64| rest_ms.max(load * 1000 / per_second);
+        while now < Time::ZERO + Duration::from_secs(60) {
+            let latency = Duration::from_millis(latency_ms(limit.value));
+            limit.record_load(limit.value, latency);
+            limit.record_answer(limit.value);
+            now = now + latency;
+            limit.adapt(now);
+        }
+        (latency_ms(limit.value), limit.value * 1000 / latency_ms(limit.value))
+    }
+
+    #[test]
+    fn the_limit_is_what_the_node_finishes_in_the_target_time() {
+        for per_second in [5000, 100_000] {
+            let (latency_ms, rate) = settle(per_second, 1);
+            assert!((60..70).contains(&latency_ms) && rate >= per_second, "{latency_ms} {rate}");
+        }
+    }
+
+    #[test]
+    fn a_slow_network_is_no_overload() {
+        assert!(settle(10_000, 300).1 >= 10_000);
+    }
+}

@@ -1,0 +1,106 @@
+//! Digests by which replicas are compared. They cover keys, values, deadlines and revisions, so equal states
+//! have equal digests whatever their history, including snapshots.
+//!
+//! Invariant: no release changes them, because replicas of different releases are compared.
+
+use crate::keyspace::Keyspace;
+use crate::position::Position;
+use crate::record::Record;
+use crate::table::Table;
+use crate::types::{Collection, digest_bytes};
+use base::DatabaseId;
+use base::database::ScanPosition;
+use bytes::Bytes;
+use siphasher::sip::SipHasher13;
+use std::hash::Hasher;
+
+/// A page ends after this many keys, or this many bytes of keys and values. A collection's element counts as
+/// `ELEMENT_BYTES`.
+const PAGE_KEYS: usize = 2048;
+const PAGE_BYTES: usize = 2 << 20;
+const ELEMENT_BYTES: usize = 64;
+/// How much of a key's name a page has.
+const NAME_BYTES: usize = 64;
+
+/// A place in the order of all keys of a shard.
+pub type KeyCursor = (DatabaseId, ScanPosition);
+
+/// The digest of one key.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeyDigest {
+    /// Its place.
+    pub at: KeyCursor,
+    /// The beginning of its name.
+    pub name: Bytes,
+    /// The digest of the whole name, and of all that is stored under it.
+    pub digest: u64,
+}
+
+/// The digests of consecutive keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DigestPage {
+    /// In order.
+    pub keys: Vec<KeyDigest>,
+    /// Where the next page begins, unless this is the last.
+    pub next: Option<KeyCursor>,
+}
+
+impl Keyspace {
+    /// A hash of the whole state. Reads all data.
+    pub fn digest(&self) -> u64 {
+        let mut hasher = SipHasher13::new_with_keys(0, 0);
+        for store in self.stores.iter().filter(|store| store.table.len() > 0) {
+            hasher.write(&store.id.0.to_le_bytes());
+            hasher.write(&store.table.len().to_le_bytes());
+            store.table.iter().for_each(|entry| digest_record(&mut hasher, &store.table, &entry.record));
+        }
+        hasher.finish()
+    }
+
+    /// The digests of some keys from `from` on, expired or not.
+    pub fn digest_page(&self, from: KeyCursor) -> DigestPage {
+        let (mut keys, mut bytes) = (Vec::<KeyDigest>::new(), 0);
+        for store in self.stores.iter().filter(|store| store.id >= from.0) {
+            let mut next = Some(if store.id == from.0 { Position::of_scan(from.1) } else { Position::FIRST });
+            while let Some(entries @ [.., last]) = next.map(|position| store.table.slice_from(position)) {
+                for entry in entries {
+                    let (at, record) = ((store.id, entry.position.to_scan()), &entry.record);
+                    // Keys that share a position stay together, because a cursor can't point between them.
+                    let is_full = keys.len() >= PAGE_KEYS || bytes >= PAGE_BYTES;
+                    if is_full && keys.last().is_some_and(|last| last.at != at) {
+                        return DigestPage { keys, next: Some(at) };
+                    }
+                    let mut hasher = SipHasher13::new_with_keys(0, 0);
+                    digest_record(&mut hasher, &store.table, record);
+                    let elements = |collection: &Collection| collection.contents().count() * ELEMENT_BYTES;
+                    bytes += record.key().len()
+                        + store.table.collection(record).map_or(record.value().len(), elements);
+                    let name = Bytes::copy_from_slice(&record.key()[..record.key().len().min(NAME_BYTES)]);
+                    keys.push(KeyDigest { at, name, digest: hasher.finish() });
+                }
+                next = last.position.next();
+            }
+        }
+        DigestPage { keys, next: None }
+    }
+}
+
+fn digest_record(hasher: &mut SipHasher13, table: &Table, record: &Record) {
+    let deadline = record.expires_at().map_or([0; 9], |at| {
+        let mut marked = [1; 9];
+        marked[1..].copy_from_slice(&at.0.to_le_bytes());
+        marked
+    });
+    hasher.write(record.kind().name().as_bytes());
+    hasher.write(&deadline);
+    hasher.write(&record.revision().to_le_bytes());
+    digest_bytes(hasher, record.key());
+    match table.collection(record) {
+        Some(collection) => {
+            hasher.write(&(collection.contents().count() as u64).to_le_bytes());
+            collection.contents().digest(hasher);
+        }
+        None => digest_bytes(hasher, record.value()),
+    }
+    hasher.write(record.annotation());
+}

@@ -1,0 +1,73 @@
+//! Finds this node's grey failures: those after which it still runs, and still has a majority.
+//!
+//! A suspicion becomes a fault once it has lasted, so that an election or a reconnect raises no alarm.
+
+use crate::groups::MultiRaft;
+use base::{Duration, GroupId, Time};
+use env::Env;
+use env::api::Level;
+use env::clock::GROSS_SKEW_MS;
+use env::faults::Fault;
+use starvation::Starvation;
+use std::collections::BTreeMap;
+
+mod starvation;
+
+/// A disk is stalled once it has completed no write for this long.
+const DISK_STALL: Duration = Duration::from_secs(5);
+/// How long a suspicion of a link or a disk must last.
+const CONFIRMATION: Duration = Duration::from_secs(3);
+
+/// What the detection remembers.
+#[derive(Debug, Default)]
+pub(crate) struct FaultDetector {
+    suspected_since: BTreeMap<Fault, Time>,
+    pub(crate) starvation: Starvation,
+}
+
+impl MultiRaft {
+    /// Updates this node's faults, and logs the changes.
+    pub(crate) fn detect_faults(&mut self, env: &mut Env) {
+        let (now, me) = (env.now(), env.me());
+        let since = |fault: Fault| (fault, self.detector.suspected_since.get(&fault).copied().unwrap_or(now));
+        self.detector.suspected_since = self.suspicions(env).map(since).collect();
+        let confirmed =
+            self.detector.suspected_since.iter().filter(|(_, at)| now.since(**at) >= CONFIRMATION);
+        let is_gone = env.disk().is_directory_gone() || env.system_stats().is_directory_gone;
+        let faults: Vec<Fault> = (is_gone.then_some(Fault::DirectoryGone).into_iter())
+            .chain(self.detector.starvation.is_slow(now).then_some(Fault::Slow))
+            .chain(self.quarantined.first().map(|group| Fault::Contradicted(*group)))
+            .chain(confirmed.map(|(fault, _)| *fault))
+            .collect();
+        if faults == env.faults_of(me) {
+            return;
+        }
+        let former = env.replace_faults(faults.clone());
+        for fault in faults.iter().filter(|fault| !former.contains(fault)) {
+            env.log(if fault.is_grave() { Level::Error } else { Level::Warn }, fault.describe(me));
+        }
+        for fault in former.iter().filter(|fault| !faults.contains(fault)) {
+            env.log(Level::Info, format!("the fault '{}' has ended", fault.name()));
+        }
+        self.request_heartbeat(env);
+    }
+
+    fn suspicions(&self, env: &Env) -> impl Iterator<Item = Fault> {
+        let is_stalled = env.disk().stalled_for(env.now()) >= DISK_STALL;
+        let unheard = env.partitioned().iter().filter(|node| !env.is_in_contact(**node));
+        let is_unusable = |shard: &&GroupId| {
+            self.leader_of(env, **shard).is_none_or(|leader| env.partitioned().contains(&leader))
+        };
+        let has_broken_link = !env.partitioned().is_empty() && self.outage().is_none();
+        let unusable = has_broken_link.then(|| self.view.shards.iter().find(is_unusable)).flatten();
+        let horizon = env.agreed_wall().plus(GROSS_SKEW_MS);
+        let ahead = self.replicas().find(|replica| {
+            let is_shard = !replica.group.is_meta() && !replica.id().is_local();
+            is_shard && replica.is_serving() && !env.clock_skewed() && replica.machine.time() > horizon
+        });
+        (is_stalled.then_some(Fault::DiskStalled).into_iter())
+            .chain(unheard.map(|node| Fault::Unheard(*node)))
+            .chain(ahead.map(|replica| Fault::TimeAhead(replica.group)))
+            .chain(unusable.map(|shard| Fault::Unreachable(*shard)))
+    }
+}

@@ -1,0 +1,123 @@
+//! A replica that a leader contradicts keeps its data, and a comparison finds those that differ unnoticed.
+
+use crate::common::{World, config};
+use base::{Duration, NodeId};
+use node::Config;
+use status::comparison::ComparisonStatus;
+
+/// Three nodes with enough keys for several pages in a shard, and with this value under one of them.
+fn filled(value: &str) -> World {
+    let mut world = World::cluster(3);
+    let client = world.connect(1);
+    let pairs: String = (0..5000).map(|n| format!(" {{a}}key{n} {n}")).collect();
+    assert_eq!(world.call(client, &format!("MSET{pairs}")), "+OK\r\n");
+    assert_eq!(world.call(client, &format!("SET {{a}}key77 {value}")), "+OK\r\n");
+    world.run_for(Duration::from_secs(4));
+    world
+}
+
+fn compare(world: &mut World) -> ComparisonStatus {
+    let client = world.connect(1);
+    let request: u64 = world.call(client, "SIHAI VERIFY")[1..].trim().parse().expect("it is a number");
+    let result = |world: &World| {
+        world.status(1).comparison.filter(|it| it.request == request && it.finished_ms.is_some())
+    };
+    for _ in 0..600 {
+        if let Some(result) = result(world) {
+            return result;
+        }
+        assert!(world.call(client, "INCR {a}count").starts_with(':'));
+        world.run_for(Duration::from_millis(50));
+    }
+    panic!("the comparison doesn't end");
+}
+
+#[test]
+fn a_comparison_passes_beside_writes_and_names_an_absent_node() {
+    let mut world = filled("x");
+    let result = compare(&mut world);
+    assert!(
+        result.differences.is_empty() && result.omissions.is_empty() && result.keys >= 5000,
+        "{result:?}"
+    );
+    world.kill(3);
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(compare(&mut world).omissions, ["node 3 didn't answer, first for shard 1"]);
+}
+
+#[test]
+fn a_comparison_names_the_nodes_and_the_key_that_differ() {
+    // The two histories have the same terms and indexes, so Raft sees no difference.
+    let (mut world, mut other) = (filled("x"), filled("y"));
+    world.kill(3);
+    other.kill(3);
+    world.member(3).disk = other.member(3).disk.duplicate("other");
+    world.restart(3);
+    world.until_ready();
+    let expected = format!(
+        "the replicas of {} DIFFER: node 1 and 2 against node 3, first at '{{a}}key77' in database 0",
+        world.shard_of("a").0
+    );
+    assert_eq!(compare(&mut world).differences, [expected.as_str()]);
+    assert_eq!(world.status(1).warnings, [expected.as_str()]);
+
+    // Without the node that differs, the finding stays.
+    world.kill(3);
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(compare(&mut world).differences, [expected]);
+}
+
+#[test]
+fn a_comparison_runs_unasked() {
+    let mut world = World::with(Config { shards: 1, ..config() });
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "SET key value"), "+OK\r\n");
+    world.run_for(Duration::from_secs(601));
+    assert_eq!(world.status(1).comparison.map(|it| (it.keys, it.finished_ms.is_some())), Some((1, true)));
+}
+
+#[test]
+fn a_contradicted_replica_keeps_its_data_and_takes_no_further_part() {
+    let mut world = World::cluster(3);
+    world.run_for(Duration::from_secs(4));
+    let write = |world: &mut World, node: u32, prefix: &str| {
+        let client = world.connect(node);
+        (0..40).for_each(|n| assert_eq!(world.call(client, &format!("SET {prefix}{n} v")), "+OK\r\n"));
+    };
+    let old_copy = world.member(2).disk.duplicate("old");
+    world.kill(3);
+    world.run_for(Duration::from_secs(3));
+    write(&mut world, 1, "acknowledged");
+    write(&mut world, 1, "more");
+    [1, 2].into_iter().for_each(|node| world.kill(node));
+    world.member(2).disk = old_copy;
+    // Their terms must pass node 1's.
+    for _ in 0..3 {
+        [2, 3].into_iter().for_each(|node| world.restart(node));
+        world.run_for(Duration::from_millis(1500));
+        [2, 3].into_iter().for_each(|node| world.kill(node));
+    }
+    [2, 3].into_iter().for_each(|node| world.restart(node));
+    world.run_for(Duration::from_secs(2));
+    (0..3).for_each(|_| write(&mut world, 2, "later"));
+    // Their idle logs are compacted meanwhile.
+    world.run_for(Duration::from_secs(10));
+    for _ in 0..2 {
+        world.restart(1);
+        world.run_for(Duration::from_secs(30));
+        let own = world.status(1);
+        assert!(
+            !own.ready && own.groups.iter().skip(1).all(|group| group.local.is_none()),
+            "{:?}",
+            own.groups
+        );
+        let faults = world.status(2).node(NodeId(1)).expect("a member").faults.clone();
+        assert_eq!(faults.iter().map(|fault| fault.name()).collect::<Vec<_>>(), ["contradicted"]);
+        write(&mut world, 1, "forwarded");
+        world.kill(1);
+    }
+    let disk = &world.member(1).disk;
+    let has_write =
+        |name: &String| disk.content(name).is_some_and(|it| it.windows(14).any(|at| at == b"acknowledged39"));
+    assert!(disk.names().iter().any(has_write));
+}

@@ -1,0 +1,72 @@
+//! `sihai verify`: has the cluster compare the replicas of all shards, and follows that to its result.
+
+use crate::Exit;
+use crate::cli::NodeArgs;
+use crate::gateways::Gateways;
+use crate::progress::Progress;
+use crate::query;
+use client::connection::{Connection, Credentials};
+use client::human::{self, printable};
+use client::retry::{Failure, retry};
+use resp::Frame;
+use status::json::Report;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the comparison may go without progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+const ADVICE: &str = "The majority may be the wrong side. Stop each node in turn, and save its data with 'sihai export \
+                      --dir'. Then move the wrong node's directory aside, start it empty, and verify again";
+
+/// Runs the comparison. An exception is that it has left out replicas.
+pub(crate) fn run(node: &NodeArgs) -> Result<Exit, String> {
+    let credentials = node.credentials()?;
+    let mut connection = Connection::to_node(&node.addr, &credentials, REPLY_TIMEOUT)?;
+    let gateways = Gateways::of_cluster(&node.addr, &credentials);
+    let Frame::Integer(request) = query::call_on(&mut connection, &node.addr, &[b"SIHAI", b"VERIFY"])? else {
+        return Err(format!("{} sent an unexpected reply", node.addr));
+    };
+    let (mut progress, mut last, mut changed_at) = (Progress::new(0, None), None, Instant::now());
+    let (comparison, report) = loop {
+        let mut report = fetch(&gateways, &credentials)?;
+        let comparison =
+            report.comparison.take().filter(|it| it.request >= request as u64).unwrap_or_default();
+        if comparison.finished_ms.is_some() {
+            break (comparison, report);
+        }
+        let (shards, keys) = (comparison.shards, human::keys(comparison.keys));
+        progress.show_waiting(&format!("compared {shards} of {} shards, {keys}", report.shards));
+        if last.replace(comparison.clone()) != Some(comparison) {
+            changed_at = Instant::now();
+        } else if changed_at.elapsed() > STALL_TIMEOUT {
+            progress.end();
+            return Err("the comparison makes no progress: see 'sihai status'".into());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    };
+    progress.end();
+    comparison.omissions.iter().for_each(|omission| eprintln!("NOT compared: {}", printable(omission)));
+    comparison.differences.iter().for_each(|difference| println!("{}", printable(difference)));
+    let keys = human::keys(comparison.keys);
+    match (comparison.differences.is_empty(), comparison.omissions.is_empty()) {
+        (false, _) => return Err(format!("replicas differ. {ADVICE}")),
+        _ if report.copies_wanted == 1 => {
+            println!("Each shard has one replica, so there is nothing to compare.")
+        }
+        (true, true) => println!("All replicas of {} shards are equal: {keys}.", report.shards),
+        (true, false) => println!("The replicas that have answered are equal: {keys}."),
+    }
+    Ok(Exit::complete_if(comparison.omissions.is_empty()))
+}
+
+/// The report of any node that answers.
+fn fetch(gateways: &Gateways, credentials: &Credentials) -> Result<Report, String> {
+    retry(|_| {
+        let address = gateways.current();
+        query::fetch_report(address, credentials)
+            .map_err(Failure::Transient)
+            .inspect_err(|_| gateways.pass_over(address))
+    })
+}

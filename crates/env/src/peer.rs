@@ -142,7 +142,7 @@ impl Peer {
     }
 
     /// Records whether its last heartbeat has named `me` among the members that it hears.
-    pub fn record_hearing(&mut self, now: Time, me: NodeId) {
+    pub fn record_reception(&mut self, now: Time, me: NodeId) {
         // One that hears nobody is cut off, and no other leader would serve it better.
         let is_deaf = !self.active_peers.is_empty() && !self.active_peers.contains(&me);
         self.deaf_since = is_deaf.then(|| self.deaf_since.unwrap_or(now));
@@ -375,12 +375,12 @@ impl Env {
     pub fn is_better_connected(&self, node: NodeId) -> bool {
         let mut others =
             self.active_peers().chain(self.partitioned.iter().copied()).filter(|other| *other != node);
-        let hears_it = |other: NodeId| {
-            let heard = &self.peers[&other].active_peers;
-            other == node || heard.is_empty() || heard.contains(&node)
+        let receives_from_it = |other: NodeId| {
+            let senders = &self.peers[&other].active_peers;
+            other == node || senders.is_empty() || senders.contains(&node)
         };
         self.peers.get(&node).is_some_and(|peer| others.all(|other| peer.active_peers.contains(&other)))
-            && self.active_peers().all(hears_it)
+            && self.active_peers().all(receives_from_it)
     }
 
     /// Updates `partitioned`: members that an active peer reaches, but that have been silent here, or haven't

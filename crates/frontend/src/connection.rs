@@ -382,7 +382,7 @@ impl Connections {
 
     /// True if a client may be able to resume parsing.
     pub(crate) fn has_resumable(&self) -> bool {
-        !self.resumable.is_empty() || self.admission.ready_lane().is_some()
+        !self.resumable.is_empty() || self.admission.ready_class().is_some()
     }
 
     /// Schedules a suspended client to resume parsing.

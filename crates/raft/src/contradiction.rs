@@ -20,8 +20,8 @@ impl Raft {
         self.become_follower(now, self.term, None);
     }
 
-    /// As leader: a follower has an entry of `term` at `index`. If this log had begun a later term by then and
-    /// is compacted, a snapshot will replace the follower's. First it gets the chance to notice a contradiction.
+    /// As leader: a follower has an entry of `term` at `index`. If this log had begun a later term by then,
+    /// and is compacted, a snapshot will replace the follower's. This lets it notice a contradiction first.
     pub(crate) fn show_compacted_conflict(&mut self, to: ReplicaId, index: Index, term: Term) {
         let start =
             self.log.compacted_start_after(term).filter(|(start, _)| term > Term(0) && *start <= index);

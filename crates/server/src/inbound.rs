@@ -141,8 +141,8 @@ impl PeerAcceptor {
             return Verdict::Removed;
         }
         loop {
-            let heard = self.links.incoming.borrow().get(&node).cloned();
-            let Some(other) = heard.filter(|heard| heard.process != process) else {
+            let current = self.links.incoming.borrow().get(&node).cloned();
+            let Some(other) = current.filter(|it| it.process != process) else {
                 return Verdict::Accepted;
             };
             if other.keeps_answering().await {

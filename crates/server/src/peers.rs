@@ -51,7 +51,7 @@ const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// An older process never exits because another has its id.
-const NEWCOMER_AGE: Duration = Duration::from_secs(30);
+const STARTUP_PERIOD: Duration = Duration::from_secs(30);
 
 /// All links of a node.
 pub struct Links {
@@ -456,7 +456,7 @@ impl Dialer {
                     }
                 }
                 Err(HandshakeError::Duplicate(why))
-                    if !was_up && clock::now().since(self.process.1) < NEWCOMER_AGE =>
+                    if !was_up && clock::now().since(self.process.1) < STARTUP_PERIOD =>
                 {
                     return sink.stop(format!(
                         "{why}: this directory is a copy of a running node's. To move that node, stop it first. To make \

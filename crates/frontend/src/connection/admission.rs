@@ -16,9 +16,9 @@ use std::collections::VecDeque;
 
 mod limit;
 
-/// A connection with at most this much input is in the lane for small requests.
+/// A connection with at most this much input is in the class of small requests.
 const SMALL_INPUT_BYTES: usize = 512;
-/// Each lane may fill one part in this many of the limit, whatever the other does.
+/// Each class may fill one part in this many of the limit, whatever the other does.
 const RESERVED_SHARE: u64 = 4;
 /// The cost of a script or an EXEC, and the most of any command. A small command costs 1.
 const SCRIPT_COST: u64 = 8;
@@ -31,7 +31,7 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct Admission {
     limit: Limit,
     /// For small requests, and for the others.
-    lanes: [Lane; 2],
+    classes: [Class; 2],
     /// The connection whose turn it is, while it is being resumed.
     admitted: Option<ConnectionId>,
     /// The time of the last flush, and the load that has counted since.
@@ -39,7 +39,7 @@ pub(super) struct Admission {
 }
 
 #[derive(Debug, Default)]
-struct Lane {
+struct Class {
     load: u64,
     /// The part of it that ends with this flush.
     flush_load: u64,
@@ -49,18 +49,18 @@ struct Lane {
 /// A connection's part of the load.
 #[derive(Debug, Default)]
 pub(super) struct Share {
-    lane: usize,
+    class: usize,
     cost: u64,
     commands: u64,
     changed_at: Time,
-    /// Whether the connection is in a lane's queue.
+    /// Whether the connection is in the queue of its class.
     pub(super) is_waiting: bool,
 }
 
 /// The admitted part of a connection's input.
 #[derive(Debug, Default)]
 pub(super) struct Turn {
-    lane: usize,
+    class: usize,
     cost_left: u64,
 }
 
@@ -76,7 +76,7 @@ impl Admission {
         if share.commands > 0 {
             let cost = if share.cost == share.commands { 1 } else { share.cost / share.commands };
             (share.cost, share.commands, share.changed_at) = (share.cost - cost, share.commands - 1, now);
-            self.lanes[share.lane].load -= cost;
+            self.classes[share.class].load -= cost;
             self.limit.record_answer(cost);
         }
     }
@@ -84,15 +84,15 @@ impl Admission {
     /// Gives back a client's whole share.
     pub(super) fn release_all(&mut self, client: &mut Client) {
         client.share.commands = 0;
-        self.lanes[client.share.lane].load -= std::mem::take(&mut client.share.cost);
+        self.classes[client.share.class].load -= std::mem::take(&mut client.share.cost);
     }
 
     /// Ends the load that counts for one flush.
     pub(super) fn end_flush(&mut self, now: Time) {
         let mut cost = 0;
-        for lane in &mut self.lanes {
-            lane.load -= lane.flush_load;
-            cost += std::mem::take(&mut lane.flush_load);
+        for class in &mut self.classes {
+            class.load -= class.flush_load;
+            cost += std::mem::take(&mut class.flush_load);
         }
         // Only while clients wait does the next flush follow at once, and tell how long this one took.
         let load = self.load() + if self.has_waiting() { cost } else { 0 };
@@ -102,24 +102,25 @@ impl Admission {
         self.limit.adapt(now);
     }
 
-    /// The lane whose first client can be admitted now.
-    pub(super) fn ready_lane(&self) -> Option<usize> {
-        (0..self.lanes.len()).find(|lane| !self.lanes[*lane].waiting.is_empty() && self.has_room(*lane))
+    /// The class whose first client can be admitted now.
+    pub(super) fn ready_class(&self) -> Option<usize> {
+        (0..self.classes.len())
+            .find(|class| !self.classes[*class].waiting.is_empty() && self.has_room(*class))
     }
 
     fn has_waiting(&self) -> bool {
-        self.lanes.iter().any(|lane| !lane.waiting.is_empty())
+        self.classes.iter().any(|class| !class.waiting.is_empty())
     }
 
     #[inline]
     fn load(&self) -> u64 {
-        self.lanes[0].load + self.lanes[1].load
+        self.classes[0].load + self.classes[1].load
     }
 
     #[inline]
-    fn has_room(&self, lane: usize) -> bool {
+    fn has_room(&self, class: usize) -> bool {
         self.load() < self.limit.value()
-            || self.lanes[lane].load < self.limit.value().div_ceil(RESERVED_SHARE)
+            || self.classes[class].load < self.limit.value().div_ceil(RESERVED_SHARE)
     }
 }
 
@@ -139,10 +140,10 @@ impl Connections {
 
     /// The state of admission control.
     pub(crate) fn admission_stats(&self, now: Time) -> AdmissionStats {
-        let Admission { lanes, limit, .. } = &self.admission;
-        let first = lanes.iter().filter_map(|lane| lane.waiting.front()).map(|(_, since)| *since).min();
+        let Admission { classes, limit, .. } = &self.admission;
+        let first = classes.iter().filter_map(|class| class.waiting.front()).map(|(_, since)| *since).min();
         AdmissionStats {
-            waiting: lanes.iter().map(|lane| lane.waiting.len() as u64).sum(),
+            waiting: classes.iter().map(|class| class.waiting.len() as u64).sum(),
             wait_ms: first.map_or(0, |since| now.since(since).as_millis() as u64),
             load: self.admission.load(),
             limit: limit.value(),
@@ -164,27 +165,27 @@ impl Frontend<'_> {
         if turn.cost_left > 0 {
             return true;
         }
-        let (admission, lane) =
+        let (admission, class) =
             (&mut self.connections.admission, usize::from(input_bytes > SMALL_INPUT_BYTES));
-        let is_open = admission.lanes[lane].waiting.is_empty() && admission.has_room(lane);
+        let is_open = admission.classes[class].waiting.is_empty() && admission.has_room(class);
         if admission.admitted.take() == Some(connection) || is_open {
             // A long pipeline stays one transaction on a node that has nothing else to do.
             let factor = if admission.load() == 0 && !admission.has_waiting() { 4 } else { 1 };
-            *turn = Turn { lane, cost_left: admission.limit.value() * factor };
+            *turn = Turn { class, cost_left: admission.limit.value() * factor };
             return true;
         }
-        !command::resolve(args).is_ok_and(needs_admission) || self.await_admission(connection, lane)
+        !command::resolve(args).is_ok_and(needs_admission) || self.await_admission(connection, class)
     }
 
     #[cold]
-    fn await_admission(&mut self, connection: ConnectionId, lane: usize) -> bool {
+    fn await_admission(&mut self, connection: ConnectionId, class: usize) -> bool {
         let Connections { clients, admission, now, .. } = &mut *self.connections;
         let Some(client) = clients[connection.index()].as_deref_mut() else { return false };
         base::mark!("command_waits_for_admission");
         client.suspend();
         // With commands pending, it asks again when they are answered.
         if client.pending() == 0 && !std::mem::replace(&mut client.share.is_waiting, true) {
-            admission.lanes[lane].waiting.push_back((client.id, *now));
+            admission.classes[class].waiting.push_back((client.id, *now));
         }
         false
     }
@@ -207,20 +208,20 @@ impl Frontend<'_> {
         if holds_share {
             let share = &mut client.share;
             if share.commands == 0 {
-                (share.lane, share.changed_at) = (turn.lane, *now);
+                (share.class, share.changed_at) = (turn.class, *now);
             }
             (share.cost, share.commands) = (share.cost + cost, share.commands + 1);
-            admission.lanes[share.lane].load += cost;
+            admission.classes[share.class].load += cost;
         } else {
-            let lane = &mut admission.lanes[turn.lane];
-            (lane.load, lane.flush_load) = (lane.load + cost, lane.flush_load + cost);
+            let class = &mut admission.classes[turn.class];
+            (class.load, class.flush_load) = (class.load + cost, class.flush_load + cost);
         }
     }
 
     /// Resumes the waiting clients that there is room for, in the order of their arrival.
     pub(super) fn admit_waiting_clients(&mut self) {
-        while let Some(lane) = self.connections.admission.ready_lane() {
-            let Some((id, _)) = self.connections.admission.lanes[lane].waiting.pop_front() else { return };
+        while let Some(class) = self.connections.admission.ready_class() {
+            let Some((id, _)) = self.connections.admission.classes[class].waiting.pop_front() else { return };
             let Some(connection) = self.connections.find(id) else { continue };
             let Some(client) = self.connections.get(connection) else { continue };
             (client.share.is_waiting, client.arrived) = (false, self.env.now());

@@ -85,7 +85,7 @@ impl MultiRaft {
         let (now, me) = (env.now(), env.me());
         if let Some(peer) = env.peers_mut().get_mut(&from) {
             peer.record_heartbeat(now, version, can_lead, removed, active_peers);
-            peer.record_hearing(now, me);
+            peer.record_reception(now, me);
         }
         self.handle_clock_sample(env, from, wall_ms);
         for lead in leads {

@@ -1,8 +1,8 @@
 //! Compares the replicas of all shards: daily, and when an operator asks.
 //!
-//! The meta group's leader goes through the shards page by page. For each page it logs a request in the shard,
-//! so all replicas answer as of the same entry, while writes go on. After a change of that leader, the
-//! comparison starts again.
+//! The meta group's leader goes through the shards page by page. For each page it logs a request in the
+//! shard, so all replicas answer as of the same entry, while writes go on. After a change of that leader,
+//! the comparison starts again.
 
 use crate::Node;
 use base::{Duration, GroupId, NodeId, Time};

@@ -65,9 +65,7 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
         Op::Fetch(keys) => encode_fetch(to, keys),
         Op::Scan { database, from } => {
             to.push(11);
-            for number in [database.0, from.slot.number().into(), from.hash] {
-                put_varint(to, number);
-            }
+            put_key_cursor(to, (*database, *from));
         }
         Op::Fence { database, number, action } => {
             to.push(12);
@@ -98,9 +96,8 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
         }
         Op::Digest(DigestRequest { asker, id, from: (database, from) }) => {
             to.push(24);
-            for number in [asker.0.into(), *id, database.0, from.slot.number().into(), from.hash] {
-                put_varint(to, number);
-            }
+            [asker.0.into(), *id].into_iter().for_each(|number| put_varint(to, number));
+            put_key_cursor(to, (*database, *from));
         }
         Op::Settle(id) => {
             to.push(15);
@@ -301,6 +298,12 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
             Ok(Op::Digest(DigestRequest { asker, id: varint(rest)?, from: key_cursor(rest)? }))
         }
         _ => Err(BadBatch("an operation's kind")),
+    }
+}
+
+fn put_key_cursor(to: &mut Vec<u8>, (database, from): keyspace::KeyCursor) {
+    for number in [database.0, from.slot.number().into(), from.hash] {
+        put_varint(to, number);
     }
 }
 

@@ -4,7 +4,7 @@
 
 use base::NodeId;
 use libfuzzer_sys::fuzz_target;
-use server::handshake::{DialRequest, Identity, Secret, accept, dial};
+use server::handshake::{DialRequest, Identity, Secret, accept, accept_any, dial};
 use tokio::io::{join, sink};
 
 fuzz_target!(|input: (bool, &[u8])| {
@@ -14,7 +14,7 @@ fuzz_target!(|input: (bool, &[u8])| {
     let secret = if without_secret { Secret::none() } else { Secret::new(&b"nobody guesses this"[..]) };
     let me = Identity { cluster: 7, node: NodeId(1) };
     runtime.block_on(async {
-        let accepted = accept(&mut join(stream, sink()), &me, &secret, [1; 32], &Default::default(), |_| false).await;
+        let accepted = accept(&mut join(stream, sink()), &me, &secret, [1; 32], &Default::default(), accept_any).await;
         assert!(!accepted.expect_err("nobody knows the secret").to_string().is_empty());
         let member = |link_silent| DialRequest::Member { me: me.clone(), to: NodeId(2), link_silent };
         for request in [DialRequest::Joiner, member(false), member(true)] {

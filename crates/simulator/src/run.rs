@@ -129,11 +129,6 @@ pub fn settings(seed: u64) -> Settings {
             10 => 0,
             _ => Config::default().inline_work_bytes_max,
         },
-        // Small, so that commands wait for admission.
-        admission: match seed % 7 {
-            5 => AdmissionLimits { min: 2, idle: 4, max: 8 },
-            _ => AdmissionLimits::default(),
-        },
         lease_reads: rng.chance(5, 6),
         pipeline_order: match rng.chance(1, 5) {
             true if seed.is_multiple_of(2) => PipelineOrder::Strict,
@@ -170,6 +165,10 @@ pub fn settings(seed: u64) -> Settings {
 /// Like [`settings`], and also varies how the cluster is deployed. Scenarios choose that themselves.
 pub fn deployment(seed: u64) -> Settings {
     let (mut settings, mut rng) = (settings(seed), Rng::new(seed ^ 0x0de9_107e));
+    // Commands then wait for admission without a bound, which the checkers allow only where links are lossy.
+    if settings.lossy && seed.is_multiple_of(2) {
+        settings.config.admission = AdmissionLimits { min: 2, idle: 4, max: 8 };
+    }
     // Short enough for most faults to outlast it.
     settings.config.seeds.dead_node_timeout_ms = rng.chance(1, 3).then(|| rng.between(1_000, 2_500));
     if !settings.engines.is_empty() {

@@ -34,9 +34,9 @@ def pairs(flat: list[Any]) -> dict[Any, Any]:
 class Client:
     """Strings in replies are bytes, or with `text` they are decoded."""
 
-    def __init__(self, port: int, *, text: bool = False, timeout_s: float = DEADLINE_S) -> None:
+    def __init__(self, port: int, *, text: bool = False, timeout_s: float = DEADLINE_S, host: str = HOST) -> None:
         self.port, self._text = port, text
-        self.socket = socket.create_connection((HOST, port), timeout_s)
+        self.socket = socket.create_connection((host, port), timeout_s)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._input = self.socket.makefile("rb")
 

@@ -174,6 +174,13 @@ pub enum CatalogCommand {
     },
     /// A later incarnation of a drained node serves.
     EndDrain(SessionId),
+    /// Makes a voter its group's preferred leader.
+    PreferLeader {
+        /// The group.
+        group: GroupId,
+        /// The voter's node.
+        node: NodeId,
+    },
 }
 
 /// A change to one setting.
@@ -258,6 +265,7 @@ impl CatalogCommand {
             CatalogCommand::Backup(_) => 27,
             CatalogCommand::BeginDrain { .. } => 28,
             CatalogCommand::EndDrain(_) => 29,
+            CatalogCommand::PreferLeader { .. } => 30,
         }
     }
 }
@@ -340,6 +348,9 @@ impl Encode for CatalogCommand {
                 to.list(down.iter());
             }
             CatalogCommand::EndDrain(returned) => encode_session(to, *returned),
+            CatalogCommand::PreferLeader { group, node } => {
+                [group.0, node.0].into_iter().for_each(|id| to.u32(id))
+            }
         }
     }
 }
@@ -400,6 +411,7 @@ impl Decode for CatalogCommand {
             27 => CatalogCommand::Backup(BackupChange::decode(from)?),
             28 => CatalogCommand::BeginDrain { asker: decode_session(from)?, down: from.list()? },
             29 => CatalogCommand::EndDrain(decode_session(from)?),
+            30 => CatalogCommand::PreferLeader { group: GroupId(from.u32()?), node: NodeId(from.u32()?) },
             _ => return Err(DecodeError::Invalid("a catalog command's kind")),
         })
     }

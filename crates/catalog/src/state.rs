@@ -44,6 +44,9 @@ pub const CLUSTER_VERSION: u32 = FAULTS_VERSION;
 /// From this cluster version on, nodes report their faults, and leaders announce long reads.
 pub const FAULTS_VERSION: u32 = 18;
 
+/// From this cluster version on, a shard's time can step back.
+pub const TIME_STEP_VERSION: u32 = 18;
+
 /// From this cluster version on, replicas are compared.
 pub const COMPARISON_VERSION: u32 = 18;
 

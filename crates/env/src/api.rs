@@ -53,6 +53,8 @@ pub enum LongOperationKind {
     Read(Waiter),
     /// The first operation of the entry with this index.
     Write(Index),
+    /// The digests that a node has asked for, under this id.
+    Digests(NodeId, u64),
 }
 
 /// An event that the driver feeds to a node.

@@ -38,7 +38,44 @@ impl ClockAgreement {
     }
 }
 
+/// A wall clock that moves by more than this has been set.
+const SET_MS_MIN: u64 = 1_000;
+
+/// Forward jumps that are this close count as one.
+const JUMPS_APART_MS: u64 = 24 * 3_600_000;
+
+/// The last span of wall time that this node's clock hasn't run through: before the node's start, or in a
+/// forward jump.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClockGap {
+    /// `None` for the node's start.
+    from: Option<UnixMillis>,
+    to: UnixMillis,
+}
+
+impl ClockGap {
+    pub(crate) fn before(start: UnixMillis) -> Self {
+        Self { from: None, to: start }
+    }
+
+    pub(crate) fn handle_reading(&mut self, expected: UnixMillis, read: UnixMillis) {
+        if expected.until(read) > SET_MS_MIN {
+            let earlier = self.from.filter(|_| self.to.until(expected) < JUMPS_APART_MS);
+            *self = Self { from: earlier.or(Some(expected)), to: read };
+        } else if read.until(expected) > SET_MS_MIN {
+            *self = Self { from: self.from.filter(|from| *from < read), to: self.to.min(read) };
+        }
+    }
+}
+
 impl Env {
+    /// How much of the wall time since `time` this node's clock hasn't run through. Before the first time of
+    /// a group, which is 0, only a jump counts.
+    pub fn skipped_since(&self, time: UnixMillis) -> u64 {
+        let from = self.clock_gap.from.unwrap_or_default().max(time);
+        if from == UnixMillis(0) { 0 } else { from.until(self.clock_gap.to) }
+    }
+
     /// The wall time corrected by the majority of known clocks.
     pub fn agreed_wall(&self) -> UnixMillis {
         UnixMillis(self.wall().0.saturating_add_signed(self.clock_agreement.correction_ms))

@@ -78,6 +78,8 @@ pub struct Env {
     pub(crate) counters: Counters,
     /// The driver's latest measurements of the process and its machine.
     pub(crate) system_stats: SystemStats,
+    /// The last jump of the wall clock.
+    pub(crate) clock_gap: crate::clock::ClockGap,
     /// Whether this node's clock differs too much from the others'.
     pub(crate) clock_skewed: bool,
     /// The majority's time, for the local group.
@@ -118,6 +120,7 @@ impl Env {
 
             counters: Counters::default(),
             system_stats: SystemStats::default(),
+            clock_gap: crate::clock::ClockGap::before(wall),
             clock_skewed: false,
             clock_agreement: ClockAgreement::default(),
             isolated: false,

@@ -88,12 +88,12 @@ impl Fault {
             }
             Self::Contradicted(group) => format!(
                 "node {node} has committed entries of {group} that its leader lacks, so it may hold the ONLY copy of \
-                 acknowledged writes: were other nodes started from old copies? Such replicas take no further part. Stop \
-                 that node, and save its data with 'sihai export --dir'. Then move its directory aside, and start it empty"
+                 acknowledged writes: were other nodes started from old copies? Such replicas take no further part. \
+                 'sihai rebuild' sets its files aside for an export, and copies the others' replica"
             ),
             Self::TimeAhead(group) => format!(
-                "the time of {group} is far ahead of the clock of node {node}: the clocks were ahead, or are behind now. \
-                 Until they catch up, its keys and locks expire late, and a key with an earlier deadline isn't stored"
+                "the time of {group} is far ahead of the clock of node {node}, so it takes no new TTL. If the clocks had \
+                 jumped ahead, it steps back after 10 s. Otherwise they may be behind: set them"
             ),
             Self::Other => format!("node {node} reports a fault that this release doesn't know: see its log"),
         }

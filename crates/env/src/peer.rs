@@ -390,6 +390,10 @@ impl Env {
         if self.just_resumed() {
             return;
         }
+        #[cfg(feature = "bugs")]
+        if self.config().bugs.overlooks_one_way_links {
+            return;
+        }
         let is_long = |since: Time| self.now.since(since) > self.silence_timeout() * 3 / 2;
         let is_deaf = |peer: &Peer| self.is_active(peer) && peer.deaf_since.is_some_and(is_long);
         let lost = self.peers.iter().filter(|(_, peer)| is_long(peer.last_received) || is_deaf(peer));

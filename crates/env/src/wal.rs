@@ -52,6 +52,8 @@ pub enum DiskRead {
     Export(u64),
     /// A group's leader needs old entries, starting at this index.
     Entries(GroupId, Index),
+    /// A client has the files set aside, before this group's replica is rebuilt.
+    SetAside(GroupId, ReplyTicket),
 }
 
 impl Env {
@@ -92,6 +94,14 @@ impl Env {
         let token = self.disk_token();
         self.disk_reads.insert(token, DiskRead::Entries(group, first));
         self.effects.push(Effect::Disk(DiskRequest::ReadEntries { token, group, first, through, bytes_max }));
+    }
+
+    /// Keeps a copy of this node's files, for a client that has the replica of `group` rebuilt.
+    pub fn set_files_aside(&mut self, group: GroupId, ticket: ReplyTicket) {
+        self.flush_disk();
+        let (token, directory) = (self.disk_token(), format!("set-aside-{}-{}", group.0, self.wall().0));
+        self.disk_reads.insert(token, DiskRead::SetAside(group, ticket));
+        self.effects.push(Effect::Disk(DiskRequest::SetAside { token, directory }));
     }
 
     /// Takes the waiter of a completed write.

@@ -5,7 +5,7 @@
 //! group's leader, and waits until it has applied that index.
 
 use crate::frontend::Frontend;
-use base::{DatabaseIndex, GroupId, Index};
+use base::{DatabaseIndex, GroupId, Index, Time};
 use bytes::Bytes;
 use catalog::Catalog;
 use command::{Scope, Spec, id};
@@ -16,6 +16,9 @@ use script::Sha;
 use shard::errors::RequestError;
 use shard::op::Op;
 use std::collections::BTreeMap;
+
+const CATALOG_LAGS: &str =
+    "TRYAGAIN not executed: this node's catalog lags behind its cluster's; use another node";
 
 /// The clients whose command waits for a catalog read barrier.
 #[derive(Debug, Default)]
@@ -35,8 +38,10 @@ impl CatalogSyncs {
 enum CatalogSync {
     /// Asking the meta group's leader for its index.
     Querying,
-    /// Waiting until the local catalog has applied this index.
-    Applying(Index),
+    /// Waiting until the local catalog has applied this index, at most until this time.
+    Applying(Index, Time),
+    /// The local catalog doesn't advance, as on a stalled disk.
+    TimedOut,
     /// The catalog is current: the client's command is parsed again and answered.
     Done,
 }
@@ -49,14 +54,14 @@ impl Frontend<'_> {
     }
 
     /// True if a command names a job, or an unknown script or database, and must wait for a catalog read
-    /// barrier. It is then parsed again.
+    /// barrier. It is then parsed again. An error is the command's reply.
     pub(crate) fn must_sync_catalog(
         &mut self,
         connection: ConnectionId,
         spec: &'static Spec,
         args: &[&[u8]],
-    ) -> bool {
-        let Some(client) = self.connections.get(connection) else { return false };
+    ) -> Result<bool, &'static str> {
+        let Some(client) = self.connections.get(connection) else { return Ok(false) };
         let id = client.id;
         let knows = if spec.id == id::SELECT {
             self.knows_database(args[1])
@@ -74,23 +79,25 @@ impl Frontend<'_> {
         if knows {
             // A finished barrier must not be reused: the next unknown name may be newer.
             self.state.catalog_syncs.forget(id);
-            return false;
+            return Ok(false);
         }
-        match self.state.catalog_syncs.clients.get(&id) {
-            Some(CatalogSync::Done) => {
+        match self.state.catalog_syncs.clients.get(&id).copied() {
+            Some(ended @ (CatalogSync::Done | CatalogSync::TimedOut)) => {
                 self.state.catalog_syncs.forget(id);
-                return false;
+                // A name that isn't known is an error anyway, but an old state of a job would pass for true.
+                let is_stale = ended == CatalogSync::TimedOut && spec.container() == id::JOB;
+                return if is_stale { Err(CATALOG_LAGS) } else { Ok(false) };
             }
             Some(_) => {}
             // DEBUG JOURNEY has already begun its reply, so the command can't be parsed again.
-            None if self.env.tracer().has(TraceKey::Client(id)) => return false,
+            None if self.env.tracer().has(TraceKey::Client(id)) => return Ok(false),
             None => {
                 base::mark!("catalog_sync_started");
                 self.start_catalog_sync(id);
             }
         }
         self.connections.suspend(connection);
-        true
+        Ok(true)
     }
 
     fn knows_database(&self, arg: &[u8]) -> bool {
@@ -116,18 +123,21 @@ impl Frontend<'_> {
     pub fn handle_catalog_index(&mut self, client: ClientId, reply: Result<Bytes, RequestError>) {
         let Some(sync) = self.state.catalog_syncs.clients.get_mut(&client) else { return };
         let index = reply.ok().and_then(|reply| reply[..].try_into().ok()).map(u64::from_le_bytes);
-        *sync = CatalogSync::Applying(Index(index.unwrap_or_default()));
+        let until = self.env.now() + self.env.config().request_timeout / 2;
+        *sync = CatalogSync::Applying(Index(index.unwrap_or_default()), until);
     }
 
     /// Resumes the clients whose barrier the local catalog has reached.
     pub(crate) fn finish_catalog_syncs(&mut self) {
         let known = self.raft.replica(GroupId::META).map_or(Index::ZERO, |meta| meta.machine().applied());
         for (client, sync) in &mut self.state.catalog_syncs.clients {
-            if matches!(sync, CatalogSync::Applying(index) if *index <= known) {
-                *sync = CatalogSync::Done;
-                if let Some(connection) = self.connections.find(*client) {
-                    self.connections.resume(connection);
-                }
+            *sync = match *sync {
+                CatalogSync::Applying(index, _) if index <= known => CatalogSync::Done,
+                CatalogSync::Applying(_, until) if until <= self.env.now() => CatalogSync::TimedOut,
+                _ => continue,
+            };
+            if let Some(connection) = self.connections.find(*client) {
+                self.connections.resume(connection);
             }
         }
     }

@@ -29,6 +29,7 @@ mod hotkeys;
 mod latency;
 pub(crate) mod pubsub;
 mod replconf;
+mod replicas;
 mod scripting;
 mod server;
 mod sihai;

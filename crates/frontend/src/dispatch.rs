@@ -154,9 +154,17 @@ impl Frontend<'_> {
             return true;
         }
         let may_need_sync = matches!(spec.group, Group::Scripting | Group::Transactions | Group::Connection);
-        if may_need_sync && self.must_sync_catalog(connection, spec, args) {
-            self.env.counters_mut().commands -= 1;
-            return false;
+        match if may_need_sync { self.must_sync_catalog(connection, spec, args) } else { Ok(false) } {
+            Ok(false) => {}
+            Ok(true) => {
+                self.env.counters_mut().commands -= 1;
+                return false;
+            }
+            Err(error) => {
+                self.reply_error(connection, error);
+                self.record_rejected(connection, spec);
+                return true;
+            }
         }
         if !self.state.monitors.is_empty() {
             self.feed_monitors(connection, spec, args);

@@ -57,31 +57,42 @@ impl Keyspace {
         hasher.finish()
     }
 
-    /// The digests of some keys from `from` on, expired or not.
-    pub fn digest_page(&self, from: KeyCursor) -> DigestPage {
-        let (mut keys, mut bytes) = (Vec::<KeyDigest>::new(), 0);
+    /// A fork with some keys from `from` on, expired or not, and the place at which the next page begins.
+    pub fn fork_page(&self, from: KeyCursor) -> (Self, Option<KeyCursor>) {
+        let (mut keys, mut bytes, mut last_at) = (Vec::new(), 0, None);
         for store in self.stores.iter().filter(|store| store.id >= from.0) {
             let mut next = Some(if store.id == from.0 { Position::of_scan(from.1) } else { Position::FIRST });
             while let Some(entries @ [.., last]) = next.map(|position| store.table.slice_from(position)) {
                 for entry in entries {
-                    let (at, record) = ((store.id, entry.position.to_scan()), &entry.record);
+                    let (at, record) = (Some((store.id, entry.position.to_scan())), &entry.record);
                     // Keys that share a position stay together, because a cursor can't point between them.
-                    let is_full = keys.len() >= PAGE_KEYS || bytes >= PAGE_BYTES;
-                    if is_full && keys.last().is_some_and(|last| last.at != at) {
-                        return DigestPage { keys, next: Some(at) };
+                    if std::mem::replace(&mut last_at, at) != at
+                        && (keys.len() >= PAGE_KEYS || bytes >= PAGE_BYTES)
+                    {
+                        return (self.fork(keys, self.revision()), at);
                     }
-                    let mut hasher = SipHasher13::new_with_keys(0, 0);
-                    digest_record(&mut hasher, &store.table, record);
                     let elements = |collection: &Collection| collection.contents().count() * ELEMENT_BYTES;
                     bytes += record.key().len()
                         + store.table.collection(record).map_or(record.value().len(), elements);
-                    let name = Bytes::copy_from_slice(&record.key()[..record.key().len().min(NAME_BYTES)]);
-                    keys.push(KeyDigest { at, name, digest: hasher.finish() });
+                    keys.push((store.id, record.key()));
                 }
                 next = last.position.next();
             }
         }
-        DigestPage { keys, next: None }
+        (self.fork(keys, self.revision()), None)
+    }
+
+    /// The digest of each key, in order. Reads all data.
+    pub fn key_digests(&self) -> Vec<KeyDigest> {
+        let entries =
+            self.stores.iter().flat_map(|store| store.table.iter().map(move |entry| (store, entry)));
+        let digests = entries.map(|(store, entry)| {
+            let (key, mut hasher) = (entry.record.key(), SipHasher13::new_with_keys(0, 0));
+            digest_record(&mut hasher, &store.table, &entry.record);
+            let name = Bytes::copy_from_slice(&key[..key.len().min(NAME_BYTES)]);
+            KeyDigest { at: (store.id, entry.position.to_scan()), name, digest: hasher.finish() }
+        });
+        digests.collect()
     }
 }
 

@@ -19,6 +19,8 @@ const DISK_FULL: &str = "the disk is full but for its reserve; nothing acknowled
 pub enum DiskEvent {
     /// All writes before this client's WAITAOF are synced.
     Synced(ReplyTicket),
+    /// The files were set aside, in this place, for a client that has this group's replica rebuilt.
+    SetAside(GroupId, ReplyTicket, Result<String, String>),
     /// A snapshot chunk was read for an export.
     ExportChunk {
         /// The export.
@@ -107,6 +109,10 @@ impl MultiRaft {
                 }
                 None
             }
+            DiskCompletion::SetAside { token, path } => match io.env.disk_reads_mut().remove(&token) {
+                Some(DiskRead::SetAside(group, ticket)) => Some(DiskEvent::SetAside(group, ticket, path)),
+                _ => None,
+            },
             DiskCompletion::Failed { token, failure } => self.handle_disk_failure(io, token, failure),
         }
     }
@@ -133,7 +139,7 @@ impl MultiRaft {
                     replica.step(&mut self.shared.context(io), RaftInput::EntriesLoaded { first, entries });
                 }
             }
-            Some(DiskRead::FindChunks(_)) | None => {}
+            Some(DiskRead::FindChunks(_) | DiskRead::SetAside(..)) | None => {}
         }
         None
     }

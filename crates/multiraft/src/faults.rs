@@ -6,7 +6,6 @@ use crate::groups::MultiRaft;
 use base::{Duration, GroupId, Time};
 use env::Env;
 use env::api::Level;
-use env::clock::GROSS_SKEW_MS;
 use env::faults::Fault;
 use starvation::Starvation;
 use std::collections::BTreeMap;
@@ -54,17 +53,15 @@ impl MultiRaft {
 
     fn suspicions(&self, env: &Env) -> impl Iterator<Item = Fault> {
         let is_stalled = env.disk().stalled_for(env.now()) >= DISK_STALL;
+        #[cfg(feature = "bugs")]
+        let is_stalled = is_stalled && !env.config().bugs.overlooks_disk_stall;
         let unheard = env.partitioned().iter().filter(|node| !env.is_in_contact(**node));
         let is_unusable = |shard: &&GroupId| {
             self.leader_of(env, **shard).is_none_or(|leader| env.partitioned().contains(&leader))
         };
         let has_broken_link = !env.partitioned().is_empty() && self.outage().is_none();
         let unusable = has_broken_link.then(|| self.view.shards.iter().find(is_unusable)).flatten();
-        let horizon = env.agreed_wall().plus(GROSS_SKEW_MS);
-        let ahead = self.replicas().find(|replica| {
-            let is_shard = !replica.group.is_meta() && !replica.id().is_local();
-            is_shard && replica.is_serving() && !env.clock_skewed() && replica.machine.time() > horizon
-        });
+        let ahead = self.replicas().find(|replica| replica.is_time_ahead(env));
         (is_stalled.then_some(Fault::DiskStalled).into_iter())
             .chain(unheard.map(|node| Fault::Unheard(*node)))
             .chain(ahead.map(|replica| Fault::TimeAhead(replica.group)))

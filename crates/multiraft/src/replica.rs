@@ -7,9 +7,9 @@
 //! session waits for that write.
 //!
 //! A write passes `admission` and `locks`, joins the batch here, and is executed in `apply`. `read` serves
-//! reads, `participant` cross-shard transactions, and `wait_queue` and `wakeup` blocking commands. `expiry`
-//! and `membership` make the leader's own proposals, `upload` checks large writes, and `long_operations`
-//! moves slow ones off the engine's thread. `pause` and `backlog` serve backups.
+//! reads, `participant` cross-shard transactions, and `wait_queue` and `wakeup` blocking commands. `time`,
+//! `expiry` and `membership` make the leader's own proposals, `upload` checks large writes, and
+//! `long_operations` moves slow ones off the engine's thread. `pause` and `backlog` serve backups.
 
 use crate::forward::receiver::SessionState;
 use crate::observers::slow_ops::record_slow_batch;
@@ -49,6 +49,7 @@ mod membership;
 mod participant;
 mod pause;
 mod read;
+mod time;
 mod upload;
 pub(crate) mod validation;
 mod wait_queue;
@@ -86,6 +87,7 @@ pub struct Replica {
     serving_term: Term,
     /// The latest shard time that this leader has exposed to a read or proposed.
     last_time: UnixMillis,
+    step_back: time::StepBack,
     batch: BatchWriter,
     batch_waiters: Vec<Waiter>,
     batch_reads: Vec<PlacedRead>,
@@ -155,6 +157,7 @@ impl Replica {
             machine,
             serving_term: Term(0),
             last_time: UnixMillis(0),
+            step_back: time::StepBack::default(),
             batch: BatchWriter::default(),
             batch_waiters: Vec::new(),
             batch_reads: Vec::new(),
@@ -293,32 +296,11 @@ impl Replica {
         }
     }
 
-    /// The time for operations executed now. A skewed clock doesn't advance a shard's time: that would
-    /// permanently hide keys that haven't expired.
-    fn time(&self, env: &Env) -> UnixMillis {
-        if env.clock_skewed() && !self.id().is_local() {
-            self.last_time
-        } else {
-            env.agreed_wall().max(self.last_time)
-        }
-    }
-
-    /// Sets the local group's time back to `now`, after it had run ahead.
-    pub(crate) fn rewind(&mut self, cx: &mut Context, now: UnixMillis) {
-        self.last_time = now;
-        self.write(cx, Waiter::None, &Op::Crdt(&CrdtOp::RewindClock(now).to_bytes()));
-    }
-
     /// Commits a repair in the local group. The operation must be the first of its entry, so that it can be
     /// applied incrementally.
     pub(crate) fn commit_repair(&mut self, cx: &mut Context) {
         self.propose(cx);
         self.write(cx, Waiter::None, &Op::Crdt(&CrdtOp::CommitRepair.to_bytes()));
-    }
-
-    /// Whether a rewind of the time is proposed but not yet applied.
-    pub fn is_rewinding(&self) -> bool {
-        self.id().is_local() && self.machine.time() > self.last_time
     }
 
     fn propose(&mut self, cx: &mut Context) {
@@ -327,6 +309,7 @@ impl Replica {
         }
         let time = self.time(cx.env);
         self.last_time = time;
+        self.record_time_jump(cx.env, time);
         let batch = Bytes::from(self.batch.finish(time, cx.env.rng().next_u64()));
         let waiters = std::mem::take(&mut self.batch_waiters);
         let reads = std::mem::take(&mut self.batch_reads);

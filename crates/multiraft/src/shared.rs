@@ -71,6 +71,8 @@ pub(crate) struct Shared {
     pub(crate) stream_changes: Vec<AppliedChange>,
     /// Whether a Redis replica is attached to this node's replication stream.
     pub(crate) is_streaming: bool,
+    /// Whether this node may lead a shard whose time is far ahead of the clocks.
+    pub(crate) has_time_ahead: bool,
     /// Whether it is known that no continuous backup needs the applied entries.
     pub(crate) skips_backlog: bool,
 }

@@ -1,6 +1,6 @@
 //! Periodic work of the groups: timeouts, snapshots, membership and leadership.
 
-use crate::groups::MultiRaft;
+use crate::groups::{MultiRaft, ReplicaState};
 use base::{Duration, GroupId, Time};
 use env::Io;
 
@@ -35,6 +35,7 @@ impl MultiRaft {
         self.tick_snapshots(io);
         self.time_out_requests(io);
         self.tick_replicas(io);
+        self.tick_shard_times(io);
         self.tick_reclaim(io.env.now());
         self.update_timers(io.env);
         self.tick_forwarders(io);
@@ -45,6 +46,15 @@ impl MultiRaft {
         self.tick_capacity(io.env);
         self.cancel_blocking_snapshot(io);
         io.env.retry_disk();
+    }
+
+    /// Finds the shards whose time is far ahead, and steps it back.
+    pub(crate) fn tick_shard_times(&mut self, io: &mut Io) {
+        let mut is_ahead = false;
+        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
+            is_ahead |= replica.tick_time(&mut self.shared.context(io));
+        }
+        self.shared.has_time_ahead = is_ahead;
     }
 
     fn tick_replicas(&mut self, io: &mut Io) {

@@ -59,6 +59,9 @@ impl Node {
         match self.raft.handle_disk_completion(&mut Io::new(&mut self.env, &mut self.connections), completion)
         {
             Some(DiskEvent::Synced(ticket)) => self.frontend().handle_local_sync(ticket),
+            Some(DiskEvent::SetAside(group, ticket, path)) => {
+                self.frontend().handle_set_aside(group, ticket, path)
+            }
             Some(DiskEvent::ExportChunk { export_id, bytes }) => {
                 self.frontend().handle_export_chunk(export_id, bytes)
             }

@@ -13,10 +13,12 @@
 //!    dropping databases, which span layers.
 //!
 //! [`formation`] precedes all that: it decides whether an empty node creates a cluster or joins one.
+//! [`challenge`] decides which of two processes is a member.
 //!
 //! The layers' own crates say what each does, and ARCHITECTURE.md shows how a request travels through them.
 #![forbid(unsafe_code)]
 
+pub mod challenge;
 mod completions;
 mod control;
 mod flush;

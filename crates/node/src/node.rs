@@ -123,6 +123,11 @@ impl Node {
         self.available.available_digest(&mut self.raft)
     }
 
+    /// The number of clients' commands so far, by which the simulator charges for processing.
+    pub fn commands(&self) -> u64 {
+        self.env.counters().commands
+    }
+
     /// Whether anti-entropy has staged ranges that can't be applied yet, for timing faults.
     pub fn has_partial_repair(&self) -> bool {
         self.available.has_partial_repair(&self.raft)

@@ -167,6 +167,23 @@ impl Disk for RealDisk {
         self.descriptors.open(&self.path, OpenOptions::new().read(true))?.sync_all()
     }
 
+    fn set_aside(&self, directory: &str, fixed: &[String], changing: &[String]) -> io::Result<()> {
+        let target = self.at(directory);
+        std::fs::create_dir(&target)?;
+        let copy = |name: &String| {
+            std::fs::copy(self.at(name), target.join(name))?;
+            File::open(target.join(name))?.sync_all()
+        };
+        // Some file systems have no links.
+        let link =
+            |name: &String| std::fs::hard_link(self.at(name), target.join(name)).or_else(|_| copy(name));
+        let filled = fixed.iter().try_for_each(link).and_then(|()| changing.iter().try_for_each(copy));
+        filled.and_then(|()| sync_directory(&target)).and_then(|()| self.sync_directory()).inspect_err(|_| {
+            // It may have filled the disk.
+            let _ = std::fs::remove_dir_all(&target);
+        })
+    }
+
     fn sync_files(files: &[&RealFile]) -> Vec<io::Result<()>> {
         sync_in_parallel(files)
     }
@@ -221,6 +238,10 @@ impl DiskFile for RealFile {
 
     fn is_unlinked(&self) -> bool {
         self.file.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
+    }
+
+    fn is_shared(&self) -> bool {
+        self.file.metadata().is_ok_and(|metadata| metadata.nlink() > 1)
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {

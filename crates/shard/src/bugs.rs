@@ -14,6 +14,18 @@ pub struct Bugs {
     pub snapshot_omits_uploads: bool,
     /// A node with a skewed clock leads and expires keys by it.
     pub trusts_any_clock: bool,
+    /// A shard's time steps back to the clocks although it has never jumped.
+    pub steps_back_without_jump: bool,
+    /// A gateway admits all commands at once.
+    pub admits_everything: bool,
+    /// A node doesn't notice that its disk is stalled.
+    pub overlooks_disk_stall: bool,
+    /// A node takes a link for sound if it hears the other end.
+    pub overlooks_one_way_links: bool,
+    /// A second process replaces a member that keeps answering.
+    pub challenge_ignores_traffic: bool,
+    /// A comparison of replicas takes the first answer for all.
+    pub compares_one_replica: bool,
     /// An element popped for a client that has disconnected is not requeued.
     pub skips_requeue: bool,
     /// A woken blocking command pops twice and returns only the second element.

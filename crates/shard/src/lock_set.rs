@@ -80,6 +80,7 @@ pub fn visit_locks<'a>(
         | Op::Accumulator(_)
         | Op::RaiseRevisions(_)
         | Op::Digest(_)
+        | Op::Time(_)
         | Op::Settle(_) => true,
     }
 }

@@ -98,6 +98,23 @@ pub enum Op<'a> {
     RaiseRevisions(u64),
     /// Has every replica report the digests of a page of its keys, as of the end of this entry.
     Digest(DigestRequest),
+    /// Records a jump of the shard's time, or takes it back.
+    Time(TimeChange),
+}
+
+/// A change of a shard's time, other than its steady advance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimeChange {
+    /// This entry's time follows a span that its leader's clock hasn't run through.
+    Jumped {
+        /// The length of that span.
+        skipped_ms: u64,
+    },
+    /// Sets the time back, unless that could revive a key.
+    StepBack {
+        /// The new time.
+        to: UnixMillis,
+    },
 }
 
 /// A request for digests.
@@ -166,6 +183,19 @@ impl Invocation<'_> {
         match self.spec.id {
             id::SETEX | id::PSETEX | id::EXPIRE | id::PEXPIRE | id::HEXPIRE | id::HPEXPIRE => true,
             id::RESTORE | id::RESTORE_ASKING => self.args.get(2).is_some_and(|ttl| *ttl != b"0"),
+            id::SET => self.args.iter().skip(3).any(is_unit),
+            id::GETEX | id::INCREX | id::HGETEX | id::HSETEX | id::MSETEX => {
+                self.args.iter().skip(2).any(is_unit)
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether it may set a TTL that ends at a given time.
+    pub fn has_deadline(&self) -> bool {
+        let is_unit = |arg: &&[u8]| arg.eq_ignore_ascii_case(b"EXAT") || arg.eq_ignore_ascii_case(b"PXAT");
+        match self.spec.id {
+            id::EXPIREAT | id::PEXPIREAT | id::HEXPIREAT | id::HPEXPIREAT => true,
             id::SET => self.args.iter().skip(3).any(is_unit),
             id::GETEX | id::INCREX | id::HGETEX | id::HSETEX | id::MSETEX => {
                 self.args.iter().skip(2).any(is_unit)

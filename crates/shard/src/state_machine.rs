@@ -45,6 +45,7 @@ mod sessions;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod time;
 pub mod uploads;
 
 pub use read::push_args;
@@ -69,10 +70,12 @@ pub struct StateMachine {
     pub(crate) applied: Index,
     /// Added to a log index, it gives the revision of the keys that the entry changes.
     revision_base: u64,
-    /// The group's time. Monotonic, and equal on all replicas at equal `applied`.
+    /// The group's time. It goes back only by a logged step, and is equal on all replicas at equal `applied`.
     pub(crate) time: UnixMillis,
     /// An upper bound on the time that any read or write sees, until another entry raises it.
     time_bound: UnixMillis,
+    /// How far the time may step back.
+    jumps: time::Jumps,
     /// The shard's records of cross-shard transactions.
     txns: TxnTable<UndoLog>,
     /// The databases whose operations are rejected.
@@ -148,6 +151,7 @@ impl StateMachine {
             revision_base: 0,
             time: UnixMillis(0),
             time_bound: UnixMillis(0),
+            jumps: time::Jumps::default(),
             txns: TxnTable::default(),
             fences: Fences::default(),
             uploads: uploads::Uploads::default(),

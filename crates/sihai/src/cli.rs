@@ -65,6 +65,7 @@ pub enum Command {
     /// Compares the replicas of every shard while the cluster serves. Ctrl-C detaches.
     Verify(NodeArgs),
     // Here and below, a doc comment would replace the help text of the arguments.
+    Rebuild(crate::rebuild::Rebuild),
     Import(Box<Import>),
     Export(Export),
     /// Takes, lists, verifies and prunes backups, and starts and stops the continuous one.

@@ -2,8 +2,8 @@
 
 use crate::cli::{Cli, Command, manual};
 use crate::{
-    Exit, backup, certs, check, database, demo, export, import, job, members, recover, restore, status,
-    verify,
+    Exit, backup, certs, check, database, demo, export, import, job, members, rebuild, recover, restore,
+    status, verify,
 };
 use client::human;
 use server::config::{Options, Settings};
@@ -34,6 +34,7 @@ pub fn run() -> Exit {
         Command::Certs(arguments) => certs::run(&arguments).map(success),
         Command::Check(arguments) => check::run(&arguments.dir),
         Command::Verify(node) => verify::run(&node),
+        Command::Rebuild(arguments) => rebuild::run(&arguments).map(success),
         Command::Version => {
             print_version();
             Ok(Exit::Success)

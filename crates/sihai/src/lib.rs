@@ -38,6 +38,8 @@ pub mod origin;
 mod progress;
 /// Single commands to a node, and its status report.
 mod query;
+/// `sihai rebuild`: replaces a replica that differs.
+mod rebuild;
 /// `sihai recover`: makes a new cluster of what is left of one.
 mod recover;
 /// Repeats a backup or an export that a failure has interrupted.

@@ -53,7 +53,7 @@ pub struct Wait {
     #[arg(long, value_name = "TIME", default_value = "10m")]
     timeout: server::config::Time,
     #[command(flatten)]
-    asked: NodeArgs,
+    pub(crate) asked: NodeArgs,
 }
 
 /// Runs a subcommand.
@@ -176,7 +176,7 @@ fn remove(id: u32, force: bool, wait: &Wait, credentials: &Credentials) -> Resul
 
 impl Wait {
     /// Prints what `progress` returns, until that is `None`.
-    fn follow(&self, mut progress: impl FnMut() -> Option<String>) -> Result<(), String> {
+    pub(crate) fn follow(&self, mut progress: impl FnMut() -> Option<String>) -> Result<(), String> {
         let (mut last, mut changed_at, mut printed_at) = (String::new(), Instant::now(), Instant::now());
         while let Some(line) = progress() {
             if line != last || printed_at.elapsed() >= REMINDER_INTERVAL {
@@ -231,7 +231,7 @@ fn is_fit(node: &Node) -> bool {
     node.linked && node.serving != Some(false)
 }
 
-fn member(report: &Report, id: u32) -> Result<&Node, String> {
+pub(crate) fn member(report: &Report, id: u32) -> Result<&Node, String> {
     report
         .nodes
         .iter()

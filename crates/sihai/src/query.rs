@@ -3,6 +3,7 @@
 use client::connection::{Connection, Credentials};
 use client::retry::Failure;
 use resp::Frame;
+use status::health::{PeerReports, STARTING};
 use status::json::{Node, Report};
 use std::time::Duration;
 
@@ -10,16 +11,6 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the other nodes. Values that they don't report are shown as unknown.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(1);
-/// The phrase that marks the error message for a LOADING reply.
-pub(crate) const STARTING: &str = "isn't ready to answer";
-
-/// The reports of the other nodes.
-#[derive(Debug, Default)]
-pub(crate) struct PeerReports {
-    pub reports: Vec<Report>,
-    /// The nodes that gave no report, each with the reason.
-    pub failed: Vec<(u32, String)>,
-}
 
 /// The report of the node at `address`.
 pub(crate) fn fetch_report(address: &str, credentials: &Credentials) -> Result<Report, String> {

@@ -1,13 +1,11 @@
 //! `sihai status`: queries a node through its client port and prints the cluster's health, followed by its
 //! nodes, shards and disks.
 
-mod health;
-
 use crate::Exit;
 use crate::cli::{NodeArgs, Status};
-use crate::query::{PeerReports, fetch_json, fetch_peer_reports, parse};
+use crate::query::{fetch_json, fetch_peer_reports, parse};
 use client::human::{bytes, duration, printable, table};
-use health::{Assessment, Health};
+use status::health::{Assessment, Health, PeerReports};
 use status::json::Report;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

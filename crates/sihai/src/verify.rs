@@ -17,8 +17,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the comparison may go without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-const ADVICE: &str = "The majority may be the wrong side. Stop each node in turn, and save its data with 'sihai export \
-                      --dir'. Then move the wrong node's directory aside, start it empty, and verify again";
+const ADVICE: &str = "The majority may be the wrong side, so choose the right replica yourself. 'sihai rebuild --shard S \
+                      --node WRONG --from RIGHT' copies it, and sets the wrong one's files aside";
 
 /// Runs the comparison. An exception is that it has left out replicas.
 pub(crate) fn run(node: &NodeArgs) -> Result<Exit, String> {

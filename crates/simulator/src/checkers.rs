@@ -1,5 +1,5 @@
-//! Safety checkers, one property per file. `elections`, `logs`, `replicas` and `convergence` inspect nodes
-//! during the run. The others check the client history at the end, through `check_history`.
+//! Safety checkers, one property per file. `elections`, `logs`, `replicas`, `status` and `convergence`
+//! inspect nodes during the run. The others check the client history at the end, through `check_history`.
 
 use crate::history::History;
 use std::fmt;
@@ -46,6 +46,8 @@ pub mod replicas;
 pub mod scan;
 /// Multi-key transactions are strictly serializable.
 pub mod serializability;
+/// Probes and "All is well" tell the truth.
+pub mod status;
 /// String commands are linearizable.
 pub mod strings;
 /// MULTI, EXEC and WATCH are atomic and linearizable.

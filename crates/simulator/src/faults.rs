@@ -7,6 +7,8 @@
 /// Generates a fault plan from a seed.
 mod plan;
 
+use crate::checkers::status::DETECTION_TIME;
+use crate::history::WrongClocks;
 use crate::world::{MILLI, Program, World};
 use base::{GroupId, Term};
 use std::collections::BTreeMap;
@@ -46,6 +48,18 @@ pub enum Fault {
     BreakLinks(usize),
     /// The host's wall clock is off by this many milliseconds.
     WallClock(usize, i64),
+    /// The wall clocks of all hosts are off by this many milliseconds.
+    AllClocks(i64),
+    /// The host's process runs a tenth of the time, as under a CPU quota.
+    Starve(usize),
+    /// The frames from the first host to the second vanish, while their connection stays up.
+    OneWayLink(usize, usize),
+    /// The host's clients leave their replies unread for a while.
+    SlowReaders(usize),
+    /// The host gets far more commands than it can process.
+    Overload(usize),
+    /// A copy of the host's process dials the others.
+    Copy(usize),
     /// The host's monotonic clock drifts by this many parts per million, permanently.
     Drift(usize, i64),
     /// The host's disk is slower by this factor.
@@ -141,6 +155,10 @@ pub struct Injector {
     has_target: Vec<bool>,
     /// For each group: the latest term whose leader a `NewLeader` fault has targeted.
     last_hit_term: BTreeMap<GroupId, Term>,
+    /// When a fault last began or ended.
+    changed_at: u64,
+    /// When one last ended.
+    ended_at: Option<u64>,
     stopped: bool,
 }
 
@@ -174,6 +192,24 @@ impl Injector {
     /// The number of faults injected so far.
     pub fn injected(&self) -> usize {
         self.injected
+    }
+
+    /// The start of the only active fault, if there is one and no other has preceded it closely.
+    pub(crate) fn sole_fault_since(&self) -> Option<u64> {
+        let is_apart = self.ended_at.is_none_or(|at| at + DETECTION_TIME <= self.changed_at);
+        (self.active.iter().flatten().count() == 1 && is_apart).then_some(self.changed_at)
+    }
+
+    /// The time since which the faults have been the same, if they leave every group a quorum.
+    pub(crate) fn quorums_kept_since(&self) -> Option<u64> {
+        let mut active = self.active.iter().flatten();
+        let are_kept = match active.next() {
+            Some(Fault::Kill(hosts) | Fault::Pause(hosts, _)) => hosts.len() == 1,
+            Some(Fault::HungDisk(_) | Fault::Starve(_) | Fault::SlowReaders(_) | Fault::Overload(_)) => true,
+            Some(Fault::OneWayLink(..) | Fault::PartitionPair(..) | Fault::Copy(_)) | None => true,
+            Some(_) => false,
+        };
+        (are_kept && active.next().is_none()).then_some(self.changed_at)
     }
 
     /// Starts a fault. Returns the time of its next event, with `true` to call `begin` again or `false` to
@@ -243,7 +279,7 @@ impl Injector {
             world.log(|| format!("{fault:?} for {} ms", duration / MILLI));
             apply(world, fault, duration);
         }
-        self.active[number] = faults;
+        (self.active[number], self.changed_at) = (faults, world.now());
         (world.now() + duration, false)
     }
 
@@ -251,6 +287,7 @@ impl Injector {
     pub(crate) fn end<P: Program>(&mut self, world: &mut World<P>, number: usize) -> Option<(u64, bool)> {
         for fault in std::mem::take(&mut self.active[number]) {
             revert(world, &fault);
+            (self.changed_at, self.ended_at) = (world.now(), Some(world.now()));
             world.log(|| format!("over: {fault:?}"));
         }
         None
@@ -331,6 +368,15 @@ fn apply<P: Program>(world: &mut World<P>, fault: &Fault, duration: u64) {
             (0..world.host_count()).for_each(|other| world.break_link(*host, other, Some(20)));
         }
         Fault::WallClock(host, error_ms) => world.set_wall_clock(*host, *error_ms),
+        Fault::AllClocks(error_ms) => {
+            world.workload.history.wrong_clocks = Some(WrongClocks { until, are_ahead: *error_ms > 0 });
+            (0..world.host_count()).for_each(|host| world.set_wall_clock(host, *error_ms));
+        }
+        Fault::Starve(host) => world.set_starved(*host, true),
+        Fault::OneWayLink(from, to) => world.set_dropping(*from, *to, true),
+        Fault::SlowReaders(host) => world.set_slow_readers(*host, true),
+        Fault::Overload(host) => world.set_overloaded(*host, true),
+        Fault::Copy(host) => world.start_copy(*host),
         Fault::Drift(host, ppm) => world.set_drift(*host, *ppm),
         Fault::SlowDisk(host, slowness) => world.slow_disk(*host, *slowness),
         Fault::HungDisk(host) => world.hang_disk(*host, until),
@@ -385,11 +431,17 @@ fn revert<P: Program>(world: &mut World<P>, fault: &Fault) {
         }
         Fault::SlowLinks(host, _) => slow_links(world, *host, 0),
         Fault::WallClock(host, _) => world.set_wall_clock(*host, 0),
+        Fault::AllClocks(_) => (0..world.host_count()).for_each(|host| world.set_wall_clock(host, 0)),
+        Fault::Starve(host) => world.set_starved(*host, false),
+        Fault::OneWayLink(from, to) => world.set_dropping(*from, *to, false),
+        Fault::SlowReaders(host) => world.set_slow_readers(*host, false),
+        Fault::Overload(host) => world.set_overloaded(*host, false),
         Fault::SlowDisk(host, _) => world.slow_disk(*host, 1),
         Fault::HungDisk(host) => world.hang_disk(*host, 0),
         Fault::FullDisk(host, _) | Fault::FailedDisk(host, _) => world.repair_disk(*host),
         Fault::PowerLossOfReplicas(_)
         | Fault::BreakLinks(_)
+        | Fault::Copy(_)
         | Fault::Corrupt(..)
         | Fault::CorruptTail(_)
         | Fault::Drift(..)

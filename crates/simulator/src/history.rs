@@ -406,6 +406,15 @@ pub struct LossWindow {
     pub until: u64,
 }
 
+/// A time in which all wall clocks were wrong.
+#[derive(Clone, Copy, Debug)]
+pub struct WrongClocks {
+    /// Its end.
+    pub until: u64,
+    /// Whether they were ahead, or else behind.
+    pub are_ahead: bool,
+}
+
 /// All client operations of a run.
 #[derive(Debug, Default)]
 pub struct History {
@@ -460,6 +469,8 @@ pub struct History {
     pub pipelines: pipelines::Pipelines,
     /// The continuous backup.
     pub backups: backups::Backups,
+    /// The time in which all clocks were wrong, if there was one.
+    pub wrong_clocks: Option<WrongClocks>,
     /// The time since which all faults and their after-effects are over.
     pub healthy_since: Option<u64>,
     /// The number of commands sent.

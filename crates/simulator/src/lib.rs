@@ -14,6 +14,8 @@
 pub mod checkers;
 /// Runs that lose a majority for good, and recover.
 pub mod disaster;
+/// Silent divergence, its detection and its repair.
+pub mod divergence;
 /// Fault plans and their injection.
 pub mod faults;
 /// The record of all client operations.
@@ -24,6 +26,8 @@ pub mod panics;
 pub mod run;
 /// Seed parsing.
 pub mod seed;
+/// The same clients on real sockets.
+pub mod sockets;
 #[cfg(test)]
 mod toy;
 /// Simulated clients.

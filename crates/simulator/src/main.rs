@@ -1,14 +1,18 @@
 //! The command line: runs one seed (`--seed`), new seeds for a given time (`soak`), or as many as fit, each
 //! twice (`ci`). A violation is printed with the command that replays it. Real time is used only to pick
-//! seeds and to limit the run, never inside a simulation.
+//! seeds and to limit the run, never inside a simulation. `clients` runs the workloads against real nodes.
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use node::Node;
 use simulator::faults::Style;
+use simulator::history::History;
 use simulator::run::{self, Outcome};
 use simulator::seed::Seed;
+use simulator::sockets::Clients;
 use simulator::workload::WorkloadSet;
 use simulator::world::Settings;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -38,7 +42,8 @@ struct Cli {
     #[arg(long, requires = "verbose")]
     client: Option<usize>,
     /// The dominant kind of fault, instead of the seed's choice: mixed, falling-leaders, new-leaders,
-    /// restarts, paused-leaders, power-losses, replacements, rotten-tails, wrong-clocks.
+    /// restarts, paused-leaders, power-losses, replacements, rotten-tails, wrong-clocks, grey-failures,
+    /// all-clocks.
     #[arg(long, value_parser = style)]
     style: Option<Style>,
     /// Run only this workload and two base clients, instead of the seed's choice. Such runs are faster.
@@ -52,6 +57,15 @@ enum Command {
     Soak(SoakArgs),
     /// Runs as many seeds as fit into the time, each twice to check determinism.
     Ci(SoakArgs),
+    /// Runs the clients against an empty cluster of real nodes, and checks their history.
+    Clients {
+        /// The nodes' client addresses.
+        #[arg(required = true)]
+        addresses: Vec<SocketAddr>,
+        /// A file that appears when the faults are over.
+        #[arg(long)]
+        healed: PathBuf,
+    },
 }
 
 #[derive(Args)]
@@ -130,6 +144,9 @@ fn main() -> ExitCode {
     match (&cli.command, cli.seed) {
         (Some(Command::Soak(args)), _) => run_many(&cli, args, false),
         (Some(Command::Ci(args)), _) => run_many(&cli, args, true),
+        (Some(Command::Clients { addresses, healed }), seed) => {
+            run_clients(seed.unwrap_or_else(Seed::from_clock).0, addresses, healed)
+        }
         (None, Some(Seed(seed))) => run_one(&cli, seed),
         (None, None) => {
             eprintln!("pass --seed N to run one seed, or use soak or ci to run many; see --help");
@@ -150,6 +167,15 @@ fn run_one(cli: &Cli, seed: u64) -> ExitCode {
         eprintln!("{}", outcome.stats);
     }
     report(cli, seed, &outcome)
+}
+
+fn run_clients(seed: u64, addresses: &[SocketAddr], healed: &Path) -> ExitCode {
+    let mut clients = Clients::new(seed, addresses.to_vec());
+    let violations = clients.run(|| healed.exists());
+    let History { commands, answered, rejected, unknown, .. } = clients.workload.history;
+    println!("{commands} commands ({answered} answered, {rejected} rejected, {unknown} unknown)");
+    violations.iter().for_each(|violation| eprintln!("found by {violation}"));
+    if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Prints the violations, if any, and returns the exit code.

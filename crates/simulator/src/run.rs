@@ -2,6 +2,7 @@
 //! faults are healed, and the run checks recovery, final reads, convergence and the client history.
 
 use crate::checkers::{self, Violation, convergence};
+use crate::divergence;
 use crate::faults::{self, Injector, PlannedFault, Scope, Style};
 use crate::panics;
 use crate::workload::{Workload, WorkloadSet};
@@ -35,6 +36,8 @@ const READS_MAX: u64 = 20 * SECOND;
 const CONVERGENCE_MAX: u64 = 10 * SECOND;
 /// The time allowed for the replicas of available databases to converge once writes have stopped.
 const AGREEMENT_MAX: u64 = 10 * SECOND;
+/// A leader reports within this time that its shard's time is ahead.
+const STEADY: u64 = 4 * SECOND;
 /// The time allowed for a continuous backup to catch up.
 const BACKUP_MAX: u64 = 20 * SECOND;
 
@@ -72,6 +75,8 @@ pub struct Stats {
     pub turns: u64,
     /// Distinct replica states compared.
     pub compared: usize,
+    /// Probes and health verdicts checked.
+    pub verdicts: u64,
 }
 
 impl AddAssign for Stats {
@@ -85,6 +90,7 @@ impl AddAssign for Stats {
         self.faults += other.faults;
         self.turns += other.turns;
         self.compared += other.compared;
+        self.verdicts += other.verdicts;
     }
 }
 
@@ -93,7 +99,7 @@ impl fmt::Display for Stats {
         write!(
             f,
             "{} virtual seconds, {} commands ({} answered, {} rejected, {} unknown), {} scans, {} faults, {} turns, {} \
-             states compared",
+             states compared, {} verdicts checked",
             self.seconds,
             self.commands,
             self.answered,
@@ -102,7 +108,8 @@ impl fmt::Display for Stats {
             self.scans,
             self.faults,
             self.turns,
-            self.compared
+            self.compared,
+            self.verdicts
         )
     }
 }
@@ -156,6 +163,7 @@ pub fn settings(seed: u64) -> Settings {
         config,
         segment_bytes: 16 << 10,
         style: Style::any(&mut rng),
+        inspects: false,
         bugs: Bugs::default(),
         verbose: false,
         traced_client: None,
@@ -165,6 +173,7 @@ pub fn settings(seed: u64) -> Settings {
 /// Like [`settings`], and also varies how the cluster is deployed. Scenarios choose that themselves.
 pub fn deployment(seed: u64) -> Settings {
     let (mut settings, mut rng) = (settings(seed), Rng::new(seed ^ 0x0de9_107e));
+    settings.inspects = true;
     // Commands then wait for admission without a bound, which the checkers allow only where links are lossy.
     if settings.lossy && seed.is_multiple_of(2) {
         settings.config.admission = AdmissionLimits { min: 2, idle: 4, max: 8 };
@@ -176,6 +185,21 @@ pub fn deployment(seed: u64) -> Settings {
     }
     settings.zones = rng.pick(&["", "", "abcab", "aabbb", "abccc"]).unwrap_or(&"");
     if rng.chance(1, 3) { settings.with_initial_members() } else { settings }
+}
+
+/// Adapts the settings to what their style of faults needs.
+pub fn for_style(mut settings: Settings) -> Settings {
+    match settings.style {
+        // In proportion to the cost of a command under overload.
+        Style::GreyFailures => settings.config.admission = AdmissionLimits { min: 16, idle: 32, max: 256 },
+        // Their checkers rely on a majority of the clocks.
+        Style::AllClocks => {
+            settings.workloads =
+                WorkloadSet { leases: false, available: false, backups: false, ..settings.workloads }
+        }
+        _ => {}
+    }
+    settings
 }
 
 /// Derives the optional workloads from the seed, independently of the other random settings.
@@ -215,7 +239,7 @@ pub fn run<P: Program>(seed: u64, verbose: bool) -> Outcome {
 /// Runs the given settings with the fault plan derived from them.
 pub fn run_world<P: Program>(settings: Settings) -> Outcome {
     let plan = plan(&settings);
-    run_plan::<P>(settings, plan)
+    run_plan::<P>(for_style(settings), plan)
 }
 
 /// Runs the given settings with the given fault plan.
@@ -267,6 +291,7 @@ fn run_phases<P: Program>(mut world: World<P>, phases: impl FnOnce(&mut World<P>
         faults: world.faults(),
         turns: world.turns,
         compared: world.compared(),
+        verdicts: world.verdicts(),
     };
     Outcome { trace: world.trace(), violations, log: world.log_lines().map(str::to_string).collect(), stats }
 }
@@ -291,18 +316,38 @@ fn heal_and_check<P: Program>(world: &mut World<P>) {
     check_final_reads(world);
     check_backup_catches_up(world, healed);
     check_convergence(world);
+    check_time_is_right(world);
+    // A backup could take the changed value from the victim.
+    let Settings { inspects, seed, hosts, workloads, .. } = *world.settings();
+    if inspects && !workloads.backups && seed.is_multiple_of(3) && world.violations().is_empty() {
+        divergence::check(world, (seed / 3) as usize % hosts);
+    }
 }
 
-/// Advances in small steps until `done` holds. Returns false if that takes longer than `at_most`.
-fn wait<P: Program>(world: &mut World<P>, at_most: u64, mut done: impl FnMut(&mut World<P>) -> bool) -> bool {
-    let end = world.now() + at_most;
-    while world.violations().is_empty() && !done(world) {
-        if world.now() >= end {
-            return false;
-        }
-        world.run_until((world.now() + 50 * MILLI).min(end));
+/// Checks that no shard's time stays ahead after all clocks were wrong.
+fn check_time_is_right<P: Program>(world: &mut World<P>) {
+    if world.workload.history.wrong_clocks.is_none() {
+        return;
     }
-    true
+    let mut right_since = world.now();
+    let is_right = wait(world, RECOVERY_MAX + STEADY, |world| {
+        let statuses = (0..world.host_count()).filter_map(|host| world.status_of(host));
+        if statuses
+            .flat_map(|it| it.nodes)
+            .flat_map(|node| node.faults)
+            .any(|it| it.name() == "shard_time_ahead")
+        {
+            right_since = world.now();
+        }
+        world.now() >= right_since + STEADY
+    });
+    if !is_right {
+        world.report(Violation::new("progress", "a shard's time stays ahead of the clocks"));
+    }
+}
+
+fn wait<P: Program>(world: &mut World<P>, at_most: u64, done: impl FnMut(&mut World<P>) -> bool) -> bool {
+    world.wait(at_most, 50 * MILLI, done)
 }
 
 /// Checks that every node becomes ready and every client succeeds after healing.

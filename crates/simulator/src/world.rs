@@ -13,12 +13,18 @@ pub mod clock;
 mod connections;
 /// A disk that can fake an fsync.
 pub mod disk;
+/// Overload.
+mod flood;
 /// Forming a cluster from a list of initial members.
 mod formation;
+/// Faults after which a process still runs.
+mod grey_faults;
 /// Faults of a single host.
 mod host_faults;
 /// Processes: start, event loop turns and exit.
 mod hosts;
+/// Compares the status with the truth.
+mod inspection;
 /// Bootstrapping and joining the cluster.
 mod joins;
 /// Peer links and partitions.
@@ -39,16 +45,17 @@ use crate::checkers::replicas::Digests;
 use crate::faults::{Fault, Injector, PlannedFault, Style};
 use crate::workload::{ClientEffect, Workload, WorkloadSet};
 use archive::Archive;
-use base::{NodeId, Rng};
+use base::{GroupId, NodeId, Rng};
 use bytes::Bytes;
 use connections::Connections;
 use hosts::Host;
 use links::Links;
-use node::api::{ArchiveRequest, Config, Input, JoinReply, JoinRequest, LongOperation};
+use node::api::{ArchiveRequest, ClientId, Config, Input, JoinReply, JoinRequest, LongOperation};
 use queue::Queue;
 use std::collections::{BTreeMap, VecDeque};
 use trace::Trace;
 
+pub(crate) use operator::OWN_DATABASE;
 pub use program::{AvailableDigest, Probe, Program};
 
 /// One millisecond, in simulated nanoseconds.
@@ -88,6 +95,8 @@ pub struct Settings {
     pub segment_bytes: u64,
     /// The dominant kind of fault.
     pub style: Style,
+    /// True to check the nodes' verdicts with commands of its own, and to end with a comparison of replicas.
+    pub inspects: bool,
     /// The driver bugs to inject.
     pub bugs: Bugs,
     /// True to print the log as the run proceeds.
@@ -170,6 +179,14 @@ enum Event {
     Fault { number: usize, begins: bool },
     /// Replica digests are compared.
     Compare,
+    /// A slow client has read its replies.
+    Drained { host: usize, client: ClientId },
+    /// A host polls the link of another, whose copy has dialed it at the time `since`.
+    Challenge { judge: usize, original: usize, since: u64, challenge: node::challenge::Challenge },
+    /// The clients of an overload read and send.
+    Flood,
+    /// The status is checked.
+    Inspection,
 }
 
 /// One random number generator per concern.
@@ -205,6 +222,10 @@ pub struct World<P: Program> {
     elections: Elections,
     logs: Logs,
     digests: Digests,
+    /// Whether replicas were made to differ, so that their digests may.
+    is_tampered: bool,
+    floods: Vec<flood::Flood>,
+    inspection: inspection::Inspection,
     violations: Vec<Violation>,
     refusals: Vec<(usize, String)>,
     log: VecDeque<String>,
@@ -244,6 +265,9 @@ impl<P: Program> World<P> {
             elections: Elections::default(),
             logs: Logs::default(),
             digests: Digests::default(),
+            is_tampered: false,
+            floods: Vec::new(),
+            inspection: inspection::Inspection::default(),
             violations: Vec::new(),
             refusals: Vec::new(),
             log: VecDeque::new(),
@@ -267,6 +291,9 @@ impl<P: Program> World<P> {
             self.queue.schedule(at, Event::Fault { number, begins: true });
         }
         self.queue.schedule(COMPARE_EVERY, Event::Compare);
+        if self.settings.inspects {
+            self.queue.schedule(SECOND, Event::Inspection);
+        }
         self.workload.begin(&mut self.client_effects);
         self.run_client_effects();
     }
@@ -314,6 +341,24 @@ impl<P: Program> World<P> {
         }
     }
 
+    /// Advances in steps until `done` holds, or a violation is detected. Returns false if that takes longer
+    /// than `at_most`.
+    pub fn wait(&mut self, at_most: u64, step: u64, mut done: impl FnMut(&mut Self) -> bool) -> bool {
+        let end = self.now + at_most;
+        while self.violations().is_empty() && !done(self) {
+            if self.now >= end {
+                return false;
+            }
+            self.run_until((self.now + step).min(end));
+        }
+        true
+    }
+
+    /// The parameters of this run.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
     /// Calls `action` on the workload, and performs the resulting client effects.
     pub fn with_workload(&mut self, action: impl FnOnce(&mut Workload, u64, &mut Vec<ClientEffect>)) {
         action(&mut self.workload, self.now, &mut self.client_effects);
@@ -355,6 +400,12 @@ impl<P: Program> World<P> {
             Event::ClientTimer { client, token } => self.handle_client_timer(client, token),
             Event::Fault { number, begins } => self.handle_fault(number, begins),
             Event::Compare => self.handle_compare(),
+            Event::Drained { host, client } => self.inject(host, Input::Backlog { client, bytes: 0 }),
+            Event::Challenge { judge, original, since, challenge } => {
+                self.handle_challenge(judge, original, since, challenge)
+            }
+            Event::Flood => self.handle_flood(),
+            Event::Inspection => self.handle_inspection(),
         }
     }
 
@@ -397,11 +448,28 @@ impl<P: Program> World<P> {
 
     /// Compares the digests of all replicas now.
     pub fn compare_replicas(&mut self) {
-        for host in &self.hosts {
+        for host in self.hosts.iter().filter(|_| !self.is_tampered) {
             let Some(process) = &host.process else { continue };
             let violation = self.digests.observe(host.node, &process.program.digests());
             self.violations.extend(violation);
         }
+    }
+
+    /// The groups that have replicas with different states at the same index now.
+    pub(crate) fn diverged_groups(&self) -> Vec<GroupId> {
+        let processes = self.hosts.iter().filter_map(|host| host.process.as_ref());
+        let mut digests: Vec<_> = processes.flat_map(|process| process.program.digests()).collect();
+        digests.sort_unstable();
+        let pairs = digests.windows(2).filter(|pair| (pair[0].0, pair[0].1) == (pair[1].0, pair[1].1));
+        let mut groups: Vec<GroupId> =
+            pairs.filter(|pair| pair[0].2 != pair[1].2).map(|pair| pair[0].0).collect();
+        groups.dedup();
+        groups
+    }
+
+    /// The number of probes and health verdicts that were checked.
+    pub fn verdicts(&self) -> u64 {
+        self.inspection.checked
     }
 
     /// The number of distinct replica states compared.

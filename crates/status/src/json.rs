@@ -364,7 +364,8 @@ impl Report {
         self.not_ready.iter().chain(&self.changes)
     }
 
-    fn of(status: &Status) -> Self {
+    /// The report of a status.
+    pub fn of(status: &Status) -> Self {
         Self {
             version: status.version.into(),
             cluster: format!("{:032x}", status.cluster),

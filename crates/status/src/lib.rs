@@ -6,7 +6,7 @@
 //! Tools parse the output, so golden tests pin it.
 //!
 //! 1. [`model`] and [`replication`]: the data.
-//! 2. [`mod@format`]: figures derived from it.
+//! 2. [`mod@format`]: figures derived from it, and [`health`]: the verdict.
 //! 3. The renderers: [`info`] for INFO, [`cluster`] for CLUSTER, [`json`] for `sihai status` and the console,
 //!    [`sentinel`] for SENTINEL, [`gather`] for SIHAI GATHER, [`prometheus`] for the metrics.
 #![forbid(unsafe_code)]
@@ -17,6 +17,7 @@ pub mod cluster;
 pub mod comparison;
 pub mod format;
 pub mod gather;
+pub mod health;
 pub mod info;
 pub mod json;
 pub mod model;

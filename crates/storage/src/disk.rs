@@ -35,6 +35,17 @@ pub trait Disk {
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Makes creations, removals and renames durable.
     fn sync_directory(&self) -> io::Result<()>;
+    /// Durably gives these files a second name in a new subdirectory, in this order. The `fixed` ones may be
+    /// linked, and the others are copied.
+    fn set_aside(&self, directory: &str, fixed: &[String], changing: &[String]) -> io::Result<()> {
+        for name in fixed.iter().chain(changing) {
+            let copy = self.create(&format!("{directory}/{name}"))?;
+            copy.write_at(0, &crate::mirror::read_all(&self.open(name)?)?)?;
+            copy.sync_data()?;
+        }
+        self.sync_directory()
+    }
+
     /// Syncs one file of each mirror and returns the results in the same order. A real disk syncs them
     /// concurrently, so this takes as long as the slowest.
     fn sync_files(files: &[&Self::File]) -> Vec<io::Result<()>> {
@@ -60,6 +71,11 @@ pub trait DiskFile {
     fn is_unlinked(&self) -> bool {
         false
     }
+    /// Whether the file has a second name, so that it must not be overwritten.
+    fn is_shared(&self) -> bool {
+        false
+    }
+
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, length: u64) -> io::Result<()>;
     /// Extends the file to `length` bytes and allocates its blocks, so that later writes into it can't find

@@ -57,6 +57,8 @@ mod scan;
 mod segments;
 /// Requests, completions and group commit.
 pub mod serve;
+/// Copies of the directory, for a replica that is given up.
+mod set_aside;
 /// The snapshot file format.
 mod snapshot;
 /// The store's write and read paths.

@@ -194,7 +194,9 @@ impl<D: Disk> Store<D> {
             }
             // Previously written blocks sync faster than new ones, so a recycled segment even replaces a
             // fresh spare.
-            let recycle = length == self.segment_bytes() && !self.uses_reserve();
+            let mut files = self.mirrors.good.iter().filter_map(|mirror| mirror.segments.get(&oldest));
+            let recycle =
+                length == self.segment_bytes() && !self.uses_reserve() && !files.any(DiskFile::is_shared);
             let name = segment_name(oldest);
             self.mirrors.each("freeing a segment", |mirror| {
                 mirror.segments.remove(&oldest);

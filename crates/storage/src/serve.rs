@@ -74,6 +74,13 @@ pub enum DiskRequest {
         /// keeps the disk busy.
         chunks: Vec<(u32, ChunkInfo)>,
     },
+    /// Keeps a copy of all files in a new subdirectory.
+    SetAside {
+        /// The request id.
+        token: Token,
+        /// Its name.
+        directory: String,
+    },
 }
 
 /// The result of a request. Each request gets exactly one.
@@ -114,6 +121,13 @@ pub enum DiskCompletion {
         token: Token,
         /// Their numbers, in request order.
         numbers: Vec<u32>,
+    },
+    /// The files were set aside, or that has failed.
+    SetAside {
+        /// The request id.
+        token: Token,
+        /// Their place, or the cause.
+        path: Result<String, String>,
     },
     /// The request failed.
     Failed {
@@ -268,6 +282,10 @@ impl<D: Disk> Store<D> {
             DiskRequest::FindChunks { token, group, snapshot, chunks } => {
                 let numbers = self.find_chunks(group, snapshot, &chunks);
                 (token, Ok(DiskCompletion::Found { token, numbers }))
+            }
+            DiskRequest::SetAside { token, directory } => {
+                let path = self.set_aside(&directory);
+                (token, Ok(DiskCompletion::SetAside { token, path }))
             }
             DiskRequest::Write { .. } => unreachable!("writes were sorted out above"),
         };

@@ -74,6 +74,7 @@ impl Catalog {
             CatalogCommand::MarkAlive { host } => Ok(self.mark_alive(host)),
             CatalogCommand::BeginDrain { asker, down } => self.begin_drain(asker, &down),
             CatalogCommand::EndDrain(returned) => Ok(self.end_drain(returned)),
+            CatalogCommand::PreferLeader { group, node } => self.prefer_leader(group, node),
         };
         self.finish_closings();
         self.settle_jobs();
@@ -194,6 +195,15 @@ impl Catalog {
         let places = placement.replicas.iter_mut().chain(&mut placement.learners);
         places.filter(|place| **place == replica).for_each(|place| *place = fresh);
         Ok(CatalogOutcome::Replaced { replica: fresh })
+    }
+
+    fn prefer_leader(&mut self, group: GroupId, node: NodeId) -> Result<CatalogOutcome, String> {
+        let voters = &mut self.placement.get_mut(&group).ok_or(format!("there is no {group}"))?.replicas;
+        let at = voters.iter().position(|voter| voter.node == node);
+        let at = at.ok_or(format!("node {node} has no voting replica of {group}"))?;
+        voters[..=at].rotate_right(1);
+        self.epoch += u64::from(at > 0);
+        Ok(CatalogOutcome::Done)
     }
 
     pub(super) fn set(&mut self, key: String, value: String) -> Result<CatalogOutcome, String> {

@@ -278,6 +278,16 @@ const SIHAI: &[Spec] = &[
         "O(1)",
         "Starts a comparison of all replicas, and returns the number by which SIHAI STATUS reports it.",
     ),
+    server(993, "sihai|leader", 4).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
+        "7.2.0",
+        "O(1)",
+        "<shard> <node>: makes that node the shard's preferred leader.",
+    ),
+    server(994, "sihai|rebuild", 3).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
+        "7.2.0",
+        "O(1)",
+        "<shard>: sets this node's files aside, replaces its replica by a copy of the leader's, and returns their path.",
+    ),
     server(499, "sihai|help", 2).flags(&[F::LOADING, F::STALE]).docs(
         "7.2.0",
         "O(1)",

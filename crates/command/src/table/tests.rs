@@ -448,6 +448,8 @@ fn command_ids_never_change() {
         (990, "sihai|backup"),
         (991, "sihai|restore"),
         (992, "sihai|verify"),
+        (993, "sihai|leader"),
+        (994, "sihai|rebuild"),
         (700, "xnack"),
         (701, "xcfgset"),
         (702, "xidmprecord"),

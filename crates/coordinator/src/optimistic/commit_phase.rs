@@ -59,7 +59,9 @@ impl Coordinator {
         {
             return self.fail_occ(io, raft, id, RequestError::Other(write_set_too_large(bytes, bytes_max)));
         }
-        if !txn.attempt.knows_time && parts.values().any(SubTransaction::sets_expiry) {
+        let is_ahead = txn.attempt.time > io.env.agreed_wall().plus(env::clock::GROSS_SKEW_MS)
+            && raft.view().local_group_of(txn.database()).is_none();
+        if (is_ahead || !txn.attempt.knows_time) && parts.values().any(SubTransaction::sets_expiry) {
             return self.fail_occ(io, raft, id, RequestError::UnknownTime);
         }
         add_receipts(txn, &results, &remainder, &mut parts);

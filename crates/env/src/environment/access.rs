@@ -73,6 +73,7 @@ impl Env {
 
     /// Sets [`Self::clock`].
     pub fn set_clock(&mut self, value: WallClock) {
+        self.clock_gap.handle_reading(self.wall(), value.read(self.now));
         self.clock = value;
     }
 

@@ -29,6 +29,8 @@ impl Frontend<'_> {
             }
             "gather" => self.gather(connection, &args[2..]),
             "verify" => self.request_comparison(connection, args),
+            "leader" => self.prefer_leader(connection, args),
+            "rebuild" => self.rebuild_replica(connection, args),
             "backup" => self.backup_command(connection, args),
             "restore" => self.restore_command(connection, args),
             "remove" => self.remove_node(connection, args),
@@ -41,10 +43,10 @@ impl Frontend<'_> {
     }
 
     fn request_comparison(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
-        let catalog = self.raft.catalog().filter(|catalog| catalog.version() >= COMPARISON_VERSION);
-        let catalog = catalog.ok_or(format!("ERR that needs cluster version {COMPARISON_VERSION}"))?;
+        self.require_version(COMPARISON_VERSION)?;
+        let last = self.raft.catalog().map_or(0, |catalog| catalog.comparison_request());
         // The clock keeps the number above those that this node's catalog hasn't applied yet.
-        let request = (catalog.comparison_request() + 1).max(self.env.agreed_wall().0);
+        let request = (last + 1).max(self.env.agreed_wall().0);
         let change =
             CatalogCommand::Set { key: setting::COMPARISON_REQUEST.into(), value: request.to_string() };
         if let Some(ticket) = self.await_catalog_change(connection, args) {

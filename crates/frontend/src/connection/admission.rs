@@ -162,6 +162,10 @@ impl Frontend<'_> {
         args: &[&[u8]],
         input_bytes: usize,
     ) -> bool {
+        #[cfg(feature = "bugs")]
+        if self.env.config().bugs.admits_everything {
+            return true;
+        }
         if turn.cost_left > 0 {
             return true;
         }

@@ -45,6 +45,7 @@ impl Connections {
         if let Some(group) = group {
             client.remove_pending(group);
         }
+        self.admission.release(client, now);
         let mode =
             std::mem::replace(&mut client.reply_mode, if muted { ReplyMode::Off } else { ReplyMode::On });
         let took = now.since(ticket.since());

@@ -1,12 +1,13 @@
 //! Replicas that a leader has contradicted. They may hold the only copy of acknowledged writes.
 //!
-//! Invariant: the files of such a replica never change again, also after a restart, and no other replica of
-//! its group is created on this node. A shard's is unloaded, so that nothing reads it. The catalog stays
-//! readable, since the node couldn't forward commands without it.
+//! Invariant: until an operator gives such a replica up, its files don't change, also after a restart, and no
+//! other replica of its group is created on this node. A shard's is unloaded, so that nothing reads it. The
+//! catalog stays readable, since the node couldn't forward commands without it.
 
 use super::{MultiRaft, ReplicaState};
-use base::GroupId;
-use env::Io;
+use base::{GroupId, ReplicaId};
+use env::api::Level;
+use env::{Env, Io};
 
 impl MultiRaft {
     /// Puts the replicas into quarantine that have found a contradiction since the last tick.
@@ -26,5 +27,43 @@ impl MultiRaft {
         if !found.is_empty() {
             self.persist_identity(io.env);
         }
+    }
+
+    /// This node's replica of a group, if it can be rebuilt from another node's now.
+    pub fn check_rebuild(&self, env: &Env, group: GroupId) -> Result<ReplicaId, String> {
+        let (me, placement) = (env.me(), self.catalog().and_then(|catalog| catalog.placement_of(group)));
+        let generation = self.generations.get(&group).copied();
+        let is_here = self.quarantined.contains(&group) || self.replica(group).is_some();
+        let replica = generation.filter(|_| is_here).map(|generation| ReplicaId { node: me, generation });
+        let replica = replica.ok_or(format!("node {me} has no replica of {group}"))?;
+        if !self.quarantined.contains(&group) && placement.is_none_or(|it| it.on_node(me) != Some(replica)) {
+            return Err(format!("the replica of {group} on node {me} is being replaced already"));
+        }
+        match self.leader_of(env, group) {
+            None => Err(format!("{group} has no leader to copy from")),
+            Some(leader) if leader == me => {
+                Err(format!("node {me} leads {group}: choose the node to copy from with SIHAI LEADER"))
+            }
+            Some(_) => Ok(replica),
+        }
+    }
+
+    /// Gives up the replica whose files are in `path`, and returns it for the catalog to replace. One in
+    /// service goes on voting until its group has removed it.
+    pub fn give_up_replica(
+        &mut self,
+        env: &mut Env,
+        group: GroupId,
+        path: &str,
+    ) -> Result<ReplicaId, String> {
+        let replica = self.check_rebuild(env, group)?;
+        env.log(
+            Level::Warn,
+            format!("this node's replica of {group} is rebuilt on request; its files are in {path}"),
+        );
+        if self.quarantined.remove(&group) {
+            self.destroy_replica(env, group, replica);
+        }
+        Ok(replica)
     }
 }

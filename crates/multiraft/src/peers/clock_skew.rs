@@ -25,6 +25,7 @@ impl MultiRaft {
                 peer.shift_clock_offset(jump);
             }
             self.check_clock_skew(io.env);
+            self.tick_shard_times(io);
         }
     }
 

@@ -63,7 +63,7 @@ impl Shared {
     /// Whether [`Replica::admit`] could reject anything. Usually it can't, and callers skip it.
     #[inline]
     pub(crate) fn needs_admission(&self, env: &Env) -> bool {
-        self.memory.is_limited() || env.clock_skewed() || self.must_check_capacity(env)
+        self.memory.is_limited() || env.clock_skewed() || self.has_time_ahead || self.must_check_capacity(env)
     }
 }
 
@@ -94,12 +94,6 @@ impl Replica {
         self.admission.batch.growth += bytes;
         cx.shared.memory.pending_growth += bytes;
         Ok(())
-    }
-
-    /// Whether the operation sets a relative TTL while the shard's time is stalled. The TTL would be
-    /// shortened by the jump with which the time resumes.
-    pub(super) fn lacks_time_for(&self, env: &Env, op: &Op<'_>) -> bool {
-        env.clock_skewed() && !self.id().is_local() && op.commands().iter().any(Invocation::has_relative_ttl)
     }
 
     /// The bytes of padding that SETBIT or SETRANGE adds when it writes past the end of a string.

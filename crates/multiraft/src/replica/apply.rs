@@ -9,13 +9,10 @@ use crate::shared::Context;
 use base::{Core, Entry, Index, Payload};
 use env::request::{Outcome, Waiter};
 use env::trace::record::Kind;
-use env::wire::PeerMessage;
-use env::wire::digests::Digests;
 use keyspace::Keyspace;
 use raft::Input;
 use shard::change_stream::Propagator;
 use shard::change_stream::applied::AppliedChange;
-use shard::op::DigestRequest;
 use shard::state_machine::ApplyResult;
 use std::collections::VecDeque;
 
@@ -71,7 +68,7 @@ impl Replica {
                     self.machine.apply_empty(entry.index);
                     if self.raft.is_leader() && entry.term == self.raft.term() {
                         self.serving_term = entry.term;
-                        self.last_time = self.last_time.max(self.machine.time());
+                        self.begin_keeping_time(cx);
                         if !self.group.is_meta() {
                             self.begin_participating(cx);
                         }
@@ -80,8 +77,9 @@ impl Replica {
                 Payload::Config(_) => self.machine.skip(entry.index),
                 Payload::Command(batch) => self.apply_batch(cx, entry.index, batch, &waiters, reads),
             }
+            self.finish_step_back(cx.env);
             if let Some(request) = self.machine.take_digest_request() {
-                self.report_digests(cx, request);
+                self.start_digests(cx, request);
             }
             for token in barriers {
                 self.handle_barrier_passed(cx, token);
@@ -115,19 +113,6 @@ impl Replica {
         if leader_term.is_some() {
             cx.shared.collect_events(cx.env, &mut self.machine);
         }
-    }
-
-    fn report_digests(&mut self, cx: &mut Context, DigestRequest { asker, id, from }: DigestRequest) {
-        // Without a leader, the log is being replayed.
-        let Some(keyspace) = self.machine.keyspace().filter(|_| self.raft.leader().is_some()) else { return };
-        let digests = Digests { id, page: keyspace.digest_page(from) };
-        if asker == cx.env.me() {
-            cx.shared.own_digests.push(digests);
-        } else {
-            cx.env.send(asker, &PeerMessage::Digests(digests));
-        }
-        // Followers would otherwise apply the entry only with the next heartbeat.
-        cx.env.peers().keys().for_each(|node| self.raft.announce_commit(*node));
     }
 
     fn apply_batch(

@@ -50,11 +50,8 @@ impl Replica {
     /// removal in an available database replicates everywhere, so the local group also needs most clocks to
     /// agree.
     fn may_expire(&self, env: &Env) -> bool {
-        if self.id().is_local() {
-            env.clock_agreement().agree && !self.is_rewinding()
-        } else {
-            !env.clock_skewed()
-        }
+        !self.is_rewinding()
+            && if self.id().is_local() { env.clock_agreement().agree } else { !env.clock_skewed() }
     }
 
     /// When the next key must be expired, if this replica is serving.

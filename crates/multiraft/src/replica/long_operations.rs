@@ -18,7 +18,8 @@ use env::Io;
 use env::api::{Effect, LongOperation, LongOperationKind};
 use env::request::{Outcome, Waiter};
 use env::wire::PeerMessage;
-use shard::op::{Op, decode_op};
+use env::wire::digests::Digests;
+use shard::op::{DigestRequest, Op, decode_op};
 use shard::state_machine::fork::Fork;
 
 /// A shorter pause fits into `request-timeout`.
@@ -64,6 +65,16 @@ impl Replica {
         cx.env.emit(Effect::LongOperation(Box::new(LongOperation { group: self.group, kind, fork })));
         true
     }
+
+    /// Starts to compute the digests that the last entry has asked for.
+    pub(super) fn start_digests(&mut self, cx: &mut Context, request: DigestRequest) {
+        // Without a leader, the log is being replayed.
+        let Some(fork) = self.raft.leader().and_then(|_| self.machine.fork_digests(request)) else { return };
+        let kind = LongOperationKind::Digests(request.asker, request.id);
+        cx.env.emit(Effect::LongOperation(Box::new(LongOperation { group: self.group, kind, fork })));
+        // Followers would otherwise apply the entry only with the next heartbeat.
+        cx.env.peers().keys().for_each(|node| self.raft.announce_commit(*node));
+    }
 }
 
 /// Starts a long read, unless it is running already: a gateway resends what takes long.
@@ -92,6 +103,10 @@ impl MultiRaft {
                 }
                 cx.complete(group, waiter, Outcome::Done(fork.into_reply()));
             }
+            LongOperationKind::Digests(asker, id) => match (Digests { id, page: fork.into_page() }) {
+                digests if asker == cx.env.me() => cx.shared.own_digests.push(digests),
+                digests => cx.env.send(asker, &PeerMessage::Digests(digests)),
+            },
             LongOperationKind::Write(index) => {
                 // A snapshot may have replaced the state meanwhile.
                 let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);

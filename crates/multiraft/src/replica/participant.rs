@@ -141,7 +141,7 @@ impl Replica {
             return;
         }
         if let RequestBody::Prepare(prepare) = &mut request.body {
-            if cx.env.disk().is_full() {
+            if cx.env.disk().is_full() || self.refuses_prepares(cx.env.now()) {
                 base::mark!("a_full_disk_prepares_nothing");
                 let rejection = twophase::Rejection::Busy;
                 let reply =

@@ -35,7 +35,7 @@ impl Replica {
             return;
         };
         let needs_time = |(_, transaction)| self.lacks_time_for(cx.env, &Op::Transaction(transaction));
-        if cx.env.clock_skewed() && lock_set::decode(&part.operations).is_some_and(needs_time) {
+        if cx.shared.needs_admission(cx.env) && lock_set::decode(&part.operations).is_some_and(needs_time) {
             prepare.operations = lock_set::rejection(&RequestError::UnknownTime.to_resp());
         } else {
             prepare.locks = part.locks;

@@ -21,9 +21,9 @@ const PERIOD_MS: u64 = 24 * 3_600_000;
 const LEADING_MIN: Duration = Duration::from_secs(600);
 /// Its pause between two pages.
 const PAGE_PAUSE: Duration = Duration::from_millis(200);
-/// How long a replica may take to answer, and how often a shard is asked if none does.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-const ATTEMPTS_MAX: u32 = 2;
+/// How long the replicas may take to answer, in each attempt. An answer may be lost, or a value very large.
+const ANSWER_TIMEOUTS: [Duration; 3] =
+    [Duration::from_secs(1), Duration::from_secs(4), Duration::from_secs(15)];
 /// How often the progress of a requested comparison is recorded, and the end of any until that is applied.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 /// How many keys a difference names.
@@ -46,7 +46,7 @@ struct Run {
     from: KeyCursor,
     next_page_at: Time,
     page: Option<AskedPage>,
-    attempts: u32,
+    attempts: usize,
     /// Nodes that aren't waited for any more.
     absent: BTreeSet<NodeId>,
 }
@@ -87,6 +87,11 @@ impl Node {
     pub(crate) fn handle_digests(&mut self, from: NodeId, Digests { id, page }: Digests) {
         let asked = self.comparer.run.as_mut().and_then(|run| run.page.as_mut());
         if let Some(asked) = asked.filter(|asked| asked.id == id) {
+            #[cfg(feature = "bugs")]
+            let page = match asked.answers.values().next() {
+                Some(first) if self.env.config().bugs.compares_one_replica => first.clone(),
+                _ => page,
+            };
             asked.answers.insert(from, page);
             self.advance_comparison();
         }
@@ -115,8 +120,11 @@ impl Node {
         if let Some(shard) = shard.filter(|_| run.page.is_none() && now >= run.next_page_at) {
             let request =
                 DigestRequest { asker: self.env.me(), id: self.env.rng().next_u64(), from: run.from };
-            run.page =
-                Some(AskedPage { id: request.id, deadline: now + ANSWER_TIMEOUT, answers: BTreeMap::new() });
+            run.page = Some(AskedPage {
+                id: request.id,
+                deadline: now + ANSWER_TIMEOUTS[run.attempts],
+                answers: BTreeMap::new(),
+            });
             self.write(shard, Waiter::None, &Op::Digest(request));
         }
         change.iter().for_each(|change| self.change_catalog(change));
@@ -131,14 +139,17 @@ impl Run {
         let missing: Vec<NodeId> =
             placed.map(|it| it.node).filter(|node| !answers.contains_key(node)).collect();
         let is_awaited = |node: &NodeId| is_up(*node) && !self.absent.contains(node);
-        if now < *deadline && (answers.is_empty() || missing.iter().any(is_awaited)) {
+        let is_incomplete = answers.is_empty() || missing.iter().any(is_awaited);
+        if is_incomplete && now < *deadline {
             return;
         }
         let answers = self.page.take().map(|page| page.answers).unwrap_or_default();
         self.next_page_at = if self.is_requested { now } else { now + PAGE_PAUSE };
-        self.attempts = if answers.is_empty() { self.attempts + 1 } else { 0 };
+        self.attempts += 1;
+        if is_incomplete && self.attempts < ANSWER_TIMEOUTS.len() {
+            return;
+        }
         let next = match answers.values().next() {
-            None if self.attempts < ATTEMPTS_MAX => return,
             None => {
                 self.record.omissions.push(format!("{shard} doesn't answer"));
                 None

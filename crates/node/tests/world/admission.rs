@@ -72,3 +72,26 @@ fn blocked_clients_hold_no_share() {
     let counters = world.status(1).counters;
     assert_eq!((counters.blocked_clients, counters.admission.load), (10 * LIMIT, 0));
 }
+
+#[test]
+fn every_kind_of_command_gives_its_share_back() {
+    let commands: [&[&[&str]]; 8] = [
+        &[&["MULTI"], &["INCR", "a"], &["EXEC"]],
+        &[&["MULTI"], &["INCR", "a"], &["PING"], &["INCR", "b"], &["INCR", "c"], &["EXEC"]],
+        &[&["MULTI"], &["EXEC"]],
+        &[&["WATCH", "a", "b"], &["INCR", "a"], &["MULTI"], &["INCR", "b"], &["EXEC"]],
+        &[&["MGET", "a", "b", "c"], &["DBSIZE"], &["SCAN", "0"], &["RENAME", "a", "b"]],
+        &[&["EVAL", "return redis.call('INCR', KEYS[1])", "1", "a"]],
+        &[&["CLIENT", "REPLY", "OFF"], &["MSET", "a", "1", "b", "2"], &["PUBLISH", "news", "1"]],
+        &[&["RPUSH", "list", "1"], &["BLPOP", "list", "0"], &["FLUSHALL"]],
+    ];
+    for nodes in [1, 3] {
+        let mut world = limited(nodes);
+        for pipeline in commands {
+            let client = world.connect(1);
+            world.send(client, &pipeline.iter().flat_map(|command| request(command)).collect::<Vec<u8>>());
+            world.run_for(Duration::from_millis(500));
+            assert_eq!(world.status(1).counters.admission.load, 0, "{pipeline:?} on {nodes} nodes");
+        }
+    }
+}

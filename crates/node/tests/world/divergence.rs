@@ -120,4 +120,19 @@ fn a_contradicted_replica_keeps_its_data_and_takes_no_further_part() {
     let has_write =
         |name: &String| disk.content(name).is_some_and(|it| it.windows(14).any(|at| at == b"acknowledged39"));
     assert!(disk.names().iter().any(has_write));
+
+    world.restart(1);
+    world.run_for(Duration::from_secs(3));
+    let client = world.connect(1);
+    for shard in 1..world.status(1).groups.len() {
+        assert!(world.call(client, &format!("SIHAI REBUILD {shard}")).contains("/set-aside-"));
+        assert!(world.call(client, &format!("SIHAI REBUILD {shard}")).starts_with("-ERR "));
+    }
+    world.until_ready();
+    let result = compare(&mut world);
+    assert!(result.differences.is_empty() && result.omissions.is_empty(), "{result:?}");
+    let disk = &world.member(1).disk;
+    let has_write =
+        |name: &String| disk.content(name).is_some_and(|it| it.windows(14).any(|at| at == b"acknowledged39"));
+    assert!(disk.names().iter().filter(|name| name.starts_with("set-aside-")).any(has_write));
 }

@@ -40,6 +40,12 @@ fn a_node_whose_disk_hangs_sends_its_clients_away_until_it_answers() {
     assert_eq!((faults(&world, 2, 1), world.status(2).primary), (vec!["disk_stalled"], Some(NodeId(2))));
     assert!(world.member(1).logs.iter().any(|(_, line)| line.contains("doesn't complete its writes")));
     assert_writes(&mut world, 2);
+    let (stalled, healthy) = (world.connect(1), world.connect(2));
+    assert_eq!(world.call(healthy, "CONFIG SET maxmemory 1gb"), "+OK\r\n");
+    assert!(world.call(stalled, "JOB LIST").starts_with("-TRYAGAIN"));
+    assert!(
+        world.call(stalled, "EVALSHA 0000000000000000000000000000000000000000 0").starts_with("-NOSCRIPT")
+    );
     world.resume_disk(1);
     world.run_for(Duration::from_secs(1));
     assert!(world.status(1).not_serving.is_none() && world.status(2).warnings.is_empty());
@@ -78,22 +84,6 @@ fn leaderships_leave_a_node_that_runs_a_tenth_of_the_time() {
     assert_eq!(terms(&world), before);
     world.run_for(Duration::from_secs(15));
     assert!(leads(&world, 1) > 0 && faults(&world, 2, 1).is_empty());
-}
-
-#[test]
-fn a_shard_time_that_all_clocks_have_left_behind_is_reported() {
-    let mut world = settled();
-    for ahead_ms in [8 * 3_600_000, 0] {
-        for node in 1..=3 {
-            world.member(node).clock_ahead_ms = ahead_ms;
-            let wall = world.wall().plus(ahead_ms);
-            world.inject(node, node::Input::WallClock(wall));
-        }
-        world.run_for(Duration::from_secs(3));
-        assert_writes(&mut world, 1);
-    }
-    world.run_for(Duration::from_secs(4));
-    assert!((1..=3).all(|node| faults(&world, 1, node) == ["shard_time_ahead"]));
 }
 
 #[test]

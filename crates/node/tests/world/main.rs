@@ -77,6 +77,8 @@ mod script_placement;
 mod scripts;
 /// Connection and server commands.
 mod server_commands;
+/// Wrong clocks on all nodes.
+mod shard_time;
 /// Snapshot transfer and repair.
 mod slot_scans;
 mod snapshots;

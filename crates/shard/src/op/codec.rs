@@ -3,7 +3,7 @@
 use super::upload::UploadOp;
 use super::{
     Args, BadBatch, DigestRequest, Evaluation, Evicted, FetchKey, FetchLevel, Invocation, ListingCheck, Op,
-    Receipt, RequestId, Transaction, Watched, WriteSet,
+    Receipt, RequestId, TimeChange, Transaction, Watched, WriteSet,
 };
 use crate::state_machine::fences::FenceAction;
 use crate::state_machine::jobs::JobFences;
@@ -98,6 +98,12 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
             to.push(24);
             [asker.0.into(), *id].into_iter().for_each(|number| put_varint(to, number));
             put_key_cursor(to, (*database, *from));
+        }
+        Op::Time(
+            TimeChange::Jumped { skipped_ms: number } | TimeChange::StepBack { to: UnixMillis(number) },
+        ) => {
+            to.push(if matches!(op, Op::Time(TimeChange::Jumped { .. })) { 25 } else { 26 });
+            put_varint(to, *number);
         }
         Op::Settle(id) => {
             to.push(15);
@@ -297,6 +303,8 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
             let asker = base::NodeId(u32::try_from(varint(rest)?).map_err(|_| BadBatch("a node"))?);
             Ok(Op::Digest(DigestRequest { asker, id: varint(rest)?, from: key_cursor(rest)? }))
         }
+        25 => Ok(Op::Time(TimeChange::Jumped { skipped_ms: varint(rest)? })),
+        26 => Ok(Op::Time(TimeChange::StepBack { to: UnixMillis(varint(rest)?) })),
         _ => Err(BadBatch("an operation's kind")),
     }
 }

@@ -57,7 +57,7 @@ impl StateMachine {
         self.applied
     }
 
-    /// The group's time. Monotonic, and equal on all replicas at equal `applied`.
+    /// The group's time. It goes back only by a logged step, and is equal on all replicas at equal `applied`.
     #[inline]
     pub fn time(&self) -> UnixMillis {
         self.time

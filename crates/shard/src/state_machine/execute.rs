@@ -100,6 +100,7 @@ impl StateMachine {
                 self.reply.extend_from_slice(b"+OK\r\n");
             }
             (State::Shard(_), Op::Digest(request)) => self.digest_request = Some(*request),
+            (State::Shard(_), Op::Time(change)) => self.change_time(*change),
             (_, Op::Upload(upload)) => self.run_upload_op(upload),
             (_, Op::Reject(reply)) => self.reply.extend_from_slice(reply),
             (_, Op::Fetch(_) | Op::Scan { .. } | Op::Evaluate(_) | Op::Accumulator(_)) => {}

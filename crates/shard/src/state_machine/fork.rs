@@ -11,13 +11,13 @@ use super::{State, StateMachine};
 use crate::keyspace_events::{notify_misses, record_lookups};
 use crate::lock_set::visit_locks;
 use crate::op::upload::UploadOp;
-use crate::op::{BatchReader, Invocation, Op, WriteSet, decode_op, encode_op, seed_of};
+use crate::op::{BatchReader, DigestRequest, Invocation, Op, WriteSet, decode_op, encode_op, seed_of};
 use crate::workspace::write_set::Action;
 use base::codec::Decode;
 use base::{DatabaseId, Entry, Payload, UnixMillis};
 use bytes::Bytes;
 use command::{Flags, work};
-use keyspace::Keyspace;
+use keyspace::{DigestPage, Keyspace};
 use twophase::{Mode, Operation};
 
 /// An element that an operation carries counts as this many bytes of work.
@@ -26,7 +26,7 @@ const ELEMENT_BYTES: u64 = 16;
 /// A command or transaction with the keys that it accesses.
 #[derive(Debug)]
 pub struct Fork {
-    /// The encoded `Op::Command` or `Op::Transaction`.
+    /// The encoded `Op::Command`, `Op::Transaction` or `Op::Digest`.
     op: Bytes,
     keyspace: Keyspace,
     time: UnixMillis,
@@ -34,12 +34,14 @@ pub struct Fork {
     is_write: bool,
     /// The operation's output, once it has run.
     output: Vec<u8>,
+    /// That of `Op::Digest`.
+    page: DigestPage,
 }
 
 impl Fork {
     /// Executes the operation. This is the part that takes long.
     pub fn run(&mut self) {
-        let Self { op, keyspace, time, seed, is_write, output } = self;
+        let Self { op, keyspace, time, seed, is_write, output, page } = self;
         match decode_op(&mut &op[..]) {
             // The reply carries any error.
             Ok(Op::Command(command)) => {
@@ -49,7 +51,8 @@ impl Fork {
                 keyspace.hide_usage(*is_write);
                 run_transaction(keyspace, None, &transaction, true, *time, *seed, output);
             }
-            _ => unreachable!("only commands and transactions are forked"),
+            Ok(Op::Digest(_)) => page.keys = keyspace.key_digests(),
+            _ => unreachable!("no other operation is forked"),
         }
         // Freeing takes long too.
         if *is_write {
@@ -62,6 +65,11 @@ impl Fork {
     /// The reply to a read that has run.
     pub fn into_reply(self) -> Bytes {
         self.output.into()
+    }
+
+    /// The digests, once they are computed.
+    pub fn into_page(self) -> DigestPage {
+        self.page
     }
 
     /// Gives the shard the effects of a write that has run, and appends its output to `to`.
@@ -184,7 +192,24 @@ impl StateMachine {
         let shard = self.keyspace()?;
         let keys = keys_of(&decode_op(&mut &op[..]).ok()?, |_| true)?;
         let keyspace = shard.fork(keys, revision.unwrap_or(shard.revision()));
-        Some(Box::new(Fork { op, keyspace, time, seed, is_write: revision.is_some(), output: Vec::new() }))
+        let (output, page) = Default::default();
+        Some(Box::new(Fork { op, keyspace, time, seed, is_write: revision.is_some(), output, page }))
+    }
+
+    /// The fork that computes the digests of a page of keys.
+    pub fn fork_digests(&self, request: DigestRequest) -> Option<Box<Fork>> {
+        let ((keyspace, next), mut op) = (self.keyspace()?.fork_page(request.from), Vec::new());
+        encode_op(&mut op, &Op::Digest(request));
+        let (output, page) = (Vec::new(), DigestPage { keys: Vec::new(), next });
+        Some(Box::new(Fork {
+            op: op.into(),
+            keyspace,
+            time: self.time,
+            seed: 0,
+            is_write: false,
+            output,
+            page,
+        }))
     }
 }
 

@@ -5,6 +5,7 @@ use super::jobs::ShardJobs;
 use super::receipts::Receipts;
 use super::revisions::REVISION_FLOOR_MAX;
 use super::sessions::Session;
+use super::time::Jumps;
 use super::uploads::{UPLOAD_CHUNK, Uploads};
 use super::{State, StateMachine};
 use crate::state_machine::fences::Fences;
@@ -17,9 +18,12 @@ use keyspace::Keyspace;
 use std::collections::{BTreeMap, VecDeque};
 use twophase::TxnTable;
 
-const SNAPSHOT_VERSION: u8 = 6;
+const SNAPSHOT_VERSION: u8 = 7;
 
-/// The format version without a revision base. A shard writes the oldest version that holds its state.
+/// The format version without jumps of the time. A shard writes the oldest version that holds its state.
+const SNAPSHOT_WITHOUT_JUMPS: u8 = 6;
+
+/// The format version without a revision base.
 const SNAPSHOT_WITHOUT_BASE: u8 = 5;
 
 /// The format version without jobs.
@@ -46,7 +50,8 @@ impl StateMachine {
         #[cfg(feature = "bugs")]
         let has_uploads = has_uploads && !self.bugs.snapshot_omits_uploads;
         let version = match (has_uploads || !self.receipts.is_empty(), self.fences.is_empty()) {
-            _ if self.revision_base > 0 => SNAPSHOT_VERSION,
+            _ if !self.jumps.is_empty() => SNAPSHOT_VERSION,
+            _ if self.revision_base > 0 => SNAPSHOT_WITHOUT_JUMPS,
             _ if self.jobs.revision() > 0 => SNAPSHOT_WITHOUT_BASE,
             (true, _) => SNAPSHOT_WITHOUT_JOBS,
             (false, false) => SNAPSHOT_WITHOUT_RECEIPTS,
@@ -90,6 +95,9 @@ impl StateMachine {
                 }
                 if version > SNAPSHOT_WITHOUT_BASE {
                     to.u64(self.revision_base);
+                }
+                if version > SNAPSHOT_WITHOUT_JUMPS {
+                    self.jumps.encode(&mut to);
                 }
                 keyspace.begin_snapshot();
             }
@@ -170,8 +178,11 @@ impl StateMachine {
         if revision_base > REVISION_FLOOR_MAX {
             return Err(DecodeError::Invalid("a revision base"));
         }
+        let has_jumps = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_JUMPS;
+        let jumps = if has_jumps { Jumps::decode(&mut from)? } else { Jumps::default() };
         Ok(Self {
             applied,
+            jumps,
             revision_base,
             time,
             time_bound,
@@ -229,6 +240,9 @@ impl StateMachine {
         }
         if self.revision_base > 0 {
             to.u64(self.revision_base);
+        }
+        if !self.jumps.is_empty() {
+            self.jumps.encode(&mut to);
         }
         let state = match &self.state {
             State::Catalog(catalog) => catalog.digest(),

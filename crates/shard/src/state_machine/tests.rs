@@ -280,6 +280,40 @@ mod prepared {
     }
 
     #[test]
+    fn time_steps_back_no_further_than_it_has_jumped_and_revives_nothing() {
+        use crate::op::TimeChange::{Jumped, StepBack};
+        let apply_at = |machine: &mut StateMachine, time: u64, op: &Op<'_>| {
+            let mut batch = crate::op::BatchWriter::default();
+            batch.push(None, op);
+            let batch = batch.finish(base::UnixMillis(time), 0);
+            machine.apply(machine.applied().next(), &batch, |_, _, _, _| {}).expect("it is a batch");
+            machine.time().0
+        };
+        let step = |to| Op::Time(StepBack { to: base::UnixMillis(to) });
+        let (mut machine, mut encoded) = (shard(), Vec::new());
+        [Op::Time(Jumped { skipped_ms: 258 }), step(3)]
+            .iter()
+            .for_each(|op| crate::op::encode_op(&mut encoded, op));
+        assert_eq!(encoded, [25, 0x82, 0x02, 26, 3]);
+        apply_at(&mut machine, 1000, &Op::Command(command(&[b"set", b"a", b"v", b"px", b"5000"])));
+        assert_eq!(apply_at(&mut machine, 1000, &step(500)), 1000);
+        apply_at(&mut machine, 9000, &Op::Time(Jumped { skipped_ms: 8000 }));
+        assert_eq!(apply_at(&mut machine, 9000, &step(2000)), 9000);
+        apply_at(&mut machine, 9000, &Op::Expire(vec![(DatabaseId(1), b"a")]));
+
+        machine.begin_snapshot();
+        let header = machine.next_chunk(100).expect("there is a header");
+        assert_eq!(
+            (header[0], &header[header.len() - 16..]),
+            (7, &[8000u64, 9000].map(u64::to_le_bytes).concat()[..])
+        );
+        let mut machine = StateMachine::from_header(Bytes::from(header)).expect("it is a header");
+        assert_eq!(apply_at(&mut machine, 9000, &step(999)), 9000);
+        assert_eq!(apply_at(&mut machine, 9000, &step(2000)), 2000);
+        assert_eq!(machine.time_floor().0, 1000);
+    }
+
+    #[test]
     fn fenced_database_rejects_reads_and_writes() {
         let _mark = base::marks::expect("fenced_database_requested");
         let mut machine = shard();

@@ -109,6 +109,11 @@ impl Uploads {
         self.held.keys().filter_map(|id| Some((*id, self.content(*id)?.clone()))).collect()
     }
 
+    /// Follows a step back of the shard's time.
+    pub(super) fn step_back(&mut self, now: UnixMillis) {
+        self.held.values_mut().for_each(|upload| upload.active_at = upload.active_at.min(now));
+    }
+
     /// Replaces an `Execute` with the operation that it stands for, and returns its upload. That stays until
     /// [`Self::mark_executed`], because an operation that meets a lock is tried again.
     #[inline]

@@ -177,7 +177,7 @@ fn a_node_that_gave_no_report_is_named() {
     };
     assert_eq!(assessment("refused").details, ["node 2 is linked, but gave no report of its own: refused"]);
     assert_eq!(assessment("refused").health, Health::Healthy);
-    assert_eq!(assessment(crate::query::STARTING).health, Health::Degraded);
+    assert_eq!(assessment(status::health::STARTING).health, Health::Degraded);
 }
 
 #[test]

@@ -1,9 +1,11 @@
 //! A key with a TTL exists until its expiry time and not afterwards, within the clock tolerance. A node whose
 //! clock is further off neither leads nor expires keys, so one clock that is ten years ahead deletes nothing.
 //! A key that was observed as expired never reappears.
+//!
+//! While all clocks are ahead, keys expire at any time. While they are behind, keys only expire late.
 
 use super::Violation;
-use crate::history::{History, Outcome, TtlKey};
+use crate::history::{History, Outcome, TtlKey, WrongClocks};
 
 const MILLI: u64 = 1_000_000;
 /// The allowed error of a shard's time: two leaders' clocks, each within 500 ms of the majority's, plus the
@@ -12,17 +14,27 @@ const TOLERANCE: u64 = 1_300 * MILLI;
 
 /// Checks the keys that were written with a TTL.
 pub fn check(history: &History) -> Vec<Violation> {
-    history.ttl_keys.iter().enumerate().filter_map(|(number, key)| check_key(number, key)).collect()
+    history
+        .ttl_keys
+        .iter()
+        .enumerate()
+        .filter_map(|(number, key)| check_key(number, key, history.wrong_clocks))
+        .collect()
 }
 
-fn check_key(number: usize, key: &TtlKey) -> Option<Violation> {
+fn check_key(number: usize, key: &TtlKey, wrong_clocks: Option<WrongClocks>) -> Option<Violation> {
     if !matches!(key.outcome, Outcome::Done(_)) {
         return None;
     }
     let ttl = key.millis * MILLI;
     // The write took effect between its call and its reply.
-    let too_early = (key.called + ttl).saturating_sub(TOLERANCE);
-    let too_late = key.returned + ttl + TOLERANCE;
+    let (early, late) = ((key.called + ttl).saturating_sub(TOLERANCE), key.returned + ttl + TOLERANCE);
+    let (too_early, too_late) = match wrong_clocks.map(|wrong| (wrong.until + 2 * TOLERANCE, wrong.are_ahead))
+    {
+        Some((until, true)) if key.called < until => (0, u64::MAX),
+        Some((until, false)) => (early, late.max(until)),
+        _ => (early, late),
+    };
     let mut gone: Option<u64> = None;
     let mut reads = key.reads.clone();
     reads.sort_unstable();

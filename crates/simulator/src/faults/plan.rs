@@ -1,6 +1,7 @@
 //! Generates a fault plan from a seed.
 
 use super::{Fault, LeaderFault, PlannedFault};
+use crate::checkers::status::DETECTION_TIME;
 use crate::world::clock::DRIFT_PPM_MAX;
 use crate::world::{MILLI, SECOND};
 use base::{GroupId, Rng};
@@ -31,11 +32,15 @@ pub enum Style {
     CorruptTails,
     /// Leaders have wrong wall clocks, and leaders fail.
     WrongClocks,
+    /// One grey failure or an overload outlasts the detection time. Then such faults mix with the others.
+    GreyFailures,
+    /// All wall clocks jump ahead, or are behind for a while, and leaders fail.
+    AllClocks,
 }
 
 impl Style {
     /// All styles, with their names for `--style`.
-    pub const ALL: [(&str, Style); 9] = [
+    pub const ALL: [(&str, Style); 11] = [
         ("mixed", Style::Mixed),
         ("falling-leaders", Style::FallingLeaders),
         ("new-leaders", Style::NewLeaders),
@@ -45,11 +50,17 @@ impl Style {
         ("replacements", Style::Replacements),
         ("rotten-tails", Style::CorruptTails),
         ("wrong-clocks", Style::WrongClocks),
+        ("grey-failures", Style::GreyFailures),
+        ("all-clocks", Style::AllClocks),
     ];
 
     /// A random style, most often `Mixed`.
     pub fn any(rng: &mut Rng) -> Self {
-        if rng.chance(3, 5) { Style::Mixed } else { Self::ALL[rng.below(Self::ALL.len() as u64) as usize].1 }
+        match rng.below(10) {
+            0..4 => Style::Mixed,
+            4..6 => Style::GreyFailures,
+            _ => Self::ALL[rng.below(Self::ALL.len() as u64) as usize].1,
+        }
     }
 }
 
@@ -78,6 +89,8 @@ pub fn generate(rng: &mut Rng, style: Style, scope: Scope) -> Vec<PlannedFault> 
         Style::Replacements => replacements(rng, scope),
         Style::CorruptTails => corrupt_tails(rng, scope),
         Style::WrongClocks => wrong_clocks(rng, scope),
+        Style::GreyFailures => grey_failures(rng, scope),
+        Style::AllClocks => all_clocks(rng, scope),
     };
     plan.sort_by_key(|planned| planned.at);
     plan
@@ -256,6 +269,52 @@ fn wrong_clocks(rng: &mut Rng, scope: Scope) -> Vec<PlannedFault> {
     });
     plan.extend(every(rng, scope, 1_500, |rng| {
         (Fault::Leader(group(rng, scope.shards), leader_fault(rng)), rng.between(30, 900))
+    }));
+    plan
+}
+
+fn grey_failures(rng: &mut Rng, scope: Scope) -> Vec<PlannedFault> {
+    // The cluster has formed by then.
+    let (at, duration) = (scope.from + 3 * SECOND, DETECTION_TIME + 3 * SECOND);
+    let mut plan = vec![PlannedFault { at, duration, fault: grey_fault(rng, scope.hosts) }];
+    let (from, to) = (at + duration, scope.to);
+    for nth in 0..FAULTS_MIN + 3 {
+        let (fault, longest) = match nth % 2 {
+            0 => (grey_fault(rng, scope.hosts), 4_000),
+            _ => random_fault(rng, scope.hosts, scope.shards),
+        };
+        plan.push(schedule(rng, fault, longest, from, to));
+    }
+    plan
+}
+
+fn grey_fault(rng: &mut Rng, hosts: usize) -> Fault {
+    let host = rng.below(hosts as u64) as usize;
+    let other = (host + rng.between(1, hosts as u64) as usize) % hosts;
+    match rng.below(12) {
+        0..2 => Fault::HungDisk(host),
+        2..4 => Fault::Starve(host),
+        4..6 => Fault::OneWayLink(host, other),
+        6 => Fault::PartitionPair(host, other),
+        7 => Fault::SlowReaders(host),
+        8..10 => Fault::Overload(host),
+        10 => Fault::Copy(host),
+        _ => Fault::Pause(vec![host], false),
+    }
+}
+
+fn all_clocks(rng: &mut Rng, scope: Scope) -> Vec<PlannedFault> {
+    let error_ms = rng.between(60_000, 86_400_000) as i64;
+    let (error_ms, duration_ms) =
+        if rng.chance(2, 3) { (error_ms, rng.between(500, 4_000)) } else { (-error_ms, 14_000) };
+    let fault = Fault::AllClocks(error_ms);
+    // By then every shard has a time of its own.
+    let mut plan = vec![PlannedFault { at: scope.from + 3 * SECOND, duration: duration_ms * MILLI, fault }];
+    // One group's leaders keep failing, and the others get to step back.
+    let failing = group(rng, scope.shards);
+    plan.extend(every(rng, scope, 1_800, |rng| {
+        let kind = if rng.chance(1, 4) { leader_fault(rng) } else { LeaderFault::Pause(false) };
+        (Fault::Leader(failing, kind), rng.between(30, 400))
     }));
     plan
 }

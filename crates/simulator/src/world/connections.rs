@@ -199,7 +199,11 @@ impl<P: Program> World<P> {
         if let Some(replies) = self.connections.operator.get_mut(&client.0) {
             replies.extend_from_slice(&bytes);
         } else if self.live_host(client.0) == Some(host) {
-            let at = self.arrival(client.0, 1);
+            let mut at = self.arrival(client.0, 1);
+            if self.hosts[host].grey.has_slow_readers {
+                at = self.read_slowly(host, client, at);
+                self.connections.open.entry(client.0).and_modify(|this| this.arrives[1] = at);
+            }
             self.queue.schedule(at, Event::Replied { connection: client.0, bytes });
         } else {
             self.record_undelivered(client.0, &bytes);
@@ -258,6 +262,7 @@ impl<P: Program> World<P> {
         let host = connection.and_then(|id| self.connections.open.get(&id)).map(|this| this.host);
         let stalled = host.map_or(u64::MAX, |host| match self.hosts[host].paused_until {
             Some(_) => u64::MAX,
+            None if self.hosts[host].grey.delays_replies() => u64::MAX,
             None => self.hosts[host].stalled_until,
         });
         self.workload.handle_timer(client, token, self.now, stalled, &mut self.client_effects);

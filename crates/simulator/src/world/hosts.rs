@@ -3,12 +3,15 @@
 
 use super::clock::{Clock, DRIFT_PPM_MAX};
 use super::disk::SimDisk;
+use super::flood::{COMMAND_COST, PEER_BYTE_COST};
 use super::formation::Survey;
+use super::grey_faults::GreyState;
 use super::{AvailableDigest, Event, MILLI, Probe, Program, SECOND, Settings, World};
 use crate::checkers::Violation;
 use base::{GroupId, Index, NodeId, Outbox, ReplicaId, Rng, UnixMillis};
 use node::api::{
     Addresses, ClientId, Config, Effect, Input, Level, LongOperation, MigrateOutcome, PeerAddress,
+    SystemStats,
 };
 use std::collections::{BTreeMap, VecDeque};
 use storage::{DiskCompletion, DiskRequest, OpenError, Options, Recovery, Store};
@@ -53,6 +56,7 @@ pub(super) struct Host<P> {
     /// The time until which it was last paused or down.
     pub stalled_until: u64,
     pub disk_state: DiskState,
+    pub grey: GreyState,
     pub rng: Rng,
 }
 
@@ -82,6 +86,8 @@ pub(super) struct Process<P> {
     /// The time and token of its next scheduled turn.
     turn: Option<(u64, u64)>,
     busy_until: u64,
+    /// The time that all its turns have taken.
+    cpu_time: u64,
     idle_turns: (u64, u32),
     disk_queue: Vec<DiskRequest>,
     batch: Option<(u64, Vec<DiskRequest>)>,
@@ -122,6 +128,7 @@ impl<P> Host<P> {
             pause_after_turn: false,
             stalled_until: 0,
             disk_state: DiskState { slowness: 1, ..DiskState::default() },
+            grey: GreyState::default(),
             rng,
         }
     }
@@ -240,6 +247,7 @@ impl<P: Program> World<P> {
             inbox: VecDeque::new(),
             turn: None,
             busy_until: self.now,
+            cpu_time: 0,
             idle_turns: (0, 0),
             disk_queue: Vec::new(),
             batch: None,
@@ -258,7 +266,9 @@ impl<P: Program> World<P> {
     }
 
     pub(super) fn read_wall_clock(&mut self, host: usize, incarnation: u64) {
-        if self.process(host, incarnation).is_some() {
+        if let Some(process) = self.process(host, incarnation) {
+            let stats = SystemStats { cpu_us: (process.cpu_time / 1_000, 0), ..SystemStats::default() };
+            process.inbox.push_back(Input::SystemStats(stats));
             let wall = self.hosts[host].clock.wall(self.now);
             self.inject(host, Input::WallClock(wall));
             self.locate_members(host);
@@ -277,8 +287,9 @@ impl<P: Program> World<P> {
 
     pub(super) fn schedule_turn(&mut self, host: usize, at: u64) {
         let token = self.last_id + 1;
-        let Some(process) = &mut self.hosts[host].process else { return };
-        let at = at.max(process.busy_until);
+        let this = &mut self.hosts[host];
+        let Some(process) = &mut this.process else { return };
+        let at = this.grey.next_slice(at.max(process.busy_until));
         if process.turn.is_none_or(|(planned, _)| planned > at) {
             process.turn = Some((at, token));
             self.last_id = token;
@@ -322,8 +333,12 @@ impl<P: Program> World<P> {
         let mut out = Outbox::new();
         let inputs = process.inbox.len() as u64;
         self.trace.turn(self.now, host, now);
+        let (commands_before, mut peer_bytes) = (process.program.commands(), 0);
         for input in process.inbox.drain(..) {
             self.trace.input(&input);
+            if let Input::Peer { bytes, .. } = &input {
+                peer_bytes += bytes.len() as u64;
+            }
             process.program.step(now, input, &mut out);
             if checks {
                 process.program.check();
@@ -333,7 +348,11 @@ impl<P: Program> World<P> {
         if checks {
             process.program.check();
         }
-        process.busy_until = self.now + 5_000 + 3_000 * inputs;
+        let commands = process.program.commands().saturating_sub(commands_before);
+        let work =
+            if this.grey.overloads > 0 { commands * COMMAND_COST + peer_bytes * PEER_BYTE_COST } else { 0 };
+        let cost = 5_000 + 3_000 * inputs + work;
+        (process.busy_until, process.cpu_time) = (self.now + cost, process.cpu_time + cost);
         let second = self.now / SECOND;
         process.idle_turns = match process.idle_turns {
             (then, turns) if then == second && inputs == 0 => (then, turns + 1),

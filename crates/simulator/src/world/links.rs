@@ -14,7 +14,12 @@ pub(super) struct Links {
     hosts: usize,
     lossy: bool,
     pairs: Vec<Link>,
+    /// A host, and a text that becomes another in the frames to it.
+    tampering: Option<Tampering>,
 }
+
+/// A host, a text, and another of the same length.
+type Tampering = (usize, (&'static str, &'static str));
 
 /// The network path between two hosts. Side 0 is the host with the lower index.
 #[derive(Debug, Default)]
@@ -23,6 +28,8 @@ struct Link {
     dialing: bool,
     /// The number of partitions that block traffic from each side.
     partitions: [u32; 2],
+    /// Whether the frames from each side vanish, while the connection stays up.
+    drops: [bool; 2],
     /// The base latency.
     base_latency: u64,
     /// The current maximum of extra latency.
@@ -43,12 +50,14 @@ struct Connection {
     known: [bool; 2],
     /// The frames from each side that a partition holds back.
     delayed: [VecDeque<Bytes>; 2],
+    /// The number of frames that each side has received.
+    received: [u64; 2],
 }
 
 impl Links {
     pub(super) fn new(hosts: usize, lossy: bool, rng: &mut Rng) -> Self {
         let link = |_| Link { base_latency: rng.between(50, 1_500) * 1_000, ..Link::default() };
-        Self { hosts, lossy, pairs: (0..hosts * hosts).map(link).collect() }
+        Self { hosts, lossy, pairs: (0..hosts * hosts).map(link).collect(), tampering: None }
     }
 
     fn pair(&self, a: usize, b: usize) -> usize {
@@ -148,6 +157,7 @@ impl<P: Program> World<P> {
             nodes: [self.hosts[a].node, self.hosts[b].node],
             known: [false; 2],
             delayed: Default::default(),
+            received: [0; 2],
         };
         self.links.pairs[pair].up = Some(connection);
         for side in 0..2 {
@@ -196,6 +206,9 @@ impl<P: Program> World<P> {
         let lossy = self.links.lossy;
         let link = &mut self.links.pairs[pair];
         let cut = link.partitions[side] > 0;
+        if link.drops[side] {
+            return;
+        }
         let Some(up) = link.up.as_mut().filter(|up| up.known[side] && up.nodes[1 - side] == to) else {
             return;
         };
@@ -224,11 +237,31 @@ impl<P: Program> World<P> {
 
     pub(super) fn handle_frame(&mut self, pair: usize, connection: u64, side: usize, bytes: Bytes) {
         let host = self.links.ends(pair)[side];
-        let Some(up) = self.links.pairs[pair].up.as_ref().filter(|up| up.id == connection) else { return };
+        let Some(up) = self.links.pairs[pair].up.as_mut().filter(|up| up.id == connection) else { return };
         let (incarnation, from) = (up.incarnations[side], up.nodes[1 - side]);
+        up.received[side] += 1;
         if up.known[side] && self.process(host, incarnation).is_some() {
+            let tampering = self.links.tampering.filter(|(victim, _)| *victim == host);
+            let bytes = tampering.map_or(bytes.clone(), |(_, texts)| replace(&bytes, texts));
             self.inject(host, Input::Peer { from, bytes });
         }
+    }
+
+    /// The number of frames that `host` has received on its connection from `other`, if it has one.
+    pub(super) fn frames_received(&self, host: usize, other: usize) -> Option<u64> {
+        let up = self.links.pairs[self.links.pair(host, other)].up.as_ref()?;
+        Some(up.received[usize::from(host > other)])
+    }
+
+    /// Sets whether the frames from `from` to `to` vanish.
+    pub(crate) fn set_dropping(&mut self, from: usize, to: usize, drops: bool) {
+        let pair = self.links.pair(from, to);
+        self.links.pairs[pair].drops[usize::from(from > to)] = drops;
+    }
+
+    /// Starts or stops changing a text on its way to a host. From then on, replicas may differ.
+    pub(crate) fn set_tampering(&mut self, tampering: Option<Tampering>) {
+        (self.links.tampering, self.is_tampered) = (tampering, true);
     }
 
     /// Breaks the connection between two hosts. Each side is notified within `notify_within_ms`, or never.
@@ -333,4 +366,12 @@ impl<P: Program> World<P> {
         }
         debug_assert!(self.now < 3_600 * SECOND, "a world lasts minutes");
     }
+}
+
+fn replace(bytes: &[u8], (text, other): (&str, &str)) -> Bytes {
+    let mut bytes = bytes.to_vec();
+    while let Some(at) = bytes.windows(text.len()).position(|window| window == text.as_bytes()) {
+        bytes[at..at + text.len()].copy_from_slice(other.as_bytes());
+    }
+    bytes.into()
 }

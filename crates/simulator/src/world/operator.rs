@@ -13,6 +13,9 @@ use storage::Store;
 /// The most that two hosts' wall clocks differ without a fault.
 const WALL_SKEW_MS_MAX: u64 = 200;
 
+/// A database that no workload uses.
+pub(crate) const OWN_DATABASE: u32 = 12;
+
 /// Commands that were sent on a connection of their own.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Request {
@@ -43,9 +46,15 @@ impl<P: Program> World<P> {
             replies.push(reply);
             rest = &rest[length..];
         }
-        self.connections.operator.remove(&request.connection);
-        self.inject(request.host, Input::Closed { client: ClientId(request.connection) });
+        self.hang_up(request);
         Some(replies)
+    }
+
+    /// Closes the connection, unless it is closed.
+    pub(crate) fn hang_up(&mut self, request: Request) {
+        if self.connections.operator.remove(&request.connection).is_some() {
+            self.inject(request.host, Input::Closed { client: ClientId(request.connection) });
+        }
     }
 
     /// The node that runs on a host, or last ran there.

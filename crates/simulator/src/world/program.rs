@@ -4,6 +4,7 @@ use base::{Core, GroupId, Index, NodeId, Time, UnixMillis};
 use node::Node;
 use node::api::{Config, Effect, Input, PeerAddress};
 use node::formation::Answer;
+use status::Status;
 use status::model::GroupStatus;
 use storage::{Op, Recovery};
 
@@ -34,6 +35,14 @@ pub trait Program: Core<Input = Input, Effect = Effect> + Sized {
     /// The reasons why it isn't ready; empty if it is.
     fn not_ready(&self, now: Time) -> Vec<String>;
 
+    /// Its status.
+    fn status(&self, _now: Time) -> Option<Status> {
+        None
+    }
+    /// The number of clients' commands that it has processed.
+    fn commands(&self) -> u64 {
+        0
+    }
     /// The times of the backups' marks that it is confirming.
     fn pending_marks(&self) -> Vec<UnixMillis> {
         Vec::new()
@@ -88,6 +97,14 @@ impl Program for Node {
     fn not_ready(&self, now: Time) -> Vec<String> {
         let overview = self.status(now);
         [overview.not_ready, overview.changes].concat()
+    }
+
+    fn status(&self, now: Time) -> Option<Status> {
+        Some(Node::status(self, now))
+    }
+
+    fn commands(&self) -> u64 {
+        Node::commands(self)
     }
 
     fn pending_marks(&self) -> Vec<UnixMillis> {

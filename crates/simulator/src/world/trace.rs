@@ -93,6 +93,7 @@ impl Trace {
             }
             DiskCompletion::Chunk { token, bytes, .. } => self.with(22, token.0, bytes),
             DiskCompletion::Failed { token, .. } => self.two(23, token.0),
+            DiskCompletion::SetAside { token, .. } => self.two(25, token.0),
             DiskCompletion::Found { token, numbers } => {
                 self.with(24, token.0, &numbers.len().to_le_bytes());
             }
@@ -137,6 +138,7 @@ impl Trace {
                 self.with(55, token.0, &group.0.to_le_bytes());
                 self.word(chunks.len() as u64);
             }
+            Effect::Disk(DiskRequest::SetAside { token, .. }) => self.two(60, token.0),
             Effect::Log(level, text) => {
                 let level = match level {
                     Level::Info => 0,

@@ -216,3 +216,33 @@ fn mark_without_a_pause_is_detected() {
 fn mark_that_commits_a_partly_prepared_transaction_is_detected() {
     ALL_PREPARED_COMMITTED.assert_detected();
 }
+
+#[test]
+fn overload_without_admission_control_is_detected() {
+    UNLIMITED_ADMISSION.assert_detected_as(|violation| violation.checker == "overload");
+}
+
+#[test]
+fn all_is_well_despite_a_stalled_disk_is_detected() {
+    DISK_STALL_OVERLOOKED.assert_detected_as(|violation| violation.checker == "status");
+}
+
+#[test]
+fn green_probe_behind_a_one_way_link_is_detected() {
+    ONE_WAY_LINK_OVERLOOKED.assert_detected_as(|violation| violation.checker == "status");
+}
+
+#[test]
+fn copy_in_place_of_a_running_member_is_detected() {
+    COPY_ACCEPTED.assert_detected_as(|violation| violation.checker == "copies");
+}
+
+#[test]
+fn comparison_that_misses_a_difference_is_detected() {
+    DIVERGENCE_OVERLOOKED.assert_detected_as(|violation| violation.checker == "comparison");
+}
+
+#[test]
+fn step_back_to_clocks_that_are_behind_is_detected() {
+    STEP_BACK_WITHOUT_JUMP.assert_detected_as(|violation| violation.checker == "expiry");
+}

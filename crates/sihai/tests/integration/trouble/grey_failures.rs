@@ -97,3 +97,24 @@ fn a_node_serves_while_nobody_reads_its_log() {
     // Each is logged, and together they are several times what a pipe holds.
     (0..3000).for_each(|_| assert_eq!(client.call(&["FLUSHALL"]), ok()));
 }
+
+#[test]
+fn a_rebuilt_replica_leaves_files_that_can_be_exported() {
+    let dir = Dir::in_memory("grey-rebuild");
+    let nodes = cluster_with(&dir, 3, &["--shards", "1"], |_| {});
+    nodes.iter().for_each(|node| wait_voters(node, 3));
+    assert_eq!(eventually(&nodes[0], &["SET", "key", "before"]), ok());
+    // Every replica has the key once it has answered.
+    expect(0, &format!("verify {}", addr(&nodes[0])));
+    expect(1, &format!("rebuild --shard 2 --node 1 --from 2 {}", addr(&nodes[2])));
+    expect(0, &format!("rebuild --shard 1 --node 1 --from 2 {}", addr(&nodes[2])));
+    assert_eq!(eventually(&nodes[0], &["SET", "key", "after"]), ok());
+    expect(0, &format!("verify {}", addr(&nodes[0])));
+
+    let mut files = std::fs::read_dir(dir.at("0")).expect("it exists").flatten().map(|file| file.path());
+    let aside = files.find(|path| path.is_dir()).expect("the files were set aside");
+    expect(0, &format!("export --dir {} {}", aside.display(), dir.at("dump.rdb")));
+    let target = single(&dir, "target", 1);
+    expect(0, &format!("import {} {}", dir.at("dump.rdb"), addr(&target)));
+    assert_eq!(eventually(&target, &["GET", "key"]), bulk("before"));
+}

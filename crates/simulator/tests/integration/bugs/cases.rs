@@ -5,13 +5,17 @@ use super::scripts;
 use Faults::{Random, Scripted, WholePlan};
 use node::Node;
 use simulator::checkers::Violation;
-use simulator::faults::Style;
-use simulator::run::{Outcome, plan, run_script, run_world, settings};
+use simulator::faults::{Fault, Style};
+use simulator::run::{Outcome, for_style, plan, run_script, run_world, settings};
 use simulator::workload::WorkloadSet;
 use simulator::world::{SECOND, Settings, World};
 
 /// The checkers of safety properties. Other violations, such as a late reply, don't prove a bug.
-const SAFETY_CHECKERS: [&str; 21] = [
+const SAFETY_CHECKERS: [&str; 25] = [
+    "status",
+    "overload",
+    "copies",
+    "comparison",
     "backups",
     "keyspace jobs",
     "pipelines",
@@ -142,6 +146,45 @@ pub const UPLOADS_NOT_IN_SNAPSHOT: Case = Case {
         settings.config.bugs.snapshot_omits_uploads = true;
         settings.config.piece_bytes = 8;
     },
+    workloads: BASE_ONLY,
+};
+
+pub const UNLIMITED_ADMISSION: Case = Case {
+    faults: Scripted(scripts::overload),
+    bug: |settings| {
+        *settings = for_style(Settings { style: Style::GreyFailures, ..settings.clone() });
+        settings.config.bugs.admits_everything = true;
+    },
+    workloads: CROSS_SHARD,
+};
+
+pub const DISK_STALL_OVERLOOKED: Case = Case {
+    faults: Scripted(|world| scripts::outlast_detection(world, Fault::HungDisk(0))),
+    bug: |settings| (settings.inspects, settings.config.bugs.overlooks_disk_stall) = (true, true),
+    workloads: BASE_ONLY,
+};
+
+pub const ONE_WAY_LINK_OVERLOOKED: Case = Case {
+    faults: Scripted(scripts::drop_the_leaders_frames_to_a_follower),
+    bug: |settings| (settings.inspects, settings.config.bugs.overlooks_one_way_links) = (true, true),
+    workloads: BASE_ONLY,
+};
+
+pub const COPY_ACCEPTED: Case = Case {
+    faults: Scripted(scripts::start_a_copy),
+    bug: |settings| settings.config.bugs.challenge_ignores_traffic = true,
+    workloads: BASE_ONLY,
+};
+
+pub const DIVERGENCE_OVERLOOKED: Case = Case {
+    faults: Scripted(|_| {}),
+    bug: |settings| (settings.inspects, settings.config.bugs.compares_one_replica) = (true, true),
+    workloads: BASE_ONLY,
+};
+
+pub const STEP_BACK_WITHOUT_JUMP: Case = Case {
+    faults: Scripted(|world| scripts::outlast_detection(world, Fault::AllClocks(-3_600_000))),
+    bug: |settings| settings.config.bugs.steps_back_without_jump = true,
     workloads: BASE_ONLY,
 };
 
@@ -421,4 +464,10 @@ pub const ALL: &[(&str, Case)] = &[
     ("stop-without-fences", STOP_WITHOUT_FENCES),
     ("barrier-without-pause", BARRIER_WITHOUT_PAUSE),
     ("all-prepared-committed", ALL_PREPARED_COMMITTED),
+    ("unlimited-admission", UNLIMITED_ADMISSION),
+    ("disk-stall-overlooked", DISK_STALL_OVERLOOKED),
+    ("one-way-link-overlooked", ONE_WAY_LINK_OVERLOOKED),
+    ("copy-accepted", COPY_ACCEPTED),
+    ("divergence-overlooked", DIVERGENCE_OVERLOOKED),
+    ("step-back-without-jump", STEP_BACK_WITHOUT_JUMP),
 ];

@@ -6,6 +6,8 @@
 
 use base::{GroupId, Index};
 use node::Node;
+use simulator::checkers::Violation;
+use simulator::checkers::status::DETECTION_TIME;
 use simulator::faults::Fault;
 use simulator::world::{MILLI, SECOND, World};
 
@@ -26,6 +28,40 @@ const POLL_INTERVAL: u64 = MILLI / 25;
 pub fn no_faults(world: &mut Cluster) {
     world.workload.set_healthy(world.now());
     run_for(world, 8_000);
+}
+
+/// One fault lasts until well after it must have been reported.
+pub fn outlast_detection(world: &mut Cluster, fault: Fault) {
+    world.start_fault(fault, DETECTION_TIME + 4 * SECOND);
+    world.run_until(world.now() + DETECTION_TIME + 6 * SECOND);
+}
+
+/// That follower's requests arrive, and their replies don't.
+pub fn drop_the_leaders_frames_to_a_follower(world: &mut Cluster) {
+    let Some((leader, _)) = wait_for(world, |world| world.leader_of(SHARD)) else { return };
+    world.start_fault(Fault::OneWayLink(leader, (leader + 1) % 3), UNTIL_ENDED);
+    world.run_until(world.now() + DETECTION_TIME + 9 * SECOND);
+}
+
+/// Its original runs undisturbed.
+pub fn start_a_copy(world: &mut Cluster) {
+    world.start_fault(Fault::Copy(0), UNTIL_ENDED);
+    run_for(world, 3_000);
+}
+
+/// An overload of a settled cluster must cause no election.
+pub fn overload(world: &mut Cluster) {
+    let terms = |world: &Cluster| [0, 1, 2].map(|group| world.leader_of(GroupId(group)));
+    run_for(world, 3_000);
+    let before = terms(world);
+    world.start_fault(Fault::Overload(0), UNTIL_ENDED);
+    run_for(world, 6_000);
+    if terms(world) != before {
+        world.report(Violation::new(
+            "overload",
+            format!("the leaders were {before:?}, and are {:?}", terms(world)),
+        ));
+    }
 }
 
 /// A transaction whose coordinator dies between its prepares holds its locks for long, and is then aborted.

@@ -1,8 +1,10 @@
 //! The health assessment of `sihai status`: its first lines, and the exit status of `--check`. Both come from
 //! one place, so they can't disagree.
 
-use crate::query::{PeerReports, STARTING};
-use status::json::{Group, Report};
+use crate::json::{Group, Report};
+
+/// The phrase that marks the reason for a missing report as a LOADING reply.
+pub const STARTING: &str = "isn't ready to answer";
 
 /// How many problems of another node are shown; querying that node shows them all.
 const REASONS_MAX: usize = 3;
@@ -19,13 +21,28 @@ pub enum Health {
     Down,
 }
 
-pub(super) struct Assessment {
+/// The reports of the other nodes.
+#[derive(Debug, Default)]
+pub struct PeerReports {
+    /// Those that have arrived.
+    pub reports: Vec<Report>,
+    /// The nodes that gave no report, each with the reason.
+    pub failed: Vec<(u32, String)>,
+}
+
+/// The verdict on a cluster.
+#[derive(Debug)]
+pub struct Assessment {
+    /// Its class.
     pub health: Health,
+    /// One sentence.
     pub headline: String,
+    /// A line for each problem.
     pub details: Vec<String>,
 }
 
 impl Assessment {
+    /// Judges by the report of the node that was asked, and those of the others.
     pub fn of(report: &Report, peers: &PeerReports) -> Self {
         let shards: Vec<&Group> = report.groups.iter().filter(|group| group.group > 0).collect();
         let lost = shards.iter().filter(|group| group.leader.is_none()).count();

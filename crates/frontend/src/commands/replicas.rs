@@ -1,0 +1,64 @@
+//! SIHAI LEADER and SIHAI REBUILD, by which an operator replaces a replica that differs from the others.
+
+use super::sihai::parse_node_id;
+use super::{CommandResult, lossy};
+use crate::frontend::Frontend;
+use base::GroupId;
+use bytes::Bytes;
+use catalog::command::CatalogCommand;
+use catalog::state::COMPARISON_VERSION;
+use env::request::{ConnectionId, ReplyTicket};
+use resp::number::parse_integer;
+use std::borrow::Cow;
+
+impl Frontend<'_> {
+    /// SIHAI LEADER shard node.
+    pub(super) fn prefer_leader(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
+        self.require_version(COMPARISON_VERSION)?;
+        let (group, node) = (self.parse_group(args[2])?, parse_node_id(args[3])?);
+        self.change_catalog(connection, args, &CatalogCommand::PreferLeader { group, node });
+        Ok(())
+    }
+
+    /// SIHAI REBUILD shard.
+    pub(super) fn rebuild_replica(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
+        let group = self.parse_group(args[2])?;
+        self.raft.check_rebuild(self.env, group).map_err(|why| format!("ERR {why}"))?;
+        if let Some(ticket) = self.await_catalog_change(connection, args) {
+            self.env.set_files_aside(group, ticket);
+        }
+        Ok(())
+    }
+
+    /// Continues SIHAI REBUILD once the files are in `path`.
+    pub fn handle_set_aside(&mut self, group: GroupId, ticket: ReplyTicket, path: Result<String, String>) {
+        match path.and_then(|path| Ok((self.raft.give_up_replica(self.env, group, &path)?, path))) {
+            Ok((replica, path)) => {
+                let reply = Bytes::from(format!("${}\r\n{path}\r\n", path.len()));
+                self.change_catalog_for(
+                    ticket,
+                    &CatalogCommand::ReplaceReplica { group, replica },
+                    Some(reply),
+                );
+            }
+            Err(why) => {
+                let why = format!("-ERR nothing is rebuilt: {}\r\n", why.replace(['\r', '\n'], " "));
+                self.handle_catalog_result(ticket, Err(shard::errors::RequestError::Other(why.into())));
+            }
+        }
+    }
+
+    pub(super) fn require_version(&self, version: u32) -> CommandResult {
+        match self.env.cluster_version() >= version {
+            true => Ok(()),
+            false => Err(format!("ERR that needs cluster version {version}").into()),
+        }
+    }
+
+    fn parse_group(&self, id: &[u8]) -> Result<GroupId, Cow<'static, str>> {
+        let group = parse_integer(id).and_then(|number| u32::try_from(number).ok()).map(GroupId);
+        let is_placed =
+            |group: &GroupId| self.raft.catalog().is_some_and(|it| it.placement_of(*group).is_some());
+        group.filter(is_placed).ok_or_else(|| format!("ERR there is no shard '{}'", lossy(id)).into())
+    }
+}

@@ -1,0 +1,161 @@
+//! The time that a leader gives its group, and its repair after the clocks were wrongly ahead
+//! (`docs/decisions/0004-shard-time.md`).
+
+use super::Replica;
+use crate::shared::Context;
+use base::codec::Encode;
+use base::{Duration, Index, Time, UnixMillis};
+use catalog::state::TIME_STEP_VERSION;
+use env::Env;
+use env::api::Level;
+use env::clock::GROSS_SKEW_MS;
+use env::request::Waiter;
+use shard::op::{Invocation, Op, TimeChange};
+use shard::state_machine::crdt::CrdtOp;
+
+/// How long a shard's time must be far ahead of a majority's clocks before it steps back.
+const STEP_BACK_AFTER: Duration = Duration::from_secs(10);
+/// How long new transactions are refused for one attempt, and the interval between attempts.
+const DRAIN_TIME: Duration = Duration::from_millis(300);
+const DRAIN_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A leader's progress towards a step back.
+#[derive(Debug, Default)]
+pub(super) struct StepBack {
+    /// When the next attempt may begin, while the time is ahead.
+    due_at: Option<Time>,
+    /// Until then, no transaction is prepared.
+    drains_until: Time,
+    /// The entry with the step, and the time before it, until that entry is applied.
+    proposed: Option<(Index, UnixMillis)>,
+}
+
+impl Replica {
+    /// The time for operations executed now. A skewed clock doesn't advance a shard's time: that would
+    /// permanently hide keys that haven't expired.
+    pub(super) fn time(&self, env: &Env) -> UnixMillis {
+        if env.clock_skewed() && !self.id().is_local() {
+            self.last_time
+        } else {
+            env.agreed_wall().max(self.last_time)
+        }
+    }
+
+    /// Takes up the group's time, once this replica has applied its first entry as leader.
+    pub(super) fn begin_keeping_time(&mut self, cx: &mut Context) {
+        // Another leader may have stepped back since this replica last led.
+        let own = if self.id().is_local() { self.last_time } else { UnixMillis(0) };
+        (self.last_time, self.step_back) = (own.max(self.machine.time()), StepBack::default());
+        cx.shared.has_time_ahead |= self.is_time_ahead(cx.env);
+    }
+
+    /// Whether this replica leads a shard whose time is far ahead of the clocks.
+    pub(crate) fn is_time_ahead(&self, env: &Env) -> bool {
+        self.is_serving()
+            && self.is_shard()
+            && !env.clock_skewed()
+            && (self.machine.time() > env.agreed_wall().plus(GROSS_SKEW_MS) || self.is_rewinding())
+    }
+
+    /// Whether the operation sets a TTL that the shard's time would falsify. While that time stands still, a
+    /// relative one ends at the wrong moment. Before a step back, a deadline seems to have passed.
+    pub(super) fn lacks_time_for(&self, env: &Env, op: &Op<'_>) -> bool {
+        let has = |ttl: fn(&Invocation<'_>) -> bool| op.commands().iter().any(ttl);
+        let is_ahead = self.is_time_ahead(env);
+        let is_stalled = is_ahead || (env.clock_skewed() && !self.id().is_local());
+        (is_stalled && has(|command| command.has_relative_ttl()))
+            || (is_ahead && self.can_reach_clock(env) && has(|command| command.has_deadline()))
+    }
+
+    /// Adds a record to the open batch if its time is far beyond the last entry's, and this node's clock
+    /// hasn't run through that span.
+    #[inline]
+    pub(super) fn record_time_jump(&mut self, env: &Env, time: UnixMillis) {
+        let before = self.inflight.back().map_or(self.machine.time(), |last| last.time);
+        if before.until(time) <= GROSS_SKEW_MS || !self.is_shard() {
+            return;
+        }
+        let skipped_ms = env.skipped_since(before);
+        if skipped_ms > GROSS_SKEW_MS && env.cluster_version() >= TIME_STEP_VERSION {
+            base::mark!("shard_time_jumps");
+            self.batch.push(None, &Op::Time(TimeChange::Jumped { skipped_ms }));
+            self.batch_waiters.push(Waiter::None);
+        }
+    }
+
+    /// Steps the time back when that is due. Returns whether it is ahead.
+    pub(crate) fn tick_time(&mut self, cx: &mut Context) -> bool {
+        let (now, is_ahead) = (cx.env.now(), self.is_time_ahead(cx.env));
+        if !is_ahead || !cx.env.clock_agreement().agree || !self.can_reach_clock(cx.env) {
+            self.step_back.due_at = None;
+            return is_ahead;
+        }
+        let due_at = self.step_back.due_at.get_or_insert(now + STEP_BACK_AFTER);
+        if now >= *due_at {
+            (*due_at, self.step_back.drains_until) = (now + DRAIN_INTERVAL, now + DRAIN_TIME);
+        }
+        if self.refuses_prepares(now) && !self.is_rewinding() && self.machine.may_step_back() {
+            self.propose_step_back(cx);
+        }
+        true
+    }
+
+    /// The step has an entry of its own, and all later ones carry the earlier time.
+    fn propose_step_back(&mut self, cx: &mut Context) {
+        self.propose(cx);
+        let (to, last) = (cx.env.agreed_wall(), self.raft.last_index());
+        self.write(cx, Waiter::None, &Op::Time(TimeChange::StepBack { to }));
+        self.propose(cx);
+        if self.raft.last_index() > last {
+            self.step_back.proposed = Some((self.raft.last_index(), self.last_time));
+            self.last_time = to;
+        }
+    }
+
+    /// Ends a step back, if its entry was the last one applied. It may have been void.
+    #[inline]
+    pub(super) fn finish_step_back(&mut self, env: &mut Env) {
+        let applied = self.machine.applied();
+        let Some((_, before)) = self.step_back.proposed.take_if(|(index, _)| *index <= applied) else {
+            return;
+        };
+        self.last_time = self.last_time.max(self.machine.time());
+        let step_s = self.machine.time().until(before) / 1000;
+        if step_s > 0 {
+            base::mark!("shard_time_steps_back");
+            self.step_back = StepBack::default();
+            let text = format!(
+                "the time of {} was set back by {step_s} s, since the clocks had been ahead. Keys have expired by \
+                 the wrong time, and those that got a TTL meanwhile live that much longer",
+                self.group
+            );
+            env.log(Level::Warn, text);
+        }
+    }
+
+    /// Whether transactions must wait, so that a step back finds none prepared.
+    pub(super) fn refuses_prepares(&self, now: Time) -> bool {
+        now < self.step_back.drains_until
+    }
+
+    /// Whether a recorded jump accounts for the distance to the clock. If not, the clocks may be behind.
+    fn can_reach_clock(&self, env: &Env) -> bool {
+        self.machine.time_floor() <= env.agreed_wall()
+    }
+
+    fn is_shard(&self) -> bool {
+        !self.group.is_meta() && !self.id().is_local()
+    }
+
+    /// Sets the local group's time back to `now`, after it had run ahead.
+    pub(crate) fn rewind(&mut self, cx: &mut Context, now: UnixMillis) {
+        self.last_time = now;
+        self.write(cx, Waiter::None, &Op::Crdt(&CrdtOp::RewindClock(now).to_bytes()));
+    }
+
+    /// Whether a step back of the time is proposed but not yet applied.
+    #[inline]
+    pub fn is_rewinding(&self) -> bool {
+        self.step_back.proposed.is_some() || (self.id().is_local() && self.machine.time() > self.last_time)
+    }
+}

@@ -1,0 +1,88 @@
+//! After all clocks were wrong, a shard's time steps back, but only over a jump.
+
+use crate::common::{World, assert_replies};
+use base::{Duration, NodeId};
+
+const HOURS_8: u64 = 8 * 3_600_000;
+
+fn set_clocks(world: &mut World, ahead_ms: u64) {
+    for node in 1..=3 {
+        world.member(node).clock_ahead_ms = ahead_ms;
+        let wall = world.wall().plus(ahead_ms);
+        world.inject(node, node::Input::WallClock(wall));
+    }
+    world.run_for(Duration::from_secs(1));
+}
+
+fn is_reported(world: &World) -> bool {
+    let status = world.status(1);
+    let mut faults = (1..=3).flat_map(|node| &status.node(NodeId(node)).expect("a member").faults);
+    faults.any(|fault| fault.name() == "shard_time_ahead")
+}
+
+fn restart_all(world: &mut World) {
+    (1..=3).for_each(|node| world.kill(node));
+    (1..=3).for_each(|node| world.restart(node));
+    world.until_ready();
+}
+
+#[test]
+fn the_time_steps_back_after_a_jump_and_revives_nothing() {
+    for restarts in [false, true] {
+        let mut world = World::cluster(3);
+        world.run_for(Duration::from_secs(4));
+        let client = world.connect(1);
+        let before = [
+            ("SET {a}short v EX 100", "+OK"),
+            ("SET {a}long v EX 100000", "+OK"),
+            ("HSET {a}hash gone 1 kept 1", ":2"),
+            ("HEXPIRE {a}hash 100 FIELDS 1 gone", "*1\r\n:1"),
+        ];
+        assert_replies(&mut world, client, &before);
+        let deadline = world.call(client, "PEXPIRETIME {a}long");
+        set_clocks(&mut world, HOURS_8);
+        let first_id = world.call(client, "XADD {a}stream * f v");
+        set_clocks(&mut world, 0);
+        if restarts {
+            restart_all(&mut world);
+        }
+        let (client, soon) = (world.connect(1), world.wall().0 / 1000 + 60);
+        let script = "EVAL return(redis.call('SET',KEYS[1],'v','EX',5)) 1 {a}lock";
+        for command in ["SET {a}lock v PX 500", &format!("SET {{a}}lock v EXAT {soon}"), script] {
+            assert!(world.call(client, command).starts_with("-TRYAGAIN"), "{command}");
+        }
+        world.until("the fault is reported", is_reported);
+        world.run_for(Duration::from_secs(12));
+        assert!(!is_reported(&world));
+
+        restart_all(&mut world);
+        let client = world.connect(1);
+        let after = [
+            ("EXISTS {a}short", ":0"),
+            ("HKEYS {a}hash", "*1\r\n$4\r\nkept"),
+            ("PEXPIRETIME {a}long", deadline.trim_end()),
+            (&format!("SET {{a}}dated v EXAT {soon}"), "+OK"),
+            ("SET {a}lock v PX 500", "+OK"),
+            ("EXISTS {a}dated {a}lock", ":2"),
+        ];
+        assert_replies(&mut world, client, &after);
+        assert!(world.call(client, "XADD {a}stream * f v") > first_id);
+        world.run_for(Duration::from_secs(1));
+        assert_eq!(world.call(client, "EXISTS {a}lock"), ":0\r\n");
+    }
+}
+
+#[test]
+fn the_time_waits_for_clocks_that_are_behind() {
+    let mut world = World::cluster(3);
+    set_clocks(&mut world, HOURS_8);
+    restart_all(&mut world);
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "SET lock v EX 100"), "+OK\r\n");
+    set_clocks(&mut world, 0);
+    world.run_for(Duration::from_secs(20));
+    assert!(is_reported(&world) && world.call(client, "EXPIRE lock 5").starts_with("-TRYAGAIN"));
+    set_clocks(&mut world, HOURS_8);
+    assert!(!is_reported(&world));
+    assert_eq!(world.call(client, "EXPIRE lock 5"), ":1\r\n");
+}

@@ -1,0 +1,27 @@
+//! The status tells the truth. Once a fault has lasted for the detection time, a node with a green probe
+//! serves every shard that has a quorum, and "All is well" implies full redundancy. `super::replicas` holds
+//! those replicas equal at equal indexes.
+
+use super::Violation;
+use crate::world::SECOND;
+use base::{GroupId, Index};
+use status::json::Report;
+use std::collections::BTreeMap;
+
+/// The time within which every fault is reported. A stalled disk takes longest.
+pub const DETECTION_TIME: u64 = 10 * SECOND;
+
+/// Checks a report that says "All is well". `committed` is what each group had committed a moment ago, and
+/// `replicas` has the ends of its logs on the hosts that run and can store.
+pub fn check_redundancy(
+    report: &Report,
+    committed: &BTreeMap<GroupId, Index>,
+    replicas: &BTreeMap<GroupId, Vec<Index>>,
+) -> Option<Violation> {
+    committed.iter().find_map(|(group, committed)| {
+        let whole = replicas.get(group).into_iter().flatten().filter(|last| *last >= committed).count();
+        let text =
+            format!("node {} says that all is well, but {group} has {whole} whole replicas", report.node);
+        (whole < report.copies_wanted).then(|| Violation::new("status", text))
+    })
+}

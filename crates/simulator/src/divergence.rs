@@ -1,0 +1,99 @@
+//! Silent divergence is found by the next comparison, and mended by a rebuild. A value changes on its way to
+//! one host, which no checksum of Raft or storage can notice.
+
+use crate::checkers::Violation;
+use crate::world::{MILLI, OWN_DATABASE, Program, SECOND, World};
+use base::GroupId;
+use resp::Frame;
+
+/// The value, and what it becomes.
+const TAMPERING: (&str, &str) = ("sent-as-this", "read-as-that");
+/// The time allowed for each step.
+const STEP_MAX: u64 = 30 * SECOND;
+
+/// Runs on a healthy cluster without load.
+pub fn check<P: Program>(world: &mut World<P>, victim: usize) {
+    if let Err(text) = diverge_and_mend(world, victim) {
+        world.report(Violation::new("comparison", text));
+    }
+}
+
+fn diverge_and_mend<P: Program>(world: &mut World<P>, victim: usize) -> Result<(), String> {
+    world.set_tampering(Some((victim, TAMPERING)));
+    for key in 0..8 {
+        // Through the victim, so that only its followers' entries are changed.
+        call(
+            world,
+            victim,
+            &[format!("SELECT {OWN_DATABASE}"), format!("SET tampered{key} {}", TAMPERING.0)],
+        )?;
+    }
+    let diverged = compare(world, victim)?;
+    world.set_tampering(None);
+    for group in diverged {
+        let others = || world.replicas_of(group).map(|(host, _)| host).filter(|host| *host != victim);
+        let source = others().next().ok_or("there is no second replica")?;
+        call(world, source, &[format!("SIHAI LEADER {} {}", group.0, world.node_on(source))])?;
+        let leader = Some(world.node_on(source));
+        wait(world, "the source leads", |world| {
+            world
+                .status_of(victim)
+                .is_some_and(|it| it.groups.iter().any(|it| (it.group, it.leader) == (group, leader)))
+        })?;
+        let replica_there = |world: &World<P>| world.replicas_of(group).find(|(host, _)| *host == victim);
+        let old = replica_there(world).map(|(_, probe)| probe.replica);
+        call(world, victim, &[format!("SIHAI REBUILD {}", group.0)])?;
+        wait(world, "the replica is rebuilt", |world| {
+            replica_there(world).is_some_and(|(_, new)| Some(new.replica) != old)
+                && world.not_ready().is_empty()
+        })?;
+        base::mark!("diverged_replica_rebuilt");
+    }
+    match &compare(world, victim)?[..] {
+        [] => Ok(()),
+        groups => Err(format!("the replicas of {groups:?} still differ after a rebuild")),
+    }
+}
+
+/// Has the cluster compare its replicas, and checks the result. Returns the groups that really differ.
+fn compare<P: Program>(world: &mut World<P>, host: usize) -> Result<Vec<GroupId>, String> {
+    wait(world, "the replicas converge", |world| world.unconverged().is_empty())?;
+    let diverged = world.diverged_groups();
+    let Frame::Integer(request) = call(world, host, &["SIHAI VERIFY".into()])? else {
+        return Err("SIHAI VERIFY has returned no number".into());
+    };
+    let result = |world: &World<P>| {
+        let status = world.status_of(host)?;
+        let ended =
+            status.comparison.filter(|it| it.request == request as u64 && it.finished_ms.is_some())?;
+        Some((ended, status.warnings))
+    };
+    wait(world, "the comparison ends", |world| result(world).is_some())?;
+    let (found, warnings) = result(world).unwrap_or_default();
+    let is_named = |group: &GroupId| warnings.iter().any(|text| text.contains(&format!("of {group} DIFFER")));
+    if found.differences.len() != diverged.len()
+        || !diverged.iter().all(is_named)
+        || !found.omissions.is_empty()
+    {
+        return Err(format!("the replicas of {diverged:?} differ, but the comparison says {found:?}"));
+    }
+    Ok(diverged)
+}
+
+fn call<P: Program>(world: &mut World<P>, host: usize, commands: &[String]) -> Result<Frame, String> {
+    let (request, mut replies) = (world.request(host, commands), None);
+    wait(world, "a reply", |world| {
+        replies = world.poll_replies(request);
+        replies.is_some()
+    })?;
+    let last = replies.and_then(|mut replies| replies.pop()).unwrap_or(Frame::Null);
+    last.error().map_or(Ok(last.clone()), |error| Err(format!("{commands:?}: {error}")))
+}
+
+fn wait<P: Program>(
+    world: &mut World<P>,
+    what: &str,
+    done: impl FnMut(&mut World<P>) -> bool,
+) -> Result<(), String> {
+    world.wait(STEP_MAX, 20 * MILLI, done).then_some(()).ok_or_else(|| format!("not in time: {what}"))
+}

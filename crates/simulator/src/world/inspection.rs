@@ -1,0 +1,95 @@
+//! Holds the nodes' own verdicts to the truth, once the faults have been the same for the detection time: it
+//! writes through every node whose probe is green, and compares "All is well" with the replicas.
+
+use super::operator::{OWN_DATABASE, Request};
+use super::{Event, Program, SECOND, World};
+use crate::checkers::Violation;
+use crate::checkers::status::{self, DETECTION_TIME};
+use crate::workload::REPLY_MAX;
+use ::status::Status;
+use ::status::health::{Assessment, Health, PeerReports};
+use ::status::json::Report;
+use base::{GroupId, Index};
+use std::collections::BTreeMap;
+
+/// Enough keys to reach every shard, most of the time.
+const KEYS: u64 = 12;
+
+/// What one inspection leaves for the next.
+#[derive(Debug, Default)]
+pub(super) struct Inspection {
+    /// The writes in flight, each with its host and the time at which it was sent.
+    writes: Vec<(usize, u64, Request)>,
+    /// How far each group had committed.
+    committed: BTreeMap<GroupId, Index>,
+    /// The number of verdicts that were checked.
+    pub checked: u64,
+}
+
+impl<P: Program> World<P> {
+    pub(super) fn handle_inspection(&mut self) {
+        self.queue.schedule(self.now + SECOND, Event::Inspection);
+        let steady_since = self.injector.quorums_kept_since().filter(|at| self.now >= at + DETECTION_TIME);
+        let statuses: Vec<Option<Status>> =
+            (0..self.hosts.len()).map(|host| steady_since.and_then(|_| self.status_of(host))).collect();
+        let is_green = |host: usize| statuses[host].as_ref().is_some_and(|it| it.not_serving.is_none());
+        for (host, sent, request) in std::mem::take(&mut self.inspection.writes) {
+            let error = match self.poll_replies(request) {
+                _ if !is_green(host) => None,
+                Some(replies) => replies.iter().find_map(|reply| reply.error().map(String::from)),
+                None if self.now - sent > REPLY_MAX + SECOND => Some("no reply".into()),
+                None => {
+                    self.inspection.writes.push((host, sent, request));
+                    continue;
+                }
+            };
+            self.hang_up(request);
+            self.inspection.checked += u64::from(is_green(host));
+            let text =
+                error.map(|error| format!("the probe of host {host} is green, but a write gets: {error}"));
+            self.violations.extend(text.map(|text| Violation::new("status", text)));
+        }
+        // Lost frames can fail a write at any time.
+        for host in
+            (0..self.hosts.len()).filter(|host| is_green(*host) && !self.settings.lossy).collect::<Vec<_>>()
+        {
+            for key in 0..KEYS {
+                let request =
+                    self.request(host, &[format!("SELECT {OWN_DATABASE}"), format!("DEL probe{key}")]);
+                self.inspection.writes.push((host, self.now, request));
+            }
+        }
+        self.check_health(&statuses);
+    }
+
+    /// The status of a host's node, if that can be asked.
+    pub(crate) fn status_of(&self, host: usize) -> Option<Status> {
+        let this = &self.hosts[host];
+        this.process.as_ref().filter(|_| !this.is_paused())?.program.status(this.clock.monotonic(self.now))
+    }
+
+    fn check_health(&mut self, statuses: &[Option<Status>]) {
+        let reports: Vec<Report> = statuses.iter().flatten().map(Report::of).collect();
+        let peers = PeerReports { reports, failed: Vec::new() };
+        let well =
+            peers.reports.iter().find(|report| Assessment::of(report, &peers).health == Health::Healthy);
+        let (mut replicas, mut committed) = (BTreeMap::<GroupId, Vec<Index>>::new(), BTreeMap::new());
+        for host in
+            self.hosts.iter().filter(|host| !host.is_paused() && host.disk_state.hung_until <= self.now)
+        {
+            let Some(process) = &host.process else { continue };
+            process.program.probe(&mut |probe| {
+                if !probe.replica.is_local() {
+                    replicas.entry(probe.group).or_default().push(probe.last);
+                    let highest: &mut Index = committed.entry(probe.group).or_default();
+                    *highest = probe.committed.max(*highest);
+                }
+            });
+        }
+        let before = std::mem::replace(&mut self.inspection.committed, committed);
+        if let Some(report) = well {
+            self.inspection.checked += 1;
+            self.violations.extend(status::check_redundancy(report, &before, &replicas));
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! Keeps a copy of the directory as it is now, in a subdirectory that the store never touches again.
+//!
+//! Files that no longer change are linked, so the copy takes no time and at first no space.
+
+use crate::disk::Disk;
+use crate::format::FORMAT;
+use crate::mirror::segment_name;
+use crate::snapshot;
+use crate::store::Store;
+
+impl<D: Disk> Store<D> {
+    /// Sets the files of the first good mirror aside, in `directory`. Returns its path.
+    pub(crate) fn set_aside(&mut self, directory: &str) -> Result<String, String> {
+        self.flush_unsynced().map_err(|error| error.to_string())?;
+        let mirror = self.mirrors.good.first().ok_or("no disk is left")?;
+        let path = format!("{}/{directory}", mirror.disk.name());
+        let failed = |error| format!("{path} can't be written: {error}");
+        let mut fixed = mirror.disk.list().map_err(failed)?;
+        fixed.retain(|name| snapshot::of_file_name(name).is_some());
+        fixed.extend(self.segments.range(..self.current.segment).map(|(number, _)| segment_name(*number)));
+        // Without the format file, an interrupted copy isn't taken for a data directory.
+        let changing = [segment_name(self.current.segment), FORMAT.into()];
+        mirror.disk.set_aside(directory, &fixed, &changing).map_err(failed)?;
+        Ok(path)
+    }
+}

@@ -21,8 +21,8 @@ const MARKS_MAX: usize = 256;
 const FETCH_INTERVAL: Duration = Duration::from_millis(100);
 /// After this long, a request counts as lost.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
-/// Entries are given up after this many refusals in a row: two of each voter.
-const MISSES_MAX: u32 = 6;
+/// Entries are given up after this many refusals in a row from each voter, counting at least three voters.
+const MISSES_PER_VOTER: u32 = 2;
 
 /// The entries and marks that aren't in a segment yet.
 #[derive(Debug)]
@@ -105,10 +105,10 @@ impl Tail {
             if log.append(&own) || own.entries.is_some() && !is_awaited {
                 continue;
             }
-            if log.misses >= MISSES_MAX {
+            let sources = sources_of(cx, group);
+            if log.misses >= MISSES_PER_VOTER * sources.len().max(3) as u32 {
                 return Err(group);
             }
-            let sources = sources_of(cx, group);
             match sources.get(log.turn % sources.len().max(1)) {
                 Some(node) if self.fetch_at.get(node).is_some_and(|at| now < *at) => {}
                 Some(node) => requests.entry(*node).or_default().push(EntryRange { entries: None, ..own }),

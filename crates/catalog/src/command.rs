@@ -174,6 +174,11 @@ pub enum CatalogCommand {
     },
     /// A later incarnation of a drained node serves.
     EndDrain(SessionId),
+    /// Has later placements avoid these hosts, until they return.
+    MarkDead {
+        /// The hosts.
+        hosts: Vec<NodeId>,
+    },
     /// Makes a voter its group's preferred leader.
     PreferLeader {
         /// The group.
@@ -266,6 +271,7 @@ impl CatalogCommand {
             CatalogCommand::BeginDrain { .. } => 28,
             CatalogCommand::EndDrain(_) => 29,
             CatalogCommand::PreferLeader { .. } => 30,
+            CatalogCommand::MarkDead { .. } => 31,
         }
     }
 }
@@ -342,6 +348,7 @@ impl Encode for CatalogCommand {
                 on.encode(to);
             }
             CatalogCommand::MarkAlive { host } => host.encode(to),
+            CatalogCommand::MarkDead { hosts } => to.list(hosts.iter()),
             CatalogCommand::Backup(change) => change.encode(to),
             CatalogCommand::BeginDrain { asker, down } => {
                 encode_session(to, *asker);
@@ -412,6 +419,7 @@ impl Decode for CatalogCommand {
             28 => CatalogCommand::BeginDrain { asker: decode_session(from)?, down: from.list()? },
             29 => CatalogCommand::EndDrain(decode_session(from)?),
             30 => CatalogCommand::PreferLeader { group: GroupId(from.u32()?), node: NodeId(from.u32()?) },
+            31 => CatalogCommand::MarkDead { hosts: from.list()? },
             _ => return Err(DecodeError::Invalid("a catalog command's kind")),
         })
     }

@@ -9,6 +9,7 @@ pub mod failover;
 pub mod ignored;
 pub mod memory;
 pub mod parse;
+pub mod replication;
 pub mod upgrade;
 
 /// One cluster-wide parameter.

@@ -12,13 +12,14 @@ use crate::acl::{DEFAULT, User};
 use crate::backup::{ContinuousBackup, StoppedBackup};
 use crate::digest::fnv1a;
 use crate::member::Addresses;
+use crate::settings::replication;
 use base::codec::Encode;
 use base::{DatabaseId, DatabaseIndex, Duration, GroupId, NodeId, ReplicaId, invariant};
 use bytes::Bytes;
 use databases::{DATABASES, DatabaseRecord};
 use jobs::JobTable;
+use placement::Placement;
 use placement::engines::Hosts;
-use placement::{Placement, VOTERS};
 use routing::SlotMap;
 use scripts::ScriptStore;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +40,10 @@ mod tests;
 pub mod topology;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = FAULTS_VERSION;
+pub const CLUSTER_VERSION: u32 = REPLICATION_VERSION;
+
+/// From this cluster version on, the number of replicas and the leaders' zone can be chosen.
+pub const REPLICATION_VERSION: u32 = 19;
 
 /// From this cluster version on, nodes report their faults, and leaders announce long reads.
 pub const FAULTS_VERSION: u32 = 18;
@@ -278,7 +282,12 @@ impl Catalog {
         for (node, _) in self.active() {
             engines.entry(self.host_of(node)).or_default().push(node);
         }
-        Hosts { engines, host_of, topology: self.topology.clone() }
+        Hosts {
+            engines,
+            host_of,
+            topology: self.topology.clone(),
+            replication: replication::from_catalog(self),
+        }
     }
 
     /// The first engine of the process in which `node` runs; usually `node` itself.
@@ -325,7 +334,12 @@ impl Catalog {
 
     /// The desired number of replicas per shard at the current cluster size.
     pub fn replicas_wanted(&self) -> usize {
-        self.hosts().engines.len().min(VOTERS)
+        replication::from_catalog(self).replicas(self.host_count())
+    }
+
+    /// The number of processes among the members.
+    pub fn host_count(&self) -> usize {
+        self.active().filter(|(_, member)| member.host.is_none()).count()
     }
 
     /// The enabled classes of keyspace events.

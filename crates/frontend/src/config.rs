@@ -27,6 +27,7 @@ use shard::limits::write_bytes_max;
 use shard::workspace::read_set::WORKSPACE_BYTES_MAX;
 use status::format::split_address;
 
+mod replication;
 #[cfg(test)]
 mod tests;
 
@@ -508,6 +509,7 @@ fn parse_cluster_setting(
         .or_else(|| settings::parse(&catalog::settings::memory::PARAMETERS, name, &text))
         .or_else(|| settings::parse(&durability::PARAMETERS, name, &text))
         .or_else(|| settings::parse(&upgrade::PARAMETERS, name, &text))
+        .or_else(|| settings::parse(&settings::replication::PARAMETERS, name, &text))
         .or_else(|| settings::parse(&failover::PARAMETERS, name, &text))
         .or_else(|| settings::parse(&ignored::PARAMETERS, name, &text))
 }
@@ -534,7 +536,8 @@ pub(crate) fn get<A: AsRef<[u8]>>(
     let memory = settings::show(&catalog::settings::memory::PARAMETERS, catalog);
     let durability = settings::show(&durability::PARAMETERS, catalog);
     let upgrade = settings::show(&upgrade::PARAMETERS, catalog);
-    let failover = settings::show(&failover::PARAMETERS, catalog);
+    let mut failover = settings::show(&failover::PARAMETERS, catalog);
+    failover.extend(settings::show(&settings::replication::PARAMETERS, catalog));
     let ignored = settings::show(&ignored::PARAMETERS, catalog);
     let of_cluster = [encodings, memory, durability, upgrade, failover, ignored].into_iter().flatten();
     let mut found: Vec<_> = found.chain(of_cluster.filter(|(name, _)| wanted(name))).collect();

@@ -9,6 +9,7 @@ use crate::flush::timers::ReplicaTimer;
 use crate::forward::Forwarder;
 use crate::memory::capacity::Capacity;
 use crate::memory::eviction::EvictionPool;
+use crate::memory::usage::UsageReports;
 use crate::peers::addresses::Relocations;
 use crate::peers::leaders::LeaderHint;
 use crate::replica::Replica;
@@ -66,6 +67,7 @@ pub struct MultiRaft {
     pub(crate) wants_tick: bool,
     pub(crate) disk: DiskState,
     pub(crate) capacity: Capacity,
+    pub(crate) usage_reports: UsageReports,
     pub(crate) relocations: Relocations,
     /// The cluster's id.
     pub(crate) cluster: u128,
@@ -128,6 +130,7 @@ impl MultiRaft {
             wants_tick: false,
             disk: DiskState::default(),
             capacity: Capacity::default(),
+            usage_reports: UsageReports::default(),
             relocations: Relocations::default(),
             cluster: identity.cluster,
             timing: None,

@@ -13,6 +13,7 @@ use env::Env;
 
 pub(crate) mod capacity;
 pub(crate) mod eviction;
+pub(crate) mod usage;
 
 /// How far the estimate for pending operations may exceed the limit before commands are rejected: most of
 /// them may overwrite existing data and add nothing.

@@ -35,6 +35,7 @@ impl MultiRaft {
             PeerMessage::Health(health) => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_health(health));
             }
+            PeerMessage::Usage(usage) => self.handle_usage(io.env, from, usage),
             PeerMessage::NotServing => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_not_serving());
             }

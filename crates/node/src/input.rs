@@ -116,6 +116,7 @@ impl Node {
             | PeerMessage::Located(_)
             | PeerMessage::Health(_)
             | PeerMessage::NotServing
+            | PeerMessage::Usage(_)
             | PeerMessage::Faults(_)
             | PeerMessage::ReadStarted { .. }
             | PeerMessage::Ping(_)
@@ -140,7 +141,6 @@ impl Node {
 
             PeerMessage::Backup(message) => self.backups.handle_message(from, *message),
             PeerMessage::Digests(digests) => self.handle_digests(from, digests),
-            PeerMessage::Usage(usage) => self.handle_usage(from, usage),
             PeerMessage::Txn(message) => {
                 self.coordinator.handle_txn_message(io, &mut self.raft, from, message)
             }

@@ -22,6 +22,9 @@ impl Node {
             self.tick_zone();
             self.tick_drain_record();
             self.tick_primary();
+            if !self.frontend.is_loading() {
+                self.raft.report_usage(&mut self.env);
+            }
             self.tick_rebuilds();
             self.tick_comparison();
         }

@@ -221,7 +221,7 @@ fn depends_on(report: &Report, group: &Group, host: u32) -> bool {
     let voters = group.copies.iter().filter(|replica| replica.voter);
     let nodes = voters.clone().filter_map(|replica| member(report, replica.node).ok());
     let others = nodes.clone().filter(|node| node.host != host && is_fit(node)).count();
-    report.copies_wanted > 1
+    report.nodes.iter().any(|node| node.host != host)
         && group.leader.is_some()
         && nodes.clone().any(|node| node.host == host)
         && others <= voters.count() / 2

@@ -58,6 +58,8 @@ pub enum Fault {
     SlowReaders(usize),
     /// The host gets far more commands than it can process.
     Overload(usize),
+    /// An operator sends this command to the host, and doesn't wait for the reply.
+    Operation(usize, String),
     /// A copy of the host's process dials the others.
     Copy(usize),
     /// The host's monotonic clock drifts by this many parts per million, permanently.
@@ -376,6 +378,7 @@ fn apply<P: Program>(world: &mut World<P>, fault: &Fault, duration: u64) {
         Fault::OneWayLink(from, to) => world.set_dropping(*from, *to, true),
         Fault::SlowReaders(host) => world.set_slow_readers(*host, true),
         Fault::Overload(host) => world.set_overloaded(*host, true),
+        Fault::Operation(host, command) => _ = world.request(*host, std::slice::from_ref(command)),
         Fault::Copy(host) => world.start_copy(*host),
         Fault::Drift(host, ppm) => world.set_drift(*host, *ppm),
         Fault::SlowDisk(host, slowness) => world.slow_disk(*host, *slowness),
@@ -442,6 +445,7 @@ fn revert<P: Program>(world: &mut World<P>, fault: &Fault) {
         Fault::PowerLossOfReplicas(_)
         | Fault::BreakLinks(_)
         | Fault::Copy(_)
+        | Fault::Operation(..)
         | Fault::Corrupt(..)
         | Fault::CorruptTail(_)
         | Fault::Drift(..)

@@ -135,5 +135,22 @@ fn healthy_summary(report: &Report, shards: &[&Group]) -> String {
         1 => "one copy".to_string(),
         copies => format!("{copies} copies"),
     };
-    format!("All is well: {} shards serve with {copies} each, and {safety}.", shards.len())
+    format!(
+        "All is well: {} shards serve with {copies} each, and {safety}.{}",
+        shards.len(),
+        tolerance(report)
+    )
+}
+
+/// The sentence about what may fail, if anything may.
+fn tolerance(report: &Report) -> String {
+    let spare =
+        |group: &Group| group.copies.iter().filter(|replica| replica.voter).count().saturating_sub(1) / 2;
+    let survives_zone = !report.zones.is_empty() && report.zones.iter().all(|zone| zone.may_be_lost);
+    let zone = if survives_zone { ", or any one zone" } else { "" };
+    match report.groups.iter().map(spare).min().unwrap_or(0) {
+        0 => String::new(),
+        1 => format!(" Any one node may fail{zone}."),
+        nodes => format!(" Any {nodes} nodes may fail{zone}."),
+    }
 }

@@ -9,7 +9,8 @@ use crate::acl::rules::Rule;
 use crate::acl::{DEFAULT, NAME_BYTES_MAX, USER_BYTES_MAX, USERS_MAX, User};
 use crate::command::{CatalogCommand, CatalogOutcome, Setting};
 use crate::member::{Addresses, JoinRequest};
-use crate::state::placement::{self, VOTERS};
+use crate::settings::replication::{self, DEFAULT_FACTOR};
+use crate::state::placement;
 use crate::state::scripts::RestorePolicy;
 use crate::state::topology::check_zone;
 use base::codec::Encode;
@@ -36,6 +37,7 @@ impl Catalog {
         if self.next_generation > ids_end || self.next_node > ids_end {
             return CatalogOutcome::Rejected("this cluster has used up all ids it can give out".to_string());
         }
+        let replication = replication::from_catalog(self);
         let outcome = match command {
             CatalogCommand::AddNode { request } => self.add_node(request),
             CatalogCommand::RemoveNode { node, force } => self.remove_node(node, force),
@@ -71,11 +73,15 @@ impl Catalog {
             CatalogCommand::Backup(change) => self.change_backup(change),
             CatalogCommand::SetZone { node, zone } => self.set_zone(node, zone),
             CatalogCommand::RebuildReplica { group, dead, on } => self.rebuild_replica(group, dead, on),
+            CatalogCommand::MarkDead { hosts } => Ok(self.mark_dead(hosts)),
             CatalogCommand::MarkAlive { host } => Ok(self.mark_alive(host)),
             CatalogCommand::BeginDrain { asker, down } => self.begin_drain(asker, &down),
             CatalogCommand::EndDrain(returned) => Ok(self.end_drain(returned)),
             CatalogCommand::PreferLeader { group, node } => self.prefer_leader(group, node),
         };
+        if replication::from_catalog(self) != replication {
+            self.place();
+        }
         self.finish_closings();
         self.settle_jobs();
         outcome.unwrap_or_else(CatalogOutcome::Rejected)
@@ -145,14 +151,29 @@ impl Catalog {
         if remaining == 0 {
             return Err(format!("node {node} is the last one: without it there is no cluster"));
         }
-        if let Some(group) = self.group_with_sole_voter(node) {
-            return Err(format!(
-                "only node {node} has a vote in {group}: without it what was written would be lost. Remove the other node, or add two first"
-            ));
+        let replication = replication::from_catalog(self);
+        match self.group_with_sole_voter(node) {
+            Some(group) if replication.factor > 1 || group.is_meta() => {
+                return Err(format!(
+                    "only node {node} has a vote in {group}: without it what was written would be lost. Remove the other node, or add two first"
+                ));
+            }
+            Some(group) if !force => {
+                return Err(format!(
+                    "only node {node} has {group}, so it must keep running until it exits by itself: force the removal if it will"
+                ));
+            }
+            _ => {}
         }
-        if is_host && remaining < VOTERS && !force {
+        if is_host && remaining < DEFAULT_FACTOR && !force {
             return Err(format!(
                 "without node {node} an acknowledged write would be on one disk only: add a node first, or force it"
+            ));
+        }
+        let (before, after) = (replication.voters(self.host_count()), replication.voters(remaining));
+        if after < before && !force {
+            return Err(format!(
+                "without node {node} each shard would have {after} replicas instead of {before}: add a node first, or force it"
             ));
         }
         self.mark_removed(node);

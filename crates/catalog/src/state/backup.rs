@@ -4,7 +4,7 @@ use super::{Catalog, RELAY_VERSION, setting};
 use crate::acl::{DEFAULT, USERS_MAX, User};
 use crate::backup::{BackupChange, BackupPlan, BackupProgress, ContinuousBackup, StoppedBackup};
 use crate::command::CatalogOutcome;
-use crate::settings::upgrade;
+use crate::settings::{replication, upgrade};
 use base::UnixMillis;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -38,6 +38,8 @@ impl Catalog {
             setting::COMPARISON,
             setting::COMPARISON_REQUEST,
             upgrade::VERSION_HOLD,
+            replication::FACTOR,
+            replication::LEADER_ZONE,
         ];
         let mut settings = self.settings.clone();
         settings.retain(|key, _| !own.contains(&key.as_str()) && !setting::IMMUTABLE.contains(&key.as_str()));

@@ -27,7 +27,7 @@ impl Catalog {
             _ => down.contains(&voter).then(|| format!("; node {voter} is down or not serving")),
         };
         // A single host has no alternative to wait for.
-        for (group, placement) in self.placement.iter().filter(|_| self.replicas_wanted() > 1) {
+        for (group, placement) in self.placement.iter().filter(|_| self.host_count() > 1) {
             let voters = &placement.replicas;
             let absences: Vec<String> = voters.iter().filter_map(|voter| absence(voter.node)).collect();
             // Also if the majority seems lost already: `down` may be out of date.

@@ -4,11 +4,11 @@
 //! - One node: each group has a single voter.
 //! - Two nodes: the existing voter stays the only one, and the other node is a learner. Two voters would need
 //!   both disks for every write and stop at the loss of either.
-//! - Three or more: three voters per shard. Replica counts and preferred leaderships differ by at most one
-//!   between nodes. Replicas move only if necessary.
-//! - The meta group is on every node: three voters (five with five or more nodes), and learners on the rest.
+//! - Three or more, or a factor of 1: `replication-factor` voters per shard, as far as there are nodes. Replica
+//!   counts and preferred leaderships differ by at most one between nodes. Replicas move only if necessary.
+//! - The meta group is on every node: five voters, or seven like the shards, as far as there are nodes.
 //! - The engines of one process count as one node, their host, and divide its replicas among them.
-//! - Zones and dead hosts (`topology`) take precedence over even counts.
+//! - Zones, `leader-zone` and dead hosts (`topology`) take precedence over even counts.
 //!
 //! A replica that stays on its node keeps its id, even if it is promoted or demoted. A replica placed on a
 //! node gets a new id, even if that node hosted the group earlier.
@@ -23,7 +23,7 @@ pub(crate) mod engines;
 #[cfg(test)]
 mod tests;
 
-/// The number of voters per shard, given enough nodes.
+/// The fewest voters that survive the loss of one.
 pub(crate) const VOTERS: usize = 3;
 
 /// The number of voters of the meta group, given enough nodes.
@@ -68,12 +68,11 @@ pub fn place(
     let by_host: BTreeMap<_, _> =
         previous.iter().map(|(group, placed)| (*group, hosts.by_host(placed))).collect();
     let before = |group: GroupId| by_host.get(&group).unwrap_or(&empty);
-    let mut plans =
-        BTreeMap::from([(GroupId::META, plan_meta(members, &hosts.topology, before(GroupId::META)))]);
-    if members.len() < VOTERS {
+    let mut plans = BTreeMap::from([(GroupId::META, plan_meta(members, hosts, before(GroupId::META)))]);
+    if members.len() < VOTERS && hosts.replication.factor > 1 {
         plans.extend(shards.iter().map(|&shard| (shard, plan_single_voter(members, before(shard)))));
     } else {
-        plans.extend(Spread::new(members, &hosts.topology, shards, &by_host).plans());
+        plans.extend(Spread::new(members, hosts, shards, &by_host).plans());
     }
     hosts.assign_engines(&mut plans, previous);
     let before = |group: GroupId| previous.get(&group).unwrap_or(&empty);
@@ -106,7 +105,8 @@ impl Plan {
     }
 }
 
-fn plan_meta(members: &BTreeSet<NodeId>, topology: &Topology, before: &Placement) -> Plan {
+fn plan_meta(members: &BTreeSet<NodeId>, hosts: &Hosts, before: &Placement) -> Plan {
+    let Hosts { topology, replication, .. } = hosts;
     if members.len() < VOTERS {
         return plan_single_voter(members, before);
     }
@@ -116,7 +116,10 @@ fn plan_meta(members: &BTreeSet<NodeId>, topology: &Topology, before: &Placement
     let (dead, alive): (Vec<NodeId>, Vec<NodeId>) =
         candidates.iter().partition(|node| topology.is_dead(**node));
     let choose = |wanted: usize, candidates: &[NodeId]| {
-        let most = topology.voters_per_zone_max(members.iter().copied(), wanted);
+        let most = match replication.factor > VOTERS {
+            true => topology.voters_per_zone_max(members.iter().copied(), wanted),
+            false => topology.meta_voters_per_zone_max(members.iter().copied(), wanted),
+        };
         let mut voters = Vec::new();
         for &node in candidates {
             if voters.len() < wanted
@@ -128,12 +131,23 @@ fn plan_meta(members: &BTreeSet<NodeId>, topology: &Topology, before: &Placement
         }
         voters
     };
+    // It must survive whatever the shards survive.
+    let fewest = replication.voters(members.len()).max(VOTERS);
     let mut voters = choose(META_VOTERS, &alive);
-    if voters.len() < META_VOTERS {
-        voters = choose(VOTERS, &[alive, dead].concat());
+    if voters.len() < META_VOTERS.max(fewest) {
+        voters = choose(fewest, &[alive, dead].concat());
+    }
+    if let Some(at) = voters.iter().position(|voter| leader_hosts(hosts).contains(voter)) {
+        voters[..=at].rotate_right(1);
     }
     let learners = members.iter().copied().filter(|node| !voters.contains(node)).collect();
     Plan { voters, learners }
+}
+
+/// The living hosts of `leader-zone`.
+fn leader_hosts(Hosts { engines, topology, replication, .. }: &Hosts) -> BTreeSet<NodeId> {
+    let is_in_zone = |host| replication.leader_zone.as_ref().is_some_and(|zone| topology.is_in(host, zone));
+    engines.keys().copied().filter(|host| is_in_zone(*host) && !topology.is_dead(*host)).collect()
 }
 
 /// One voter, and learners on the other nodes. The voter is the oldest member that voted before, so that all
@@ -148,11 +162,14 @@ fn plan_single_voter(members: &BTreeSet<NodeId>, before: &Placement) -> Plan {
     Plan { voters: voter.into_iter().collect(), learners }
 }
 
-/// The working state for spreading shards evenly over three or more nodes.
+/// The working state for spreading shards evenly over the nodes.
 struct Spread<'a> {
     members: &'a BTreeSet<NodeId>,
     topology: &'a Topology,
+    voters: usize,
     voters_per_zone_max: usize,
+    /// Unless it is empty, every shard has a voter on one of these, which leads it.
+    leader_hosts: BTreeSet<NodeId>,
     shards: &'a BTreeSet<GroupId>,
     previous: &'a BTreeMap<GroupId, Placement>,
     /// The shards on each node.
@@ -164,20 +181,23 @@ struct Spread<'a> {
 }
 
 impl<'a> Spread<'a> {
-    /// Places every shard on three nodes, with replica counts that are as even as the topology allows.
+    /// Places every shard, with replica counts that are as even as the topology allows.
     fn new(
         members: &'a BTreeSet<NodeId>,
-        topology: &'a Topology,
+        hosts: &'a Hosts,
         shards: &'a BTreeSet<GroupId>,
         previous: &'a BTreeMap<GroupId, Placement>,
     ) -> Self {
+        let (topology, voters) = (&hosts.topology, hosts.replication.voters(members.len()));
         let empty: BTreeMap<_, _> = members.iter().map(|&node| (node, BTreeSet::new())).collect();
         let holders = shards.iter().map(|&shard| (shard, BTreeSet::new())).collect();
-        let voters_per_zone_max = topology.voters_per_zone_max(members.iter().copied(), VOTERS);
+        let voters_per_zone_max = topology.voters_per_zone_max(members.iter().copied(), voters);
         let mut spread = Self {
             members,
             topology,
+            voters,
             voters_per_zone_max,
+            leader_hosts: leader_hosts(hosts),
             shards,
             previous,
             hosted: empty.clone(),
@@ -212,9 +232,15 @@ impl<'a> Spread<'a> {
         for &shard in self.shards {
             let before = self.previous.get(&shard);
             let nodes = before.into_iter().flat_map(Placement::all).map(|replica| replica.node);
-            let staying: Vec<_> = nodes.filter(|node| self.members.contains(node)).take(VOTERS).collect();
-            for node in staying {
-                if self.fits(shard, node, None) {
+            let mut staying: Vec<_> = nodes.filter(|node| self.members.contains(node)).collect();
+            if staying.len() > self.voters {
+                // The factor was lowered, so there is a choice.
+                staying.sort_by_key(|node| self.topology.is_dead(*node));
+            }
+            let leader = staying.iter().find(|node| self.leader_hosts.contains(node));
+            let least_loaded = || self.leader_hosts.iter().min_by_key(|host| self.hosted[host].len());
+            for node in leader.or_else(least_loaded).copied().into_iter().chain(staying) {
+                if self.holders[&shard].len() < self.voters && self.fits(shard, node, None) {
                     self.put(shard, node);
                 }
             }
@@ -224,7 +250,7 @@ impl<'a> Spread<'a> {
     /// Adds replicas to under-replicated shards, on the least loaded nodes.
     fn add_missing(&mut self) {
         for &shard in self.shards {
-            while self.holders[&shard].len() < VOTERS {
+            while self.holders[&shard].len() < self.voters {
                 let others = self.hosted.iter().filter(|(node, _)| self.fits(shard, **node, None));
                 let Some((&node, _)) =
                     others.min_by_key(|(node, hosted)| (self.topology.is_dead(**node), hosted.len(), **node))
@@ -283,7 +309,13 @@ impl<'a> Spread<'a> {
     fn fits(&self, shard: GroupId, node: NodeId, leaving: Option<NodeId>) -> bool {
         let holders = &self.holders[&shard];
         let staying = holders.iter().copied().filter(|holder| Some(*holder) != leaving);
-        !holders.contains(&node) && self.topology.count_in_zone_of(node, staying) < self.voters_per_zone_max
+        !holders.contains(&node)
+            && staying.clone().chain([node]).any(|holder| self.may_lead(holder))
+            && self.topology.count_in_zone_of(node, staying) < self.voters_per_zone_max
+    }
+
+    fn may_lead(&self, node: NodeId) -> bool {
+        self.leader_hosts.is_empty() || self.leader_hosts.contains(&node)
     }
 
     fn was_on(&self, shard: GroupId, node: NodeId) -> bool {
@@ -325,7 +357,9 @@ impl<'s, 'a> Leaders<'s, 'a> {
         for (&shard, holders) in &spread.holders {
             let before = spread.previous.get(&shard);
             let staying = before.into_iter().flat_map(Placement::all).map(|replica| replica.node);
-            let leader = staying.chain(holders.iter().copied()).find(|node| holders.contains(node));
+            let leader = staying
+                .chain(holders.iter().copied())
+                .find(|node| holders.contains(node) && spread.may_lead(*node));
             leaders.prefer(shard, leader.expect("every shard has copies"));
         }
         leaders
@@ -344,7 +378,9 @@ impl<'s, 'a> Leaders<'s, 'a> {
 
     fn chain(&self) -> Option<Vec<Move>> {
         let loads = self.led.iter().map(|(&node, led)| (node, led.len())).collect();
-        balancing_chain(&loads, &self.led, |shard| self.spread.holders[&shard].iter().copied())
+        balancing_chain(&loads, &self.led, |shard| {
+            self.spread.holders[&shard].iter().copied().filter(|node| self.spread.may_lead(*node))
+        })
     }
 
     fn prefer(&mut self, shard: GroupId, node: NodeId) {

@@ -6,6 +6,7 @@
 use super::Catalog;
 use super::codec::{decode_map, encode_map};
 use crate::command::CatalogOutcome;
+use crate::settings::replication::DEFAULT_FACTOR;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{GroupId, NodeId, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,8 +44,20 @@ impl Topology {
         self.dead.contains(&host)
     }
 
-    /// The most of a group's `voters` that one zone may have, in a cluster of these hosts.
+    /// The most of a group's `voters` that one zone may have: a minority, or else as few as these hosts allow.
     pub(crate) fn voters_per_zone_max(&self, hosts: impl Iterator<Item = NodeId>, voters: usize) -> usize {
+        let mut sizes = BTreeMap::<_, usize>::new();
+        hosts.for_each(|host| *sizes.entry(self.zones.get(&host).ok_or(host)).or_default() += 1);
+        let suffices = |most: &usize| sizes.values().map(|size| size.min(most)).sum::<usize>() >= voters;
+        (voters / 2..voters).find(suffices).unwrap_or(voters)
+    }
+
+    /// The same for the meta group under a factor of up to three. It has three voters if five don't fit.
+    pub(crate) fn meta_voters_per_zone_max(
+        &self,
+        hosts: impl Iterator<Item = NodeId>,
+        voters: usize,
+    ) -> usize {
         let zones: BTreeSet<_> = hosts.map(|host| self.zones.get(&host).ok_or(host)).collect();
         match zones.len() {
             0 | 1 => voters,
@@ -53,13 +66,18 @@ impl Topology {
         }
     }
 
+    /// Whether `host` is in the zone of this name.
+    pub(crate) fn is_in(&self, host: NodeId, zone: &str) -> bool {
+        self.zones.get(&host).is_some_and(|own| own == zone)
+    }
+
     /// How many of `others` are in the zone of `host`.
     pub(crate) fn count_in_zone_of(&self, host: NodeId, others: impl Iterator<Item = NodeId>) -> usize {
         let Some(zone) = self.zones.get(&host) else { return 0 };
         others.filter(|other| self.zones.get(other) == Some(zone)).count()
     }
 
-    pub(super) fn add(&mut self, host: NodeId, zone: Option<String>) {
+    pub(crate) fn add(&mut self, host: NodeId, zone: Option<String>) {
         self.zones.extend(zone.map(|zone| (host, zone)));
     }
 
@@ -89,7 +107,11 @@ impl Catalog {
         };
         let voters: Vec<NodeId> = placement.replicas.iter().map(|voter| self.host_of(voter.node)).collect();
         let staying = || voters.iter().copied().filter(|host| *host != self.host_of(from));
-        let most = self.topology.voters_per_zone_max(self.hosts().engines.into_keys(), voters.len());
+        let hosts = self.hosts();
+        let most = match group.is_meta() && hosts.replication.factor <= DEFAULT_FACTOR {
+            true => self.topology.meta_voters_per_zone_max(hosts.engines.into_keys(), voters.len()),
+            false => self.topology.voters_per_zone_max(hosts.engines.into_keys(), voters.len()),
+        };
         let is_spare = |node: &NodeId| {
             let host = self.host_of(*node);
             (host == *node || !group.is_meta())
@@ -132,6 +154,12 @@ impl Catalog {
         self.topology.dead.insert(self.host_of(dead.node));
         self.epoch += 1;
         Ok(CatalogOutcome::Done)
+    }
+
+    pub(super) fn mark_dead(&mut self, mut hosts: Vec<NodeId>) -> CatalogOutcome {
+        hosts.retain(|host| self.active_member(*host).is_some_and(|member| member.host.is_none()));
+        self.topology.dead.extend(hosts);
+        CatalogOutcome::Done
     }
 
     pub(super) fn mark_alive(&mut self, host: NodeId) -> CatalogOutcome {

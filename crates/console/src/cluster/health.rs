@@ -337,7 +337,24 @@ fn healthy(viewer: &Viewer, cluster: &Cluster) -> Finding {
     let disks = cluster.base().map_or(0, |report| report.acknowledged_on_disks);
     let count = cluster.shards().count();
     let shards = plural(count as u64, "shard");
-    let advice = if cluster.shards().all(|shard| spare_voters(cluster, shard) > 0) {
+    let spare = cluster.shards().map(|shard| spare_voters(cluster, shard)).min().unwrap_or(1);
+    let advice = if spare > 1 {
+        tr!(
+            language,
+            "An acknowledged write is on {disks} disks, and any {spare} nodes may fail.",
+            "每次已确认的写入都在 {disks} 块磁盘上，任何 {spare} 个节点都可以故障。"
+        )
+    } else if spare == 0
+        && cluster.base().is_some_and(|report| {
+            report.copies_wanted == 1 && report.nodes.iter().any(|node| node.host != report.nodes[0].host)
+        })
+    {
+        tr!(
+            language,
+            "No node may fail, because replication-factor is 1.",
+            "replication-factor 为 1，任何节点都不能故障。"
+        )
+    } else if spare == 1 {
         tr!(
             language,
             "An acknowledged write is on {disks} disks, and any one node may fail.",

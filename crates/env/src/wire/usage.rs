@@ -1,4 +1,4 @@
-//! A node's memory use, from which the meta group's leader chooses where to rebuild a dead node's replicas.
+//! A node's memory use, from which the others tell whether more replicas fit on it.
 
 use base::GroupId;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};

@@ -90,7 +90,7 @@ impl Frontend<'_> {
             _ => {}
         }
         let asks_catalog = has("safe") && !has("force") && self.env.cluster_version() >= DRAINS_VERSION;
-        match self.raft.catalog().filter(|catalog| asks_catalog && catalog.replicas_wanted() > 1) {
+        match self.raft.catalog().filter(|catalog| asks_catalog && catalog.host_count() > 1) {
             // No majority counts on a node that doesn't serve.
             Some(catalog) if self.raft.serves_clients(self.env, self.env.me()) => {
                 let members = catalog.active().map(|(node, _)| node);

@@ -48,7 +48,7 @@ impl Frontend<'_> {
         }
     }
 
-    pub(super) fn require_version(&self, version: u32) -> CommandResult {
+    pub(crate) fn require_version(&self, version: u32) -> CommandResult {
         match self.env.cluster_version() >= version {
             true => Ok(()),
             false => Err(format!("ERR that needs cluster version {version}").into()),

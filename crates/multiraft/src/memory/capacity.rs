@@ -52,7 +52,7 @@ impl MultiRaft {
     }
 
     /// This node's memory use. Without a limit, data may take the usual share of the machine's memory.
-    pub fn usage(&self, env: &Env) -> Usage {
+    pub(crate) fn usage(&self, env: &Env) -> Usage {
         let engines = self.catalog().map_or(1, |catalog| catalog.engines_with(env.me())) as u64;
         let of_machine = env.system_stats().memory_total_bytes / 100 * DATA_PERCENT / engines;
         let fallback = [self.shared.memory.limits.bytes, of_machine].into_iter().find(|bytes| *bytes > 0);

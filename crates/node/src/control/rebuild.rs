@@ -5,19 +5,15 @@
 //! The host stays a member, because its local databases are nowhere else.
 
 use crate::Node;
-use base::{Duration, GroupId, NodeId, Time};
+use base::{Duration, NodeId, Time};
 use catalog::Catalog;
 use catalog::command::CatalogCommand;
 use catalog::state::ZONES_VERSION;
 use env::api::Level;
-use env::wire::PeerMessage;
-use env::wire::usage::Usage;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-/// The interval between reports, and between the leader's decisions.
+/// The interval between the leader's decisions.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// An older report isn't used.
-const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
 /// How long a host must be back before replicas return to it, so that one that keeps crashing gets none.
 const RETURN_DELAY: Duration = Duration::from_secs(30);
 
@@ -27,16 +23,11 @@ pub(crate) struct Rebuilds {
     next: Time,
     /// When this node was last cut off itself. The silence of others counts from there.
     cut_off_at: Time,
-    reports: BTreeMap<NodeId, (Time, Usage)>,
     /// The dead hosts whose lack of a spare has been logged.
     stranded: BTreeSet<NodeId>,
 }
 
 impl Node {
-    pub(crate) fn handle_usage(&mut self, from: NodeId, usage: Usage) {
-        self.rebuilds.reports.insert(from, (self.env.now(), usage));
-    }
-
     /// Runs at every heartbeat.
     pub(crate) fn tick_rebuilds(&mut self) {
         let now = self.env.now();
@@ -47,8 +38,6 @@ impl Node {
             return;
         }
         self.rebuilds.next = now + INTERVAL;
-        self.rebuilds.reports.retain(|_, (at, _)| now.since(*at) <= REPORT_AGE_MAX);
-        self.report_usage();
         let Some(catalog) = self.led_catalog() else { return };
         if let Some(&host) = catalog.dead_hosts().iter().find(|host| self.has_returned(**host)) {
             self.env
@@ -75,20 +64,6 @@ impl Node {
         }
     }
 
-    fn report_usage(&mut self) {
-        let is_wanted =
-            self.env.peers().keys().any(|node| !self.env.is_in_contact(*node)) && !self.frontend.is_loading();
-        let Some(leader) = self.raft.leader_of(&self.env, GroupId::META).filter(|_| is_wanted) else {
-            return;
-        };
-        let usage = self.raft.usage(&self.env);
-        if leader == self.env.me() {
-            self.handle_usage(leader, usage)
-        } else {
-            self.env.send(leader, &PeerMessage::Usage(usage))
-        }
-    }
-
     /// Whether no member has had contact with `node` for the timeout, as far as this one knows.
     fn is_dead(&self, node: NodeId) -> bool {
         let timeout = self.raft.view().failover.dead_node_timeout;
@@ -112,7 +87,7 @@ impl Node {
         let mut capacities = self.capacities(catalog);
         for (&group, placement) in catalog.placement() {
             // A group without a leader has nobody to copy from.
-            let Some(bytes) = self.size_of(group) else { continue };
+            let Some(bytes) = self.raft.size_of(&self.env, group) else { continue };
             for &dead in placement.replicas.iter().filter(|voter| self.is_dead(catalog.host_of(voter.node))) {
                 let spares = catalog.spares_for(group, dead.node);
                 let fitting = capacities
@@ -131,26 +106,13 @@ impl Node {
         (commands, stranded)
     }
 
-    /// The size of a group at its leader.
-    fn size_of(&self, group: GroupId) -> Option<u64> {
-        let (_, usage) = self.rebuilds.reports.get(&self.raft.leader_of(&self.env, group)?)?;
-        usage.shard_bytes.get(&group).copied().or(group.is_meta().then_some(0))
-    }
-
     fn capacities(&self, catalog: &Catalog) -> Vec<Capacity> {
         let serving =
-            self.rebuilds.reports.iter().filter(|(node, _)| self.raft.serves_clients(&self.env, **node));
-        let capacities = serving.map(|(&node, (_, usage))| {
-            let held = |usage: &Usage, group| usage.shard_bytes.get(&group).copied().unwrap_or(0);
-            let full = |group| {
-                self.rebuilds.reports.values().map(|(_, usage)| held(usage, group)).max().unwrap_or(0)
-            };
-            let to_come = catalog.replicas_on(node).map(|(group, _)| full(group) - held(usage, group));
-            Capacity {
-                node,
-                free_bytes: to_come.fold(usage.free_bytes, u64::saturating_sub),
-                replicas: catalog.replicas_on(node).count(),
-            }
+            self.raft.capacities(catalog).filter(|(node, ..)| self.raft.serves_clients(&self.env, *node));
+        let capacities = serving.map(|(node, free_bytes, to_come)| Capacity {
+            node,
+            free_bytes: free_bytes.saturating_sub(to_come),
+            replicas: catalog.replicas_on(node).count(),
         });
         capacities.collect()
     }

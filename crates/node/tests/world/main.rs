@@ -70,6 +70,8 @@ mod pipelines;
 /// Pub/sub.
 mod pubsub;
 mod rebuilds;
+/// The number of replicas, and the leaders' zone.
+mod replication_factor;
 /// The Redis replication stream.
 mod replication_stream;
 /// Scripts.

@@ -86,13 +86,19 @@ mod tests {
         let (mut reader, writer) = io::pipe().expect("there are descriptors");
         let mut queue = LogQueue::start(writer).expect("a thread can be started");
         let line = [[b'x'; 999].as_slice(), b"\n"].concat();
-        for _ in 0..3 * QUEUED_BYTES_MAX / line.len() {
+        // More than a pipe holds: once some of it has arrived, the thread is blocked.
+        let first = line.repeat(1000);
+        let mut read = vec![0; first.len() + QUEUED_BYTES_MAX];
+        queue.write_all(&first).expect("it never fails");
+        reader.read_exact(&mut read[..1]).expect("the thread writes");
+
+        for _ in 0..2 * QUEUED_BYTES_MAX / line.len() {
             queue.write_all(&line).expect("it never fails");
         }
         assert!(!queue.wait_written(Duration::from_millis(10)));
-        assert!(queue.state().dropped > 0 && queue.state().queued.len() < QUEUED_BYTES_MAX + line.len());
-        let mut read = vec![0; QUEUED_BYTES_MAX];
-        reader.read_exact(&mut read).expect("they were kept");
+        assert!(queue.state().dropped > 0);
+        assert!(queue.state().queued.len() < QUEUED_BYTES_MAX + line.len());
+        reader.read_exact(&mut read[1..]).expect("they were kept");
         assert!(read.chunks_exact(line.len()).all(|it| it == line));
     }
 }

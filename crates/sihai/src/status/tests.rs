@@ -62,7 +62,7 @@ fn rendered(status: &Status) -> String {
 fn a_healthy_cluster_is_shown_as_one() {
     let text = render(report(&seen_by(1)), &others([seen_by(2), seen_by(3)]));
     let wanted = "\
-All is well: 6 shards serve with 3 copies each, and an acknowledged write is on the disks of 2 nodes.
+All is well: 6 shards serve with 3 copies each, and an acknowledged write is on the disks of 2 nodes. Any one node may fail.
 
 NODE  STATE       CLIENTS        LEADS  COPIES  LAG         CLOCK  VERSION
 1     up (asked)  10.0.0.1:6379  2      7       none        -      0.1.0

@@ -92,8 +92,22 @@ pub fn generate(rng: &mut Rng, style: Style, scope: Scope) -> Vec<PlannedFault> 
         Style::GreyFailures => grey_failures(rng, scope),
         Style::AllClocks => all_clocks(rng, scope),
     };
+    // A grey failure must be the only change while it lasts.
+    if style != Style::GreyFailures && rng.chance(1, 3) {
+        plan.extend(every(rng, scope, 5_000, |rng| (operation(rng, scope), 30)));
+    }
     plan.sort_by_key(|planned| planned.at);
     plan
+}
+
+/// A change of the placement. With fewer than three replicas, other faults would destroy data.
+fn operation(rng: &mut Rng, scope: Scope) -> Fault {
+    let command = match rng.below(4) {
+        0 => format!("CONFIG SET leader-zone {}", rng.pick(&["a", "b", ""]).unwrap_or(&"")),
+        1 => "CONFIG SET replication-factor 3".into(),
+        _ => "CONFIG SET replication-factor 5".into(),
+    };
+    Fault::Operation(rng.below(scope.hosts as u64) as usize, command)
 }
 
 fn mixed(rng: &mut Rng, scope: Scope) -> Vec<PlannedFault> {

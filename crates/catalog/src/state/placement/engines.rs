@@ -2,6 +2,7 @@
 //! at most one between engines, and a replica stays on its engine unless balance requires a move.
 
 use super::{Placement, Plan};
+use crate::settings::replication::Replication;
 use crate::state::topology::Topology;
 use base::{GroupId, NodeId, ReplicaId};
 use std::cmp::Reverse;
@@ -16,6 +17,8 @@ pub struct Hosts {
     pub host_of: BTreeMap<NodeId, NodeId>,
     /// The zones of the hosts, and which are dead.
     pub topology: Topology,
+    /// What is wanted of them.
+    pub replication: Replication,
 }
 
 impl Hosts {

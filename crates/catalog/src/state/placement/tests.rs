@@ -334,3 +334,34 @@ fn placement_without_zones_is_pinned() {
     }
     assert_eq!(digest, 8_227_635_679_972_203_364);
 }
+
+#[test]
+fn every_factor_is_placed_on_any_zones() {
+    use crate::settings::replication::Replication;
+    let (mut rng, shards) = (Rng::new(1), (1..=12).map(GroupId).collect());
+    for _ in 0..60 {
+        let (mut hosts, mut placed, mut next_generation) = (Hosts::default(), BTreeMap::new(), 1);
+        let zones = rng.between(1, 5);
+        for node in (1..=9).map(NodeId) {
+            hosts.engines.insert(node, vec![node]);
+            hosts.topology.add(node, Some(rng.below(zones).to_string()));
+            let leader_zone = rng.chance(1, 2).then(|| "0".to_string());
+            hosts.replication = Replication { factor: 1 + 2 * rng.below(4) as usize, leader_zone };
+            placed = place(&hosts, &shards, &placed, &mut next_generation);
+            assert_eq!(place(&hosts, &shards, &placed, &mut next_generation), placed);
+
+            let (nodes, voters) =
+                (|| hosts.engines.keys().copied(), hosts.replication.voters(node.0 as usize));
+            let most = hosts.topology.voters_per_zone_max(nodes(), voters);
+            let is_leading =
+                |node| hosts.replication.leader_zone.is_some() && hosts.topology.is_in(node, "0");
+            assert!(placed[&GroupId::META].replicas.len() >= voters);
+            for placement in placed.values().skip(1).filter(|_| node.0 > 2) {
+                let holders = || placement.all().map(|replica| replica.node);
+                assert_eq!((placement.replicas.len(), holders().count()), (voters, voters));
+                assert!(holders().all(|node| hosts.topology.count_in_zone_of(node, holders()) <= most));
+                assert_eq!(placement.preferred_leader().is_some_and(is_leading), nodes().any(is_leading));
+            }
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Cluster-wide settings of placement: how many replicas a shard has, and where it is led.
+
+use super::ClusterParameter;
+use crate::state::topology::check_zone;
+use crate::state::{Catalog, REPLICATION_VERSION};
+
+/// The name of [`Replication::factor`].
+pub const FACTOR: &str = "replication-factor";
+/// The name of [`Replication::leader_zone`].
+pub const LEADER_ZONE: &str = "leader-zone";
+
+/// The factor of a cluster that has set none.
+pub const DEFAULT_FACTOR: usize = 3;
+
+/// The replication settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Replication {
+    /// The voters of each shard, given enough hosts.
+    pub factor: usize,
+    /// The zone in which every shard has a voter, which leads it.
+    pub leader_zone: Option<String>,
+}
+
+impl Default for Replication {
+    fn default() -> Self {
+        Self { factor: DEFAULT_FACTOR, leader_zone: None }
+    }
+}
+
+impl Replication {
+    /// The voters of each shard on this many hosts. An even number would survive no more than the odd one
+    /// below it.
+    pub fn voters(&self, hosts: usize) -> usize {
+        self.factor.min(hosts.saturating_sub(1) | 1)
+    }
+
+    /// The replicas of each shard on this many hosts. On two, one is a learner.
+    pub fn replicas(&self, hosts: usize) -> usize {
+        if hosts < DEFAULT_FACTOR { hosts.min(self.factor) } else { self.voters(hosts) }
+    }
+}
+
+/// The replication parameters.
+pub static PARAMETERS: [ClusterParameter<Replication>; 2] = [
+    ClusterParameter {
+        key: FACTOR,
+        alias: "",
+        read: |value| {
+            factor(value).map(|_| value.into()).ok_or_else(|| "argument must be 1, 3, 5 or 7".into())
+        },
+        show: |replication| replication.factor.to_string(),
+        set: |replication, value| replication.factor = factor(value).unwrap_or(DEFAULT_FACTOR),
+    },
+    ClusterParameter {
+        key: LEADER_ZONE,
+        alias: "",
+        read: |value| if value.is_empty() { Ok(()) } else { check_zone(value) }.map(|()| value.into()),
+        show: |replication| replication.leader_zone.clone().unwrap_or_default(),
+        set: |replication, value| replication.leader_zone = (!value.is_empty()).then(|| value.into()),
+    },
+];
+
+/// Reads the replication settings from the catalog.
+pub fn from_catalog(catalog: &Catalog) -> Replication {
+    match catalog.version() >= REPLICATION_VERSION {
+        true => super::from_catalog(&PARAMETERS, catalog),
+        false => Replication::default(),
+    }
+}
+
+fn factor(value: &str) -> Option<usize> {
+    ["1", "3", "5", "7"].contains(&value).then(|| value.parse().ok())?
+}

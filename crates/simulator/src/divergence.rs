@@ -13,12 +13,12 @@ const STEP_MAX: u64 = 30 * SECOND;
 
 /// Runs on a healthy cluster without load.
 pub fn check<P: Program>(world: &mut World<P>, victim: usize) {
-    if let Err(text) = diverge_and_mend(world, victim) {
+    if let Err(text) = diverge_and_repair(world, victim) {
         world.report(Violation::new("comparison", text));
     }
 }
 
-fn diverge_and_mend<P: Program>(world: &mut World<P>, victim: usize) -> Result<(), String> {
+fn diverge_and_repair<P: Program>(world: &mut World<P>, victim: usize) -> Result<(), String> {
     world.set_tampering(Some((victim, TAMPERING)));
     for key in 0..8 {
         // Through the victim, so that only its followers' entries are changed.

@@ -123,7 +123,8 @@ impl Clients {
             for effect in std::mem::take(&mut self.effects) {
                 match effect {
                     ClientEffect::Connect { client, host } => self.connect(client, host),
-                    // Requests fit into the socket's buffer. If one doesn't, or the peer is gone, a read notices.
+                    // Requests fit into the socket's buffer. If one doesn't, or the peer is gone, a read
+                    // notices.
                     ClientEffect::Send { client, bytes, .. } => {
                         if let Some(mut stream) = self.open.get(&client)
                             && stream.write_all(&bytes).is_err()

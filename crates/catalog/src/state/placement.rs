@@ -4,8 +4,9 @@
 //! - One node: each group has a single voter.
 //! - Two nodes: the existing voter stays the only one, and the other node is a learner. Two voters would need
 //!   both disks for every write and stop at the loss of either.
-//! - Three or more, or a factor of 1: `replication-factor` voters per shard, as far as there are nodes. Replica
-//!   counts and preferred leaderships differ by at most one between nodes. Replicas move only if necessary.
+//! - Three or more, or a factor of 1: `replication-factor` voters per shard, as far as there are nodes.
+//!   Replica counts and preferred leaderships differ by at most one between nodes. Replicas move only if
+//!   necessary.
 //! - The meta group is on every node: five voters, or seven like the shards, as far as there are nodes.
 //! - The engines of one process count as one node, their host, and divide its replicas among them.
 //! - Zones, `leader-zone` and dead hosts (`topology`) take precedence over even counts.

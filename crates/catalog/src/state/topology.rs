@@ -44,7 +44,8 @@ impl Topology {
         self.dead.contains(&host)
     }
 
-    /// The most of a group's `voters` that one zone may have: a minority, or else as few as these hosts allow.
+    /// The most of a group's `voters` that one zone may have: a minority, or else as few as these hosts
+    /// allow.
     pub(crate) fn voters_per_zone_max(&self, hosts: impl Iterator<Item = NodeId>, voters: usize) -> usize {
         let mut sizes = BTreeMap::<_, usize>::new();
         hosts.for_each(|host| *sizes.entry(self.zones.get(&host).ok_or(host)).or_default() += 1);

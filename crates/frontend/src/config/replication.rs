@@ -1,5 +1,5 @@
-//! Checks a change of `replication-factor` or `leader-zone` against what the catalog doesn't know: which nodes
-//! are down, and how much memory they have.
+//! Checks a change of `replication-factor` or `leader-zone` against what the catalog doesn't know: which
+//! nodes are down, and how much memory they have.
 
 use crate::frontend::Frontend;
 use base::codec::Encode;

@@ -99,18 +99,22 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
             [asker.0.into(), *id].into_iter().for_each(|number| put_varint(to, number));
             put_key_cursor(to, (*database, *from));
         }
-        Op::Time(
-            TimeChange::Jumped { skipped_ms: number } | TimeChange::StepBack { to: UnixMillis(number) },
-        ) => {
-            to.push(if matches!(op, Op::Time(TimeChange::Jumped { .. })) { 25 } else { 26 });
-            put_varint(to, *number);
-        }
+        Op::Time(change) => encode_time_change(to, *change),
         Op::Settle(id) => {
             to.push(15);
             encode_request_id(to, *id);
         }
         Op::Evaluate(evaluation) => encode_evaluation(to, evaluation),
     }
+}
+
+fn encode_time_change(to: &mut Vec<u8>, change: TimeChange) {
+    let (kind, number) = match change {
+        TimeChange::Jumped { skipped_ms } => (25, skipped_ms),
+        TimeChange::StepBack { to } => (26, to.0),
+    };
+    to.push(kind);
+    put_varint(to, number);
 }
 
 fn encode_evaluation(to: &mut Vec<u8>, evaluation: &Evaluation<'_>) {

@@ -3,11 +3,11 @@
 //!
 //! The mark is void unless every leader then confirms that its state hadn't changed, and that it still led.
 //! The meta group isn't paused, since its followers would show changes that its leader holds back: any change
-//! of the catalog voids the mark instead.
+//! of the catalog voids the mark instead, except for the progress of jobs. No mark is taken during a split.
 
 use crate::context::Context;
 use crate::format::{Mark, Owner};
-use base::{GroupId, NodeId, Time, UnixMillis};
+use base::{GroupId, Index, NodeId, Time, UnixMillis};
 use catalog::state::databases::Mode;
 use env::wire::backup::{BackupMessage, HeldGroup, ReleasedGroup};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +55,7 @@ pub(crate) struct Cut {
 impl Barrier {
     /// Asks the leaders to pause, unless a group has none: that would delay the others in vain.
     pub(crate) fn begin(cx: &mut Context, snapshots: Snapshots) -> Result<Self, String> {
-        let catalog = cx.raft.catalog().ok_or("this node doesn't know its cluster yet")?;
+        let catalog = settled_catalog(cx, Index::ZERO)?;
         let mut nodes = BTreeMap::new();
         for group in catalog.placement().keys() {
             let leader = cx.raft.leader_of(cx.io.env, *group).filter(|leader| cx.reaches(*leader));
@@ -139,7 +139,10 @@ impl Barrier {
             Snapshots::None => "is changing its leader, or executes a long write",
             _ => NO_SNAPSHOT,
         };
-        for group in std::iter::once(&GroupId::META).chain(&cx.raft.view().shards) {
+        let held_catalog = self.held.get(&Owner::Group(GroupId::META)).map(|(_, held)| held.applied.index);
+        for group in settled_catalog(cx, held_catalog.unwrap_or_default())?.placement().keys() {
+            // The local group leaves a gap in the ids.
+            self.mark.indexes.resize(group.0 as usize, Index::ZERO);
             let (_, held) = self.held.get(&Owner::Group(*group)).ok_or_else(|| format!("{group} {busy}"))?;
             self.mark.indexes.push(held.applied.index);
         }
@@ -169,10 +172,10 @@ impl Barrier {
 
     /// Decides the transactions in doubt as two-phase commit does: committed if all shards had prepared.
     fn finish(&mut self) -> Result<Cut, String> {
-        let mut groups = (0..self.mark.indexes.len() as u32).map(GroupId);
-        if let Some(group) = groups.find(|group| !self.confirmed.contains_key(group)) {
+        if let Some(group) = self.mark.groups().find(|group| !self.confirmed.contains_key(group)) {
             return Err(format!("{group} has changed during the barrier"));
         }
+
         let mut votes: BTreeSet<(GroupId, TxId)> = BTreeSet::new();
         for (_, held) in self.held.values() {
             let committed = self.confirmed.get(&held.group).into_iter().flatten();
@@ -184,4 +187,11 @@ impl Barrier {
         let mark = Mark { committed: committed.into_iter().collect(), ..std::mem::take(&mut self.mark) };
         Ok(Cut { mark, held: std::mem::take(&mut self.held) })
     }
+}
+
+/// This node's catalog, if it has reached `index` and no split is open. Then it names every shard.
+fn settled_catalog<'a>(cx: &'a Context, index: Index) -> Result<&'a catalog::state::Catalog, String> {
+    let meta = cx.raft.replica(GroupId::META).filter(|meta| meta.applied() >= index);
+    let catalog = meta.and_then(|meta| meta.machine().catalog()).ok_or("this node's catalog is behind")?;
+    catalog.open_split().map_or(Ok(catalog), |open| Err(format!("{} is being split", open.parent)))
 }

@@ -29,7 +29,7 @@ pub(crate) const ONCE: &str = "once";
 pub struct Mark {
     /// Its time.
     pub time: UnixMillis,
-    /// The last entry of each group, by group.
+    /// The last entry of each group, by group; 0 for an id that no shard has.
     pub indexes: Vec<Index>,
     /// The transactions that are committed, although some shard has only prepared them. All other prepared
     /// ones are to be rolled back.
@@ -116,6 +116,17 @@ pub(crate) fn full_name(series: &str, time: UnixMillis, first_segment: u64) -> S
 /// The name of a segment. The meta group's term keeps a deposed leader from overwriting its successor's.
 pub(crate) fn segment_name(series: &str, number: u64, mark: Option<UnixMillis>, term: Term) -> String {
     format!("{series}/log/{number:010}-{}-{}", mark.map_or(0, |time| time.0), term.0)
+}
+
+impl Mark {
+    /// The meta group and the shards.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = GroupId> {
+        (0..)
+            .map(GroupId)
+            .zip(&self.indexes)
+            .filter(|(_, index)| **index > Index::ZERO)
+            .map(|(group, _)| group)
+    }
 }
 
 impl Manifest {

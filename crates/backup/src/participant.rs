@@ -107,7 +107,8 @@ impl Participant {
             let is_committed =
                 |id: &&TxId| matches!(replica.machine().txns().status(**id), TxnStatus::Committed(_));
             let committed = in_doubt.iter().filter(is_committed).copied().collect();
-            let applied = replica.applied();
+            let is_unchanged = group.is_meta() && replica.machine().catalog_changed_at() <= held.index;
+            let applied = if is_unchanged { held.index } else { replica.applied() };
             #[cfg(feature = "bugs")]
             let applied = if cx.io.env.config().bugs.barrier_pauses_nothing { held.index } else { applied };
             #[cfg(feature = "bugs")]

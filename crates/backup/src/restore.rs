@@ -1,7 +1,8 @@
 //! Reads one moment of a backup: first its catalog, then the keys of one part after the other.
 //!
 //! The log is read once, checked for gaps, and sorted by group into a [`Spool`]. A shard's log is then
-//! replayed on the keys that it touches. Only those are in memory, and only for one shard at a time.
+//! replayed on the keys that it touches. Only those are in memory, and only for one shard at a time, with
+//! those that were split off it since the full backup.
 //!
 //! Every error names the object that is missing or damaged.
 
@@ -15,6 +16,7 @@ use catalog::Catalog;
 use catalog::state::databases::Mode;
 use keyspace::{AssembledKey, Assembler, UndoLog};
 use shard::StateMachine;
+use shard::op::Split;
 use shard::state_machine::uploads::UPLOAD_CHUNK;
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -77,9 +79,18 @@ impl LogReader {
         }
         self.names.insert(name.clone());
         for (group, range) in segment.ranges {
+            let mut entries = entries_of(range).map_err(|error| unreadable(name, error))?;
+            // A split has created the shard. The replay checks that its log follows the split.
+            if (self.last.len()..=usize::from(u16::MAX)).contains(&(group.0 as usize)) {
+                self.last.resize(group.0 as usize + 1, Index::ZERO);
+            }
             let last =
                 self.last.get_mut(group.0 as usize).ok_or_else(|| unreadable(name, "an unknown group"))?;
-            let mut entries = entries_of(range).map_err(|error| unreadable(name, error))?;
+            if let Some(first) =
+                entries.first().filter(|first| *last == Index::ZERO && first.index > Index::ZERO)
+            {
+                *last = first.index.prev();
+            }
             entries.retain(|entry| entry.index > *last);
             if !entries.iter().zip(last.0 + 1..).all(|(entry, index)| entry.index.0 == index) {
                 return Err(format!("the entries of {group} after {} are missing before {name}", last.0));
@@ -88,7 +99,7 @@ impl LogReader {
             visit(group, &entries)?;
         }
         let is_covered = |mark: &Mark| {
-            mark.indexes.len() == self.last.len()
+            mark.indexes.len() <= self.last.len()
                 && mark.indexes.iter().zip(&self.last).all(|(at, last)| at <= last)
         };
         match segment.mark {
@@ -152,6 +163,7 @@ impl<'a> Restore<'a> {
         });
         read.map_err(|cause| OpenError { cause, readable_until: Some(mark.time.max(point.full.time)) })?;
         if mark.time != point.time
+            || mark.indexes.len() < manifest.mark.indexes.len()
             || mark.indexes.iter().zip(&manifest.mark.indexes).any(|(at, base)| at < base)
         {
             return Err(failed(format!("the log after {} has no mark of that time", point.full.name)));
@@ -200,12 +212,32 @@ impl<'a> Restore<'a> {
     pub fn read_keys(&self, part: &Part, emit: Visit<'_, AssembledKey>) -> Result<(), String> {
         let mut footprint = Footprint::default();
         let Owner::Group(group) = part.owner else { return self.load(part, &mut footprint, emit).map(drop) };
-        self.visit_log(group, &mut |entry| footprint.add_entry(entry).map_err(|bad| self.too_new(bad.0)))?;
+        let (mut unread, mut read) = (vec![group], BTreeSet::new());
+        while let Some(group) = unread.pop() {
+            if read.insert(group) {
+                self.visit_log(group, &mut |entry| {
+                    unread.extend(Split::of_entry(entry).map(|split| split.child));
+                    footprint.add_entry(entry).map_err(|bad| self.too_new(bad.0))
+                })?;
+            }
+        }
         if self.loads_everything {
             footprint.add_everything();
         }
-        let mut machine = self.load(part, &mut footprint, emit)?;
-        self.visit_log(group, &mut |entry| self.replay(&mut machine, entry))?;
+        let mut shards = vec![(group, self.load(part, &mut footprint, emit)?)];
+        while let Some((group, mut machine)) = shards.pop() {
+            self.visit_log(group, &mut |entry| {
+                self.replay(&mut machine, entry)?;
+                shards.extend(machine.take_half().map(|half| (half.split.child, half.machine)));
+                Ok(())
+            })?;
+            self.emit_replayed(machine, emit)?;
+        }
+        Ok(())
+    }
+
+    /// Decides the prepared transactions of a shard whose log has been replayed, and emits its keys.
+    fn emit_replayed(&self, mut machine: StateMachine, emit: Visit<'_, AssembledKey>) -> Result<(), String> {
         for id in machine.txns().all_prepared().collect::<Vec<_>>() {
             let is_committed = self.mark.committed.contains(&id);
             machine.resolve_prepared(id, if is_committed { Decision::Commit } else { Decision::Abort });

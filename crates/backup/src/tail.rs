@@ -53,8 +53,7 @@ struct Log {
 impl Tail {
     /// Continues after these entries.
     pub(crate) fn new(shipped: &[Index]) -> Self {
-        let log = |&last| Log { last, range: Vec::new(), changed: last, marked: None, turn: 0, misses: 0 };
-        let logs = shipped.iter().map(log).collect();
+        let logs = shipped.iter().copied().map(Log::after).collect();
         Self { logs, marks: VecDeque::new(), fetch_at: BTreeMap::new(), miss_at: Time::ZERO }
     }
 
@@ -89,6 +88,12 @@ impl Tail {
 
     /// Collects more entries. Fails with a group whose next entries no replica has.
     pub(crate) fn collect(&mut self, cx: &mut Context) -> Result<(), GroupId> {
+        for (child, origin) in cx.raft.catalog().into_iter().flat_map(|catalog| catalog.split_origins()) {
+            if child.0 as usize >= self.logs.len() {
+                self.logs.resize_with(child.0 as usize, || Log::after(Index::ZERO));
+                self.logs.push(Log::after(origin));
+            }
+        }
         if self.bytes() >= OBJECTS_MAX * cx.object_bytes() {
             return Ok(());
         }
@@ -101,6 +106,9 @@ impl Tail {
         for group in (0..self.logs.len() as u32).map(GroupId) {
             let is_awaited = self.is_awaited(group);
             let log = &mut self.logs[group.0 as usize];
+            if log.last == Index::ZERO {
+                continue;
+            }
             let own = read_range(cx, group, log.last.next());
             if log.append(&own) || own.entries.is_some() && !is_awaited {
                 continue;
@@ -163,6 +171,11 @@ impl Tail {
 }
 
 impl Log {
+    /// Continues after `last`. With 0, it stands for an id that no shard has.
+    fn after(last: Index) -> Self {
+        Self { last, range: Vec::new(), changed: last, marked: None, turn: 0, misses: 0 }
+    }
+
     /// Appends a range that continues the log, and returns whether it had any entries.
     fn append(&mut self, range: &EntryRange) -> bool {
         let before = self.last;

@@ -167,6 +167,18 @@ impl Entry {
     }
 }
 
+impl Encode for crate::Slot {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u16(self.number());
+    }
+}
+
+impl Decode for crate::Slot {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Self::new(from.u16()?).ok_or(DecodeError::Invalid("a slot"))
+    }
+}
+
 impl Encode for NodeId {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u32(self.0);

@@ -92,6 +92,12 @@ const fn tables() -> [[u16; 256]; 8] {
     tables
 }
 
+/// The slot of all keys that a pattern with `*` can expand to, if a hash tag precedes the `*`.
+pub fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
+    let fixed = pattern.split(|byte| *byte == b'*').next()?;
+    (hash_tag(fixed).len() < fixed.len()).then(|| slot_of(fixed))
+}
+
 #[cfg(test)]
 mod tests {
     use super::{crc16, hash_tag, slot_of};

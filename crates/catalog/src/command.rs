@@ -8,7 +8,7 @@ use crate::member::{Addresses, JoinRequest};
 use crate::state::databases::{Holder, Mode};
 use crate::state::scripts::{LibraryRecord, RestorePolicy};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, DatabaseIndex, GroupId, Index, JobId, NodeId, ReplicaId, SessionId};
+use base::{DatabaseId, DatabaseIndex, GroupId, Index, JobId, NodeId, ReplicaId, SessionId, Slot};
 use bytes::Bytes;
 
 /// The version that is written.
@@ -186,6 +186,20 @@ pub enum CatalogCommand {
         /// The voter's node.
         node: NodeId,
     },
+    /// Opens a split.
+    BeginSplit {
+        /// The shard.
+        parent: GroupId,
+        /// The first slot of the new one; by default, the middle of the range.
+        at: Option<Slot>,
+    },
+    /// Finishes the open split, once its new shard has committed an entry.
+    FinishSplit {
+        /// The new shard.
+        child: GroupId,
+        /// The index after which its log begins.
+        origin: Index,
+    },
 }
 
 /// A change to one setting.
@@ -228,6 +242,8 @@ pub enum CatalogOutcome {
     },
     /// The job stops once all its shards have logged a fence. The catalog shows that later.
     JobStopping(JobId),
+    /// A split has begun, and will create this shard.
+    Splitting(GroupId),
 }
 
 /// Decodes the meta group's reply: the outcome and its log index.
@@ -272,6 +288,8 @@ impl CatalogCommand {
             CatalogCommand::EndDrain(_) => 29,
             CatalogCommand::PreferLeader { .. } => 30,
             CatalogCommand::MarkDead { .. } => 31,
+            CatalogCommand::BeginSplit { .. } => 32,
+            CatalogCommand::FinishSplit { .. } => 33,
         }
     }
 }
@@ -348,6 +366,14 @@ impl Encode for CatalogCommand {
                 on.encode(to);
             }
             CatalogCommand::MarkAlive { host } => host.encode(to),
+            CatalogCommand::BeginSplit { parent, at } => {
+                to.u32(parent.0);
+                to.option(at.as_ref());
+            }
+            CatalogCommand::FinishSplit { child, origin } => {
+                to.u32(child.0);
+                to.u64(origin.0);
+            }
             CatalogCommand::MarkDead { hosts } => to.list(hosts.iter()),
             CatalogCommand::Backup(change) => change.encode(to),
             CatalogCommand::BeginDrain { asker, down } => {
@@ -420,6 +446,8 @@ impl Decode for CatalogCommand {
             29 => CatalogCommand::EndDrain(decode_session(from)?),
             30 => CatalogCommand::PreferLeader { group: GroupId(from.u32()?), node: NodeId(from.u32()?) },
             31 => CatalogCommand::MarkDead { hosts: from.list()? },
+            32 => CatalogCommand::BeginSplit { parent: GroupId(from.u32()?), at: from.option()? },
+            33 => CatalogCommand::FinishSplit { child: GroupId(from.u32()?), origin: Index(from.u64()?) },
             _ => return Err(DecodeError::Invalid("a catalog command's kind")),
         })
     }
@@ -471,6 +499,10 @@ impl Encode for CatalogOutcome {
                 to.u8(7);
                 to.u64(job.0);
             }
+            CatalogOutcome::Splitting(child) => {
+                to.u8(8);
+                to.u32(child.0);
+            }
         }
     }
 }
@@ -490,6 +522,7 @@ impl Decode for CatalogOutcome {
                 complete: from.bool()?,
             },
             7 => CatalogOutcome::JobStopping(JobId(from.u64()?)),
+            8 => CatalogOutcome::Splitting(GroupId(from.u32()?)),
             _ => return Err(DecodeError::Invalid("a catalog outcome's kind")),
         })
     }

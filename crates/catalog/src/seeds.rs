@@ -39,10 +39,10 @@ impl Seeds {
     /// A warning for each seed that differs from the cluster's value.
     pub fn ignored(&self, shards: u32, catalog: &Catalog) -> Vec<String> {
         let mut warnings = Vec::new();
-        let actual = catalog.slots().groups().len();
+        let actual = catalog.local_group().0 as usize - 1;
         if self.has_shards && actual != shards as usize {
             warnings.push(format!(
-                "--shards {shards} is ignored: this cluster was created with {actual} shards, and that number can't change"
+                "--shards {shards} is ignored: this cluster was created with {actual} shards. 'sihai shard grow' adds more"
             ));
         }
         let actual = crate::settings::memory::from_catalog(catalog).bytes;

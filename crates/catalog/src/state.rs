@@ -35,12 +35,16 @@ pub mod jobs;
 pub mod placement;
 mod recovery;
 pub mod scripts;
+pub mod splits;
 #[cfg(test)]
 mod tests;
 pub mod topology;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = REPLICATION_VERSION;
+pub const CLUSTER_VERSION: u32 = SPLIT_VERSION;
+
+/// From this cluster version on, shards can be split.
+pub const SPLIT_VERSION: u32 = 20;
 
 /// From this cluster version on, the number of replicas and the leaders' zone can be chosen.
 pub const REPLICATION_VERSION: u32 = 19;
@@ -136,6 +140,7 @@ pub struct Catalog {
     stopped_backup: Option<Box<StoppedBackup>>,
     /// The nodes that were allowed to stop and aren't back, each with the incarnation that has asked.
     drains: BTreeMap<NodeId, u64>,
+    splits: Option<splits::Splits>,
 }
 
 /// A current or former member.
@@ -237,6 +242,7 @@ impl Catalog {
             backup: None,
             stopped_backup: None,
             drains: BTreeMap::new(),
+            splits: None,
         };
         catalog.place();
         catalog
@@ -435,6 +441,11 @@ impl Catalog {
         require(is_sound, "a host is named by its first engine")?;
         let groups: BTreeSet<GroupId> = self.slots.groups().into_iter().chain([GroupId::META]).collect();
         require(self.placement.keys().eq(groups.iter()), "every group is placed, and nothing else")?;
+        let is_placed = |group| self.placement.contains_key(&group);
+        require(
+            self.splits.as_ref().is_none_or(|splits| splits.is_valid(is_placed)),
+            "splits fit the shards",
+        )?;
         for placement in self.placement.values() {
             let mut nodes = BTreeSet::new();
             for replica in placement.all() {

@@ -4,10 +4,13 @@ use crate::member::PeerAddress;
 use crate::settings::failover::Failover;
 use crate::state::Catalog;
 use crate::state::databases::{Mode, have_same_mode, is_consistent};
+use crate::state::placement::Placement;
+use crate::state::splits::OpenSplit;
 use base::database::ScanPosition;
 use base::{DatabaseId, DatabaseIndex, GroupId, Index, NodeId, Slot};
 use routing::SlotMap;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The catalog data that every command needs, cached.
 #[derive(Debug)]
@@ -23,6 +26,10 @@ pub struct CatalogView {
     /// For each group, the first group with its voters on the same nodes. Such groups have or lack a quorum
     /// together.
     pub quorums: Vec<GroupId>,
+    /// The desired replicas of every group.
+    pub placement: Arc<BTreeMap<GroupId, Placement>>,
+    /// The split in progress. Its new shard is in no other field yet.
+    pub split: Option<OpenSplit>,
     /// This node's local group.
     pub local_group: GroupId,
     /// The nodes that replicate available databases, including removed nodes until they exit. Empty if there
@@ -53,6 +60,8 @@ impl CatalogView {
             slots: SlotMap::even(1, 1),
             shards: Vec::new(),
             quorums: Vec::new(),
+            split: None,
+            placement: Arc::default(),
             local_group: GroupId::META,
             gossip_members: Vec::new(),
             databases: Vec::new(),
@@ -112,9 +121,12 @@ pub fn databases_of(catalog: &Catalog, me: NodeId) -> Vec<Option<DatabaseId>> {
 /// See [`CatalogView::quorums`].
 pub fn quorums_of(catalog: &Catalog) -> Vec<GroupId> {
     let mut firsts = BTreeMap::<BTreeSet<NodeId>, GroupId>::new();
-    let quorums = (0..).map(GroupId).map_while(|group| {
-        let voters = catalog.placement_of(group)?.replicas.iter().map(|replica| replica.node).collect();
-        Some(*firsts.entry(voters).or_insert(group))
-    });
-    quorums.collect()
+    let mut quorums = Vec::new();
+    for (&group, placement) in catalog.placement() {
+        // The local group leaves a gap in the ids.
+        quorums.resize(group.0 as usize, catalog.local_group());
+        let voters = placement.replicas.iter().map(|replica| replica.node).collect();
+        quorums.push(*firsts.entry(voters).or_insert(group));
+    }
+    quorums
 }

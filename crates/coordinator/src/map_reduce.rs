@@ -10,7 +10,7 @@
 use crate::coordinator::Coordinator;
 use crate::scripts::tasks::FunctionCall;
 use base::database::ScanPosition;
-use base::{DatabaseId, GroupId, NodeId, Time};
+use base::{DatabaseId, GroupId, NodeId, Slot, Time};
 use bytes::Bytes;
 use env::request::ReplyTicket;
 use env::wire::PeerMessage;
@@ -67,16 +67,18 @@ pub struct MapReduceCall {
 #[derive(Debug)]
 struct Call {
     request: MapReduceCall,
-    /// The shards that have pages left.
+    /// The ranges of slots that have pages left, by the shard that had them when the call began.
     shards: BTreeMap<GroupId, ShardProgress>,
-    /// The map function's results, by shard and page.
-    results: BTreeMap<(GroupId, ScanPosition), Bytes>,
+    /// The map function's results, by page.
+    results: BTreeMap<ScanPosition, Bytes>,
     bytes: usize,
 }
 
-/// The scan state of one shard.
+/// The scan state of one range. A split may spread it over several shards.
 #[derive(Debug)]
 struct ShardProgress {
+    /// Its last slot.
+    last: Slot,
     /// The start of the current page.
     from: ScanPosition,
     /// When this page became the current one.
@@ -106,9 +108,11 @@ impl Coordinator {
     /// Starts a call. Its reply goes to its client directly.
     pub fn start_map_reduce(&mut self, io: &mut Io, raft: &mut MultiRaft, request: MapReduceCall) {
         let since = io.env.now();
-        let begin = || ShardProgress { from: ScanPosition::default(), since, requested: None };
-        let shards =
-            raft.view().groups_of(request.database).into_iter().map(|group| (group, begin())).collect();
+        let begin = |(range, group): (routing::SlotRange, GroupId)| {
+            let from = ScanPosition { slot: range.first, hash: 0 };
+            (group, ShardProgress { last: range.last, from, since, requested: None })
+        };
+        let shards = raft.view().slots_of(request.database).ranges().map(begin).collect();
         let id = self.map_reduce.next_id();
         self.map_reduce.calls.insert(id, Call { request, shards, results: BTreeMap::new(), bytes: 0 });
         self.request_pages(io, raft, id);
@@ -130,12 +134,14 @@ impl Coordinator {
             return self.kill_map_reduce_tasks(io.env, id);
         }
         let mut due = Vec::new();
-        for (group, shard) in &call.shards {
-            let leader = raft.leader_of(io.env, *group);
+        for (range, shard) in &call.shards {
+            let local = raft.view().local_group_of(call.request.database);
+            let group = local.unwrap_or_else(|| raft.view().slots.group_of(shard.from.slot));
+            let leader = raft.leader_of(io.env, group);
             let waited = now.since(shard.since);
             match (leader, shard.requested) {
-                (None, _) if raft.lacks_majority(io.env, *group) => {
-                    return self.finish_map_reduce(io, id, &RequestError::NoQuorum(*group).to_resp());
+                (None, _) if raft.lacks_majority(io.env, group) => {
+                    return self.finish_map_reduce(io, id, &RequestError::NoQuorum(group).to_resp());
                 }
                 // A leader enforces the request timeout itself, so by now its result is lost or will never
                 // come.
@@ -144,12 +150,12 @@ impl Coordinator {
                 }
                 (None, _) => {}
                 (Some(leader), Some((target, at))) if leader == target && now.since(at) <= timeout => {}
-                (Some(leader), _) => due.push((*group, leader, shard.from)),
+                (Some(leader), _) => due.push((*range, group, leader, shard.from)),
             }
         }
-        for (group, leader, from) in due {
+        for (range, group, leader, from) in due {
             let Some(call) = self.map_reduce.calls.get_mut(&id) else { return };
-            if let Some(shard) = call.shards.get_mut(&group) {
+            if let Some(shard) = call.shards.get_mut(&range) {
                 shard.requested = Some((leader, now));
             }
             let request = PageRequest {
@@ -180,7 +186,7 @@ impl Coordinator {
             return;
         }
         let Some(call) = self.map_reduce.calls.get_mut(&name.id) else { return };
-        let Some(shard) = call.shards.get_mut(&name.group).filter(|shard| shard.from == name.from) else {
+        let Some((&range, shard)) = call.shards.iter_mut().find(|(_, shard)| shard.from == name.from) else {
             return;
         };
         match outcome {
@@ -189,10 +195,12 @@ impl Coordinator {
             PageResult::Failed(error) => self.finish_map_reduce(io, name.id, &error),
             PageResult::Done { value, next } => {
                 call.bytes += value.len();
-                call.results.insert((name.group, name.from), value);
-                match next {
-                    Some(from) => *shard = ShardProgress { from, since: now, requested: None },
-                    None => _ = call.shards.remove(&name.group),
+                call.results.insert(name.from, value);
+                match next.filter(|next| next.slot <= shard.last) {
+                    Some(from) => {
+                        *shard = ShardProgress { last: shard.last, from, since: now, requested: None }
+                    }
+                    None => _ = call.shards.remove(&range),
                 }
                 if call.bytes > RESULTS_BYTES_MAX {
                     let error = format!(

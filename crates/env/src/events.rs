@@ -10,6 +10,8 @@ pub enum NodeEvent {
     Elected(GroupId, Term),
     /// Its replica of a group was replaced by another node's snapshot.
     SnapshotInstalled(GroupId),
+    /// It has split a shard that it leads.
+    Split(GroupId),
     /// Anti-entropy has merged a peer's ranges into its available databases.
     Repaired,
     /// A shard that it leads has begun to recover a transaction.

@@ -26,6 +26,7 @@ pub mod gather;
 pub mod page;
 pub mod run;
 pub mod snapshot_lease;
+pub mod split;
 #[cfg(test)]
 mod tests;
 pub mod usage;
@@ -203,8 +204,10 @@ pub enum PeerMessage {
         /// The request's id.
         id: u64,
     },
-    /// Sent to the meta group's leader while a member is silent.
+    /// The sender's memory use.
     Usage(usage::Usage),
+    /// A step of a split.
+    Split(split::SplitMessage),
     /// A step of a backup.
     Backup(Box<backup::BackupMessage>),
     /// Requests a report, for `SIHAI GATHER`.

@@ -110,7 +110,9 @@ impl Frontend<'_> {
                     self.finish_config_set(&args.clone());
                 }
                 let reply = match outcome {
-                    CatalogOutcome::Deleted(count) => Bytes::from(format!(":{count}\r\n")),
+                    CatalogOutcome::Deleted(count) | CatalogOutcome::Splitting(base::GroupId(count)) => {
+                        Bytes::from(format!(":{count}\r\n"))
+                    }
                     _ => custom.unwrap_or_else(|| Bytes::from_static(b"+OK\r\n")),
                 };
                 self.reply_once_applied(ticket, as_of, reply);

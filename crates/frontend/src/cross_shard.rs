@@ -69,6 +69,7 @@ impl Frontend<'_> {
                 groups.push(group);
             }
         }
+        shard::op::expect_ranges(&mut parts, &self.raft.view().slots);
         let Invocation { spec, protocol, .. } = *invocation;
         let owner = CommitOwner::Command { ticket, spec, protocol, groups, merge: Merge::Same };
         self.coordinator.commit_two_phase(

@@ -117,6 +117,9 @@ impl Frontend<'_> {
         let is_queued = client.transaction.in_multi() && !is_immediate(spec, args);
         client.end_answered_batch();
         let (index, has_failed) = (client.database, client.failure().is_some());
+        if self.state.split_hold.is_on() && !is_queued && self.must_wait_for_split(connection, spec, args) {
+            return false;
+        }
         let routed =
             (spec.scope == Scope::Keys && !is_queued).then(|| self.route_with_slot(index, spec, args));
         let route = routed.as_ref().map(|(route, _)| route);

@@ -46,6 +46,7 @@ pub struct FrontendState {
     pub(crate) startup: Startup,
     pub(crate) idle_check: IdleCheck,
     pub(crate) pause: Pause,
+    pub(crate) split_hold: crate::split::SplitHold,
     pub(crate) users: Users,
     pub(crate) acl_log: AccessLog,
     pub(crate) catalog_syncs: CatalogSyncs,
@@ -94,6 +95,7 @@ impl FrontendState {
             startup: Startup::new(now),
             idle_check: IdleCheck::new(now),
             pause: Pause::default(),
+            split_hold: Default::default(),
             users: Users::unknown(),
             acl_log: AccessLog::default(),
             catalog_syncs: CatalogSyncs::default(),
@@ -171,6 +173,7 @@ impl<'a> Frontend<'a> {
         self.tick_outage();
         self.tick_script_loads();
         self.tick_pause();
+        self.tick_split_hold();
         self.tick_sleepers();
         self.connections.tick_output();
         self.connections.tick_admission();

@@ -60,6 +60,7 @@ mod multi;
 mod pubsub;
 mod scripts;
 mod sentinel;
+mod split;
 mod startup;
 mod sync;
 mod tracking;

@@ -92,6 +92,17 @@ impl Deadlines {
         self.due.search((now, Position::LAST), |&(at, _)| at <= now) as u64
     }
 
+    /// Moves the deadlines of the keys from slot `at` on into a new index.
+    pub(crate) fn split_off(&mut self, at: u16) -> Self {
+        let of = |due: Vec<Deadline>| Self {
+            first: due.first().map(|(at, _)| *at),
+            due: Tree::from_ordered(due.into_iter()),
+        };
+        let (lower, upper) = self.due.iter().partition(|(_, position)| position.slot() < at);
+        *self = of(lower);
+        of(upper)
+    }
+
     /// Frees about `limit` deadlines of a discarded index. Returns whether any are left.
     pub(crate) fn free_some(&mut self, limit: usize) -> bool {
         self.due.free_some(limit)

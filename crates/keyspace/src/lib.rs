@@ -68,6 +68,7 @@ mod record;
 mod slot;
 /// Incremental point-in-time snapshots.
 mod snapshot;
+mod split;
 /// The long values of a snapshot with unreadable chunks.
 mod split_values;
 /// The entries of one database, in order.

@@ -183,6 +183,11 @@ impl Record {
         u32::from_le_bytes(*self.value().first_chunk().expect("a collection's record holds a reference"))
     }
 
+    /// Makes a collection's record refer to another place.
+    pub(crate) fn set_reference(&mut self, reference: u32) {
+        self.value_mut()[..4].copy_from_slice(&reference.to_le_bytes());
+    }
+
     /// Encodes the value of a record that refers to a collection.
     pub(crate) fn reference_value(reference: u32, field_expiry: FieldExpiry) -> Vec<u8> {
         let mut value = reference.to_le_bytes().to_vec();

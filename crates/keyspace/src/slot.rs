@@ -67,6 +67,14 @@ impl Slot {
     /// An empty slot.
     pub(crate) const EMPTY: Self = Self::Small(Vec::new());
 
+    /// Visits all arrays, to change their records.
+    pub(crate) fn for_each_array(&mut self, mut visit: impl FnMut(&mut [Entry])) {
+        match self {
+            Self::Small(entries) => visit(entries),
+            Self::Large(directory) => directory.leaves.iter_mut().for_each(|leaf| visit(&mut leaf.entries)),
+        }
+    }
+
     /// The number of entries.
     pub(crate) fn len(&self) -> usize {
         match self {

@@ -2,6 +2,7 @@
 //! shard pays only for the slots that it uses.
 
 use crate::position::Position;
+use crate::prefetch::prefetch_record;
 use crate::record::Record;
 use crate::slot::{Entry, EntryIndex, Slot};
 use crate::types::{Collection, Collections};
@@ -53,6 +54,25 @@ impl Occupied {
     }
 }
 
+impl Page {
+    fn empty() -> Box<Self> {
+        Box::new(Self { len: 0, occupied: Occupied::default(), slots: [const { Slot::EMPTY }; SLOTS] })
+    }
+
+    /// Moves the slots from `at` on into a new page.
+    fn split_off(&mut self, at: usize) -> Box<Self> {
+        let mut upper = Self::empty();
+        for slot in at..SLOTS {
+            std::mem::swap(&mut self.slots[slot], &mut upper.slots[slot]);
+            self.occupied.set(slot, false);
+            upper.occupied.set(slot, upper.slots[slot].len() > 0);
+            upper.len += upper.slots[slot].len() as u64;
+        }
+        self.len -= upper.len;
+        upper
+    }
+}
+
 fn page_and_slot(slot: u16) -> (usize, usize) {
     (usize::from(slot) / SLOTS, usize::from(slot) % SLOTS)
 }
@@ -100,9 +120,7 @@ impl Table {
         if self.pages.is_empty() {
             self.pages.resize_with(PAGES, || None);
         }
-        let page = self.pages[page].get_or_insert_with(|| {
-            Box::new(Page { len: 0, occupied: Occupied::default(), slots: [const { Slot::EMPTY }; SLOTS] })
-        });
+        let page = self.pages[page].get_or_insert_with(Page::empty);
         let slot = &mut page.slots[slot];
         match slot.locate(position, key) {
             Ok(entry_index) => Ok(slot.at_mut(entry_index)),
@@ -211,6 +229,27 @@ impl Table {
         unreachable!("pages and slots count what they hold")
     }
 
+    /// Moves the entries from slot `at` on into a new table. Also returns their memory.
+    pub(crate) fn split_off(&mut self, at: u16) -> (Self, u64) {
+        let (first_page, first_slot) = page_and_slot(at);
+        let (mut upper, mut bytes) = (Self::default(), 0);
+        upper.pages.resize_with(self.pages.len(), || None);
+        for (number, place) in self.pages.iter_mut().enumerate().skip(first_page) {
+            let Some(lower) = place else { continue };
+            let mut page = lower.split_off(if number == first_page { first_slot } else { 0 });
+            place.take_if(|lower| lower.len == 0);
+            for slot in &mut page.slots {
+                slot.for_each_array(|entries| {
+                    bytes += move_collections(entries, &mut self.collections, &mut upper.collections)
+                });
+            }
+            upper.len += page.len;
+            upper.pages[number] = Some(page).filter(|page| page.len > 0);
+        }
+        self.len -= upper.len;
+        (upper, bytes)
+    }
+
     /// Frees about `limit` entries of a discarded table. Returns whether any are left.
     pub(crate) fn free_some(&mut self, limit: usize) -> bool {
         let mut left = limit;
@@ -258,4 +297,19 @@ impl Table {
         }
         base::invariant!("a table knows how many entries it has", len == self.len);
     }
+}
+
+/// Moves the collections of these entries to another slab, and returns the memory of the entries.
+fn move_collections(entries: &mut [Entry], from: &mut Collections, to: &mut Collections) -> u64 {
+    entries.iter().for_each(|entry| prefetch_record(&entry.record));
+    let mut bytes = 0;
+    for Entry { record, .. } in entries {
+        bytes += record.cost();
+        if record.kind() != Kind::String {
+            let collection = from.remove(record.reference());
+            bytes += collection.cost();
+            record.set_reference(to.insert(collection));
+        }
+    }
+    bytes
 }

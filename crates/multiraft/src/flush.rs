@@ -3,7 +3,7 @@
 
 use crate::forward::Forwarder;
 use crate::groups::MultiRaft;
-use base::{GroupId, Time};
+use base::Time;
 use env::request::{Outcome, Request};
 use env::{Env, Io};
 
@@ -16,11 +16,13 @@ impl MultiRaft {
         self.shared.dirty.extend(io.env.disk_mut().group_commit_mut().take_due(now));
         self.measure_memory(io.env);
         self.free_memory(io);
-        for (index, forwarder) in self.forwarders.iter().enumerate() {
-            if !forwarder.is_empty() || forwarder.has_due_retry(io.env.now()) {
-                self.dirty_forwarders.insert(GroupId(index as u32));
+        self.busy_forwarders.retain(|group| {
+            let forwarder = &self.forwarders[group.0 as usize];
+            if !forwarder.is_empty() || forwarder.has_due_retry(now) {
+                self.dirty_forwarders.insert(*group);
             }
-        }
+            forwarder.deadline().is_some()
+        });
     }
 
     /// Flushes the replicas that were touched, until none is left.
@@ -34,6 +36,7 @@ impl MultiRaft {
                 if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
                     replica.flush(&mut self.shared.context(io));
                 }
+                self.adopt_halves(io);
                 self.persist_linked(io);
                 self.update_timer(io.env, group.0 as usize);
             }
@@ -73,7 +76,8 @@ impl MultiRaft {
     /// When a replica, a forwarding session or the group commit must next be flushed.
     pub fn deadline(&self, env: &Env) -> Time {
         // A forwarder in backoff needs a timer; one that waits for a leader is woken by the news of it.
-        let backoffs = self.forwarders.iter().filter_map(Forwarder::deadline).filter(|at| *at > env.now());
+        let busy = self.busy_forwarders.iter().map(|group| &self.forwarders[group.0 as usize]);
+        let backoffs = busy.filter_map(Forwarder::deadline).filter(|at| *at > env.now());
         backoffs.chain(env.disk().group_commit().deadline()).fold(self.next_timer(env), Time::min)
     }
 }

@@ -1,11 +1,12 @@
 //! `MultiRaft`: the table of groups, with this node's replica of each.
 //!
 //! `catalog_view` caches what the catalog says about the groups, `lifecycle` creates and destroys replicas,
-//! `local` is the group that only this node has, and `probe` serves the simulator's checkers.
+//! `children` those of new shards, `local` is the group that only this node has, and `probe` serves
+//! the simulator's checkers.
 
 use crate::disk::DiskState;
 use crate::faults::FaultDetector;
-use crate::flush::timers::ReplicaTimer;
+use crate::flush::timers::Timers;
 use crate::forward::Forwarder;
 use crate::memory::capacity::Capacity;
 use crate::memory::eviction::EvictionPool;
@@ -28,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage::{Identity, RecoveredGroup};
 
 mod catalog_view;
+pub(crate) mod children;
 mod lifecycle;
 mod local;
 mod probe;
@@ -44,12 +46,14 @@ pub struct MultiRaft {
     pub(crate) shared: Shared,
     /// Indexed by group.
     pub(crate) replicas: Vec<ReplicaState>,
-    /// Indexed by group.
-    pub(crate) timers: Vec<ReplicaTimer>,
+    /// The replicas' deadlines.
+    pub(crate) timers: Timers,
     /// Indexed by group.
     pub(crate) forwarders: Vec<Forwarder>,
     /// The forwarding sessions that must be flushed.
     pub(crate) dirty_forwarders: BTreeSet<GroupId>,
+    /// A superset of the forwarding sessions that have requests or retries.
+    pub(crate) busy_forwarders: BTreeSet<GroupId>,
     /// The large writes in progress.
     pub(crate) uploads: Uploads,
     /// Cached catalog data.
@@ -83,6 +87,7 @@ pub struct MultiRaft {
     pub(crate) next_replace_check: Time,
     /// The index of the replica that began a snapshot last.
     pub(crate) last_snapshotted: usize,
+    pub(crate) started_at: Time,
     pub(crate) next_heartbeat: Time,
     pub(crate) ticks: Ticks,
     /// When the round-trip times are measured next.
@@ -117,7 +122,9 @@ impl MultiRaft {
         let mut raft = Self {
             shared: Shared::default(),
             replicas: Vec::new(),
-            timers: Vec::new(),
+            timers: Timers::default(),
+            busy_forwarders: BTreeSet::new(),
+            started_at: now,
             forwarders: Vec::new(),
             dirty_forwarders: BTreeSet::new(),
             uploads: Uploads::default(),
@@ -189,7 +196,6 @@ impl MultiRaft {
         while self.replicas.len() < count {
             self.forwarders.push(Forwarder::new(GroupId(self.replicas.len() as u32)));
             self.replicas.push(ReplicaState::Absent);
-            self.timers.push(ReplicaTimer::NONE);
         }
         let now = env.now();
         while self.shared.leaders.len() < count {

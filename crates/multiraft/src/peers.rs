@@ -108,9 +108,14 @@ impl MultiRaft {
                     io.env.send(from, &PeerMessage::Removed { group, replica: sender });
                 }
             }
+            _ if self.shared.children.depend_on(group) => {}
             _ => {
                 if self.generations.get(&group).is_none_or(|last| message.to.generation > *last) {
                     self.create_replica(io, group, message.to);
+                    // The first election of a new shard may precede this node's own split.
+                    if self.view.known && group > self.view.local_group {
+                        self.shorten_embargo(io.env, group);
+                    }
                     if let Some(replica) = self.replicas[index].active_mut() {
                         replica.step(&mut self.shared.context(io), RaftInput::Message(message));
                     }

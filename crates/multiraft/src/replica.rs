@@ -9,7 +9,8 @@
 //! A write passes `admission` and `locks`, joins the batch here, and is executed in `apply`. `read` serves
 //! reads, `participant` cross-shard transactions, and `wait_queue` and `wakeup` blocking commands. `time`,
 //! `expiry` and `membership` make the leader's own proposals, `upload` checks large writes, and
-//! `long_operations` moves slow ones off the engine's thread. `pause` and `backlog` serve backups.
+//! `long_operations` moves slow ones off the engine's thread. `pause` and `backlog` serve backups, and
+//! `split` divides the shard.
 
 use crate::forward::receiver::SessionState;
 use crate::observers::slow_ops::record_slow_batch;
@@ -49,6 +50,7 @@ mod membership;
 mod participant;
 mod pause;
 mod read;
+mod split;
 mod time;
 mod upload;
 pub(crate) mod validation;
@@ -88,6 +90,9 @@ pub struct Replica {
     /// The latest shard time that this leader has exposed to a read or proposed.
     last_time: UnixMillis,
     step_back: time::StepBack,
+    pub(crate) split: split::SplitState,
+    /// The requests that it has served or proposed as leader.
+    requests: u64,
     batch: BatchWriter,
     batch_waiters: Vec<Waiter>,
     batch_reads: Vec<PlacedRead>,
@@ -158,6 +163,8 @@ impl Replica {
             serving_term: Term(0),
             last_time: UnixMillis(0),
             step_back: time::StepBack::default(),
+            split: split::SplitState::default(),
+            requests: 0,
             batch: BatchWriter::default(),
             batch_waiters: Vec::new(),
             batch_reads: Vec::new(),
@@ -213,6 +220,11 @@ impl Replica {
     #[inline]
     pub fn txns(&self) -> &TxnState {
         &self.txns
+    }
+
+    /// The requests that it has served or proposed as leader. A batch of transactions counts once.
+    pub fn requests(&self) -> u64 {
+        self.requests
     }
 
     /// Log bytes since the last snapshot.
@@ -289,6 +301,7 @@ impl Replica {
         // Group commit counts only operations with a waiter: unlike a client, a remote delta doesn't send
         // more when it is answered.
         if waiter != Waiter::None {
+            self.requests += 1;
             cx.env.disk_mut().group_commit_mut().count_op();
         }
         if self.batch.len() >= BATCH_BYTES {
@@ -400,6 +413,7 @@ impl Replica {
 
     /// Proposes the open batch and executes Raft's effects.
     pub(crate) fn flush(&mut self, cx: &mut Context) {
+        self.resume_split(cx);
         loop {
             let had_effects = self.flush_participant(cx);
             // A sole replica has nothing to replicate meanwhile, and one entry for many commands is cheaper
@@ -490,6 +504,7 @@ impl Replica {
             }
         }
         cx.shared.update_leader_hint(cx.env, self.group, term, leader.map(|replica| replica.node));
+        self.split.lose_leadership();
         self.close_sessions(cx);
         self.stop_participating(cx);
         // Gateways register their blocked commands again with the next leader.
@@ -595,6 +610,14 @@ impl Replica {
     pub(crate) fn check(&self) {
         if let Some(keyspace) = self.machine.keyspace() {
             keyspace.check();
+        }
+        if let Some((keyspace, own)) = self.machine.keyspace().zip(self.machine.ownership()) {
+            base::invariant!(
+                "a shard holds no foreign key",
+                keyspace.is_within(own.slots.first, own.slots.last),
+                "{}",
+                self.group
+            );
         }
         self.txns.participant.check(self.machine.txns());
         base::invariant!(

@@ -33,6 +33,8 @@ pub(crate) struct Shared {
     /// Whether `completions` holds requests that a local replica couldn't propose. They must be resubmitted
     /// before newer ones.
     pub(crate) has_requeued: bool,
+    /// The new shards that depend on local replicas.
+    pub(crate) children: crate::groups::children::Children,
     /// Groups that must be flushed.
     pub(crate) dirty: Vec<GroupId>,
     /// Whether the shards' open batches must reach the disk together.

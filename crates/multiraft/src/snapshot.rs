@@ -43,7 +43,7 @@ pub(crate) struct Snapshots {
     is_requested: bool,
     /// Whether that snapshot is free of uncommitted changes of prepared transactions.
     is_clean: bool,
-    /// The index of an installation that was cancelled for lack of disk space. Raft hasn't been told yet.
+    /// The index of an installation that must wait, for disk space or for a split. Raft hasn't been told yet.
     postponed_install: Option<Index>,
     /// When a peer last requested a snapshot chunk.
     chunk_served_at: Time,
@@ -122,10 +122,10 @@ impl Replica {
     /// Records the newest durable snapshot.
     pub(crate) fn set_snapshot(&mut self, record: SnapshotRecord, is_clean: bool) {
         self.snapshots.bytes = record.chunks.iter().map(|chunk| chunk.bytes).sum();
-        self.snapshots.memory_bytes = self.machine.memory_bytes();
+        self.snapshots.memory_bytes = if record.is_inherited() { 0 } else { self.machine.memory_bytes() };
+        self.snapshots.is_requested = record.is_inherited() || self.split.is_log_needed;
         self.snapshots.newest = record;
         self.snapshots.is_corrupt = false;
-        self.snapshots.is_requested = false;
         self.snapshots.is_clean = is_clean;
         self.snapshots.repair = None;
     }

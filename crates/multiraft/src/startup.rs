@@ -1,11 +1,12 @@
 //! Recovery at startup: the path from the state found on disk to active replicas. `identity` restores the
 //! node's own metadata first, and `barrier` tells when its catalog has caught up.
 
+use crate::groups::children::PARENT_LOST;
 use crate::groups::{MultiRaft, ReplicaState, make_raft};
 use crate::replica::Replica;
 use crate::snapshot::load::SnapshotLoader;
 use base::codec::Encode;
-use base::{GroupId, Index, ReplicaId};
+use base::{GroupId, ReplicaId};
 use bytes::Bytes;
 use env::api::Level;
 use env::{Env, Io};
@@ -17,12 +18,21 @@ use storage::{Identity, RecoveredGroup, SnapshotRecord};
 pub(crate) mod barrier;
 pub(crate) mod identity;
 
-/// A replica whose snapshot is being loaded at startup.
+/// A replica whose state is being loaded at startup.
 #[derive(Debug)]
 pub struct LoadingReplica {
     pub(crate) id: ReplicaId,
     recovered: RecoveredGroup,
-    pub(crate) load: SnapshotLoader,
+    pub(crate) source: Source,
+}
+
+/// Where a replica gets its state at startup.
+#[derive(Debug)]
+pub(crate) enum Source {
+    /// From its snapshot.
+    Snapshot(Box<SnapshotLoader>),
+    /// From its parent, when that replays the split.
+    Parent(SnapshotRecord),
 }
 
 impl MultiRaft {
@@ -31,11 +41,12 @@ impl MultiRaft {
         &mut self,
         io: &mut Io,
         identity: &Identity,
-        groups: BTreeMap<GroupId, RecoveredGroup>,
+        mut groups: BTreeMap<GroupId, RecoveredGroup>,
     ) {
         if let Err(error) = self.restore_metadata(io.env, identity.settings.clone()) {
             io.env.fatal(format!("the node's own settings on disk can't be read: {error}"));
         }
+        self.shared.children.recover(&mut groups);
         for (group, mut recovered) in groups {
             self.ensure_group(io.env, group);
             if self.quarantined.contains(&group) && !group.is_meta() {
@@ -53,9 +64,15 @@ impl MultiRaft {
                 continue;
             }
             match recovered.snapshot.take() {
+                Some(record) if record.is_inherited() && !self.shared.children.has_parent(group) => {
+                    self.replace_damaged_replica(io, group, id, PARENT_LOST);
+                }
                 Some(record) => {
-                    let load = SnapshotLoader::begin(io.env, group, id, record);
-                    let loading = LoadingReplica { id, recovered, load };
+                    let source = match record.is_inherited() {
+                        true => Source::Parent(record),
+                        false => Source::Snapshot(Box::new(SnapshotLoader::begin(io.env, group, id, record))),
+                    };
+                    let loading = LoadingReplica { id, recovered, source };
                     self.replicas[group.0 as usize] = ReplicaState::Loading(Box::new(loading));
                 }
                 None => self.activate_loaded(
@@ -70,15 +87,19 @@ impl MultiRaft {
         }
     }
 
-    /// Activates a replica whose snapshot has been loaded.
+    /// Activates a replica whose state has been loaded.
     pub(crate) fn finish_loading(&mut self, env: &mut Env, group: GroupId, machine: StateMachine) {
         let ReplicaState::Loading(loading) =
             std::mem::replace(&mut self.replicas[group.0 as usize], ReplicaState::Absent)
         else {
             return;
         };
-        let LoadingReplica { id, recovered, load } = *loading;
-        self.activate_loaded(env, group, id, recovered, load.record().clone(), machine);
+        let LoadingReplica { id, recovered, source } = *loading;
+        let record = match source {
+            Source::Snapshot(load) => load.record().clone(),
+            Source::Parent(record) => record,
+        };
+        self.activate_loaded(env, group, id, recovered, record, machine);
     }
 
     /// Activates a replica from its recovered log and the state of snapshot `record`.
@@ -95,7 +116,7 @@ impl MultiRaft {
             machine.init_local_group();
         }
         let log_bytes = recovered.entries.iter().map(|entry| entry.weight() as u64).sum();
-        let has_snapshot = record.index > Index::ZERO;
+        let has_snapshot = !record.chunks.is_empty();
         let raft = make_raft(
             env,
             id,
@@ -113,6 +134,9 @@ impl MultiRaft {
         let mut replica = Replica::new(group, raft, machine);
         if id.is_local() {
             replica.raft.set_vote_embargo(env.now() + env.silence_timeout());
+        }
+        if record.is_inherited() {
+            replica.raft.begin_inherited_log();
         }
         if self.quarantined.contains(&group) {
             replica.raft.mark_contradicted(env.now());

@@ -112,6 +112,10 @@ impl MultiRaft {
         if replica.blocks_read(invocation) || replica.yields_to_waiter(invocation, yields) {
             return None;
         }
+        let machine = &replica.machine;
+        if machine.ownership().is_some() && machine.is_moved(&Op::Command(invocation.clone())) {
+            return None;
+        }
         if replica.machine.is_long_command(invocation, io.env.config().inline_work_bytes_max) {
             *yields = true;
             return None;

@@ -3,6 +3,7 @@
 use crate::groups::{MultiRaft, ReplicaState};
 use base::{Duration, GroupId, Time};
 use env::Io;
+use std::sync::Arc;
 
 mod delays;
 mod reclaim;
@@ -32,6 +33,7 @@ impl MultiRaft {
             self.request_lost_replicas(io);
         }
         self.replace_silent_links(io);
+        self.tick_children(io);
         self.tick_snapshots(io);
         self.time_out_requests(io);
         self.tick_replicas(io);
@@ -58,11 +60,13 @@ impl MultiRaft {
     }
 
     fn tick_replicas(&mut self, io: &mut Io) {
-        let placements = self.catalog().map(|catalog| catalog.placement().clone()).unwrap_or_default();
+        let placements = Arc::clone(&self.view.placement);
         let stopping = self.is_stopping() || io.env.clock_skewed();
         for index in 0..self.replicas.len() {
             let wanted = placements.get(&GroupId(index as u32));
             self.step_snapshot_loader(io, GroupId(index as u32), |load, env| load.tick(env, wanted));
+            // The members of a split must stay until a majority of them has the new shard.
+            let is_splitting = self.replicas[index].active().is_some_and(|it| self.has_unfinished_split(it));
             let Some(replica) = self.replicas[index].active_mut() else { continue };
             replica.tick_install(&mut self.shared.context(io), wanted);
             replica.trim_log_cache(io.env.config());
@@ -71,7 +75,9 @@ impl MultiRaft {
             let transfers = (stopping || io.env.disk().lacks_space() || io.env.has_disk_fault())
                 && replica.transfer_to_any(&mut self.shared.context(io));
             if let Some(wanted) = wanted.filter(|_| !stopping && !transfers) {
-                replica.tick_membership(&mut self.shared.context(io), wanted);
+                if !is_splitting {
+                    replica.tick_membership(&mut self.shared.context(io), wanted);
+                }
                 replica.tick_leadership(&mut self.shared.context(io), wanted, LINK_UPTIME_MIN);
             }
         }

@@ -7,4 +7,5 @@ pub(crate) mod drop_database;
 mod join;
 mod primary;
 pub(crate) mod rebuild;
+pub(crate) mod split;
 mod upgrade;

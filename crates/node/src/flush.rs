@@ -65,6 +65,7 @@ impl Node {
     pub(crate) fn notify_clients(&mut self) {
         self.frontend().publish_events();
         self.refresh_catalog();
+        self.advance_split();
         self.frontend().flush_notifications();
     }
 
@@ -90,6 +91,9 @@ impl Node {
         self.frontend().refresh_outage_policy();
         if change.databases_changed {
             self.frontend().rebind_blocked_databases();
+        }
+        if !change.new_shards.is_empty() {
+            self.frontend().handle_new_shards();
         }
         self.check_version();
         self.tick_decommission();

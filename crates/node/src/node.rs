@@ -41,6 +41,7 @@ pub struct Node {
     pub(crate) rebuilds: Rebuilds,
     pub(crate) drain: Drain,
     pub(crate) comparer: Comparer,
+    pub(crate) splitter: crate::control::split::Splitter,
     /// Whether this incarnation has been in contact with its cluster as a member.
     pub(crate) was_member: bool,
     pub(crate) next_tick: Time,
@@ -81,6 +82,7 @@ impl Node {
             rebuilds: Rebuilds::default(),
             drain: Drain::default(),
             comparer: Comparer::default(),
+            splitter: Default::default(),
             was_member: false,
             next_tick: now,
         }

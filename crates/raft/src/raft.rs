@@ -125,6 +125,11 @@ impl Raft {
         self.accepts(bytes) && self.progress.len() == 1 && self.pending_change <= self.applied
     }
 
+    /// True if a membership change is proposed or half done.
+    pub fn is_changing_members(&self) -> bool {
+        self.pending_change > self.applied || self.membership.is_joint()
+    }
+
     fn uncommitted_capacity(&self) -> usize {
         self.config.uncommitted_bytes_max.saturating_sub(self.uncommitted_bytes)
     }

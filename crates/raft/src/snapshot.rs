@@ -77,6 +77,29 @@ impl Raft {
         self.log.release(through.min(self.applied).min(self.disk.durable()));
     }
 
+    /// Starts a blank replica at a state that the node has obtained by itself, as the upper half of a split
+    /// shard. Its term and vote are kept. That state has no manifest until the first snapshot.
+    pub fn inherit(&mut self, now: Time, (index, term): (Index, Term), membership: Membership) {
+        base::invariant!("only a blank replica inherits a state", self.log.last_index() == Index::ZERO);
+        if self.term < term {
+            self.become_follower(now, term, None);
+        }
+        self.snapshots.restoring = Some(Snapshot { index, term, membership, manifest: Bytes::new() });
+        self.handle_snapshot_installed(now, index);
+        self.begin_inherited_log();
+    }
+
+    /// Gives a log that continues an inherited state its first entry, unless it has that. The entry is empty,
+    /// and committed without a quorum since all replicas add the same. So each can take a snapshot alone.
+    pub fn begin_inherited_log(&mut self) {
+        let (index, term) = (self.snapshots.newest.index.next(), self.snapshots.newest.term);
+        if self.log.last_index() < index {
+            self.log.push(base::Entry { term, index, payload: base::Payload::Empty });
+        }
+        self.disk.is_hard_dirty |= self.term < term;
+        (self.term, self.commit) = (self.term.max(term), self.commit.max(index));
+    }
+
     // The leader's side.
 
     pub(crate) fn send_snapshot(&mut self, now: Time, peer: ReplicaId, progress: &mut Progress) {

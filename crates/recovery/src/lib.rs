@@ -15,6 +15,7 @@ mod export;
 mod load;
 mod plan;
 mod rebuild;
+mod splits;
 mod survivors;
 #[cfg(test)]
 mod tests;

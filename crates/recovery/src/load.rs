@@ -3,15 +3,18 @@
 //!
 //! Invariant: loading is deterministic, so what is written is what was planned.
 
+use crate::splits::LoggedSplit;
 use crate::survivors::Survivor;
 use crate::transactions::History;
 use crate::{Error, Progress};
 use base::database::Database;
 use base::{DatabaseId, Entry, GroupId, Index, NodeId, Payload, Term, UnixMillis};
 use keyspace::{Completeness, Keyspace, SplitValues};
+use routing::SlotRange;
 use shard::StateMachine;
 use shard::state_machine::State;
 use shard::state_machine::crdt::CRDT_CHUNK;
+use shard::state_machine::split::Half;
 use shard::state_machine::uploads::UPLOAD_CHUNK;
 use std::collections::BTreeMap;
 use storage::Disk;
@@ -47,6 +50,9 @@ pub struct ReplicaReport {
     pub gaps: Vec<(Index, Index)>,
     /// The number of readable entries that aren't applied, because earlier data is missing.
     pub unapplied: u64,
+    /// The shard whose replica it is taken from, if its own are lost. It then lacks all writes since its
+    /// split.
+    pub ancestor: Option<GroupId>,
     /// The damage to its snapshot.
     pub snapshot: SnapshotDamage,
 }
@@ -81,6 +87,9 @@ pub(crate) struct Load<'a> {
     pub group: GroupId,
     /// The cluster's hash key, for a snapshot without a readable header.
     pub hash_key: [u64; 2],
+    /// The slots that are wanted, if the cluster has had a split. The replay ends at the split that gives
+    /// their first one to another shard, with that shard's half.
+    pub slots: Option<SlotRange>,
     /// Whether the replay goes on after unreadable entries.
     pub skips_gaps: bool,
     /// The outcome of a transaction that is prepared at a gap, if another shard knows it. The entry that
@@ -99,7 +108,10 @@ impl<D: Disk> Survivor<D> {
     pub(crate) fn load(&self, load: Load<'_>, progress: Progress<'_>) -> Result<Loaded, Error> {
         let (group, replica) = (load.group, &self.reader.replicas[&load.group]);
         let record = replica.snapshot.as_ref().expect("only replicas with a snapshot are chosen");
-        let (machine, snapshot) = self.load_snapshot(&load, record.index, progress)?;
+        let (machine, snapshot) = match self.origin_of(group) {
+            Some(origin) => self.load_inherited(&load, origin, progress)?,
+            None => self.load_snapshot(&load, record.index, progress)?,
+        };
         let history = History::of_snapshot(&machine, &snapshot, record.membership.members().len() == 1);
         // A local group's entries need the CRDT state, and the catalog's need the catalog.
         let can_replay = snapshot.lost.is_empty() || !(replica.id.is_local() || group.is_meta());
@@ -115,13 +127,47 @@ impl<D: Disk> Survivor<D> {
             ..ReplicaReport::default()
         };
         let mut loaded = Loaded { machine, report, history };
+        let slots = load.slots;
         self.replay(load, can_replay, &mut loaded, progress)?;
         let Loaded { machine, report, .. } = &mut loaded;
         (report.time, report.revision) = (machine.time(), machine.revision());
-        if let Some(keyspace) = machine.keyspace() {
-            report.keys = keyspace.database_ids().into_iter().map(|id| (id, keyspace.len(id))).collect();
+        if let Some(keyspace) = machine.keyspace_mut() {
+            let ids = keyspace.database_ids();
+            let mut count = |id| match slots {
+                None => keyspace.len(id),
+                Some(slots) => {
+                    let view = keyspace.database(id, UnixMillis(0));
+                    view.slot_lengths().filter(|(slot, _)| slots.contains(*slot)).map(|(_, keys)| keys).sum()
+                }
+            };
+            report.keys = ids.into_iter().map(|id| (id, count(id))).filter(|(_, keys)| *keys > 0).collect();
         }
         Ok(loaded)
+    }
+
+    /// Replays the parent of a replica that has no snapshot of its own, up to their split.
+    fn load_inherited(
+        &self,
+        load: &Load<'_>,
+        origin: &LoggedSplit,
+        progress: Progress<'_>,
+    ) -> Result<(StateMachine, SnapshotDamage), Error> {
+        let slots = Some(SlotRange { first: origin.split.at, last: origin.split.slots.last });
+        let (hash_key, skips_gaps) = (load.hash_key, load.skips_gaps);
+        let of_parent =
+            Load { group: origin.parent, hash_key, slots, skips_gaps, outcome_at_gap: &mut |_| None };
+        let Loaded { mut machine, mut report, .. } = self.load(of_parent, progress)?;
+        let is_exact = machine.ownership().is_some_and(|own| own.origin == origin.entry.index);
+        if !is_exact {
+            machine = StateMachine::new(State::Shard(Keyspace::new(hash_key)));
+            machine.set_applied(origin.entry.index);
+        }
+        // The parent's log stands for a chunk of the snapshot.
+        if !is_exact || !report.gaps.is_empty() {
+            report.snapshot.chunks += 1;
+            report.snapshot.lost.push(report.snapshot.chunks);
+        }
+        Ok((machine, report.snapshot))
     }
 
     fn load_snapshot(
@@ -201,7 +247,16 @@ impl<D: Disk> Survivor<D> {
                     loaded.skip_to(entry.index, &mut load);
                 }
                 match loaded.apply(&entry) {
-                    Ok(()) => {}
+                    Ok(()) => {
+                        let first = load.slots.map(|slots| slots.first);
+                        let is_wanted = |half: &Half| {
+                            first >= Some(half.split.at) && first <= Some(half.split.slots.last)
+                        };
+                        if let Some(half) = loaded.machine.take_half().filter(|half| is_wanted(half)) {
+                            loaded.machine = half.machine;
+                            return Ok(());
+                        }
+                    }
                     // It needs data that is lost, such as the pieces of a large write.
                     Err(_) if loaded.report.is_damaged() => {
                         can_replay = false;

@@ -1,6 +1,7 @@
 //! The plan: which replica each group is recovered from, and what that loses.
 
 use crate::load::{Load, Loaded, ReplicaReport};
+use crate::splits::slots_of;
 use crate::survivors::Survivors;
 use crate::transactions::{self, History, TornTransaction, Unchecked};
 use crate::{Error, Progress};
@@ -95,7 +96,7 @@ impl Plan {
 
     /// The id of every node's local group.
     pub fn local_group(&self) -> GroupId {
-        GroupId(self.shards.keys().last().map_or(0, |last| last.0) + 1)
+        self.catalog.local_group()
     }
 
     /// The local databases of one node.
@@ -126,7 +127,8 @@ impl Plan {
 impl<D: Disk> Survivors<D> {
     /// Reads everything once, and changes nothing.
     pub fn plan(&self, options: Options, progress: Progress<'_>) -> Result<Plan, Error> {
-        let (catalog, meta) = self.load_catalog(progress)?;
+        let (mut catalog, meta) = self.load_catalog(progress)?;
+        self.children().into_iter().for_each(|(child, first)| catalog.adopt_shard(child, first));
         let mut plan = Plan {
             shards: catalog.slots().groups().into_iter().map(|shard| (shard, None)).collect(),
             catalog,
@@ -162,17 +164,55 @@ impl<D: Disk> Survivors<D> {
         group: GroupId,
         progress: Progress<'_>,
     ) -> Result<StateMachine, Error> {
-        let hash_key = plan.catalog.hash_key();
-        let Some(planned) = &plan.shards[&group] else {
-            return Ok(StateMachine::new(State::Shard(Keyspace::new(hash_key))));
-        };
-        let outcome_at_gap = &mut |id| plan.outcomes_at_gaps.get(&(group, id)).copied();
-        let load = Load { group, hash_key, skips_gaps: !plan.options.stop_at_corruption, outcome_at_gap };
-        let mut machine = self.as_planned(self.node(planned.node).load(load, progress)?, planned, group)?;
+        let (hash_key, slots) = (plan.catalog.hash_key(), slots_of(&plan.catalog, group));
+        let mut machine = StateMachine::new(State::Shard(Keyspace::new(hash_key)));
+        if let Some(planned) = &plan.shards[&group] {
+            let loaded = self.load_from(plan, (group, planned.ancestor), planned.node, progress)?;
+            machine = self.as_planned(loaded, planned, group)?;
+        }
         for id in machine.txns().all_prepared().collect::<Vec<_>>() {
             machine.resolve_prepared(id, plan.decisions[&id]);
         }
+        slots.into_iter().for_each(|slots| machine.restrict(slots));
         Ok(machine)
+    }
+
+    /// Loads a shard from its own replica on `node`, or from that of its ancestor.
+    fn load_from(
+        &self,
+        plan: &Plan,
+        (shard, ancestor): (GroupId, Option<GroupId>),
+        node: NodeId,
+        progress: Progress<'_>,
+    ) -> Result<Loaded, Error> {
+        let (group, hash_key) = (ancestor.unwrap_or(shard), plan.catalog.hash_key());
+        let (slots, skips_gaps) = (slots_of(&plan.catalog, shard), !plan.options.stop_at_corruption);
+        let outcome_at_gap = &mut |id| plan.outcomes_at_gaps.get(&(group, id)).copied();
+        let mut loaded =
+            self.node(node).load(Load { group, hash_key, slots, skips_gaps, outcome_at_gap }, progress)?;
+        loaded.report.ancestor = ancestor;
+        loaded.report.is_sole_voter &= ancestor.is_none();
+        Ok(loaded)
+    }
+
+    /// The state of a lost shard's slots in the nearest ancestor that still has them.
+    fn plan_from_ancestor(
+        &self,
+        plan: &Plan,
+        lost: GroupId,
+        progress: Progress<'_>,
+    ) -> Result<Option<ReplicaReport>, Error> {
+        let Some(slots) = slots_of(&plan.catalog, lost) else { return Ok(None) };
+        for ancestor in self.ancestors(&plan.catalog, lost) {
+            let Some(node) = self.best(ancestor) else { continue };
+            let Loaded { machine, report, .. } =
+                self.load_from(plan, (lost, Some(ancestor)), node.id, progress)?;
+            let has_slots = |own: shard::state_machine::split::Ownership| own.slots.contains(slots.first);
+            if machine.ownership().map_or(!report.keys.is_empty() || !report.is_damaged(), has_slots) {
+                return Ok(Some(report));
+            }
+        }
+        Ok(None)
     }
 
     /// Loads one of the plan's local groups.
@@ -201,15 +241,18 @@ impl<D: Disk> Survivors<D> {
     /// Its log ends at a gap: later CRDT operations build on the missing ones.
     fn load_local_group(&self, plan: &Plan, node: NodeId, progress: Progress<'_>) -> Result<Loaded, Error> {
         let (group, hash_key) = (plan.local_group(), plan.catalog.hash_key());
-        self.node(node)
-            .load(Load { group, hash_key, skips_gaps: false, outcome_at_gap: &mut |_| None }, progress)
+        self.node(node).load(
+            Load { group, hash_key, slots: None, skips_gaps: false, outcome_at_gap: &mut |_| None },
+            progress,
+        )
     }
 
     /// Its log ends at a gap: it gives out ids in order, so later databases would get each other's keys.
     fn load_catalog(&self, progress: Progress<'_>) -> Result<(Catalog, Option<ReplicaReport>), Error> {
         let (group, hash_key) = (GroupId::META, [0; 2]);
         if let Some(node) = self.best(group) {
-            let load = Load { group, hash_key, skips_gaps: false, outcome_at_gap: &mut |_| None };
+            let load =
+                Load { group, hash_key, slots: None, skips_gaps: false, outcome_at_gap: &mut |_| None };
             let Loaded { machine, report, .. } = node.load(load, progress)?;
             match machine.catalog() {
                 Some(catalog) if catalog.version() > CLUSTER_VERSION => {
@@ -233,6 +276,7 @@ impl<D: Disk> Survivors<D> {
         let (hash_key, skips_gaps) = (plan.catalog.hash_key(), !plan.options.stop_at_corruption);
         let mut histories: BTreeMap<GroupId, History> = BTreeMap::new();
         for (group, node) in chosen {
+            let slots = slots_of(&plan.catalog, group);
             let outcome_at_gap = &mut |id| {
                 // A commit anywhere is final, but a deposed leader may have logged an abort.
                 let outcomes: Vec<Decision> = histories.values().filter_map(|one| one.outcome(id)).collect();
@@ -242,12 +286,16 @@ impl<D: Disk> Survivors<D> {
                 Some(outcome)
             };
             let Loaded { machine, report, history } =
-                node.load(Load { group, hash_key, skips_gaps, outcome_at_gap }, progress)?;
+                node.load(Load { group, hash_key, slots, skips_gaps, outcome_at_gap }, progress)?;
             plan.fields_expire |= machine.keyspace().is_some_and(Keyspace::has_expiring_fields);
             plan.shards.insert(group, Some(report));
             histories.insert(group, history);
         }
         let comparison = transactions::compare(&histories, &plan.shards, plan.options);
+        // For transactions, such a shard counts as lost.
+        for lost in plan.shards.iter().filter(|(_, it)| it.is_none()).map(|(id, _)| *id).collect::<Vec<_>>() {
+            plan.shards.insert(lost, self.plan_from_ancestor(plan, lost, progress)?);
+        }
         (plan.decisions, plan.torn, plan.unchecked) =
             (comparison.decisions, comparison.torn, comparison.unchecked);
         Ok(())

@@ -1,8 +1,8 @@
 //! The directories that are left of a cluster, and the choice among their replicas.
 
 use crate::Error;
+use crate::splits::{LoggedSplit, logged_splits};
 use base::{GroupId, NodeId};
-use shard::StateMachine;
 use storage::Disk;
 use storage::reader::Reader;
 
@@ -18,6 +18,7 @@ pub struct Survivors<D> {
 pub(crate) struct Survivor<D> {
     pub id: NodeId,
     pub reader: Reader<D>,
+    pub splits: Vec<LoggedSplit>,
 }
 
 impl<D: Disk> Survivors<D> {
@@ -30,7 +31,7 @@ impl<D: Disk> Survivors<D> {
                 all.empty.push(reader);
                 continue;
             };
-            let new = Survivor { id: replica.id.node, reader };
+            let new = Survivor { id: replica.id.node, splits: logged_splits(&reader), reader };
             for known in &all.nodes {
                 let names = [known.reader.name(), new.reader.name()];
                 match (known.cluster(), new.cluster(), names) {
@@ -79,12 +80,12 @@ impl<D: Disk> Survivors<D> {
     pub(crate) fn layout(&self) -> (u32, [u64; 2]) {
         let replicas =
             || self.nodes.iter().flat_map(|node| node.reader.replicas.iter().map(move |r| (node, r)));
-        // A local group has the number after the last shard.
-        let shards = replicas().map(|(_, (group, replica))| group.0 - u32::from(replica.id.is_local())).max();
-        let hash_key = replicas().find_map(|(node, (group, _))| {
-            let header = node.reader.chunks(*group).next()?.ok()??;
-            Some(StateMachine::from_header(header).ok()?.keyspace()?.hash_key())
-        });
+        // A local group has the number after the initial shards, and before those of splits.
+        let first_child = self.children().into_keys().next().map_or(u32::MAX, |child| child.0);
+        let initial = replicas().filter(|(_, (group, _))| group.0 < first_child);
+        let shards = initial.map(|(_, (group, replica))| group.0 - u32::from(replica.id.is_local())).max();
+        let hash_key =
+            replicas().find_map(|(node, (group, _))| Some(node.header(*group)?.keyspace()?.hash_key()));
         (shards.unwrap_or(1).max(1), hash_key.unwrap_or_default())
     }
 }
@@ -94,13 +95,20 @@ impl<D: Disk> Survivor<D> {
         self.reader.identity.as_ref().map(|identity| identity.cluster)
     }
 
-    /// A replica without a snapshot has never received its state.
+    /// A replica without a snapshot has never received its state, and an inherited one needs its parent.
     pub(crate) fn has(&self, group: GroupId) -> bool {
-        self.reader.replicas.get(&group).is_some_and(|replica| replica.snapshot.is_some())
+        let record = self.reader.replicas.get(&group).and_then(|replica| replica.snapshot.as_ref());
+        record.is_some_and(|record| !record.is_inherited() || self.origin_of(group).is_some())
     }
 
     pub(crate) fn has_intact_snapshot(&self, group: GroupId) -> bool {
-        self.reader.chunks(group).all(|chunk| matches!(chunk, Ok(Some(_))))
+        match self.origin_of(group) {
+            Some(origin) => {
+                self.has_intact_snapshot(origin.parent)
+                    && self.reader.replicas[&origin.parent].damaged.is_none()
+            }
+            None => self.reader.chunks(group).all(|chunk| matches!(chunk, Ok(Some(_)))),
+        }
     }
 
     pub(crate) fn unreadable(&self, group: GroupId, why: impl ToString) -> Error {

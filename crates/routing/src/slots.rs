@@ -1,8 +1,7 @@
-//! The slot map. Its epoch tells which of two maps is newer. It is serialized as ranges, so that splitting or
-//! moving shards will need no new format.
+//! The slot map. Each split adds a boundary and raises its epoch; no boundary is ever removed.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -108,6 +107,30 @@ impl SlotMap {
         self.epoch
     }
 
+    /// Whether a shard has been split since the cluster was created.
+    pub fn has_splits(&self) -> bool {
+        self.epoch > 1
+    }
+
+    /// The map in which `child` has the slots from `at` to the end of the range that contains `at`.
+    ///
+    /// # Panics
+    /// If `child` can't own slots.
+    #[must_use]
+    pub fn with_split(&self, at: Slot, child: GroupId) -> Self {
+        let (mut groups, from) = (empty(), usize::from(at.number()));
+        groups.copy_from_slice(&self.groups[..]);
+        let count = groups[from..].iter().take_while(|owner| **owner == groups[from]).count();
+        groups[from..from + count].fill(u16::try_from(child.0).expect("a group up to SlotMap::GROUP_MAX"));
+        Self { epoch: self.epoch + 1, groups: groups.into() }
+    }
+
+    /// Each shard's last slot, by which an operation on a whole database states the range that it expects.
+    /// Empty until the first split.
+    pub fn last_slots(&self) -> BTreeMap<GroupId, Slot> {
+        self.ranges().take_while(|_| self.has_splits()).map(|(range, group)| (group, range.last)).collect()
+    }
+
     /// The group that owns `slot`.
     #[inline]
     pub fn group_of(&self, slot: Slot) -> GroupId {
@@ -159,6 +182,20 @@ impl SlotRange {
         self.last.number() - self.first.number() + 1
     }
 
+    /// Whether `slot` is one of them.
+    #[inline]
+    pub fn contains(self, slot: Slot) -> bool {
+        (self.first..=self.last).contains(&slot)
+    }
+
+    /// The slots below `at`, and the others; `None` if either part would be empty.
+    pub fn cut(self, at: Slot) -> Option<(Self, Self)> {
+        Some((
+            Self::new(self.first.number(), at.number().checked_sub(1)?)?,
+            Self::new(at.number(), self.last.number())?,
+        ))
+    }
+
     /// Its slots, in order.
     pub fn slots(self) -> impl Iterator<Item = Slot> {
         (self.first.number()..=self.last.number()).map(Slot::of_hash)
@@ -178,13 +215,25 @@ fn all_slots() -> impl Iterator<Item = Slot> {
     (0..Slot::COUNT).map(Slot::of_hash)
 }
 
+impl Encode for SlotRange {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u16(self.first.number());
+        to.u16(self.last.number());
+    }
+}
+
+impl Decode for SlotRange {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Self::new(from.u16()?, from.u16()?).ok_or(DecodeError::Invalid("a range of slots"))
+    }
+}
+
 impl Encode for SlotMap {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u64(self.epoch);
         to.u16(self.ranges().count() as u16);
         for (range, group) in self.ranges() {
-            to.u16(range.first.number());
-            to.u16(range.last.number());
+            range.encode(to);
             to.u32(group.0);
         }
     }

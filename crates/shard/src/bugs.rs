@@ -16,6 +16,14 @@ pub struct Bugs {
     pub trusts_any_clock: bool,
     /// A shard's time steps back to the clocks although it has never jumped.
     pub steps_back_without_jump: bool,
+    /// A shard that has been split goes on serving the slots that it has given away.
+    pub parent_ignores_range: bool,
+    /// A shard is split while a transaction is prepared.
+    pub split_ignores_prepared: bool,
+    /// A shard that has been split compacts its log, although the new shard has no snapshot yet.
+    pub parent_compacts_early: bool,
+    /// The shard that a split creates begins all jobs again.
+    pub child_restarts_jobs: bool,
     /// A gateway admits all commands at once.
     pub admits_everything: bool,
     /// A node doesn't notice that its disk is stalled.

@@ -58,6 +58,8 @@ pub enum RequestError {
     UnknownTime,
     /// The database is fenced or dropped.
     DatabaseGone,
+    /// The shard has been split, and the request was planned for its former slots.
+    Moved,
     /// A peer's reply can't be decoded.
     UnknownReply,
     /// An error reply that no layer acts on: a command's, a limit's, or one in another release's words.
@@ -67,7 +69,7 @@ pub enum RequestError {
 use RequestError::*;
 
 /// The variants with a fixed text.
-const FIXED: [RequestError; 19] = [
+const FIXED: [RequestError; 20] = [
     Unknown,
     LeaderChanged,
     NoLeader,
@@ -86,6 +88,7 @@ const FIXED: [RequestError; 19] = [
     MajorityDisksFull,
     UnknownTime,
     DatabaseGone,
+    Moved,
     UnknownReply,
 ];
 
@@ -100,7 +103,7 @@ impl RequestError {
     pub fn of_logged(reply: &Bytes) -> Option<Self> {
         let error = (reply.first() == Some(&b'-')).then(|| Self::from_resp(reply.clone()))?;
         let is_logged =
-            matches!(error, Locked | DatabaseGone | UnknownTime | LeaderDiskFull | MajorityDisksFull);
+            matches!(error, Locked | DatabaseGone | Moved | UnknownTime | LeaderDiskFull | MajorityDisksFull);
         (is_logged || error.is_out_of_memory()).then_some(error)
     }
 
@@ -141,11 +144,19 @@ impl RequestError {
         self.has_code("OOM")
     }
 
-    /// Whether only other clients or a change of leader were in the way.
+    /// Whether only other clients, a change of leader or a split were in the way.
     pub fn is_contention(&self) -> bool {
         matches!(
             self,
-            Locked | TimedOut | LeaderChanged | NoLeader | NoCatalog | Overtaken | Interrupted | Contention
+            Locked
+                | TimedOut
+                | LeaderChanged
+                | NoLeader
+                | NoCatalog
+                | Overtaken
+                | Interrupted
+                | Contention
+                | Moved
         )
     }
 
@@ -220,6 +231,9 @@ impl RequestError {
                  shard's leader, differs from the others'; retry, and if it lasts, set the clocks\r\n"
             }
             DatabaseGone => "-ERR the selected database is gone or closing; SELECT another\r\n",
+            Moved => {
+                "-TRYAGAIN not executed: its shard was split, and this node didn't know that yet; retry\r\n"
+            }
             UnknownReply => return Bytes::from_static(UNKNOWN_REPLY),
         };
         Bytes::from_static(text.as_bytes())

@@ -81,6 +81,7 @@ pub fn visit_locks<'a>(
         | Op::RaiseRevisions(_)
         | Op::Digest(_)
         | Op::Time(_)
+        | Op::Split(_)
         | Op::Settle(_) => true,
     }
 }
@@ -155,6 +156,11 @@ pub fn read_part(transaction: Transaction<'_>) -> Part {
         checks: Vec::new(),
         operations: encode(CommitCondition::Always, transaction),
     }
+}
+
+/// Builds a part that only takes locks. `last_slot` is as in a `Transaction`.
+pub fn freeze_part(locks: Locks, last_slot: Option<base::Slot>) -> Part {
+    Part { locks, ..read_part(Transaction { last_slot, ..Transaction::default() }) }
 }
 
 /// Encodes a part that every shard rejects with `error`.

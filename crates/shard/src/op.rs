@@ -11,10 +11,12 @@ use crate::wait::WaitToken;
 use crate::workspace::write_set::Mutation;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::{Database, ScanPosition};
-use base::{DatabaseId, JobId, NodeId, SessionId, UnixMillis};
+use base::{DatabaseId, Entry, GroupId, JobId, Membership, NodeId, Payload, SessionId, Slot, UnixMillis};
 use command::{Context, Spec, id};
 use resp::{Protocol, Writer};
+use routing::{SlotMap, SlotRange};
 use smallvec::SmallVec;
+use std::collections::BTreeMap;
 
 mod batch;
 mod codec;
@@ -100,6 +102,51 @@ pub enum Op<'a> {
     Digest(DigestRequest),
     /// Records a jump of the shard's time, or takes it back.
     Time(TimeChange),
+    /// Detaches the upper slots as a new shard. It is the first operation of its entry.
+    Split(Box<Split>),
+}
+
+/// The split of a shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Split {
+    /// The shard's slots before it.
+    pub slots: SlotRange,
+    /// The first slot of the new shard.
+    pub at: Slot,
+    /// The new shard.
+    pub child: GroupId,
+    /// Its replicas, which are those of the parent.
+    pub members: Membership,
+}
+
+impl Split {
+    /// The split that an entry begins with, if any. It may turn out to be void.
+    pub fn of_entry(entry: &Entry) -> Option<Self> {
+        let Payload::Command(batch) = &entry.payload else { return None };
+        match BatchReader::new(batch).ok()?.next().ok()?? {
+            (_, Op::Split(split)) => Some(*split),
+            _ => None,
+        }
+    }
+}
+
+impl Encode for Split {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        self.slots.encode(to);
+        self.at.encode(to);
+        to.u32(self.child.0);
+        self.members.encode(to);
+    }
+}
+
+impl Decode for Split {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let (slots, at, child) = (SlotRange::decode(from)?, Slot::decode(from)?, GroupId(from.u32()?));
+        if child.is_meta() || child > SlotMap::GROUP_MAX {
+            return Err(DecodeError::Invalid("the id of a new shard"));
+        }
+        Ok(Self { slots, at, child, members: Membership::decode(from)? })
+    }
 }
 
 /// A change of a shard's time, other than its steady advance.
@@ -256,6 +303,20 @@ pub struct Transaction<'a> {
     pub receipts: Vec<Receipt<'a>>,
     /// The encoded checkpoint of the job whose page this is. It must be the job's next one.
     pub checkpoint: Option<&'a [u8]>,
+    /// If it concerns a whole database in a cluster that has split a shard: the last slot that its sender
+    /// expects the shard to have.
+    pub last_slot: Option<Slot>,
+}
+
+/// States in each part that concerns a whole database where `slots` has its shard end.
+pub fn expect_ranges(parts: &mut BTreeMap<GroupId, Transaction<'_>>, slots: &SlotMap) {
+    let is_whole = |part: &Transaction<'_>| {
+        !part.listings.is_empty() || part.commands.iter().any(|it| it.spec.scope == command::Scope::Cluster)
+    };
+    if slots.has_splits() && parts.values().any(is_whole) {
+        let last_slots = slots.last_slots();
+        parts.iter_mut().for_each(|(group, part)| part.last_slot = last_slots.get(group).copied());
+    }
 }
 
 /// A shard's part of KEYS, SCAN or DBSIZE, and the result that a transaction has seen.

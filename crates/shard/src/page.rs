@@ -24,8 +24,8 @@ impl StateMachine {
         from: ScanPosition,
         now: UnixMillis,
     ) -> Option<Vec<u8>> {
-        let mut page = Vec::new();
-        let keys = encode_page_keys(&self.keyspace_mut()?.database(database, now), from, &mut page);
+        let (mut page, after) = (Vec::new(), self.position_after());
+        let keys = encode_page_keys(&self.keyspace_mut()?.database(database, now), from, after, &mut page);
         let wanted: Vec<FetchKey<'_>> =
             keys.iter().map(|key| FetchKey { database, key, level: FetchLevel::Value }).collect();
         page.extend(self.fetch(&wanted, now)?.encode()?);
@@ -55,8 +55,14 @@ pub fn decode_page(
     Ok((next, keys, values))
 }
 
-/// Scans one page, and encodes the start of the next page and the keys. Returns the keys.
-fn encode_page_keys(view: &View<'_>, from: ScanPosition, to: &mut Vec<u8>) -> Vec<Vec<u8>> {
+/// Scans one page, and encodes the start of the next page and the keys. Returns the keys. `after`
+/// follows the shard's last page.
+fn encode_page_keys(
+    view: &View<'_>,
+    from: ScanPosition,
+    after: Option<ScanPosition>,
+    to: &mut Vec<u8>,
+) -> Vec<Vec<u8>> {
     let (mut keys, mut bytes, mut at) = (Vec::<Vec<u8>>::new(), 0, Some(from));
     while let Some(position) = at.filter(|_| keys.len() < PAGE_KEYS && bytes < PAGE_BYTES) {
         let before = keys.len();
@@ -64,6 +70,7 @@ fn encode_page_keys(view: &View<'_>, from: ScanPosition, to: &mut Vec<u8>) -> Ve
         let info = keys[before..].iter().filter_map(|key| view.key_info(key));
         bytes += info.map(|info| info.memory_bytes).sum::<u64>();
     }
+    let at = at.or(after);
     to.push(u8::from(at.is_some()));
     if let Some(next) = at {
         put_varint(to, next.slot.number().into());

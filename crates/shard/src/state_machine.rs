@@ -8,7 +8,7 @@
 //! [`StateMachine::apply`] passes each operation through `sessions` (deduplication), [`fences`] and the locks
 //! of `participant` (two-phase commit), and then to `execute`. Available databases go through `crdt`. `read`
 //! serves queries, [`fork`] moves long operations to another thread, and `snapshot` writes and loads the
-//! state. `replay`, `recovery` and [`revisions`] serve restores and recoveries.
+//! state. [`split`] divides a shard. `replay`, `recovery` and [`revisions`] serve restores and recoveries.
 
 #[cfg(feature = "bugs")]
 use crate::bugs::Bugs;
@@ -43,6 +43,7 @@ mod replay;
 pub mod revisions;
 mod sessions;
 mod snapshot;
+pub mod split;
 #[cfg(test)]
 mod tests;
 mod time;
@@ -94,6 +95,13 @@ pub struct StateMachine {
     receipts: Receipts,
     /// The cursors and accumulators of jobs.
     jobs: jobs::ShardJobs,
+    /// The shard's slots, once a split has changed them.
+    ownership: Option<split::Ownership>,
+    /// The half that the last split has detached, until it is taken. Not part of the replicated state.
+    half: Option<Box<split::Half>>,
+    /// The last entry that has changed more of the catalog than the progress of jobs. Not part of the
+    /// replicated state.
+    catalog_changed_at: Index,
     /// The number of operations that changed data since this replica was started. Not part of the replicated
     /// state.
     changes: u64,
@@ -161,6 +169,9 @@ impl StateMachine {
             sessions: BTreeMap::new(),
             receipts: Receipts::default(),
             jobs: jobs::ShardJobs::default(),
+            ownership: None,
+            half: None,
+            catalog_changed_at: Index::ZERO,
             changes: 0,
             reply: Vec::new(),
             fork: None,
@@ -221,17 +232,9 @@ impl StateMachine {
                 return Err(BadBatch("a catalog command"));
             }
             match self.deduplicate(request_id) {
-                Admission::Run if self.is_fenced(&op) => {
-                    base::mark!("fenced_database_requested");
-                    self.reject(request_id, &RequestError::DatabaseGone.to_resp());
-                    report(self, position, request_id, ApplyResult::Rejected(RequestError::DatabaseGone));
-                }
-                // The leader checks locks before proposing, and the log keeps that order. This is a safety
-                // net.
-                Admission::Run if !self.txns.locks().is_empty() && self.is_locked(&op) => {
-                    base::mark!("single_shard_op_locked_at_apply");
-                    self.reject(request_id, &RequestError::Locked.to_resp());
-                    report(self, position, request_id, ApplyResult::Rejected(RequestError::Locked));
+                Admission::Run if let Some(error) = self.rejection_of(&op) => {
+                    self.reject(request_id, &error.to_resp());
+                    report(self, position, request_id, ApplyResult::Rejected(error));
                 }
                 Admission::Run => {
                     self.reply.clear();
@@ -261,6 +264,24 @@ impl StateMachine {
         }
         self.end_uploads();
         Ok(())
+    }
+
+    /// Why an operation can't be executed in the present state, if it can't.
+    #[inline]
+    fn rejection_of(&self, op: &Op<'_>) -> Option<RequestError> {
+        if self.is_fenced(op) {
+            base::mark!("fenced_database_requested");
+            Some(RequestError::DatabaseGone)
+        } else if self.is_moved(op) {
+            base::mark!("moved_key_requested");
+            Some(RequestError::Moved)
+        } else if !self.txns.locks().is_empty() && self.is_locked(op) {
+            // The leader checks locks before proposing, and the log keeps that order. This is a safety net.
+            base::mark!("single_shard_op_locked_at_apply");
+            Some(RequestError::Locked)
+        } else {
+            None
+        }
     }
 
     /// Applies an entry without operations. A new leader's first entry raises the time to the bound, so that

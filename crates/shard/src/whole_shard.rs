@@ -47,9 +47,18 @@ impl Decode for Part {
     }
 }
 
-/// Runs one shard's part of a read-only command. The gateway merges the parts.
-pub(crate) fn run_part(invocation: &Invocation<'_>, db: &dyn Database, seed: u64, to: &mut Vec<u8>) {
-    part_of(invocation, db, seed).encode(&mut Encoder::new(to));
+/// Runs one shard's part of a read-only command. The gateway merges the parts. A SCAN that reaches the
+/// end of the shard continues at `after`.
+pub(crate) fn run_part(
+    invocation: &Invocation<'_>,
+    db: &dyn Database,
+    seed: u64,
+    after: Option<ScanPosition>,
+    to: &mut Vec<u8>,
+) {
+    let part = part_of(invocation, db, seed);
+    let next = part.next.or(after.filter(|_| invocation.spec.id == id::SCAN));
+    Part { next, ..part }.encode(&mut Encoder::new(to));
 }
 
 /// One shard's part of CLUSTER SLOT-STATS: for each slot with keys, its number and their count.

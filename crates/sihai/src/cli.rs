@@ -66,6 +66,8 @@ pub enum Command {
     Verify(NodeArgs),
     // Here and below, a doc comment would replace the help text of the arguments.
     Rebuild(crate::rebuild::Rebuild),
+    #[command(subcommand)]
+    Shard(crate::shards::Shards),
     Import(Box<Import>),
     Export(Export),
     /// Takes, lists, verifies and prunes backups, and starts and stops the continuous one.

@@ -35,6 +35,7 @@ pub fn run() -> Exit {
         Command::Check(arguments) => check::run(&arguments.dir),
         Command::Verify(node) => verify::run(&node),
         Command::Rebuild(arguments) => rebuild::run(&arguments).map(success),
+        Command::Shard(command) => crate::shards::run(&command).map(success),
         Command::Version => {
             print_version();
             Ok(Exit::Success)

@@ -46,6 +46,8 @@ mod recover;
 mod restart;
 /// `sihai restore`: writes a backup into a cluster.
 mod restore;
+/// `sihai shard`: lists and splits shards.
+mod shards;
 /// `sihai status`: reports cluster health.
 mod status;
 /// `sihai verify`: compares the replicas of a running cluster.

@@ -195,7 +195,7 @@ impl Wait {
 }
 
 /// How many groups are moving, if any are, and what holds them up.
-fn moves(report: &Report, is_moving: impl Fn(&Group) -> bool) -> Option<String> {
+pub(crate) fn moves(report: &Report, is_moving: impl Fn(&Group) -> bool) -> Option<String> {
     let moving: Vec<&Group> = report.groups.iter().filter(|group| is_moving(group)).collect();
     let mut causes = BTreeSet::new();
     for group in &moving {

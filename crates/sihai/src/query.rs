@@ -35,8 +35,8 @@ pub(crate) fn leaders_view(mut report: Report, peers: &PeerReports) -> Report {
     for led in peers.reports.iter().flat_map(|peer| &peer.groups) {
         if let Some(group) = report
             .groups
-            .get_mut(led.group as usize)
-            .filter(|_| led.own.as_ref().is_some_and(|own| own.leads))
+            .iter_mut()
+            .find(|group| group.group == led.group && led.own.as_ref().is_some_and(|own| own.leads))
         {
             *group = led.clone();
         }

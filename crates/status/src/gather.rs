@@ -123,6 +123,11 @@ pub enum EventKind {
         /// The group.
         group: u32,
     },
+    /// It has split a shard that it leads.
+    Split {
+        /// The shard.
+        group: u32,
+    },
     /// Anti-entropy has repaired its available databases.
     Repaired,
     /// A shard that it leads has begun to recover a transaction whose coordinator was silent.
@@ -141,6 +146,7 @@ impl From<NodeEvent> for EventKind {
             NodeEvent::Elected(group, term) => Self::Elected { group: group.0, term: term.0 },
             NodeEvent::SnapshotInstalled(group) => Self::SnapshotInstalled { group: group.0 },
             NodeEvent::Repaired => Self::Repaired,
+            NodeEvent::Split(group) => Self::Split { group: group.0 },
             NodeEvent::TransactionRecovery(group) => Self::TransactionRecovery { group: group.0 },
         }
     }

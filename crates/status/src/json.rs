@@ -176,6 +176,9 @@ pub struct Group {
     pub copies: Vec<Replica>,
     /// The reporting node's replica.
     pub own: Option<LocalReplica>,
+    /// Whether the reporting node leads it, and its replicas are those that the catalog wants.
+    #[serde(default)]
+    pub settled: bool,
 }
 
 /// One replica of a group.
@@ -210,6 +213,9 @@ pub struct LocalReplica {
     pub memory_bytes: u64,
     /// The size of the log since the last snapshot.
     pub log_bytes: u64,
+    /// The requests that it has served or proposed as leader.
+    #[serde(default)]
+    pub requests: u64,
 }
 
 /// One database, summed over the reporting node's replicas.
@@ -460,6 +466,7 @@ impl Group {
             keys: local.keys,
             memory_bytes: local.memory_bytes,
             log_bytes: local.log_bytes,
+            requests: local.requests,
         });
         Self {
             group: group.group.0,
@@ -469,6 +476,7 @@ impl Group {
             term: group.term.0,
             copies: replicas.collect(),
             own,
+            settled: group.is_settled,
         }
     }
 }

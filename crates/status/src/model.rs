@@ -162,6 +162,8 @@ pub struct GroupStatus {
     pub replicas: Vec<ReplicaStatus>,
     /// This node's replica, if it has one.
     pub local: Option<LocalReplica>,
+    /// Whether this node leads it, and its replicas are those that the catalog wants.
+    pub is_settled: bool,
 }
 
 /// One replica of a group.
@@ -194,6 +196,8 @@ pub struct LocalReplica {
     pub evicted: u64,
     /// The size of the log since the last snapshot.
     pub log_bytes: u64,
+    /// The requests that it has served or proposed as leader.
+    pub requests: u64,
 }
 
 /// One database, summed over this node's replicas.

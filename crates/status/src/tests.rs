@@ -42,6 +42,7 @@ fn shard(group: u32, slots: &[(u16, u16)], leader: Option<u32>) -> GroupStatus {
         durable: (leader == Some(1)).then_some(Index(if node == 3 { 7 } else { 9 })),
     };
     GroupStatus {
+        is_settled: false,
         group: GroupId(group),
         slots: slots.to_vec(),
         leader: leader.map(NodeId),
@@ -56,6 +57,7 @@ fn shard(group: u32, slots: &[(u16, u16)], leader: Option<u32>) -> GroupStatus {
             evicted: 0,
             memory_bytes: 1000,
             log_bytes: 300,
+            requests: 12,
         }),
     }
 }

@@ -96,6 +96,11 @@ impl SnapshotRecord {
     pub fn id(&self) -> SnapshotId {
         SnapshotId { index: self.index, term: self.term }
     }
+
+    /// Whether it stands for the upper half of another group at this index, and so has no chunks.
+    pub fn is_inherited(&self) -> bool {
+        self.chunks.is_empty() && self.index > Index::ZERO
+    }
 }
 
 /// An operation to make durable. The operations of one [`crate::Store::write`] take effect in order; after a

@@ -78,6 +78,8 @@ impl Catalog {
             CatalogCommand::BeginDrain { asker, down } => self.begin_drain(asker, &down),
             CatalogCommand::EndDrain(returned) => Ok(self.end_drain(returned)),
             CatalogCommand::PreferLeader { group, node } => self.prefer_leader(group, node),
+            CatalogCommand::BeginSplit { parent, at } => self.begin_split(parent, at),
+            CatalogCommand::FinishSplit { child, origin } => Ok(self.finish_split(child, origin)),
         };
         if replication::from_catalog(self) != replication {
             self.place();

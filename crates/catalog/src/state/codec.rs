@@ -19,7 +19,9 @@ use routing::SlotMap;
 use std::collections::BTreeMap;
 
 /// The newest version.
-const FORMAT: u8 = 7;
+const FORMAT: u8 = 8;
+/// The version without splits. It is written until there has been one.
+const WITHOUT_SPLITS: u8 = 7;
 
 /// The version without drains, a stopped backup, and a running one's findings. It is written while there are
 /// none.
@@ -44,8 +46,9 @@ impl Encode for Catalog {
     fn encode(&self, to: &mut Encoder<'_>) {
         let findings = self.backup.as_ref().map(|backup| &backup.progress.findings);
         let format = match (self.topology.is_empty(), self.jobs.revision()) {
-            _ if !self.drains.is_empty() || self.stopped_backup.is_some() => FORMAT,
-            _ if findings.is_some_and(|findings| !findings.is_empty()) => FORMAT,
+            _ if self.splits.is_some() => FORMAT,
+            _ if !self.drains.is_empty() || self.stopped_backup.is_some() => WITHOUT_SPLITS,
+            _ if findings.is_some_and(|findings| !findings.is_empty()) => WITHOUT_SPLITS,
             _ if self.backup.is_some() => WITHOUT_DRAINS,
             (true, 0) => WITHOUT_JOBS,
             (true, _) => WITHOUT_TOPOLOGY,
@@ -101,6 +104,7 @@ impl Encode for Catalog {
                 to.u64(*incarnation);
             });
         }
+        self.splits.iter().for_each(|splits| splits.encode(to));
     }
 }
 
@@ -136,6 +140,7 @@ impl Decode for Catalog {
             backup: None,
             stopped_backup: None,
             drains: BTreeMap::new(),
+            splits: None,
         };
         if format > WITHOUT_USERS {
             catalog.users = decode_map(from, |from| Ok((from.bytes()?, User::decode(from)?)))?;
@@ -161,6 +166,9 @@ impl Decode for Catalog {
             }
             catalog.stopped_backup = from.option()?.map(Box::new);
             catalog.drains = decode_map(from, |from| Ok((NodeId::decode(from)?, from.u64()?)))?;
+        }
+        if format > WITHOUT_SPLITS {
+            catalog.splits = Some(super::splits::Splits::decode(from)?);
         }
         catalog.verify().map_err(DecodeError::Invalid)?;
         Ok(catalog)

@@ -326,7 +326,10 @@ impl Catalog {
     /// Completes the closings that all holders have acknowledged.
     pub(super) fn finish_closings(&mut self) {
         let is_finished = |record: &DatabaseRecord| {
-            record.closing().is_some_and(|closing| self.holders(record.mode).is_subset(&closing.acked))
+            // The shard that a split creates must confirm too.
+            let awaits_split = record.mode == Mode::Consistent && self.open_split().is_some();
+            !awaits_split
+                && record.closing().is_some_and(|closing| self.holders(record.mode).is_subset(&closing.acked))
         };
         let finished =
             self.databases.iter().filter(|(_, record)| is_finished(record)).map(|(&index, _)| index);

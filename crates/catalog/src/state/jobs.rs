@@ -81,6 +81,13 @@ impl JobTable {
         }
     }
 
+    /// Lets a new shard skip the key that its parent was allowed to skip.
+    pub(super) fn copy_skips(&mut self, parent: GroupId, child: GroupId) {
+        for job in self.jobs.values_mut().filter(|job| !job.phase.has_ended()) {
+            job.skips.extend(job.skips.get(&parent).map(|position| (child, *position)));
+        }
+    }
+
     fn control(&mut self, id: JobId, control: Control) -> Result<CatalogOutcome, String> {
         let job = self.jobs.get_mut(&id).ok_or("no such job")?;
         let (name, state) = (job.name.clone(), job.phase.name());
@@ -162,6 +169,11 @@ impl Catalog {
     /// The number of groups that a job runs in.
     pub fn group_count_of(&self, job: &Job) -> usize {
         if job.node.is_some() { 1 } else { self.placement.len() - 1 }
+    }
+
+    /// Whether reports from `count` groups cover a job. They never do while a split may have added a shard.
+    pub fn are_all_groups(&self, job: &Job, count: usize) -> bool {
+        count >= self.group_count_of(job) && (job.node.is_some() || self.open_split().is_none())
     }
 
     pub(super) fn change_jobs(&mut self, change: JobChange) -> Result<CatalogOutcome, String> {
@@ -287,7 +299,7 @@ impl Catalog {
         for id in self.jobs.active().map(|job| job.id).collect::<Vec<_>>() {
             let job = &self.jobs.jobs[&id];
             let fences = job.reports.values().filter(|report| report.fenced_epoch == Some(job.epoch));
-            let is_fenced = fences.count() >= self.group_count_of(job);
+            let is_fenced = self.are_all_groups(job, fences.count());
             let is_dropped = self.database_by_id(job.definition.spec.database).is_none();
             match job.phase {
                 _ if let Some(node) = job.node.filter(|node| self.active_member(*node).is_none()) => self

@@ -46,6 +46,7 @@ impl Catalog {
         self.next_node = node.0 + 1;
         self.topology = Topology::default();
         self.topology.add(node, zone);
+        self.drop_open_split();
         self.placement.clear();
         self.place();
 

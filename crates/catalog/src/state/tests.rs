@@ -597,3 +597,28 @@ fn oldest_loaded_scripts_are_evicted() {
     apply(&mut catalog, CatalogCommand::FlushScripts);
     assert_eq!((catalog.scripts().loaded(), catalog.scripts().flushes()), ((0, 0), 1));
 }
+
+#[test]
+fn split_encodings_are_stable() {
+    let hex = |bytes: Bytes| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let mut catalog = bootstrapped(1);
+    catalog.version = super::SPLIT_VERSION;
+    let begin = CatalogCommand::BeginSplit { parent: GroupId(1), at: base::Slot::new(258) };
+    let finish = CatalogCommand::FinishSplit { child: GroupId(3), origin: base::Index(9) };
+    assert!(hex(begin.to_bytes()).ends_with("2001000000010201"));
+    assert!(hex(finish.to_bytes()).ends_with("21030000000900000000000000"));
+
+    let outcome = apply(&mut catalog, begin.clone());
+    assert_eq!(hex(outcome.to_bytes()), "010803000000");
+    assert!(
+        matches!(apply(&mut catalog, begin), CatalogOutcome::Rejected(why) if why.contains("being split"))
+    );
+    let open = "02000000 01 01000000 03000000 0201 ff3f 00000000";
+    let finished = "02000000 00 01000000 03000000 0900000000000000";
+    for end in [open, finished, finished] {
+        let state = hex(catalog.to_bytes());
+        assert!(state.starts_with("08") && state.ends_with(&end.replace(' ', "")), "{state}");
+        assert_eq!(Catalog::from_bytes(catalog.to_bytes()).as_ref(), Ok(&catalog));
+        apply(&mut catalog, finish.clone());
+    }
+}

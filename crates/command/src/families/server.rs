@@ -283,7 +283,12 @@ const SIHAI: &[Spec] = &[
         "O(1)",
         "<shard> <node>: makes that node the shard's preferred leader.",
     ),
-    server(994, "sihai|rebuild", 3).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
+    server(995, "sihai|split", -3).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
+"7.2.0",
+"O(N) for N keys in the shard",
+"<shard> [AT <slot>]: begins to split the shard, and returns the number of the new one.",
+),
+server(994, "sihai|rebuild", 3).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
         "7.2.0",
         "O(1)",
         "<shard>: sets this node's files aside, replaces its replica by a copy of the leader's, and returns their path.",

@@ -450,6 +450,7 @@ fn command_ids_never_change() {
         (992, "sihai|verify"),
         (993, "sihai|leader"),
         (994, "sihai|rebuild"),
+        (995, "sihai|split"),
         (700, "xnack"),
         (701, "xcfgset"),
         (702, "xidmprecord"),

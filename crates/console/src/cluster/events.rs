@@ -59,6 +59,7 @@ fn bursts(mut events: Vec<(u32, &Event)>) -> Vec<Burst> {
             EventKind::Started | EventKind::Repaired => (reporter, 0),
             EventKind::Elected { group, .. }
             | EventKind::SnapshotInstalled { group }
+            | EventKind::Split { group }
             | EventKind::TransactionRecovery { group } => (reporter, group),
             EventKind::Joined { member } | EventKind::Removed { member } => (member, reporter),
             EventKind::LinkDown { peer } | EventKind::LinkUp { peer } => (peer, reporter),
@@ -105,6 +106,9 @@ fn describe(viewer: &Viewer, burst: &Burst) -> (Tone, String) {
         }
         EventKind::LinkUp { .. } => {
             (Tone::Good, tr!(language, "{peers} regained contact with {node}", "{peers}与{node}恢复联系"))
+        }
+        EventKind::Split { .. } => {
+            (Tone::Neutral, tr!(language, "{node} split {groups}", "{node}拆分了{groups}"))
         }
         EventKind::SnapshotInstalled { .. } => (
             Tone::Neutral,

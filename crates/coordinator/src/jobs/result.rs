@@ -186,7 +186,7 @@ impl Coordinator {
         let is_own = |job: &Job| job.node.map_or(raft.is_serving(GroupId::META), |node| node == io.env.me());
         let is_complete = |job: &&Job| {
             let done = job.reports.values().filter(|report| report.is_done);
-            job.phase == Phase::Running && done.count() >= catalog.group_count_of(job) && is_own(job)
+            job.phase == Phase::Running && catalog.are_all_groups(job, done.count()) && is_own(job)
         };
         let is_over = |finisher: &mut Finisher| {
             matches!(finisher.stage, Stage::Waiting(until) if until <= io.env.now()

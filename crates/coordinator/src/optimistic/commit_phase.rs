@@ -68,14 +68,15 @@ impl Coordinator {
         txn.round += 1;
         txn.stage = Stage::Committing(results, remainder);
         let (since, owner) = (txn.since, CommitOwner::Occ(id, txn.round));
-        let parts: BTreeMap<_, _> = parts.iter().map(|(group, part)| (*group, part.transaction())).collect();
+        let mut parts = parts.iter().map(|(group, part)| (*group, part.transaction())).collect();
+        let Some(workspace) = &txn.attempt.workspace else { return };
+        shard::op::expect_ranges(&mut parts, workspace.slots());
         if let Some(lock_id) = txn.lock_id {
             return self.commit_under_locks(io, raft, owner, since, (lock_id, condition), parts);
         }
         if condition == CommitCondition::NoErrors {
             return self.commit_two_phase(io, raft, owner, since, condition, parts);
         }
-        let Some(workspace) = &txn.attempt.workspace else { return };
         let is_read = |database, key: &[u8]| workspace.has_key(database, key);
         match (has_writes && parts.len() > 1)
             .then(|| raft.validate_for_one_phase(io, &parts, &is_read))

@@ -12,10 +12,9 @@ use base::{Duration, GroupId};
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::lock_set;
-use shard::op::Transaction;
 use std::collections::BTreeMap;
 use twophase::coordinator::Input;
-use twophase::{Lock, Locks, Mode, Part};
+use twophase::{Lock, Locks, Mode};
 
 /// A transaction locks its keys after this many consecutive conflicts.
 const CONFLICTS_MAX: u32 = 2;
@@ -74,8 +73,10 @@ impl Coordinator {
             return false;
         }
         base::mark!("occ_locks_keys");
-        let empty = lock_set::read_part(Transaction::default());
-        let part = |(group, locks)| (group, Part { locks: Locks::new(locks), ..empty.clone() });
+        let last_slots = raft.view().slots.last_slots();
+        let part = |(group, locks)| {
+            (group, lock_set::freeze_part(Locks::new(locks), last_slots.get(&group).copied()))
+        };
         let ticket = self.begin_commit(env, CommitOwner::KeyLocks(id), 0);
         if let Some(txn) = self.occ.txns.get_mut(&id) {
             (txn.stage, txn.lock_id) = (Stage::Locking, Some(ticket));

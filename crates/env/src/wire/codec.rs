@@ -166,6 +166,10 @@ impl PeerMessage {
                 reply.encode(to);
             }
             PeerMessage::NotServing => to.u8(37),
+            PeerMessage::Split(message) => {
+                to.u8(44);
+                message.encode(to);
+            }
             PeerMessage::Faults(faults) => {
                 to.u8(41);
                 to.list(faults.iter());
@@ -299,6 +303,7 @@ impl Decode for PeerMessage {
             34 => PeerMessage::RunRequest(RunRequest::decode(from)?),
             35 => PeerMessage::RunReply(RunReply::decode(from)?),
             37 => PeerMessage::NotServing,
+            44 => PeerMessage::Split(super::split::SplitMessage::decode(from)?),
             41 => PeerMessage::Faults(from.list()?),
             43 => PeerMessage::Digests(Digests::decode(from)?),
             42 => PeerMessage::ReadStarted {

@@ -422,6 +422,22 @@ fn backup_examples() -> impl Iterator<Item = (PeerMessage, &'static str)> {
 }
 
 #[test]
+fn split_message_encodings_are_stable() {
+    use super::split::{SplitMessage, SplitStep};
+    let open = Decode::from_bytes(Bytes::from_static(b"\x01\0\0\0\x03\0\0\0\x02\x01\xff\x3f")).unwrap();
+    for (step, golden) in [
+        (SplitStep::Hold(open), "01 01000000 03000000 0201 ff3f"),
+        (SplitStep::Drained, "02"),
+        (SplitStep::Busy, "03"),
+        (SplitStep::Release, "04"),
+    ] {
+        let message = PeerMessage::Split(SplitMessage { attempt: 7, step });
+        assert_eq!(hex(&message.to_bytes()), format!("2c 0700000000000000 {golden}").replace(' ', ""));
+        assert_eq!(PeerMessage::from_bytes(message.to_bytes()), Ok(message));
+    }
+}
+
+#[test]
 fn message_encodings_are_stable() {
     for (message, golden) in examples().into_iter().chain(backup_examples()) {
         assert_eq!(hex(&message.to_bytes()), golden.replace(' ', ""), "{message:?}");

@@ -64,6 +64,36 @@ impl Frontend<'_> {
         }
     }
 
+    /// Moves the commands whose keys a split has given to a new shard. They keep their age, and so their
+    /// order.
+    pub(crate) fn regroup_blocked(&mut self) {
+        let view = self.raft.view();
+        let regrouped = |(id, command): (&u64, &BlockedCommand)| {
+            let args = args_of(&command.args);
+            let groups_of = |keys: &[&[u8]]| {
+                BTreeSet::from_iter(keys.iter().map(|key| view.group_of(command.database, key)))
+            };
+            let groups = Vec::from_iter(groups_of(&awaited_keys(command.spec, &args)));
+            let cross_shard = groups_of(&command.spec.keys(&args)).len() > 1;
+            (groups != command.groups || cross_shard != command.cross_shard).then_some((
+                *id,
+                groups,
+                cross_shard,
+            ))
+        };
+        let waiting = self.state.blocked.commands.iter().filter(|(_, command)| !command.abandoned);
+        for (id, groups, cross_shard) in waiting.filter_map(regrouped).collect::<Vec<_>>() {
+            base::mark!("blocked_command_regrouped");
+            self.deregister_blocked(id);
+            let Some(command) = self.state.blocked.commands.get_mut(&id) else { continue };
+            (command.groups, command.cross_shard) = (groups, cross_shard);
+            // The leader wakes it if data has arrived meanwhile.
+            if command.waited && command.attempt_since.is_none() {
+                self.register_blocked(id);
+            }
+        }
+    }
+
     /// Tells the leaders that a woken cross-shard attempt returned nil, so that they wake their next waiters.
     /// They can't see this in their logs.
     pub(super) fn report_empty_attempt(&mut self, id: u64) {

@@ -1,4 +1,4 @@
-//! SIHAI LEADER and SIHAI REBUILD, by which an operator replaces a replica that differs from the others.
+//! SIHAI SPLIT, LEADER and REBUILD, by which an operator changes the shards and their replicas.
 
 use super::sihai::parse_node_id;
 use super::{CommandResult, lossy};
@@ -12,6 +12,26 @@ use resp::number::parse_integer;
 use std::borrow::Cow;
 
 impl Frontend<'_> {
+    /// SIHAI SPLIT shard, perhaps with AT slot.
+    pub(super) fn split_shard(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
+        self.require_version(catalog::state::SPLIT_VERSION)?;
+        let at = match &args[3..] {
+            [] => None,
+            [option, slot] if option.eq_ignore_ascii_case(b"at") => {
+                let number = parse_integer(slot).and_then(|number| u16::try_from(number).ok());
+                let error = || format!("ERR '{}' is no slot: slots are 0 to 16383", lossy(slot));
+                Some(number.and_then(base::Slot::new).ok_or_else(error)?)
+            }
+            _ => return Err("ERR SIHAI SPLIT takes a shard, and perhaps AT and a slot".into()),
+        };
+        self.change_catalog(
+            connection,
+            args,
+            &CatalogCommand::BeginSplit { parent: self.parse_group(args[2])?, at },
+        );
+        Ok(())
+    }
+
     /// SIHAI LEADER shard node.
     pub(super) fn prefer_leader(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         self.require_version(COMPARISON_VERSION)?;

@@ -232,6 +232,17 @@ impl Client {
         self.queue.len()
     }
 
+    /// The sequence number of the last pending command that `is_wanted` accepts, given its group if known.
+    pub(crate) fn last_pending(&self, is_wanted: impl Fn(&Spec, Option<GroupId>) -> bool) -> Option<u64> {
+        let is_it = |entry: &QueuedReply| matches!(entry, QueuedReply::Pending { spec, group, .. } if is_wanted(spec, *group));
+        self.queue.iter().rposition(is_it).map(|at| self.first + at as u64)
+    }
+
+    /// Whether the commands up to this sequence number are answered.
+    pub(crate) fn has_answered(&self, sequence: u64) -> bool {
+        sequence < self.first
+    }
+
     /// True if this client has a command pending at `group`.
     #[inline]
     pub(crate) fn has_pending_at(&self, group: GroupId) -> bool {

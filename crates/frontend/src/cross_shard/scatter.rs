@@ -348,7 +348,14 @@ impl Frontend<'_> {
                 Invocation { spec, database, target: None, protocol, dialect: Dialect::Redis7, args };
             return self.commit_on_all_shards(ticket, &invocation, &databases);
         }
-        if matches!(scatter.stage, Stage::All) && groups.len() > 1 {
+        // Only a transaction can state the slots that it expects.
+        let may_have_moved = scatter.has_slots() && self.raft.view().slots.has_splits();
+        let is_atomic = match scatter.stage {
+            Stage::All => groups.len() > 1 || may_have_moved,
+            Stage::CheckingEmpty(..) => may_have_moved,
+            _ => false,
+        };
+        if is_atomic {
             // Read separately, two shards could both show a key that is being renamed, or neither.
             let (since, database) = (scatter.since(), scatter.database);
             let commands = vec![Invocation {
@@ -360,7 +367,8 @@ impl Frontend<'_> {
                 args: args_of(&args),
             }];
             let part = Transaction { commands, ..Transaction::default() };
-            let parts = groups.into_iter().map(|group| (group, part.clone())).collect();
+            let mut parts = groups.into_iter().map(|group| (group, part.clone())).collect();
+            shard::op::expect_ranges(&mut parts, &self.raft.view().slots);
             let owner = CommitOwner::Scatter { id, is_costly: spec.id == id::KEYS };
             return self.coordinator.commit_two_phase(
                 &mut Io::new(self.env, self.connections),
@@ -486,10 +494,11 @@ impl Frontend<'_> {
                 let in_range = page.keys.iter().filter(|key| scanning.slots.contains(&base::slot_of(key)));
                 scanning.keys.extend(in_range.map(|key| key.to_vec()));
                 // At the end of this shard, the scan continues at the next slot of another shard.
-                let next = page.next.or_else(|| self.raft.view().first_slot_after(last));
+                let after = self.raft.view().first_slot_after(last);
+                let (next, is_shard_done) = (page.next.or(after), page.next.is_none() || page.next == after);
                 let next = self.next_in(scanning.shards.as_deref(), next);
                 match next.filter(|next| !has_slots || next.slot <= *scanning.slots.end()) {
-                    Some(next) if scanning.keys.len() < scanning.wanted && page.next.is_none() => {
+                    Some(next) if scanning.keys.len() < scanning.wanted && is_shard_done => {
                         self.state.scatter.active.insert(id, scatter);
                         self.request_scan_page(id, next);
                         return;

@@ -218,6 +218,13 @@ impl<'a> Inspector<'a> {
             return status;
         };
         status.term = own.raft().term();
+        let members = own.raft().membership();
+        status.is_settled = own.is_serving()
+            && !members.is_joint()
+            && placement.is_some_and(|wanted| {
+                wanted.replicas.iter().copied().collect::<std::collections::BTreeSet<_>>() == members.voters
+                    && wanted.all().count() == members.members().len()
+            });
         // Report the group's actual membership, not the catalog's target placement: the voters determine a
         // write's durability.
         if !own.raft().membership().voters.is_empty() {
@@ -236,6 +243,7 @@ impl<'a> Inspector<'a> {
             memory_bytes: own.machine().keyspace().map_or(0, |keyspace| keyspace.memory_bytes())
                 + own.machine().uploads().memory_bytes(),
             log_bytes: own.log_bytes(),
+            requests: own.requests(),
         });
         status
     }

@@ -122,8 +122,7 @@ impl Frontend<'_> {
         if let [group] = self.raft.view().shards[..] {
             return Some(group);
         }
-        let fixed = pattern.split(|byte| *byte == b'*').next()?;
-        (base::slot::hash_tag(fixed).len() < fixed.len()).then(|| self.raft.view().slots.group_of_key(fixed))
+        base::slot::slot_of_pattern(pattern).map(|slot| self.raft.view().slots.group_of(slot))
     }
 }
 

@@ -131,9 +131,10 @@ impl Frontend<'_> {
         {
             return Err(exec_abort(&CROSS_MODE));
         }
-        for WatchedKey { database, group, key, version, .. } in watched {
+        for WatchedKey { database, key, version, .. } in watched {
             let watched = Watched { database: *database, key, version: *version };
-            plan.shards.entry(*group).or_default().watched.push(watched);
+            // The key's shard may have been split since WATCH.
+            plan.shards.entry(self.raft.view().group_of(*database, key)).or_default().watched.push(watched);
         }
         for (((spec, owned), denied), route) in queued.commands.iter().zip(denied).zip(routes) {
             let (spec, args): (&'static Spec, _) = (spec, args_of(owned));
@@ -196,6 +197,7 @@ impl Frontend<'_> {
             };
             plan.parts.push(ReplyPart::Shard(spec, groups, merge));
         }
+        shard::op::expect_ranges(&mut plan.shards, &self.raft.view().slots);
         Ok(plan)
     }
 }

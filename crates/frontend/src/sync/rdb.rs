@@ -357,6 +357,7 @@ impl Frontend<'_> {
     }
 
     fn step_export(&mut self, export_id: u64) -> Result<(), String> {
+        self.add_new_parts(export_id);
         self.step_diskless(export_id)?;
         let Some(export) = self.state.exports.active.get_mut(&export_id) else { return Ok(()) };
         let Some(client) = self.connections.of(export.ticket) else {

@@ -114,7 +114,11 @@ impl Frontend<'_> {
     ) -> Result<u64, &'static str> {
         let Some(follower) = self.state.repl_stream.followers.get_mut(&client) else { return Ok(0) };
         let is_newer = |change: &&AppliedChange| {
-            parts.iter().any(|(group, index)| *group == change.group && change.index > *index)
+            // A shard without a part was split off since.
+            parts
+                .iter()
+                .find(|(group, _)| *group == change.group)
+                .is_none_or(|(_, index)| change.index > *index)
         };
         let backlog = follower.take_backlog();
         let mut output = Output::new(None);
@@ -221,7 +225,9 @@ impl Frontend<'_> {
             Propagation::Commands { flushed, commands } => (flushed, commands),
             Propagation::Lost(why) => return Err(why),
         };
-        if emptied.iter().any(|id| self.raft.view().groups_of(*id).len() > 1) {
+        let is_split =
+            || self.raft.replica(change.group).is_some_and(|it| it.machine().ownership().is_some());
+        if emptied.iter().any(|id| self.raft.view().groups_of(*id).len() > 1 || is_split()) {
             return Err("a database was emptied, shard by shard");
         }
         let flush = if emptied.is_empty() { Argv::new() } else { argv(&[b"FLUSHDB"]) };

@@ -8,33 +8,43 @@ use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use base::{Core, GroupId, Time};
 use env::{Env, Io};
+use std::collections::BTreeSet;
+
+/// The deadlines of all replicas.
+#[derive(Debug, Default)]
+pub(crate) struct Timers {
+    protocols: Deadlines,
+    expiries: Deadlines,
+}
+
+/// At most one deadline for each group.
+#[derive(Debug, Default)]
+struct Deadlines {
+    by_group: Vec<Time>,
+    in_order: BTreeSet<(Time, GroupId)>,
+}
 
 /// The next deadlines of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ReplicaTimer {
+struct ReplicaTimer {
     /// The earlier of the Raft and 2PC participant deadlines.
-    pub(crate) protocols: Time,
+    protocols: Time,
     /// The next key expiry, if the replica leads.
-    pub(crate) expiry: Time,
+    expiry: Time,
 }
 
 impl MultiRaft {
     /// Expires due keys, and marks replicas whose protocol deadline has passed for the next flush.
     pub fn fire_timers(&mut self, io: &mut Io) {
         let now = io.env.now();
-        let expires = self.may_expire(io.env);
-        for index in 0..self.timers.len() {
-            if expires
-                && self.timers[index].expiry <= now
-                && let Some(replica) = self.replicas[index].active_mut()
-            {
+        let expiring = self.timers.expiries.due(now).take_while(|_| self.may_expire(io.env));
+        for group in expiring.collect::<Vec<_>>() {
+            if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
                 replica.expire(&mut self.shared.context(io));
-                self.update_timer(io.env, index);
             }
-            if self.timers[index].protocols <= now {
-                self.shared.dirty.push(GroupId(index as u32));
-            }
+            self.update_timer(io.env, group.0 as usize);
         }
+        self.shared.dirty.extend(self.timers.protocols.due(now));
     }
 
     /// Sets whether the shards led here remove expired keys (DEBUG SET-ACTIVE-EXPIRE).
@@ -55,7 +65,9 @@ impl MultiRaft {
     /// Refreshes the timer of a replica that may have changed.
     pub(crate) fn update_timer(&mut self, env: &Env, index: usize) {
         let replica = self.replicas[index].active();
-        self.timers[index] = replica.map_or(ReplicaTimer::NONE, |replica| ReplicaTimer::of(replica, env));
+        let timer = replica.map_or(ReplicaTimer::NONE, |replica| ReplicaTimer::of(replica, env));
+        self.timers.protocols.set(index, timer.protocols);
+        self.timers.expiries.set(index, timer.expiry);
     }
 
     /// Refreshes all timers, after a wall-clock change or a tick.
@@ -67,23 +79,18 @@ impl MultiRaft {
 
     /// The earliest deadline of any replica.
     pub(crate) fn next_timer(&self, env: &Env) -> Time {
-        let expires = self.may_expire(env);
-        let deadlines = self
-            .timers
-            .iter()
-            .map(|timer| if expires { timer.protocols.min(timer.expiry) } else { timer.protocols });
-        deadlines.min().unwrap_or(Time::MAX)
+        let Timers { protocols, expiries } = &self.timers;
+        if self.may_expire(env) { protocols.first().min(expiries.first()) } else { protocols.first() }
     }
 
     /// Panics if a replica would be woken too late. A timer that is already due fires at once, so it is never
     /// late.
     pub(crate) fn check_timers(&self, env: &Env) {
         let now = env.now();
-        for (timer, replica) in self.timers.iter().zip(&self.replicas) {
-            let Some(replica) = replica.active().filter(|active| !self.shared.dirty.contains(&active.group))
-            else {
-                continue;
-            };
+        for replica in self.replicas().filter(|replica| !self.shared.dirty.contains(&replica.group)) {
+            let Timers { protocols, expiries } = &self.timers;
+            let timer =
+                ReplicaTimer { protocols: protocols.of(replica.group), expiry: expiries.of(replica.group) };
             let actual = ReplicaTimer::of(replica, env);
             let in_time =
                 timer.protocols <= actual.protocols.max(now) && timer.expiry <= actual.expiry.max(now);
@@ -104,7 +111,7 @@ impl MultiRaft {
 
 impl ReplicaTimer {
     /// No deadline.
-    pub(crate) const NONE: Self = Self { protocols: Time::MAX, expiry: Time::MAX };
+    const NONE: Self = Self { protocols: Time::MAX, expiry: Time::MAX };
 
     fn of(replica: &Replica, env: &Env) -> Self {
         let deadlines = [replica.raft.deadline(), replica.txns.participant.deadline()];
@@ -113,5 +120,31 @@ impl ReplicaTimer {
             protocols: protocols.unwrap_or(Time::MAX),
             expiry: replica.next_expiry(env).unwrap_or(Time::MAX),
         }
+    }
+}
+
+impl Deadlines {
+    /// `Time::MAX` is no deadline.
+    fn set(&mut self, index: usize, at: Time) {
+        if self.by_group.len() <= index {
+            self.by_group.resize(index + 1, Time::MAX);
+        }
+        let (before, group) = (std::mem::replace(&mut self.by_group[index], at), GroupId(index as u32));
+        if before != at {
+            self.in_order.remove(&(before, group));
+            self.in_order.extend((at != Time::MAX).then_some((at, group)));
+        }
+    }
+
+    fn of(&self, group: GroupId) -> Time {
+        self.by_group.get(group.0 as usize).copied().unwrap_or(Time::MAX)
+    }
+
+    fn first(&self) -> Time {
+        self.in_order.first().map_or(Time::MAX, |(at, _)| *at)
+    }
+
+    fn due(&self, now: Time) -> impl Iterator<Item = GroupId> {
+        self.in_order.iter().take_while(move |(at, _)| *at <= now).map(|(_, group)| *group)
     }
 }

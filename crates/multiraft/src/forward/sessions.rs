@@ -33,6 +33,7 @@ impl MultiRaft {
             self.shared.noloop_writers.insert((group, forwarder.next_sequence()), client);
         }
         forwarder.push(waiter, request, since);
+        self.busy_forwarders.insert(group);
         self.dirty_forwarders.insert(group);
     }
 

@@ -9,6 +9,7 @@ use catalog::Catalog;
 use catalog::settings::{durability, encodings, failover};
 use catalog::view::{CatalogView, databases_of, quorums_of};
 use env::Env;
+use std::sync::Arc;
 
 /// The differences between two catalog views that other layers act on.
 #[derive(Debug)]
@@ -67,7 +68,12 @@ impl MultiRaft {
         let timing = catalog.timing();
         let slots = catalog.slots().clone();
         let databases = databases_of(catalog, env.me());
-        let quorums = quorums_of(catalog);
+        let (local_group, split) = (catalog.local_group(), catalog.open_split());
+        // Most changes, such as the reports of jobs, leave the groups alone.
+        let (placement, quorums) = match self.view.known && *self.view.placement == *catalog.placement() {
+            true => (Arc::clone(&self.view.placement), self.view.quorums.clone()),
+            false => (Arc::new(catalog.placement().clone()), quorums_of(catalog)),
+        };
         let closing = catalog.databases().values().any(|record| record.closing().is_some());
         let event_classes = catalog.events();
         let encodings = encodings::from_catalog(catalog);
@@ -86,10 +92,11 @@ impl MultiRaft {
         if swapped {
             self.shared.break_stream("databases were swapped, created or dropped");
         }
-        let shards: Vec<GroupId> = slots.groups().into_iter().collect();
+        let shards: Vec<GroupId> = placement.keys().copied().filter(|group| !group.is_meta()).collect();
         let last = shards.last().copied().unwrap_or_default();
         self.ensure_group(env, last);
-        let new_shards = shards.iter().copied().filter(|group| !self.view.shards.contains(group)).collect();
+        let new_shards =
+            shards.iter().copied().filter(|group| self.view.shards.binary_search(group).is_err()).collect();
         self.shared.event_classes = event_classes;
         self.shared.encodings = encodings;
         self.shared.memory.limits = memory;
@@ -105,13 +112,15 @@ impl MultiRaft {
 
         let (addresses, departed) =
             (std::mem::take(&mut self.view.addresses), std::mem::take(&mut self.view.departed));
-        let local_group = GroupId(last.0 + 1);
+
         self.view = CatalogView {
             as_of,
             known: true,
             slots,
             shards,
             quorums,
+            placement,
+            split,
             local_group,
             gossip_members: Vec::new(),
             databases,

@@ -99,7 +99,11 @@ impl MultiRaft {
         let unwanted = self.is_unwanted(group, id);
         let index = group.0 as usize;
         let Some(replica) = self.replicas.get_mut(index).and_then(ReplicaState::active_mut) else { return };
-        if !unwanted || replica.id() != id || replica.raft.is_leader() {
+        if !unwanted
+            || replica.id() != id
+            || replica.raft.is_leader()
+            || self.shared.children.depend_on(group)
+        {
             return;
         }
         replica.shut_down(&mut self.shared.context(io));

@@ -2,8 +2,9 @@
 //! databases that aren't consistent, that is, available and local ones. They are as durable as everything
 //! else on this node and need no peer: whatever the group has applied is on disk.
 //!
-//! On every node the group has the number after the last shard. Nothing of it may ever be sent to another
-//! node's group of that number. Its replicas use generations that the catalog never grants.
+//! On every node the group has the number after the initial shards; those of splits follow it. Nothing of it
+//! may ever be sent to another node's group of that number. Its replicas use generations that the catalog
+//! never grants.
 
 use super::{MultiRaft, ReplicaState};
 use crate::bootstrap::NewGroup;

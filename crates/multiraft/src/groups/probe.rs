@@ -55,6 +55,7 @@ impl MultiRaft {
     /// Checks the invariants of all replicas.
     pub fn check(&self, env: &Env) {
         self.check_timers(env);
+        self.check_children();
         for replica in self.replicas() {
             replica.raft.check();
             replica.check();

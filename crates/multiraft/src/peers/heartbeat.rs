@@ -27,7 +27,7 @@ impl MultiRaft {
     }
 
     /// Asks for a tick with a heartbeat at once, because the peers must learn something.
-    pub(crate) fn request_heartbeat(&mut self, env: &Env) {
+    pub fn request_heartbeat(&mut self, env: &Env) {
         (self.wants_tick, self.next_heartbeat) = (true, env.now());
     }
 

@@ -48,6 +48,7 @@ impl Replica {
                 self.pause = Pause::Blocking;
             }
             if self.pause != Pause::Off
+                || self.split_awaits_disk(&entry)
                 || !self.machine.prepare_apply(&entry)
                 || self.start_long_write(cx, &entry)
             {
@@ -78,6 +79,7 @@ impl Replica {
                 Payload::Command(batch) => self.apply_batch(cx, entry.index, batch, &waiters, reads),
             }
             self.finish_step_back(cx.env);
+            self.detach_half(cx, &entry);
             if let Some(request) = self.machine.take_digest_request() {
                 self.start_digests(cx, request);
             }

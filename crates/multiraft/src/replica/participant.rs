@@ -141,7 +141,8 @@ impl Replica {
             return;
         }
         if let RequestBody::Prepare(prepare) = &mut request.body {
-            if cx.env.disk().is_full() || self.refuses_prepares(cx.env.now()) {
+            let now = cx.env.now();
+            if cx.env.disk().is_full() || self.refuses_prepares(now) || self.is_quiet_for_split(now) {
                 base::mark!("a_full_disk_prepares_nothing");
                 let rejection = twophase::Rejection::Busy;
                 let reply =
@@ -286,7 +287,8 @@ impl Replica {
     }
 
     pub(super) fn handle_barrier_passed(&mut self, cx: &mut Context, token: u64) {
-        let open = cx.env.now() >= self.txns.embargo_until && self.is_serving();
+        let now = cx.env.now();
+        let open = now >= self.txns.embargo_until && self.is_serving() && !self.is_quiet_for_split(now);
         let lease_until = self.raft.lease_until().filter(|_| open);
         self.step_participant(cx, Input::BarrierPassed { token, lease_until });
     }
@@ -312,11 +314,19 @@ impl Replica {
     /// it.
     pub(crate) fn can_commit_alone(&self, op: &[u8]) -> bool {
         let is_free = || {
-            decode_op(&mut &op[..]).is_ok_and(|op| !self.blocks_write(&op) && !self.machine.is_fenced(&op))
+            decode_op(&mut &op[..]).is_ok_and(|op| {
+                !self.blocks_write(&op) && !self.machine.is_fenced(&op) && !self.machine.is_moved(&op)
+            })
         };
         self.is_serving()
             && self.raft.commits_alone(self.batch.len() + op.len() + ENTRY_OVERHEAD_BYTES)
-            && (self.txns.lock_free && self.machine.fences().is_empty() || is_free())
+            && !self.is_split_proposed()
+            && (self.accepts_any_key() || is_free())
+    }
+
+    /// Whether no lock, fence or split can make it reject an operation.
+    pub(super) fn accepts_any_key(&self) -> bool {
+        self.txns.lock_free && self.machine.fences().is_empty() && self.machine.ownership().is_none()
     }
 
     /// Proposes an operation for which `can_commit_alone` holds, and puts it in the node's next WAL write

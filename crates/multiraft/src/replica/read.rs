@@ -53,6 +53,7 @@ impl Replica {
         // first entry. So under the lease, the applied state is the newest that any client has seen, even if
         // more is already committed.
         self.raft.lease_read(cx.env.now()).ok()?;
+        self.requests += 1;
         cx.env.counters_mut().lease_reads += 1;
         self.shard_time(cx)
     }
@@ -92,6 +93,7 @@ impl Replica {
         {
             return cx.complete(self.group, waiter, Outcome::Done(Bytes::from_static(reply)));
         }
+        self.requests += 1;
         self.submit_read(cx, Read { waiter, query, deferrals_left: DEFERRALS_MAX }, ordered);
     }
 
@@ -250,6 +252,10 @@ pub(super) fn execute_read(
     if !machine.fences().is_empty() && decode_op(&mut &read.query[..]).is_ok_and(|op| machine.is_fenced(&op))
     {
         return cx.complete(group, read.waiter, Outcome::Rejected(RequestError::DatabaseGone));
+    }
+    if machine.ownership().is_some() && decode_op(&mut &read.query[..]).is_ok_and(|op| machine.is_moved(&op))
+    {
+        return cx.complete(group, read.waiter, Outcome::Rejected(RequestError::Moved));
     }
     if cx.env.tracer().is_on() {
         cx.env.trace_for(&read.waiter, group, Kind::Read, 0);

@@ -19,9 +19,9 @@ impl Replica {
         {
             return false;
         }
-        if !self.txns.lock_free || !self.machine.fences().is_empty() {
+        if !self.accepts_any_key() {
             let op = Op::Transaction(part.clone());
-            if self.blocks_write(&op) || self.machine.is_fenced(&op) {
+            if self.blocks_write(&op) || self.machine.is_fenced(&op) || self.machine.is_moved(&op) {
                 return false;
             }
         }

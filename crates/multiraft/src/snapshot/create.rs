@@ -64,6 +64,7 @@ impl Replica {
         let wanted = self.snapshots.is_corrupt
             || (has_advanced && self.snapshots.is_requested && cx.env.now() >= self.snapshots.pinned_until)
             || (has_advanced && !busy && !is_uploading && (long || (pinned && self.log_bytes > 0)));
+
         let due = wanted && cx.env.now() >= cx.shared.snapshot_retry_at && self.can_begin_snapshot();
         if due {
             self.discard_partial(cx.env);
@@ -75,7 +76,11 @@ impl Replica {
 
     /// Whether a snapshot of the current state could begin now.
     pub fn can_begin_snapshot(&self) -> bool {
+        let is_log_needed = self.split.is_log_needed;
+        #[cfg(feature = "bugs")]
+        let is_log_needed = is_log_needed && !self.machine.bugs().parent_compacts_early;
         self.snapshots.writer.is_none()
+            && !is_log_needed
             && !self.has_diskless_snapshot()
             && self.snapshots.install.is_none()
             && self.snapshots.postponed_install.is_none()

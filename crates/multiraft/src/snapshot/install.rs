@@ -82,6 +82,12 @@ impl Replica {
         membership: Membership,
         manifest: Bytes,
     ) {
+        // A new shard's leader has nothing to offer yet, or a new shard still needs this replica's log.
+        if manifest.is_empty() || cx.shared.children.depend_on(self.group) {
+            base::mark!("install_waits_for_a_child");
+            self.snapshots.postponed_install = Some(index);
+            return;
+        }
         let record = SnapshotRecord::from_bytes(manifest).ok();
         let record =
             record.filter(|record| record.index == index && record.term == term && !record.chunks.is_empty());
@@ -236,6 +242,39 @@ impl Replica {
         }
     }
 
+    /// Whether a snapshot is being fetched or loaded.
+    pub(crate) fn is_installing(&self) -> bool {
+        self.snapshots.install.is_some()
+    }
+
+    /// Whether it is blank, and no snapshot is about to change that.
+    pub(crate) fn can_inherit(&self) -> bool {
+        let is_fetching =
+            |install: &SnapshotInstall| matches!(install.stage, Stage::Finding { .. } | Stage::Fetching);
+        self.raft.last_index() == Index::ZERO && self.snapshots.install.as_ref().is_none_or(is_fetching)
+    }
+
+    /// Gives a blank replica the half of a split shard, in place of any snapshot that it fetches.
+    pub(crate) fn inherit(&mut self, cx: &mut Context, record: SnapshotRecord, machine: StateMachine) {
+        if let Some(install) = self.snapshots.install.take() {
+            cx.env
+                .append_to_wal(DiskOp::SnapshotAbandon { group: self.group, snapshot: install.record.id() });
+        }
+        self.snapshots.postponed_install = None;
+        self.machine = machine;
+        #[cfg(feature = "bugs")]
+        self.machine.set_bugs(cx.env.config().bugs);
+        cx.env.append_to_wal(DiskOp::SnapshotDone {
+            group: self.group,
+            snapshot: record.clone(),
+            reset_log: true,
+        });
+        self.raft.inherit(cx.env.now(), (record.index, record.term), record.membership.clone());
+        self.applied_term = record.term;
+        self.set_snapshot(record, true);
+        cx.shared.dirty.push(self.group);
+    }
+
     /// Whether an installed snapshot is being loaded.
     pub fn is_loading(&self) -> bool {
         self.snapshots.install.as_ref().is_some_and(|install| matches!(install.stage, Stage::Loading(_)))
@@ -329,6 +368,7 @@ impl Replica {
         let index = install.record.index;
         self.applied_term = install.record.term;
         self.log_bytes = 0;
+        self.split.is_log_needed = false;
         let is_clean = self.machine.is_fully_committed();
         self.set_snapshot(install.record, is_clean);
         cx.env.counters_mut().snapshots_installed += 1;

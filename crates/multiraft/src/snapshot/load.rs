@@ -195,7 +195,10 @@ impl MultiRaft {
         let Some(state) = self.replicas.get_mut(group.0 as usize) else { return };
         let (id, load) = match state {
             ReplicaState::Absent => return,
-            ReplicaState::Loading(loading) => (loading.id, &mut loading.load),
+            ReplicaState::Loading(loading) => match &mut loading.source {
+                crate::startup::Source::Snapshot(load) => (loading.id, &mut **load),
+                crate::startup::Source::Parent(_) => return,
+            },
             ReplicaState::Active(replica) => match (replica.id(), replica.loader_mut()) {
                 (id, Some(load)) => (id, load),
                 (_, None) => return,

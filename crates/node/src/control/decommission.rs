@@ -27,9 +27,11 @@ impl Node {
             }
             return;
         }
-        let mut shards = self.raft.replica_states().iter().skip(1).take(self.raft.view().shards.len());
+        let groups = (0..).map(base::GroupId).zip(self.raft.replica_states());
+        let mut shards =
+            groups.filter(|(group, _)| !group.is_meta() && *group != self.raft.view().local_group);
         let is_done = self.raft.view().removed
-            && shards.all(|replica| matches!(replica, ReplicaState::Absent))
+            && shards.all(|(_, replica)| matches!(replica, ReplicaState::Absent))
             && self.available.is_handoff_complete(&self.env, &self.raft);
         // Any member that needs this node's replicas keeps a link to it and sends on it. Other removed nodes
         // don't count, or they would keep each other alive.

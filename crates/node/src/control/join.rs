@@ -88,6 +88,7 @@ impl Node {
             | CatalogOutcome::Replaced { .. }
             | CatalogOutcome::Deleted(_)
             | CatalogOutcome::JobStopping(_)
+            | CatalogOutcome::Splitting(_)
             | CatalogOutcome::Database { .. } => return,
         };
         self.env.emit(Effect::JoinReply { ticket, reply });

@@ -85,6 +85,7 @@ mod shard_time;
 mod slot_scans;
 mod snapshots;
 /// Blocking reads of streams.
+mod splits;
 mod streams;
 /// Client-side caching.
 mod tracking;

@@ -21,10 +21,7 @@ use resp::Protocol;
 pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
     match op {
         Op::Command(invocation) => encode_invocation(to, invocation),
-        Op::Catalog(command) => {
-            to.push(2);
-            put_slice(to, command);
-        }
+        Op::Catalog(command) => put_opaque(to, 2, command),
         Op::Expire(keys) => {
             to.push(3);
             put_varint(to, keys.len() as u64);
@@ -58,10 +55,7 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
                 put_varint(to, evicted.revision);
             }
         }
-        Op::Txn(operation) => {
-            to.push(9);
-            put_slice(to, operation);
-        }
+        Op::Txn(operation) => put_opaque(to, 9, operation),
         Op::Fetch(keys) => encode_fetch(to, keys),
         Op::Scan { database, from } => {
             to.push(11);
@@ -73,19 +67,10 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
             put_varint(to, *number);
             to.push(action.code());
         }
-        Op::Crdt(encoded) => {
-            to.push(13);
-            put_slice(to, encoded);
-        }
-        Op::Reject(reply) => {
-            to.push(14);
-            put_slice(to, reply);
-        }
+        Op::Crdt(encoded) => put_opaque(to, 13, encoded),
+        Op::Reject(reply) => put_opaque(to, 14, reply),
         Op::Upload(upload) => upload.encode(to),
-        Op::Jobs(fences) => {
-            to.push(21);
-            put_slice(to, &fences.to_bytes());
-        }
+        Op::Jobs(fences) => put_opaque(to, 21, &fences.to_bytes()),
         Op::Accumulator(job) => {
             to.push(22);
             put_varint(to, job.0);
@@ -100,12 +85,19 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
             put_key_cursor(to, (*database, *from));
         }
         Op::Time(change) => encode_time_change(to, *change),
+        Op::Split(split) => put_opaque(to, 27, &split.to_bytes()),
         Op::Settle(id) => {
             to.push(15);
             encode_request_id(to, *id);
         }
         Op::Evaluate(evaluation) => encode_evaluation(to, evaluation),
     }
+}
+
+/// Appends an operation whose content has an encoding of its own.
+fn put_opaque(to: &mut Vec<u8>, kind: u8, content: &[u8]) {
+    to.push(kind);
+    put_slice(to, content);
 }
 
 fn encode_time_change(to: &mut Vec<u8>, change: TimeChange) {
@@ -177,10 +169,12 @@ fn encode_transaction(to: &mut Vec<u8>, transaction: &Transaction<'_>) {
     }
     let write_set = transaction.write_set.as_ref();
     let parts = transaction.listings.len() + transaction.receipts.len() + transaction.commands.len();
-    put_varint(
-        to,
-        parts as u64 + u64::from(write_set.is_some()) + u64::from(transaction.checkpoint.is_some()),
-    );
+    let singles = [write_set.is_some(), transaction.checkpoint.is_some(), transaction.last_slot.is_some()];
+    put_varint(to, parts as u64 + singles.into_iter().map(u64::from).sum::<u64>());
+    if let Some(slot) = transaction.last_slot {
+        to.push(6);
+        put_varint(to, slot.number().into());
+    }
     if let Some(checkpoint) = transaction.checkpoint {
         to.push(5);
         put_slice(to, checkpoint);
@@ -309,6 +303,7 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
         }
         25 => Ok(Op::Time(TimeChange::Jumped { skipped_ms: varint(rest)? })),
         26 => Ok(Op::Time(TimeChange::StepBack { to: UnixMillis(varint(rest)?) })),
+        27 => Ok(Op::Split(Box::new(super::Split::from_bytes(Bytes::copy_from_slice(slice(rest)?))?))),
         _ => Err(BadBatch("an operation's kind")),
     }
 }
@@ -321,8 +316,11 @@ fn put_key_cursor(to: &mut Vec<u8>, (database, from): keyspace::KeyCursor) {
 
 fn key_cursor(rest: &mut &[u8]) -> Result<keyspace::KeyCursor, BadBatch> {
     let database = DatabaseId(varint(rest)?);
-    let slot = u16::try_from(varint(rest)?).ok().and_then(Slot::new);
-    Ok((database, ScanPosition { slot: slot.ok_or(BadBatch("a slot"))?, hash: varint(rest)? }))
+    Ok((database, ScanPosition { slot: decode_slot(rest)?, hash: varint(rest)? }))
+}
+
+fn decode_slot(rest: &mut &[u8]) -> Result<Slot, BadBatch> {
+    u16::try_from(varint(rest)?).ok().and_then(Slot::new).ok_or(BadBatch("a slot"))
 }
 
 /// The minimum encoded size of a command: kind, flags, id, database, argument count, and a one-letter name.
@@ -350,6 +348,7 @@ fn decode_transaction<'a>(rest: &mut &'a [u8]) -> Result<Transaction<'a>, BadBat
             }
             4 => transaction.receipts.push(Receipt { id: decode_request_id(rest)?, results: slice(rest)? }),
             5 if transaction.checkpoint.is_none() => transaction.checkpoint = Some(slice(rest)?),
+            6 if transaction.last_slot.is_none() => transaction.last_slot = Some(decode_slot(rest)?),
             _ => return Err(BadBatch("a part of a transaction")),
         }
     }

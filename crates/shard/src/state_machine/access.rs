@@ -97,6 +97,12 @@ impl StateMachine {
         self.changes
     }
 
+    /// The last entry since this replica was started that has changed more of the catalog than the progress
+    /// of jobs.
+    pub fn catalog_changed_at(&self) -> Index {
+        self.catalog_changed_at
+    }
+
     /// Labels the state with an index, for a snapshot that no entry led to.
     pub fn set_applied(&mut self, index: Index) {
         self.applied = index;

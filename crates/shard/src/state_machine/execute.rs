@@ -13,6 +13,7 @@ use base::codec::{Decode, Encode, Encoder};
 use base::database::Database;
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
+use catalog::jobs::JobChange;
 use catalog::state::databases::is_available;
 use command::Error;
 use keyspace::Keyspace;
@@ -76,16 +77,7 @@ impl StateMachine {
             (State::Shard(_), Op::Transaction(transaction)) => {
                 self.run_transaction_op(transaction, seed, fork)
             }
-            (State::Catalog(catalog), Op::Catalog(command)) => {
-                let outcome = match CatalogCommand::from_bytes(Bytes::copy_from_slice(command)) {
-                    Ok(command) => catalog.apply(command),
-                    Err(_) => unreachable!("apply has already decoded it"),
-                };
-                let mut to = Encoder::new(&mut self.reply);
-                outcome.encode(&mut to);
-                // The index lets a gateway wait until its own catalog has applied the change.
-                to.u64(self.applied.0);
-            }
+            (State::Catalog(_), Op::Catalog(command)) => self.run_catalog_command(command),
             (State::Shard(_), Op::Settle(id)) => {
                 #[cfg(feature = "bugs")]
                 if self.bugs.settle_ignores_receipts {
@@ -101,6 +93,7 @@ impl StateMachine {
             }
             (State::Shard(_), Op::Digest(request)) => self.digest_request = Some(*request),
             (State::Shard(_), Op::Time(change)) => self.change_time(*change),
+            (State::Shard(_), Op::Split(split)) => self.split(split),
             (_, Op::Upload(upload)) => self.run_upload_op(upload),
             (_, Op::Reject(reply)) => self.reply.extend_from_slice(reply),
             (_, Op::Fetch(_) | Op::Scan { .. } | Op::Evaluate(_) | Op::Accumulator(_)) => {}
@@ -108,6 +101,19 @@ impl StateMachine {
             // An operation for the other kind of group is a no-op on every replica.
             (State::Shard(_), Op::Catalog(_)) | (State::Catalog(_) | State::Blank, _) => {}
         }
+    }
+
+    fn run_catalog_command(&mut self, command: &[u8]) {
+        let State::Catalog(catalog) = &mut self.state else { return };
+        let command = CatalogCommand::from_bytes(Bytes::copy_from_slice(command))
+            .expect("apply has already decoded it");
+        if !matches!(command, CatalogCommand::Job(JobChange::Reports(_))) {
+            self.catalog_changed_at = self.applied;
+        }
+        let mut to = Encoder::new(&mut self.reply);
+        catalog.apply(command).encode(&mut to);
+        // The index lets a gateway wait until its own catalog has applied the change.
+        to.u64(self.applied.0);
     }
 
     /// Executes a single-shard transaction, unless one of its requests was settled as not executed, or its
@@ -196,8 +202,10 @@ pub(super) fn run_transaction(
         let seed = seed.rotate_left(32) ^ seed_of(0, position as u64 + 1);
         if invocation.spec.scope == command::Scope::Cluster && !invocation.spec.is_write() {
             let database = keyspace.database(invocation.database, now);
-            let run = if alone { run_alone } else { run_part };
-            run(invocation, &database, seed, to);
+            match alone {
+                true => run_alone(invocation, &database, seed, to),
+                false => run_part(invocation, &database, seed, None, to),
+            }
         } else {
             let _ = run_command(keyspace, available.as_deref_mut(), invocation, false, now, seed, to);
         }

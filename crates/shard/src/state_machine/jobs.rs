@@ -97,6 +97,26 @@ impl ShardJobs {
         }
     }
 
+    /// Gives the keys from slot `at` on to a new shard. Counts and accumulators stay.
+    pub(super) fn split_off(&mut self, at: base::Slot) -> Self {
+        let cut = ScanPosition { slot: at, hash: 0 };
+        let jobs = self.jobs.iter_mut().map(|(id, job)| {
+            let cursor = job.cursor.map(|cursor| cursor.max(cut));
+            job.cursor.take_if(|cursor| *cursor >= cut);
+            // A page in flight may have listed keys of both halves.
+            job.counts.pages += 1;
+            (*id, ShardJob { is_open: job.is_open, cursor, ..ShardJob::default() })
+        });
+        Self { revision: self.revision, jobs: jobs.collect() }
+    }
+
+    /// An injected bug: all jobs begin again.
+    #[cfg(feature = "bugs")]
+    pub(super) fn restarted(mut self) -> Self {
+        self.jobs.values_mut().for_each(|job| job.cursor = Some(ScanPosition::default()));
+        self
+    }
+
     /// Decodes a transaction's checkpoint, if it has one. `Err` if the transaction must not take effect.
     pub(super) fn admit(&self, encoded: Option<&[u8]>) -> Result<Option<Checkpoint>, ()> {
         let Some(encoded) = encoded else { return Ok(None) };

@@ -53,6 +53,7 @@ impl StateMachine {
             .map_err(|_| BadBatch("an operation of a transaction over several shards"))?;
         if let Operation::Prepare(prepare) = &mut operation {
             self.uploads.resolve_prepare(prepare);
+            self.reject_moved(prepare);
         }
         let State::Shard(keyspace) = &mut self.state else { return Ok(None) };
         let mut data = ShardData {
@@ -98,9 +99,10 @@ impl StateMachine {
         self.txns.undos().any(|undo| keyspace.has_changed_key_set(undo, database))
     }
 
-    /// Whether a part of a read-only transaction touches a fenced database.
+    /// Whether a part of a read-only transaction touches a fenced database, or moved slots.
     pub fn is_part_fenced(&self, query: &[u8]) -> bool {
-        lock_set::decode(query).is_some_and(|(_, transaction)| self.is_fenced(&Op::Transaction(transaction)))
+        let op = lock_set::decode(query).map(|(_, transaction)| Op::Transaction(transaction));
+        op.is_some_and(|op| self.is_fenced(&op) || self.is_moved(&op))
     }
 
     /// Serves a part of a read-only transaction at `now`, like [`StateMachine::read`].

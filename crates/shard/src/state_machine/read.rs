@@ -39,9 +39,10 @@ impl StateMachine {
         if !self.fences.is_empty() && self.is_fenced(&Op::Command(invocation.clone())) {
             return Writer::new(to, invocation.protocol).error(DATABASE_GONE);
         }
+        let after = self.position_after();
         match &mut self.state {
             State::Shard(keyspace) if invocation.spec.scope == command::Scope::Cluster => {
-                run_part(invocation, &keyspace.database(invocation.database, now), seed, to);
+                run_part(invocation, &keyspace.database(invocation.database, now), seed, after, to);
             }
             State::Shard(keyspace) if invocation.spec.group == command::spec::Group::Cluster => {
                 count_slots(&keyspace.database(invocation.database, now), to);
@@ -110,6 +111,9 @@ impl StateMachine {
     /// value is returned as if it had committed. Validating the version catches both. Gives `None` where it
     /// wouldn't, or where `now` may not be the shard's time.
     pub fn peek(&mut self, wanted: FetchKey<'_>, now: UnixMillis) -> Option<FetchedKey> {
+        if self.is_key_moved(wanted.key) {
+            return None;
+        }
         let State::Shard(keyspace) = &mut self.state else { return None };
         let FetchKey { database, key, .. } = wanted;
         // A field expires without a change of the version.

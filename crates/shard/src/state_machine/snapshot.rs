@@ -18,7 +18,9 @@ use keyspace::Keyspace;
 use std::collections::{BTreeMap, VecDeque};
 use twophase::TxnTable;
 
-const SNAPSHOT_VERSION: u8 = 7;
+const SNAPSHOT_VERSION: u8 = 8;
+/// The format version without a range of slots.
+const SNAPSHOT_WITHOUT_SLOTS: u8 = 7;
 
 /// The format version without jumps of the time. A shard writes the oldest version that holds its state.
 const SNAPSHOT_WITHOUT_JUMPS: u8 = 6;
@@ -50,7 +52,8 @@ impl StateMachine {
         #[cfg(feature = "bugs")]
         let has_uploads = has_uploads && !self.bugs.snapshot_omits_uploads;
         let version = match (has_uploads || !self.receipts.is_empty(), self.fences.is_empty()) {
-            _ if !self.jumps.is_empty() => SNAPSHOT_VERSION,
+            _ if self.ownership.is_some() => SNAPSHOT_VERSION,
+            _ if !self.jumps.is_empty() => SNAPSHOT_WITHOUT_SLOTS,
             _ if self.revision_base > 0 => SNAPSHOT_WITHOUT_JUMPS,
             _ if self.jobs.revision() > 0 => SNAPSHOT_WITHOUT_BASE,
             (true, _) => SNAPSHOT_WITHOUT_JOBS,
@@ -99,6 +102,7 @@ impl StateMachine {
                 if version > SNAPSHOT_WITHOUT_JUMPS {
                     self.jumps.encode(&mut to);
                 }
+                self.ownership.iter().for_each(|ownership| ownership.encode(&mut to));
                 keyspace.begin_snapshot();
             }
             State::Blank => unreachable!("a blank replica has applied nothing and takes no snapshot"),
@@ -180,9 +184,12 @@ impl StateMachine {
         }
         let has_jumps = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_JUMPS;
         let jumps = if has_jumps { Jumps::decode(&mut from)? } else { Jumps::default() };
+        let has_slots = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_SLOTS;
+        let ownership = has_slots.then(|| super::split::Ownership::decode(&mut from)).transpose()?;
         Ok(Self {
             applied,
             jumps,
+            ownership,
             revision_base,
             time,
             time_bound,
@@ -244,6 +251,7 @@ impl StateMachine {
         if !self.jumps.is_empty() {
             self.jumps.encode(&mut to);
         }
+        self.ownership.iter().for_each(|ownership| ownership.encode(&mut to));
         let state = match &self.state {
             State::Catalog(catalog) => catalog.digest(),
             State::Shard(keyspace) => keyspace.digest(),

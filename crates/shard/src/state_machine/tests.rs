@@ -280,6 +280,36 @@ mod prepared {
     }
 
     #[test]
+    fn both_halves_of_a_split_have_their_range_in_a_snapshot_of_version_8() {
+        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        let slot = |number| base::Slot::new(number).expect("it is a slot");
+        let slots = routing::SlotRange { first: slot(0), last: slot(16383) };
+        let members = base::Membership::default();
+        let split =
+            Op::Split(Box::new(crate::op::Split { slots, at: slot(258), child: GroupId(3), members }));
+        let expectation =
+            Op::Transaction(Transaction { last_slot: Some(slot(257)), ..Transaction::default() });
+        let mut encoded = Vec::new();
+        [&split, &expectation].iter().for_each(|op| crate::op::encode_op(&mut encoded, op));
+        let golden = "1b 1b 0000 ff3f 0201 03000000 00000000 00000000 00000000 00000000 00 06 00 01 06 8102";
+        assert_eq!(hex(&encoded), golden.replace(' ', ""));
+
+        let mut parent = shard();
+        run(&mut parent, &split);
+        let child = parent.take_half().expect("it has split").machine;
+        run(&mut parent, &split);
+        assert!(parent.take_half().is_none(), "a repeated split is void");
+        let ends = ["0000 0101 0000000000000000 03000000", "0201 ff3f 0200000000000000 00000000"];
+        for (mut machine, end) in [parent, child].into_iter().zip(ends) {
+            machine.begin_snapshot();
+            let header = machine.next_chunk(100).expect("there is a header");
+            assert!(header[0] == 8 && hex(&header).ends_with(&end.replace(' ', "")), "{}", hex(&header));
+            let read = StateMachine::from_header(Bytes::from(header)).expect("it is a header");
+            assert_eq!(read.ownership(), machine.ownership());
+        }
+    }
+
+    #[test]
     fn time_steps_back_no_further_than_it_has_jumped_and_revives_nothing() {
         use crate::op::TimeChange::{Jumped, StepBack};
         let apply_at = |machine: &mut StateMachine, time: u64, op: &Op<'_>| {

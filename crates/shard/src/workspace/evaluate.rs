@@ -77,7 +77,7 @@ impl StateMachine {
         };
         if command.spec.scope == Scope::Cluster {
             let mut answer = now.0.to_le_bytes().to_vec();
-            run_part(command, &keyspace.database(command.database, now), evaluation.seed, &mut answer);
+            run_part(command, &keyspace.database(command.database, now), evaluation.seed, None, &mut answer);
             return answer;
         }
         let layout = Layout {

@@ -27,6 +27,11 @@ const LARGE_PAGE_KEYS: usize = 1000;
 type Listed = (Part, (GroupId, (OwnedInvocation, UnixMillis, u64)));
 
 impl Workspace {
+    /// The slot map by which it routes.
+    pub fn slots(&self) -> &routing::SlotMap {
+        &self.layout.slots
+    }
+
     /// Runs a command that concerns all keys of a database.
     pub(super) fn run_listing(&mut self, invocation: &Invocation<'_>, out: &mut Vec<u8>) -> Result<(), Halt> {
         let Invocation { spec, database, protocol, ref args, .. } = *invocation;
@@ -105,7 +110,10 @@ impl Workspace {
     }
 
     fn list(&self, group: GroupId, command: &Invocation<'_>) -> Result<Listed, Halt> {
-        let transaction = Transaction { commands: vec![command.clone()], ..Transaction::default() };
+        let slots = Some(&self.layout.slots).filter(|slots| slots.has_splits());
+        let last_slot = slots.and_then(|slots| slots.ranges_of(group).next()).map(|range| range.last);
+        let transaction =
+            Transaction { commands: vec![command.clone()], last_slot, ..Transaction::default() };
         // The shard uses its own time, so that the question is the same in every execution.
         let evaluation = Evaluation {
             time: UnixMillis(0),

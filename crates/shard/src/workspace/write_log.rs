@@ -98,6 +98,7 @@ impl SubTransaction {
             listings: listings.collect(),
             receipts: self.receipts.iter().map(|(id, results)| Receipt { id: *id, results }).collect(),
             commands: self.commands.iter().map(OwnedInvocation::invocation).collect(),
+            last_slot: None,
             checkpoint: self.checkpoint.as_deref(),
             write_set: self.write_set(),
         }

@@ -165,7 +165,8 @@ fn table(plan: &Plan) -> Vec<String> {
             rows.push([&name, &slots, "NO REPLICA", "", "", "", ""].map(String::from));
             continue;
         };
-        let damaged = if report.is_damaged() { ", DAMAGED" } else { "" };
+        let stale = report.ancestor.map(|it| format!(", STALE: {it} before the split")).unwrap_or_default();
+        let damaged = stale + if report.is_damaged() { ", DAMAGED" } else { "" };
         let from = format!("node {} ({}){damaged}", report.node, printable(&report.dir));
         let keys = if slots.is_empty() { String::new() } else { grouped(report.keys.values().sum()) };
         let (term, index) = report.last;

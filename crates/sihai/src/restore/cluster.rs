@@ -114,7 +114,8 @@ impl Cluster {
 
     /// Raises the revisions of all shards, and of the local groups that get keys.
     pub(super) fn raise_revisions(&mut self, floor: u64, destinations: &[Destination]) -> Result<(), String> {
-        let shards = (1..=self.report.shards).map(|shard| (self.gateways.clone(), shard));
+        let shards = self.report.groups.iter().filter(|group| group.group > 0);
+        let shards = shards.map(|shard| (self.gateways.clone(), shard.group));
         let locals = destinations.iter().filter(|it| !it.is_consistent).map(|it| (it.gateways.clone(), 0));
         let floor = floor.to_string();
         for (gateways, shard) in shards.chain(locals).collect::<Vec<_>>() {

@@ -36,11 +36,13 @@ pub enum Style {
     GreyFailures,
     /// All wall clocks jump ahead, or are behind for a while, and leaders fail.
     AllClocks,
+    /// Shards are split, and most splits meet a crash, a pause or a partition at one of their steps.
+    Splits,
 }
 
 impl Style {
     /// All styles, with their names for `--style`.
-    pub const ALL: [(&str, Style); 11] = [
+    pub const ALL: [(&str, Style); 12] = [
         ("mixed", Style::Mixed),
         ("falling-leaders", Style::FallingLeaders),
         ("new-leaders", Style::NewLeaders),
@@ -52,6 +54,7 @@ impl Style {
         ("wrong-clocks", Style::WrongClocks),
         ("grey-failures", Style::GreyFailures),
         ("all-clocks", Style::AllClocks),
+        ("splits", Style::Splits),
     ];
 
     /// A random style, most often `Mixed`.
@@ -59,6 +62,7 @@ impl Style {
         match rng.below(10) {
             0..4 => Style::Mixed,
             4..6 => Style::GreyFailures,
+            6 => Style::Splits,
             _ => Self::ALL[rng.below(Self::ALL.len() as u64) as usize].1,
         }
     }
@@ -91,6 +95,7 @@ pub fn generate(rng: &mut Rng, style: Style, scope: Scope) -> Vec<PlannedFault> 
         Style::WrongClocks => wrong_clocks(rng, scope),
         Style::GreyFailures => grey_failures(rng, scope),
         Style::AllClocks => all_clocks(rng, scope),
+        Style::Splits => splits(rng, scope),
     };
     // A grey failure must be the only change while it lasts.
     if style != Style::GreyFailures && rng.chance(1, 3) {
@@ -100,14 +105,48 @@ pub fn generate(rng: &mut Rng, style: Style, scope: Scope) -> Vec<PlannedFault> 
     plan
 }
 
-/// A change of the placement. With fewer than three replicas, other faults would destroy data.
+/// A split, or a change of the placement. With fewer than three replicas, other faults would destroy data.
 fn operation(rng: &mut Rng, scope: Scope) -> Fault {
-    let command = match rng.below(4) {
+    let command = match rng.below(7) {
+        4.. => format!("SIHAI SPLIT {}", split_target(rng, scope).0),
         0 => format!("CONFIG SET leader-zone {}", rng.pick(&["a", "b", ""]).unwrap_or(&"")),
         1 => "CONFIG SET replication-factor 3".into(),
         _ => "CONFIG SET replication-factor 5".into(),
     };
     Fault::Operation(rng.below(scope.hosts as u64) as usize, command)
+}
+
+/// An initial shard, or one that an earlier split may have created.
+fn split_target(rng: &mut Rng, scope: Scope) -> GroupId {
+    GroupId(if rng.chance(1, 4) {
+        scope.shards + 2 + rng.below(2) as u32
+    } else {
+        rng.between(1, scope.shards.into()) as u32
+    })
+}
+
+fn splits(rng: &mut Rng, scope: Scope) -> Vec<PlannedFault> {
+    let mut plan = Vec::new();
+    for PlannedFault { at, .. } in every(rng, scope, 2_500, |_| (Fault::BreakLinks(0), 30)) {
+        let (parent, host) = (split_target(rng, scope), rng.below(scope.hosts as u64) as usize);
+        plan.push(PlannedFault {
+            at,
+            duration: MILLI,
+            fault: Fault::Operation(host, format!("SIHAI SPLIT {}", parent.0)),
+        });
+        let fault = match rng.below(8) {
+            0 | 1 => Fault::PowerLossOfReplicas(parent),
+            2 | 3 => Fault::Leader(parent, leader_fault(rng)),
+            4 => Fault::Leader(GroupId::META, leader_fault(rng)),
+            5 => random_fault(rng, scope.hosts, scope.shards).0,
+            _ => continue,
+        };
+        // A split takes a few rounds, whose length depends on the links and the disks.
+        let delay = MILLI << rng.below(8);
+        let duration = rng.between(30, 1_500) * MILLI;
+        plan.push(PlannedFault { at: at + rng.between(delay / 2, delay), duration, fault });
+    }
+    plan
 }
 
 fn mixed(rng: &mut Rng, scope: Scope) -> Vec<PlannedFault> {

@@ -246,3 +246,23 @@ fn comparison_that_misses_a_difference_is_detected() {
 fn step_back_to_clocks_that_are_behind_is_detected() {
     STEP_BACK_WITHOUT_JUMP.assert_detected_as(|violation| violation.checker == "expiry");
 }
+
+#[test]
+fn moved_key_served_after_a_split_is_detected() {
+    MOVED_KEY_SERVED.assert_detected();
+}
+
+#[test]
+fn split_with_a_prepared_transaction_is_detected() {
+    SPLIT_WHILE_PREPARED.assert_detected();
+}
+
+#[test]
+fn log_compacted_right_after_a_split_is_detected() {
+    PARENT_COMPACTED_EARLY.assert_detected();
+}
+
+#[test]
+fn job_restarted_by_a_split_is_detected() {
+    JOB_RESTARTED_BY_SPLIT.assert_detected();
+}

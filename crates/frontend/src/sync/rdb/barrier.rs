@@ -7,11 +7,10 @@
 
 use super::{Export, ExportPart, Stage, database_numbers};
 use crate::frontend::Frontend;
-use base::{DatabaseId, Duration, Time};
+use base::{DatabaseId, Duration, GroupId, Time};
 use shard::errors::RequestError;
 use shard::lock_set;
-use shard::op::Transaction;
-use twophase::{Lock, Locks, Mode, Part, TxId};
+use twophase::{Lock, Locks, Mode, TxId};
 
 /// The delay between two attempts, so that writers make progress.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -63,6 +62,22 @@ impl Frontend<'_> {
             .any(|export| matches!(export.barrier, Barrier::Released(_) | Barrier::Captured))
     }
 
+    /// True if an export needs snapshots that are still being taken.
+    pub(crate) fn is_writing_export(&self) -> bool {
+        let is_writing = |part: &ExportPart| matches!(part.stage, Stage::Writing(_) | Stage::InMemory(_));
+        self.state.exports.active.values().any(|export| export.parts.iter().any(is_writing))
+    }
+
+    /// Adds the shards that splits have created to an export that hasn't begun.
+    pub(super) fn add_new_parts(&mut self, export_id: u64) {
+        let Some(export) = self.state.exports.active.get_mut(&export_id) else { return };
+        if matches!(export.barrier, Barrier::Waiting { .. } | Barrier::Diskless) {
+            // The local group has a part too.
+            let new = self.raft.view().shards.iter().skip(export.parts.len() - 1);
+            export.parts.extend(new.copied().map(ExportPart::pending));
+        }
+    }
+
     /// True if a part's snapshot could begin at once.
     pub(super) fn is_part_ready(&self, part: &ExportPart) -> bool {
         let now = self.env.now();
@@ -101,8 +116,10 @@ impl Frontend<'_> {
         let locks = databases
             .filter(|database| self.raft.view().local_group_of(*database).is_none())
             .map(lock_database);
-        let part = Part { locks: Locks::new(locks), ..lock_set::read_part(Transaction::default()) };
-        let parts = self.raft.view().shards.iter().map(|group| (*group, part.clone())).collect();
+        let (locks, last_slots) = (Locks::new(locks), self.raft.view().slots.last_slots());
+        let part =
+            |group: &GroupId| (*group, lock_set::freeze_part(locks.clone(), last_slots.get(group).copied()));
+        let parts = self.raft.view().shards.iter().map(part).collect();
         let ticket = self.coordinator.freeze(self.env, export_id, client, parts);
         if let Some(export) = self.state.exports.active.get_mut(&export_id) {
             export.barrier = Barrier::Requested { ticket };

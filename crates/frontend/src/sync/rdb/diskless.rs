@@ -52,7 +52,9 @@ impl Frontend<'_> {
     }
 
     fn capture_in_memory(&mut self, export_id: u64) {
-        let is_busy = self.is_exporting();
+        // The view lacks the new shard of an unfinished split.
+        let is_split = |open: catalog::state::splits::OpenSplit| self.raft.replica(open.child).is_some();
+        let is_busy = self.is_exporting() || self.raft.view().split.is_some_and(is_split);
         let Some(export) = self.state.exports.active.get_mut(&export_id).filter(|_| !is_busy) else { return };
         let replica_of = |part: &ExportPart| self.raft.replica(part.group);
         if !export.parts.iter().all(|part| replica_of(part).is_some_and(Replica::is_quiescent)) {

@@ -199,13 +199,13 @@ fn undo_a_flushall() {
 }
 
 #[test]
-fn move_to_more_shards() {
+fn move_to_fewer_shards() {
     let (_exclusive, mut machines) = (exclusive(), Machines::new("runbook-shards"));
     machines.start_three();
     eventually(machines.node("a"), &["MSET", "one", "1", "two", "2"]);
 
-    machines.follow("Move to more shards");
+    machines.follow("Move to fewer shards");
 
     assert_eq!(eventually(machines.node("f"), &["GET", "two"]), bulk("2"));
-    assert_eq!(machines.node("f").status().expect("it serves")["shards"], 32);
+    assert_eq!(machines.node("f").status().expect("it serves")["shards"], 1);
 }

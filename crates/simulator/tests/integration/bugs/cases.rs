@@ -397,6 +397,27 @@ pub const PIPELINE_REORDERED: Case = Case {
 pub const PIPELINE_CONTINUED: Case =
     Case { bug: |settings| settings.config.bugs.pipelines_ignore_failures = true, ..PIPELINE_REORDERED };
 
+pub const MOVED_KEY_SERVED: Case = Case {
+    faults: Random(Style::Splits),
+    bug: |settings| settings.config.bugs.parent_ignores_range = true,
+    workloads: CROSS_SHARD,
+};
+
+pub const SPLIT_WHILE_PREPARED: Case =
+    Case { bug: |settings| settings.config.bugs.split_ignores_prepared = true, ..MOVED_KEY_SERVED };
+
+pub const PARENT_COMPACTED_EARLY: Case = Case {
+    bug: |settings| settings.config.bugs.parent_compacts_early = true,
+    workloads: BASE_ONLY,
+    ..MOVED_KEY_SERVED
+};
+
+pub const JOB_RESTARTED_BY_SPLIT: Case = Case {
+    bug: |settings| settings.config.bugs.child_restarts_jobs = true,
+    workloads: WorkloadSet { keyspace_jobs: true, ..BASE_ONLY },
+    ..MOVED_KEY_SERVED
+};
+
 pub const CURSOR_IN_OWN_ENTRY: Case = Case {
     faults: Random(Style::FallingLeaders),
     bug: |settings| settings.config.bugs.cursor_in_own_entry = true,
@@ -460,6 +481,10 @@ pub const ALL: &[(&str, Case)] = &[
     ("pipeline-reordered", PIPELINE_REORDERED),
     ("pipeline-continued", PIPELINE_CONTINUED),
     ("cursor-in-own-entry", CURSOR_IN_OWN_ENTRY),
+    ("moved-key-served", MOVED_KEY_SERVED),
+    ("split-while-prepared", SPLIT_WHILE_PREPARED),
+    ("parent-compacted-early", PARENT_COMPACTED_EARLY),
+    ("job-restarted-by-split", JOB_RESTARTED_BY_SPLIT),
     ("undecided-key-missed", UNDECIDED_KEY_MISSED),
     ("stop-without-fences", STOP_WITHOUT_FENCES),
     ("barrier-without-pause", BARRIER_WITHOUT_PAUSE),

@@ -162,3 +162,23 @@ fn silence_about_forgotten_transactions_is_detected() {
     let bugs = Bugs { hides_forgotten_transactions: true, ..Bugs::default() };
     assert_detected(bugs, 2, |seed| lagging_long(seed, 4 << 10));
 }
+
+/// Shard 1 is split this long before the power fails.
+fn split_before(mut disaster: Disaster, millis: u64) -> Disaster {
+    let (at, fault) = (disaster.at - millis * SECOND / 1000, Fault::Operation(1, "SIHAI SPLIT 1".into()));
+    disaster.faults.push(PlannedFault { at, duration: 1, fault });
+    disaster.faults.sort_by_key(|planned| planned.at);
+    disaster
+}
+
+#[test]
+fn a_split_is_recovered_at_any_of_its_steps() {
+    let all = run_all(12, |seed| split_before(disaster(seed, 3), seed * seed * 3));
+    assert!(all.iter().any(|one| one.plan.shards.len() == 6));
+}
+
+#[test]
+fn survivors_from_before_and_after_a_split_give_one_slot_map() {
+    let all = run_all(4, |seed| split_before(lagging(seed, 2), 1_000));
+    assert!(all.iter().any(|one| one.plan.shards.len() == 6));
+}

@@ -1,0 +1,131 @@
+//! A gateway's side of a split (`docs/decisions/0046-splits.md`).
+//!
+//! A command that was routed by the old slot map must not reach the shard after the split. So the gateway
+//! holds back the commands on the slots that move, tells the leader once its earlier ones are answered, and
+//! parses them again when it has the new map. Scripts and blocking commands route themselves again.
+//!
+//! Only the absence of errors depends on this. A shard rejects what a gateway sends by an old map.
+
+use crate::frontend::Frontend;
+use base::{Time, slot_of};
+use catalog::state::splits::OpenSplit;
+use command::{Scope, Spec, id};
+use env::api::ClientId;
+use env::request::ConnectionId;
+use std::collections::BTreeSet;
+
+/// The commands that wait for a split.
+#[derive(Debug, Default)]
+pub(crate) struct SplitHold {
+    /// The split, and when the commands go on without it.
+    split: Option<(OpenSplit, Time)>,
+    held: BTreeSet<ClientId>,
+    /// The clients with commands from before the hold, and the sequence number of the last of those.
+    draining: Vec<(ClientId, u64)>,
+}
+
+impl SplitHold {
+    #[inline]
+    pub(crate) fn is_on(&self) -> bool {
+        self.split.is_some()
+    }
+}
+
+impl Frontend<'_> {
+    /// Holds back the commands that a split concerns. Returns false, and holds none, while it would abort an
+    /// export.
+    pub fn hold_for_split(&mut self, split: OpenSplit) -> bool {
+        if self.is_writing_export() {
+            return false;
+        }
+        let has_child = self.raft.view().shards.contains(&split.child);
+        let hold = &mut self.state.split_hold;
+        hold.split =
+            (!has_child).then(|| (split, self.env.now() + self.env.config().request_timeout * 3 / 5));
+        let last_routed = |client: &crate::connection::Client| {
+            let is_blocked = self.state.blocked.is_blocked(client.id);
+            let last = client.last_pending(|spec, group| {
+                is_routed_once(spec)
+                    && group.is_none_or(|group| group == split.parent)
+                    && !(is_blocked && spec.flags.has(command::Flags::BLOCKING))
+            });
+            Some((client.id, last?))
+        };
+        hold.draining = self.connections.iter().filter_map(last_routed).collect();
+        true
+    }
+
+    /// Whether the commands from before the hold are answered.
+    pub fn is_drained_for_split(&mut self) -> bool {
+        let is_pending = |&(id, sequence): &(ClientId, u64)| {
+            let client = self.connections.find(id).and_then(|connection| self.connections.at(connection));
+            client.is_some_and(|client| !client.has_answered(sequence))
+        };
+        self.state.split_hold.draining.retain(is_pending);
+        self.state.split_hold.draining.is_empty()
+    }
+
+    /// Lets the held commands go on.
+    pub fn release_split_hold(&mut self) {
+        for client in std::mem::take(&mut self.state.split_hold).held {
+            self.connections
+                .find(client)
+                .into_iter()
+                .for_each(|connection| self.connections.resume(connection));
+        }
+    }
+
+    /// Routes by the new slot map.
+    pub fn handle_new_shards(&mut self) {
+        self.regroup_blocked();
+        self.tick_split_hold();
+    }
+
+    /// Ends a hold whose split is finished, or takes too long.
+    pub(crate) fn tick_split_hold(&mut self) {
+        let is_over = |(split, until): (OpenSplit, Time)| {
+            self.env.now() >= until || self.raft.view().shards.contains(&split.child)
+        };
+        if self.state.split_hold.split.is_none_or(is_over) {
+            self.release_split_hold();
+        }
+    }
+
+    /// True if a command must wait for the split. It is then parsed again.
+    #[cold]
+    pub(crate) fn must_wait_for_split(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> bool {
+        let (Some((split, _)), Some(client)) = (self.state.split_hold.split, self.connections.at(connection))
+        else {
+            return false;
+        };
+        let is_concerned = match spec.scope {
+            _ if self.raft.local_group_at(client.database).is_some() && spec.id != id::EXEC => false,
+            Scope::Keys | Scope::Script => {
+                spec.keys(args).iter().any(|key| split.slots.contains(slot_of(key)))
+                    || !spec.key_patterns(args).is_empty()
+            }
+            _ => is_routed_once(spec),
+        };
+        if is_concerned {
+            base::mark!("command_held_for_split");
+            self.state.split_hold.held.insert(client.id);
+            self.connections.suspend(connection);
+        }
+        is_concerned
+    }
+}
+
+/// Whether a command's shards are chosen when it is dispatched, and never again.
+fn is_routed_once(spec: &Spec) -> bool {
+    matches!(spec.scope, Scope::Keys | Scope::Cluster)
+        || matches!(
+            spec.id,
+            id::EXEC | id::WATCH | id::MIGRATE | id::CLUSTER_COUNTKEYSINSLOT | id::CLUSTER_GETKEYSINSLOT
+        )
+        || matches!(spec.name, "clusterscan" | "database|create" | "database|drop" | "database|mode")
+}

@@ -1,0 +1,204 @@
+//! Turns the half that a split has detached into a replica of the new shard, the *child*.
+//!
+//! No data is written. The child's log continues after an *inherited* snapshot, which has no chunks: until
+//! its first real one, its state exists on disk only as its parent's snapshot and log. After a restart it
+//! waits for the parent to replay the split.
+//!
+//! Invariants: a parent's replica takes or installs no snapshot, and isn't removed, while a local child
+//! depends on it. It takes none before the catalog has finished the split either: a follower that installed
+//! it would skip the split, perhaps before a majority has the child.
+
+use super::{MultiRaft, ReplicaState};
+use crate::replica::Replica;
+use crate::startup::{LoadingReplica, Source};
+use base::{GroupId, ReplicaId, Time};
+use catalog::state::splits::OpenSplit;
+use env::api::Level;
+use env::{Env, Io};
+use routing::SlotRange;
+use shard::op::Split;
+use shard::state_machine::split::Half;
+use std::collections::BTreeMap;
+use storage::{RecoveredGroup, SnapshotId, SnapshotRecord};
+
+/// Why an inherited replica is damaged.
+pub(crate) const PARENT_LOST: &str = "the shard that it was split from has lost its log on this node";
+
+/// The children that depend on local replicas.
+#[derive(Debug, Default)]
+pub(crate) struct Children {
+    /// The halves that aren't replicas yet.
+    detached: Vec<Detached>,
+    /// The parent of each child that has no snapshot of its own.
+    parents: BTreeMap<GroupId, GroupId>,
+}
+
+/// A half, and the entry that has detached it.
+#[derive(Debug)]
+pub(crate) struct Detached {
+    pub(crate) parent: GroupId,
+    pub(crate) origin: SnapshotId,
+    pub(crate) half: Box<Half>,
+}
+
+impl Children {
+    pub(crate) fn push(&mut self, detached: Detached) {
+        self.detached.push(detached);
+    }
+
+    /// Whether a child depends on the local replica of `parent`.
+    pub(crate) fn depend_on(&self, parent: GroupId) -> bool {
+        self.parents.values().chain(self.detached.iter().map(|half| &half.parent)).any(|it| *it == parent)
+    }
+
+    /// Whether a recovered child has found its parent.
+    pub(crate) fn has_parent(&self, child: GroupId) -> bool {
+        self.parents.contains_key(&child)
+    }
+
+    /// Finds the parents of the inherited replicas. A child proves that its split is committed.
+    pub(crate) fn recover(&mut self, groups: &mut BTreeMap<GroupId, RecoveredGroup>) {
+        let origin_of =
+            |group: &RecoveredGroup| Some(group.snapshot.as_ref().filter(|it| it.is_inherited())?.id());
+        let children: Vec<_> =
+            groups.iter().filter_map(|(id, group)| Some((*id, origin_of(group)?))).collect();
+        for (child, origin) in children {
+            let has_split = |group: &RecoveredGroup| {
+                let entry =
+                    group.entries.iter().find(|it| (it.index, it.term) == (origin.index, origin.term));
+                entry.and_then(Split::of_entry).is_some_and(|split| split.child == child)
+            };
+            if let Some((parent, group)) = groups.iter_mut().find(|(_, group)| has_split(group)) {
+                group.hard_state.commit = group.hard_state.commit.max(origin.index);
+                self.parents.insert(child, *parent);
+            }
+        }
+    }
+}
+
+impl MultiRaft {
+    /// Has the local leader of the open split's parent propose it. Returns false while it must wait for
+    /// locks; it then admits no new transactions before `until`.
+    pub fn try_split(&mut self, io: &mut Io, open: OpenSplit, until: Time) -> bool {
+        let slots: Option<SlotRange> = self.view.slots.ranges_of(open.parent).next();
+        let parent = self.replicas[open.parent.0 as usize].active_mut();
+        parent
+            .zip(slots)
+            .is_some_and(|(it, slots)| it.try_split(&mut self.shared.context(io), open, slots, until))
+    }
+
+    /// Gives the detached halves to their replicas, or frees them.
+    #[inline]
+    pub(crate) fn adopt_halves(&mut self, io: &mut Io) {
+        if !self.shared.children.detached.is_empty() {
+            std::mem::take(&mut self.shared.children.detached)
+                .into_iter()
+                .for_each(|half| self.adopt(io, half));
+        }
+    }
+
+    fn adopt(&mut self, io: &mut Io, Detached { parent, origin, half }: Detached) {
+        let Half { split: Split { child, members, at, .. }, machine } = *half;
+        self.ensure_group(io.env, child);
+        let state = &mut self.replicas[child.0 as usize];
+        if matches!(state, ReplicaState::Loading(loading) if matches!(loading.source, Source::Parent(_))) {
+            base::mark!("child_recovered_by_replay");
+            return self.finish_loading(io.env, child, machine);
+        }
+        // A parent that is being replaced by a snapshot is about to lose its log.
+        let source = self.replica(parent).filter(|replica| !replica.is_installing());
+        let is_leader = source.is_some_and(|replica| replica.raft.is_leader());
+        let id = members.on_node(io.env.me()).filter(|_| source.is_some());
+        if !id.is_some_and(|id| self.ensure_blank(io, child, id)) {
+            base::mark!("half_dropped");
+            self.replica_mut(parent)
+                .into_iter()
+                .zip([machine])
+                .for_each(|(it, half)| it.machine.discard(half));
+            if self.replica(child).is_none_or(|replica| replica.machine.keyspace().is_none()) {
+                self.report_replica_gone();
+            }
+            return;
+        }
+        let Some(replica) = self.replicas[child.0 as usize].active_mut() else { return };
+        let record = SnapshotRecord {
+            index: origin.index,
+            term: origin.term,
+            membership: members,
+            chunks: Vec::new(),
+        };
+        replica.inherit(&mut self.shared.context(io), record, machine);
+        self.shared.children.parents.insert(child, parent);
+        if is_leader {
+            io.env.log(Level::Info, format!("{parent} was split: {child} has its slots from {at} on"));
+            replica.raft.campaign(io.env.now());
+        }
+    }
+
+    /// Whether replica `id` exists and has no state. Creates it, unless it has existed before. The child's
+    /// leader may have addressed it earlier, and then it keeps its term and vote.
+    fn ensure_blank(&mut self, io: &mut Io, child: GroupId, id: ReplicaId) -> bool {
+        let is_new = self.generations.get(&child).is_none_or(|last| id.generation > *last);
+        let is_loading = matches!(self.replicas[child.0 as usize], ReplicaState::Loading(_));
+        if is_new && !is_loading && !self.quarantined.contains(&child) {
+            self.create_replica(io, child, id);
+            self.shorten_embargo(io.env, child);
+        }
+        self.replica(child).is_some_and(|replica| replica.id() == id && replica.can_inherit())
+    }
+
+    /// Lets a replica that has just been created vote at once. It can have promised a lease only before this
+    /// process started, in a write that was lost.
+    pub(crate) fn shorten_embargo(&mut self, env: &Env, group: GroupId) {
+        let until = self.started_at + env.config().election_timeout;
+        self.replica_mut(group).into_iter().for_each(|replica| replica.raft.set_vote_embargo(until));
+    }
+
+    /// Releases the parents that are needed no longer, and gives up the children whose parent is lost.
+    pub(crate) fn tick_children(&mut self, io: &mut Io) {
+        for (child, parent) in self.shared.children.parents.clone() {
+            let is_orphan = matches!(self.replicas[parent.0 as usize], ReplicaState::Absent);
+            match &self.replicas[child.0 as usize] {
+                ReplicaState::Loading(loading) if is_orphan => {
+                    let LoadingReplica { id, .. } = **loading;
+                    self.replace_damaged_replica(io, child, id, PARENT_LOST);
+                }
+                ReplicaState::Loading(_) => continue,
+                ReplicaState::Active(replica) if replica.is_inherited() => continue,
+                ReplicaState::Active(_) | ReplicaState::Absent => {}
+            }
+            self.shared.children.parents.remove(&child);
+        }
+        let is_released = |replica: &&Replica| {
+            replica.split.is_log_needed
+                && !self.shared.children.depend_on(replica.group)
+                && !self.has_unfinished_split(replica)
+        };
+        for parent in self.replicas().filter(is_released).map(Replica::group).collect::<Vec<_>>() {
+            self.replica_mut(parent).into_iter().for_each(|replica| replica.split.is_log_needed = false);
+        }
+    }
+
+    /// Panics if a restart would leave a child without its state.
+    pub(super) fn check_children(&self) {
+        for (child, parent) in &self.shared.children.parents {
+            if let Some((child, parent)) =
+                self.replica(*child).filter(|it| it.is_inherited()).zip(self.replica(*parent))
+            {
+                let has_log = parent.snapshot().index < child.snapshot().index && !parent.is_installing();
+                base::invariant!(
+                    "a child without a snapshot has its parent's log",
+                    has_log,
+                    "{}",
+                    child.group
+                );
+            }
+        }
+    }
+
+    /// Whether a replica has proposed or applied a split that the catalog hasn't finished.
+    pub(crate) fn has_unfinished_split(&self, replica: &Replica) -> bool {
+        let is_unknown = |child| self.catalog().is_none_or(|catalog| catalog.placement_of(child).is_none());
+        replica.is_split_proposed() || replica.last_child().is_some_and(is_unknown)
+    }
+}

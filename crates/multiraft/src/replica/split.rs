@@ -1,0 +1,127 @@
+//! A replica's side of a split: the leader proposes it, and every replica applies it
+//! (`docs/decisions/0046-splits.md`). `groups::children` turns the detached half into a replica.
+
+use super::Replica;
+use crate::groups::children::Detached;
+use crate::shared::Context;
+use base::{Entry, GroupId, Index, Time};
+use catalog::state::splits::OpenSplit;
+use env::Env;
+use env::events::NodeEvent;
+use env::request::Waiter;
+use routing::SlotRange;
+use shard::op::{Op, Split};
+
+/// A replica's state for splits.
+#[derive(Debug, Default)]
+pub(crate) struct SplitState {
+    /// Until then, the leader prepares no transaction and opens no read window.
+    quiet_until: Time,
+    /// The entry with the split that this leader has proposed.
+    proposed: Index,
+    /// The next entry to apply is a split that isn't on the local disk yet.
+    awaits_disk: bool,
+    /// This replica has applied a split, and the new shard may still depend on the log before it.
+    pub(crate) is_log_needed: bool,
+}
+
+impl SplitState {
+    pub(super) fn lose_leadership(&mut self) {
+        (self.quiet_until, self.proposed) = (Time::ZERO, Index::ZERO);
+    }
+}
+
+impl Replica {
+    /// Whether this replica leads, and nothing under way would be disturbed by a split.
+    pub fn can_split(&self, env: &Env) -> bool {
+        self.is_serving()
+            && self.raft.accepts(0)
+            && !self.raft.is_changing_members()
+            && !(self.is_applying() || self.is_split_proposed() || self.split.is_log_needed)
+            && !(self.is_inherited() || self.has_snapshot_lease(env.now()) || env.disk().lacks_space())
+    }
+
+    /// Whether its state exists on this node's disk only as its parent's snapshot and log.
+    pub fn is_inherited(&self) -> bool {
+        self.snapshot().is_inherited()
+    }
+
+    /// The shard that it has split off last.
+    pub(crate) fn last_child(&self) -> Option<GroupId> {
+        self.machine.ownership()?.last_child
+    }
+
+    /// Whether a split that this leader has proposed isn't applied yet.
+    #[inline]
+    pub fn is_split_proposed(&self) -> bool {
+        self.machine.applied() < self.split.proposed
+    }
+
+    /// Whether a split keeps transactions and read windows from beginning.
+    #[inline]
+    pub(super) fn is_quiet_for_split(&self, now: Time) -> bool {
+        now < self.split.quiet_until || self.is_split_proposed()
+    }
+
+    /// Proposes the split if no transaction or cross-shard read holds a lock, and returns whether it did.
+    /// Otherwise admits no new ones before `until`.
+    pub(crate) fn try_split(
+        &mut self,
+        cx: &mut Context,
+        open: OpenSplit,
+        slots: SlotRange,
+        until: Time,
+    ) -> bool {
+        let is_locked =
+            !self.txns.participant.holds_no_locks() || self.machine.txns().all_prepared().next().is_some();
+        #[cfg(feature = "bugs")]
+        let is_locked = is_locked && !self.machine.bugs().split_ignores_prepared;
+        if is_locked {
+            self.split.quiet_until = until;
+            return false;
+        }
+        self.propose(cx);
+        let (last, members) = (self.raft.last_index(), self.raft.membership().clone());
+        let split = Split { slots, at: open.slots.first, child: open.child, members };
+        self.write(cx, Waiter::None, &Op::Split(Box::new(split)));
+        self.propose(cx);
+        if self.raft.last_index() > last {
+            (self.split.proposed, self.split.quiet_until) = (self.raft.last_index(), Time::ZERO);
+        }
+        self.is_split_proposed()
+    }
+
+    /// Whether `entry` is a split that must reach the local disk before it is applied. Otherwise a torn write
+    /// could keep the new replica, and lose the entry from which it gets its state.
+    #[inline]
+    pub(super) fn split_awaits_disk(&mut self, entry: &Entry) -> bool {
+        self.split.awaits_disk = entry.index > self.raft.durable_index() && Split::of_entry(entry).is_some();
+        self.split.awaits_disk
+    }
+
+    /// Applies a split that has waited for the disk, if it is there now.
+    #[inline]
+    pub(super) fn resume_split(&mut self, cx: &mut Context) {
+        let is_durable = |entry: &Entry| entry.index <= self.raft.durable_index();
+        if self.split.awaits_disk && self.unapplied.front().is_none_or(is_durable) {
+            self.split.awaits_disk = false;
+            self.resume_apply(cx);
+        }
+    }
+
+    /// Hands over the half that the last entry has detached, if it has.
+    #[inline]
+    pub(super) fn detach_half(&mut self, cx: &mut Context, entry: &Entry) {
+        let Some(half) = self.machine.take_half() else { return };
+        base::mark!("shard_split");
+        self.split.is_log_needed = true;
+        self.request_snapshot();
+        if self.raft.is_leader() {
+            cx.env.record_event(NodeEvent::Split(self.group));
+            // The followers must have their halves when the new shard's first entry arrives.
+            cx.env.peers().keys().for_each(|node| self.raft.announce_commit(*node));
+        }
+        let origin = storage::SnapshotId { index: entry.index, term: entry.term };
+        cx.shared.children.push(Detached { parent: self.group, origin, half });
+    }
+}

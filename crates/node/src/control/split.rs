@@ -1,0 +1,173 @@
+//! Drives the catalog's open split (`docs/decisions/0046-splits.md`).
+//!
+//! The parent's leader has all gateways hold and drain the commands on the slots that move, waits until no
+//! transaction is prepared, and proposes the split. An attempt that takes too long is given up, so that it
+//! delays clients only briefly. The child's first leader tells the catalog, which ends the holds.
+
+use crate::node::Node;
+use base::{Duration, NodeId, Time};
+use catalog::command::CatalogCommand;
+use catalog::state::splits::OpenSplit;
+use env::Io;
+use env::wire::PeerMessage;
+use env::wire::split::{SplitMessage, SplitStep};
+use std::collections::BTreeSet;
+
+/// The time that the first attempt may take. It doubles with every failure.
+const ATTEMPT_TIME: Duration = Duration::from_millis(100);
+
+/// After this many failures, the gateways that haven't drained are left to get errors.
+const FAILURES_MAX: u32 = 4;
+
+/// The pause after an attempt, in multiples of its time.
+const BACKOFF_FACTOR: u32 = 4;
+
+/// The interval at which the child's leader repeats its report to the catalog.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// This node's part in splits.
+#[derive(Debug, Default)]
+pub(crate) struct Splitter {
+    /// The split that the next four fields are about.
+    open: Option<OpenSplit>,
+    attempt: Option<Attempt>,
+    failures: u32,
+    next_attempt: Time,
+    next_report: Time,
+    /// The attempt for which this gateway holds commands.
+    held_for: Option<u64>,
+    /// The leader that is told when this gateway has drained.
+    drains_for: Option<NodeId>,
+}
+
+#[derive(Debug)]
+struct Attempt {
+    id: u64,
+    until: Time,
+    /// The gateways that haven't drained.
+    awaited: BTreeSet<NodeId>,
+    is_proposed: bool,
+}
+
+impl Node {
+    /// Takes the next steps of the open split, as a gateway and as a leader.
+    #[inline]
+    pub(crate) fn advance_split(&mut self) {
+        if self.raft.view().split.is_some() || self.splitter.drains_for.is_some() {
+            self.report_drained();
+            self.lead_split();
+        }
+    }
+
+    /// Handles a step of an attempt, which may be this node's own.
+    pub(crate) fn handle_split_message(
+        &mut self,
+        from: NodeId,
+        SplitMessage { attempt, step }: SplitMessage,
+    ) {
+        let own = self.splitter.attempt.as_mut().filter(|own| own.id == attempt && !own.is_proposed);
+        match (step, own) {
+            (SplitStep::Drained, Some(own)) => _ = own.awaited.remove(&from),
+            (SplitStep::Busy, Some(_)) => self.end_attempt(),
+            (SplitStep::Drained | SplitStep::Busy, None) => {}
+            (SplitStep::Hold(split), _) => match self.frontend().hold_for_split(split) {
+                true => (self.splitter.held_for, self.splitter.drains_for) = (Some(attempt), Some(from)),
+                false => self.send_split_step(from, attempt, SplitStep::Busy),
+            },
+            (SplitStep::Release, _) if self.splitter.held_for == Some(attempt) => {
+                (self.splitter.held_for, self.splitter.drains_for) = (None, None);
+                self.frontend().release_split_hold();
+            }
+            (SplitStep::Release, _) => {}
+        }
+    }
+
+    fn report_drained(&mut self) {
+        if let Some((attempt, leader)) = self.splitter.held_for.zip(self.splitter.drains_for)
+            && self.frontend().is_drained_for_split()
+        {
+            self.splitter.drains_for = None;
+            self.send_split_step(leader, attempt, SplitStep::Drained);
+        }
+    }
+
+    fn lead_split(&mut self) {
+        let (Some(open), now) = (self.raft.view().split, self.env.now()) else { return };
+        if self.splitter.open.replace(open) != Some(open) {
+            let Splitter { held_for, drains_for, .. } = self.splitter;
+            self.splitter = Splitter { open: Some(open), held_for, drains_for, ..Splitter::default() };
+        }
+        // A leader serves once it has committed an entry.
+        let child = self.raft.replica(open.child).filter(|child| child.is_serving());
+        if let Some(own) =
+            child.and_then(|child| child.machine().ownership()).filter(|_| now >= self.splitter.next_report)
+        {
+            self.splitter.next_report = now + REPORT_INTERVAL;
+            self.raft.request_heartbeat(&self.env);
+            self.change_catalog(&CatalogCommand::FinishSplit { child: open.child, origin: own.origin });
+        }
+        let parent = self.raft.replica(open.parent);
+        if parent
+            .is_some_and(|parent| parent.machine().has_split_off(open.child) || parent.is_split_proposed())
+        {
+            return;
+        }
+        let is_ready = parent.is_some_and(|parent| parent.can_split(&self.env));
+        if self.splitter.attempt.is_none() && is_ready && now >= self.splitter.next_attempt {
+            self.begin_attempt(open);
+        }
+        let is_last = self.splitter.failures >= FAILURES_MAX;
+        let Some(attempt) = &mut self.splitter.attempt else { return };
+        if is_last && now >= attempt.until && !attempt.awaited.is_empty() {
+            base::mark!("split_leaves_gateways_behind");
+            attempt.awaited.clear();
+            attempt.until = now + ATTEMPT_TIME * (1 << FAILURES_MAX);
+        }
+        attempt.awaited.retain(|node| *node == self.env.me() || self.env.is_in_contact(*node));
+        // A proposal that has had no effect was void, or lost with the leadership. The next leader may yet
+        // commit it, so the gateways go on holding.
+        if attempt.is_proposed && !is_ready {
+            self.splitter.attempt = None;
+        } else if attempt.is_proposed || !is_ready || now >= attempt.until {
+            self.splitter.failures = FAILURES_MAX.min(self.splitter.failures + 1);
+            self.end_attempt();
+        } else if attempt.awaited.is_empty() {
+            let io = &mut Io::new(&mut self.env, &mut self.connections);
+            attempt.is_proposed = self.raft.try_split(io, open, attempt.until);
+        }
+    }
+
+    fn begin_attempt(&mut self, open: OpenSplit) {
+        let (id, gateways) = (self.env.rng().next_u64(), self.gateways());
+        let until = self.env.now() + self.attempt_time();
+        self.splitter.attempt = Some(Attempt { id, until, awaited: gateways.clone(), is_proposed: false });
+        for node in gateways {
+            if self.splitter.attempt.is_some() {
+                self.send_split_step(node, id, SplitStep::Hold(open));
+            }
+        }
+        self.report_drained();
+    }
+
+    fn end_attempt(&mut self) {
+        let Some(Attempt { id, .. }) = self.splitter.attempt.take() else { return };
+        base::mark!("split_attempt_given_up");
+        self.splitter.next_attempt = self.env.now() + self.attempt_time() * BACKOFF_FACTOR;
+        self.gateways().into_iter().for_each(|node| self.send_split_step(node, id, SplitStep::Release));
+    }
+
+    fn attempt_time(&self) -> Duration {
+        ATTEMPT_TIME * (1 << self.splitter.failures)
+    }
+
+    fn gateways(&self) -> BTreeSet<NodeId> {
+        self.env.peers().keys().copied().chain([self.env.me()]).collect()
+    }
+
+    fn send_split_step(&mut self, to: NodeId, attempt: u64, step: SplitStep) {
+        match to == self.env.me() {
+            true => self.handle_split_message(to, SplitMessage { attempt, step }),
+            false => self.env.send(to, &PeerMessage::Split(SplitMessage { attempt, step })),
+        }
+    }
+}

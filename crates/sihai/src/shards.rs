@@ -1,0 +1,171 @@
+//! `sihai shard`: lists the shards, and splits them.
+
+use crate::cli::NodeArgs;
+use crate::members::Wait;
+use crate::query::{call, fetch_leaders_view, fetch_peer_reports, fetch_report, leaders_view};
+use catalog::state::SPLIT_VERSION;
+use catalog::state::splits::SHARDS_MAX;
+use clap::Subcommand;
+use client::connection::Credentials;
+use client::human::{self, grouped};
+use status::json::{Group, Report};
+use std::time::{Duration, Instant};
+
+/// The time over which the shards' load is measured.
+const SAMPLE_TIME: Duration = Duration::from_secs(1);
+
+/// Lists the shards, and splits them while the cluster serves.
+#[derive(Debug, Subcommand)]
+pub enum Shards {
+    /// Shows each shard's slots, size, load and replicas.
+    List(NodeArgs),
+    /// Splits shards until there are COUNT, and waits until they are spread over the nodes.
+    ///
+    /// Shards can't be merged again. If this is interrupted, repeat it.
+    Grow {
+        /// The number of shards to end with.
+        #[arg(value_parser = clap::value_parser!(u32).range(1..=SHARDS_MAX as i64))]
+        count: u32,
+        #[command(flatten)]
+        wait: Wait,
+    },
+}
+
+/// Runs a subcommand.
+pub(crate) fn run(command: &Shards) -> Result<(), String> {
+    match command {
+        Shards::List(asked) => list(&asked.addr, &asked.credentials()?),
+        Shards::Grow { count, wait } => grow(*count as usize, wait, &wait.asked.credentials()?),
+    }
+}
+
+fn list(address: &str, credentials: &Credentials) -> Result<(), String> {
+    let before = fetch_leaders_view(address, credentials)?;
+    let since = Instant::now();
+    std::thread::sleep(SAMPLE_TIME);
+    let (report, seconds) = (fetch_leaders_view(address, credentials)?, since.elapsed().as_secs_f64());
+    let row = |shard: &Group| {
+        let own = shard.own.as_ref();
+        let earlier = before.groups.iter().find(|it| (it.group, it.term) == (shard.group, shard.term));
+        let requests = own.filter(|own| own.leads).zip(earlier.and_then(|it| it.own.as_ref()));
+        let rate =
+            requests.map(|(now, then)| (now.requests.saturating_sub(then.requests) as f64 / seconds) as u64);
+        let replicas =
+            shard.copies.iter().map(|it| format!("{}{}", it.node, if it.voter { "" } else { " (learner)" }));
+        let unknown = || "-".to_string();
+        [
+            shard.group.to_string(),
+            shard.slots.first().map_or_else(unknown, |(first, last)| format!("{first}-{last}")),
+            own.map_or_else(unknown, |own| grouped(own.keys)),
+            own.map_or_else(unknown, |own| human::bytes(own.memory_bytes)),
+            rate.map_or_else(unknown, grouped),
+            shard.leader.map_or("none".into(), |leader| leader.to_string()),
+            replicas.collect::<Vec<_>>().join(", "),
+        ]
+    };
+    let head = ["SHARD", "SLOTS", "KEYS", "SIZE", "REQUESTS/S", "LEADER", "REPLICAS"];
+    print!("{}", human::table(head, by_slots(&report).into_iter().map(row)));
+    Ok(())
+}
+
+fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), String> {
+    let mut report = fetch_leaders_view(&wait.asked.addr, credentials)?;
+    let shards = by_slots(&report).len();
+    if count < shards {
+        return Err(format!(
+            "the cluster has {shards} shards, and shards can't be merged. For fewer, restore a backup into a new cluster"
+        ));
+    }
+    if count > shards && report.cluster_version < SPLIT_VERSION {
+        return Err(format!(
+            "splitting needs cluster version {SPLIT_VERSION}: finish the upgrade of all nodes"
+        ));
+    }
+    let mut refusal = None;
+    wait.follow(|| {
+        let others = report.nodes.iter().map(|node| &node.client);
+        let answer = std::iter::once(&wait.asked.addr).chain(others).find_map(|address| {
+            let found = fetch_report(address, credentials).ok()?;
+            (found.cluster == report.cluster
+                && found.groups.first().is_some_and(|meta| meta.leader.is_some()))
+            .then(|| (address.clone(), found))
+        });
+        let Some((address, found)) = answer else {
+            return Some("no node reaches the catalog's leader".into());
+        };
+        let ranges: Vec<_> = by_slots(&found).iter().map(|it| (it.group, it.slots[0])).collect();
+        let Some((shard, at)) = next_cut(&ranges, count) else {
+            let peers = fetch_peer_reports(&found, credentials);
+            report = leaders_view(found, &peers);
+            return unsettled(&report);
+        };
+        report = found;
+        let (number, slot) = (shard.to_string(), at.to_string());
+        let line = format!("{} of {count} shards; shard {shard} is split at slot {at}", ranges.len());
+        match call(&address, credentials, &[b"SIHAI", b"SPLIT", number.as_bytes(), b"AT", slot.as_bytes()]) {
+            Err(why) if why.contains("NOPERM") => {
+                refusal = Some(why);
+                None
+            }
+            // Another split is open, or the node has failed. The next report shows what has happened.
+            _ => Some(line),
+        }
+    })?;
+    refusal.map_or(Ok(()), Err)?;
+    let shards = by_slots(&report).len();
+    println!(
+        "The cluster has {shards} {}, with all replicas in place.",
+        if shards == 1 { "shard" } else { "shards" }
+    );
+    Ok(())
+}
+
+/// The shards in the order of their slots.
+fn by_slots(report: &Report) -> Vec<&Group> {
+    let mut shards: Vec<&Group> = report.groups.iter().filter(|group| !group.slots.is_empty()).collect();
+    shards.sort_by_key(|shard| shard.slots[0]);
+    shards
+}
+
+/// Describes the shards whose replicas aren't where the catalog wants them, if there are any.
+fn unsettled(report: &Report) -> Option<String> {
+    crate::members::moves(report, |group| !group.slots.is_empty() && !group.settled)
+}
+
+/// The next shard to split and where, on the way to `count` ranges that are as equal as they can be.
+fn next_cut(ranges: &[(u32, (u16, u16))], count: usize) -> Option<(u32, u16)> {
+    let width = |at: usize| f64::from(ranges[at].1.1 - ranges[at].1.0 + 1);
+    let mut pieces = vec![1.0; ranges.len()];
+    for _ in ranges.len()..count {
+        let widest =
+            (0..ranges.len()).max_by(|a, b| (width(*a) / pieces[*a]).total_cmp(&(width(*b) / pieces[*b])))?;
+        pieces[widest] += 1.0;
+    }
+    let at =
+        (0..ranges.len()).max_by(|a, b| pieces[*a].total_cmp(&pieces[*b])).filter(|at| pieces[*at] > 1.0)?;
+    let (shard, (first, _)) = ranges[at];
+    Some((shard, first + (width(at) * (pieces[at] / 2.0_f64).floor() / pieces[at]) as u16))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_shard_grows_into_equal_ranges() {
+        for count in [2, 3, 5, 8, 100] {
+            let mut ranges = vec![(1, (0, 16383))];
+            while let Some((shard, at)) = next_cut(&ranges, count) {
+                let (_, range) = &mut ranges[shard as usize - 1];
+                let upper = (at, std::mem::replace(&mut range.1, at - 1));
+                ranges.push((ranges.len() as u32 + 1, upper));
+            }
+            assert_eq!(ranges.len(), count);
+            assert!(
+                ranges
+                    .iter()
+                    .all(|(_, (first, last))| usize::from(last - first).abs_diff(16384 / count) <= 2)
+            );
+        }
+    }
+}

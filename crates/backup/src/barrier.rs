@@ -15,7 +15,7 @@ use twophase::TxId;
 
 /// Why a group takes no part in a full backup.
 pub(crate) const NO_SNAPSHOT: &str =
-    "can't take a snapshot now: its last one is being read, or its leader's disk is full";
+    "can't take a snapshot now: its last one is being read, or its leader's disk is full or has failed";
 
 /// The snapshots that a barrier begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use crate::command::CatalogCommand;
 use crate::state::setting;
 use base::UnixMillis;
 
-/// The record has at most this many findings of each kind, of this many bytes.
-const FINDINGS_MAX: usize = 5;
+/// The record has at most this many findings of each kind.
+pub const FINDINGS_MAX: usize = 5;
 const FINDING_BYTES_MAX: usize = 380;
 
 /// A comparison of the replicas of all shards.

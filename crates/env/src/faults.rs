@@ -123,6 +123,17 @@ impl Env {
         }
     }
 
+    /// Whether a member has a replica that a leader has contradicted.
+    pub fn is_contradicted(&self, node: NodeId) -> bool {
+        self.faults_of(node).iter().any(|fault| matches!(fault, Fault::Contradicted(_)))
+    }
+
+    /// Whether its faults may keep a member from forming majorities with the others, once this node is gone.
+    pub fn is_impaired(&self, node: NodeId) -> bool {
+        let is_cut = |fault: &Fault| matches!(fault, Fault::Unheard(other) if *other != self.me);
+        self.is_contradicted(node) || self.faults_of(node).iter().any(is_cut)
+    }
+
     /// Whether a member should lead only if no other can.
     pub fn is_slow(&self, node: NodeId) -> bool {
         self.faults_of(node).contains(&Fault::Slow)

@@ -5,7 +5,7 @@
 use crate::message::Body;
 use crate::raft::Raft;
 use alloc::vec::Vec;
-use base::{Index, ReplicaId, Term, Time};
+use base::{Entry, Index, ReplicaId, Term, Time};
 
 impl Raft {
     /// Whether a leader has contradicted an entry that this replica had committed.
@@ -31,13 +31,22 @@ impl Raft {
         }
     }
 
+    /// As leader: a follower claims a match at `index`, beyond this log. So it has committed entries of
+    /// another leader of this term. Term 0 tells it that there is no such entry here.
+    pub(crate) fn show_missing_entry(&mut self, to: ReplicaId, index: Index) {
+        let (commit, entries, sent) = (Index::ZERO, Vec::new(), Time::ZERO);
+        self.send(to, Body::Append { prev_index: index, prev_term: Term(0), commit, entries, sent });
+    }
+
     /// Whether this message of the current leader shows a log that differs from the committed one.
     pub(crate) fn is_contradicted_by(&self, body: &Body) -> bool {
         match body {
             Body::Append { prev_index, prev_term, entries, .. } => {
                 let mut committed = entries.iter().take_while(|entry| entry.index <= self.commit);
+                // Voters that have lost their votes can elect a second leader in one term.
+                let differs = |entry: &Entry| self.log.get(entry.index).is_some_and(|own| own != entry);
                 self.contradicts(*prev_index, *prev_term)
-                    || committed.any(|entry| self.contradicts(entry.index, entry.term))
+                    || committed.any(|entry| self.contradicts(entry.index, entry.term) || differs(entry))
             }
             Body::Snapshot { index, term, .. } => self.contradicts(*index, *term),
             _ => false,

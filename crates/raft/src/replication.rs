@@ -180,7 +180,10 @@ impl Raft {
 
     pub(crate) fn handle_matched(&mut self, from: ReplicaId, index: Index) {
         let (last, first) = (self.log.last_index(), self.log.first_index());
-        let Some(progress) = self.progress.get_mut(&from).filter(|_| index <= last) else { return };
+        let Some(progress) = self.progress.get_mut(&from) else { return };
+        if index > last {
+            return self.show_missing_entry(from, index);
+        }
         let advanced = progress.update_match(index);
         // Even without progress, a reply that confirms the match index ends probing.
         let probe_confirmed = progress.matched() == index && progress.state() == ProgressState::Probe;

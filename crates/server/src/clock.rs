@@ -3,6 +3,7 @@
 use base::{Duration, Time, UnixMillis};
 use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The clock that [`now`] reads. It must advance during suspend, because a lease must expire while its holder
 /// sleeps. Outside Linux the monotonic clock is the closest substitute.
@@ -20,9 +21,9 @@ pub fn now() -> Time {
 
 /// The wall clock; a clock before 1970 reads as 1970.
 pub fn wall() -> UnixMillis {
-    let time = clock_gettime(ClockId::Realtime);
-    let millis = i128::from(time.tv_sec) * 1000 + i128::from(time.tv_nsec) / 1_000_000;
-    UnixMillis(u64::try_from(millis).unwrap_or(0))
+    // This goes through the C library, where tools like libfaketime can shift it.
+    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    UnixMillis(elapsed.as_millis() as u64)
 }
 
 /// How often [`ClockJumpDetector`] compares the clocks.
@@ -76,12 +77,5 @@ mod tests {
         assert_eq!(jumps.detect(at(5_010), wall(4_000)), Some(wall(4_000)));
         assert_eq!(jumps.detect(at(5_020), wall(4_010)), None);
         assert_eq!(jumps.detect(at(5_030), wall(9_999)), Some(wall(9_999)));
-    }
-
-    #[test]
-    fn the_wall_clock_counts_from_1970() {
-        let system = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970");
-        let ours = super::wall().0;
-        assert!(ours.abs_diff(system.as_millis() as u64) < 5_000, "{ours}");
     }
 }

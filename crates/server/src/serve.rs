@@ -160,14 +160,14 @@ async fn run_until_exit(
             Ok(exit) => exit_result(engine, exit.ok()),
             Err(_) => {
                 tracing::warn!(
-                    "draining didn't finish within {} s; acknowledged writes are safe, and other nodes take over",
+                    "draining didn't finish within {} s; stopping at once",
                     stop_timeout.as_secs()
                 );
                 Ok(Exit::Stopped)
             }
         },
         () = signals.next() => {
-            tracing::warn!("second stop signal: stopped at once; acknowledged writes are safe");
+            tracing::warn!("second stop signal: stopped at once");
             Ok(Exit::Stopped)
         }
     }

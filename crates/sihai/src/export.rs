@@ -14,9 +14,10 @@ use crate::Exit;
 use crate::gateways::Gateways;
 use crate::origin::{FullSync, Origin};
 use crate::progress::Progress;
+use crate::query::fetch_report;
 use crate::restart::with_restarts;
 use client::connection::Connection;
-use client::human::{bytes, duration, keys};
+use client::human::{bytes, duration, keys, printable};
 use client::retry::Failure;
 use client::uninterrupted::Uninterrupted;
 use keyspace::rdb::VERSION_FIELD_EXPIRY;
@@ -43,7 +44,8 @@ struct Contents {
     omitted: Vec<String>,
 }
 
-/// Runs the export. An exception is that the file was written but lacks the databases that were reported.
+/// Runs the export. An exception is that the file was written, but lacks databases or may have a wrong
+/// replica.
 pub fn run(arguments: &Export) -> Result<Exit, String> {
     if client::url::is_url(&arguments.file) {
         return Err("FILE is a URL: give the node with --addr, and name a file".into());
@@ -82,7 +84,13 @@ pub fn run(arguments: &Export) -> Result<Exit, String> {
     for database in &contents.omitted {
         eprintln!("NOT in it: {database}. Export through that node to get it");
     }
-    Ok(Exit::complete_if(contents.omitted.is_empty()))
+    // A user who may export needn't be allowed to read the status.
+    let comparison = fetch_report(&origin.address, &origin.credentials).ok().and_then(|it| it.comparison);
+    let differences = comparison.map(|it| it.differences).unwrap_or_default();
+    for difference in &differences {
+        eprintln!("The file may have the WRONG replica's data: {}", printable(difference));
+    }
+    Ok(Exit::complete_if(contents.omitted.is_empty() && differences.is_empty()))
 }
 
 /// Requests the file and waits until it starts, which takes as long as the shards need for their snapshots.

@@ -40,7 +40,10 @@ pub(crate) fn run(Rebuild { shard, node, from, wait }: &Rebuild) -> Result<(), S
     let old = replica_on(group, *node).ok_or(format!("node {node} has no replica of {name}"))?.generation;
     let own_view = fetch_report(&source, credentials)?;
     if group_of(&own_view, *shard)?.own.is_none() {
-        return Err(format!("node {from} has no replica of {name} in service"));
+        return Err(format!(
+            "node {from} has no replica of {name} in service. To keep a contradicted one, stop all nodes, and make a \
+             new cluster of it with 'sihai recover'"
+        ));
     }
     if group.leader.is_none() {
         return Err(format!("{name} has no leader, so nothing can be copied: see 'sihai status'"));

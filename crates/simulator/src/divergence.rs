@@ -70,8 +70,15 @@ fn compare<P: Program>(world: &mut World<P>, host: usize) -> Result<Vec<GroupId>
     };
     wait(world, "the comparison ends", |world| result(world).is_some())?;
     let (found, warnings) = result(world).unwrap_or_default();
-    let is_named = |group: &GroupId| warnings.iter().any(|text| text.contains(&format!("of {group} DIFFER")));
-    if found.differences.len() != diverged.len()
+    let listed: Vec<&str> = (warnings.iter().filter_map(|text| text.split_once("more shards DIFFER: ")))
+        .flat_map(|(_, numbers)| numbers.split(", "))
+        .collect();
+    let is_named = |group: &GroupId| {
+        warnings.iter().any(|text| text.contains(&format!("of {group} DIFFER")))
+            || listed.contains(&&*group.0.to_string())
+    };
+    let described = found.differences.len() - usize::from(!listed.is_empty());
+    if described + listed.len() != diverged.len()
         || !diverged.iter().all(is_named)
         || !found.omissions.is_empty()
     {

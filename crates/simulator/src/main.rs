@@ -43,7 +43,7 @@ struct Cli {
     client: Option<usize>,
     /// The dominant kind of fault, instead of the seed's choice: mixed, falling-leaders, new-leaders,
     /// restarts, paused-leaders, power-losses, replacements, rotten-tails, wrong-clocks, grey-failures,
-    /// all-clocks.
+    /// all-clocks, splits.
     #[arg(long, value_parser = style)]
     style: Option<Style>,
     /// Run only this workload and two base clients, instead of the seed's choice. Such runs are faster.

@@ -1,7 +1,7 @@
 //! The health assessment of `sihai status`: its first lines, and the exit status of `--check`. Both come from
 //! one place, so they can't disagree.
 
-use crate::json::{Group, Report};
+use crate::json::{Group, Node, Report};
 
 /// The phrase that marks the reason for a missing report as a LOADING reply.
 pub const STARTING: &str = "isn't ready to answer";
@@ -74,10 +74,13 @@ impl Assessment {
                     "{lost} of {all} shards have no leader that this node knows of: their keys can't be used here."
                 ),
             )
+        } else if !report.nodes.is_empty() && report.nodes.iter().all(stores_nothing) {
+            (Health::Down, "No node can store a write:".into())
         } else if !details.is_empty() || is_starting {
+            details.extend(missing_nodes(report, &shards));
             (Health::Degraded, "Every shard serves, but not all is as it should be:".into())
         } else if let Some(message) = missing_nodes(report, &shards) {
-            (Health::Degraded, message)
+            (Health::Degraded, format!("Every shard serves, but {message}."))
         } else {
             (Health::Healthy, healthy_summary(report, &shards))
         };
@@ -102,6 +105,10 @@ fn problems(report: &Report) -> Vec<String> {
     problems
 }
 
+fn stores_nothing(node: &Node) -> bool {
+    node.faults.iter().any(|fault| ["disk_stalled", "directory_gone"].contains(&&*fault.kind))
+}
+
 /// Describes the missing nodes, if any, and the effect of losing one more.
 fn missing_nodes(report: &Report, shards: &[&Group]) -> Option<String> {
     let absent: Vec<u32> =
@@ -122,7 +129,7 @@ fn missing_nodes(report: &Report, shards: &[&Group]) -> Option<String> {
         at_risk if at_risk == shards.len() => "if one more is lost, shards stop".to_string(),
         at_risk => format!("if one more is lost, some of {at_risk} shards may stop"),
     };
-    Some(format!("Every shard serves, but {names} linked: {risk}."))
+    Some(format!("{names} linked: {risk}"))
 }
 
 fn healthy_summary(report: &Report, shards: &[&Group]) -> String {

@@ -24,7 +24,9 @@ impl Catalog {
         let absence = |voter: NodeId| match self.host_of(voter) {
             other if other == host => None,
             other if drained.contains(&other) => Some(format!("; node {other} is drained and not back yet")),
-            _ => down.contains(&voter).then(|| format!("; node {voter} is down or not serving")),
+            _ => down
+                .contains(&voter)
+                .then(|| format!("; node {voter} is down or not serving, or has a fault")),
         };
         // A single host has no alternative to wait for.
         for (group, placement) in self.placement.iter().filter(|_| self.host_count() > 1) {

@@ -97,6 +97,7 @@ impl Frontend<'_> {
                 let is_up = |node: NodeId| {
                     self.raft.serves_clients(self.env, node)
                         && (node == self.env.me() || self.env.is_in_contact(node))
+                        && !self.env.is_impaired(node)
                 };
                 let down = members.filter(|node| !is_up(*node)).collect();
                 let drain = CatalogCommand::BeginDrain { asker: self.env.session(), down };

@@ -35,6 +35,15 @@ impl Frontend<'_> {
             )
             .into());
         }
+        let is_disputed = catalog.active().any(|(node, _)| self.env.is_contradicted(node))
+            || catalog.comparison().is_some_and(|last| !last.differences.is_empty());
+        if new.factor < old.factor && is_disputed {
+            return Err(
+                "ERR replicas differ, and one that would be removed may hold the only copy of some writes: \
+                        see 'sihai status'"
+                    .into(),
+            );
+        }
         // The replicas on these hosts are given up first.
         let is_down = |host: &NodeId| !self.raft.serves_clients(self.env, *host);
         let hosts: Vec<NodeId> = catalog.hosts().engines.into_keys().filter(is_down).collect();

@@ -29,6 +29,11 @@ impl MultiRaft {
         }
     }
 
+    /// Whether this node's replica of a group is in quarantine.
+    pub fn is_quarantined(&self, group: GroupId) -> bool {
+        self.quarantined.contains(&group)
+    }
+
     /// This node's replica of a group, if it can be rebuilt from another node's now.
     pub fn check_rebuild(&self, env: &Env, group: GroupId) -> Result<ReplicaId, String> {
         let (me, placement) = (env.me(), self.catalog().and_then(|catalog| catalog.placement_of(group)));

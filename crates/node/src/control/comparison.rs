@@ -7,7 +7,7 @@
 use crate::Node;
 use base::{Duration, GroupId, NodeId, Time};
 use catalog::Catalog;
-use catalog::comparison::Comparison;
+use catalog::comparison::{Comparison, FINDINGS_MAX};
 use catalog::state::COMPARISON_VERSION;
 use env::api::Level;
 use env::request::Waiter;
@@ -47,6 +47,8 @@ struct Run {
     next_page_at: Time,
     page: Option<AskedPage>,
     attempts: usize,
+    /// The shards that differ, beyond those that the record has room to describe.
+    further: Vec<String>,
     /// Nodes that aren't waited for any more.
     absent: BTreeSet<NodeId>,
 }
@@ -102,7 +104,7 @@ impl Node {
         let (now, shards) = (self.env.now(), &self.raft.view().shards);
         if let Some(shard) = shards.get(run.record.shards as usize) {
             let is_up = |node| node == self.env.me() || self.env.is_in_contact(node);
-            run.judge_page(catalog, *shard, now, is_up);
+            run.judge_page(catalog, *shard, now, is_up, |node| self.env.is_contradicted(node));
         }
         let shard = shards.get(run.record.shards as usize).copied();
         if shard.is_none() && !run.record.is_finished() {
@@ -132,13 +134,32 @@ impl Node {
 }
 
 impl Run {
+    fn add_difference(&mut self, shard: GroupId, text: String) {
+        let differences = &mut self.record.differences;
+        if differences.len() < FINDINGS_MAX - 1 {
+            return differences.push(text);
+        }
+        self.further.push(shard.0.to_string());
+        differences.truncate(FINDINGS_MAX - 1);
+        differences.push(format!("the replicas of more shards DIFFER: {}", self.further.join(", ")));
+    }
+
     /// Compares the answers and moves on, if all are in or the time is up.
-    fn judge_page(&mut self, catalog: &Catalog, shard: GroupId, now: Time, is_up: impl Fn(NodeId) -> bool) {
+    fn judge_page(
+        &mut self,
+        catalog: &Catalog,
+        shard: GroupId,
+        now: Time,
+        is_up: impl Fn(NodeId) -> bool,
+        is_contradicted: impl Fn(NodeId) -> bool,
+    ) {
         let Some(AskedPage { deadline, answers, .. }) = &self.page else { return };
         let placed = catalog.placement_of(shard).into_iter().flat_map(|placement| placement.all());
         let missing: Vec<NodeId> =
             placed.map(|it| it.node).filter(|node| !answers.contains_key(node)).collect();
-        let is_awaited = |node: &NodeId| is_up(*node) && !self.absent.contains(node);
+        let is_awaited = |node: &NodeId| {
+            is_up(*node) && !self.absent.contains(node) && (self.attempts == 0 || !is_contradicted(*node))
+        };
         let is_incomplete = answers.is_empty() || missing.iter().any(is_awaited);
         if is_incomplete && now < *deadline {
             return;
@@ -156,18 +177,24 @@ impl Run {
             }
             Some(page) => {
                 let newly_absent = missing.into_iter().filter(|node| self.absent.insert(*node));
-                let omissions =
-                    newly_absent.map(|node| format!("node {node} didn't answer, first for {shard}"));
+                let omissions = newly_absent.map(|node| match is_contradicted(node) {
+                    true => format!("node {node} didn't answer for {shard}, where it may be contradicted"),
+                    false => format!("node {node} didn't answer, first for {shard}"),
+                });
                 self.record.omissions.extend(omissions);
                 self.record.keys += page.keys.len() as u64;
                 let difference = describe_difference(catalog, shard, &answers);
                 let next = page.next.filter(|_| difference.is_none());
-                self.record.differences.extend(difference);
+                difference.into_iter().for_each(|text| self.add_difference(shard, text));
                 next
             }
         };
         (self.from, self.attempts) = (next.unwrap_or_default(), 0);
-        self.record.shards += u64::from(next.is_none());
+        if next.is_none() {
+            self.record.shards += 1;
+            // Their other replicas may be in service.
+            self.absent.retain(|node| !is_contradicted(*node));
+        }
     }
 }
 

@@ -53,10 +53,7 @@ impl Node {
             || self.coordinator.has_received_runs()
             || self.raft.replicas().any(|replica| !replica.is_idle());
         if now.since(since) > self.env.config().request_timeout + LINGER {
-            self.env.log(
-                Level::Warn,
-                "stopping although some requests are unanswered; acknowledged writes are safe",
-            );
+            self.env.log(Level::Warn, "stopping although some requests are unanswered");
         } else if is_busy {
             self.drain = Drain::Closing { since, busy_at: now };
             return;

@@ -76,6 +76,54 @@ fn a_comparison_runs_unasked() {
     assert_eq!(world.status(1).comparison.map(|it| (it.keys, it.finished_ms.is_some())), Some((1, true)));
 }
 
+/// Nodes 2 and 3 have elected a leader in the term in which node 1 has committed a write that they lack.
+fn forked_in_one_term(later_writes: usize) -> World {
+    let mut world = World::cluster_with(3, Config { shards: 1, ..config() });
+    world.run_for(Duration::from_secs(4));
+    (1..=3).for_each(|node| world.kill(node));
+    let old_copy = world.member(2).disk.duplicate("old");
+    for (nodes, writes) in [([1, 2], 10), ([2, 3], later_writes)] {
+        nodes.into_iter().for_each(|node| world.restart(node));
+        world.run_for(Duration::from_secs(3));
+        let client = world.connect(2);
+        (0..writes).for_each(|n| assert_eq!(world.call(client, &format!("SET k{n} {writes}")), "+OK\r\n"));
+        world.run_for(Duration::from_millis(500));
+        if nodes[0] == 1 {
+            nodes.into_iter().for_each(|node| world.kill(node));
+            world.member(2).disk = old_copy.duplicate("again");
+        }
+    }
+    world.restart(1);
+    world.run_for(Duration::from_secs(5));
+    world
+}
+
+#[test]
+fn a_second_leader_of_one_term_contradicts_too() {
+    for later_writes in [0, 3, 30] {
+        let faults =
+            forked_in_one_term(later_writes).status(2).node(NodeId(1)).expect("a member").faults.clone();
+        assert!(faults.iter().any(|fault| fault.name() == "contradicted"), "{later_writes}: {faults:?}");
+    }
+}
+
+#[test]
+fn no_drain_or_lower_factor_counts_on_a_contradicted_replica() {
+    let mut world = forked_in_one_term(3);
+    let client = world.connect(2);
+    assert!(world.call(client, "SHUTDOWN SAFE").contains("would have no majority"));
+    assert!(world.call(client, "CONFIG SET replication-factor 1").contains("may hold the only copy"));
+}
+
+#[test]
+fn no_drain_counts_on_both_ends_of_a_broken_link() {
+    let mut world = World::cluster(3);
+    world.cut_link(1, 2);
+    world.run_for(Duration::from_secs(8));
+    let client = world.connect(3);
+    assert!(world.call(client, "SHUTDOWN SAFE").contains("would have no majority"));
+}
+
 #[test]
 fn a_contradicted_replica_keeps_its_data_and_takes_no_further_part() {
     let mut world = World::cluster(3);

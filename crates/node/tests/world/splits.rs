@@ -91,7 +91,7 @@ fn pipelines_see_no_error_and_keep_their_order() {
         }
         sent += 1;
         assert!(sent < 5000, "the split doesn't finish");
-        if !world.round() || sent % 50 == 0 {
+        if !world.round() || sent % 10 == 0 {
             world.run_for(Duration::from_millis(5));
         }
     }

@@ -38,8 +38,9 @@ pub(super) async fn probe(engine: Rc<Engine<Node>>, hint: String) {
             } else if engine.former_clusters().contains(&cluster) {
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::error!(
-                        "{hint} still runs a member of the cluster that this one was recovered from: stop it, and start it \
-                         with an empty --dir"
+                        "{hint} still runs a member of the cluster that this one was recovered from. If this is a copy, \
+                         leave that alone, and correct --join or --initial-members here. Otherwise stop it, and start it with \
+                         an empty --dir"
                     );
                 }
             } else if !std::mem::replace(&mut has_warned, true) {

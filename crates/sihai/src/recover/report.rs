@@ -10,7 +10,12 @@ use std::path::PathBuf;
 /// Follows a plan that wasn't carried out.
 pub const HOW_TO_PROCEED: &str = "\
 Nothing was changed. If the missing nodes can come back with their directories, start them instead: then nothing is lost.
-Otherwise make sure that no node of this cluster runs, and repeat this command with --accept-data-loss.";
+Otherwise make sure that no node of this cluster runs, and repeat this command with --accept-data-loss.
+A copy that is to become a separate cluster needs the same command, and its original may go on running.";
+
+const FOR_COPIES: &str = "\
+If this is a COPY of a cluster that still runs, none of the addresses above is for it. Start it on other addresses, without
+--join and --initial-members, let its further nodes join it there, and give its backups a location of their own.";
 
 /// The most keys that are shown of one transaction.
 const KEYS_SHOWN_MAX: usize = 100;
@@ -66,7 +71,9 @@ pub fn next_steps(kept: &[PathBuf], plan: Option<&Plan>) -> String {
     } else {
         steps += ".";
     }
-    format!("{steps}\nThe old files and this plan are in {kept}; delete them once the data is verified.")
+    format!(
+        "{steps}\n{FOR_COPIES}\nThe old files and this plan are in {kept}; delete them once the data is verified."
+    )
 }
 
 /// The data that is known to be missing or doubtful, as sentences.

@@ -110,6 +110,9 @@ impl Inspector<'_> {
 
     /// How the local replica differs from its placement, and whether that is a reason not to be ready.
     fn check_replica(&self, meta: &Catalog, group: GroupId, wanted: &Placement) -> Option<(String, bool)> {
+        if self.raft.is_quarantined(group) {
+            return Some((format!("this node's replica of {group} is contradicted"), true));
+        }
         let is_starting = !self.state.readiness.was_ready;
         let own = self.raft.replica(group).filter(|own| !own.raft().membership().voters.is_empty());
         let Some(own) = own else {

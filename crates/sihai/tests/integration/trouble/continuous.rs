@@ -4,7 +4,7 @@
 use super::backups::{addr, ask, expect, single};
 use super::{now, wait_backed_up};
 use crate::common::eventually;
-use crate::common::{Client, Dir, Node, cluster, exclusive, request, wait_for, wait_voters};
+use crate::common::{Client, Dir, Node, cluster_with, exclusive, request, wait_for, wait_voters};
 use base::{Rng, UnixMillis};
 use resp::Frame;
 use sihai::backup::moment::{self, Moment};
@@ -57,10 +57,11 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
-/// Backs up transfers while nodes are killed, flushes everything, and restores to times spread over the
-/// transfers. Returns the longest distance from a time that was asked for to the restored moment.
-fn restore_transfers(dir: &Dir, store: &str, kills: usize, restores: u64) -> Duration {
-    let mut nodes = cluster(dir, 3);
+/// Backs up transfers while nodes are killed and the `shards` grow from the first number to the second,
+/// flushes everything, and restores to times spread over the transfers. Returns the longest distance from a
+/// time that was asked for to the restored moment.
+fn restore_transfers(dir: &Dir, store: &str, shards: (u32, u32), kills: usize, restores: u64) -> Duration {
+    let mut nodes = cluster_with(dir, 3, &["--shards", &shards.0.to_string()], |_| {});
     wait_voters(&nodes[0], 3);
     expect(0, &format!("backup start {store} --full-every 20s {}", addr(&nodes[1])));
     wait_backed_up(&nodes[1]);
@@ -69,6 +70,8 @@ fn restore_transfers(dir: &Dir, store: &str, kills: usize, restores: u64) -> Dur
         let stopper = StopOnDrop(stop);
         let ports = nodes.iter().map(|node| node.ports.client);
         let clients: Vec<_> = ports.map(|port| scope.spawn(move || transfer(port, stop))).collect();
+        let grow = format!("shard grow {} {}", shards.1, addr(&nodes[2]));
+        let growing = scope.spawn(move || expect(0, &grow));
         for victim in (0..kills).map(|kill| kill % 3) {
             wait_backed_up(&nodes[victim]);
             nodes[victim].kill();
@@ -76,6 +79,8 @@ fn restore_transfers(dir: &Dir, store: &str, kills: usize, restores: u64) -> Dur
             nodes[victim] = Node::start(nodes[victim].ports, &["--dir", &dir.at(&victim.to_string())]);
             nodes[victim].wait_ready();
         }
+        let grown = growing.join().expect("it doesn't fail");
+        assert!(grown.contains(&format!("has {} shards", shards.1)), "{grown}");
         drop(stopper);
         clients.into_iter().flat_map(|client| client.join().expect("it doesn't fail")).collect()
     });
@@ -119,9 +124,9 @@ fn assert_whole(node: &Node, moment: UnixMillis, acknowledged: &[Acknowledged]) 
 }
 
 #[test]
-fn transfers_are_whole_at_every_moment_although_a_node_is_killed() {
+fn transfers_are_whole_at_every_moment_although_shards_split_and_a_node_is_killed() {
     let (_exclusive, dir) = (exclusive(), Dir::new("continuous"));
-    restore_transfers(&dir, &dir.at("backups"), 1, 3);
+    restore_transfers(&dir, &dir.at("backups"), (2, 5), 1, 3);
 }
 
 #[test]
@@ -167,7 +172,8 @@ fn bucket(prefix: &str) -> String {
 fn s3_restores_twenty_times_within_ten_seconds_each() {
     let (_exclusive, dir) = (exclusive(), Dir::new("continuous-s3"));
     fs::write(dir.at("key"), "5a".repeat(32)).expect("it can be written");
-    let gap = restore_transfers(&dir, &format!("{} --key-file {}", bucket("twenty"), dir.at("key")), 9, 20);
+    let gap =
+        restore_transfers(&dir, &format!("{} --key-file {}", bucket("twenty"), dir.at("key")), (1, 8), 9, 20);
     println!("at most {gap:?} lay between a time and the restored moment");
     assert!(gap <= Duration::from_secs(10));
 }

@@ -317,10 +317,7 @@ impl Encode for CatalogCommand {
                 to.str(value);
             }
             CatalogCommand::Unset { key } => to.str(key),
-            CatalogCommand::SwapDatabases { a, b } => {
-                to.u32(a.0);
-                to.u32(b.0);
-            }
+            CatalogCommand::SwapDatabases { a, b } => [a, b].into_iter().for_each(|index| to.u32(index.0)),
             CatalogCommand::SetUser { name, rules } => {
                 to.bytes(name);
                 to.list(rules.iter());

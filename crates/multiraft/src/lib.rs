@@ -37,7 +37,7 @@
 //!
 //! | module | role |
 //! |---|---|
-//! | [`groups`] | the table of replicas, their creation, splitting and removal, the catalog view and the local group |
+//! | [`groups`] | the table of replicas and their life cycle, the catalog view and the local group |
 //! | `local_state` | reads of a local replica that need no leader |
 //! | `shared` | the settings and result queues that all replicas share |
 //! | [`bootstrap`], `startup` | a node's first WAL records, and recovery from them |

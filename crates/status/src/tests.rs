@@ -360,10 +360,10 @@ fn status_json_is_stable() {
         \"groups\":[{\"group\":0,\"name\":\"meta\",\"slots\":[],\"leader\":2,\"term\":2,\"copies\":[\
         {\"node\":1,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null},\
         {\"node\":2,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null},\
-        {\"node\":3,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null}],\"own\":null},\
+        {\"node\":3,\"generation\":4,\"voter\":true,\"durable\":null,\"lag\":null}],\"own\":null,\"settled\":false},\
         {\"group\":1,\"name\":\"shard 1\",\"slots\":[[0,8191]],\"leader\":1,\"term\":2,\"copies\":[\
         {\"node\":1,\"generation\":4,\"voter\":true,\"durable\":9,\"lag\":0}],\"own\":{\"leads\":true,\"last\":9,\
-        \"committed\":9,\"applied\":8,\"keys\":2,\"memory_bytes\":1000,\"log_bytes\":300}}],\
+        \"committed\":9,\"applied\":8,\"keys\":2,\"memory_bytes\":1000,\"log_bytes\":300,\"requests\":12},\"settled\":false}],\
         \"databases\":[{\"index\":0,\"name\":\"\",\"mode\":\"consistent\",\"state\":\"open\",\"node\":null,\"keys\":4,\"volatile\":1}],\"available\":null,\
         \"disk\":{\"log_bytes\":4096,\"free_bytes\":77,\"degraded\":[\"second\"]},\
         \"machine\":{\"memory_bytes\":3500000,\"memory_total_bytes\":8589934592,\"memory_limit_bytes\":null,\"keyspace_bytes\":1000,\

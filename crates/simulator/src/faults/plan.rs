@@ -143,8 +143,9 @@ fn splits(rng: &mut Rng, scope: Scope) -> Vec<PlannedFault> {
         };
         // A split takes a few rounds, whose length depends on the links and the disks.
         let delay = MILLI << rng.below(8);
-        let duration = rng.between(30, 1_500) * MILLI;
-        plan.push(PlannedFault { at: at + rng.between(delay / 2, delay), duration, fault });
+        let at = at + rng.between(delay / 2, delay);
+        let duration = (rng.between(30, 1_500) * MILLI).min(scope.to + SECOND - at);
+        plan.push(PlannedFault { at, duration, fault });
     }
     plan
 }

@@ -275,6 +275,7 @@ impl<D: Disk> Survivors<D> {
         chosen.sort_by_key(|(group, node)| node.reader.replicas[group].damaged.is_some());
         let (hash_key, skips_gaps) = (plan.catalog.hash_key(), !plan.options.stop_at_corruption);
         let mut histories: BTreeMap<GroupId, History> = BTreeMap::new();
+        let mut ranges = Vec::new();
         for (group, node) in chosen {
             let slots = slots_of(&plan.catalog, group);
             let outcome_at_gap = &mut |id| {
@@ -290,6 +291,14 @@ impl<D: Disk> Survivors<D> {
             plan.fields_expire |= machine.keyspace().is_some_and(Keyspace::has_expiring_fields);
             plan.shards.insert(group, Some(report));
             histories.insert(group, history);
+            ranges.extend(machine.ownership().map(|own| (group, own, machine.time())));
+        }
+        for (group, own, time) in &ranges {
+            let has_parent =
+                ranges.iter().any(|(_, it, _)| it.slots.last.number() + 1 == own.slots.first.number());
+            if let Some(history) = histories.get_mut(group).filter(|_| own.origin.0 > 0 && !has_parent) {
+                history.inherited_through = twophase::Timestamp::from_millis(*time);
+            }
         }
         let comparison = transactions::compare(&histories, &plan.shards, plan.options);
         // For transactions, such a shard counts as lost.

@@ -54,6 +54,8 @@ pub(crate) struct History {
     records: BTreeMap<TxId, Record>,
     /// Transactions up to here may have been resolved and forgotten before the snapshot.
     forgotten_through: Timestamp,
+    /// It may have the writes of transactions up to here from its parent, whose records of them are lost.
+    pub inherited_through: Timestamp,
     /// No transaction up to here can be missing: the low watermark of the committed log, before any gap.
     pub seen_through: Timestamp,
     /// Whether the group has had one member from the snapshot on.
@@ -94,6 +96,7 @@ impl History {
         let mut history = Self {
             records: BTreeMap::new(),
             forgotten_through: if has_header { table.gc_watermark() } else { Timestamp::default() },
+            inherited_through: Timestamp::default(),
             seen_through: table.low_watermark(),
             was_alone,
             has_uploaded_prepare: false,
@@ -294,7 +297,10 @@ fn unchecked(
     let Some(report) = report else { return Some(Unchecked::Lost) };
     let history = &histories[&shard];
     let others = histories.iter().filter(|(other, _)| **other != shard);
-    let forgotten = others.map(|(_, other)| other.forgotten_through).max().unwrap_or_default();
+    let forgotten = others
+        .map(|(_, other)| other.forgotten_through.max(other.inherited_through))
+        .max()
+        .unwrap_or_default();
     if report.is_damaged() {
         Some(Unchecked::Damaged)
     } else if history.was_alone && !report.is_sole_voter {

@@ -18,8 +18,6 @@ pub struct Bugs {
     pub steps_back_without_jump: bool,
     /// A shard that has been split goes on serving the slots that it has given away.
     pub parent_ignores_range: bool,
-    /// A shard is split while a transaction is prepared.
-    pub split_ignores_prepared: bool,
     /// A shard that has been split compacts its log, although the new shard has no snapshot yet.
     pub parent_compacts_early: bool,
     /// The shard that a split creates begins all jobs again.

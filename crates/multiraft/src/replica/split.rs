@@ -74,8 +74,6 @@ impl Replica {
     ) -> bool {
         let is_locked =
             !self.txns.participant.holds_no_locks() || self.machine.txns().all_prepared().next().is_some();
-        #[cfg(feature = "bugs")]
-        let is_locked = is_locked && !self.machine.bugs().split_ignores_prepared;
         if is_locked {
             self.split.quiet_until = until;
             return false;

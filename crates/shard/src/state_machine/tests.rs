@@ -294,6 +294,11 @@ mod prepared {
         let golden = "1b 1b 0000 ff3f 0201 03000000 00000000 00000000 00000000 00000000 00 06 00 01 06 8102";
         assert_eq!(hex(&encoded), golden.replace(' ', ""));
 
+        let mut busy = shard();
+        apply(&mut busy, &prepare(&[&[b"del", b"key"]]));
+        run(&mut busy, &split);
+        assert!(busy.take_half().is_none(), "an undo log may refer to both halves");
+
         let mut parent = shard();
         run(&mut parent, &split);
         let child = parent.take_half().expect("it has split").machine;

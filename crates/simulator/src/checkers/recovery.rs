@@ -73,15 +73,15 @@ pub fn check(transfers: &[Transfer], found: &BTreeMap<String, i64>, plan: &Plan)
         }
         let (&[(kept, _)], &[(lost, _)]) = (&kept[..], &lost[..]) else { continue };
         let key = Some(receipt_key(kept, *number).into_bytes());
+        // A transaction from before a split names the parent.
+        let is_among = |shards: &[GroupId], account: u64| {
+            lineage(plan, shard_of(account)).any(|shard| shards.contains(&shard))
+        };
         let fits = |named: &TornTransaction| {
-            [kept, lost]
-                .map(shard_of)
-                .iter()
-                .all(|shard| named.kept.contains(shard) || named.missing.contains(shard))
-                && named.missing.contains(&shard_of(lost))
+            (is_among(&named.kept, kept) || is_among(&named.missing, kept)) && is_among(&named.missing, lost)
         };
         // A transaction that only a snapshot remembers has no keys, and may be a batch of several transfers.
-        let is_it = |named: &TornTransaction| match named.without_keys.contains(&shard_of(kept)) {
+        let is_it = |named: &TornTransaction| match is_among(&named.without_keys, kept) {
             true => transfer.may_have_id(named.id.session.node, named.id.timestamp.millis()),
             false => named.keys.iter().any(|(_, written)| *written == key),
         };
@@ -111,6 +111,14 @@ pub fn check(transfers: &[Transfer], found: &BTreeMap<String, i64>, plan: &Plan)
 /// Whether the plan says that a snapshot's header is lost, so that its open transactions can't be undone.
 fn lacks_undo_logs(report: Option<&ReplicaReport>) -> bool {
     report.is_some_and(|report| report.snapshot.lost.contains(&0))
+}
+
+/// A shard, and those that it may have been split from.
+fn lineage(plan: &Plan, shard: GroupId) -> impl Iterator<Item = GroupId> {
+    let in_order = plan.catalog.slots().ranges().map(|(_, group)| group);
+    let mut lineage: Vec<GroupId> = in_order.take_while(|group| *group != shard).chain([shard]).collect();
+    let initial = lineage.iter().rposition(|group| *group < plan.local_group()).unwrap_or(0);
+    lineage.split_off(initial).into_iter()
 }
 
 /// Whether the plan says that `shard` may lack unnamed transactions of this time.

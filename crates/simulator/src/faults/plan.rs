@@ -121,7 +121,7 @@ fn split_target(rng: &mut Rng, scope: Scope) -> GroupId {
     GroupId(if rng.chance(1, 4) {
         scope.shards + 2 + rng.below(2) as u32
     } else {
-        rng.between(1, scope.shards.into()) as u32
+        1 + rng.below(scope.shards.into()) as u32
     })
 }
 

@@ -253,11 +253,6 @@ fn moved_key_served_after_a_split_is_detected() {
 }
 
 #[test]
-fn split_with_a_prepared_transaction_is_detected() {
-    SPLIT_WHILE_PREPARED.assert_detected();
-}
-
-#[test]
 fn log_compacted_right_after_a_split_is_detected() {
     PARENT_COMPACTED_EARLY.assert_detected();
 }

@@ -403,9 +403,6 @@ pub const MOVED_KEY_SERVED: Case = Case {
     workloads: CROSS_SHARD,
 };
 
-pub const SPLIT_WHILE_PREPARED: Case =
-    Case { bug: |settings| settings.config.bugs.split_ignores_prepared = true, ..MOVED_KEY_SERVED };
-
 pub const PARENT_COMPACTED_EARLY: Case = Case {
     bug: |settings| settings.config.bugs.parent_compacts_early = true,
     workloads: BASE_ONLY,
@@ -482,7 +479,6 @@ pub const ALL: &[(&str, Case)] = &[
     ("pipeline-continued", PIPELINE_CONTINUED),
     ("cursor-in-own-entry", CURSOR_IN_OWN_ENTRY),
     ("moved-key-served", MOVED_KEY_SERVED),
-    ("split-while-prepared", SPLIT_WHILE_PREPARED),
     ("parent-compacted-early", PARENT_COMPACTED_EARLY),
     ("job-restarted-by-split", JOB_RESTARTED_BY_SPLIT),
     ("undecided-key-missed", UNDECIDED_KEY_MISSED),

@@ -88,8 +88,8 @@ def node_steps(state: State, node: Node, removed: Rule | None) -> Iterator[tuple
     if any(other.child_has_snapshot for other in state.nodes):
         yield "installs the child's snapshot", node._replace(child=Write.DURABLE, child_has_snapshot=True)
     for entry in after_crash(node.entry):
-        for child in after_crash(node.child):
-            yield "crashes", node._replace(entry=entry, child=child, is_applied=False)
+        for record in after_crash(node.child):
+            yield "crashes", node._replace(entry=entry, child=record, is_applied=False)
 
 
 def steps(state: State, removed: Rule | None) -> Iterator[tuple[str, State]]:

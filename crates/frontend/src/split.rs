@@ -35,7 +35,7 @@ impl Frontend<'_> {
     /// Holds back the commands that a split concerns. Returns false, and holds none, while it would abort an
     /// export.
     pub fn hold_for_split(&mut self, split: OpenSplit) -> bool {
-        if self.is_writing_export() {
+        if self.has_export_snapshots() {
             return false;
         }
         let has_child = self.raft.view().shards.contains(&split.child);

@@ -113,10 +113,10 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
     })?;
     refusal.map_or(Ok(()), Err)?;
     let shards = by_slots(&report).len();
-    println!(
-        "The cluster has {shards} {}, with all replicas in place.",
-        if shards == 1 { "shard" } else { "shards" }
-    );
+    println!("The cluster has {shards} {}.", if shards == 1 { "shard" } else { "shards" });
+    for node in report.nodes.iter().filter(|node| !node.me && !node.linked) {
+        eprintln!("node {} is down, and gets its replicas of the new shards when it returns", node.id);
+    }
     Ok(())
 }
 

@@ -4,6 +4,7 @@
 mod demo;
 mod jobs;
 mod members;
+mod splits;
 mod tls;
 
 use crate::common;

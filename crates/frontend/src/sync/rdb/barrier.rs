@@ -62,10 +62,10 @@ impl Frontend<'_> {
             .any(|export| matches!(export.barrier, Barrier::Released(_) | Barrier::Captured))
     }
 
-    /// True if an export needs snapshots that are still being taken.
-    pub(crate) fn is_writing_export(&self) -> bool {
-        let is_writing = |part: &ExportPart| matches!(part.stage, Stage::Writing(_) | Stage::InMemory(_));
-        self.state.exports.active.values().any(|export| export.parts.iter().any(is_writing))
+    /// True if an export is taking or reading snapshots.
+    pub(crate) fn has_export_snapshots(&self) -> bool {
+        let has_begun = |part: &ExportPart| !matches!(part.stage, Stage::Pending);
+        self.state.exports.active.values().any(|export| export.parts.iter().any(has_begun))
     }
 
     /// Adds the shards that splits have created to an export that hasn't begun.

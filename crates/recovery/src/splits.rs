@@ -1,4 +1,4 @@
-//! What the survivors know of splits. The catalog that survives may lag behind the shards, and any shard's
+//! Finds splits in the survivors' files. The surviving catalog may lag behind the shards, and any shard's
 //! replica may be older or newer than its neighbours'.
 
 use crate::survivors::{Survivor, Survivors};

@@ -25,7 +25,7 @@ pub struct OpenSplit {
     pub slots: SlotRange,
 }
 
-/// What a cluster remembers from its first split on.
+/// The catalog's record of splits. It exists from the first one on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Splits {
     local_group: GroupId,

@@ -5,7 +5,7 @@ use super::operator::{OWN_DATABASE, Request};
 use super::{Event, MILLI, Program, World};
 use crate::checkers::Violation;
 
-/// What a client's command and a byte from a peer cost an overloaded host, in nanoseconds. That is far more
+/// An overloaded host's CPU time for a client's command and a peer's byte, in nanoseconds. That is far more
 /// than in reality, so that few commands saturate it.
 pub(super) const COMMAND_COST: u64 = MILLI;
 pub(super) const PEER_BYTE_COST: u64 = 500;

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// Enough keys to reach every shard, most of the time.
 const KEYS: u64 = 12;
 
-/// What one inspection leaves for the next.
+/// The state that is kept between inspections.
 #[derive(Debug, Default)]
 pub(super) struct Inspection {
     /// The writes in flight, each with its host and the time at which it was sent.

@@ -17,7 +17,7 @@ pub struct Hosts {
     pub host_of: BTreeMap<NodeId, NodeId>,
     /// The zones of the hosts, and which are dead.
     pub topology: Topology,
-    /// What is wanted of them.
+    /// The replication factor and the leaders' zone.
     pub replication: Replication,
 }
 

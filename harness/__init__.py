@@ -4,6 +4,7 @@ checks     failures, waiting, and the selection of a script's checks
 ports      free ports on loopback
 processes  child processes and temporary directories
 resp       the RESP client
+clients    clients that go on while nodes fail
 web        HTTP requests
 servers    what a node and a peer have in common
 nodes      Sihai nodes and clusters

@@ -12,10 +12,15 @@ from .processes import variable
 from .servers import Server
 
 SLOTS = 16384
+# Most checks are about work that crosses shards.
+SHARDS = 16
 
 
 class Node(Server):
-    """`sihai serve`, started but not awaited. `prefix` is a command that executes it, such as `unshare`."""
+    """`sihai serve`, started but not awaited. `prefix` is a command that executes it, such as `unshare`.
+
+    It asks for `shards`, unless the flags give a number. None leaves that to Sihai.
+    """
 
     def __init__(
         self,
@@ -26,7 +31,10 @@ class Node(Server):
         binary: str | Path | None = None,
         ports: Sequence[int] = (),
         prefix: Sequence[str] = (),
+        shards: int | None = SHARDS,
     ) -> None:
+        if shards and not any(flag.startswith("--shards") for flag in flags):
+            flags = [*flags, f"--shards={shards}"]
         self.ports = ports or [free_port() for _ in range(3)]
         port, self.peer_port, self.http_port = self.ports
         addresses = [f"--port={port}", f"--peer-port={self.peer_port}", f"--http-port={self.http_port}"]
@@ -49,6 +57,7 @@ def start_cluster(
     *,
     binary: str | Path | None = None,
     password: str | None = None,
+    shards: int | None = SHARDS,
 ) -> list[Node]:
     """Starts nodes in turn, in `directory/node-N`, and waits until all are ready."""
     directory.mkdir(parents=True, exist_ok=True)
@@ -59,7 +68,7 @@ def start_cluster(
     nodes: list[Node] = []
     for number in range(1, count + 1):
         own = [nodes[0].join_flag] if nodes else founding
-        nodes.append(Node(stack, directory / f"node-{number}", [*flags, *own], binary=binary))
+        nodes.append(Node(stack, directory / f"node-{number}", [*flags, *own], binary=binary, shards=shards))
         nodes[-1].password = password
         wait_until_ready(nodes)
     return nodes

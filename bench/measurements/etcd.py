@@ -9,11 +9,12 @@ from pathlib import Path
 
 from harness import web
 from harness.checks import require
+from harness.nodes import start_cluster, wait_until_replicated
 from harness.peers import Etcd
 from harness.processes import Process
 
 from .load import TimedLoad, in_turns
-from .servers import balanced_cluster, ports_of
+from .servers import ports_of
 from .sides import settled, wait_until_idle
 
 # That load has a thousand clients, keys of 256 bytes, values of 1024, and a limit on its rate.
@@ -27,7 +28,9 @@ _runs = itertools.count()
 def write_rates(binary: Path, folder: Path, rounds: int, seconds: float) -> list[list[float]]:
     """Sihai's rates, and etcd's."""
     with ExitStack() as stack:
-        nodes, etcd = balanced_cluster(stack, binary, folder / "sihai"), Etcd(stack, folder / "etcd")
+        nodes = start_cluster(stack, folder / "sihai", 3, binary=binary, shards=None)
+        wait_until_replicated(nodes)
+        etcd = Etcd(stack, folder / "etcd")
         # So many keys that nearly every write makes a new one, as etcd's do.
         load = TimedLoad(seconds, 1, XL_COMMAND, ports_of(nodes), XL_CLIENTS, keys=10**9)
         wait = partial(wait_until_idle, [*(node.process for node in nodes), *etcd.processes])

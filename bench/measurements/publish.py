@@ -23,16 +23,18 @@ READMES = {
     ROOT / "README.md": {
         "head": "Sihai's rate ÷ the peer's|SET|SET, pipelined|GET|GET, pipelined|a script|MGET|BullMQ",
         "one": "one node ÷ {}",
-        "sharded": "three nodes ÷ {} with two replicas",
-        "unsharded": "the same with `--shards 1`, at the leader",
+        "leader": "three nodes ÷ {} with two replicas, at the leader",
+        "follower": "the same through a follower",
+        "sharded": "the same with `--shards 16`",
         "note": "Under the load of etcd's own benchmark, three nodes take {ratio:.1f} times the writes of three members "
         "of etcd {etcd}. Measured on {date} at commit `{commit}`.",
     },
     ROOT / "README.zh-CN.md": {
         "head": "Sihai 的吞吐量 ÷ 对方|SET|SET（流水线）|GET|GET（流水线）|脚本|MGET|BullMQ",
         "one": "单节点 ÷ {}",
-        "sharded": "三节点 ÷ {} 一主两从",
-        "unsharded": "同上，使用 `--shards 1`，连接领导者",
+        "leader": "三节点 ÷ {} 一主两从，连接领导者",
+        "follower": "同上，连接跟随者",
+        "sharded": "同上，使用 `--shards 16`",
         "note": "在 etcd 自带基准测试的负载下，三节点的写入吞吐量是三成员 etcd {etcd} 的 {ratio:.1f} 倍。测于 {date}，提交 `{commit}`。",
     },
 }
@@ -100,12 +102,12 @@ def _rates(group: Group, ratios: dict[str, tuple[str, str]], shown: Sequence[str
 
 
 def _cluster_rates(report: Report) -> list[str]:
-    ratios = {f"{side} ÷ Valkey": (side, report.replicated) for side in (SHARDED, AT_LEADER, AT_FOLLOWER)}
-    return _rates(report.three, ratios, [SHARDED, AT_LEADER, report.replicated])
+    ratios = {f"{side} ÷ Valkey": (side, report.replicated) for side in (AT_LEADER, AT_FOLLOWER, SHARDED)}
+    return _rates(report.three, ratios, [AT_LEADER, SHARDED, report.replicated])
 
 
 def _latencies(report: Report) -> list[str]:
-    names = {ONE_NODE: "one node", **{side: f"three nodes, {side}" for side in (SHARDED, AT_LEADER, AT_FOLLOWER)}}
+    names = {ONE_NODE: "one node", **{side: f"three nodes, {side}" for side in (AT_LEADER, AT_FOLLOWER, SHARDED)}}
     rows = []
     for group in (report.one, report.three):
         for side in group.latencies["SET"]:
@@ -119,7 +121,7 @@ def _latencies(report: Report) -> list[str]:
 
 def _etcd(report: Report, etcd_version: str) -> list[str]:
     row = ["writes", *map(median_cell, report.etcd_rates), str(Ratio(*report.etcd_rates))]
-    return table(["per second", "Sihai, 16 shards", f"etcd {etcd_version}", "÷ etcd"], [row])
+    return table(["per second", "Sihai", f"etcd {etcd_version}", "÷ etcd"], [row])
 
 
 def _memory(report: Report) -> list[str]:
@@ -144,8 +146,9 @@ def _headlines(report: Report, words: dict[str, str], facts: dict[str, str]) -> 
             row(words["one"].format(peer.name), report.one, ONE_NODE, peer.name)
             for peer in (report.valkey, report.redis)
         ),
-        row(words["sharded"].format(report.valkey.name), report.three, SHARDED, report.replicated),
-        row(words["unsharded"], report.three, AT_LEADER, report.replicated),
+        row(words["leader"].format(report.valkey.name), report.three, AT_LEADER, report.replicated),
+        row(words["follower"], report.three, AT_FOLLOWER, report.replicated),
+        row(words["sharded"], report.three, SHARDED, report.replicated),
     ]
     note = words["note"].format(ratio=Ratio(*report.etcd_rates).median, **facts)
     return [*table(words["head"].split("|"), rows), "", note]

@@ -69,13 +69,13 @@ class Report:
         self.failover_seconds = {number: self._failovers(number) for number in recovery.SIGNALS}
 
     def _start_single_servers(self, stack: ExitStack) -> list[Side]:
-        sides = [Side(ONE_NODE, start_cluster(stack, self._folder / "one", 1, binary=self._binary))]
+        sides = [Side(ONE_NODE, start_cluster(stack, self._folder / "one", 1, binary=self._binary, shards=None))]
         for peer in (self.valkey, self.redis):
             sides.append(Side(peer.name, [start_peer(stack, self._folder / peer.name, peer.path, *DURABLE)]))
         return sides
 
     def _start_clusters(self, stack: ExitStack) -> list[Side]:
-        unsharded = start_cluster(stack, self._folder / "unsharded", 3, ["--shards=1"], binary=self._binary)
+        unsharded = start_cluster(stack, self._folder / "unsharded", 3, binary=self._binary, shards=None)
         wait_until_replicated(unsharded)
         flags = [*DURABLE, "--repl-diskless-sync-delay", "0"]
         valkeys = [start_peer(stack, self._folder / f"valkey-{n}", self.valkey.path, *flags) for n in (1, 2, 3)]

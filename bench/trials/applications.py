@@ -77,5 +77,5 @@ APPLICATIONS = [
     Application("bullmq", program("bullmq_app.js"), program("bullmq_app.js", "worker"), redelivery_s=90),
     Application("celery", _CELERY, [*_CELERY, "worker"], settings=_DISCONNECT),
     Application("sidekiq", program("sidekiq_app.rb"), _SIDEKIQ, settings=_DISCONNECT),
-    Application("pipelines", program("pipelines_app.py"), faults=("restart",)),
+    Application("pipelines", program("pipelines_app.py"), faults=("restart", "split")),
 ]

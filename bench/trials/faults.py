@@ -7,7 +7,9 @@ partitioned node stays so, since an application that only waits for its return h
 import time
 from collections.abc import Callable
 
-from harness.nodes import Node, wait_until_ready
+from harness.nodes import Node, wait_until_balanced, wait_until_ready
+from harness.ports import HOST
+from harness.processes import run, variable
 
 OUTAGE_S = 10
 
@@ -52,6 +54,16 @@ def restart(nodes: list[Node]) -> float:
     return began
 
 
+def split(nodes: list[Node]) -> float:
+    """Three shards are split off, and their leaderships move to the other nodes."""
+    began = time.time()
+    count = int(nodes[0].call.info()["shards"]) + 3
+    flags = [f"--addr={HOST}:{nodes[0].port}", f"--password-file={nodes[0].directory.parent / 'password'}"]
+    run(variable("SIHAI"), "shard", "grow", str(count), *flags)
+    wait_until_balanced(nodes)
+    return began
+
+
 FAULTS: dict[str, Callable[[list[Node]], float]] = {
-    fault.__name__: fault for fault in (kill, partition, outage, blackout, restart)
+    fault.__name__: fault for fault in (kill, partition, outage, blackout, restart, split)
 }

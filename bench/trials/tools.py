@@ -28,7 +28,7 @@ def check_tools(nodes: list[Node], emulation: str) -> bool:
             checks[f"redis-cli {flag}"] = partial(_cli_says, nodes[0], [flag], [sampled])
     if emulation == "yes":
         arguments = ["--cluster", "check", f"{HOST}:{nodes[0].port}"]
-        phrases = [f"{KEYS} keys in 3 masters", "All nodes agree", "All 16384 slots covered"]
+        phrases = [f"{KEYS} keys in ", "All nodes agree", "All 16384 slots covered"]
         checks["redis-cli --cluster check"] = partial(_cli_says, nodes[0], arguments, phrases)
     for file in ("features.py", "features.js"):
         checks[f"{file}: reads from replicas"] = partial(_all_count_the_keys, nodes, file, "replicas")

@@ -107,8 +107,10 @@ class _Running:
             violations.append(f"over {RECOVERY_S_MAX} s" + (f" (last error: {errors[-1].text:.120})" if errors else ""))
         if fault == "restart" and counts["UNKNOWN"]:
             violations.append("UNKNOWN in a rolling restart")
+        if fault == "split" and errors:
+            violations.append(f"an error during a split: {errors[0].text:.120}")
         # A crash can swallow the reply to a BRPOP, and its job with it. Each worker here has at most two in flight.
         pops = self.application.worker and not self.application.redelivery_s
-        if counts["lost"] > (2 if pops and fault != "restart" else 0):
+        if counts["lost"] > (2 if pops and fault not in ("restart", "split") else 0):
             violations.append("acknowledged and lost")
         return Result(seconds, counts, violations)

@@ -6,6 +6,7 @@ use crate::backup::BackupChange;
 use crate::jobs::JobChange;
 use crate::member::{Addresses, JoinRequest};
 use crate::state::databases::{Holder, Mode};
+use crate::state::moves::Move;
 use crate::state::scripts::{LibraryRecord, RestorePolicy};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{DatabaseId, DatabaseIndex, GroupId, Index, JobId, NodeId, ReplicaId, SessionId, Slot};
@@ -200,6 +201,8 @@ pub enum CatalogCommand {
         /// The index after which its log begins.
         origin: Index,
     },
+    /// Moves a shard's replica to another member.
+    MoveReplica(Move),
 }
 
 /// A change to one setting.
@@ -244,6 +247,8 @@ pub enum CatalogOutcome {
     JobStopping(JobId),
     /// A split has begun, and will create this shard.
     Splitting(GroupId),
+    /// A replica has a new place, where its shard's leader will build it.
+    Moving(Move),
 }
 
 /// Decodes the meta group's reply: the outcome and its log index.
@@ -290,6 +295,7 @@ impl CatalogCommand {
             CatalogCommand::MarkDead { .. } => 31,
             CatalogCommand::BeginSplit { .. } => 32,
             CatalogCommand::FinishSplit { .. } => 33,
+            CatalogCommand::MoveReplica(_) => 34,
         }
     }
 }
@@ -371,6 +377,7 @@ impl Encode for CatalogCommand {
                 to.u32(child.0);
                 to.u64(origin.0);
             }
+            CatalogCommand::MoveReplica(step) => step.encode(to),
             CatalogCommand::MarkDead { hosts } => to.list(hosts.iter()),
             CatalogCommand::Backup(change) => change.encode(to),
             CatalogCommand::BeginDrain { asker, down } => {
@@ -445,6 +452,7 @@ impl Decode for CatalogCommand {
             31 => CatalogCommand::MarkDead { hosts: from.list()? },
             32 => CatalogCommand::BeginSplit { parent: GroupId(from.u32()?), at: from.option()? },
             33 => CatalogCommand::FinishSplit { child: GroupId(from.u32()?), origin: Index(from.u64()?) },
+            34 => CatalogCommand::MoveReplica(Move::decode(from)?),
             _ => return Err(DecodeError::Invalid("a catalog command's kind")),
         })
     }
@@ -496,6 +504,10 @@ impl Encode for CatalogOutcome {
                 to.u8(7);
                 to.u64(job.0);
             }
+            CatalogOutcome::Moving(step) => {
+                to.u8(9);
+                step.encode(to);
+            }
             CatalogOutcome::Splitting(child) => {
                 to.u8(8);
                 to.u32(child.0);
@@ -520,6 +532,7 @@ impl Decode for CatalogOutcome {
             },
             7 => CatalogOutcome::JobStopping(JobId(from.u64()?)),
             8 => CatalogOutcome::Splitting(GroupId(from.u32()?)),
+            9 => CatalogOutcome::Moving(Move::decode(from)?),
             _ => return Err(DecodeError::Invalid("a catalog outcome's kind")),
         })
     }

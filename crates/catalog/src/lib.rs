@@ -15,6 +15,7 @@
 //!
 //! - [`acl`]: users, their rules, and the permission check.
 //! - [`settings`]: the cluster-wide parameters of CONFIG. [`memory`] has the limits among them.
+//! - [`balance`]: the choice of splits and moves, from measurements that the catalog doesn't store.
 //! - [`jobs`]: the definition, state and result of a job.
 //! - [`backup`]: the continuous backup, and the changes that a restore makes.
 //! - [`modes`]: the commands that an available database rejects.
@@ -22,6 +23,7 @@
 
 pub mod acl;
 pub mod backup;
+pub mod balance;
 pub mod command;
 /// The record of the last comparison of replicas.
 pub mod comparison;

@@ -5,6 +5,7 @@
 use crate::acl::DEFAULT;
 use crate::acl::password::PasswordDigest;
 use crate::command::{CatalogCommand, CatalogOutcome};
+use crate::settings::balance::AUTO_SPLIT;
 use crate::settings::failover::DEAD_NODE_TIMEOUT;
 use crate::state::{Catalog, setting};
 
@@ -17,6 +18,8 @@ pub struct Seeds {
     pub maxmemory: Option<u64>,
     /// Whether the number of shards was given (`--shards`) and is not just the default.
     pub has_shards: bool,
+    /// `auto-split`, which is on unless the number of shards was given.
+    pub splits: bool,
     /// The number of hosts that must have joined before the cluster serves (`--initial-members`).
     pub members: Option<usize>,
     /// `dead-node-timeout` in milliseconds, for the simulator.
@@ -30,7 +33,8 @@ impl Seeds {
         let maxmemory = self.maxmemory.map(|bytes| ("maxmemory", bytes.to_string()));
         let members = self.members.map(|count| (setting::INITIAL_MEMBERS, count.to_string()));
         let timeout = self.dead_node_timeout_ms.map(|millis| (DEAD_NODE_TIMEOUT, millis.to_string()));
-        for (key, value) in [password, maxmemory, members, timeout].into_iter().flatten() {
+        let splits = self.splits.then(|| (AUTO_SPLIT, "yes".to_string()));
+        for (key, value) in [password, maxmemory, members, timeout, splits].into_iter().flatten() {
             let outcome = catalog.apply(CatalogCommand::Set { key: key.into(), value });
             assert!(matches!(outcome, CatalogOutcome::Done), "a new cluster accepts {key}");
         }

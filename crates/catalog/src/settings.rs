@@ -3,6 +3,7 @@
 
 use crate::state::Catalog;
 
+pub mod balance;
 pub mod durability;
 pub mod encodings;
 pub mod failover;

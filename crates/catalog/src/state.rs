@@ -32,6 +32,7 @@ pub(crate) mod codec;
 pub mod databases;
 mod drains;
 pub mod jobs;
+pub mod moves;
 pub mod placement;
 mod recovery;
 pub mod scripts;
@@ -41,7 +42,10 @@ mod tests;
 pub mod topology;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = SPLIT_VERSION;
+pub const CLUSTER_VERSION: u32 = BALANCER_VERSION;
+
+/// From this cluster version on, a balancer or an operator moves single replicas.
+pub const BALANCER_VERSION: u32 = 21;
 
 /// From this cluster version on, shards can be split.
 pub const SPLIT_VERSION: u32 = 20;
@@ -197,7 +201,7 @@ pub struct InitialCluster {
 
 #[cfg(test)]
 impl InitialCluster {
-    fn with_shards(shards: u32) -> Self {
+    pub(crate) fn with_shards(shards: u32) -> Self {
         Self { addresses: Addresses::default(), shards, timing: Timing::default(), version: CLUSTER_VERSION }
     }
 }
@@ -293,6 +297,7 @@ impl Catalog {
             host_of,
             topology: self.topology.clone(),
             replication: replication::from_catalog(self),
+            only_repairs: self.only_repairs(),
         }
     }
 
@@ -516,6 +521,8 @@ pub mod setting {
     pub(crate) const RESTORE: &str = "restore";
     /// The ids of the clusters that this one was recovered from. CONFIG doesn't show it.
     pub const RECOVERED_FROM: &str = "recovered-from";
+    /// Set once the balancer decides the placement, and not the number of replicas. CONFIG doesn't show it.
+    pub const WEIGHTED: &str = "weighted-placement";
     /// The running or the last comparison of replicas.
     pub const COMPARISON: &str = "comparison";
     /// The newest request for one, as a number that only grows.

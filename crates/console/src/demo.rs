@@ -31,6 +31,8 @@ use std::sync::Arc;
 /// The names of nodes 1 to 4, in English and in Chinese.
 pub const BROTHERS: [(&str, &str); 4] =
     [("Zhang San", "张三"), ("Li Si", "李四"), ("Wang Wu", "王五"), ("Zhao Liu", "赵六")];
+/// The fifth brother, who joins for one scene. He gets a new id each time.
+pub const GUEST: (&str, &str) = ("Sun Qi", "孙七");
 
 const ZHANG: u32 = 1;
 const LI: u32 = 2;
@@ -76,7 +78,7 @@ pub(crate) fn routes() -> Router<Console> {
 
 /// The name of one of the demo's nodes.
 pub(crate) fn brother(node: u32, language: Language) -> Option<&'static str> {
-    let (english, chinese) = BROTHERS.get(usize::try_from(node).ok()?.checked_sub(1)?)?;
+    let (english, chinese) = BROTHERS.get(usize::try_from(node).ok()?.checked_sub(1)?).unwrap_or(&GUEST);
     Some(language.pick(english, chinese))
 }
 

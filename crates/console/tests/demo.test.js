@@ -10,7 +10,7 @@ import { freePorts, redis, SIHAI, until } from "./common/nodes.js";
 let browser, demo, port, url;
 
 async function startDemo() {
-  port = await freePorts(4);
+  port = await freePorts(5);
   demo = spawn(SIHAI, ["demo", "--port", port, "--no-browser"], { stdio: ["ignore", "pipe", "pipe"] });
   let output = "";
   for (const stream of [demo.stdout, demo.stderr]) stream.on("data", (chunk) => (output += chunk));
@@ -158,6 +158,14 @@ test("the scenes, at the fast pace", async (t) => {
     const workers = await page.locator("#transcript .report").evaluateAll((reports) => reports.map((report) => report.textContent));
     assert.deepEqual(workers.map((names) => names.includes("Wang Wu")), [true, false]);
     await sees(page, "#transcript .ending", "each has exactly one stamp");
+  });
+
+  await t.test("a fifth brother takes over shards, and leaves again", async () => {
+    await play(page, "growth");
+    const [before, after] = await texts(page, ".report");
+    assert.doesNotMatch(before, /Sun Qi/);
+    assert.match(after, /Sun Qi\s*keeps (9|10) shards, leads [34]/);
+    assert.equal(JSON.parse(await call(1, "SIHAI", "STATUS")).nodes.length, 4);
   });
 
   await t.test("unicast, broadcast and gossip, in the viewer's language", async () => {

@@ -7,6 +7,7 @@ pub use crate::archive::{ArchiveAction, ArchiveError, ArchiveRequest, Extent, Ob
 use crate::request::Waiter;
 use base::{Duration, GroupId, Index, NodeId, UnixMillis};
 use bytes::Bytes;
+use catalog::balance::Thresholds;
 pub use catalog::member::{Addresses, JoinRequest, PeerAddress};
 use catalog::seeds::Seeds;
 use catalog::state::{CLUSTER_VERSION, InitialCluster, Timing};
@@ -417,6 +418,10 @@ pub struct Config {
     pub client_pending_bytes_max: usize,
     /// The range of the load that the node admits.
     pub admission: AdmissionLimits,
+    /// The balancer's thresholds.
+    pub balance: Thresholds,
+    /// How many of the groups in which nothing happens a tick looks at.
+    pub idle_groups_per_tick: usize,
     /// The size limit of the CLIENT TRACKING table; beyond it, keys are invalidated to make room. 0 means no
     /// limit.
     pub tracking_keys_max: usize,
@@ -548,7 +553,7 @@ impl Default for Config {
             initial_members: Vec::new(),
             zone: None,
             drain_delay: Duration::ZERO,
-            shards: 16,
+            shards: 1,
             seeds: Seeds::default(),
             seed: 0,
             // Clients are promised a reply within five seconds, including the round trip.
@@ -589,6 +594,8 @@ impl Default for Config {
             client_pending_max: 16_384,
             client_pending_bytes_max: 8 << 20,
             admission: AdmissionLimits::default(),
+            balance: Thresholds::default(),
+            idle_groups_per_tick: 20,
             tracking_keys_max: 1_000_000,
             clients_max: 10_000,
             clients_os_max: u32::MAX as usize,

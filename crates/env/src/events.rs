@@ -2,6 +2,7 @@
 
 use crate::environment::Env;
 use base::{GroupId, Term};
+use catalog::balance::Decision;
 
 /// A notable change on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,6 +13,8 @@ pub enum NodeEvent {
     SnapshotInstalled(GroupId),
     /// It has split a shard that it leads.
     Split(GroupId),
+    /// It has decided on a split or a move, or passed an operator's on.
+    Decided(Decision),
     /// Anti-entropy has merged a peer's ranges into its available databases.
     Repaired,
     /// A shard that it leads has begun to recover a transaction.
@@ -22,6 +25,14 @@ impl Env {
     /// Reports a notable change.
     pub fn record_event(&mut self, event: NodeEvent) {
         self.events.push(event);
+    }
+
+    /// Logs and reports a split or a move, with its reason.
+    pub fn record_decision(&mut self, decision: Decision) {
+        self.log(crate::api::Level::Info, decision.to_string());
+        if decision != Decision::TakeOver {
+            self.record_event(NodeEvent::Decided(decision));
+        }
     }
 
     /// The changes reported since the last call, oldest first.

@@ -37,6 +37,9 @@ impl Fault {
         "shard_time_ahead",
     ];
 
+    /// The faults with which a node can't store anything.
+    pub const OF_DISK: [Self; 2] = [Self::DiskStalled, Self::DirectoryGone];
+
     /// The name of its kind in metrics and JSON.
     pub fn name(self) -> &'static str {
         Self::NAMES.get(usize::from(self.tag().0) - 1).unwrap_or(&"other")
@@ -60,7 +63,7 @@ impl Fault {
 
     /// Whether the node can't store anything.
     pub fn is_of_disk(self) -> bool {
-        matches!(self, Self::DiskStalled | Self::DirectoryGone)
+        Self::OF_DISK.contains(&self)
     }
 
     /// A sentence for the operator.

@@ -23,6 +23,7 @@ pub mod broadcast;
 mod codec;
 pub mod digests;
 pub mod gather;
+pub mod load;
 pub mod page;
 pub mod run;
 pub mod snapshot_lease;
@@ -206,6 +207,8 @@ pub enum PeerMessage {
     },
     /// The sender's memory use.
     Usage(usage::Usage),
+    /// The sender's load, for the balancer.
+    Load(Box<load::Load>),
     /// A step of a split.
     Split(split::SplitMessage),
     /// A step of a backup.

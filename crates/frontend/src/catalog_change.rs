@@ -5,6 +5,7 @@ use crate::frontend::Frontend;
 use base::codec::Encode;
 use base::{DatabaseId, DatabaseIndex, GroupId, Index, Time};
 use bytes::Bytes;
+use catalog::balance::{Decision, Reason};
 use catalog::command::{CatalogCommand, CatalogOutcome, outcome_of};
 use command::{Spec, id};
 use env::request::{ConnectionId, ReplyTicket, Waiter};
@@ -108,6 +109,9 @@ impl Frontend<'_> {
                     self.state.catalog_changes.requests.iter().find(|(request, ..)| *request == ticket);
                 if let Some((_, _, args)) = request.filter(|(_, spec, _)| spec.id == id::CONFIG_SET) {
                     self.finish_config_set(&args.clone());
+                }
+                if let CatalogOutcome::Moving(step) = outcome {
+                    self.env.record_decision(Decision::MoveReplica(step, Reason::Operator));
                 }
                 let reply = match outcome {
                     CatalogOutcome::Deleted(count) | CatalogOutcome::Splitting(base::GroupId(count)) => {

@@ -10,16 +10,18 @@ use crate::frontend::Frontend;
 use base::{Time, slot_of};
 use catalog::state::splits::OpenSplit;
 use command::{Scope, Spec, id};
+use env::Env;
 use env::api::ClientId;
 use env::request::ConnectionId;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// The commands that wait for a split.
 #[derive(Debug, Default)]
 pub(crate) struct SplitHold {
     /// The split, and when the commands go on without it.
     split: Option<(OpenSplit, Time)>,
-    held: BTreeSet<ClientId>,
+    /// The clients that wait, each with the time at which it goes on in any case.
+    held: BTreeMap<ClientId, Time>,
     /// The clients with commands from before the hold, and the sequence number of the last of those.
     draining: Vec<(ClientId, u64)>,
 }
@@ -40,8 +42,7 @@ impl Frontend<'_> {
         }
         let has_child = self.raft.view().shards.contains(&split.child);
         let hold = &mut self.state.split_hold;
-        hold.split =
-            (!has_child).then(|| (split, self.env.now() + self.env.config().request_timeout * 3 / 5));
+        hold.split = (!has_child).then(|| (split, hold_end(self.env, self.env.now())));
         let last_routed = |client: &crate::connection::Client| {
             let is_blocked = self.state.blocked.is_blocked(client.id);
             let last = client.last_pending(|spec, group| {
@@ -67,11 +68,15 @@ impl Frontend<'_> {
 
     /// Lets the held commands go on.
     pub fn release_split_hold(&mut self) {
-        for client in std::mem::take(&mut self.state.split_hold).held {
-            self.connections
-                .find(client)
-                .into_iter()
-                .for_each(|connection| self.connections.resume(connection));
+        let held = std::mem::take(&mut self.state.split_hold).held;
+        self.resume_held(held.into_keys());
+    }
+
+    fn resume_held(&mut self, clients: impl IntoIterator<Item = ClientId>) {
+        for client in clients {
+            if let Some(connection) = self.connections.find(client) {
+                self.connections.resume(connection);
+            }
         }
     }
 
@@ -89,6 +94,10 @@ impl Frontend<'_> {
         if self.state.split_hold.split.is_none_or(is_over) {
             self.release_split_hold();
         }
+        // Every new attempt renews the hold, but must not keep one command beyond its timeout.
+        let late = self.state.split_hold.held.extract_if(.., |_, until| self.env.now() >= *until);
+        let late: Vec<ClientId> = late.map(|(client, _)| client).collect();
+        self.resume_held(late);
     }
 
     /// True if a command must wait for the split. It is then parsed again.
@@ -103,7 +112,9 @@ impl Frontend<'_> {
         else {
             return false;
         };
+        let until = hold_end(self.env, client.arrived);
         let is_concerned = match spec.scope {
+            _ if self.env.now() >= until => false,
             _ if self.raft.local_group_at(client.database).is_some() && spec.id != id::EXEC => false,
             Scope::Keys | Scope::Script => {
                 spec.keys(args).iter().any(|key| split.slots.contains(slot_of(key)))
@@ -113,7 +124,7 @@ impl Frontend<'_> {
         };
         if is_concerned {
             base::mark!("command_held_for_split");
-            self.state.split_hold.held.insert(client.id);
+            self.state.split_hold.held.insert(client.id, until);
             self.connections.suspend(connection);
         }
         is_concerned
@@ -128,4 +139,9 @@ fn is_routed_once(spec: &Spec) -> bool {
             id::EXEC | id::WATCH | id::MIGRATE | id::CLUSTER_COUNTKEYSINSLOT | id::CLUSTER_GETKEYSINSLOT
         )
         || matches!(spec.name, "clusterscan" | "database|create" | "database|drop" | "database|mode")
+}
+
+/// The end of a hold that began at `since`. It leaves the command some of its time.
+fn hold_end(env: &Env, since: Time) -> Time {
+    since + env.config().request_timeout * 3 / 5
 }

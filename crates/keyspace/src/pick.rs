@@ -55,7 +55,7 @@ pub(crate) fn sample_any<'a>(store: &'a Store, nth: u64, rng: &mut Rng) -> &'a R
 /// A random key of a slot. In a small slot it is the key of this rank. In a large one counting would be slow,
 /// so this draws a hash window and an index until the index falls within the window. The windows depend only
 /// on the number of keys.
-fn draw<'a>(number: u16, slot: &'a Slot, rank: u64, rng: &mut Rng) -> &'a Entry {
+pub(crate) fn draw<'a>(number: u16, slot: &'a Slot, rank: u64, rng: &mut Rng) -> &'a Entry {
     let len = slot.len();
     if len <= COUNTED_MAX {
         return slot.nth(rank as usize);

@@ -6,7 +6,7 @@
 use crate::keyspace::Keyspace;
 use crate::mutators::Store;
 use crate::position::Position;
-use base::Slot;
+use base::{Rng, Slot};
 
 impl Keyspace {
     /// Moves the keys from slot `at` on into a new keyspace, and aborts a running snapshot. No undo log may
@@ -19,6 +19,24 @@ impl Keyspace {
         upper.set_revision(self.revision());
         upper.stores = self.stores.iter_mut().map(|store| store.split_off(at.number())).collect();
         upper
+    }
+
+    /// Estimates the bytes along the slots from about `samples` keys, in the order of their slots. A large
+    /// value that isn't among them is missing from the sum.
+    pub fn sample_bytes(&self, samples: u64, rng: &mut Rng) -> Vec<(Slot, u64)> {
+        let mut found = Vec::new();
+        for Store { table, memory_bytes, .. } in &self.stores {
+            let share =
+                u128::from(samples) * u128::from(*memory_bytes) / u128::from(self.memory_bytes().max(1));
+            let stride = table.len().div_ceil(share as u64 + 1).max(1);
+            for nth in (rng.below(stride)..table.len()).step_by(stride as usize) {
+                let (number, slot, rank) = table.slot_of_nth(nth);
+                let record = &crate::pick::draw(number, slot, rank, rng).record;
+                found.push((Slot::of_hash(number), table.cost(record) * stride));
+            }
+        }
+        found.sort_unstable();
+        found
     }
 
     /// Whether all keys are in the slots from `first` to `last`.
@@ -69,6 +87,17 @@ mod tests {
                 .unwrap();
         }
         keyspace
+    }
+
+    #[test]
+    fn samples_tell_where_the_bytes_are() {
+        let keyspace = filled(|slot| slot.number() < 1000 || slot.number() >= 13384);
+        let samples = keyspace.sample_bytes(256, &mut Rng::new(1));
+        let percent = |end| {
+            let below = samples.iter().filter(|(slot, _)| slot.number() < end);
+            below.map(|(_, bytes)| bytes).sum::<u64>() * 100 / keyspace.memory_bytes()
+        };
+        assert!((15..35).contains(&percent(8000)) && (80..120).contains(&percent(16384)), "{samples:?}");
     }
 
     #[test]

@@ -74,7 +74,8 @@ impl MultiRaft {
         let is_late = |waiter: Waiter, here_since| now.since(waiter.since().unwrap_or(here_since)) >= timeout;
         // Once proposed, pops and requeues wait for their outcome.
         let is_pop = |waiter| matches!(waiter, Waiter::Blocked { writes: true, .. } | Waiter::Requeue(_));
-        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
+        for group in self.due_groups() {
+            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
             // After a stall, the disk's completion may be among the inputs not yet handled.
             if !io.env.just_resumed() {
                 replica.time_out(&mut self.shared.context(io), |waiter, since| {

@@ -61,7 +61,7 @@ impl MultiRaft {
         };
         let has_broken_link = !env.partitioned().is_empty() && self.outage().is_none();
         let unusable = has_broken_link.then(|| self.view.shards.iter().find(is_unusable)).flatten();
-        let ahead = self.replicas().find(|replica| replica.is_time_ahead(env));
+        let ahead = self.due_replicas().find(|replica| replica.is_time_ahead(env));
         (is_stalled.then_some(Fault::DiskStalled).into_iter())
             .chain(unheard.map(|node| Fault::Unheard(*node)))
             .chain(ahead.map(|replica| Fault::TimeAhead(replica.group)))

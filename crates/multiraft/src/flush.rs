@@ -35,6 +35,9 @@ impl MultiRaft {
             for group in &dirty {
                 if let Some(replica) = self.replicas[group.0 as usize].active_mut() {
                     replica.flush(&mut self.shared.context(io));
+                    if replica.is_busy() {
+                        self.shared.wake(*group);
+                    }
                 }
                 self.adopt_halves(io);
                 self.persist_linked(io);
@@ -46,7 +49,7 @@ impl MultiRaft {
                 break;
             }
         }
-        self.shared.link.end_flush();
+        self.end_linked_flush();
     }
 
     /// Retries the reads that have let a woken client go first.

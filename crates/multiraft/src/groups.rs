@@ -8,6 +8,7 @@ use crate::disk::DiskState;
 use crate::faults::FaultDetector;
 use crate::flush::timers::Timers;
 use crate::forward::Forwarder;
+use crate::load::LoadMeter;
 use crate::memory::capacity::Capacity;
 use crate::memory::eviction::EvictionPool;
 use crate::memory::usage::UsageReports;
@@ -37,7 +38,7 @@ mod quarantine;
 
 pub use catalog_view::ViewChange;
 pub(crate) use lifecycle::make_raft;
-pub use probe::Probe;
+pub use probe::{Probe, SplitProbe};
 
 /// This node's replicas of all Raft groups, and the forwarding sessions to their leaders.
 #[derive(Debug)]
@@ -72,6 +73,7 @@ pub struct MultiRaft {
     pub(crate) disk: DiskState,
     pub(crate) capacity: Capacity,
     pub(crate) usage_reports: UsageReports,
+    pub(crate) load: LoadMeter,
     pub(crate) relocations: Relocations,
     /// The cluster's id.
     pub(crate) cluster: u128,
@@ -85,8 +87,8 @@ pub struct MultiRaft {
     pub(crate) removal_noticed: bool,
     /// When to check next for lost replicas that need a replacement.
     pub(crate) next_replace_check: Time,
-    /// The index of the replica that began a snapshot last.
-    pub(crate) last_snapshotted: usize,
+    /// The group that began a snapshot last.
+    pub(crate) last_snapshotted: GroupId,
     pub(crate) started_at: Time,
     pub(crate) next_heartbeat: Time,
     pub(crate) ticks: Ticks,
@@ -138,6 +140,7 @@ impl MultiRaft {
             disk: DiskState::default(),
             capacity: Capacity::default(),
             usage_reports: UsageReports::default(),
+            load: LoadMeter::default(),
             relocations: Relocations::default(),
             cluster: identity.cluster,
             timing: None,
@@ -145,7 +148,7 @@ impl MultiRaft {
             damaged: BTreeSet::new(),
             removal_noticed: false,
             next_replace_check: now,
-            last_snapshotted: 0,
+            last_snapshotted: GroupId::META,
             next_heartbeat: now,
             ticks: Ticks::default(),
             next_ping: now,
@@ -167,7 +170,9 @@ impl MultiRaft {
 
     /// Like `replica`, but mutable. The layers above change a replica only through methods of `MultiRaft`.
     pub(crate) fn replica_mut(&mut self, group: GroupId) -> Option<&mut Replica> {
-        self.replicas.get_mut(group.0 as usize)?.active_mut()
+        let replica = self.replicas.get_mut(group.0 as usize)?.active_mut()?;
+        self.shared.wake(group);
+        Some(replica)
     }
 
     /// The active replicas, in the order of their groups.
@@ -200,6 +205,7 @@ impl MultiRaft {
         let now = env.now();
         while self.shared.leaders.len() < count {
             let hint = LeaderHint { missing_since: Some(now), ..Default::default() };
+            self.shared.leaderless.insert(GroupId(self.shared.leaders.len() as u32));
             self.shared.leaders.push(hint);
         }
     }

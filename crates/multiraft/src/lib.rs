@@ -41,7 +41,9 @@
 //! | `local_state` | reads of a local replica that need no leader |
 //! | `shared` | the settings and result queues that all replicas share |
 //! | [`bootstrap`], `startup` | a node's first WAL records, and recovery from them |
-//! | `tick` | timeouts, membership and leadership |
+//! | `tick` | timeouts, membership and leadership, for the groups in which something happens |
+//! | `per_group` | sets and sums that need no pass over all groups |
+//! | `load` | measures this node and the shards that it leads, for the balancer |
 //! | `snapshot` | creates, transfers, loads and repairs snapshots |
 //! | `service` | whether clients should use this node, and which other if not |
 
@@ -55,11 +57,13 @@ mod flush;
 mod forward;
 pub mod groups;
 pub mod key_changes;
+mod load;
 mod local_state;
 mod memory;
 mod observers;
 mod peek;
 mod peers;
+mod per_group;
 pub mod replica;
 mod service;
 mod shared;

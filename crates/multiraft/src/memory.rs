@@ -8,6 +8,9 @@
 //! `eviction` chooses those keys. `capacity` enforces the limits that disks and the system impose.
 
 use crate::groups::{MultiRaft, ReplicaState};
+use crate::per_group::{GroupSet, Totals};
+use crate::replica::Replica;
+use base::GroupId;
 use catalog::memory::{KEY_OVERHEAD_BYTES, MemoryLimits};
 use env::Env;
 
@@ -34,6 +37,10 @@ pub struct Memory {
     next_growth: u64,
     /// Whether the last eviction step found no key to evict.
     exhausted: bool,
+    /// Each replica's part of `used`, `pending_growth` and `pending_free` when it was last counted.
+    counted: [Totals; 3],
+    /// The groups whose parts may have changed since.
+    pub(crate) uncounted: GroupSet,
 }
 
 impl Memory {
@@ -41,6 +48,11 @@ impl Memory {
     #[inline]
     pub fn limits(&self) -> &MemoryLimits {
         &self.limits
+    }
+
+    /// The size of all replicas' data, as of the last tick or later.
+    pub fn used_bytes(&self) -> u64 {
+        self.used
     }
 
     /// Whether there is a limit.
@@ -80,17 +92,35 @@ impl MultiRaft {
 
     /// Recomputes the accounting, if admission control is active.
     pub fn measure_memory(&mut self, env: &Env) {
-        if !self.shared.needs_admission(env) {
-            return;
+        if self.shared.needs_admission(env) {
+            self.count_memory();
         }
-        let memory = &mut self.shared.memory;
-        (memory.used, memory.pending_growth, memory.pending_free) = (0, 0, 0);
-        for replica in self.replicas.iter().filter_map(ReplicaState::active) {
-            memory.used += replica.machine.memory_bytes();
-            for pending in replica.pending_memory() {
-                memory.pending_growth += pending.growth;
-                memory.pending_free += pending.freed;
-            }
+    }
+
+    /// Counts the replicas that may have changed.
+    pub(crate) fn count_memory(&mut self) {
+        let Memory { counted, uncounted, used, pending_growth, pending_free, .. } = &mut self.shared.memory;
+        self.shared.dirty.iter().for_each(|group| uncounted.insert(*group));
+        uncounted.retain(|group| {
+            let replica = self.replicas.get(group.0 as usize).and_then(ReplicaState::active);
+            let pending = replica.into_iter().flat_map(Replica::pending_memory);
+            let (growth, freed) = pending.fold((0, 0), |sum, it| (sum.0 + it.growth, sum.1 + it.freed));
+            let parts = [replica.map_or(0, |replica| replica.machine.memory_bytes()), growth, freed];
+            counted.iter_mut().zip(parts).for_each(|(totals, part)| totals.set(group, part));
+            // An open batch grows without a flush.
+            replica.is_some_and(Replica::has_open_batch)
+        });
+        [*used, *pending_growth, *pending_free] = counted.each_ref().map(Totals::sum);
+    }
+
+    /// Panics if a replica has changed unnoticed.
+    pub(crate) fn check_memory(&self) {
+        let Memory { counted: [used, ..], uncounted, .. } = &self.shared.memory;
+        for (group, state) in (0..).map(GroupId).zip(&self.replicas) {
+            let bytes = state.active().map_or(0, |replica| replica.machine.memory_bytes());
+            let is_known =
+                uncounted.contains(group) || self.shared.dirty.contains(&group) || used.of(group) == bytes;
+            base::invariant!("the memory total follows every replica", is_known, "{group}");
         }
     }
 }

@@ -26,7 +26,9 @@ impl MultiRaft {
         match message {
             PeerMessage::Raft { group, message } => self.handle_raft_message(io, from, group, message),
             PeerMessage::Heartbeat(heartbeat) => self.handle_heartbeat(io.env, from, heartbeat),
-            PeerMessage::Majority(majority) => {
+            PeerMessage::Majority(majority)
+                if self.shared.majorities.insert(from, majority) != Some(majority) =>
+            {
                 let led = self.shared.leaders.iter_mut().filter(|hint| hint.node == Some(from));
                 led.for_each(|hint| hint.majority = Some(majority));
             }

@@ -16,6 +16,7 @@ use crate::forward::receiver::SessionState;
 use crate::observers::slow_ops::record_slow_batch;
 use crate::shared::Context;
 use crate::snapshot::Snapshots;
+use crate::tick::agenda::Position;
 use admission::{Admission, PendingMemory};
 use base::codec::Encode;
 use base::{
@@ -135,6 +136,8 @@ pub struct Replica {
     backoff_until: Time,
     /// The term of the last entry applied.
     pub(crate) applied_term: Term,
+    /// Its position when a tick last looked at it.
+    pub(crate) ticked_at: Position,
 }
 
 /// A proposed entry, with the waiters of its operations by position.
@@ -190,6 +193,7 @@ impl Replica {
             transfer_at: Time::ZERO,
             backoff_until: Time::ZERO,
             applied_term: Term(0),
+            ticked_at: Position::default(),
         }
     }
 
@@ -251,6 +255,11 @@ impl Replica {
         self.inflight.is_empty() && self.batch.is_empty()
     }
 
+    /// Whether operations wait to be proposed.
+    pub(crate) fn has_open_batch(&self) -> bool {
+        !self.batch.is_empty()
+    }
+
     /// Whether an expiry or a tick is batched or in flight. Only one may be at a time.
     pub(super) fn has_pending_maintenance(&self) -> bool {
         self.batch_has_maintenance || self.inflight.iter().any(|proposed| proposed.has_maintenance)
@@ -296,6 +305,7 @@ impl Replica {
     fn add_waiter(&mut self, cx: &mut Context, waiter: Waiter) {
         if self.batch_waiters.is_empty() {
             cx.shared.dirty.push(self.group);
+            cx.shared.link.writers.insert(self.group);
         }
         self.batch_waiters.push(waiter);
         // Group commit counts only operations with a waiter: unlike a client, a remote delta doesn't send

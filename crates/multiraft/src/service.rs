@@ -80,11 +80,12 @@ impl MultiRaft {
     /// A node that has lost some shards is cut off only if it has also lost the meta group. Otherwise no
     /// node is better off, and sending all clients away would stop the remaining shards too.
     pub(crate) fn detect_outage(&mut self, env: &Env) {
-        let mut lost = self.view.shards.iter().copied().filter(|shard| self.lacks_majority(env, *shard));
+        let mut lost = self.leaderless_shards().filter(|shard| self.lacks_majority(env, *shard));
         let since = self.service.outage.map_or(env.now(), |outage| outage.since);
         let shard = lost.next().filter(|_| {
-            !self.reaches_majority(env, GroupId::META) || lost.count() + 1 == self.view.shards.len()
+            !self.reaches_majority(env, GroupId::META) || lost.by_ref().count() + 1 == self.view.shards.len()
         });
+        drop(lost);
         self.service.outage = shard.map(|shard| Outage { since, shard });
     }
 }

@@ -7,6 +7,7 @@ use crate::key_changes::KeyChange;
 use crate::memory::Memory;
 use crate::observers::commit_notify::CommitSubscribers;
 use crate::peers::leaders::LeaderHint;
+use crate::per_group::{GroupSet, Totals};
 use crate::replica::linked::BatchLink;
 use base::database::EventClasses;
 use base::{GroupId, NodeId, SessionId, Time};
@@ -28,6 +29,14 @@ pub(crate) struct Shared {
     pub(crate) snapshot_retry_at: Time,
     /// Leader hints, indexed by group.
     pub(crate) leaders: Vec<LeaderHint>,
+    /// The groups whose hint has `missing_since`.
+    pub(crate) leaderless: BTreeSet<GroupId>,
+    /// The quorum size that each peer has last reported for the groups that it leads.
+    pub(crate) majorities: BTreeMap<base::NodeId, u32>,
+    /// The groups in which something has happened since the last tick.
+    pub(crate) woken: GroupSet,
+    /// The size of each replica's backlog, as of the last tick that looked at it.
+    pub(crate) backlog_bytes: Totals,
     /// Results waiting to be dispatched to their waiters.
     pub(crate) completions: VecDeque<(GroupId, Waiter, Outcome)>,
     /// Whether `completions` holds requests that a local replica couldn't propose. They must be resubmitted

@@ -2,7 +2,7 @@
 //! disk (`load`), repaired (`repair`) and kept for others to read (`export`, `backup`). This module holds
 //! their state and schedules their creation.
 
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use base::{Index, Time};
 use create::SnapshotWriter;
@@ -65,7 +65,8 @@ impl MultiRaft {
     pub(crate) fn tick_snapshots(&mut self, io: &mut Io) {
         let log_bytes_max = io.env.config().log_bytes_max;
         let mut in_progress = false;
-        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
+        for group in self.due_groups() {
+            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
             // An export may have started several.
             if !in_progress {
                 replica.advance_snapshot(io.env);
@@ -73,20 +74,22 @@ impl MultiRaft {
             in_progress |= replica.is_snapshotting();
         }
         // Round robin, so that a replica that is always due doesn't starve the others.
-        let (count, may_grow) = (self.replicas.len(), self.snapshots_may_grow(io.env));
-        for step in 1..=count {
+        let (last, may_grow) = (self.last_snapshotted, self.snapshots_may_grow(io.env));
+        let (later, earlier) =
+            (self.due_groups().filter(|it| *it > last), self.due_groups().filter(|it| *it <= last));
+        for group in later.chain(earlier) {
             if in_progress {
                 return;
             }
-            let index = (self.last_snapshotted + step) % count;
-            let replica = self.replicas[index]
+            let replica = self.replicas[group.0 as usize]
                 .active_mut()
                 .filter(|replica| may_grow || replica.snapshot_growth() == 0);
             let Some(replica) = replica else { continue };
             let pinned = self.disk.pinned.contains(&replica.group);
             in_progress = replica.begin_snapshot_if_due(&mut self.shared.context(io), log_bytes_max, pinned);
             if in_progress {
-                self.last_snapshotted = index;
+                self.last_snapshotted = group;
+                self.shared.wake(group);
             }
         }
     }
@@ -106,6 +109,20 @@ impl Replica {
     #[inline]
     pub fn snapshot(&self) -> &SnapshotRecord {
         &self.snapshots.newest
+    }
+
+    /// Whether a snapshot is requested, or being written, installed or repaired.
+    #[inline]
+    pub(crate) fn has_snapshot_work(&self) -> bool {
+        let Snapshots { writer, install, partial, repair, postponed_install, is_requested, newest, .. } =
+            &self.snapshots;
+        writer.is_some()
+            || install.is_some()
+            || partial.is_some()
+            || repair.is_some()
+            || self.snapshots.is_corrupt
+            || postponed_install.is_some()
+            || (*is_requested && self.machine.applied() > newest.index)
     }
 
     /// Keeps the current snapshot from being replaced for a while, because somebody is reading it.

@@ -74,6 +74,7 @@ impl MultiRaft {
                     };
                     let loading = LoadingReplica { id, recovered, source };
                     self.replicas[group.0 as usize] = ReplicaState::Loading(Box::new(loading));
+                    self.shared.wake(group);
                 }
                 None => self.activate_loaded(
                     io.env,

@@ -1,10 +1,11 @@
 //! Periodic work of the groups: timeouts, snapshots, membership and leadership.
 
-use crate::groups::{MultiRaft, ReplicaState};
-use base::{Duration, GroupId, Time};
+use crate::groups::MultiRaft;
+use base::{Duration, Time};
 use env::Io;
 use std::sync::Arc;
 
+pub(crate) mod agenda;
 mod delays;
 mod reclaim;
 
@@ -21,6 +22,7 @@ pub(crate) struct Ticks {
     last_at: Option<Time>,
     /// Outlasts the large write that set it: new segments and snapshots follow one.
     disk_busy_until: Time,
+    agenda: agenda::Agenda,
     idle_logs: reclaim::IdleLogs,
 }
 
@@ -39,7 +41,7 @@ impl MultiRaft {
         self.tick_replicas(io);
         self.tick_shard_times(io);
         self.tick_reclaim(io.env.now());
-        self.update_timers(io.env);
+        self.due_groups().for_each(|group| self.update_timer(io.env, group.0 as usize));
         self.tick_forwarders(io);
         self.detect_outage(io.env);
         self.tick_quarantine(io);
@@ -53,8 +55,12 @@ impl MultiRaft {
     /// Finds the shards whose time is far ahead, and steps it back.
     pub(crate) fn tick_shard_times(&mut self, io: &mut Io) {
         let mut is_ahead = false;
-        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
-            is_ahead |= replica.tick_time(&mut self.shared.context(io));
+        for group in self.due_groups() {
+            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
+            if replica.tick_time(&mut self.shared.context(io)) {
+                is_ahead = true;
+                self.shared.wake(group);
+            }
         }
         self.shared.has_time_ahead = is_ahead;
     }
@@ -62,9 +68,9 @@ impl MultiRaft {
     fn tick_replicas(&mut self, io: &mut Io) {
         let placements = Arc::clone(&self.view.placement);
         let stopping = self.is_stopping() || io.env.clock_skewed();
-        for index in 0..self.replicas.len() {
-            let wanted = placements.get(&GroupId(index as u32));
-            self.step_snapshot_loader(io, GroupId(index as u32), |load, env| load.tick(env, wanted));
+        for group in self.due_groups() {
+            let (index, wanted) = (group.0 as usize, placements.get(&group));
+            self.step_snapshot_loader(io, group, |load, env| load.tick(env, wanted));
             // The members of a split must stay until a majority of them has the new shard.
             let is_splitting = self.replicas[index].active().is_some_and(|it| self.has_unfinished_split(it));
             let Some(replica) = self.replicas[index].active_mut() else { continue };

@@ -1,5 +1,6 @@
 //! Cluster control: work that the catalog asks of this node, and that spans several layers.
 
+pub(crate) mod balance;
 pub(crate) mod comparison;
 pub(crate) mod decommission;
 pub(crate) mod drain;

@@ -141,6 +141,7 @@ impl Node {
 
             PeerMessage::Backup(message) => self.backups.handle_message(from, *message),
             PeerMessage::Digests(digests) => self.handle_digests(from, digests),
+            PeerMessage::Load(load) => self.handle_load(from, *load),
             PeerMessage::Split(message) => self.handle_split_message(from, message),
             PeerMessage::Txn(message) => {
                 self.coordinator.handle_txn_message(io, &mut self.raft, from, message)

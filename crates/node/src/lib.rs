@@ -37,4 +37,4 @@ pub use crdt::CrdtStats;
 pub use env::peer::flow;
 pub use env::{api, wire};
 pub use frontend::{HOLD_TIMEOUT, sets_up_connection};
-pub use multiraft::groups::Probe;
+pub use multiraft::groups::{Probe, SplitProbe};

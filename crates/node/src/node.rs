@@ -1,5 +1,6 @@
 //! `Node`: the layers, composed into one sans-IO state machine.
 
+use crate::control::balance::Balancer;
 use crate::control::comparison::Comparer;
 use crate::control::drain::Drain;
 use crate::control::drop_database::DatabaseDrops;
@@ -39,6 +40,7 @@ pub struct Node {
     /// Database drops in progress.
     pub(crate) drops: DatabaseDrops,
     pub(crate) rebuilds: Rebuilds,
+    pub(crate) balancer: Balancer,
     pub(crate) drain: Drain,
     pub(crate) comparer: Comparer,
     pub(crate) splitter: crate::control::split::Splitter,
@@ -80,6 +82,7 @@ impl Node {
             joins: BTreeMap::new(),
             drops: DatabaseDrops::default(),
             rebuilds: Rebuilds::default(),
+            balancer: Balancer::default(),
             drain: Drain::default(),
             comparer: Comparer::default(),
             splitter: Default::default(),
@@ -112,7 +115,7 @@ impl Node {
 
     /// Visits the Raft state of every replica, for checkers.
     pub fn probe(&self, visit: &mut dyn FnMut(Probe)) {
-        self.raft.probe(visit);
+        self.raft.probe(&self.env, visit);
     }
 
     /// Each group's applied index and a digest of its state, for checkers.
@@ -128,6 +131,11 @@ impl Node {
     /// The number of clients' commands so far, by which the simulator charges for processing.
     pub fn commands(&self) -> u64 {
         self.env.counters().commands
+    }
+
+    /// Whether clients wait for admission, for checkers: the time for their replies hasn't begun.
+    pub fn has_waiting_clients(&self) -> bool {
+        self.connections.admission_stats(self.env.now()).waiting > 0
     }
 
     /// Whether anti-entropy has staged ranges that can't be applied yet, for timing faults.

@@ -13,7 +13,8 @@ impl Node {
         self.next_tick = self.env.now() + TICK;
         self.env.tick();
         self.refresh_catalog();
-        if self.raft.view().any_removed {
+        self.raft.plan_tick(&self.env);
+        if self.raft.view().removed || (self.raft.view().any_removed && self.raft.has_awake_groups()) {
             self.tick_decommission();
         }
         if self.raft.tick_heartbeat(&mut Io::new(&mut self.env, &mut self.connections)) {
@@ -26,6 +27,7 @@ impl Node {
                 self.raft.report_usage(&mut self.env);
             }
             self.tick_rebuilds();
+            self.tick_balancer();
             self.tick_comparison();
         }
         self.raft.tick(&mut Io::new(&mut self.env, &mut self.connections));

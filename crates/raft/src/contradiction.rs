@@ -26,16 +26,19 @@ impl Raft {
         let start =
             self.log.compacted_start_after(term).filter(|(start, _)| term > Term(0) && *start <= index);
         if let Some((prev_index, prev_term)) = start {
-            let (commit, entries, sent) = (Index::ZERO, Vec::new(), Time::ZERO);
-            self.send(to, Body::Append { prev_index, prev_term, commit, entries, sent });
+            self.show_entry(to, prev_index, prev_term);
         }
     }
 
     /// As leader: a follower claims a match at `index`, beyond this log. So it has committed entries of
     /// another leader of this term. Term 0 tells it that there is no such entry here.
     pub(crate) fn show_missing_entry(&mut self, to: ReplicaId, index: Index) {
+        self.show_entry(to, index, Term(0));
+    }
+
+    fn show_entry(&mut self, to: ReplicaId, prev_index: Index, prev_term: Term) {
         let (commit, entries, sent) = (Index::ZERO, Vec::new(), Time::ZERO);
-        self.send(to, Body::Append { prev_index: index, prev_term: Term(0), commit, entries, sent });
+        self.send(to, Body::Append { prev_index, prev_term, commit, entries, sent });
     }
 
     /// Whether this message of the current leader shows a log that differs from the committed one.

@@ -15,6 +15,9 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use base::{ConfigChange, Duration, Entry, Index, Membership, Payload, ReplicaId, Rng, Term, Time};
 
+/// How much later a leader is woken that has no follower and waits for no disk.
+const IDLE_LEADER_DELAY: Duration = Duration::from_secs(1);
+
 mod delays;
 
 fn change_of(entry: &Entry) -> Option<&ConfigChange> {
@@ -557,7 +560,9 @@ impl Raft {
         let deadline = if self.is_leader() {
             // The leader checks its disk and its quorum at every heartbeat.
             let transfer = self.election.transfer.map_or(Time::MAX, |transfer| transfer.until);
-            self.next_heartbeat.min(transfer)
+            let is_alone = self.progress.len() == 1 && self.durable_index() == self.log.last_index();
+            let delay = if is_alone { IDLE_LEADER_DELAY } else { Duration::ZERO };
+            (self.next_heartbeat + delay).min(transfer)
         } else if self.membership.is_voter(self.config.id) {
             self.election.expires()
         } else {

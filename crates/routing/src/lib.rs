@@ -14,4 +14,4 @@ extern crate alloc;
 /// `SlotMap` and `SlotRange`.
 pub mod slots;
 
-pub use slots::{SlotMap, SlotMapError, SlotRange};
+pub use slots::{SlotMap, SlotMapError, SlotRange, median_cut};

@@ -288,6 +288,17 @@ impl fmt::Display for SlotMapError {
 
 impl core::error::Error for SlotMapError {}
 
+/// The slot that divides `weights`, which are in the order of their slots, most evenly. `None` unless each
+/// side has a quarter of `total`.
+pub fn median_cut(weights: &[(Slot, u64)], total: u64) -> Option<Slot> {
+    let (sum, mut below) = (weights.iter().map(|(_, weight)| weight).sum::<u64>(), 0);
+    let cuts = weights.windows(2).filter_map(|pair| {
+        below += pair[0].1;
+        (pair[0].0 < pair[1].0).then_some((below.min(sum - below), pair[1].0))
+    });
+    cuts.max().filter(|(smaller, _)| *smaller >= total.div_ceil(4).max(1)).map(|(_, at)| at)
+}
+
 #[cfg(test)]
 mod tests {
     use super::{SlotMap, SlotMapError, SlotRange};

@@ -32,6 +32,9 @@ use std::sync::Arc;
 pub const PEER_PORT_OFFSET: u16 = 10_000;
 /// The default HTTP port, relative to the client port.
 pub const HTTP_PORT_OFFSET: u16 = 2_000;
+/// The shards that a new cluster has for each engine, if its first node runs several.
+const SHARDS_PER_ENGINE: u32 = 2;
+
 /// The default of `--drain-delay`.
 const DRAIN_DELAY: base::Duration = base::Duration::from_secs(1);
 
@@ -162,7 +165,10 @@ impl Options {
             segment_bytes: segment_bytes.unwrap_or(storage::Options::default().segment_bytes),
             node: node_config(
                 node::Config { has_tls: tls.is_some(), ..membership },
-                self.shards,
+                self.shards.or(self
+                    .engines
+                    .filter(|engines| *engines > 1)
+                    .map(|engines| engines as u32 * SHARDS_PER_ENGINE)),
                 self.protected_mode,
                 self.tuning,
             )?,
@@ -249,6 +255,7 @@ impl Options {
             password: password.as_deref().map(PasswordDigest::of),
             maxmemory: self.maxmemory.map(|bytes| bytes.0),
             has_shards: self.shards.is_some(),
+            splits: self.shards.is_none(),
             ..Seeds::default()
         })
     }

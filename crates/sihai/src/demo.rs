@@ -10,7 +10,7 @@ mod startup;
 use crate::cli;
 use cluster::Cluster;
 use console::Console;
-use console::demo::{BROTHERS, Supervisor};
+use console::demo::{BROTHERS, GUEST, Supervisor};
 use server::config::{HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
 use server::http::connections;
 use server::ports::{BoundPort, Purpose};
@@ -116,7 +116,7 @@ fn open_browser(url: &str) {
 
 /// The English name of node `id`.
 fn name(id: u32) -> &'static str {
-    BROTHERS[id as usize - 1].0
+    BROTHERS.get(id as usize - 1).unwrap_or(&GUEST).0
 }
 
 /// Prints a line. The demo must still clean up if its terminal has gone, so a failure is ignored.

@@ -96,8 +96,10 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
         let ranges: Vec<_> = by_slots(&found).iter().map(|it| (it.group, it.slots[0])).collect();
         let Some((shard, at)) = next_cut(&ranges, count) else {
             let peers = fetch_peer_reports(&found, credentials);
+            let is_balancing = found.balancing || peers.reports.iter().any(|peer| peer.balancing);
             report = leaders_view(found, &peers);
-            return unsettled(&report);
+            return unsettled(&report)
+                .or_else(|| is_balancing.then(|| "the balancer is spreading the shards".into()));
         };
         report = found;
         let (number, slot) = (shard.to_string(), at.to_string());
@@ -115,7 +117,10 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
     let shards = by_slots(&report).len();
     println!("The cluster has {shards} {}.", if shards == 1 { "shard" } else { "shards" });
     for node in report.nodes.iter().filter(|node| !node.me && !node.linked) {
-        eprintln!("node {} is down, and gets its replicas of the new shards when it returns", node.id);
+        eprintln!("node {} is down: the shards are spread further when it returns", node.id);
+    }
+    if !report.auto_balance && report.cluster_version >= catalog::state::BALANCER_VERSION {
+        eprintln!("auto-balance is off, so new shards stay on the nodes of those that they were split from");
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
-//! Safety checkers, one property per file. `elections`, `logs`, `replicas`, `status` and `convergence`
-//! inspect nodes during the run. The others check the client history at the end, through `check_history`.
+//! Safety checkers, one property per file. `elections`, `logs`, `replicas`, `splits`, `status` and
+//! `convergence` inspect nodes during the run. The others check the client history at the end, through
+//! `check_history`.
 
 use crate::history::History;
 use std::fmt;
@@ -46,6 +47,8 @@ pub mod replicas;
 pub mod scan;
 /// Multi-key transactions are strictly serializable.
 pub mod serializability;
+/// A split leaves each slot with one owner, and with its copies.
+pub mod splits;
 /// Probes and "All is well" tell the truth.
 pub mod status;
 /// String commands are linearizable.

@@ -60,6 +60,8 @@ pub enum Fault {
     Overload(usize),
     /// An operator sends this command to the host, and doesn't wait for the reply.
     Operation(usize, String),
+    /// An operator moves a replica of this shard. The number chooses the nodes.
+    Move(GroupId, usize),
     /// A copy of the host's process dials the others.
     Copy(usize),
     /// The host's monotonic clock drifts by this many parts per million, permanently.
@@ -319,6 +321,18 @@ fn resolve<P: Program>(world: &World<P>, fault: &Fault) -> (Vec<Fault>, Vec<Faul
             (world.leader_of(*group).map(|(host, _)| kind.on(host)).into_iter().collect(), Vec::new())
         }
         Fault::KillDuringRepair(host) => (vec![Fault::Kill(vec![*host])], Vec::new()),
+        &Fault::Move(shard, choice) => {
+            let holds = |host: &usize| world.replicas_of(shard).any(|(holder, _)| holder == *host);
+            let (holders, others): (Vec<usize>, Vec<usize>) = (0..world.host_count()).partition(holds);
+            let pick = |hosts: &[usize]| Some(hosts[choice.checked_rem(hosts.len())?]);
+            let command = pick(&holders).zip(pick(&others)).map(|(from, to)| {
+                Fault::Operation(
+                    from,
+                    format!("SIHAI MOVE {} {} {}", shard.0, world.node_on(from), world.node_on(to)),
+                )
+            });
+            (command.into_iter().collect(), Vec::new())
+        }
         Fault::PowerLossOfReplicas(group) => {
             let hosts: Vec<usize> = world.replicas_of(*group).map(|(host, _)| host).collect();
             let fault = (!hosts.is_empty()).then_some(Fault::PowerLoss(hosts));
@@ -401,6 +415,7 @@ fn apply<P: Program>(world: &mut World<P>, fault: &Fault, duration: u64) {
         Fault::Wipe(hosts) => hosts.iter().for_each(|&host| world.replace(host)),
         Fault::NewAddresses(hosts) => hosts.iter().for_each(|&host| world.change_address(host)),
         Fault::PowerLossOfReplicas(_)
+        | Fault::Move(..)
         | Fault::Leader(..)
         | Fault::NewLeader(..)
         | Fault::KillDuringRepair(_)
@@ -443,6 +458,7 @@ fn revert<P: Program>(world: &mut World<P>, fault: &Fault) {
         Fault::HungDisk(host) => world.hang_disk(*host, 0),
         Fault::FullDisk(host, _) | Fault::FailedDisk(host, _) => world.repair_disk(*host),
         Fault::PowerLossOfReplicas(_)
+        | Fault::Move(..)
         | Fault::BreakLinks(_)
         | Fault::Copy(_)
         | Fault::Operation(..)

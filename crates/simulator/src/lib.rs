@@ -24,6 +24,8 @@ pub mod history;
 pub mod panics;
 /// One run, from seed to outcome.
 pub mod run;
+/// A large cluster, and the traffic between its nodes.
+pub mod scale;
 /// Seed parsing.
 pub mod seed;
 /// The same clients on real sockets.

@@ -57,6 +57,15 @@ enum Command {
     Soak(SoakArgs),
     /// Runs as many seeds as fit into the time, each twice to check determinism.
     Ci(SoakArgs),
+    /// Runs a large cluster without faults, and prints what its idle nodes send.
+    Scale {
+        /// The number of nodes.
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u8).range(1..))]
+        hosts: u8,
+        /// The number of shards.
+        #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=4096))]
+        shards: u32,
+    },
     /// Runs the clients against an empty cluster of real nodes, and checks their history.
     Clients {
         /// The nodes' client addresses.
@@ -147,6 +156,7 @@ fn main() -> ExitCode {
         (Some(Command::Clients { addresses, healed }), seed) => {
             run_clients(seed.unwrap_or_else(Seed::from_clock).0, addresses, healed)
         }
+        (Some(Command::Scale { hosts, shards }), _) => run_scale(&cli, usize::from(*hosts), *shards),
         (None, Some(Seed(seed))) => run_one(&cli, seed),
         (None, None) => {
             eprintln!("pass --seed N to run one seed, or use soak or ci to run many; see --help");
@@ -167,6 +177,20 @@ fn run_one(cli: &Cli, seed: u64) -> ExitCode {
         eprintln!("{}", outcome.stats);
     }
     report(cli, seed, &outcome)
+}
+
+fn run_scale(cli: &Cli, hosts: usize, shards: u32) -> ExitCode {
+    let (outcome, traffic) = simulator::scale::run(hosts, shards, cli.verbose);
+    println!("{hosts} nodes, {shards} shards: {}", outcome.stats);
+    let (messages, bytes): (Vec<u64>, Vec<u64>) = traffic.into_iter().unzip();
+    for (unit, counts) in [("messages", messages), ("bytes", bytes)] {
+        if let Some(most) = counts.iter().max() {
+            let mean = counts.iter().sum::<u64>() / counts.len() as u64;
+            println!("an idle node sends {mean} {unit} a second, and at most {most}");
+        }
+    }
+    outcome.violations.iter().for_each(|violation| eprintln!("found by {violation}"));
+    if outcome.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn run_clients(seed: u64, addresses: &[SocketAddr], healed: &Path) -> ExitCode {

@@ -8,6 +8,7 @@ use crate::panics;
 use crate::workload::{Workload, WorkloadSet};
 use crate::world::{Bugs, MILLI, Program, SECOND, Settings, World};
 use base::Rng;
+use catalog::balance::Thresholds;
 use node::api::{AdmissionLimits, Config, PipelineOrder};
 use std::fmt;
 use std::ops::AddAssign;
@@ -38,6 +39,9 @@ const CONVERGENCE_MAX: u64 = 10 * SECOND;
 const AGREEMENT_MAX: u64 = 10 * SECOND;
 /// A leader reports within this time that its shard's time is ahead.
 const STEADY: u64 = 4 * SECOND;
+/// The time allowed for the balancer to stop once the load has, and how long it must then rest.
+const BALANCE_MAX: u64 = 40 * SECOND;
+const BALANCED: u64 = 4 * SECOND;
 /// The time allowed for a continuous backup to catch up.
 const BACKUP_MAX: u64 = 20 * SECOND;
 
@@ -174,17 +178,40 @@ pub fn settings(seed: u64) -> Settings {
 pub fn deployment(seed: u64) -> Settings {
     let (mut settings, mut rng) = (settings(seed), Rng::new(seed ^ 0x0de9_107e));
     settings.inspects = true;
-    // Commands then wait for admission without a bound, which the checkers allow only where links are lossy.
+    // Commands then often wait for admission. The checkers of prompt replies and wake-ups skip lossy runs.
     if settings.lossy && seed.is_multiple_of(2) {
         settings.config.admission = AdmissionLimits { min: 2, idle: 4, max: 8 };
     }
     // Short enough for most faults to outlast it.
     settings.config.seeds.dead_node_timeout_ms = rng.chance(1, 3).then(|| rng.between(1_000, 2_500));
+    // With none, a group that nothing wakes is never looked at.
+    if seed % 5 < 3 {
+        settings.config.idle_groups_per_tick = 0;
+    }
+    if seed % 13 < 4 {
+        settings = with_balancer(settings);
+        settings.config.shards = 1 + (seed / 13 % 3) as u32;
+    }
     if !settings.engines.is_empty() {
         return settings;
     }
     settings.zones = rng.pick(&["", "", "abcab", "aabbb", "abccc"]).unwrap_or(&"");
     if rng.chance(1, 3) { settings.with_initial_members() } else { settings }
+}
+
+/// Lets the balancer split and move the small shards of a short run.
+pub fn with_balancer(mut settings: Settings) -> Settings {
+    let seconds = base::Duration::from_secs;
+    settings.config.seeds.splits = true;
+    settings.config.balance = Thresholds {
+        base_bytes: 512,
+        base_rate: 20,
+        spread_bytes: 512,
+        new_host_delay: seconds(1),
+        rest: seconds(2),
+        ..Thresholds::default()
+    };
+    settings
 }
 
 /// Adapts the settings to what their style of faults needs.
@@ -272,6 +299,11 @@ pub fn run_script<P: Program>(
     })
 }
 
+/// Runs `script` on a world without faults, and checks the history.
+pub(crate) fn run_to_end<P: Program>(settings: Settings, script: impl FnOnce(&mut World<P>)) -> Outcome {
+    run_phases(World::new(settings, Injector::default()), script)
+}
+
 fn run_phases<P: Program>(mut world: World<P>, phases: impl FnOnce(&mut World<P>)) -> Outcome {
     if let Err(message) = panics::catch(|| phases(&mut world)) {
         world.report(Violation::new("invariant", message));
@@ -315,12 +347,28 @@ fn heal_and_check<P: Program>(world: &mut World<P>) {
     }
     check_final_reads(world);
     check_backup_catches_up(world, healed);
+    check_balancer_stops(world);
     check_convergence(world);
     check_time_is_right(world);
     // A backup could take the changed value from the victim.
     let Settings { inspects, seed, hosts, workloads, .. } = *world.settings();
     if inspects && !workloads.backups && seed.is_multiple_of(3) && world.violations().is_empty() {
         divergence::check(world, (seed / 3) as usize % hosts);
+    }
+}
+
+/// Checks that the placement comes to rest.
+fn check_balancer_stops<P: Program>(world: &mut World<P>) {
+    let mut changed = (None, world.now());
+    let rests = |world: &mut World<P>| {
+        let epoch = world.status_of(0).map(|status| status.epoch);
+        if epoch != changed.0 {
+            changed = (epoch, world.now());
+        }
+        world.now() >= changed.1 + BALANCED
+    };
+    if world.settings().config.seeds.splits && !world.wait(BALANCE_MAX, SECOND / 4, rests) {
+        world.report(Violation::new("balance", "the balancer keeps moving the shards of an idle cluster"));
     }
 }
 
@@ -351,7 +399,7 @@ fn wait<P: Program>(world: &mut World<P>, at_most: u64, done: impl FnMut(&mut Wo
 }
 
 /// Checks that every node becomes ready and every client succeeds after healing.
-fn check_recovery<P: Program>(world: &mut World<P>) {
+pub(crate) fn check_recovery<P: Program>(world: &mut World<P>) {
     let healed = world.now();
     let recovered = wait(world, RECOVERY_MAX, |world| {
         world.not_ready().is_empty() && world.workload.without_success_since(healed).is_empty()
@@ -374,7 +422,7 @@ fn check_recovery<P: Program>(world: &mut World<P>) {
 }
 
 /// Stops the load, and checks that all final reads succeed.
-fn check_final_reads<P: Program>(world: &mut World<P>) {
+pub(crate) fn check_final_reads<P: Program>(world: &mut World<P>) {
     world.with_workload(|workload, _, _| workload.stop());
     let idle = wait(world, READS_MAX, |world| world.workload.is_idle());
     check_available_convergence(world);

@@ -276,6 +276,7 @@ impl Program for Toy {
                 committed: Index(self.applied),
                 committed_term: None,
                 applied: Index(self.applied),
+                split: Default::default(),
             });
         }
     }

@@ -42,6 +42,7 @@ use crate::checkers::Violation;
 use crate::checkers::elections::Elections;
 use crate::checkers::logs::Logs;
 use crate::checkers::replicas::Digests;
+use crate::checkers::splits::Splits;
 use crate::faults::{Fault, Injector, PlannedFault, Style};
 use crate::workload::{ClientEffect, Workload, WorkloadSet};
 use archive::Archive;
@@ -221,6 +222,11 @@ pub struct World<P: Program> {
     last_id: u64,
     elections: Elections,
     logs: Logs,
+    splits: Splits,
+    /// The nodes' own invariants are checked at one turn in this many.
+    pub checked_turns: u64,
+    /// While it is set, counts the messages and the bytes that each host sends to its peers.
+    pub traffic: Option<Vec<(u64, u64)>>,
     digests: Digests,
     /// Whether replicas were made to differ, so that their digests may.
     is_tampered: bool,
@@ -264,6 +270,9 @@ impl<P: Program> World<P> {
             last_id: 0,
             elections: Elections::default(),
             logs: Logs::default(),
+            splits: Splits::default(),
+            checked_turns: hosts::CHECKED_TURNS,
+            traffic: None,
             digests: Digests::default(),
             is_tampered: false,
             floods: Vec::new(),

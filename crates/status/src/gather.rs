@@ -3,6 +3,7 @@
 //!
 //! Names are stable, as in [`crate::json`]: fields are added, never renamed.
 
+use catalog::balance::{self, Decision};
 use env::events::NodeEvent;
 use serde::{Deserialize, Serialize};
 
@@ -128,6 +129,26 @@ pub enum EventKind {
         /// The shard.
         group: u32,
     },
+    /// Its balancer has decided to split a shard.
+    SplitDecided {
+        /// The shard.
+        group: u32,
+        /// Why.
+        reason: Reason,
+    },
+    /// Its balancer or its client has begun to move a shard's replica or leadership.
+    Moved {
+        /// The shard.
+        group: u32,
+        /// The node that gives it up.
+        from: u32,
+        /// The node that gets it.
+        to: u32,
+        /// Whether only the leadership moves.
+        leadership: bool,
+        /// Why.
+        reason: Reason,
+    },
     /// Anti-entropy has repaired its available databases.
     Repaired,
     /// A shard that it leads has begun to recover a transaction whose coordinator was silent.
@@ -140,12 +161,55 @@ pub enum EventKind {
     Unknown,
 }
 
+/// Why a shard is split or moved; see [`balance::Reason`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[expect(missing_docs, reason = "the balancer's reasons say what they mean")]
+pub enum Reason {
+    TooLarge,
+    FewShards,
+    Memory,
+    Saturated,
+    UnevenData,
+    UnevenLoad,
+    Operator,
+    #[serde(other)]
+    Unknown,
+}
+
+impl From<balance::Reason> for Reason {
+    fn from(reason: balance::Reason) -> Self {
+        match reason {
+            balance::Reason::TooLarge => Self::TooLarge,
+            balance::Reason::FewShards => Self::FewShards,
+            balance::Reason::Memory => Self::Memory,
+            balance::Reason::Saturated => Self::Saturated,
+            balance::Reason::UnevenData => Self::UnevenData,
+            balance::Reason::UnevenLoad => Self::UnevenLoad,
+            balance::Reason::Operator => Self::Operator,
+        }
+    }
+}
+
 impl From<NodeEvent> for EventKind {
     fn from(event: NodeEvent) -> Self {
         match event {
             NodeEvent::Elected(group, term) => Self::Elected { group: group.0, term: term.0 },
             NodeEvent::SnapshotInstalled(group) => Self::SnapshotInstalled { group: group.0 },
             NodeEvent::Repaired => Self::Repaired,
+            NodeEvent::Decided(Decision::TakeOver) => Self::Unknown,
+            NodeEvent::Decided(Decision::Split(shard, _, reason)) => {
+                Self::SplitDecided { group: shard.0, reason: reason.into() }
+            }
+            NodeEvent::Decided(
+                decision @ (Decision::MoveReplica(step, reason) | Decision::MoveLeader(step, reason)),
+            ) => Self::Moved {
+                group: step.shard.0,
+                from: step.from.0,
+                to: step.to.0,
+                leadership: matches!(decision, Decision::MoveLeader(..)),
+                reason: reason.into(),
+            },
             NodeEvent::Split(group) => Self::Split { group: group.0 },
             NodeEvent::TransactionRecovery(group) => Self::TransactionRecovery { group: group.0 },
         }

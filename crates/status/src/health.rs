@@ -2,6 +2,7 @@
 //! one place, so they can't disagree.
 
 use crate::json::{Group, Node, Report};
+use env::faults::Fault;
 
 /// The phrase that marks the reason for a missing report as a LOADING reply.
 pub const STARTING: &str = "isn't ready to answer";
@@ -82,6 +83,7 @@ impl Assessment {
         } else if let Some(message) = missing_nodes(report, &shards) {
             (Health::Degraded, format!("Every shard serves, but {message}."))
         } else {
+            details.extend(unused_nodes(report));
             (Health::Healthy, healthy_summary(report, &shards))
         };
         let failed = peers.failed.iter();
@@ -106,7 +108,7 @@ fn problems(report: &Report) -> Vec<String> {
 }
 
 fn stores_nothing(node: &Node) -> bool {
-    node.faults.iter().any(|fault| ["disk_stalled", "directory_gone"].contains(&&*fault.kind))
+    node.faults.iter().any(|fault| Fault::OF_DISK.iter().any(|kind| kind.name() == fault.kind))
 }
 
 /// Describes the missing nodes, if any, and the effect of losing one more.
@@ -132,6 +134,26 @@ fn missing_nodes(report: &Report, shards: &[&Group]) -> Option<String> {
     Some(format!("{names} linked: {risk}"))
 }
 
+/// Names the nodes that hold no shard. They serve clients all the same.
+fn unused_nodes(report: &Report) -> Option<String> {
+    // Every node has the meta group.
+    let unused: Vec<String> =
+        report.nodes.iter().filter(|node| node.copies == 1).map(|node| node.id.to_string()).collect();
+    let names = match &unused[..] {
+        [] => return None,
+        [node] => format!("node {node} holds"),
+        nodes => format!("nodes {} hold", nodes.join(", ")),
+    };
+    let enough = (2 * report.nodes.len()).div_ceil(report.copies_wanted.max(1));
+    Some(match report.auto_balance {
+        _ if enough > report.shards as usize => {
+            format!("{names} no shard: 'sihai shard grow {enough}' makes enough for all nodes")
+        }
+        true => format!("{names} no shard"),
+        false => format!("{names} no shard, and auto-balance is off: SIHAI MOVE moves one"),
+    })
+}
+
 fn healthy_summary(report: &Report, shards: &[&Group]) -> String {
     let safety = match (report.acknowledged_on_disks, report.nodes.len()) {
         (0 | 1, 1) => "an acknowledged write is on this node's disk only".to_string(),
@@ -142,11 +164,11 @@ fn healthy_summary(report: &Report, shards: &[&Group]) -> String {
         1 => "one copy".to_string(),
         copies => format!("{copies} copies"),
     };
-    format!(
-        "All is well: {} shards serve with {copies} each, and {safety}.{}",
-        shards.len(),
-        tolerance(report)
-    )
+    let serving = match shards.len() {
+        1 => format!("1 shard serves with {copies}"),
+        count => format!("{count} shards serve with {copies} each"),
+    };
+    format!("All is well: {serving}, and {safety}.{}", tolerance(report))
 }
 
 /// The sentence about what may fail, if anything may.

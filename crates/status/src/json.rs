@@ -68,6 +68,12 @@ pub struct Report {
     /// Whether `cluster-version-hold` keeps it from rising.
     #[serde(default)]
     pub cluster_version_hold: bool,
+    /// The setting `auto-balance`.
+    #[serde(default)]
+    pub auto_balance: bool,
+    /// Whether the reporting node runs the balancer, and that may yet move something.
+    #[serde(default)]
+    pub balancing: bool,
     /// Whether the node is still starting.
     pub loading: bool,
     /// The number of shards.
@@ -179,6 +185,15 @@ pub struct Group {
     /// Whether the reporting node leads it, and its replicas are those that the catalog wants.
     #[serde(default)]
     pub settled: bool,
+    /// The shard that is being split off it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub splits_into: Option<u32>,
+    /// The nodes that are to get a voting replica, if the reporting node has one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub arriving: Vec<u32>,
+    /// Those that are to lose theirs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub leaving: Vec<u32>,
 }
 
 /// One replica of a group.
@@ -394,6 +409,8 @@ impl Report {
             comparison: status.comparison.clone(),
             cluster_version: status.cluster_version,
             cluster_version_hold: status.cluster_version_hold,
+            auto_balance: status.auto_balance,
+            balancing: status.is_balancing,
             loading: status.loading,
             shards: status.shards,
             copies_wanted: status.replicas_wanted,
@@ -477,6 +494,9 @@ impl Group {
             copies: replicas.collect(),
             own,
             settled: group.is_settled,
+            splits_into: group.splits_into.map(|child| child.0),
+            arriving: group.arriving.iter().map(|node| node.0).collect(),
+            leaving: group.leaving.iter().map(|node| node.0).collect(),
         }
     }
 }

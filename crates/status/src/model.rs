@@ -73,6 +73,10 @@ pub struct Status {
     pub memory_limit_bytes: Option<u64>,
     /// Whether it is certain that no user has stored anything here: no key, function, user or named database.
     pub is_empty: bool,
+    /// The setting `auto-balance`.
+    pub auto_balance: bool,
+    /// Whether this node runs the balancer, and that may yet move something.
+    pub is_balancing: bool,
     /// Whether the node has just started and doesn't yet know whether its shards serve.
     pub loading: bool,
     /// Counters of this node since its start.
@@ -164,6 +168,12 @@ pub struct GroupStatus {
     pub local: Option<LocalReplica>,
     /// Whether this node leads it, and its replicas are those that the catalog wants.
     pub is_settled: bool,
+    /// The shard that is being split off it.
+    pub splits_into: Option<GroupId>,
+    /// The nodes that are to get a voting replica, if this node has one.
+    pub arriving: Vec<NodeId>,
+    /// Those that are to lose theirs.
+    pub leaving: Vec<NodeId>,
 }
 
 /// One replica of a group.

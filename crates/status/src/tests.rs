@@ -42,7 +42,6 @@ fn shard(group: u32, slots: &[(u16, u16)], leader: Option<u32>) -> GroupStatus {
         durable: (leader == Some(1)).then_some(Index(if node == 3 { 7 } else { 9 })),
     };
     GroupStatus {
-        is_settled: false,
         group: GroupId(group),
         slots: slots.to_vec(),
         leader: leader.map(NodeId),
@@ -59,6 +58,7 @@ fn shard(group: u32, slots: &[(u16, u16)], leader: Option<u32>) -> GroupStatus {
             log_bytes: 300,
             requests: 12,
         }),
+        ..GroupStatus::default()
     }
 }
 
@@ -66,6 +66,8 @@ fn shard(group: u32, slots: &[(u16, u16)], leader: Option<u32>) -> GroupStatus {
 fn sample_status() -> Status {
     let catalog = GroupStatus { local: None, ..shard(0, &[], Some(2)) };
     Status {
+        auto_balance: true,
+        is_balancing: false,
         backup: None,
         stopped_backup: None,
         comparison: None,
@@ -352,6 +354,7 @@ fn status_json_is_stable() {
         \"wall_ms\":1700000000000,\"uptime_ms\":90061500,\"ready\":false,\
         \"not_ready\":[\"node 3 can't be \\\"reached\\\"\"],\"changes\":[],\"draining\":false,\"primary\":1,\"zones\":[],\
         \"warnings\":[],\"backup\":null,\"stopped_backup\":null,\"cluster_version\":9,\"cluster_version_hold\":false,\
+        \"auto_balance\":true,\"balancing\":false,\
         \"loading\":false,\"shards\":2,\"copies_wanted\":3,\
         \"copies_held\":1,\"copies_voting\":1,\"acknowledged_on_disks\":1,\
         \"nodes\":[{\"id\":1,\"host\":1,\"me\":true,\"client\":\"10.0.0.1:6379\",\"peer\":\"10.0.0.1:16379\",\

@@ -37,7 +37,7 @@ impl Catalog {
         if self.next_generation > ids_end || self.next_node > ids_end {
             return CatalogOutcome::Rejected("this cluster has used up all ids it can give out".to_string());
         }
-        let replication = replication::from_catalog(self);
+        let (replication, only_repaired) = (replication::from_catalog(self), self.only_repairs());
         let outcome = match command {
             CatalogCommand::AddNode { request } => self.add_node(request),
             CatalogCommand::RemoveNode { node, force } => self.remove_node(node, force),
@@ -78,10 +78,11 @@ impl Catalog {
             CatalogCommand::BeginDrain { asker, down } => self.begin_drain(asker, &down),
             CatalogCommand::EndDrain(returned) => Ok(self.end_drain(returned)),
             CatalogCommand::PreferLeader { group, node } => self.prefer_leader(group, node),
+            CatalogCommand::MoveReplica(step) => self.move_replica(step),
             CatalogCommand::BeginSplit { parent, at } => self.begin_split(parent, at),
             CatalogCommand::FinishSplit { child, origin } => Ok(self.finish_split(child, origin)),
         };
-        if replication::from_catalog(self) != replication {
+        if replication::from_catalog(self) != replication || (only_repaired && !self.only_repairs()) {
             self.place();
         }
         self.finish_closings();

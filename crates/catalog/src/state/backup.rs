@@ -4,7 +4,7 @@ use super::{Catalog, RELAY_VERSION, setting};
 use crate::acl::{DEFAULT, USERS_MAX, User};
 use crate::backup::{BackupChange, BackupPlan, BackupProgress, ContinuousBackup, StoppedBackup};
 use crate::command::CatalogOutcome;
-use crate::settings::{replication, upgrade};
+use crate::settings::{balance, replication, upgrade};
 use base::UnixMillis;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -40,6 +40,10 @@ impl Catalog {
             upgrade::VERSION_HOLD,
             replication::FACTOR,
             replication::LEADER_ZONE,
+            setting::WEIGHTED,
+            balance::AUTO_SPLIT,
+            balance::AUTO_BALANCE,
+            balance::SHARD_BYTES_MAX,
         ];
         let mut settings = self.settings.clone();
         settings.retain(|key, _| !own.contains(&key.as_str()) && !setting::IMMUTABLE.contains(&key.as_str()));

@@ -10,6 +10,7 @@
 //! - The meta group is on every node: five voters, or seven like the shards, as far as there are nodes.
 //! - The engines of one process count as one node, their host, and divide its replicas among them.
 //! - Zones, `leader-zone` and dead hosts (`topology`) take precedence over even counts.
+//! - Counts are evened out only until the balancer or an operator takes over (`moves`).
 //!
 //! A replica that stays on its node keeps its id, even if it is promoted or demoted. A replica placed on a
 //! node gets a new id, even if that node hosted the group earlier.
@@ -146,7 +147,7 @@ fn plan_meta(members: &BTreeSet<NodeId>, hosts: &Hosts, before: &Placement) -> P
 }
 
 /// The living hosts of `leader-zone`.
-fn leader_hosts(Hosts { engines, topology, replication, .. }: &Hosts) -> BTreeSet<NodeId> {
+pub(super) fn leader_hosts(Hosts { engines, topology, replication, .. }: &Hosts) -> BTreeSet<NodeId> {
     let is_in_zone = |host| replication.leader_zone.as_ref().is_some_and(|zone| topology.is_in(host, zone));
     engines.keys().copied().filter(|host| is_in_zone(*host) && !topology.is_dead(*host)).collect()
 }
@@ -169,6 +170,7 @@ struct Spread<'a> {
     topology: &'a Topology,
     voters: usize,
     voters_per_zone_max: usize,
+    only_repairs: bool,
     /// Unless it is empty, every shard has a voter on one of these, which leads it.
     leader_hosts: BTreeSet<NodeId>,
     shards: &'a BTreeSet<GroupId>,
@@ -198,6 +200,7 @@ impl<'a> Spread<'a> {
             topology,
             voters,
             voters_per_zone_max,
+            only_repairs: hosts.only_repairs,
             leader_hosts: leader_hosts(hosts),
             shards,
             previous,
@@ -288,6 +291,9 @@ impl<'a> Spread<'a> {
     /// A move between two nodes whose counts differ by more than one: from the most to the least loaded, if a
     /// replica fits. Prefers a newly added replica, and avoids a preferred leader.
     fn single_move(&self) -> Option<Vec<Move>> {
+        if self.only_repairs {
+            return None;
+        }
         let load = |node: &NodeId| self.hosted[node].len();
         let mut sources: Vec<NodeId> = self.members.iter().copied().collect();
         let mut targets: Vec<NodeId> =
@@ -369,7 +375,9 @@ impl<'s, 'a> Leaders<'s, 'a> {
     /// Moves preferences until they are as even as possible. With evenly spread replicas, the counts then
     /// differ by at most one.
     fn balanced(mut self) -> BTreeMap<GroupId, NodeId> {
-        while let Some(chain) = self.chain() {
+        while !self.spread.only_repairs
+            && let Some(chain) = self.chain()
+        {
             for step in chain {
                 self.prefer(step.shard, step.to);
             }

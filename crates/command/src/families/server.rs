@@ -284,11 +284,16 @@ const SIHAI: &[Spec] = &[
         "<shard> <node>: makes that node the shard's preferred leader.",
     ),
     server(995, "sihai|split", -3).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
-"7.2.0",
-"O(N) for N keys in the shard",
-"<shard> [AT <slot>]: begins to split the shard, and returns the number of the new one.",
-),
-server(994, "sihai|rebuild", 3).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
+        "7.2.0",
+        "O(N) for N keys in the shard",
+        "<shard> [AT <slot>]: begins to split the shard, and returns the number of the new one.",
+    ),
+    server(996, "sihai|move", 5).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
+        "7.2.0",
+        "O(1)",
+        "<shard> <from> <to>: begins to move the shard's replica from one node to another.",
+    ),
+    server(994, "sihai|rebuild", 3).flags(&[F::ADMIN, F::NOSCRIPT, F::NO_MULTI]).docs(
         "7.2.0",
         "O(1)",
         "<shard>: sets this node's files aside, replaces its replica by a copy of the leader's, and returns their path.",

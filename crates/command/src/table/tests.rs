@@ -451,6 +451,7 @@ fn command_ids_never_change() {
         (993, "sihai|leader"),
         (994, "sihai|rebuild"),
         (995, "sihai|split"),
+        (996, "sihai|move"),
         (700, "xnack"),
         (701, "xcfgset"),
         (702, "xidmprecord"),

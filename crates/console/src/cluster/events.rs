@@ -6,7 +6,7 @@ use crate::language::Language;
 use crate::layout::{self, Tone};
 use crate::viewer::Viewer;
 use maud::{Markup, html};
-use status::gather::{Event, EventKind};
+use status::gather::{Event, EventKind, Reason};
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
@@ -60,21 +60,43 @@ fn bursts(mut events: Vec<(u32, &Event)>) -> Vec<Burst> {
             EventKind::Elected { group, .. }
             | EventKind::SnapshotInstalled { group }
             | EventKind::Split { group }
+            | EventKind::SplitDecided { group, .. }
+            | EventKind::Moved { group, .. }
             | EventKind::TransactionRecovery { group } => (reporter, group),
             EventKind::Joined { member } | EventKind::Removed { member } => (member, reporter),
             EventKind::LinkDown { peer } | EventKind::LinkUp { peer } => (peer, reporter),
         };
         let is_full = bursts.len() == LINES_MAX;
         let mut recent = bursts.iter_mut().rev().take_while(|burst| burst.at_ms - at_ms <= BURST_MS);
-        match recent
-            .find(|burst| burst.subject == subject && discriminant(&burst.kind) == discriminant(&kind))
-        {
+        match recent.find(|burst| burst.subject == subject && are_alike(burst.kind, kind)) {
             Some(burst) => _ = burst.details.insert(detail),
             None if is_full => break,
             None => bursts.push(Burst { at_ms, kind, subject, details: [detail].into() }),
         }
     }
     bursts
+}
+
+fn are_alike(first: EventKind, second: EventKind) -> bool {
+    let details = |kind| match kind {
+        EventKind::SplitDecided { reason, .. } => Some((reason, None)),
+        EventKind::Moved { from, to, leadership, reason, .. } => Some((reason, Some((from, to, leadership)))),
+        _ => None,
+    };
+    discriminant(&first) == discriminant(&second) && details(first) == details(second)
+}
+
+fn reason_text(language: Language, reason: Reason) -> &'static str {
+    match reason {
+        Reason::TooLarge => language.pick("larger than shard-bytes-max", "超过 shard-bytes-max"),
+        Reason::FewShards => language.pick("too few shards to use all nodes", "分片太少，用不上所有节点"),
+        Reason::Memory => language.pick("a node has used half of its memory", "有节点的内存已用过半"),
+        Reason::Saturated => language.pick("the leader is saturated", "领导者已满载"),
+        Reason::UnevenData => language.pick("to even out the data", "为了均衡数据"),
+        Reason::UnevenLoad => language.pick("to even out the load", "为了均衡负载"),
+        Reason::Operator => language.pick("at an operator's request", "应管理员的要求"),
+        Reason::Unknown => language.pick("see the log", "原因见日志"),
+    }
 }
 
 fn describe(viewer: &Viewer, burst: &Burst) -> (Tone, String) {
@@ -109,6 +131,30 @@ fn describe(viewer: &Viewer, burst: &Burst) -> (Tone, String) {
         }
         EventKind::Split { .. } => {
             (Tone::Neutral, tr!(language, "{node} split {groups}", "{node}拆分了{groups}"))
+        }
+        EventKind::SplitDecided { reason, .. } => {
+            let why = reason_text(language, reason);
+            (
+                Tone::Neutral,
+                tr!(language, "The balancer splits {groups}: {why}", "均衡器决定拆分{groups}：{why}"),
+            )
+        }
+        EventKind::Moved { from, to, leadership, reason, .. } => {
+            let (from, to, why) =
+                (viewer.node_name(from), viewer.node_name(to), reason_text(language, reason));
+            let what = if leadership {
+                language.pick("The leadership", "领导权")
+            } else {
+                language.pick("A replica", "副本")
+            };
+            (
+                Tone::Neutral,
+                tr!(
+                    language,
+                    "{what} of {groups} moves from {from} to {to}: {why}",
+                    "{groups}的{what}从{from}移到{to}：{why}"
+                ),
+            )
         }
         EventKind::SnapshotInstalled { .. } => (
             Tone::Neutral,

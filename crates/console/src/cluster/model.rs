@@ -67,6 +67,11 @@ pub(crate) struct Shard {
     pub(crate) term: u64,
     pub(crate) replicas: Vec<Replica>,
     pub(crate) keys: Option<u64>,
+    /// The shard that is being split off it.
+    pub(crate) splits_into: Option<u32>,
+    /// The nodes that are to get a replica, and those that are to lose theirs.
+    pub(crate) arriving: Vec<u32>,
+    pub(crate) leaving: Vec<u32>,
 }
 
 impl Cluster {
@@ -192,6 +197,9 @@ impl Cluster {
             term: best.term,
             replicas: best.copies.clone(),
             keys,
+            splits_into: known.splits_into,
+            arriving: best.arriving.clone(),
+            leaving: best.leaving.clone(),
         }
     }
 

@@ -11,6 +11,8 @@ use maud::{Markup, html};
 const WIDE_SHARDS_MAX: usize = 32;
 /// A replica that is this many entries behind its leader is marked. Under load, a few are always in flight.
 const LAG_MARKED_MIN: u64 = 100;
+/// How many splits and moves are listed.
+const CHANGES_MAX: usize = 6;
 
 pub(super) fn render(viewer: &Viewer, cluster: &Cluster) -> Markup {
     let language = viewer.language;
@@ -48,8 +50,28 @@ pub(super) fn render(viewer: &Viewer, cluster: &Cluster) -> Markup {
                 }
             }
         }
+        ul.changes { @for text in shards.iter().filter_map(|shard| change(viewer, shard)).take(CHANGES_MAX) { li { span.spinner {} (text) } } }
     };
     layout::card("shards", title, legend, table)
+}
+
+/// The split or the move that a shard is in.
+fn change(viewer: &Viewer, shard: &Shard) -> Option<String> {
+    let (language, id) = (viewer.language, shard.id);
+    let names = |nodes: &[u32]| format::list(language, nodes.iter().map(|node| viewer.node_name(*node)));
+    let (from, to) = (names(&shard.leaving), names(&shard.arriving));
+    Some(match shard.splits_into {
+        Some(child) => tr!(
+            language,
+            "Shard {id} is being split: its upper slots become shard {child}",
+            "分片 {id} 正在拆分：后一段槽位将成为分片 {child}"
+        ),
+        None if shard.arriving.is_empty() => return None,
+        None if shard.leaving.is_empty() => {
+            tr!(language, "Shard {id} is being copied to {to}", "分片 {id} 正在复制到{to}")
+        }
+        None => tr!(language, "Shard {id} is moving from {from} to {to}", "分片 {id} 正从{from}移到{to}"),
+    })
 }
 
 fn role_name(language: Language, role: &str) -> &'static str {
@@ -80,7 +102,7 @@ fn cell(language: Language, cluster: &Cluster, shard: &Shard, node: u32, is_wide
         title += &tr!(language, ", lag {lag}", "，落后 {lag} 条");
     }
     html! {
-        td class=(role) title=(title) {
+        td class={ (role) @if shard.leaving.contains(&node) { " leaving" } } title=(title) {
             @if is_wide && role == "leader" { "★" } @else if is_wide && lag > 0 { "−" (format::compact(lag as f64)) }
         }
     }

@@ -38,7 +38,7 @@ impl Faults {
         task.await.unwrap_or_else(|error| Err(error.to_string())).map_err(Error::Input)
     }
 
-    /// Heals all links and starts all nodes. Also ends the faults that were made with DEBUG commands.
+    /// Heals all links, starts all four nodes, and removes a fifth. Also ends the faults of DEBUG commands.
     pub(super) async fn repair(&self, viewer: &Viewer) -> Result<(), Error> {
         // The action of a scene that was just stopped may still be under way.
         drop(self.busy.write().await);
@@ -46,7 +46,11 @@ impl Faults {
         self.apply(heal.collect()).await?;
         let stopped = self.supervisor.nodes().into_iter().filter(|node| node.process != Process::Running);
         self.apply(stopped.map(|node| Action::Start(node.id)).collect()).await?;
-        join_all(NODES.map(|node| accept_all_peers(viewer, node))).await.into_iter().collect()
+        join_all(NODES.map(|node| accept_all_peers(viewer, node)))
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
+        self.apply(vec![Action::Leave]).await
     }
 }
 

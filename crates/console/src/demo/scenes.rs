@@ -2,6 +2,7 @@
 //! doesn't bear them out. A scene sets all the keys that it reads, so scenes can be played in any order.
 
 mod election;
+mod growth;
 mod investment;
 mod messaging;
 mod partition;
@@ -26,12 +27,13 @@ pub(super) enum Scene {
     Election,
     Investment,
     Sharing,
+    Growth,
 }
 
 impl Scene {
     /// In the order of the story.
-    pub(super) const ALL: [Self; 5] =
-        [Self::Messaging, Self::Partition, Self::Election, Self::Investment, Self::Sharing];
+    pub(super) const ALL: [Self; 6] =
+        [Self::Messaging, Self::Partition, Self::Election, Self::Investment, Self::Sharing, Self::Growth];
 
     /// Its name in forms.
     pub(super) fn id(self) -> &'static str {
@@ -41,6 +43,7 @@ impl Scene {
             Self::Election => "election",
             Self::Investment => "investment",
             Self::Sharing => "sharing",
+            Self::Growth => "growth",
         }
     }
 
@@ -51,6 +54,7 @@ impl Scene {
             Self::Election => language.pick("The leader falls", "领导者倒下了"),
             Self::Investment => language.pick("All or nothing", "要么全成，要么全不成"),
             Self::Sharing => language.pick("Many hands", "众人拾柴"),
+            Self::Growth => language.pick("A fifth brother", "五弟来了"),
         }
     }
 
@@ -62,6 +66,7 @@ impl Scene {
             Self::Election => language.pick("A Raft election, with nothing lost", "一次 Raft 选举，数据不丢"),
             Self::Investment => language.pick("Two-phase commit, and a crash", "两阶段提交，协调者中途崩溃"),
             Self::Sharing => language.pick("A job, done exactly once", "分工的任务，恰好做一次"),
+            Self::Growth => language.pick("Growing while it serves", "一边营业，一边扩容"),
         }
     }
 
@@ -77,6 +82,7 @@ impl Scene {
             Self::Election => election::play(stage).await,
             Self::Investment => investment::play(stage).await,
             Self::Sharing => sharing::play(stage).await,
+            Self::Growth => growth::play(stage).await,
         }
     }
 }

@@ -49,4 +49,8 @@ pub enum Action {
     Cut(u32, u32),
     /// Heals the link between two nodes.
     Heal(u32, u32),
+    /// Starts a fifth node with an empty directory, which joins the cluster.
+    Join,
+    /// Removes that node, and waits until it has handed everything over.
+    Leave,
 }

@@ -32,7 +32,7 @@ impl Text {
     }
 }
 
-/// A brother's name, or the number of a node that the user has added.
+/// A brother's name.
 pub(super) fn name(node: u32, language: Language) -> String {
     super::brother(node, language).map_or_else(|| tr!(language, "Node {node}", "节点 {node}"), String::from)
 }

@@ -94,7 +94,10 @@ export class Node {
   /** Starts the process, and waits until it is ready. */
   async start() {
     let log = "";
-    this.process = spawn(SIHAI, ["serve", "--port", this.port, ...this.args], { stdio: ["ignore", "ignore", "pipe"] });
+    this.process = spawn(SIHAI, ["serve", "--port", this.port, ...this.args], {
+      stdio: ["ignore", "ignore", "pipe"],
+      env: { ...process.env, SIHAI_SHARDS: "16" },
+    });
     this.process.stderr.on("data", (chunk) => (log += chunk));
     await until(`the node on port ${this.port} is ready`, async () => {
       if (this.process.exitCode !== null) throw new Error(`the node has exited:\n${log}`);

@@ -102,7 +102,7 @@ impl BatchQueues {
 
     /// Frees the batch queues whose batch is slow.
     pub(super) fn tick(&mut self, now: Time, raft: &MultiRaft) {
-        let is_outage = !self.all.is_empty() && leaderless_shards(raft).next().is_some();
+        let is_outage = !self.all.is_empty() && raft.leaderless_shards().next().is_some();
         let wait_max = if is_outage { OUTAGE_WAIT_MAX } else { SPLIT_AFTER };
         for queue in self.all.values_mut() {
             self.is_due |= queue.in_flight.take_if(|(_, since)| now.since(*since) >= wait_max).is_some();
@@ -112,13 +112,6 @@ impl BatchQueues {
     pub(super) fn is_due(&self) -> bool {
         self.is_due
     }
-}
-
-/// The shards that have no leader, as far as this node knows.
-pub(super) fn leaderless_shards(raft: &MultiRaft) -> impl Iterator<Item = GroupId> {
-    let lacks_leader =
-        |group: &GroupId| raft.leader_state(*group).is_none_or(|state| state.missing_since.is_some());
-    raft.view().shards.iter().copied().filter(lacks_leader)
 }
 
 impl Coordinator {

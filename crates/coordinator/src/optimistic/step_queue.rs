@@ -8,7 +8,7 @@
 //! with them.
 
 use super::OccOwner;
-use super::batch::{BatchKey, SCRIPTS_MAX, leaderless_shards, queue_of};
+use super::batch::{BatchKey, SCRIPTS_MAX, queue_of};
 use super::txn::{Conditions, Origin, Remainder, Run};
 use crate::commit::pipeline::{error_behind, stops_pipeline};
 use crate::coordinator::Coordinator;
@@ -128,7 +128,7 @@ impl Coordinator {
         if !self.occ.step_queues.has_ready() {
             return;
         }
-        let leaderless: Vec<GroupId> = leaderless_shards(raft).collect();
+        let leaderless: Vec<GroupId> = raft.leaderless_shards().collect();
         for id in std::mem::take(&mut self.occ.step_queues.ready) {
             self.dispatch_step_queue(io, raft, id, self.occ.last_id, &leaderless);
         }

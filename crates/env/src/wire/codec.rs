@@ -166,6 +166,10 @@ impl PeerMessage {
                 reply.encode(to);
             }
             PeerMessage::NotServing => to.u8(37),
+            PeerMessage::Load(load) => {
+                to.u8(45);
+                load.encode(to);
+            }
             PeerMessage::Split(message) => {
                 to.u8(44);
                 message.encode(to);
@@ -304,6 +308,7 @@ impl Decode for PeerMessage {
             35 => PeerMessage::RunReply(RunReply::decode(from)?),
             37 => PeerMessage::NotServing,
             44 => PeerMessage::Split(super::split::SplitMessage::decode(from)?),
+            45 => PeerMessage::Load(Box::new(super::load::Load::decode(from)?)),
             41 => PeerMessage::Faults(from.list()?),
             43 => PeerMessage::Digests(Digests::decode(from)?),
             42 => PeerMessage::ReadStarted {

@@ -422,6 +422,20 @@ fn backup_examples() -> impl Iterator<Item = (PeerMessage, &'static str)> {
 }
 
 #[test]
+fn load_encoding_is_stable() {
+    use super::load::{LedShard, Load};
+    let shards =
+        vec![LedShard { shard: GroupId(6), bytes: 7, rate: 8, is_settled: true, cut: base::Slot::new(9) }];
+    let load =
+        Load { epoch: 1, capacity_bytes: 2, used_bytes: 3, cpu_permille: 4, accesses: vec![5], shards };
+    let message = PeerMessage::Load(Box::new(load));
+    let golden = "2d 0100000000000000 0200000000000000 0300000000000000 04000000 01000000 05000000 \
+        01000000 06000000 0700000000000000 08000000 01 01 0900";
+    assert_eq!(hex(&message.to_bytes()), golden.replace(' ', ""));
+    assert_eq!(PeerMessage::from_bytes(message.to_bytes()), Ok(message));
+}
+
+#[test]
 fn split_message_encodings_are_stable() {
     use super::split::{SplitMessage, SplitStep};
     let open = Decode::from_bytes(Bytes::from_static(b"\x01\0\0\0\x03\0\0\0\x02\x01\xff\x3f")).unwrap();

@@ -1,4 +1,4 @@
-//! SIHAI SPLIT, LEADER and REBUILD, by which an operator changes the shards and their replicas.
+//! SIHAI SPLIT, MOVE, LEADER and REBUILD, by which an operator changes the shards and their replicas.
 
 use super::sihai::parse_node_id;
 use super::{CommandResult, lossy};
@@ -7,6 +7,7 @@ use base::GroupId;
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::state::COMPARISON_VERSION;
+use catalog::state::moves::Move;
 use env::request::{ConnectionId, ReplyTicket};
 use resp::number::parse_integer;
 use std::borrow::Cow;
@@ -29,6 +30,34 @@ impl Frontend<'_> {
             args,
             &CatalogCommand::BeginSplit { parent: self.parse_group(args[2])?, at },
         );
+        Ok(())
+    }
+
+    /// SIHAI MOVE shard from to.
+    pub(super) fn move_replica(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
+        self.require_version(catalog::state::BALANCER_VERSION)?;
+        let (shard, from, to) =
+            (self.parse_group(args[2])?, parse_node_id(args[3])?, parse_node_id(args[4])?);
+        let step = Move { shard, from, to };
+        if let Some(catalog) = self.raft.catalog().filter(|_| self.raft.outage().is_none()) {
+            catalog.check_move(step).map_err(|why| format!("ERR {why}"))?;
+            self.require_agreement()?;
+            if !self.raft.serves_clients(self.env, to) {
+                return Err(
+                    format!("ERR node {to} is down or not serving, so it can't take a replica").into()
+                );
+            }
+            let bytes = self.raft.size_of(self.env, shard).unwrap_or(0);
+            let room = self.raft.capacities(catalog).find(|(node, ..)| *node == to);
+            if let Some(room) =
+                room.map(|(_, free, to_come)| free.saturating_sub(to_come)).filter(|it| *it <= bytes)
+            {
+                return Err(
+                    format!("ERR {shard} has {bytes} bytes, and node {to} has room for {room}").into()
+                );
+            }
+        }
+        self.change_catalog(connection, args, &CatalogCommand::MoveReplica(step));
         Ok(())
     }
 

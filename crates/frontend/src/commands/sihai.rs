@@ -30,6 +30,7 @@ impl Frontend<'_> {
             "gather" => self.gather(connection, &args[2..]),
             "verify" => self.request_comparison(connection, args),
             "split" => self.split_shard(connection, args),
+            "move" => self.move_replica(connection, args),
             "leader" => self.prefer_leader(connection, args),
             "rebuild" => self.rebuild_replica(connection, args),
             "backup" => self.backup_command(connection, args),

@@ -5,8 +5,9 @@ use crate::frontend::Frontend;
 use base::codec::Encode;
 use base::{GroupId, NodeId};
 use catalog::command::{CatalogCommand, Setting};
+use catalog::settings::balance;
 use catalog::settings::replication::{self, FACTOR, LEADER_ZONE};
-use catalog::state::REPLICATION_VERSION;
+use catalog::state::{BALANCER_VERSION, REPLICATION_VERSION};
 use env::request::Waiter;
 use shard::op::Op;
 use std::borrow::Cow;
@@ -14,6 +15,9 @@ use std::borrow::Cow;
 impl Frontend<'_> {
     /// Refuses settings that can't work, and prepares the catalog for the others.
     pub(crate) fn prepare_replication(&mut self, settings: &[Setting]) -> Result<(), Cow<'static, str>> {
+        if settings.iter().any(|setting| balance::PARAMETERS.iter().any(|known| known.key == setting.key)) {
+            self.require_version(BALANCER_VERSION)?;
+        }
         let is_concerned = settings.iter().any(|setting| [FACTOR, LEADER_ZONE].contains(&&*setting.key));
         let Some(catalog) = self.raft.catalog().filter(|_| is_concerned) else { return Ok(()) };
         self.require_version(REPLICATION_VERSION)?;
@@ -35,14 +39,8 @@ impl Frontend<'_> {
             )
             .into());
         }
-        let is_disputed = catalog.active().any(|(node, _)| self.env.is_contradicted(node))
-            || catalog.comparison().is_some_and(|last| !last.differences.is_empty());
-        if new.factor < old.factor && is_disputed {
-            return Err(
-                "ERR replicas differ, and one that would be removed may hold the only copy of some writes: \
-                        see 'sihai status'"
-                    .into(),
-            );
+        if new.factor < old.factor {
+            self.require_agreement()?;
         }
         // The replicas on these hosts are given up first.
         let is_down = |host: &NodeId| !self.raft.serves_clients(self.env, *host);
@@ -55,5 +53,21 @@ impl Frontend<'_> {
             );
         }
         Ok(())
+    }
+
+    /// Refuses the removal of a replica while it may be the right one.
+    pub(crate) fn require_agreement(&self) -> Result<(), Cow<'static, str>> {
+        let is_disputed = self.raft.catalog().is_some_and(|catalog| {
+            catalog.active().any(|(node, _)| self.env.is_contradicted(node))
+                || catalog.comparison().is_some_and(|last| !last.differences.is_empty())
+        });
+        match is_disputed {
+            true => Err(
+                "ERR replicas differ, and one that would be removed may hold the only copy of some writes: \
+                see 'sihai status'"
+                    .into(),
+            ),
+            false => Ok(()),
+        }
     }
 }

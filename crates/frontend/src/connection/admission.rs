@@ -139,7 +139,7 @@ impl Connections {
     }
 
     /// The state of admission control.
-    pub(crate) fn admission_stats(&self, now: Time) -> AdmissionStats {
+    pub fn admission_stats(&self, now: Time) -> AdmissionStats {
         let Admission { classes, limit, .. } = &self.admission;
         let first = classes.iter().filter_map(|class| class.waiting.front()).map(|(_, since)| *since).min();
         AdmissionStats {

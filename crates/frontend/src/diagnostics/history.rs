@@ -3,7 +3,7 @@
 //! Both are bounded, and kept in memory only. Their times are on the current wall clock: when it jumps, the
 //! whole history is moved with it, and so keeps its order and its true age.
 
-use crate::frontend::Frontend;
+use crate::frontend::{Frontend, FrontendState};
 use base::{Slot, Time, UnixMillis};
 use command::Spec;
 use env::events::NodeEvent;
@@ -51,6 +51,13 @@ impl History {
             self.sampler.shift(jump_ms);
             self.events.shift(jump_ms);
         }
+    }
+}
+
+impl FrontendState {
+    /// The clients' recent key accesses in equal ranges of all slots; empty if there were none.
+    pub fn accesses_per_second(&self) -> Vec<u32> {
+        self.history.sampler.accesses_per_second()
     }
 }
 

@@ -7,7 +7,7 @@ use available::Replicator;
 use base::{GroupId, Term, Time};
 use catalog::Catalog;
 use catalog::backup::RESTORE_KEY;
-use catalog::settings::upgrade;
+use catalog::settings::{balance, upgrade};
 use catalog::state::databases::Mode;
 use coordinator::Coordinator;
 use env::Env;
@@ -92,6 +92,13 @@ impl<'a> Inspector<'a> {
         status.shards = self.raft.view().shards.len() as u32;
         status.replicas_wanted = meta.replicas_wanted();
         status.groups = meta.placement().keys().map(|group| self.group_status(meta, *group)).collect();
+        for (range, shard) in meta.slots().ranges() {
+            if let Ok(at) = status.groups.binary_search_by_key(&shard, |it| it.group) {
+                status.groups[at].slots.push((range.first.number(), range.last.number()));
+            }
+        }
+        (status.auto_balance, status.is_balancing) =
+            (balance::from_catalog(meta).moves, self.raft.is_balancing());
         status.nodes = self.node_statuses(meta, &status.groups, now);
         status.databases = self.database_statuses(meta, false);
         status.available = self.available.available_status(self.env, self.raft, now);
@@ -201,10 +208,9 @@ impl<'a> Inspector<'a> {
     }
 
     fn group_status(&self, meta: &Catalog, group: GroupId) -> GroupStatus {
-        let slots =
-            meta.slots().ranges_of(group).map(|range| (range.first.number(), range.last.number())).collect();
-        let mut status =
-            GroupStatus { group, slots, leader: self.raft.leader_of(self.env, group), ..Default::default() };
+        let splits_into = meta.open_split().filter(|open| open.parent == group).map(|open| open.child);
+        let leader = self.raft.leader_of(self.env, group);
+        let mut status = GroupStatus { group, leader, splits_into, ..Default::default() };
         let hint = self.raft.leader_state(group);
         status.term = hint.map_or(Term(0), |hint| hint.term);
         let placement = meta.placement_of(group);
@@ -219,12 +225,13 @@ impl<'a> Inspector<'a> {
         };
         status.term = own.raft().term();
         let members = own.raft().membership();
-        status.is_settled = own.is_serving()
-            && !members.is_joint()
-            && placement.is_some_and(|wanted| {
-                wanted.replicas.iter().copied().collect::<std::collections::BTreeSet<_>>() == members.voters
-                    && wanted.all().count() == members.members().len()
-            });
+        if let Some(wanted) = placement.filter(|_| !members.voters.is_empty()) {
+            status.is_settled = own.is_settled(wanted);
+            let arriving = wanted.replicas.iter().filter(|voter| !members.is_voter(**voter));
+            status.arriving = arriving.map(|voter| voter.node).collect();
+            let leaving = members.voters.iter().filter(|voter| wanted.on_node(voter.node).is_none());
+            status.leaving = leaving.map(|voter| voter.node).collect();
+        }
         // Report the group's actual membership, not the catalog's target placement: the voters determine a
         // write's durability.
         if !own.raft().membership().voters.is_empty() {

@@ -43,7 +43,6 @@ impl Frontend<'_> {
         if rates.samples.len() > INTERVALS + 1 {
             rates.samples.pop_front();
         }
-        let with_data = self.raft.replicas().filter(|replica| !replica.group().is_meta());
-        rates.peak_bytes = rates.peak_bytes.max(with_data.map(|it| it.machine().memory_bytes()).sum());
+        rates.peak_bytes = rates.peak_bytes.max(self.raft.memory().used_bytes());
     }
 }

@@ -125,17 +125,16 @@ impl Frontend<'_> {
             return;
         }
         let prompt = self.env.disk().is_responsive(self.env.now(), self.env.config().election_timeout);
-        let mut lost_any = false;
-        for group in self.raft.view().shards.clone() {
-            let missing = self.raft.leader_state(group).and_then(|state| state.missing_since);
-            let has_leader =
-                missing.is_none_or(|since| self.env.now().since(since) <= self.env.silence_timeout());
-            if has_leader && prompt {
-                self.state.tracking.unobserved.remove(&group);
-            } else {
-                lost_any |= self.state.tracking.unobserved.insert(group);
-            }
-        }
+        let is_lost = |group: &GroupId| {
+            let missing = self.raft.leader_state(*group).and_then(|state| state.missing_since);
+            missing.is_some_and(|since| self.env.now().since(since) > self.env.silence_timeout())
+        };
+        let unobserved: BTreeSet<GroupId> = match prompt {
+            true => self.raft.leaderless_shards().filter(is_lost).collect(),
+            false => self.raft.view().shards.iter().copied().collect(),
+        };
+        let lost_any = !unobserved.is_subset(&self.state.tracking.unobserved);
+        self.state.tracking.unobserved = unobserved;
         if lost_any {
             base::mark!("tracking_may_miss_changes");
             self.raft.report_unknown_changes();

@@ -70,7 +70,7 @@ impl MultiRaft {
         self.timers.expiries.set(index, timer.expiry);
     }
 
-    /// Refreshes all timers, after a wall-clock change or a tick.
+    /// Refreshes all timers, after a wall-clock change.
     pub(crate) fn update_timers(&mut self, env: &Env) {
         for index in 0..self.replicas.len() {
             self.update_timer(env, index);

@@ -93,13 +93,13 @@ impl MultiRaft {
     /// Records which groups have no leader, and fails the requests that have waited too long.
     pub(crate) fn tick_forwarders(&mut self, io: &mut Io) {
         let now = io.env.now();
-        for index in 0..self.forwarders.len() {
-            let group = GroupId(index as u32);
-            let leader = self.leader_of(io.env, group);
+        for group in self.due_groups() {
+            let (index, leader) = (group.0 as usize, self.leader_of(io.env, group));
             let hint = &mut self.shared.leaders[index];
-            match leader {
-                Some(_) => hint.missing_since = None,
-                None => _ = hint.missing_since.get_or_insert(now),
+            match (leader, hint.missing_since) {
+                (Some(_), Some(_)) => (hint.missing_since, _) = (None, self.shared.leaderless.remove(&group)),
+                (None, None) => (hint.missing_since, _) = (Some(now), self.shared.leaderless.insert(group)),
+                _ => {}
             }
             if !self.forwarders[index].is_empty() {
                 if self.replica(group).is_some_and(|replica| replica.is_held_up(now)) {

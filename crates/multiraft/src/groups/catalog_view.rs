@@ -95,6 +95,9 @@ impl MultiRaft {
         let shards: Vec<GroupId> = placement.keys().copied().filter(|group| !group.is_meta()).collect();
         let last = shards.last().copied().unwrap_or_default();
         self.ensure_group(env, last);
+        if !Arc::ptr_eq(&placement, &self.view.placement) {
+            self.wake_all();
+        }
         let new_shards =
             shards.iter().copied().filter(|group| self.view.shards.binary_search(group).is_err()).collect();
         self.shared.event_classes = event_classes;

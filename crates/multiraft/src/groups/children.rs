@@ -174,7 +174,7 @@ impl MultiRaft {
                 && !self.shared.children.depend_on(replica.group)
                 && !self.has_unfinished_split(replica)
         };
-        for parent in self.replicas().filter(is_released).map(Replica::group).collect::<Vec<_>>() {
+        for parent in self.due_replicas().filter(is_released).map(Replica::group).collect::<Vec<_>>() {
             self.replica_mut(parent).into_iter().for_each(|replica| replica.split.is_log_needed = false);
         }
     }

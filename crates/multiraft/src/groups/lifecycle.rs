@@ -59,6 +59,7 @@ impl MultiRaft {
         self.record_generation(group, replica.id().generation);
         self.replicas[group.0 as usize] = ReplicaState::Active(Box::new(replica));
         self.shared.dirty.push(group);
+        self.shared.wake(group);
     }
 
     /// Records that replicas up to `generation` have existed here. None of them may be created again.
@@ -70,9 +71,8 @@ impl MultiRaft {
     /// Destroys replicas that the catalog no longer wants, once their group has removed them. A replica that
     /// has applied both its addition and its removal knows that; any other asks the leader.
     pub(crate) fn remove_unwanted_replicas(&mut self, io: &mut Io) {
-        for index in 0..self.replicas.len() {
-            let group = GroupId(index as u32);
-            let Some(replica) = self.replicas[index].active_mut() else { continue };
+        for group in self.due_groups() {
+            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
             let id = replica.id();
             let is_member = replica.raft.membership().contains(id);
             replica.was_member |= is_member;
@@ -158,6 +158,7 @@ impl MultiRaft {
         }
         self.damaged.insert(group);
         self.replicas[group.0 as usize] = ReplicaState::Absent;
+        self.shared.wake(group);
         self.request_lost_replicas(io);
     }
 
@@ -189,6 +190,7 @@ impl MultiRaft {
         self.persist_identity(env);
         env.append_to_wal(DiskOp::DropReplica { group });
         self.replicas[group.0 as usize] = ReplicaState::Absent;
+        self.shared.wake(group);
         self.report_replica_gone();
     }
 

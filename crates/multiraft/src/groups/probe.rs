@@ -1,7 +1,8 @@
 //! Invariant checks, and views of the replicas for the simulator's checkers.
 
 use super::MultiRaft;
-use base::{Core, GroupId, Index, ReplicaId, Term};
+use crate::replica::Replica;
+use base::{Core, GroupId, Index, ReplicaId, Slot, Term};
 use env::Env;
 use shard::state_machine::State;
 
@@ -24,11 +25,26 @@ pub struct Probe {
     pub committed_term: Option<Term>,
     /// Its applied index.
     pub applied: Index,
+    /// Its part in splits.
+    pub split: SplitProbe,
+}
+
+/// What a replica has to do with splits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SplitProbe {
+    /// The index of the split that has created its shard, once it has a state; otherwise 0.
+    pub origin: Index,
+    /// The shard that it has split off last, and that shard's first slot.
+    pub last_child: Option<(GroupId, Slot)>,
+    /// The index of its newest snapshot.
+    pub snapshot: Index,
+    /// The slot up to which it would answer a read from memory now, if it would.
+    pub serves_through: Option<Slot>,
 }
 
 impl MultiRaft {
     /// Visits every local replica, in group order.
-    pub fn probe(&self, visit: &mut dyn FnMut(Probe)) {
+    pub fn probe(&self, env: &Env, visit: &mut dyn FnMut(Probe)) {
         // The local group has no other replicas to compare with.
         for replica in self.replicas().filter(|other| !other.id().is_local()) {
             visit(Probe {
@@ -40,6 +56,7 @@ impl MultiRaft {
                 committed: replica.raft.commit_index(),
                 committed_term: replica.raft.term_of(replica.raft.commit_index()),
                 applied: replica.applied(),
+                split: split_probe(replica, env),
             });
         }
     }
@@ -56,6 +73,7 @@ impl MultiRaft {
     pub fn check(&self, env: &Env) {
         self.check_timers(env);
         self.check_children();
+        self.check_memory();
         for replica in self.replicas() {
             replica.raft.check();
             replica.check();
@@ -63,5 +81,19 @@ impl MultiRaft {
         if let Some(catalog) = self.catalog() {
             catalog.check();
         }
+    }
+}
+
+fn split_probe(replica: &Replica, env: &Env) -> SplitProbe {
+    let own = replica.machine.ownership();
+    let serves =
+        replica.is_serving() && replica.raft.lease_read(env.now()).is_ok() && !replica.must_apply_first();
+    let last_slot =
+        replica.machine.checked_slots().map_or(Slot::of_hash(Slot::COUNT - 1), |slots| slots.last);
+    SplitProbe {
+        origin: own.map_or(Index::ZERO, |own| own.origin),
+        last_child: own.and_then(|own| own.last_child.zip(Slot::new(own.slots.last.number() + 1))),
+        snapshot: replica.snapshot().index,
+        serves_through: serves.then_some(last_slot),
     }
 }

@@ -12,11 +12,12 @@ use env::{Env, Io};
 impl MultiRaft {
     /// Puts the replicas into quarantine that have found a contradiction since the last tick.
     pub(crate) fn tick_quarantine(&mut self, io: &mut Io) {
-        let found = self.replicas().filter(|replica| replica.raft.is_contradicted());
+        let found = self.due_replicas().filter(|replica| replica.raft.is_contradicted());
         let found: Vec<GroupId> =
             found.map(|replica| replica.group).filter(|group| !self.quarantined.contains(group)).collect();
         for group in &found {
             self.quarantined.insert(*group);
+            self.shared.wake(*group);
             let state = &mut self.replicas[group.0 as usize];
             if let Some(replica) = state.active_mut().filter(|_| !group.is_meta()) {
                 replica.shut_down(&mut self.shared.context(io));

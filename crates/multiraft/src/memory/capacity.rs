@@ -51,12 +51,18 @@ impl MultiRaft {
         self.shared.health_of(env, node)
     }
 
-    /// This node's memory use. Without a limit, data may take the usual share of the machine's memory.
-    pub(crate) fn usage(&self, env: &Env) -> Usage {
+    /// The bytes of data that this node may hold. Without a limit, that is the usual share of the machine's
+    /// memory.
+    pub(crate) fn capacity_bytes(&self, env: &Env) -> u64 {
         let engines = self.catalog().map_or(1, |catalog| catalog.engines_with(env.me())) as u64;
         let of_machine = env.system_stats().memory_total_bytes / 100 * DATA_PERCENT / engines;
         let fallback = [self.shared.memory.limits.bytes, of_machine].into_iter().find(|bytes| *bytes > 0);
-        let limit = self.memory_limit(env).or(fallback).unwrap_or(u64::MAX);
+        self.memory_limit(env).or(fallback).unwrap_or(u64::MAX / engines)
+    }
+
+    /// This node's memory use.
+    pub(crate) fn usage(&self, env: &Env) -> Usage {
+        let limit = self.capacity_bytes(env);
         let sizes = self.replicas().map(|replica| (replica.group, replica.machine.memory_bytes()));
         let used = sizes.clone().map(|(_, bytes)| bytes).sum();
         Usage {

@@ -25,6 +25,8 @@ impl MultiRaft {
                 peer.shift_clock_offset(jump);
             }
             self.check_clock_skew(io.env);
+            self.wake_all();
+            self.plan_tick(io.env);
             self.tick_shard_times(io);
         }
     }

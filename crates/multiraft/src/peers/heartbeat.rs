@@ -37,7 +37,9 @@ impl MultiRaft {
     }
 
     fn send_heartbeat(&mut self, io: &mut Io) {
-        let leads = self.replicas().filter(|replica| replica.is_serving() && !replica.id().is_local());
+        // A node without peers has nobody to tell.
+        let replicas = self.replicas().take(if io.env.peers().is_empty() { 0 } else { usize::MAX });
+        let leads = replicas.filter(|replica| replica.is_serving() && !replica.id().is_local());
         let majority = leads.clone().map(Replica::majority).min();
         let leads =
             leads.map(|replica| Leadership { group: replica.group, term: replica.raft.term() }).collect();
@@ -95,7 +97,11 @@ impl MultiRaft {
             self.ensure_group(env, lead.group);
             let before = self.shared.leaders[lead.group.0 as usize].node;
             self.shared.update_leader_hint(env, lead.group, lead.term, Some(from));
-            if before != self.shared.leaders[lead.group.0 as usize].node {
+            let hint = &mut self.shared.leaders[lead.group.0 as usize];
+            if hint.node == Some(from) {
+                hint.majority = self.shared.majorities.get(&from).copied().or(hint.majority);
+            }
+            if before != hint.node {
                 self.dirty_forwarders.insert(lead.group);
             }
         }

@@ -49,6 +49,11 @@ impl MultiRaft {
         self.shared.leaders.get(group.0 as usize)
     }
 
+    /// The shards that have no leader, as far as this node knows.
+    pub fn leaderless_shards(&self) -> impl Iterator<Item = GroupId> {
+        self.shared.leaderless.iter().copied().filter(|group| self.view.shards.binary_search(group).is_ok())
+    }
+
     /// Whether a group has had no leader for a while and this node has no recent contact with a majority of
     /// its voters. With such contact a leader may still be elected, and commands wait for it.
     pub fn lacks_majority(&self, env: &Env, group: GroupId) -> bool {

@@ -4,8 +4,8 @@
 //! a backup that falls behind loses entries, and never delays a write or a compaction.
 
 use super::Replica;
-use crate::groups::{MultiRaft, ReplicaState};
-use base::{Entry, Index};
+use crate::groups::MultiRaft;
+use base::{Entry, GroupId, Index};
 use std::collections::VecDeque;
 
 /// The newest applied entries, without gaps.
@@ -56,17 +56,23 @@ impl MultiRaft {
     /// Drops the entries that a backup has `shipped`, by group, and then the oldest beyond `bytes_max`.
     pub fn trim_backlogs(&mut self, shipped: &[Index], bytes_max: u64) {
         self.shared.skips_backlog = bytes_max == 0;
-        let mut total = 0;
-        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
-            let shipped = shipped.get(replica.group.0 as usize).copied().unwrap_or(Index::ZERO);
-            replica.backlog.trim(|index, _| index <= shipped);
-            total += replica.backlog.bytes;
+        for group in self.due_groups() {
+            let shipped = shipped.get(group.0 as usize).copied().unwrap_or(Index::ZERO);
+            self.trim_backlog(group, |index, _| index <= shipped);
         }
-        if total > bytes_max {
-            for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
-                let share = u128::from(replica.backlog.bytes) * u128::from(bytes_max) / u128::from(total);
-                replica.backlog.trim(|_, bytes| u128::from(bytes) > share);
-            }
+        let total = self.shared.backlog_bytes.sum();
+        for group in (0..self.replicas.len() as u32).map(GroupId).take_while(|_| total > bytes_max) {
+            let share =
+                u128::from(self.shared.backlog_bytes.of(group)) * u128::from(bytes_max) / u128::from(total);
+            self.trim_backlog(group, |_, bytes| u128::from(bytes) > share);
         }
+    }
+
+    fn trim_backlog(&mut self, group: GroupId, is_excess: impl Fn(Index, u64) -> bool) {
+        let bytes = self.replicas[group.0 as usize].active_mut().map_or(0, |replica| {
+            replica.backlog.trim(is_excess);
+            replica.backlog.bytes
+        });
+        self.shared.backlog_bytes.set(group, bytes);
     }
 }

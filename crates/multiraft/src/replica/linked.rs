@@ -6,6 +6,7 @@
 
 use super::{BATCH_BYTES, Replica};
 use crate::groups::MultiRaft;
+use crate::per_group::GroupSet;
 use crate::shared::Context;
 use base::{GroupId, Outbox};
 use env::Io;
@@ -21,19 +22,14 @@ pub(crate) struct BatchLink {
     is_linked: bool,
     /// A shard has proposed an entry since the groups were last flushed.
     has_proposed: bool,
-}
-
-impl BatchLink {
-    /// Records that every proposed entry has been handed to the WAL.
-    pub(crate) fn end_flush(&mut self) {
-        self.has_proposed = false;
-    }
+    /// The groups that have an open batch, or have had one since then.
+    pub(super) writers: GroupSet,
 }
 
 impl Replica {
     /// Records a proposal, which makes the linked batches due.
     pub(super) fn record_proposal(&self, cx: &mut Context) {
-        if self.group.is_meta() || self.id().is_local() {
+        if !self.is_shard() {
             return;
         }
         let link = &mut cx.shared.link;
@@ -80,11 +76,19 @@ impl MultiRaft {
         base::mark!("linked_batches_persisted");
         self.shared.link.is_linked = false;
         io.env.append_to_wal(storage::Op::AtomicMarker);
-        for group in &self.view.shards {
+        for group in self.shared.link.writers.as_slice().to_vec() {
             let replica = self.replicas[group.0 as usize].active_mut();
-            if let Some(replica) = replica.filter(|replica| replica.is_serving()) {
+            if let Some(replica) = replica.filter(|replica| replica.is_serving() && replica.is_shard()) {
                 replica.propose_and_persist(&mut self.shared.context(io));
             }
         }
+    }
+
+    /// Records that every proposed entry has been handed to the WAL.
+    pub(crate) fn end_linked_flush(&mut self) {
+        self.shared.link.has_proposed = false;
+        let has_batch =
+            |group: GroupId| self.replicas[group.0 as usize].active().is_some_and(Replica::has_open_batch);
+        self.shared.link.writers.retain(has_batch);
     }
 }

@@ -28,7 +28,10 @@ const HELD_UP_AFTER: Duration = Duration::from_secs(1);
 impl Replica {
     /// Whether a long write has paused this shard for so long that timeouts should allow for it.
     pub(crate) fn is_held_up(&self, now: Time) -> bool {
-        self.is_applying() && now.since(self.forked_at) >= HELD_UP_AFTER
+        // Entries also wait for a backup's barrier, and a split for the disk. That excuses no late reply.
+        let is_forked =
+            self.is_applying() && self.pause != super::pause::Pause::Blocking && !self.split.awaits_disk;
+        is_forked && now.since(self.forked_at) >= HELD_UP_AFTER
     }
 
     /// Proposes the open batch if `op` is long, since only an entry's first operation can be forked.

@@ -27,6 +27,24 @@ impl Replica {
         self.raft.membership().voters.len() as u32 / 2 + 1
     }
 
+    /// Whether it leads, and the group's replicas are those of `wanted`.
+    pub fn is_settled(&self, wanted: &Placement) -> bool {
+        let members = self.raft.membership();
+        self.is_serving()
+            && !members.is_joint()
+            && (members.voters.len(), members.learners.len())
+                == (wanted.replicas.len(), wanted.learners.len())
+            && wanted.replicas.iter().all(|voter| members.voters.contains(voter))
+    }
+
+    /// Whether `wanted` asks nothing of this replica.
+    pub(crate) fn is_placed(&self, wanted: &Placement) -> bool {
+        match self.raft.is_leader() {
+            true => self.is_settled(wanted) && wanted.replicas.first() == Some(&self.id()),
+            false => wanted.all().any(|replica| replica == self.id()),
+        }
+    }
+
     /// Proposes the next change towards `wanted`, if this replica is serving and no change or transfer is in
     /// progress.
     pub(crate) fn tick_membership(&mut self, cx: &mut Context, wanted: &Placement) {

@@ -62,7 +62,7 @@ impl Replica {
     /// proposal, so that no client sees a key expired and then alive. `None` if an entry must be applied
     /// first, such as one that raises the bound.
     pub(super) fn shard_time(&mut self, cx: &mut Context) -> Option<UnixMillis> {
-        if self.is_rewinding() || self.is_applying() {
+        if self.must_apply_first() {
             return None;
         }
         let wall = self.time(cx.env);
@@ -75,6 +75,13 @@ impl Replica {
         let time = wall.min(self.machine.time_bound()).min(proposed).max(self.machine.time());
         self.last_time = self.last_time.max(time);
         Some(time)
+    }
+
+    /// Whether reads wait for an entry. A committed one that isn't applied may be a split, whose new shard
+    /// takes writes already.
+    #[inline]
+    pub(crate) fn must_apply_first(&self) -> bool {
+        self.is_rewinding() || self.is_applying()
     }
 
     /// Proposes an entry that only carries the current time, unless one is pending.

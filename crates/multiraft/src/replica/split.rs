@@ -20,7 +20,7 @@ pub(crate) struct SplitState {
     /// The entry with the split that this leader has proposed.
     proposed: Index,
     /// The next entry to apply is a split that isn't on the local disk yet.
-    awaits_disk: bool,
+    pub(super) awaits_disk: bool,
     /// This replica has applied a split, and the new shard may still depend on the log before it.
     pub(crate) is_log_needed: bool,
 }

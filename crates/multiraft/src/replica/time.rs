@@ -143,7 +143,8 @@ impl Replica {
         self.machine.time_floor() <= env.agreed_wall()
     }
 
-    fn is_shard(&self) -> bool {
+    /// Whether it belongs to neither the meta group nor the local group.
+    pub(crate) fn is_shard(&self) -> bool {
         !self.group.is_meta() && !self.id().is_local()
     }
 

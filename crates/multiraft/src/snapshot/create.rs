@@ -183,6 +183,8 @@ impl Replica {
     /// matched by token, because those of an aborted snapshot may still be in flight.
     pub(crate) fn handle_snapshot_write(&mut self, cx: &mut Context, token: Token) {
         if self.handle_install_write(cx.env, token) {
+            // It may have dropped the old state.
+            cx.shared.wake(self.group);
             return;
         }
         let Some(writer) = &mut self.snapshots.writer else { return };

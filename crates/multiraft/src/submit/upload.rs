@@ -7,7 +7,7 @@
 //! Invariants: nothing takes effect before the last write, so a failure until then is never `UNKNOWN`. Only a
 //! few pieces are in flight, so that other writes don't queue behind a large one.
 
-use crate::groups::{MultiRaft, ReplicaState};
+use crate::groups::MultiRaft;
 use crate::replica::growth_of;
 use base::{Duration, GroupId, Time};
 use bytes::Bytes;
@@ -350,7 +350,8 @@ impl MultiRaft {
 
     /// Resumes the uploads that have lost a piece, and fails those that make no progress.
     pub(crate) fn tick_uploads(&mut self, io: &mut Io) {
-        for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
+        for group in self.due_groups() {
+            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
             replica.drop_abandoned_uploads(&mut self.shared.context(io));
         }
         for transfer in self.uploads.transfers.values_mut().filter(|transfer| !transfer.is_uploaded) {

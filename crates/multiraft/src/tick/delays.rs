@@ -21,6 +21,9 @@ impl MultiRaft {
         }
         self.ticks.disk_busy_until =
             self.ticks.disk_busy_until.max(env.disk().busy_until().unwrap_or_default());
+        if stall.is_zero() && now >= self.ticks.disk_busy_until {
+            return;
+        }
         for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             if !stall.is_zero() {
                 replica.raft.discount_stall(now, stall);

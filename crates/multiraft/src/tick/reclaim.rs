@@ -1,8 +1,9 @@
 //! Frees memory that no replica needs: deleted data, and the log caches of idle groups.
 
 use crate::groups::{MultiRaft, ReplicaState};
+use crate::per_group::entry;
 use crate::replica::Replica;
-use base::{Duration, Index, Time};
+use base::{Duration, GroupId, Index, Time};
 use env::Env;
 use env::api::Effect;
 
@@ -20,41 +21,38 @@ const IDLE_CACHE_BYTES_MAX: usize = 64 << 10;
 /// Finds the groups whose logs have stopped growing.
 #[derive(Debug, Default)]
 pub(super) struct IdleLogs {
-    checked_at: Time,
-    /// Each group's last index at that time.
-    last_indexes: Vec<Index>,
+    /// Each group's last index, and since when it has been that.
+    last_indexes: Vec<(Index, Time)>,
 }
 
 impl MultiRaft {
     /// MEMORY PURGE: frees at once what ticks would, and has the driver return it to the system.
     pub fn purge_memory(&mut self, env: &mut Env) {
-        self.free_deleted(STEPS_PER_PURGE);
+        self.free_deleted((0..self.replicas.len() as u32).map(GroupId), STEPS_PER_PURGE);
         self.replicas.iter_mut().filter_map(ReplicaState::active_mut).for_each(release_log_cache);
         env.emit(Effect::PurgeMemory);
     }
 
     pub(super) fn tick_reclaim(&mut self, now: Time) {
-        self.free_deleted(STEPS_PER_TICK);
-        let idle = &mut self.ticks.idle_logs;
-        if now.since(idle.checked_at) < IDLE_AFTER {
-            return;
-        }
-        idle.checked_at = now;
-        idle.last_indexes.resize(self.replicas.len(), Index::ZERO);
-        for (state, before) in self.replicas.iter_mut().zip(&mut idle.last_indexes) {
-            let Some(replica) = state.active_mut() else { continue };
-            let last = replica.raft.last_index();
-            if std::mem::replace(before, last) == last {
+        self.free_deleted(self.due_groups(), STEPS_PER_TICK);
+        for group in self.due_groups() {
+            let Some(replica) = self.replicas[group.0 as usize].active_mut() else { continue };
+            let (last, since) = entry(&mut self.ticks.idle_logs.last_indexes, group);
+            if *last != replica.raft.last_index() {
+                (*last, *since) = (replica.raft.last_index(), now);
+            } else if now.since(*since) >= IDLE_AFTER {
                 release_log_cache(replica);
             }
         }
     }
 
-    fn free_deleted(&mut self, mut steps: usize) {
-        let replicas = self.replicas.iter_mut().filter_map(ReplicaState::active_mut);
-        for keyspace in replicas.filter_map(|replica| replica.machine.keyspace_mut()) {
+    fn free_deleted(&mut self, groups: impl Iterator<Item = GroupId>, mut steps: usize) {
+        for group in groups {
+            let replica = self.replicas[group.0 as usize].active_mut();
+            let Some(keyspace) = replica.and_then(|replica| replica.machine.keyspace_mut()) else { continue };
             while steps > 0 && keyspace.reclaim(STEP_ENTRIES) {
                 steps -= 1;
+                self.shared.wake(group);
             }
         }
     }

@@ -89,6 +89,7 @@ impl Node {
             | CatalogOutcome::Deleted(_)
             | CatalogOutcome::JobStopping(_)
             | CatalogOutcome::Splitting(_)
+            | CatalogOutcome::Moving(_)
             | CatalogOutcome::Database { .. } => return,
         };
         self.env.emit(Effect::JoinReply { ticket, reply });

@@ -10,6 +10,7 @@ mod audit;
 /// Available databases.
 mod available;
 /// Basic guarantees of a single node.
+mod balancer;
 mod basics;
 /// Batched transactions and scripts.
 mod batches;

@@ -209,3 +209,128 @@ fn impossible_splits_are_refused() {
     until_shards(&mut world, 1, 2);
     assert!(world.call(client, "SIHAI SPLIT 1").contains("has only slot 0"));
 }
+
+/// Three nodes of which node 2 leads the shard, and node 1 the catalog.
+fn led_by_node_2() -> (World, Connection) {
+    let (mut world, client) = cluster(3);
+    assert_replies(&mut world, client, &[("SIHAI LEADER 1 2", "+OK"), ("SIHAI LEADER 0 1", "+OK")]);
+    world.until("node 2 leads", |world| world.leader_of(LOW) == 2);
+    (world, client)
+}
+
+#[test]
+fn a_write_whose_reply_is_lost_is_not_repeated_by_the_new_shard() {
+    let (mut world, client) = led_by_node_2();
+    let writer = world.connect(3);
+    world.send(writer, &request(&["INCR", HIGH]));
+    world.round();
+    world.member(3).paused = true;
+    world.run_until_idle();
+    // The reply is among the inputs of node 3.
+    world.member(3).drop_peer_frames();
+    assert_replies(&mut world, client, &[(&format!("GET {HIGH}"), "$1\r\n1")]);
+    split(&mut world, client, 1);
+    world.member(3).paused = false;
+    assert_eq!(receive(&mut world, writer), ":1\r\n");
+    assert_replies(&mut world, client, &[(&format!("INCR {HIGH}"), ":2")]);
+}
+
+#[test]
+fn a_leader_whose_disk_lacks_the_split_serves_no_stale_read() {
+    let (mut world, client) = led_by_node_2();
+    let reader = world.connect(2);
+    assert_replies(&mut world, client, &[(&format!("SET {HIGH} 1"), "+OK")]);
+    world.member(2).disk_hangs = true;
+    split(&mut world, client, 1);
+    assert_replies(&mut world, client, &[(&format!("SET {HIGH} 2"), "+OK")]);
+    let reply = world.call(reader, &format!("GET {HIGH}"));
+    assert!(reply == "$1\r\n2\r\n" || reply.starts_with("-TRYAGAIN"), "{reply}");
+}
+
+#[test]
+fn transactions_stay_atomic_while_one_of_their_shards_splits() {
+    let (mut world, client) = cluster(3);
+    split(&mut world, client, 1);
+    let [writer, reader] = [2, 3].map(|node| world.connect(node));
+    let keys = [LOW, HIGH, "c", "d"];
+    world.send(client, &request(&["SIHAI", "SPLIT", "3"]));
+    let mut sent = 0;
+    while sent < 40 || world.status(3).shards == 2 {
+        sent += 1;
+        let value = format!("{sent:04}");
+        let pairs: Vec<&str> = keys.iter().flat_map(|key| [*key, &value]).collect();
+        world.send(writer, &request(&[&["MSET"], &pairs[..]].concat()));
+        world.send(reader, &request(&[&["MGET"], &keys[..]].concat()));
+        assert!(sent < 5000, "the split doesn't finish");
+        if !world.round() || sent % 10 == 0 {
+            world.run_for(Duration::from_millis(5));
+        }
+    }
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(world.take(writer), "+OK\r\n".repeat(sent));
+    let replies = world.take(reader);
+    let reads: Vec<&str> = replies.split("*4\r\n").skip(1).collect();
+    assert_eq!(reads.len(), sent, "{replies}");
+    assert!(reads.iter().all(|read| **read == read[..read.len() / 4].repeat(4)), "{replies}");
+}
+
+#[test]
+fn deadlines_outlast_a_split_and_expired_keys_stay_expired() {
+    let (mut world, client) = cluster(3);
+    assert_replies(&mut world, client, &[("SET {a}gone 1 PX 50", "+OK"), ("SET {a}later 1 PX 3000", "+OK")]);
+    world.run_for(Duration::from_millis(60));
+    split(&mut world, client, 1);
+    assert_replies(&mut world, client, &[("EXISTS {a}gone", ":0"), ("EXISTS {a}later", ":1")]);
+    world.run_for(Duration::from_secs(3));
+    assert_replies(&mut world, client, &[("DBSIZE", ":200")]);
+}
+
+#[test]
+fn one_node_may_crash_at_any_step_and_another_be_lost_afterwards() {
+    for (rounds, victim) in (0..24).zip([1, 2, 3].into_iter().cycle()) {
+        let (mut world, client) = cluster(3);
+        assert_eq!(world.call(client, "SIHAI SPLIT 1"), ":3\r\n");
+        for _ in 0..rounds / 3 {
+            world.round();
+        }
+        world.crash(victim);
+        world.restart(victim);
+        world.run_for(Duration::from_secs(2));
+        world.crash(victim % 3 + 1);
+        until_shards(&mut world, victim, 2);
+        world.run_for(Duration::from_secs(2));
+        assert_whole(&mut world, victim);
+    }
+}
+
+#[test]
+fn a_restart_does_not_revive_a_child_that_has_moved_away() {
+    let (mut world, client) = cluster(3);
+    assert_replies(&mut world, client, &[("CONFIG SET auto-balance no", "+OK")]);
+    world.join_ready();
+    split(&mut world, client, 1);
+    assert_replies(&mut world, client, &[("SIHAI MOVE 3 2 4", "+OK")]);
+    let has_child =
+        |world: &World| world.status(2).groups.iter().any(|it| it.group == GroupId(3) && it.local.is_some());
+    world.until("node 2 has given it up", |world| !has_child(world));
+    world.run_for(Duration::from_millis(100));
+    world.crash(2);
+    world.restart(2);
+    world.until_ready();
+    assert!(!has_child(&world));
+    assert_whole(&mut world, 2);
+}
+
+#[test]
+fn a_split_that_waits_for_the_gateways_disk_extends_no_timeout() {
+    let (mut world, client) = led_by_node_2();
+    world.member(3).disk_hangs = true;
+    split(&mut world, client, 1);
+    let (reader, sent) = (world.connect(3), world.now);
+    world.send(reader, &request(&["GET", LOW]));
+    world.drops_replies = true;
+    while world.client(reader).bytes.is_empty() {
+        assert!(world.now.since(sent) < Duration::from_secs(5), "the reply is late");
+        world.run_for(Duration::from_millis(50));
+    }
+}

@@ -52,7 +52,7 @@ pub struct Options {
     /// The key that encrypts a continuous backup which is started without one. All nodes need the same.
     #[arg(long, value_name = "FILE", env = "SIHAI_BACKUP_KEY_FILE")]
     pub backup_key_file: Option<PathBuf>,
-    /// How many shards a new cluster gets [default: 16].
+    /// How many shards a new cluster begins with [default: 1, or 2 for each of several engines].
     #[arg(long, value_name = "N", env = "SIHAI_SHARDS", value_parser = number::<u32>)]
     pub shards: Option<u32>,
     /// A file with the password that a new cluster requires from its start. Later, use CONFIG SET

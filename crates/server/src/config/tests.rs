@@ -38,7 +38,8 @@ fn without_flags_one_node_serves_this_machine() {
     assert_eq!(settings.client.to_string(), "127.0.0.1:6379");
     assert_eq!(settings.peer.to_string(), "127.0.0.1:16379");
     assert_eq!(settings.http.to_string(), "127.0.0.1:8379");
-    assert!(settings.node.protected_mode && settings.node.shards == 16);
+    assert!(settings.node.protected_mode && settings.node.shards == 1 && settings.node.seeds.splits);
+    assert_eq!(resolve(&["--engines", "3"]).expect("it makes sense").node.shards, 6);
     assert_eq!(settings.node.request_timeout, Duration::from_millis(4_500));
 }
 
@@ -362,5 +363,5 @@ fn the_packaged_configuration_and_the_manual_name_every_setting() {
         })
         .collect();
     let options = Options::from_toml(&uncommented.join("\n")).expect("every example is valid");
-    assert_eq!(options.shards, Some(16));
+    assert_eq!(options.shards, Some(1));
 }

@@ -31,7 +31,9 @@ pub fn fit_to_memory_cap(settings: &mut Settings, engines: usize) {
     let share = cap / engines as u64;
     let node = &mut settings.node;
     node.memory_cap_bytes = Some(share);
-    node.log_cache_bytes = node.log_cache_bytes.min(share / CACHES_PER_CAP / u64::from(node.shards + 1));
+    // The cluster may have more shards than a new one would get.
+    let groups = u64::from(node.shards.max(16) + 1);
+    node.log_cache_bytes = node.log_cache_bytes.min(share / CACHES_PER_CAP / groups);
     settings.segment_bytes = settings.segment_bytes.min(share / SEGMENTS_PER_CAP);
 }
 

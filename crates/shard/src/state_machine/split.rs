@@ -130,8 +130,9 @@ impl StateMachine {
         self.half = Some(Box::new(Half { split: split.clone(), machine }));
     }
 
+    /// The slots to which it confines operations.
     #[inline]
-    fn checked_slots(&self) -> Option<SlotRange> {
+    pub fn checked_slots(&self) -> Option<SlotRange> {
         #[cfg(feature = "bugs")]
         if self.bugs.parent_ignores_range {
             return None;

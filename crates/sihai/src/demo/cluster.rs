@@ -9,11 +9,12 @@ use console::demo::{Action, DemoNode, Process, Supervisor};
 use console::{BoxFuture, Connector, Stream};
 use resp::Frame;
 use resp::push_command;
+use status::json::Report;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -28,7 +29,11 @@ const ACTION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The demo's cluster.
 pub(super) struct Cluster {
+    binary: PathBuf,
+    folder: PathBuf,
     nodes: Vec<Node>,
+    /// Each fifth node that was started. Only the last may still run.
+    guests: Mutex<Vec<Arc<Node>>>,
     /// The links that are cut, each with the lower id first.
     cuts: Mutex<BTreeSet<(u32, u32)>>,
 }
@@ -46,25 +51,44 @@ impl Cluster {
     /// A cluster whose nodes haven't been started.
     pub(super) fn new(binary: &Path, folder: &Path, first_port: u16) -> Self {
         let node = |index: u16| {
-            let (id, port) = (u32::from(index) + 1, first_port + index);
-            let process = NodeProcess::new(binary, folder, id, port, (index > 0).then_some(first_port));
-            Node { id, port, process: Mutex::new(process), unsent: Default::default() }
+            Node::new(
+                binary,
+                folder,
+                u32::from(index) + 1,
+                first_port + index,
+                (index > 0).then_some(first_port),
+            )
         };
-        Self { nodes: (0..NODES).map(node).collect(), cuts: Mutex::default() }
+        let nodes = (0..NODES).map(node).collect();
+        Self {
+            binary: binary.into(),
+            folder: folder.into(),
+            nodes,
+            guests: Mutex::default(),
+            cuts: Mutex::default(),
+        }
     }
 
     /// Kills all nodes. Their data is about to be removed, so a graceful shutdown would only take longer.
     pub(super) fn stop(&self) {
         self.nodes.iter().for_each(|node| lock(&node.process).kill());
+        lock(&self.guests).iter().for_each(|node| lock(&node.process).kill());
     }
 
     /// Executes a command on a node, waiting while it loads. An error reply is an error.
-    pub(super) async fn call(&self, id: u32, args: &[&str]) -> Result<Frame, String> {
+    async fn call(&self, id: u32, args: &[&str]) -> Result<Frame, String> {
         let node = self.node(id)?;
         node.call(args, Instant::now() + ACTION_TIMEOUT)
             .await?
             .ok_or_else(|| node.ended())
             .and_then(|reply| reply.error().map(|error| node.refused(args, &error)).map_or(Ok(reply), Err))
+    }
+
+    /// A node's report.
+    pub(super) async fn status(&self, id: u32) -> Result<Report, String> {
+        let reply = self.call(id, &["SIHAI", "STATUS"]).await?;
+        serde_json::from_slice(reply.as_bytes().unwrap_or_default())
+            .map_err(|error| format!("the status of {} can't be read: {error}", name(id)))
     }
 
     fn node(&self, id: u32) -> Result<&Node, String> {
@@ -93,6 +117,38 @@ impl Cluster {
             return Err(node.ended());
         }
         synced.and(serves.map(drop))
+    }
+
+    /// The fifth node, if it runs.
+    fn guest(&self) -> Option<Arc<Node>> {
+        lock(&self.guests).last().filter(|guest| guest.state() != State::Ended).cloned()
+    }
+
+    async fn add_guest(&self) -> Result<(), String> {
+        let guest = self.guest().unwrap_or_else(|| {
+            let (mut guests, first_port) = (lock(&self.guests), self.nodes[0].port);
+            let id = u32::from(NODES) + 1 + guests.len() as u32;
+            let guest =
+                Arc::new(Node::new(&self.binary, &self.folder, id, first_port + NODES, Some(first_port)));
+            guests.push(guest.clone());
+            guest
+        });
+        self.start(&guest).await
+    }
+
+    /// Removes the member that has the fifth node's port. If that runs, it exits once it is needed no longer.
+    async fn remove_guest(&self) -> Result<(), String> {
+        let Some(guest) = lock(&self.guests).last().cloned() else { return Ok(()) };
+        let (report, port) = (self.status(1).await?, format!(":{}", guest.port));
+        for member in report.nodes.iter().filter(|member| member.client.ends_with(&port)) {
+            self.call(1, &["SIHAI", "REMOVE", "NODE", &member.id.to_string()]).await?;
+        }
+        let deadline = Instant::now() + ACTION_TIMEOUT;
+        while guest.state() != State::Ended && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
+        lock(&guest.process).kill();
+        Ok(())
     }
 
     /// Cuts or heals a link. If a running end refuses, the link stays as it was.
@@ -172,6 +228,8 @@ impl Supervisor for Cluster {
                 Action::Start(id) => self.start(self.node(id)?).await,
                 Action::Cut(a, b) => self.set_link(a, b, true).await,
                 Action::Heal(a, b) => self.set_link(a, b, false).await,
+                Action::Join => self.add_guest().await,
+                Action::Leave => self.remove_guest().await,
             }
         })
     }
@@ -193,6 +251,11 @@ impl Connector for Cluster {
 }
 
 impl Node {
+    fn new(binary: &Path, folder: &Path, id: u32, port: u16, seed: Option<u16>) -> Self {
+        let process = Mutex::new(NodeProcess::new(binary, folder, id, port, seed));
+        Self { id, port, process, unsent: Default::default() }
+    }
+
     fn state(&self) -> State {
         lock(&self.process).state()
     }

@@ -10,6 +10,8 @@ use std::process::{Child, Command, Stdio};
 
 /// Segments are preallocated, and the temporary folder may be in memory.
 const SEGMENT_BYTES: &str = "8mb";
+/// The scenes show leaders on every node, and transactions over several shards.
+const SHARDS: &str = "16";
 /// How many of a log's last lines an error quotes.
 const LOG_LINES_SHOWN: usize = 5;
 
@@ -38,9 +40,10 @@ impl NodeProcess {
         // `--dir` is relative, because a comma in the folder's name would make it a list.
         command.current_dir(folder).args(["serve", "--dir", &format!("node-{id}")]);
         command.args(["--port", &port.to_string(), "--segment-bytes", SEGMENT_BYTES]);
-        if let Some(seed) = seed {
-            command.args(["--join", &format!("127.0.0.1:{}", seed + PEER_PORT_OFFSET)]);
-        }
+        match seed {
+            Some(seed) => command.args(["--join", &format!("127.0.0.1:{}", seed + PEER_PORT_OFFSET)]),
+            None => command.args(["--shards", SHARDS]),
+        };
         for (name, _) in
             std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"SIHAI_"))
         {

@@ -38,10 +38,7 @@ pub(super) async fn form(cluster: &Cluster) -> Result<(), String> {
 /// Why the cluster isn't ready, as the first node that finds a reason sees it.
 async fn first_obstacle(cluster: &Cluster) -> Result<Option<String>, String> {
     for node in cluster.nodes() {
-        let reply = cluster.call(node.id, &["SIHAI", "STATUS"]).await?;
-        let report = serde_json::from_slice(reply.as_bytes().unwrap_or_default())
-            .map_err(|error| format!("the status of {} can't be read: {error}", name(node.id)))?;
-        if let Some(obstacle) = obstacle(&report) {
+        if let Some(obstacle) = obstacle(&cluster.status(node.id).await?) {
             return Ok(Some(obstacle));
         }
     }

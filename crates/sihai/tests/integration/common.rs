@@ -103,7 +103,8 @@ pub fn sihai_at(binary: &Path, arguments: &[&str]) -> Command {
             command.env_remove(name);
         }
     }
-    command.args(arguments).stdin(Stdio::null());
+    // Most tests are about work that crosses shards. A flag overrides this.
+    command.env("SIHAI_SHARDS", "16").args(arguments).stdin(Stdio::null());
     command
 }
 

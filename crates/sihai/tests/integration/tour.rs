@@ -51,13 +51,16 @@ impl TourCluster {
                 let peer_port = 10_000 + port.parse::<u16>().expect("a port");
                 self.peers.insert(format!("127.0.0.1:{peer_port}"), ports.peer);
                 let dir = self.dir.at(name);
-                let joins = match rest {
+                let more: Option<[String; 2]> = match rest {
                     [] => None,
-                    ["--join", target] => Some(format!("127.0.0.1:{}", self.peers[*target])),
+                    ["--shards", count] => Some(["--shards".into(), count.to_string()]),
+                    ["--join", target] => {
+                        Some(["--join".into(), format!("127.0.0.1:{}", self.peers[*target])])
+                    }
                     other => panic!("the tour starts no node so: {other:?}"),
                 };
                 let mut flags = vec!["--dir", dir.as_str()];
-                flags.extend(joins.iter().flat_map(|target| ["--join", target]));
+                flags.extend(more.iter().flatten().map(String::as_str));
                 let mut node = Timing::SlowElections.start(ports, &flags);
                 node.wait_ready();
                 self.nodes.insert(name.into(), (ports, Some(node)));

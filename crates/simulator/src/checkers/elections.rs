@@ -71,6 +71,7 @@ mod tests {
             committed: Index(committed),
             committed_term: Some(Term(1)),
             applied: Index(committed),
+            split: Default::default(),
         }
     }
 

@@ -68,6 +68,7 @@ mod tests {
             committed: Index(committed),
             committed_term: None,
             applied: Index(applied),
+            split: Default::default(),
         }
     }
 

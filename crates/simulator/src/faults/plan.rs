@@ -107,8 +107,9 @@ pub fn generate(rng: &mut Rng, style: Style, scope: Scope) -> Vec<PlannedFault> 
 
 /// A split, or a change of the placement. With fewer than three replicas, other faults would destroy data.
 fn operation(rng: &mut Rng, scope: Scope) -> Fault {
-    let command = match rng.below(7) {
-        4.. => format!("SIHAI SPLIT {}", split_target(rng, scope).0),
+    let command = match rng.below(10) {
+        7.. => return Fault::Move(split_target(rng, scope), rng.below(60) as usize),
+        4..7 => format!("SIHAI SPLIT {}", split_target(rng, scope).0),
         0 => format!("CONFIG SET leader-zone {}", rng.pick(&["a", "b", ""]).unwrap_or(&"")),
         1 => "CONFIG SET replication-factor 3".into(),
         _ => "CONFIG SET replication-factor 5".into(),
@@ -135,6 +136,7 @@ fn splits(rng: &mut Rng, scope: Scope) -> Vec<PlannedFault> {
             fault: Fault::Operation(host, format!("SIHAI SPLIT {}", parent.0)),
         });
         let fault = match rng.below(8) {
+            6 => Fault::Move(parent, host),
             0 | 1 => Fault::PowerLossOfReplicas(parent),
             2 | 3 => Fault::Leader(parent, leader_fault(rng)),
             4 => Fault::Leader(GroupId::META, leader_fault(rng)),

@@ -22,7 +22,7 @@ const IDLE_TURNS_MAX: u32 = 20_000;
 /// Every turn with a multiple of this number runs the node's invariant check after each step. The check walks
 /// all of the node's state: in every turn it would take nine tenths of the time, only to detect the same bugs
 /// slightly earlier.
-const CHECKED_TURNS: u64 = 100;
+pub(super) const CHECKED_TURNS: u64 = 100;
 
 /// The longest that one write takes on a slow disk. Two in a row still leave the node time to reply. Anything
 /// longer is a hung disk, which is a separate fault.
@@ -326,7 +326,7 @@ impl<P: Program> World<P> {
     /// Runs one turn of the node and returns its effects. The clock is read after the last input has arrived.
     fn step(&mut self, host: usize) -> Vec<Effect> {
         self.turns += 1;
-        let checks = self.turns.is_multiple_of(CHECKED_TURNS);
+        let checks = self.turns.is_multiple_of(self.checked_turns);
         let this = &mut self.hosts[host];
         let Some(process) = &mut this.process else { return Vec::new() };
         let now = this.clock.monotonic(self.now);
@@ -348,6 +348,10 @@ impl<P: Program> World<P> {
         if checks {
             process.program.check();
         }
+        // The time for a reply counts from admission.
+        if process.program.has_waiting_clients() {
+            this.stalled_until = this.stalled_until.max(self.now);
+        }
         let commands = process.program.commands().saturating_sub(commands_before);
         let work =
             if this.grey.overloads > 0 { commands * COMMAND_COST + peer_bytes * PEER_BYTE_COST } else { 0 };
@@ -367,6 +371,7 @@ impl<P: Program> World<P> {
         process.program.probe(&mut |probe: Probe| {
             violations.extend(logs.observe(incarnation, &probe));
             violations.extend(elections.observe(&probe));
+            violations.extend(self.splits.observe(&probe));
         });
         let effects: Vec<Effect> = out.drain().collect();
         effects.iter().for_each(|effect| self.trace.effect(effect));

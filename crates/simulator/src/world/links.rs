@@ -201,6 +201,13 @@ impl<P: Program> World<P> {
         if other == host {
             return;
         }
+        if let Some(traffic) = &mut self.traffic {
+            let mut frame = base::codec::Decoder::new(bytes.clone());
+            let messages = std::iter::from_fn(|| {
+                <node::wire::PeerMessage as base::codec::Decode>::decode(&mut frame).ok()
+            });
+            traffic[host] = (traffic[host].0 + messages.count() as u64, traffic[host].1 + bytes.len() as u64);
+        }
         let pair = self.links.pair(host, other);
         let side = usize::from(host > other);
         let lossy = self.links.lossy;

@@ -98,7 +98,7 @@ impl<P: Program> World<P> {
         // What a recovery has written must be durable when it returns.
         new.iter().for_each(|disk| disk.crash(&mut self.rngs.faults));
         self.log(|| format!("host {host} is recovered as node {node}"));
-        (self.elections, self.logs, self.digests) = Default::default();
+        (self.elections, self.logs, self.splits, self.digests) = Default::default();
         self.heal();
         (0..self.hosts.len()).for_each(|host| self.replace(host));
         self.hosts[host].disks = new;

@@ -43,6 +43,10 @@ pub trait Program: Core<Input = Input, Effect = Effect> + Sized {
     fn commands(&self) -> u64 {
         0
     }
+    /// Whether clients wait for admission.
+    fn has_waiting_clients(&self) -> bool {
+        false
+    }
     /// The times of the backups' marks that it is confirming.
     fn pending_marks(&self) -> Vec<UnixMillis> {
         Vec::new()
@@ -60,6 +64,10 @@ pub trait Program: Core<Input = Input, Effect = Effect> + Sized {
 }
 
 impl Program for Node {
+    fn has_waiting_clients(&self) -> bool {
+        Node::has_waiting_clients(self)
+    }
+
     fn bootstrap(config: &Config, cluster: u128) -> Vec<Op> {
         Node::bootstrap(config, cluster)
     }

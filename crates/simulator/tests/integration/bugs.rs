@@ -249,15 +249,30 @@ fn step_back_to_clocks_that_are_behind_is_detected() {
 
 #[test]
 fn moved_key_served_after_a_split_is_detected() {
-    MOVED_KEY_SERVED.assert_detected();
+    MOVED_KEY_SERVED.assert_detected_as(|violation| violation.checker == "ownership");
 }
 
 #[test]
 fn log_compacted_right_after_a_split_is_detected() {
-    PARENT_COMPACTED_EARLY.assert_detected();
+    PARENT_COMPACTED_EARLY.assert_detected_as(|violation| violation.checker == "split copies");
 }
 
 #[test]
 fn job_restarted_by_a_split_is_detected() {
     JOB_RESTARTED_BY_SPLIT.assert_detected();
+}
+
+#[test]
+fn balancer_that_never_stops_is_detected() {
+    use simulator::run::{run_script, settings, with_balancer};
+    let checkers = |margin: Option<f64>| {
+        let mut settings = with_balancer(settings(1));
+        (settings.workloads, settings.clients, settings.lossy, settings.config.shards) =
+            (BASE_ONLY, 2, false, 1);
+        settings.config.balance.margin = margin.unwrap_or(settings.config.balance.margin);
+        let outcome =
+            run_script::<node::Node>(settings, Vec::new(), |world| world.run_until(3 * scripts::START));
+        outcome.violations.iter().map(|violation| violation.checker).collect::<Vec<_>>()
+    };
+    assert_eq!((checkers(Some(-1.0)), checkers(None)), (vec!["balance"], vec![]));
 }

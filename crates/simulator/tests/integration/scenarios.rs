@@ -498,3 +498,12 @@ fn range_repair_keeps_batches_atomic() {
         "before version 7 ranges were applied on arrival, which this test must detect"
     );
 }
+
+#[test]
+fn an_idle_shard_costs_a_heartbeat_and_its_reply_for_each_follower() {
+    let (outcome, traffic) = simulator::scale::run(6, 30, false);
+    assert_eq!(outcome.violations, []);
+    // Seventeen times a second: 30 shards with four messages, the meta group, and two between any two nodes.
+    let messages: u64 = traffic.iter().map(|(messages, _)| messages).sum();
+    assert!((2_000..3_800).contains(&messages), "{traffic:?}");
+}

@@ -19,6 +19,8 @@ pub struct Hosts {
     pub topology: Topology,
     /// The replication factor and the leaders' zone.
     pub replication: Replication,
+    /// Whether replicas and leaderships stay where they are, unless a constraint forbids it.
+    pub only_repairs: bool,
 }
 
 impl Hosts {
@@ -59,18 +61,19 @@ impl Hosts {
                 if rank == 0 { led.push(position) } else { followed.push(position) }
             }
             let mut loads = engines.iter().map(|engine| (*engine, 0)).collect();
-            distribute(led, &mut loads);
-            distribute(followed, &mut loads);
+            distribute(led, &mut loads, self.only_repairs);
+            distribute(followed, &mut loads, self.only_repairs);
         }
     }
 }
 
 /// Fills the unassigned positions, then reassigns others until `loads`, to which they are added, is as even
-/// as possible.
-fn distribute(mut positions: Vec<&mut NodeId>, loads: &mut BTreeMap<NodeId, usize>) {
+/// as possible, unless it `only_fills`.
+fn distribute(mut positions: Vec<&mut NodeId>, loads: &mut BTreeMap<NodeId, usize>, only_fills: bool) {
     for position in &positions {
         loads.entry(**position).and_modify(|load| *load += 1);
     }
+    positions.retain(|position| !only_fills || **position == NodeId::NONE);
     while let Some((&lightest, &least)) = loads.iter().min_by_key(|(_, load)| **load) {
         let load_of = |engine: NodeId| loads.get(&engine).copied().unwrap_or(usize::MAX);
         let heaviest = positions.iter_mut().min_by_key(|position| Reverse(load_of(***position)));

@@ -107,6 +107,12 @@ impl Sampler {
         }
     }
 
+    /// The accesses of the last sample, per second.
+    pub(super) fn accesses_per_second(&self) -> Vec<u32> {
+        let counts = self.samples.back().into_iter().flat_map(|last| &last.slots);
+        counts.map(|count| (count * 1000 / SAMPLE_INTERVAL_MS) as u32).collect()
+    }
+
     pub(super) fn since(&self, since_ms: u64) -> Vec<Sample> {
         let first = self.samples.partition_point(|sample| sample.at_ms < since_ms);
         self.samples.range(first..).cloned().collect()

@@ -94,6 +94,13 @@ pub struct Member {
     clients: BTreeMap<ClientId, ClientState>,
 }
 
+impl Member {
+    /// Loses the peers' messages that it hasn't read yet.
+    pub fn drop_peer_frames(&mut self) {
+        self.inbox.retain(|input| !matches!(input, Input::Peer { .. }));
+    }
+}
+
 /// Records the snapshot chunk messages of one group, and optionally drops some.
 #[derive(Debug, Default)]
 pub struct ChunkTap {
@@ -139,6 +146,8 @@ pub struct World {
     pub second_links: usize,
     /// The bytes that nodes have sent to each other.
     pub peer_bytes: usize,
+    /// Whether the replies to forwarded requests are lost.
+    pub drops_replies: bool,
     /// The monotonic clock, shared by all nodes.
     pub now: Time,
     pub members: BTreeMap<NodeId, Member>,
@@ -162,6 +171,17 @@ fn addresses(number: u64) -> Addresses {
 fn open(disk: &MemoryDisk, salt: u32, reserve_bytes: u64) -> (Store<MemoryDisk>, storage::Recovery) {
     let options = Options { segment_bytes: 256 << 10, salt, snapshot_sync_bytes: 256, reserve_bytes };
     Store::open(vec![disk.handle()], options).expect("the store opens")
+}
+
+fn filter_frame(frame: Bytes, mut allows: impl FnMut(&PeerMessage) -> bool) -> Bytes {
+    let (mut decoder, mut rest) = (Decoder::new(frame), Vec::new());
+    while !decoder.is_empty() {
+        let message = PeerMessage::decode(&mut decoder).expect("a node's frame can be read");
+        if allows(&message) {
+            rest.extend_from_slice(&message.to_bytes());
+        }
+    }
+    rest.into()
 }
 
 /// The ends of a link, in canonical order.
@@ -194,17 +214,6 @@ impl ChunkTap {
     }
 
     /// Returns the frame without the messages that are dropped.
-    fn filter_frame(&mut self, from: NodeId, to: NodeId, frame: Bytes) -> Bytes {
-        let (mut decoder, mut rest) = (Decoder::new(frame), Vec::new());
-        while !decoder.is_empty() {
-            let message = PeerMessage::decode(&mut decoder).expect("a node's frame can be read");
-            if self.allows(from, to, &message) {
-                rest.extend_from_slice(&message.to_bytes());
-            }
-        }
-        rest.into()
-    }
-
     fn allows(&mut self, from: NodeId, to: NodeId, message: &PeerMessage) -> bool {
         match message {
             PeerMessage::ChunkRequest(name) if name.group == self.group => {
@@ -241,6 +250,7 @@ impl World {
             relinks: 0,
             second_links: 0,
             peer_bytes: 0,
+            drops_replies: false,
             now: Time::from_millis(1_000),
             members: BTreeMap::new(),
             links: BTreeSet::new(),
@@ -708,10 +718,16 @@ impl World {
                     messages.extend(std::iter::from_fn(|| PeerMessage::decode(&mut frame).ok()));
                 }
                 let bytes = match &mut self.chunks {
-                    Some(chunks) if linked(to) => chunks.filter_frame(id, to, bytes),
+                    Some(chunks) if linked(to) => {
+                        filter_frame(bytes, |message| chunks.allows(id, to, message))
+                    }
                     _ => bytes,
                 };
+                let is_reply = |message: &PeerMessage| matches!(message, PeerMessage::Reply(_));
+                let bytes = if self.drops_replies { filter_frame(bytes, |it| !is_reply(it)) } else { bytes };
+                // An empty frame would be a keepalive.
                 if linked(to)
+                    && !(self.drops_replies && bytes.is_empty())
                     && let Some(peer) = self.members.get_mut(&to)
                 {
                     peer.inbox.push(Input::Peer { from: id, bytes });

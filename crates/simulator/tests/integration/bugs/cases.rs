@@ -11,7 +11,9 @@ use simulator::workload::WorkloadSet;
 use simulator::world::{SECOND, Settings, World};
 
 /// The checkers of safety properties. Other violations, such as a late reply, don't prove a bug.
-const SAFETY_CHECKERS: [&str; 25] = [
+const SAFETY_CHECKERS: [&str; 27] = [
+    "ownership",
+    "split copies",
     "status",
     "overload",
     "copies",

@@ -1,0 +1,192 @@
+//! The balancer's policy: which shard to split, and which replicas and leaderships to move
+//! (`docs/decisions/0047-balancer.md`).
+//!
+//! [`decide`] is a pure function of the catalog and of measurements. Only the meta group's leader calls it,
+//! and logs the result as commands, so the policy can change without a new cluster version.
+
+use crate::command::CatalogCommand;
+use crate::settings::balance;
+use crate::state::moves::Move;
+use crate::state::{Catalog, setting};
+use base::{Duration, GroupId, NodeId, Slot};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+mod moves;
+mod splits;
+#[cfg(test)]
+mod tests;
+
+/// The balancer's thresholds. Only tests change them.
+#[derive(Clone, Copy, Debug)]
+pub struct Thresholds {
+    /// The weight of an empty replica. Smaller shards are spread by their number.
+    pub base_bytes: u64,
+    /// The same for a leadership, in requests per second.
+    pub base_rate: u64,
+    /// A larger shard is split if there are engines to spread it over.
+    pub spread_bytes: u64,
+    /// How long a host must have been a member before that alone causes a split.
+    pub new_host_delay: Duration,
+    /// How long a replica or a leadership that has moved stays where it is.
+    pub rest: Duration,
+    /// The share of a shard's weight by which a move must improve, so that noise doesn't undo it.
+    pub margin: f64,
+}
+
+impl Default for Thresholds {
+    fn default() -> Self {
+        Self {
+            base_bytes: 16 << 20,
+            base_rate: 1_000,
+            spread_bytes: 256 << 20,
+            new_host_delay: Duration::from_secs(30 * 60),
+            rest: Duration::from_secs(10 * 60),
+            margin: 0.25,
+        }
+    }
+}
+
+/// The state of the cluster that the catalog doesn't have.
+#[derive(Clone, Debug, Default)]
+pub struct Measurements {
+    /// Every member that isn't taken for dead.
+    pub nodes: BTreeMap<NodeId, NodeLoad>,
+    /// Every shard.
+    pub shards: BTreeMap<GroupId, ShardLoad>,
+    /// The key accesses per second in equal ranges of all slots.
+    pub accesses: Vec<u64>,
+    /// The replicas that have moved recently.
+    pub resting_replicas: BTreeSet<(GroupId, NodeId)>,
+    /// The shards whose leadership has.
+    pub resting_leaders: BTreeSet<GroupId>,
+}
+
+/// One member.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NodeLoad {
+    /// The bytes of data that it may hold.
+    pub capacity_bytes: u64,
+    /// Those that it holds.
+    pub used_bytes: u64,
+    /// Whether its disk is full.
+    pub is_disk_full: bool,
+    /// Whether it has used a whole core for about a minute.
+    pub is_saturated: bool,
+    /// Whether it has been a member for less than [`Thresholds::new_host_delay`].
+    pub is_new: bool,
+}
+
+/// One shard, at its leader.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ShardLoad {
+    /// Its size.
+    pub bytes: u64,
+    /// Its requests per second, averaged over about a minute.
+    pub rate: u64,
+    /// Whether its replicas are those that the catalog wants.
+    pub is_settled: bool,
+    /// A slot with at least a quarter of its bytes on each side, if its leader has just looked for one.
+    pub cut: Option<Slot>,
+}
+
+/// A change that the balancer makes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// From now on, the balancer decides the placement.
+    TakeOver,
+    /// Splits a shard at a slot.
+    Split(GroupId, Slot, Reason),
+    /// Moves a replica.
+    MoveReplica(Move, Reason),
+    /// Moves a preferred leadership.
+    MoveLeader(Move, Reason),
+}
+
+/// Why a shard is split or moved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// It is larger than `shard-bytes-max`.
+    TooLarge,
+    /// It is large, and there are too few shards for the engines.
+    FewShards,
+    /// One of its nodes has used half of its memory.
+    Memory,
+    /// Its leader is saturated.
+    Saturated,
+    /// The nodes hold different amounts of data.
+    UnevenData,
+    /// The nodes lead different loads.
+    UnevenLoad,
+    /// An operator has asked for it.
+    Operator,
+}
+
+/// The next changes. There are none once the cluster is as balanced as it can be.
+pub fn decide(catalog: &Catalog, measured: &Measurements, thresholds: &Thresholds) -> Vec<Decision> {
+    let settings = balance::from_catalog(catalog);
+    if catalog.open_split().is_some() {
+        return Vec::new();
+    }
+    let mut decisions = Vec::new();
+    if settings.splits {
+        decisions.extend(splits::choose(catalog, measured, thresholds, settings.shard_bytes_max));
+    }
+    if settings.moves && decisions.is_empty() && catalog.is_weighted() {
+        decisions = moves::of_replicas(catalog, measured, thresholds);
+    }
+    if settings.moves && decisions.is_empty() {
+        decisions = moves::of_leaders(catalog, measured, thresholds);
+    }
+    if !catalog.is_weighted() {
+        // Until then the catalog keeps the counts even, which is right for small and quiet shards.
+        let any = |holds: &dyn Fn(&ShardLoad) -> bool| measured.shards.values().any(holds);
+        let is_busy = !decisions.is_empty() && any(&|shard| shard.rate > thresholds.base_rate);
+        match is_busy || any(&|shard| shard.bytes > thresholds.base_bytes) {
+            true => decisions.insert(0, Decision::TakeOver),
+            false => decisions.retain(|decision| matches!(decision, Decision::Split(..))),
+        }
+    }
+    decisions
+}
+
+impl Decision {
+    /// The command that carries it out.
+    pub fn command(self) -> CatalogCommand {
+        match self {
+            Self::TakeOver => CatalogCommand::Set { key: setting::WEIGHTED.into(), value: "yes".into() },
+            Self::Split(parent, at, _) => CatalogCommand::BeginSplit { parent, at: Some(at) },
+            Self::MoveReplica(step, _) => CatalogCommand::MoveReplica(step),
+            Self::MoveLeader(step, _) => CatalogCommand::PreferLeader { group: step.shard, node: step.to },
+        }
+    }
+}
+
+impl fmt::Display for Decision {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::TakeOver => write!(f, "from now on, shards are placed by their size and load"),
+            Self::Split(shard, at, reason) => write!(f, "{shard} is being split at slot {at}: {reason}"),
+            Self::MoveReplica(Move { shard, from, to }, reason) => {
+                write!(f, "a replica of {shard} moves from node {from} to node {to}: {reason}")
+            }
+            Self::MoveLeader(Move { shard, from, to }, reason) => {
+                write!(f, "the leadership of {shard} moves from node {from} to node {to}: {reason}")
+            }
+        }
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::TooLarge => "it is larger than shard-bytes-max",
+            Self::FewShards => "it is large, and there are too few shards to use all nodes",
+            Self::Memory => "one of its nodes has used half of its memory",
+            Self::Saturated => "its leader has been saturated for a minute",
+            Self::UnevenData => "the first holds more data for its memory",
+            Self::UnevenLoad => "the first leads more of the load",
+            Self::Operator => "an operator has asked for it",
+        })
+    }
+}

@@ -1,0 +1,175 @@
+//! Chooses the replicas and leaderships to move.
+//!
+//! Invariant: a move leaves its target clearly below where its source was. So the loads only get more even,
+//! and under a steady load the moves end.
+
+use super::{Decision, Measurements, Reason, Thresholds};
+use crate::state::Catalog;
+use crate::state::moves::{Constraints, Move};
+use crate::state::placement::Placement;
+use base::{GroupId, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Nodes whose loads are this close to the mean are left alone.
+const TOLERANCE: f64 = 0.1;
+/// A shard with less than this share of its node's average weight isn't worth moving.
+const WEIGHT_SHARE_MIN: f64 = 0.25;
+/// The moves of large shards that one node takes part in at once.
+const MOVES_PER_NODE: usize = 2;
+/// The moves that are decided at once.
+const MOVES_MAX: usize = 32;
+
+/// The weights of shards on nodes.
+struct Loads {
+    weights: BTreeMap<GroupId, f64>,
+    nodes: BTreeMap<NodeId, Node>,
+    margin: f64,
+}
+
+struct Node {
+    capacity: f64,
+    load: f64,
+    shards: BTreeSet<GroupId>,
+}
+
+/// Evens out the bytes, relative to each node's memory.
+pub(super) fn of_replicas(
+    catalog: &Catalog,
+    measured: &Measurements,
+    thresholds: &Thresholds,
+) -> Vec<Decision> {
+    let (constraints, mut placements) = (Constraints::of(catalog), catalog.placement().clone());
+    let weights = measured.shards.iter().map(|(id, shard)| (*id, shard.bytes + thresholds.base_bytes));
+    let capacities = measured.nodes.iter().map(|(id, node)| (*id, node.capacity_bytes));
+    let mut loads = Loads::new(weights, capacities, |shard| nodes_of(&placements[&shard]), thresholds.margin);
+    let is_large = |shard: GroupId| measured.shards[&shard].bytes > thresholds.base_bytes;
+    let mut moving: BTreeSet<GroupId> =
+        measured.shards.iter().filter(|(_, shard)| !shard.is_settled).map(|(id, _)| *id).collect();
+    let mut decisions = Vec::new();
+    while decisions.len() < MOVES_MAX {
+        let mut transfers = BTreeMap::<NodeId, usize>::new();
+        for node in moving.iter().filter(|it| is_large(**it)).flat_map(|it| nodes_of(&placements[it])) {
+            *transfers.entry(node).or_default() += 1;
+        }
+        // Each further set of nodes is another way in which a few failures stop a shard.
+        let in_use: BTreeSet<BTreeSet<NodeId>> =
+            measured.shards.keys().map(|it| nodes_of(&placements[it])).collect();
+        let rank = |step @ Move { shard, from, to }: Move| {
+            let (target, bytes) = (&measured.nodes[&to], measured.shards[&shard].bytes);
+            let is_free = |node| transfers.get(&node).is_none_or(|count| *count < MOVES_PER_NODE);
+            let is_allowed = !moving.contains(&shard)
+                && !measured.resting_replicas.contains(&(shard, from))
+                && (!is_large(shard) || (is_free(from) && is_free(to)))
+                && !target.is_disk_full
+                && bytes < target.capacity_bytes.saturating_sub(target.used_bytes)
+                && constraints.check(&placements[&shard], step).is_ok();
+            is_allowed.then(|| {
+                let mut nodes = nodes_of(&placements[&shard]);
+                nodes.remove(&from);
+                nodes.insert(to);
+                (in_use.contains(&nodes), placements[&shard].preferred_leader() != Some(from))
+            })
+        };
+        let Some(step) = loads.take_best_move(rank) else { break };
+        placements.entry(step.shard).and_modify(|placement| constraints.apply(placement, step, 0));
+        moving.insert(step.shard);
+        decisions.push(Decision::MoveReplica(step, Reason::UnevenData));
+    }
+    decisions
+}
+
+/// Evens out the requests. That copies nothing.
+pub(super) fn of_leaders(
+    catalog: &Catalog,
+    measured: &Measurements,
+    thresholds: &Thresholds,
+) -> Vec<Decision> {
+    let (constraints, placements) = (Constraints::of(catalog), catalog.placement());
+    let weights = measured.shards.iter().map(|(id, shard)| (*id, shard.rate + thresholds.base_rate));
+    let capacities = measured.nodes.keys().filter(|node| constraints.may_lead(**node)).map(|node| (*node, 1));
+    let mut loads =
+        Loads::new(weights, capacities, |shard| placements[&shard].preferred_leader(), thresholds.margin);
+    let (mut moved, mut decisions) = (measured.resting_leaders.clone(), Vec::new());
+    while decisions.len() < MOVES_MAX {
+        let rank = |Move { shard, to, .. }| {
+            let votes = placements[&shard].replicas.iter().any(|voter| voter.node == to);
+            let is_allowed = measured.shards[&shard].is_settled && !measured.nodes[&to].is_disk_full;
+            (votes && is_allowed && !moved.contains(&shard)).then_some(())
+        };
+        let Some(step) = loads.take_best_move(rank) else { break };
+        moved.insert(step.shard);
+        decisions.push(Decision::MoveLeader(step, Reason::UnevenLoad));
+    }
+    decisions
+}
+
+fn nodes_of(placement: &Placement) -> BTreeSet<NodeId> {
+    placement.all().map(|replica| replica.node).collect()
+}
+
+impl Loads {
+    fn new<N: IntoIterator<Item = NodeId>>(
+        weights: impl Iterator<Item = (GroupId, u64)>,
+        capacities: impl Iterator<Item = (NodeId, u64)>,
+        holders: impl Fn(GroupId) -> N,
+        margin: f64,
+    ) -> Self {
+        let empty =
+            |capacity: u64| Node { capacity: capacity.max(1) as f64, load: 0.0, shards: BTreeSet::new() };
+        let mut loads = Self {
+            weights: weights.map(|(shard, weight)| (shard, weight as f64)).collect(),
+            nodes: capacities.map(|(node, capacity)| (node, empty(capacity))).collect(),
+            margin,
+        };
+        for (&shard, weight) in &loads.weights {
+            for holder in holders(shard) {
+                loads.nodes.entry(holder).and_modify(|node| node.add(shard, *weight));
+            }
+        }
+        loads
+    }
+
+    /// Makes the move between the most uneven pair of nodes that has one. `rank` orders the shards that may
+    /// move; among equals, the one that evens the pair out best is taken.
+    fn take_best_move<R: Ord>(&mut self, rank: impl Fn(Move) -> Option<R>) -> Option<Move> {
+        let total = |of: fn(&Node) -> f64| self.nodes.values().map(of).sum::<f64>();
+        let mean = total(|node| node.load) / total(|node| node.capacity);
+        let mut order: Vec<(&NodeId, &Node)> = self.nodes.iter().collect();
+        order.sort_by(|(_, a), (_, b)| a.share(0.0).total_cmp(&b.share(0.0)));
+        let pairs = order.iter().rev().flat_map(|source| order.iter().map(move |target| (*source, *target)));
+        let mut uneven = pairs.filter(|((_, source), (_, target))| {
+            let (high, low) = (source.share(0.0), target.share(0.0));
+            high > mean && low < mean && (high > mean * (1.0 + TOLERANCE) || low < mean * (1.0 - TOLERANCE))
+        });
+        let step = uneven.find_map(|((&from, source), (&to, target))| {
+            let lightest = source.load / source.shards.len() as f64 * WEIGHT_SHARE_MIN;
+            let candidates = source.shards.iter().filter_map(|&shard| {
+                let (weight, step) = (self.weights[&shard], Move { shard, from, to });
+                let improves =
+                    target.share(weight * (1.0 + self.margin)) <= source.share(-weight * self.margin);
+                let rank = (improves && weight >= lightest).then(|| rank(step))??;
+                Some((rank, (source.share(-weight) - target.share(weight)).abs(), step))
+            });
+            candidates.max_by(|a, b| a.0.cmp(&b.0).then(b.1.total_cmp(&a.1))).map(|(.., step)| step)
+        })?;
+        let weight = self.weights[&step.shard];
+        self.nodes.entry(step.to).and_modify(|target| target.add(step.shard, weight));
+        self.nodes.entry(step.from).and_modify(|source| {
+            source.load -= weight;
+            source.shards.remove(&step.shard);
+        });
+        Some(step)
+    }
+}
+
+impl Node {
+    fn add(&mut self, shard: GroupId, weight: f64) {
+        self.load += weight;
+        self.shards.insert(shard);
+    }
+
+    /// The load with `change`, relative to the capacity.
+    fn share(&self, change: f64) -> f64 {
+        (self.load + change) / self.capacity
+    }
+}

@@ -1,0 +1,76 @@
+//! Chooses the shard to split. A split can't be undone and makes commands span shards, so each must relieve
+//! something.
+
+use super::{Decision, Measurements, NodeLoad, Reason, ShardLoad, Thresholds};
+use crate::settings::replication;
+use crate::state::Catalog;
+use crate::state::splits::SHARDS_MAX;
+use base::{GroupId, NodeId, Slot};
+use routing::SlotRange;
+use std::collections::BTreeSet;
+
+/// Enough replicas on each engine to spread them evenly.
+const REPLICAS_PER_ENGINE: usize = 2;
+/// Splits end at this many replicas for each engine.
+const REPLICAS_PER_ENGINE_MAX: usize = 256;
+
+pub(super) fn choose(
+    catalog: &Catalog,
+    measured: &Measurements,
+    thresholds: &Thresholds,
+    bytes_max: u64,
+) -> Option<Decision> {
+    let Measurements { nodes, shards, .. } = measured;
+    let count_max = (REPLICAS_PER_ENGINE_MAX * nodes.len() / catalog.replicas_wanted()).min(SHARDS_MAX);
+    if shards.len() >= count_max || nodes.values().any(|node| node.is_disk_full) {
+        return None;
+    }
+    // A host that only replaces another must cause no split, so a new one counts only in need.
+    let lacks_shards = |counts_new: bool| {
+        let engines = nodes.iter().filter(|(_, node)| counts_new || !node.is_new).map(|(id, _)| *id);
+        shards.len() < shards_wanted(catalog, &engines.collect::<Vec<_>>())
+    };
+    let (may_relieve, may_spread) = (lacks_shards(true), lacks_shards(false));
+    let largest = shards.values().map(|shard| shard.bytes).max()?;
+    let by_bytes = |id: GroupId, shard: &ShardLoad| {
+        let holders = catalog.placement_of(id)?.all().filter_map(|replica| nodes.get(&replica.node));
+        let is_short = holders.into_iter().any(|node| node.used_bytes >= node.capacity_bytes / 2);
+        let reason = match shard.bytes {
+            bytes if bytes > bytes_max => Reason::TooLarge,
+            bytes if bytes < largest / 2 => return None,
+            bytes if may_relieve && is_short && bytes > thresholds.base_bytes => Reason::Memory,
+            bytes if may_spread && bytes > thresholds.spread_bytes => Reason::FewShards,
+            _ => return None,
+        };
+        Some((shard.bytes, Decision::Split(id, shard.cut?, reason)))
+    };
+    let by_load = |(slots, id): (SlotRange, GroupId)| {
+        let leader: &NodeLoad = nodes.get(&catalog.placement_of(id)?.preferred_leader()?)?;
+        let (rate, at) =
+            (leader.is_saturated && shards[&id].is_settled).then(|| cut_of(slots, &measured.accesses))??;
+        (rate > thresholds.base_rate).then_some((rate, Decision::Split(id, at, Reason::Saturated)))
+    };
+    let settled = shards.iter().filter(|(_, shard)| shard.is_settled);
+    let large = settled.filter_map(|(id, shard)| by_bytes(*id, shard)).max_by_key(|(bytes, _)| *bytes);
+    let busy =
+        || catalog.slots().ranges().filter(|_| may_relieve).filter_map(by_load).max_by_key(|(rate, _)| *rate);
+    large.or_else(busy).map(|(_, decision)| decision)
+}
+
+/// The number of shards that these engines can share. It is 1 if each has every shard anyway.
+fn shards_wanted(catalog: &Catalog, engines: &[NodeId]) -> usize {
+    let hosts: BTreeSet<NodeId> = engines.iter().map(|engine| catalog.host_of(*engine)).collect();
+    let replicas = replication::from_catalog(catalog).replicas(hosts.len());
+    if engines.len() > replicas { (REPLICAS_PER_ENGINE * engines.len()).div_ceil(replicas) } else { 1 }
+}
+
+/// The accesses to `slots`, and the slot that halves them best. A quarter must lie on each side, so a hot key
+/// causes no split.
+fn cut_of(slots: SlotRange, accesses: &[u64]) -> Option<(u64, Slot)> {
+    let width = usize::from(Slot::COUNT).checked_div(accesses.len())?;
+    let firsts = (0..).map(|range| Slot::of_hash((range * width) as u16));
+    let inside: Vec<(Slot, u64)> =
+        firsts.zip(accesses.iter().copied()).filter(|(first, _)| slots.contains(*first)).collect();
+    let total = inside.iter().map(|(_, count)| count).sum();
+    Some((total, routing::median_cut(&inside, total)?))
+}

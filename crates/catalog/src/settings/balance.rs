@@ -1,0 +1,68 @@
+//! Cluster-wide settings of the balancer.
+
+use super::ClusterParameter;
+use super::parse::{boolean, size, yes_no};
+use crate::state::{BALANCER_VERSION, Catalog};
+
+/// The name of [`Balance::splits`].
+pub const AUTO_SPLIT: &str = "auto-split";
+/// The name of [`Balance::moves`].
+pub const AUTO_BALANCE: &str = "auto-balance";
+/// The name of [`Balance::shard_bytes_max`].
+pub const SHARD_BYTES_MAX: &str = "shard-bytes-max";
+
+/// Splits can't be undone, so this catches a size that lacks its unit.
+const SHARD_BYTES_MIN: usize = 1 << 20;
+
+/// The balancer's settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Balance {
+    /// Whether it splits shards.
+    pub splits: bool,
+    /// Whether replicas and leaderships move for the sake of balance.
+    pub moves: bool,
+    /// The size above which it splits a shard.
+    pub shard_bytes_max: u64,
+}
+
+impl Default for Balance {
+    fn default() -> Self {
+        Self { splits: false, moves: true, shard_bytes_max: 8 << 30 }
+    }
+}
+
+/// The balancer's parameters.
+pub static PARAMETERS: [ClusterParameter<Balance>; 3] = [
+    ClusterParameter {
+        key: AUTO_SPLIT,
+        alias: "",
+        read: |value| boolean(value).map(yes_no),
+        show: |balance| yes_no(balance.splits),
+        set: |balance, value| balance.splits = boolean(value) == Ok(true),
+    },
+    ClusterParameter {
+        key: AUTO_BALANCE,
+        alias: "",
+        read: |value| boolean(value).map(yes_no),
+        show: |balance| yes_no(balance.moves),
+        set: |balance, value| balance.moves = boolean(value) == Ok(true),
+    },
+    ClusterParameter {
+        key: SHARD_BYTES_MAX,
+        alias: "",
+        read: |value| match size(value) {
+            Some(bytes @ SHARD_BYTES_MIN..) => Ok(bytes.to_string()),
+            _ => Err("argument must be a memory value of at least 1mb".into()),
+        },
+        show: |balance| balance.shard_bytes_max.to_string(),
+        set: |balance, value| balance.shard_bytes_max = value.parse().unwrap_or(u64::MAX),
+    },
+];
+
+/// Reads the balancer's settings from the catalog.
+pub fn from_catalog(catalog: &Catalog) -> Balance {
+    match catalog.version() >= BALANCER_VERSION {
+        true => super::from_catalog(&PARAMETERS, catalog),
+        false => Balance::default(),
+    }
+}

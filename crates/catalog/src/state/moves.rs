@@ -1,0 +1,158 @@
+//! Moves of single replicas (`docs/decisions/0047-balancer.md`).
+//!
+//! While all shards are small, `placement` evens out their number at every change. That would undo any other
+//! policy, so after the first move it only repairs the constraints.
+
+use super::placement::engines::Hosts;
+use super::placement::{Placement, leader_hosts};
+use super::{BALANCER_VERSION, Catalog, setting};
+use crate::command::CatalogOutcome;
+use crate::settings::balance;
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{GroupId, NodeId, ReplicaId};
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// The move of a shard's replica, or of its preferred leadership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// The shard.
+    pub shard: GroupId,
+    /// The member that gives it up.
+    pub from: NodeId,
+    /// The member that gets it.
+    pub to: NodeId,
+}
+
+/// The rules that every move keeps.
+#[derive(Debug)]
+pub(crate) struct Constraints {
+    hosts: Hosts,
+    leader_hosts: BTreeSet<NodeId>,
+    voters_per_zone_max: usize,
+}
+
+/// Why a replica can't move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    NoReplica,
+    HasReplica,
+    SharesHost,
+    Dead,
+    ZoneIsFull,
+    LeavesLeaderZone,
+}
+
+impl Catalog {
+    /// Whether the balancer decides the placement, by the shards' size and load.
+    pub fn is_weighted(&self) -> bool {
+        self.version >= BALANCER_VERSION && self.setting(setting::WEIGHTED).is_some()
+    }
+
+    pub(super) fn only_repairs(&self) -> bool {
+        self.is_weighted() || !balance::from_catalog(self).moves
+    }
+
+    /// Says why a replica can't move, as far as the catalog knows.
+    pub fn check_move(&self, step: Move) -> Result<(), String> {
+        let Move { shard, from, to } = step;
+        if shard.is_meta() {
+            return Err("every node has a replica of the meta group, so none can move".into());
+        }
+        let placement = self.placement_of(shard).ok_or_else(|| format!("there is no {shard}"))?;
+        if let Some(node) = [from, to].into_iter().find(|node| self.active_member(*node).is_none()) {
+            return Err(format!("node {node} isn't a member"));
+        }
+        Constraints::of(self).check(placement, step).map_err(|obstacle| {
+            let nodes: Vec<String> = placement.all().map(|replica| replica.node.to_string()).collect();
+            format!(
+                "{shard} can't move from node {from} to node {to}: {obstacle}. It is on {}",
+                nodes.join(", ")
+            )
+        })
+    }
+
+    pub(super) fn move_replica(&mut self, step: Move) -> Result<CatalogOutcome, String> {
+        self.check_move(step)?;
+        let constraints = Constraints::of(self);
+        if let Some(placement) = self.placement.get_mut(&step.shard) {
+            constraints.apply(placement, step, self.next_generation);
+        }
+        self.next_generation += 1;
+        self.epoch += 1;
+        self.settings.insert(setting::WEIGHTED.into(), "yes".into());
+        Ok(CatalogOutcome::Moving(step))
+    }
+}
+
+impl Constraints {
+    pub(crate) fn of(catalog: &Catalog) -> Self {
+        let hosts = catalog.hosts();
+        let voters = hosts.replication.voters(hosts.engines.len());
+        let voters_per_zone_max = hosts.topology.voters_per_zone_max(hosts.engines.keys().copied(), voters);
+        Self { leader_hosts: leader_hosts(&hosts), voters_per_zone_max, hosts }
+    }
+
+    /// Whether `leader-zone` lets a member lead.
+    pub(crate) fn may_lead(&self, node: NodeId) -> bool {
+        self.leader_hosts.is_empty() || self.leader_hosts.contains(&self.host_of(node))
+    }
+
+    pub(crate) fn check(&self, placement: &Placement, Move { from, to, .. }: Move) -> Result<(), Obstacle> {
+        let staying = || placement.all().map(|replica| replica.node).filter(|node| *node != from);
+        let (topology, host) = (&self.hosts.topology, self.host_of(to));
+        let in_zone = topology.count_in_zone_of(host, staying().map(|node| self.host_of(node)));
+        Err(match () {
+            _ if placement.on_node(from).is_none() => Obstacle::NoReplica,
+            _ if placement.on_node(to).is_some() => Obstacle::HasReplica,
+            _ if host == self.host_of(from) => return Ok(()),
+            _ if staying().any(|node| self.host_of(node) == host) => Obstacle::SharesHost,
+            _ if topology.is_dead(host) => Obstacle::Dead,
+            _ if in_zone >= self.voters_per_zone_max => Obstacle::ZoneIsFull,
+            _ if !staying().chain([to]).any(|node| self.may_lead(node)) => Obstacle::LeavesLeaderZone,
+            _ => return Ok(()),
+        })
+    }
+
+    /// Another voter is preferred to the new one, which has nothing to lead with yet.
+    pub(crate) fn apply(&self, placement: &mut Placement, Move { from, to, .. }: Move, generation: u32) {
+        for replicas in [&mut placement.replicas, &mut placement.learners] {
+            if let Some(at) = replicas.iter().position(|replica| replica.node == from) {
+                replicas.remove(at);
+                replicas.push(ReplicaId { node: to, generation });
+            }
+        }
+        if let Some(at) = placement.replicas.iter().position(|voter| self.may_lead(voter.node)) {
+            placement.replicas[..=at].rotate_right(1);
+        }
+    }
+
+    fn host_of(&self, node: NodeId) -> NodeId {
+        self.hosts.host_of.get(&node).copied().unwrap_or(node)
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NoReplica => "the first has no replica of it",
+            Self::HasReplica => "the second has a replica of it already",
+            Self::SharesHost => "another engine of the second one's process has a replica of it",
+            Self::Dead => "the second is taken for dead",
+            Self::ZoneIsFull => "too many of its replicas would be in one zone",
+            Self::LeavesLeaderZone => "it would have no replica in the leader-zone",
+        })
+    }
+}
+
+impl Encode for Move {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        [self.shard.0, self.from.0, self.to.0].into_iter().for_each(|id| to.u32(id));
+    }
+}
+
+impl Decode for Move {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self { shard: GroupId(from.u32()?), from: NodeId(from.u32()?), to: NodeId(from.u32()?) })
+    }
+}

@@ -1,0 +1,127 @@
+//! Chooses the groups that a tick looks at, so that its cost follows the work and not the number of groups.
+//!
+//! A group is *awake* while something is under way in it, and for a moment after. Each tick also looks at a
+//! few of the others in turn. So a reason to wake a group that is missing here only delays its periodic work.
+
+use crate::groups::{MultiRaft, ReplicaState};
+use crate::replica::Replica;
+use crate::shared::Shared;
+use base::{Duration, GroupId, Index, NodeId, ReplicaId, Term, Time};
+use env::Env;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// How long a group stays awake. It outlasts the timeouts after which a silent leader counts as lost.
+const AWAKE_TIME: Duration = Duration::from_secs(1);
+
+/// The groups that ticks look at.
+#[derive(Debug, Default)]
+pub(crate) struct Agenda {
+    awake_until: BTreeMap<GroupId, Time>,
+    /// The next of the groups that are looked at in turn.
+    next_idle: usize,
+    /// Those of the current tick, in order.
+    due: Arc<[GroupId]>,
+    /// The members that were in contact at the last tick.
+    peers: Vec<NodeId>,
+}
+
+/// A replica's place in its group. Any change of it wakes the group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Position(Index, Index, Term, Option<ReplicaId>);
+
+impl MultiRaft {
+    /// Chooses the groups of this tick. It must be the tick's first step.
+    pub fn plan_tick(&mut self, env: &Env) {
+        if self.ticks.agenda.peers.iter().copied().ne(env.active_peers()) || self.is_troubled(env) {
+            self.ticks.agenda.peers = env.active_peers().collect();
+            self.wake_all();
+        }
+        let (agenda, now, count) = (&mut self.ticks.agenda, env.now(), self.replicas.len());
+        agenda.awake_until.retain(|_, until| now < *until);
+        self.shared.woken.retain(|group| {
+            agenda.awake_until.insert(group, now + AWAKE_TIME);
+            false
+        });
+        let idle = agenda.next_idle..agenda.next_idle + env.config().idle_groups_per_tick.min(count);
+        agenda.next_idle = idle.end % count.max(1);
+        let mut due: Vec<GroupId> = idle.map(|index| GroupId((index % count) as u32)).collect();
+        due.extend(agenda.awake_until.keys().chain(&self.busy_forwarders).chain(&self.shared.leaderless));
+        due.retain(|group| (group.0 as usize) < count);
+        due.sort_unstable();
+        due.dedup();
+        for &group in &due {
+            let state = &mut self.replicas[group.0 as usize];
+            let is_loading = matches!(state, ReplicaState::Loading(_));
+            let has_work = state.active_mut().is_some_and(|replica| {
+                let is_busy = replica.is_busy();
+                replica.ticked_at = replica.position();
+                is_busy || self.view.placement.get(&group).is_some_and(|wanted| !replica.is_placed(wanted))
+            });
+            if is_loading || has_work {
+                self.shared.wake(group);
+            }
+        }
+        agenda.due = due.into();
+        self.count_memory();
+    }
+
+    /// The groups of the current tick, in order.
+    pub(crate) fn due_groups(&self) -> impl Iterator<Item = GroupId> + Clone + use<> {
+        let due = Arc::clone(&self.ticks.agenda.due);
+        (0..due.len()).map(move |at| due[at])
+    }
+
+    /// Their active replicas.
+    pub(crate) fn due_replicas(&self) -> impl Iterator<Item = &Replica> {
+        self.ticks.agenda.due.iter().filter_map(|group| self.replica(*group))
+    }
+
+    /// Whether anything has happened in any group lately.
+    pub fn has_awake_groups(&self) -> bool {
+        !self.ticks.agenda.awake_until.is_empty()
+    }
+
+    /// For a change that concerns every group.
+    pub(crate) fn wake_all(&mut self) {
+        (0..self.replicas.len()).for_each(|index| self.shared.wake(GroupId(index as u32)));
+    }
+
+    /// Whether every leader here may have to act.
+    fn is_troubled(&self, env: &Env) -> bool {
+        self.is_stopping()
+            || env.clock_skewed()
+            || env.disk().lacks_space()
+            || !env.faults_of(env.me()).is_empty()
+            || !env.partitioned().is_empty()
+    }
+}
+
+impl Shared {
+    /// Has the next ticks look at a group, and its memory counted again.
+    #[inline]
+    pub(crate) fn wake(&mut self, group: GroupId) {
+        self.woken.insert(group);
+        self.memory.uncounted.insert(group);
+    }
+}
+
+impl Replica {
+    /// Whether it has changed since a tick has looked at it, or something in it waits for time to pass.
+    #[inline]
+    pub(crate) fn is_busy(&self) -> bool {
+        self.position() != self.ticked_at
+            || !self.is_idle()
+            || self.is_applying()
+            || !self.wait_queue.is_empty()
+            || !self.txns.lock_free
+            || self.has_snapshot_work()
+            || self.split.is_log_needed
+            || self.raft.is_contradicted()
+    }
+
+    #[inline]
+    fn position(&self) -> Position {
+        Position(self.raft.last_index(), self.machine.applied(), self.raft.term(), self.raft.leader())
+    }
+}

@@ -1,0 +1,196 @@
+//! Runs the balancer (`docs/decisions/0047-balancer.md`). Every node reports its load to the meta group's
+//! leader, which averages the reports, and logs what `catalog::balance` decides.
+//!
+//! Nothing is decided unless all members serve and have reported on the current placement: a repair must not
+//! compete with moves, and a silent node would look empty.
+
+use crate::Node;
+use base::{Duration, GroupId, NodeId, Time};
+use catalog::Catalog;
+use catalog::balance::{self, Measurements, NodeLoad, ShardLoad};
+use catalog::state::BALANCER_VERSION;
+use catalog::state::placement::Placement;
+use env::wire::PeerMessage;
+use env::wire::load::Load;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The interval between reports, and between decisions.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// An older report isn't used.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(3);
+/// The weight of one report in the averages of a shard's requests, and of a node's CPU time.
+const RATE_WEIGHT: f64 = 1.0 / 30.0;
+const CPU_WEIGHT: f64 = 1.0 / 5.0;
+/// A node is saturated once it has used this much of a core for this long.
+const SATURATION_PERMILLE: f64 = 850.0;
+const SATURATION_TIME: Duration = Duration::from_secs(60);
+
+/// The inputs of the balancer's decisions.
+#[derive(Debug, Default)]
+pub(crate) struct Balancer {
+    next: Time,
+    reports: BTreeMap<NodeId, Reported>,
+    rates: BTreeMap<GroupId, f64>,
+    /// Every node keeps this, so that it outlasts a change of the leader.
+    history: History,
+}
+
+#[derive(Debug, Default)]
+struct Reported {
+    at: Time,
+    load: Load,
+    cpu_permille: f64,
+    busy_since: Option<Time>,
+}
+
+/// The recent changes of the catalog.
+#[derive(Debug, Default)]
+struct History {
+    placement: Arc<BTreeMap<GroupId, Placement>>,
+    /// When this node first knew each living member.
+    members: BTreeMap<NodeId, Time>,
+    moved_replicas: BTreeMap<(GroupId, NodeId), Time>,
+    moved_leaders: BTreeMap<GroupId, Time>,
+}
+
+impl Node {
+    /// Runs at every heartbeat.
+    pub(crate) fn tick_balancer(&mut self) {
+        let now = self.env.now();
+        if now < self.balancer.next
+            || self.env.cluster_version() < BALANCER_VERSION
+            || self.frontend.is_loading()
+        {
+            return;
+        }
+        self.balancer.next = now + INTERVAL;
+        let Some(catalog) = self.raft.catalog() else { return };
+        self.balancer.history.observe(
+            catalog,
+            &self.raft.view().placement,
+            now,
+            self.env.config().balance.rest,
+        );
+        self.report_load();
+        let Some(catalog) = self.led_catalog().filter(|catalog| catalog.open_split().is_none()) else {
+            return;
+        };
+        let epoch = catalog.epoch();
+        if !self.is_sound(catalog) {
+            return self.raft.record_balanced(epoch);
+        }
+        let Some(measured) = self.measurements(catalog) else { return };
+        let decisions = balance::decide(catalog, &measured, &self.env.config().balance);
+        if decisions.is_empty() && measured.shards.values().all(|shard| shard.is_settled) {
+            self.raft.record_balanced(epoch);
+        }
+        for decision in decisions {
+            self.env.record_decision(decision);
+            self.change_catalog(&decision.command());
+        }
+    }
+
+    /// Records a member's report, which may be this node's own.
+    pub(crate) fn handle_load(&mut self, from: NodeId, load: Load) {
+        let (Balancer { reports, rates, .. }, now) = (&mut self.balancer, self.env.now());
+        for led in load.shards.iter().filter(|led| self.raft.view().placement.contains_key(&led.shard)) {
+            let rate = rates.entry(led.shard).or_default();
+            *rate += (f64::from(led.rate) - *rate) * RATE_WEIGHT;
+        }
+        let known = reports.entry(from).or_default();
+        known.cpu_permille += (f64::from(load.cpu_permille) - known.cpu_permille) * CPU_WEIGHT;
+        known.busy_since =
+            (known.cpu_permille >= SATURATION_PERMILLE).then(|| known.busy_since.unwrap_or(now));
+        (known.at, known.load) = (now, load);
+    }
+
+    fn report_load(&mut self) {
+        let Some(load) = self.raft.measure_load(&mut self.env) else { return };
+        let load = Load { accesses: self.frontend.accesses_per_second(), ..load };
+        match self.raft.leader_of(&self.env, GroupId::META) {
+            Some(leader) if leader == self.env.me() => self.handle_load(leader, load),
+            Some(leader) => {
+                // The averages would be out of date when this node leads again.
+                (self.balancer.reports, self.balancer.rates) = Default::default();
+                self.env.send(leader, &PeerMessage::Load(Box::new(load)));
+            }
+            None => {}
+        }
+    }
+
+    /// Whether all living members serve, and no replica is in doubt. A move could destroy the right one.
+    fn is_sound(&self, catalog: &Catalog) -> bool {
+        let is_fit = |node: &NodeId| {
+            self.raft.serves_clients(&self.env, *node) && self.env.faults_of(*node).is_empty()
+        };
+        self.balancer.history.members.keys().all(is_fit)
+            && catalog.awaited_members().is_none()
+            && catalog.comparison().is_none_or(|last| last.differences.is_empty())
+    }
+
+    fn measurements(&self, catalog: &Catalog) -> Option<Measurements> {
+        let (Balancer { reports, rates, history, .. }, now) = (&self.balancer, self.env.now());
+        let mut measured = Measurements {
+            resting_replicas: history.moved_replicas.keys().copied().collect(),
+            resting_leaders: history.moved_leaders.keys().copied().collect(),
+            ..Measurements::default()
+        };
+        for (&node, &since) in &history.members {
+            let is_current =
+                |it: &&Reported| it.load.epoch == catalog.epoch() && now.since(it.at) <= REPORT_AGE_MAX;
+            let Reported { load, busy_since, .. } = reports.get(&node).filter(is_current)?;
+            let node_load = NodeLoad {
+                capacity_bytes: load.capacity_bytes,
+                used_bytes: load.used_bytes,
+                is_disk_full: self.raft.health_of(&self.env, node).disk_full,
+                is_saturated: busy_since.is_some_and(|since| now.since(since) >= SATURATION_TIME),
+                is_new: now.since(since) < self.env.config().balance.new_host_delay,
+            };
+            measured.nodes.insert(node, node_load);
+            measured.accesses.resize(measured.accesses.len().max(load.accesses.len()), 0);
+            measured
+                .accesses
+                .iter_mut()
+                .zip(&load.accesses)
+                .for_each(|(sum, count)| *sum += u64::from(*count));
+            for led in &load.shards {
+                let rate = rates.get(&led.shard).map_or(0, |rate| *rate as u64);
+                let shard = ShardLoad { bytes: led.bytes, rate, is_settled: led.is_settled, cut: led.cut };
+                measured.shards.insert(led.shard, shard);
+            }
+        }
+        measured.shards.keys().eq(catalog.placement().keys().skip(1)).then_some(measured)
+    }
+}
+
+impl History {
+    /// Finds what has moved, whoever has moved it. New members and shards are a reason to move it again.
+    fn observe(
+        &mut self,
+        catalog: &Catalog,
+        placement: &Arc<BTreeMap<GroupId, Placement>>,
+        now: Time,
+        rest: Duration,
+    ) {
+        let is_alive = |node: &NodeId| !catalog.dead_hosts().contains(&catalog.host_of(*node));
+        let members: BTreeSet<NodeId> = catalog.active().map(|(node, _)| node).filter(is_alive).collect();
+        let before = std::mem::replace(&mut self.placement, Arc::clone(placement));
+        if self.members.keys().ne(&members) || before.len() != placement.len() {
+            self.members =
+                members.iter().map(|it| (*it, self.members.get(it).copied().unwrap_or(now))).collect();
+            (self.moved_replicas, self.moved_leaders) = Default::default();
+        } else if !Arc::ptr_eq(&before, placement) {
+            for ((&group, new), old) in placement.iter().zip(before.values()) {
+                let arrived: Vec<_> =
+                    new.all().filter(|replica| old.on_node(replica.node).is_none()).collect();
+                if arrived.is_empty() && new.preferred_leader() != old.preferred_leader() {
+                    self.moved_leaders.insert(group, now);
+                }
+                self.moved_replicas.extend(arrived.iter().map(|replica| ((group, replica.node), now)));
+            }
+        }
+        self.moved_replicas.retain(|_, at| now.since(*at) < rest);
+        self.moved_leaders.retain(|_, at| now.since(*at) < rest);
+    }
+}

@@ -95,7 +95,14 @@ pub fn sihai(arguments: &[&str]) -> Command {
     sihai_at(Path::new(env!("CARGO_BIN_EXE_sihai")), arguments)
 }
 
-/// The same for another build of it.
+/// `sihai serve`, with the default number of shards.
+pub fn serve_with_defaults() -> Command {
+    let mut command = sihai(&["serve"]);
+    command.env_remove("SIHAI_SHARDS");
+    command
+}
+
+/// [`sihai`] for another build of it.
 pub fn sihai_at(binary: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(binary);
     for (name, _) in std::env::vars() {

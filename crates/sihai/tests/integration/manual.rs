@@ -3,7 +3,7 @@
 
 use crate::common::timing::Timing;
 use crate::common::tls::Certificates;
-use crate::common::{Dir, Node, Ports, cluster_with, ok, wait_for};
+use crate::common::{Dir, Node, Ports, cluster_with, ok, serve_with_defaults, wait_for};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -89,7 +89,7 @@ fn table_defaults(section: &str) -> Vec<(&str, &str)> {
 #[test]
 fn the_configuration_page_lists_every_parameter_with_its_default() {
     let dir = Dir::new("manual-config");
-    let mut node = Node::start(Ports::free(), &["--dir", &dir.at("data")]);
+    let mut node = Node::start_by(serve_with_defaults(), Ports::free(), &["--dir", &dir.at("data")]);
     node.wait_ready();
     let mut client = node.client();
     let reply = client.call(&["CONFIG", "GET", "*"]);

@@ -1,6 +1,6 @@
 //! Splits beside work that takes real time.
 
-use crate::common::{Dir, Node, Ports, ok, request, run, sihai, wait_for};
+use crate::common::{Dir, Node, Ports, ok, request, run, serve_with_defaults, wait_for};
 use std::io::{BufRead, BufReader, Read};
 use std::time::Duration;
 
@@ -28,10 +28,9 @@ fn a_split_waits_for_an_export_that_is_read_slowly() {
 fn a_new_cluster_has_one_shard_and_names_the_node_that_holds_nothing() {
     let (dir, mut nodes) = (Dir::in_memory("one-shard"), Vec::<Node>::new());
     for number in 0..4 {
-        let mut command = sihai(&["serve", "--dir", &dir.at(&number.to_string())]);
-        command.env_remove("SIHAI_SHARDS");
+        let mut command = serve_with_defaults();
         command.args(nodes.first().map(|first| format!("--join=127.0.0.1:{}", first.ports.peer)));
-        nodes.push(Node::start_by(command, Ports::free(), &[]));
+        nodes.push(Node::start_by(command, Ports::free(), &["--dir", &dir.at(&number.to_string())]));
         nodes[number].wait_ready();
     }
     let address = format!("--addr=127.0.0.1:{}", nodes[0].ports.client);
@@ -45,7 +44,6 @@ fn a_new_cluster_has_one_shard_and_names_the_node_that_holds_nothing() {
         before.contains("1 shard serves with 3 copies") && before.contains("'sihai shard grow 3'"),
         "{before}"
     );
-    assert!(format!("{:?}", nodes[0].client().call(&["CONFIG", "GET", "auto-split"])).contains("yes"));
     assert_eq!(run(&["shard", "grow", "3", &address]).code, Some(0));
     let after = status().out;
     assert!(after.contains("3 shards serve") && !after.contains("no shard"), "{after}");

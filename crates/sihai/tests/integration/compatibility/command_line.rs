@@ -84,7 +84,7 @@ impl Source {
     fn serve(self, dir: &Dir, settings: &[(&str, String)]) -> std::process::Command {
         let mut command = Binary::current().command(&["serve"]);
         // If `dir` were ignored, the default directory would be made here.
-        command.current_dir(dir.path());
+        command.current_dir(dir.path()).env_remove("SIHAI_SHARDS");
         let mut file = String::new();
         for (name, value) in settings {
             match self {

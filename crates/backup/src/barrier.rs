@@ -193,5 +193,9 @@ impl Barrier {
 fn settled_catalog<'a>(cx: &'a Context, index: Index) -> Result<&'a catalog::state::Catalog, String> {
     let meta = cx.raft.replica(GroupId::META).filter(|meta| meta.applied() >= index);
     let catalog = meta.and_then(|meta| meta.machine().catalog()).ok_or("this node's catalog is behind")?;
+    #[cfg(feature = "bugs")]
+    if cx.io.env.config().bugs.mark_ignores_split {
+        return Ok(catalog);
+    }
     catalog.open_split().map_or(Ok(catalog), |open| Err(format!("{} is being split", open.parent)))
 }

@@ -3,9 +3,19 @@
 
 use crate::acl::User;
 use crate::jobs::Job;
+use crate::settings::{balance, replication};
 use base::{DatabaseIndex, Index, UnixMillis};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+
+/// The settings that suit one cluster's nodes, and that a restore leaves alone.
+pub const PLACEMENT_SETTINGS: [&str; 5] = [
+    replication::FACTOR,
+    replication::LEADER_ZONE,
+    balance::AUTO_SPLIT,
+    balance::AUTO_BALANCE,
+    balance::SHARD_BYTES_MAX,
+];
 
 mod codec;
 

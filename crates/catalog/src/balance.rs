@@ -118,6 +118,8 @@ pub enum Reason {
     UnevenData,
     /// The nodes lead different loads.
     UnevenLoad,
+    /// Its leader is outside `leader-zone`.
+    LeaderZone,
     /// An operator has asked for it.
     Operator,
 }
@@ -146,6 +148,9 @@ pub fn decide(catalog: &Catalog, measured: &Measurements, thresholds: &Threshold
             true => decisions.insert(0, Decision::TakeOver),
             false => decisions.retain(|decision| matches!(decision, Decision::Split(..))),
         }
+    }
+    if settings.moves && decisions.is_empty() {
+        decisions = moves::into_leader_zone(catalog, measured);
     }
     decisions
 }
@@ -186,6 +191,7 @@ impl fmt::Display for Reason {
             Self::Saturated => "its leader has been saturated for a minute",
             Self::UnevenData => "the first holds more data for its memory",
             Self::UnevenLoad => "the first leads more of the load",
+            Self::LeaderZone => "the first is outside the leader-zone",
             Self::Operator => "an operator has asked for it",
         })
     }

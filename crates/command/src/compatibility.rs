@@ -86,8 +86,9 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("hotkeys", "Covers this node's clients. `CPU` is the time from a command's arrival to its reply."),
     (
         "info",
-        "Has the sections and fields that apply here, plus `Transactions` and `Sihai`. Reads by scripts and \
-         by commands that combine several shards aren't counted in `keyspace_hits` and `keyspace_misses`.",
+        "Has the sections and fields that apply here, plus `Transactions` and `Sihai`. Keys and memory are \
+         those of this node's replicas. Reads by scripts and by commands that combine several shards aren't \
+         counted in `keyspace_hits` and `keyspace_misses`.",
     ),
     ("job", "Not in Redis: see [jobs](jobs.md)."),
     ("lastsave", "Returns the current time: acknowledged writes are already on disk."),

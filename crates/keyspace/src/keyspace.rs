@@ -282,7 +282,7 @@ impl Keyspace {
 
     /// The memory of all keys and values, including overhead. Depends only on the state, so replicas agree.
     pub fn memory_bytes(&self) -> u64 {
-        self.stores.iter().map(|store| store.memory_bytes).sum()
+        self.stores.iter().map(|store| store.memory_bytes.total()).sum()
     }
 
     /// The additional memory of old values that a running snapshot has yet to write.
@@ -453,7 +453,7 @@ impl Keyspace {
         let index = self.store_or_new(head.database);
         if self.stores[index].table.get(position, head.key).is_none() {
             let empty = Collection::empty(kind).ok_or(BadChunk("a string in a collection part"))?;
-            let reference = self.stores[index].insert_collection(empty);
+            let reference = self.stores[index].insert_collection(position, empty);
             let meta = RecordMeta { kind, ..head.meta() };
             let reference_value = Record::reference_value(reference, FieldExpiry::default());
             self.load(head.database, Record::new(meta, head.key, &reference_value, &[]))?;
@@ -558,7 +558,7 @@ impl Keyspace {
         let table = std::mem::take(&mut store.table);
         self.lazy_free.push_deadlines(std::mem::take(&mut store.deadlines));
         self.lazy_free.push_deadlines(std::mem::take(&mut store.field_deadlines));
-        store.memory_bytes = 0;
+        store.memory_bytes = Default::default();
         let unneeded = match &mut self.snapshot {
             Some(snapshot) => snapshot.preserve_table(store.id, table),
             None => Some(table),

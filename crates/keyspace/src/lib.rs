@@ -56,6 +56,8 @@ mod lazy_free;
 mod mutators;
 /// Small collections, as rows in one allocation.
 mod packed;
+/// A database's memory, by page.
+mod page_bytes;
 /// Cursor and budget for writing a value in parts.
 mod part;
 /// Deterministic random key selection.
@@ -64,6 +66,8 @@ mod pick;
 mod position;
 /// A key, its value and its metadata in one allocation.
 mod record;
+/// The slab of a database's collections.
+mod slab;
 /// The entries of one slot, in order.
 mod slot;
 /// Incremental point-in-time snapshots.

@@ -6,11 +6,12 @@ use crate::changed::ChangedKeys;
 use crate::deadlines::Deadlines;
 use crate::keyspace::Event;
 use crate::lazy_free::LazyFree;
+use crate::page_bytes::PageBytes;
 use crate::position::{MemberOrder, Placement, Position};
 use crate::record::{Record, RecordMeta};
 use crate::slot::Entry;
 use crate::snapshot::Snapshot;
-use crate::table::Table;
+use crate::table::{Table, page_of};
 use crate::types::{Collection, Typed};
 use crate::usage::{FREQUENCY_INITIAL, Usage, access_second};
 use base::database::annotations::ANNOTATED_BYTES_MAX;
@@ -26,7 +27,7 @@ pub(crate) struct Store {
     pub(crate) deadlines: Deadlines,
     /// The earliest field deadline of each hash.
     pub(crate) field_deadlines: Deadlines,
-    pub(crate) memory_bytes: u64,
+    pub(crate) memory_bytes: PageBytes,
 }
 
 /// The state of a key before a write.
@@ -74,7 +75,7 @@ impl Store {
             table: Table::default(),
             deadlines: Deadlines::default(),
             field_deadlines: Deadlines::default(),
-            memory_bytes: 0,
+            memory_bytes: PageBytes::default(),
         }
     }
 
@@ -95,16 +96,16 @@ impl Store {
     /// Inserts a record whose collection, if any, is already stored. Returns false if the key exists.
     pub(crate) fn insert_new(&mut self, position: Position, record: Record) -> bool {
         let Err(entry_index) = self.table.find(position, record.key()) else { return false };
-        self.memory_bytes += record.cost();
+        self.memory_bytes.change(page_of(position), 0, record.cost());
         self.index(&record, position);
         self.table.insert(entry_index, Entry { position, record });
         true
     }
 
     /// Stores a collection, and returns the reference for its record.
-    pub(crate) fn insert_collection(&mut self, collection: Collection) -> u32 {
-        self.memory_bytes += collection.cost();
-        self.table.collections.insert(collection)
+    pub(crate) fn insert_collection(&mut self, position: Position, collection: Collection) -> u32 {
+        self.memory_bytes.change(page_of(position), 0, collection.cost());
+        self.table.collections.insert(page_of(position), collection)
     }
 
     /// Removes the collection of a record that was removed.
@@ -113,7 +114,7 @@ impl Store {
             return None;
         }
         let collection = self.table.collections.remove(record.reference());
-        self.memory_bytes -= collection.cost();
+        self.memory_bytes.change(self.table.collections.page_of(record.reference()), collection.cost(), 0);
         Some(collection)
     }
 
@@ -132,11 +133,12 @@ impl Store {
         reference: u32,
         change: impl FnOnce(&mut Collection) -> R,
     ) -> R {
+        let page = self.table.collections.page_of(reference);
         let collection = self.table.collections.get_mut(reference);
         let before = collection.cost();
         let result = change(collection);
         collection.contents_mut().normalize();
-        self.memory_bytes = self.memory_bytes - before + collection.cost();
+        self.memory_bytes.change(page, before, collection.cost());
         result
     }
 
@@ -155,16 +157,19 @@ impl Store {
     /// Panics if the accounting or an index doesn't match the entries.
     pub(crate) fn check(&self, placement: &Placement) {
         self.table.check();
-        let (mut memory_bytes, mut collections, mut volatile, mut with_volatile_fields) = (0, 0, 0, 0);
+        let (mut memory_bytes, mut collections, mut volatile, mut with_volatile_fields) =
+            (PageBytes::default(), 0, 0, 0);
         for Entry { position, record } in self.table.iter() {
             base::invariant!("an entry's position matches its key", *position == placement.of(record.key()));
             let is_short = record.value().len() <= ANNOTATED_BYTES_MAX;
             base::invariant!("a long string has no annotation", is_short || record.annotation().is_empty());
-            memory_bytes += self.table.cost(record);
+            memory_bytes.change(page_of(*position), 0, self.table.cost(record));
             volatile += u64::from(record.deadline().is_some());
             with_volatile_fields += u64::from(record.field_expiry().first.is_some());
             if let Some(collection) = self.table.collection(record) {
                 collections += 1;
+                let page = self.table.collections.page_of(record.reference());
+                base::invariant!("a collection is in the page of its key", page == page_of(*position));
                 collection.contents().check(placement.members());
                 base::invariant!("a record has its type of collection", collection.kind() == record.kind());
                 base::invariant!(
@@ -209,10 +214,15 @@ impl Store {
 
 /// Replaces an entry's record, updates the memory total and the indexes, and returns the old record.
 #[inline]
-fn swap(entry: &mut Entry, record: Record, memory_bytes: &mut u64, indexes: [&mut Deadlines; 2]) -> Record {
+fn swap(
+    entry: &mut Entry,
+    record: Record,
+    memory_bytes: &mut PageBytes,
+    indexes: [&mut Deadlines; 2],
+) -> Record {
     let old = std::mem::replace(&mut entry.record, record);
     let (position, new) = (entry.position, &entry.record);
-    *memory_bytes = *memory_bytes - old.cost() + new.cost();
+    memory_bytes.change(page_of(position), old.cost(), new.cost());
     let before = [old.deadline(), old.field_expiry().first];
     for ((index, before), after) in
         indexes.into_iter().zip(before).zip([new.deadline(), new.field_expiry().first])
@@ -373,7 +383,7 @@ impl Change<'_> {
             Err(entry_index) => {
                 meta.expires_at = expires_at(None);
                 let record = Record::of_string(meta, key, (value, annotation));
-                store.memory_bytes += record.cost();
+                store.memory_bytes.change(page_of(position), 0, record.cost());
                 store.deadlines.add(meta.expires_at, position);
                 store.table.insert(entry_index, Entry { position, record });
                 Prior::Absent
@@ -421,7 +431,7 @@ impl Change<'_> {
             return;
         }
         let (kind, field_expiry) = (collection.kind(), collection.field_expiry());
-        let value = Record::reference_value(self.store.insert_collection(collection), field_expiry);
+        let value = Record::reference_value(self.store.insert_collection(position, collection), field_expiry);
         let meta = self.next_meta(position, key, kind, expires_at);
         self.put(position, Record::new(meta, key, &value, &[]));
     }
@@ -493,13 +503,21 @@ impl Change<'_> {
     pub(crate) fn rename(&mut self, old: Position, from: &[u8], new: Position, to: &[u8]) {
         let Entry { record, .. } = self.store.table.remove(old, from).expect("the caller has seen the key");
         self.changed.record(from);
-        self.store.memory_bytes -= record.cost();
+        self.store.memory_bytes.change(page_of(old), record.cost(), 0);
         self.store.unindex(&record, old);
         let meta = self.new_meta(record.kind(), record.expires_at());
         let meta = RecordMeta { frequency: record.frequency(), ..meta };
-        let renamed = Record::new(meta, to, record.value(), &[]);
-        self.put(new, renamed);
-        self.release_record(old, record);
+        // The collection goes to the page of its new key. If a snapshot needs it, that gets a copy-on-write
+        // clone.
+        let (collection, is_unwritten) =
+            (self.store.take_collection(&record), self.is_unwritten(old, &record));
+        let preserved = collection.as_ref().filter(|_| is_unwritten).cloned();
+        let moved = collection
+            .map(|it| Record::reference_value(self.store.insert_collection(new, it), record.field_expiry()));
+        self.put(new, Record::new(meta, to, moved.as_ref().map_or(record.value(), |value| &value[..]), &[]));
+        if is_unwritten {
+            self.preserve(old, record, preserved);
+        }
     }
 
     /// Removes `key`, expired or not. Returns whether it was live.
@@ -507,7 +525,7 @@ impl Change<'_> {
         let Some(Entry { record, .. }) = self.store.table.remove(position, key) else { return false };
         let before = Prior::of(&record, self.now);
         self.record_change(key, before);
-        self.store.memory_bytes -= record.cost();
+        self.store.memory_bytes.change(page_of(position), record.cost(), 0);
         self.store.unindex(&record, position);
         self.release(position, record);
         before == Prior::Live
@@ -521,7 +539,7 @@ impl Change<'_> {
         before: Option<(Record, Option<Collection>)>,
     ) {
         if let Some(Entry { record, .. }) = self.store.table.remove(position, key) {
-            self.store.memory_bytes -= record.cost();
+            self.store.memory_bytes.change(page_of(position), record.cost(), 0);
             self.store.unindex(&record, position);
             self.release(position, record);
         }
@@ -531,7 +549,7 @@ impl Change<'_> {
             Some(collection) => {
                 let field_expiry = collection.field_expiry();
                 record.with_value(&Record::reference_value(
-                    self.store.insert_collection(collection),
+                    self.store.insert_collection(position, collection),
                     field_expiry,
                 ))
             }
@@ -558,7 +576,7 @@ impl Change<'_> {
         record.value_mut()[offset..end].copy_from_slice(part);
         record.set_revision(self.revision);
         self.usage.touch(record, self.now);
-        store.memory_bytes = store.memory_bytes - cost + record.cost();
+        store.memory_bytes.change(page_of(position), cost, record.cost());
         if let (Some(old), Some(snapshot)) = (unwritten, &mut self.snapshot) {
             snapshot.preserve(store.id, position, old, None);
         }

@@ -1,7 +1,7 @@
 //! Divides a keyspace at a slot, for the split of a shard.
 //!
-//! No key is copied: slots and collections move by pointer. The time follows the number of keys all the same,
-//! since the memory totals and the expiry indexes are per database.
+//! No key is copied, and few are visited: pages move by pointer, with their collections and memory totals.
+//! Only the expiry indexes are rebuilt, in a time that follows the number of keys with a TTL.
 
 use crate::keyspace::Keyspace;
 use crate::mutators::Store;
@@ -26,8 +26,8 @@ impl Keyspace {
     pub fn sample_bytes(&self, samples: u64, rng: &mut Rng) -> Vec<(Slot, u64)> {
         let mut found = Vec::new();
         for Store { table, memory_bytes, .. } in &self.stores {
-            let share =
-                u128::from(samples) * u128::from(*memory_bytes) / u128::from(self.memory_bytes().max(1));
+            let share = u128::from(samples) * u128::from(memory_bytes.total())
+                / u128::from(self.memory_bytes().max(1));
             let stride = table.len().div_ceil(share as u64 + 1).max(1);
             for nth in (rng.below(stride)..table.len()).step_by(stride as usize) {
                 let (number, slot, rank) = table.slot_of_nth(nth);
@@ -60,8 +60,7 @@ impl Keyspace {
 
 impl Store {
     fn split_off(&mut self, at: u16) -> Self {
-        let (table, memory_bytes) = self.table.split_off(at);
-        self.memory_bytes -= memory_bytes;
+        let (table, memory_bytes) = self.table.split_off(at, &mut self.memory_bytes);
         let (deadlines, field_deadlines) = (self.deadlines.split_off(at), self.field_deadlines.split_off(at));
         Self { id: self.id, table, deadlines, field_deadlines, memory_bytes }
     }
@@ -98,6 +97,22 @@ mod tests {
             below.map(|(_, bytes)| bytes).sum::<u64>() * 100 / keyspace.memory_bytes()
         };
         assert!((15..35).contains(&percent(8000)) && (80..120).contains(&percent(16384)), "{samples:?}");
+    }
+
+    #[test]
+    fn both_halves_take_new_collections_after_a_split() {
+        let mut lower = filled(|_| true);
+        let upper = lower.split_off(Slot::of_hash(9001));
+        for mut half in [lower, upper] {
+            let mut view = half.database(DatabaseId(1), UnixMillis(0));
+            for number in 0..40_000 {
+                let key = format!("new {number}");
+                view.put_value(key.as_bytes(), crate::rdb::Value::List(vec![vec![1]]), None).unwrap();
+            }
+            half.check();
+            half.split_off(Slot::of_hash(512)).check();
+            half.check();
+        }
     }
 
     #[test]

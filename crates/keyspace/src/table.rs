@@ -1,14 +1,16 @@
 //! The entries of one database, ordered by slot and then by hash. Slots are allocated in pages, so that a
 //! shard pays only for the slots that it uses.
 
+use crate::page_bytes::PageBytes;
 use crate::position::Position;
 use crate::prefetch::prefetch_record;
 use crate::record::Record;
+use crate::slab::Collections;
 use crate::slot::{Entry, EntryIndex, Slot};
-use crate::types::{Collection, Collections};
+use crate::types::Collection;
 use base::database::Kind;
 
-const PAGES: usize = 64;
+pub(crate) const PAGES: usize = 64;
 const SLOTS: usize = base::Slot::COUNT as usize / PAGES;
 
 /// All entries of a database.
@@ -71,6 +73,13 @@ impl Page {
         self.len -= upper.len;
         upper
     }
+}
+
+/// The page that has a position.
+#[inline]
+pub(crate) fn page_of(position: Position) -> usize {
+    // The remainder is a no-op for a valid slot, but eliminates bounds checks.
+    page_and_slot(position.slot()).0 % PAGES
 }
 
 fn page_and_slot(slot: u16) -> (usize, usize) {
@@ -229,25 +238,30 @@ impl Table {
         unreachable!("pages and slots count what they hold")
     }
 
-    /// Moves the entries from slot `at` on into a new table. Also returns their memory.
-    pub(crate) fn split_off(&mut self, at: u16) -> (Self, u64) {
-        let (first_page, first_slot) = page_and_slot(at);
-        let (mut upper, mut bytes) = (Self::default(), 0);
-        upper.pages.resize_with(self.pages.len(), || None);
-        for (number, place) in self.pages.iter_mut().enumerate().skip(first_page) {
-            let Some(lower) = place else { continue };
-            let mut page = lower.split_off(if number == first_page { first_slot } else { 0 });
+    /// Moves the entries from slot `at` on into a new table, with their part of `bytes`. Only the keys of the
+    /// page that is cut are visited.
+    pub(crate) fn split_off(&mut self, at: u16, bytes: &mut PageBytes) -> (Self, PageBytes) {
+        let (cut, first_slot) = page_and_slot(at);
+        let first_whole = cut + usize::from(first_slot > 0);
+        let mut upper = Self { collections: self.collections.split_off(first_whole), ..Self::default() };
+        let mut upper_bytes = bytes.split_off(first_whole);
+        let pages = self.pages.iter_mut().enumerate();
+        upper.pages = pages.map(|(number, page)| page.take_if(|_| number >= first_whole)).collect();
+        if let Some(place @ Some(_)) = self.pages.get_mut(cut) {
+            let mut page = place.as_mut().map_or_else(Page::empty, |lower| lower.split_off(first_slot));
             place.take_if(|lower| lower.len == 0);
             for slot in &mut page.slots {
                 slot.for_each_array(|entries| {
-                    bytes += move_collections(entries, &mut self.collections, &mut upper.collections)
+                    let moved = move_collections(entries, &mut self.collections, &mut upper.collections);
+                    bytes.change(cut, moved, 0);
+                    upper_bytes.change(cut, 0, moved);
                 });
             }
-            upper.len += page.len;
-            upper.pages[number] = Some(page).filter(|page| page.len > 0);
+            upper.pages[cut] = Some(page).filter(|page| page.len > 0);
         }
+        upper.len = upper.pages.iter().flatten().map(|page| page.len).sum();
         self.len -= upper.len;
-        (upper, bytes)
+        (upper, upper_bytes)
     }
 
     /// Frees about `limit` entries of a discarded table. Returns whether any are left.
@@ -303,12 +317,12 @@ impl Table {
 fn move_collections(entries: &mut [Entry], from: &mut Collections, to: &mut Collections) -> u64 {
     entries.iter().for_each(|entry| prefetch_record(&entry.record));
     let mut bytes = 0;
-    for Entry { record, .. } in entries {
+    for Entry { record, position } in entries {
         bytes += record.cost();
         if record.kind() != Kind::String {
             let collection = from.remove(record.reference());
             bytes += collection.cost();
-            record.set_reference(to.insert(collection));
+            record.set_reference(to.insert(page_of(*position), collection));
         }
     }
     bytes

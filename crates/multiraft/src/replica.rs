@@ -316,6 +316,7 @@ impl Replica {
         }
         if self.batch.len() >= BATCH_BYTES {
             self.propose(cx);
+            cx.shared.dirty.push(self.group);
         }
     }
 

@@ -20,6 +20,12 @@ pub struct Bugs {
     pub parent_ignores_range: bool,
     /// A shard that has been split compacts its log, although the new shard has no snapshot yet.
     pub parent_compacts_early: bool,
+    /// A shard is split although a transaction is prepared.
+    pub split_ignores_prepared: bool,
+    /// A replica applies a split that isn't on its own disk yet.
+    pub split_skips_disk: bool,
+    /// A backup takes a mark although a split is open.
+    pub mark_ignores_split: bool,
     /// The shard that a split creates begins all jobs again.
     pub child_restarts_jobs: bool,
     /// A gateway admits all commands at once.

@@ -65,12 +65,13 @@ fn list(address: &str, credentials: &Credentials) -> Result<(), String> {
     };
     let head = ["SHARD", "SLOTS", "KEYS", "SIZE", "REQUESTS/S", "LEADER", "REPLICAS"];
     print!("{}", human::table(head, by_slots(&report).into_iter().map(row)));
+    open_split(&report).into_iter().for_each(|parent| println!("Shard {parent} is being split."));
     Ok(())
 }
 
 fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), String> {
     let mut report = fetch_leaders_view(&wait.asked.addr, credentials)?;
-    let shards = by_slots(&report).len();
+    let shards = by_slots(&report).len() + usize::from(open_split(&report).is_some());
     if count < shards {
         return Err(format!(
             "the cluster has {shards} shards, and shards can't be merged. For fewer, restore a backup into a new cluster"
@@ -94,6 +95,11 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
             return Some("no node reaches the catalog's leader".into());
         };
         let ranges: Vec<_> = by_slots(&found).iter().map(|it| (it.group, it.slots[0])).collect();
+        if let Some(parent) = open_split(&found) {
+            let done = ranges.len();
+            report = found;
+            return Some(format!("{done} of {count} shards; shard {parent} is being split, after any running export or full backup"));
+        }
         let Some((shard, at)) = next_cut(&ranges, count) else {
             let peers = fetch_peer_reports(&found, credentials);
             let is_balancing = found.balancing || peers.reports.iter().any(|peer| peer.balancing);
@@ -103,7 +109,7 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
         };
         report = found;
         let (number, slot) = (shard.to_string(), at.to_string());
-        let line = format!("{} of {count} shards; shard {shard} is split at slot {at}", ranges.len());
+        let line = format!("{} of {count} shards", ranges.len());
         match call(&address, credentials, &[b"SIHAI", b"SPLIT", number.as_bytes(), b"AT", slot.as_bytes()]) {
             Err(why) if why.contains("NOPERM") => {
                 refusal = Some(why);
@@ -123,6 +129,11 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
         eprintln!("auto-balance is off, so new shards stay on the nodes of those that they were split from");
     }
     Ok(())
+}
+
+/// The shard that is being split.
+fn open_split(report: &Report) -> Option<u32> {
+    report.groups.iter().find(|group| group.splits_into.is_some()).map(|group| group.group)
 }
 
 /// The shards in the order of their slots.

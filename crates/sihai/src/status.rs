@@ -6,7 +6,7 @@ use crate::cli::{NodeArgs, Status};
 use crate::query::{fetch_json, fetch_peer_reports, parse};
 use client::human::{bytes, duration, printable, table};
 use status::health::{Assessment, Health, PeerReports};
-use status::json::Report;
+use status::json::{Group, Report};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -36,13 +36,25 @@ pub fn run(arguments: &Status) -> Result<Exit, String> {
 /// Only a group's leader knows the lag of its replicas, so missing values are taken from the other reports.
 fn merge_lags(report: &mut Report, peers: &[Report]) {
     for group in &mut report.groups {
-        let elsewhere = || peers.iter().flat_map(|other| &other.groups).filter(|it| it.group == group.group);
+        let id = group.group;
+        let elsewhere = || peers.iter().flat_map(|other| &other.groups).filter(|it| it.group == id);
+        // A node without a replica knows only where the catalog wants them.
+        let best = elsewhere()
+            .filter(|it| knows_replicas(it))
+            .max_by_key(|it| it.own.as_ref().map(|own| own.applied));
+        if let Some(best) = best.filter(|_| !knows_replicas(group)) {
+            *group = Group { leader: group.leader, ..best.clone() };
+        }
         for replica in &mut group.copies {
             let known =
                 elsewhere().flat_map(|group| &group.copies).filter(|known| known.node == replica.node);
             replica.lag = replica.lag.or_else(|| known.filter_map(|known| known.lag).max());
         }
     }
+}
+
+fn knows_replicas(group: &Group) -> bool {
+    group.own.as_ref().is_some_and(|own| own.applied > 0)
 }
 
 fn render(mut report: Report, peers: &PeerReports) -> String {
@@ -166,21 +178,27 @@ pub(crate) fn nodes(report: &Report, peers: &PeerReports) -> String {
 
 /// Shards with the same leader and placement share a row.
 fn shards(report: &Report) -> String {
-    type Placement = (Option<u32>, Vec<u32>, Vec<u32>);
+    type Placement = (Option<u32>, Vec<u32>, Vec<u32>, bool);
     let mut by_placement: BTreeMap<Placement, Vec<u32>> = BTreeMap::new();
     for group in report.groups.iter().filter(|group| group.group > 0) {
         let on = |voter| {
             group.copies.iter().filter(|replica| replica.voter == voter).map(|replica| replica.node).collect()
         };
-        by_placement.entry((group.leader, on(true), on(false))).or_default().push(group.group);
+        let is_planned = group.leader.is_none() && !knows_replicas(group);
+        by_placement.entry((group.leader, on(true), on(false), is_planned)).or_default().push(group.group);
     }
     let list = |nodes: &[u32]| match nodes {
         [] => "-".to_string(),
         nodes => nodes.iter().map(u32::to_string).collect::<Vec<_>>().join(" "),
     };
-    let rows = by_placement.iter().map(|((leader, voters, learners), shards)| {
+    let rows = by_placement.iter().map(|((leader, voters, learners, is_planned), shards)| {
         let leader = leader.map_or("nobody".to_string(), |leader| format!("node {leader}"));
-        [ranges(shards), leader, list(voters), list(learners)]
+        [
+            ranges(shards),
+            leader,
+            list(voters) + if *is_planned { " (planned; no copy answers)" } else { "" },
+            list(learners),
+        ]
     });
     table(["SHARDS", "LED BY", "COPIES ON", "CATCHING UP"], rows)
 }

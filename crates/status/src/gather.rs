@@ -172,6 +172,7 @@ pub enum Reason {
     Saturated,
     UnevenData,
     UnevenLoad,
+    LeaderZone,
     Operator,
     #[serde(other)]
     Unknown,
@@ -186,6 +187,7 @@ impl From<balance::Reason> for Reason {
             balance::Reason::Saturated => Self::Saturated,
             balance::Reason::UnevenData => Self::UnevenData,
             balance::Reason::UnevenLoad => Self::UnevenLoad,
+            balance::Reason::LeaderZone => Self::LeaderZone,
             balance::Reason::Operator => Self::Operator,
         }
     }

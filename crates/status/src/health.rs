@@ -50,6 +50,12 @@ impl Assessment {
         let mut details = problems(report);
         for other in &peers.reports {
             let mut found = problems(other);
+            // Every replica of a shard reports its changes.
+            found.retain(|it| {
+                it.contains("this node")
+                    || !other.changes.contains(it)
+                    || !details.iter().any(|line| line.ends_with(it))
+            });
             if found.len() > REASONS_MAX {
                 let more = found.split_off(REASONS_MAX).len();
                 found.push(format!("and {more} more"));
@@ -83,7 +89,7 @@ impl Assessment {
         } else if let Some(message) = missing_nodes(report, &shards) {
             (Health::Degraded, format!("Every shard serves, but {message}."))
         } else {
-            details.extend(unused_nodes(report));
+            details.extend(report.notes.iter().cloned().chain(unused_nodes(report)));
             (Health::Healthy, healthy_summary(report, &shards))
         };
         let failed = peers.failed.iter();

@@ -68,6 +68,9 @@ pub struct Report {
     /// Whether `cluster-version-hold` keeps it from rising.
     #[serde(default)]
     pub cluster_version_hold: bool,
+    /// The settings of placement that aren't met. They are no fault.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// The setting `auto-balance`.
     #[serde(default)]
     pub auto_balance: bool,
@@ -409,6 +412,7 @@ impl Report {
             comparison: status.comparison.clone(),
             cluster_version: status.cluster_version,
             cluster_version_hold: status.cluster_version_hold,
+            notes: status.notes.clone(),
             auto_balance: status.auto_balance,
             balancing: status.is_balancing,
             loading: status.loading,

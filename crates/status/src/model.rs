@@ -73,6 +73,8 @@ pub struct Status {
     pub memory_limit_bytes: Option<u64>,
     /// Whether it is certain that no user has stored anything here: no key, function, user or named database.
     pub is_empty: bool,
+    /// The settings of placement that aren't met.
+    pub notes: Vec<String>,
     /// The setting `auto-balance`.
     pub auto_balance: bool,
     /// Whether this node runs the balancer, and that may yet move something.

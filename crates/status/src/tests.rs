@@ -66,6 +66,7 @@ fn shard(group: u32, slots: &[(u16, u16)], leader: Option<u32>) -> GroupStatus {
 fn sample_status() -> Status {
     let catalog = GroupStatus { local: None, ..shard(0, &[], Some(2)) };
     Status {
+        notes: Vec::new(),
         auto_balance: true,
         is_balancing: false,
         backup: None,

@@ -103,6 +103,19 @@ pub(super) fn of_leaders(
     decisions
 }
 
+/// Brings back the leaderships that an operator has moved out of `leader-zone`, after their rest.
+pub(super) fn into_leader_zone(catalog: &Catalog, measured: &Measurements) -> Vec<Decision> {
+    let constraints = Constraints::of(catalog);
+    let rested = measured.shards.keys().filter(|shard| !measured.resting_leaders.contains(shard));
+    let moves = rested.filter_map(|&shard| {
+        let placement = catalog.placement_of(shard)?;
+        let from = placement.preferred_leader().filter(|node| !constraints.may_lead(*node))?;
+        let to = placement.replicas.iter().find(|voter| constraints.may_lead(voter.node))?.node;
+        Some(Decision::MoveLeader(Move { shard, from, to }, Reason::LeaderZone))
+    });
+    moves.take(MOVES_MAX).collect()
+}
+
 fn nodes_of(placement: &Placement) -> BTreeSet<NodeId> {
     placement.all().map(|replica| replica.node).collect()
 }

@@ -177,6 +177,18 @@ fn an_operator_can_take_over() {
 }
 
 #[test]
+fn a_leadership_returns_to_the_leader_zone_after_its_rest() {
+    let mut cluster = Cluster::new(2, &[1]);
+    cluster.join(3, Some("a"));
+    cluster.set("leader-zone", "a");
+    cluster.apply(CatalogCommand::PreferLeader { group: GroupId(1), node: NodeId(1) });
+    cluster.measured.resting_leaders.insert(GroupId(1));
+    assert_eq!(cluster.decide(), []);
+    cluster.measured.resting_leaders.clear();
+    assert_eq!((cluster.balance(), cluster.leader(1)), (0, NodeId(3)));
+}
+
+#[test]
 fn a_shard_is_split_only_if_that_relieves_something() {
     let mut cluster = Cluster::new(3, &[1_000]);
     cluster.shard(1).cut = Slot::new(9);

@@ -163,7 +163,7 @@ impl Catalog {
             }
             Some(group) if !force => {
                 return Err(format!(
-                    "only node {node} has {group}, so it must keep running until it exits by itself: force the removal if it will"
+                    "{group} is placed only on node {node}, so that must keep running until it exits by itself: force the removal if it will. If a move to it is unfinished, move the shard back"
                 ));
             }
             _ => {}

@@ -2,9 +2,11 @@
 
 use super::{Catalog, RELAY_VERSION, setting};
 use crate::acl::{DEFAULT, USERS_MAX, User};
-use crate::backup::{BackupChange, BackupPlan, BackupProgress, ContinuousBackup, StoppedBackup};
+use crate::backup::{
+    BackupChange, BackupPlan, BackupProgress, ContinuousBackup, PLACEMENT_SETTINGS, StoppedBackup,
+};
 use crate::command::CatalogOutcome;
-use crate::settings::{balance, replication, upgrade};
+use crate::settings::upgrade;
 use base::UnixMillis;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -38,15 +40,12 @@ impl Catalog {
             setting::COMPARISON,
             setting::COMPARISON_REQUEST,
             upgrade::VERSION_HOLD,
-            replication::FACTOR,
-            replication::LEADER_ZONE,
             setting::WEIGHTED,
-            balance::AUTO_SPLIT,
-            balance::AUTO_BALANCE,
-            balance::SHARD_BYTES_MAX,
         ];
         let mut settings = self.settings.clone();
-        settings.retain(|key, _| !own.contains(&key.as_str()) && !setting::IMMUTABLE.contains(&key.as_str()));
+        settings.retain(|key, _| {
+            ![&own[..], &PLACEMENT_SETTINGS, &setting::IMMUTABLE].concat().contains(&key.as_str())
+        });
         settings
     }
 

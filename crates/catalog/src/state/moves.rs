@@ -138,7 +138,7 @@ impl fmt::Display for Obstacle {
             Self::NoReplica => "the first has no replica of it",
             Self::HasReplica => "the second has a replica of it already",
             Self::SharesHost => "another engine of the second one's process has a replica of it",
-            Self::Dead => "the second is taken for dead",
+            Self::Dead => "the second has been down, and must be back for half a minute first",
             Self::ZoneIsFull => "too many of its replicas would be in one zone",
             Self::LeavesLeaderZone => "it would have no replica in the leader-zone",
         })

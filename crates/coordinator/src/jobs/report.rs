@@ -8,6 +8,7 @@ use base::{Duration, Time};
 use catalog::jobs::{Counts, Job, JobChange, Report};
 use env::Io;
 use multiraft::MultiRaft;
+use multiraft::replica::Replica;
 use shard::state_machine::jobs::ShardJob;
 
 /// How often progress is reported. The end of a shard's keys and a fence are reported at once.
@@ -62,7 +63,10 @@ impl Coordinator {
             let logged = raft.replica(group).map_or(0, |replica| replica.machine().jobs().revision());
             let is_fenced = logged >= job.epoch && !progress.is_open && !progress.has_undecided_page();
             let report = task.meter.report(job, progress, is_fenced && job.phase.is_stopping(), now);
-            let report = Report { has_clients: self.jobs.load.has_clients(), ..report };
+            let mut report = Report { has_clients: self.jobs.load.has_clients(), ..report };
+            if let Some(left) = raft.replica(group).and_then(|it| keys_left_after_split(it, job, progress)) {
+                report.counts.total = report.counts.scanned + left;
+            }
             let known = job.reports.get(&group);
             let is_news = known.is_none_or(|known| {
                 report.is_done && !known.is_done || report.fenced_epoch > known.fenced_epoch
@@ -81,4 +85,13 @@ impl Coordinator {
             propose(io, raft, JobChange::Reports(reports));
         }
     }
+}
+
+/// Estimates the keys that a shard has yet to scan, if a split may have outdated the total that it has
+/// logged.
+fn keys_left_after_split(replica: &Replica, job: &Job, progress: &ShardJob) -> Option<u64> {
+    let (slots, cursor) = (replica.machine().ownership()?.slots, progress.cursor?);
+    let keys = replica.machine().keyspace()?.len(job.definition.spec.database);
+    let slots_left = (slots.last.number() + 1).saturating_sub(cursor.slot.max(slots.first).number());
+    Some(keys * u64::from(slots_left) / u64::from(slots.count()))
 }

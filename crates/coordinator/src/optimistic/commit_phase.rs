@@ -107,7 +107,7 @@ impl Coordinator {
             (Ok(_) | Err(RequestError::Contention), _) => self.handle_occ_conflict(io, raft, id),
             // A script that has run into a limit would only do so again.
             (Err(_), Stage::Committing(_, Remainder::Failed(error))) => self.fail_occ(io, raft, id, error),
-            (Err(error), _) if error.is_retryable() => self.retry_occ(io, raft, id),
+            (Err(error), _) if error.is_retryable() => self.retry_occ_after(io, raft, id, &error),
             (Err(error), _) => self.fail_occ(io, raft, id, error),
         }
     }

@@ -31,6 +31,7 @@ impl Coordinator {
     /// Retries a transaction whose keys changed before it could commit.
     pub(super) fn handle_occ_conflict(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
         if let Some(txn) = self.occ.txns.get_mut(&id) {
+            txn.has_lacked_shard = false;
             // Any new key conflicts with KEYS, SCAN or DBSIZE, so they lock at once.
             let has_listed = txn
                 .attempt

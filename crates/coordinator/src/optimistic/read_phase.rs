@@ -188,7 +188,7 @@ impl Coordinator {
         let reply = match reply {
             Ok(reply) => reply,
             // Nothing was executed, so the attempt can be repeated.
-            Err(error) if error.is_retryable() => return self.retry_occ(io, raft, id),
+            Err(error) if error.is_retryable() => return self.retry_occ_after(io, raft, id, &error),
             Err(error) => return self.fail_occ(io, raft, id, error),
         };
         let Stage::Fetching(reads) = &mut txn.stage else { return };

@@ -20,6 +20,20 @@ const BATCH_RETRIES_MAX: u32 = 4;
 const BACKOFF_MS_MAX: u64 = 64;
 
 impl Coordinator {
+    /// Like `retry_occ`, after a shard's error.
+    pub(super) fn retry_occ_after(
+        &mut self,
+        io: &mut Io,
+        raft: &mut MultiRaft,
+        id: u64,
+        error: &RequestError,
+    ) {
+        let lacks_shard =
+            matches!(error, RequestError::NoQuorum(_) | RequestError::TimedOut | RequestError::LeaderChanged);
+        self.occ.txns.entry(id).and_modify(|txn| txn.has_lacked_shard = lacks_shard);
+        self.retry_occ(io, raft, id);
+    }
+
     /// Retries with fresh values, unless the transaction has timed out or its client is gone.
     pub(super) fn retry_occ(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
         let now = io.env.now();
@@ -39,7 +53,8 @@ impl Coordinator {
             TxnKind::Page { locks } => !locks,
         };
         if is_over || now.since(txn.since) >= io.env.config().request_timeout {
-            return self.fail_occ(io, raft, id, RequestError::Contention);
+            let error = if is_over { RequestError::Contention } else { txn.retries_error() };
+            return self.fail_occ(io, raft, id, error);
         }
         let backoffs = txn.retries.checked_sub(IMMEDIATE_RETRIES);
         self.end_occ_attempt(io.env, raft, id);

@@ -84,6 +84,8 @@ pub(super) struct OccTxn {
     /// The seed of the commands' random choices, the same in every attempt.
     pub(super) seed: u64,
     pub(super) retries: u32,
+    /// Whether a shard's failure, and not a conflict, has caused the last retry.
+    pub(super) has_lacked_shard: bool,
     /// The number of attempts in which a local follower lacked the leader's version.
     pub(super) misses: u32,
     /// The number of consecutive conflicts that followed soon after their attempt began.
@@ -181,6 +183,7 @@ impl OccTxn {
             conditions: Conditions::default(),
             seed: env.rng().next_u64(),
             retries: 0,
+            has_lacked_shard: false,
             misses: 0,
             conflicts: 0,
             lock_id: None,
@@ -218,6 +221,15 @@ impl OccTxn {
         let is_long = |since| env.now().since(since) >= env.config().request_timeout / 2;
         if self.has_script() && self.attempt.worker_since.is_some_and(is_long) && !env.just_resumed() {
             RequestError::ScriptTimedOut
+        } else {
+            self.retries_error()
+        }
+    }
+
+    /// The error for retries that have used up its time.
+    pub(super) fn retries_error(&self) -> RequestError {
+        if self.has_lacked_shard && !matches!(self.kind, TxnKind::Page { .. }) {
+            RequestError::TimedOut
         } else {
             RequestError::Contention
         }

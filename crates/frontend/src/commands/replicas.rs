@@ -65,6 +65,11 @@ impl Frontend<'_> {
     pub(super) fn prefer_leader(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         self.require_version(COMPARISON_VERSION)?;
         let (group, node) = (self.parse_group(args[2])?, parse_node_id(args[3])?);
+        let is_member = self.raft.catalog().is_some_and(|catalog| catalog.active_member(node).is_some());
+        if is_member && node != self.env.me() && self.raft.outage().is_none() && !self.env.is_in_contact(node)
+        {
+            return Err(format!("ERR node {node} is down, so it can't lead").into());
+        }
         self.change_catalog(connection, args, &CatalogCommand::PreferLeader { group, node });
         Ok(())
     }

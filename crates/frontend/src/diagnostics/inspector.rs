@@ -119,6 +119,7 @@ impl<'a> Inspector<'a> {
                 .warnings
                 .push("a restore is running, or was interrupted: the same command resumes it".into());
         }
+        status.notes = self.placement_notes(meta);
         status.primary = self.raft.primary(self.env);
         (status.not_ready, status.changes) = self.assess_readiness(meta);
         status.ready = status.not_ready.is_empty();

@@ -38,6 +38,8 @@ pub struct SplitProbe {
     pub last_child: Option<(GroupId, Slot)>,
     /// The index of its newest snapshot.
     pub snapshot: Index,
+    /// The last index that is on its own disk.
+    pub durable: Index,
     /// The slot up to which it would answer a read from memory now, if it would.
     pub serves_through: Option<Slot>,
 }
@@ -94,6 +96,7 @@ fn split_probe(replica: &Replica, env: &Env) -> SplitProbe {
         origin: own.map_or(Index::ZERO, |own| own.origin),
         last_child: own.and_then(|own| own.last_child.zip(Slot::new(own.slots.last.number() + 1))),
         snapshot: replica.snapshot().index,
+        durable: replica.raft.durable_index().max(replica.snapshot().index),
         serves_through: serves.then_some(last_slot),
     }
 }

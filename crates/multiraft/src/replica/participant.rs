@@ -336,6 +336,8 @@ impl Replica {
         self.write_encoded(cx, waiter, None, op);
         self.propose(cx);
         base::invariant!("a one-phase part is accepted by Raft", self.raft.last_index() > before);
+        // The batch may have been deferred by an earlier flush, which has set the timer for an idle log.
+        cx.shared.dirty.push(self.group);
         let mut effects = Outbox::new();
         self.raft.persist(cx.env.now(), &mut effects);
         effects.drain().for_each(|effect| self.handle_raft_effect(cx, effect));

@@ -19,6 +19,8 @@ use std::sync::Arc;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// An older report isn't used.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(3);
+/// The pause after a join, since nodes are often added together.
+const JOIN_DELAY: Duration = Duration::from_secs(4);
 /// The weight of one report in the averages of a shard's requests, and of a node's CPU time.
 const RATE_WEIGHT: f64 = 1.0 / 30.0;
 const CPU_WEIGHT: f64 = 1.0 / 5.0;
@@ -137,6 +139,9 @@ impl Node {
             ..Measurements::default()
         };
         for (&node, &since) in &history.members {
+            if now.since(since) < JOIN_DELAY {
+                return None;
+            }
             let is_current =
                 |it: &&Reported| it.load.epoch == catalog.epoch() && now.since(it.at) <= REPORT_AGE_MAX;
             let Reported { load, busy_since, .. } = reports.get(&node).filter(is_current)?;

@@ -18,7 +18,7 @@ fn cluster(shards: u32) -> (World, Connection) {
     for number in 0..100 {
         assert_eq!(world.call(client, &format!("SET key{number} {}", "v".repeat(1000))), "+OK\r\n");
     }
-    world.run_for(Duration::from_secs(3));
+    world.run_for(Duration::from_secs(6));
     (world, client)
 }
 
@@ -96,5 +96,6 @@ fn an_operators_move_stays() {
     world.crash(5);
     world.run_for(Duration::from_secs(2));
     assert!(world.call(client, "SIHAI MOVE 1 2 5").contains("node 5 is down"));
+    assert!(world.call(client, "SIHAI LEADER 1 5").contains("node 5 is down"));
     assert_replies(&mut world, client, &[("DBSIZE", ":100")]);
 }

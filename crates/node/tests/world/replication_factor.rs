@@ -85,7 +85,7 @@ fn single_replicas_are_spread_and_move_before_their_node_leaves() {
     assert!((1..=3).all(|node| replicas(&world, 1).contains(&vec![node])));
     let client = world.connect(1);
     assert!(world.call(client, "SHUTDOWN SAFE").contains("keeps running"));
-    assert!(world.call(client, "SIHAI REMOVE NODE 3").starts_with("-ERR only node 3"));
+    assert!(world.call(client, "SIHAI REMOVE NODE 3").contains("is placed only on node 3"));
     assert_replies(&mut world, client, &[("SIHAI REMOVE NODE 3 FORCE", "+OK")]);
     world.until("it has left", |world| world.is_stopped(3));
     assert_replies(&mut world, client, &[("DBSIZE", ":40")]);

@@ -334,3 +334,19 @@ fn a_split_that_waits_for_the_gateways_disk_extends_no_timeout() {
         world.run_for(Duration::from_millis(50));
     }
 }
+
+#[test]
+fn a_job_reports_its_progress_across_a_split() {
+    let (mut world, client) = cluster(3);
+    let library = "#!lua name=idle\nredis.register_function('nothing', function() end)";
+    assert!(world.call_args(client, &["FUNCTION", "LOAD", library]).contains("idle"));
+    assert_replies(&mut world, client, &[("JOB START slow nothing RATE 10", "+OK")]);
+    world.run_for(Duration::from_secs(2));
+    split(&mut world, client, 1);
+    world.run_for(Duration::from_secs(3));
+    let status = world.call(client, "JOB STATUS slow");
+    let percents =
+        status.split("percent\r\n:").skip(1).map(|rest| rest.lines().next().unwrap().parse().unwrap());
+    let percents: Vec<u32> = percents.collect();
+    assert!(percents.len() == 3 && percents.iter().all(|percent| (1..70).contains(percent)), "{percents:?}");
+}

@@ -106,6 +106,8 @@ impl StateMachine {
     /// Detaches the upper half, unless that is done already, or an undo log may refer to both halves.
     pub(super) fn split(&mut self, split: &Split) {
         let is_busy = self.txns.all_prepared().next().is_some();
+        #[cfg(feature = "bugs")]
+        let is_busy = is_busy && !self.bugs.split_ignores_prepared;
         let is_current = self.ownership.is_none_or(|own| own.slots == split.slots);
         let halves = split.slots.cut(split.at).filter(|_| is_current && !is_busy);
         let (State::Shard(keyspace), Some((lower, upper))) = (&mut self.state, halves) else {

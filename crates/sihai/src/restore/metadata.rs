@@ -98,6 +98,17 @@ pub(super) fn restore(
             false => format!("{what} {kept}, since the backup is this cluster's own; {flag} restores them."),
         }
     }));
+    let chosen =
+        catalog::backup::PLACEMENT_SETTINGS.into_iter().filter_map(|key| Some((key, catalog.setting(key)?)));
+    // Most clusters have `auto-split yes` from their start.
+    let chosen: Vec<String> =
+        chosen.filter(|(_, value)| *value != "yes").map(|(key, value)| format!("{key} {value}")).collect();
+    if has_settings && !chosen.is_empty() {
+        remarks.notes.push(format!(
+            "The settings of placement aren't restored. The backup's cluster had: {}.",
+            chosen.join(", ")
+        ));
+    }
     for job in catalog.jobs().active().filter(|_| !has_settings) {
         remarks.notes.push(format!(
             "Job '{}' was unfinished at that moment, so it has processed only part of the keys as of then, whatever its \

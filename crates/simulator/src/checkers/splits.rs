@@ -1,6 +1,7 @@
 //! Ownership: once a new shard has committed an entry, no replica of its parent serves its slots. Copies: no
 //! replica of the parent compacts the split away before that, since a majority may not have the new shard
-//! yet. The replicas' own invariants add that none holds a foreign key, or drops a log that a child needs.
+//! yet, or applies a split that a power loss could take from it. The replicas' own invariants add that none
+//! holds a foreign key, or drops a log that a child needs.
 
 use super::Violation;
 use crate::world::Probe;
@@ -30,6 +31,9 @@ impl Splits {
                 }
                 (origin, false) if split.snapshot >= origin => {
                     ("split copies", "has compacted its log before a majority has")
+                }
+                (origin, _) if split.last_child == Some((*child, *first)) && split.durable < origin => {
+                    ("split copies", "lacks on its disk the entry that has created")
                 }
                 _ => return None,
             };

@@ -258,6 +258,21 @@ fn log_compacted_right_after_a_split_is_detected() {
 }
 
 #[test]
+fn split_with_a_prepared_transaction_is_detected() {
+    SPLIT_WHILE_PREPARED.assert_detected();
+}
+
+#[test]
+fn split_applied_before_it_is_durable_is_detected() {
+    SPLIT_BEFORE_DISK.assert_detected_as(|violation| violation.checker == "split copies");
+}
+
+#[test]
+fn mark_during_a_split_is_detected() {
+    MARK_DURING_SPLIT.assert_detected_as(|violation| violation.checker == "backups");
+}
+
+#[test]
 fn job_restarted_by_a_split_is_detected() {
     JOB_RESTARTED_BY_SPLIT.assert_detected();
 }

@@ -9,6 +9,7 @@ use super::Inspector;
 use crate::frontend::Frontend;
 use base::{GroupId, Index, ReplicaId};
 use catalog::Catalog;
+use catalog::settings::replication;
 use catalog::state::placement::Placement;
 use env::peer::disk_warning;
 use multiraft::replica::Replica;
@@ -50,7 +51,11 @@ impl Inspector<'_> {
     pub(super) fn assess_readiness(&self, meta: &Catalog) -> (Vec<String>, Vec<String>) {
         let (mut reasons, mut changes) = (self.node_reasons(meta), Vec::new());
         for (&group, wanted) in meta.placement() {
-            let findings = [self.check_leader(group), self.check_replica(meta, group, wanted)];
+            let findings = [
+                self.check_leader(group),
+                self.check_replica(meta, group, wanted),
+                self.check_split(meta, group),
+            ];
             for (finding, is_reason) in findings.into_iter().flatten() {
                 if is_reason { reasons.push(finding) } else { changes.push(finding) }
             }
@@ -108,6 +113,39 @@ impl Inspector<'_> {
         })
     }
 
+    /// The open split, at its shard's leader.
+    fn check_split(&self, meta: &Catalog, group: GroupId) -> Option<(String, bool)> {
+        let open = meta.open_split().filter(|open| open.parent == group && self.raft.is_serving(group))?;
+        Some((
+            format!(
+                "{group} is being split to make {}. That waits while an export or a full backup runs",
+                open.child
+            ),
+            false,
+        ))
+    }
+
+    /// The settings of placement that can't be met. They are no fault.
+    pub(super) fn placement_notes(&self, meta: &Catalog) -> Vec<String> {
+        let (wanted, mut notes) = (replication::from_catalog(meta), Vec::new());
+        if wanted.factor > meta.replicas_wanted().max(replication::DEFAULT_FACTOR) {
+            notes.push(format!("replication-factor is {0}, which takes {0} nodes", wanted.factor));
+        }
+        if let Some(zone) = &wanted.leader_zone {
+            let is_outside = |shard: &&GroupId| {
+                self.raft
+                    .leader_of(self.env, **shard)
+                    .is_some_and(|leader| meta.zone_of(leader) != Some(zone))
+            };
+            let outside = self.raft.view().shards.iter().filter(is_outside).count();
+            let all = self.raft.view().shards.len();
+            notes.extend((outside > 0).then(|| {
+                format!("leader-zone is '{zone}', but {outside} of {all} shards are led from elsewhere")
+            }));
+        }
+        notes
+    }
+
     /// How the local replica differs from its placement, and whether that is a reason not to be ready.
     fn check_replica(&self, meta: &Catalog, group: GroupId, wanted: &Placement) -> Option<(String, bool)> {
         if self.raft.is_quarantined(group) {
@@ -136,6 +174,9 @@ impl Inspector<'_> {
                 format!("{group} still has a voter on {}, which is no longer a member", first.node),
                 is_gone || is_joining,
             ));
+        }
+        if membership.is_joint() && voters.len() == count && !is_joining {
+            return Some((format!("{group} is changing its voters"), false));
         }
         if voters.len() < count || membership.is_joint() {
             // A group grows from one odd size to the next, so an even one has lost a voter.

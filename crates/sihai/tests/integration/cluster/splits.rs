@@ -2,7 +2,6 @@
 
 use crate::common::{Dir, Node, Ports, ok, request, run, serve_with_defaults, wait_for};
 use std::io::{BufRead, BufReader, Read};
-use std::time::Duration;
 
 #[test]
 fn a_split_waits_for_an_export_that_is_read_slowly() {
@@ -18,7 +17,10 @@ fn a_split_waits_for_an_export_that_is_read_slowly() {
     let length: u64 = header[1..].parse().expect("it is the file's length");
 
     assert_eq!(client.call(&["SIHAI", "SPLIT", "1"]), resp::Frame::Integer(3));
-    std::thread::sleep(Duration::from_secs(1));
+    let address = format!("--addr=127.0.0.1:{}", node.ports.client);
+    assert!(run(&["status", &address]).out.contains("shard 1 is being split"));
+    let grown = run(&["shard", "grow", "2", "--timeout=1s", &address]);
+    assert!(grown.code == Some(1) && grown.err.contains("after any running export"), "{}", grown.err);
 
     assert_eq!(std::io::copy(&mut file.take(length), &mut std::io::sink()).unwrap(), length);
     wait_for("the split is finished", || (node.status()?["shards"] == 2).then_some(()));

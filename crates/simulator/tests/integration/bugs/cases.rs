@@ -405,10 +405,25 @@ pub const MOVED_KEY_SERVED: Case = Case {
     workloads: CROSS_SHARD,
 };
 
-pub const PARENT_COMPACTED_EARLY: Case = Case {
-    bug: |settings| settings.config.bugs.parent_compacts_early = true,
-    workloads: BASE_ONLY,
-    ..MOVED_KEY_SERVED
+pub const PARENT_COMPACTED_EARLY: Case =
+    Case { bug: |settings| settings.config.bugs.parent_compacts_early = true, ..SPLIT_BEFORE_DISK };
+
+pub const SPLIT_WHILE_PREPARED: Case = Case {
+    faults: Scripted(scripts::split_amid_abandoned_prepares),
+    bug: |settings| settings.config.bugs.split_ignores_prepared = true,
+    workloads: CROSS_SHARD,
+};
+
+pub const SPLIT_BEFORE_DISK: Case = Case {
+    faults: Scripted(scripts::split_on_slow_disks),
+    bug: |settings| settings.config.bugs.split_skips_disk = true,
+    workloads: CROSS_SHARD,
+};
+
+pub const MARK_DURING_SPLIT: Case = Case {
+    bug: |settings| settings.config.bugs.mark_ignores_split = true,
+    workloads: WorkloadSet { backups: true, ..CROSS_SHARD },
+    ..SPLIT_BEFORE_DISK
 };
 
 pub const JOB_RESTARTED_BY_SPLIT: Case = Case {
@@ -482,6 +497,9 @@ pub const ALL: &[(&str, Case)] = &[
     ("cursor-in-own-entry", CURSOR_IN_OWN_ENTRY),
     ("moved-key-served", MOVED_KEY_SERVED),
     ("parent-compacted-early", PARENT_COMPACTED_EARLY),
+    ("split-while-prepared", SPLIT_WHILE_PREPARED),
+    ("split-before-disk", SPLIT_BEFORE_DISK),
+    ("mark-during-split", MARK_DURING_SPLIT),
     ("job-restarted-by-split", JOB_RESTARTED_BY_SPLIT),
     ("undecided-key-missed", UNDECIDED_KEY_MISSED),
     ("stop-without-fences", STOP_WITHOUT_FENCES),

@@ -73,6 +73,28 @@ pub fn kill_coordinators_amid_prepares(world: &mut Cluster) {
     }
 }
 
+/// A split meets the transactions of a coordinator that has died, which are then aborted.
+pub fn split_amid_abandoned_prepares(world: &mut Cluster) {
+    delay_messages(world, 20);
+    for round in 0..6 {
+        run_for(world, 2_000);
+        world.start_fault(Fault::Operation(round % 3, format!("SIHAI SPLIT {}", 1 + round % 2)), MILLI);
+        run_for(world, 100);
+        world.start_fault(Fault::PowerLoss(vec![(round + 1) % 3]), 300 * MILLI);
+    }
+}
+
+/// Each step of a split takes long, since one host's disk is far ahead of the others, and one lags behind.
+pub fn split_on_slow_disks(world: &mut Cluster) {
+    for (host, factor) in [(1, 100), (2, 250)] {
+        world.start_fault(Fault::SlowDisk(host, factor), UNTIL_ENDED);
+    }
+    for round in 0..6 {
+        world.start_fault(Fault::Operation(round % 3, format!("SIHAI SPLIT {}", 1 + round % 2)), MILLI);
+        run_for(world, 1_700);
+    }
+}
+
 /// Each host misses some deletions, and then offers the deleted elements in anti-entropy.
 pub fn partition_each_host(world: &mut Cluster) {
     for host in 0..3 {

@@ -8,7 +8,7 @@
 //!
 //! - Inputs: [`Replicator::handle_gossip`].
 //! - Progress: [`Replicator::flush`], [`Replicator::tick_repair_commit`],
-//!   [`Replicator::advance_repair_commit`] and [`Replicator::tick_retirement`].
+//!   [`Replicator::advance_repair_commit`] and [`Replicator::tick`].
 //! - Queries: [`Replicator::initial_sync_error`] before a command, [`Replicator::replicas_having`] for WAIT.
 //!
 //! # Invariants
@@ -25,14 +25,18 @@
 //! | `local` | reads the local group, and proposes to it |
 //! | `incarnation` | gives this incarnation its origin and number |
 //! | `initial_sync` | holds clients back until a new node has the data |
+//! | `catch_up` | holds the probes back until a returning node has the data |
 //! | `replicator` | exchanges deltas between the log and gossip |
 //! | `anti_entropy` | commits the ranges that a repair has fetched |
+//! | `collection` | deletes expired keys and compacts bitmaps, once all members agree |
 //! | `retirement` | collects the counter state of ended incarnations |
 //! | [`digest`] | describes the replica for convergence checkers |
 
 #![forbid(unsafe_code)]
 
 mod anti_entropy;
+mod catch_up;
+mod collection;
 pub mod digest;
 mod incarnation;
 mod initial_sync;

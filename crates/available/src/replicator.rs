@@ -6,12 +6,14 @@
 //! gossip, and `progress` reports how far local writes have spread.
 
 use crate::anti_entropy::RepairCommit;
+use crate::catch_up::CatchUp;
+use crate::collection::Collection;
 use crate::incarnation::PendingIncarnation;
 use crate::initial_sync::InitialSync;
 use crate::local::{local_machine, local_store, try_propose_crdt_op};
 use crate::retirement::RetirementPhase;
 use base::{Duration, NodeId, Outbox, Term, Time};
-use catalog::state::{ANNOTATIONS_VERSION, DEFERRING_VERSION, STAGING_VERSION};
+use catalog::state::{ANNOTATIONS_VERSION, DEFERRING_VERSION, GENERATIONS_VERSION, STAGING_VERSION};
 use crdt::{MergeError, Rule};
 use env::api::Level;
 use env::environment::should_warn;
@@ -21,7 +23,7 @@ use gossip::{Config, Delta, Effect, Gossip, Input, PeerState};
 use multiraft::MultiRaft;
 use shard::state_machine::crdt::{CrdtEvent, CrdtOp, CrdtState};
 use source::{Delivered, GossipSource};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 mod progress;
 mod source;
@@ -47,6 +49,12 @@ pub struct Replicator {
     pub(crate) incarnation: Option<PendingIncarnation>,
     /// The commit of anti-entropy repairs.
     pub(crate) repair: RepairCommit,
+    /// The progress of a returning node.
+    pub(crate) catch_up: CatchUp,
+    /// The garbage collection.
+    pub(crate) collection: Collection,
+    /// The removed nodes that may still hand over their data, each until this time; 0 once it has passed.
+    pub(crate) handovers: BTreeMap<NodeId, Time>,
     gossip: Gossip,
     effects: Outbox<Effect>,
     members: Vec<NodeId>,
@@ -75,6 +83,9 @@ impl Replicator {
             retirement: RetirementPhase::NotStarted,
             incarnation: None,
             repair: RepairCommit::default(),
+            catch_up: CatchUp::default(),
+            collection: Collection::default(),
+            handovers: BTreeMap::new(),
             gossip: Gossip::new(Config::new(me, seed)),
             effects: Outbox::new(),
             members: Vec::new(),
@@ -131,6 +142,13 @@ impl Replicator {
         self.feed_gossip(io, raft, events);
     }
 
+    /// Periodic work.
+    pub fn tick(&mut self, io: &mut Io, raft: &mut MultiRaft) {
+        self.tick_catch_up(io, raft);
+        self.tick_retirement(io, raft);
+        self.tick_collection(io, raft);
+    }
+
     /// Handles a peer's gossip message.
     pub fn handle_gossip(&mut self, env: &Env, raft: &mut MultiRaft, from: NodeId, message: gossip::Message) {
         if self.is_committing_repair(raft) && matches!(message, gossip::Message::Repair(_)) {
@@ -176,6 +194,15 @@ impl Replicator {
                     Input::LocalDelta(Delta { dots: delta.dots, bytes: delta.bytes })
                 }
                 CrdtEvent::Compared(number, differing) => Input::Compared { request_id: number, differing },
+                CrdtEvent::Evicted(keys) => {
+                    io.env.counters_mut().evicted +=
+                        keys.iter().filter(|key| io.env.owns_key(key)).count() as u64;
+                    continue;
+                }
+                CrdtEvent::Collected => {
+                    self.collection.handle_collected();
+                    continue;
+                }
                 CrdtEvent::Rejected(error) => {
                     rejected = Some(error.to_string());
                     continue;
@@ -268,6 +295,7 @@ impl Replicator {
             (STAGING_VERSION, Rule::StageRanges),
             (STAGING_VERSION, Rule::Standalone(raft.view().gossip_members == [io.env.me()])),
             (DEFERRING_VERSION, Rule::DeferFlushes),
+            (GENERATIONS_VERSION, Rule::Generations),
         ];
         let due = rules.map(|(since, rule)| (version >= since && !store.is_enabled(rule)).then_some(rule));
         if self.rule_retry_at <= now && due.iter().any(Option::is_some) {

@@ -47,8 +47,14 @@ impl RetirementPhase {
 
 impl Replicator {
     /// Takes the next step towards retiring the ended incarnations that this node succeeds.
-    pub fn tick_retirement(&mut self, io: &mut Io, raft: &mut MultiRaft) {
+    pub(crate) fn tick_retirement(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         let now = io.env.now();
+        if raft.view().any_removed
+            && self.track_handovers(io.env, raft)
+            && !matches!(self.retirement, RetirementPhase::NotStarted)
+        {
+            self.retirement = RetirementPhase::waiting(now, io.env.config());
+        }
         let op = match &mut self.retirement {
             RetirementPhase::Waiting { drained_at, check_at } if *check_at <= now => {
                 *check_at = now + CHECK_INTERVAL;
@@ -67,6 +73,7 @@ impl Replicator {
             }
             RetirementPhase::Retiring { check_at } if *check_at <= now => {
                 *check_at = now + CHECK_INTERVAL;
+
                 self.retirement_op(io.env, raft)
             }
             RetirementPhase::NotStarted
@@ -78,13 +85,37 @@ impl Replicator {
         }
     }
 
+    /// Gives each removed node time to hand over its writes, which a retirement would take for deleted.
+    /// Returns whether that of one has just ended.
+    fn track_handovers(&mut self, env: &Env, raft: &MultiRaft) -> bool {
+        // One that knows of its removal accepts no more.
+        let informed =
+            env.peers().iter().filter(|(node, peer)| peer.is_removed() && env.is_in_contact(**node));
+        for (node, _) in informed {
+            let Some((state, store)) = self.peer_state(*node).zip(local_store(raft)) else { continue };
+            let is_complete = store.context().covers(&state.context);
+            self.handovers.insert(
+                *node,
+                if is_complete { Time::ZERO } else { env.now() + env.config().handover_time_max },
+            );
+        }
+        let mut has_ended = false;
+        for node in &raft.view().departed {
+            let until = self.handovers.entry(*node).or_insert(env.now() + env.config().handover_time_max);
+            if *until != Time::ZERO && env.now() >= *until {
+                (*until, has_ended) = (Time::ZERO, true);
+            }
+        }
+        has_ended
+    }
+
     /// The ended incarnations that this node succeeds, in order. `None` until every member has reported,
     /// after `drained_at`, no dots of them that are missing here.
     fn ended_incarnations(&self, env: &Env, raft: &MultiRaft, drained_at: Time) -> Option<Vec<Origin>> {
         let (store, catalog, members) = (local_store(raft)?, raft.catalog()?, &raft.view().gossip_members);
         let me = env.me();
         let is_first = catalog.active().next().is_some_and(|(node, _)| node == me);
-        let is_gone = |node| catalog.is_removed(node) && !members.contains(&node);
+        let is_gone = |node| self.handovers.get(&node) == Some(&Time::ZERO) && !members.contains(&node);
         let is_successor_of = |node| node == me || (is_first && is_gone(node));
         let is_finished = |origin: &Origin| *origin != store.origin() && is_successor_of(origin.node);
         let has_no_more = |node: &NodeId| {

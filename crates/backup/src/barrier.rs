@@ -42,6 +42,7 @@ pub(crate) struct Barrier {
     /// The transactions in doubt that each confirmed group has committed.
     confirmed: BTreeMap<GroupId, Vec<TxId>>,
     mark: Mark,
+    source: Option<NodeId>,
 }
 
 /// The result of a barrier.
@@ -50,24 +51,31 @@ pub(crate) struct Cut {
     pub(crate) mark: Mark,
     /// Each group's state, and the node that has it.
     pub(crate) held: BTreeMap<Owner, (NodeId, HeldGroup)>,
+    /// The node that was asked for the available databases, if it has answered.
+    pub(crate) source: Option<NodeId>,
 }
 
 impl Barrier {
-    /// Asks the leaders to pause, unless a group has none: that would delay the others in vain.
-    pub(crate) fn begin(cx: &mut Context, snapshots: Snapshots) -> Result<Self, String> {
+    /// Asks the leaders to pause, unless a group has none: that would delay the others in vain. The available
+    /// databases come from `source`; snapshots are otherwise taken of this node's.
+    pub(crate) fn begin(
+        cx: &mut Context,
+        snapshots: Snapshots,
+        source: Option<NodeId>,
+    ) -> Result<Self, String> {
         let catalog = settled_catalog(cx, Index::ZERO)?;
         let mut nodes = BTreeMap::new();
         for group in catalog.placement().keys() {
             let leader = cx.raft.leader_of(cx.io.env, *group).filter(|leader| cx.reaches(*leader));
             nodes.insert(leader.ok_or_else(|| format!("{group} has no leader"))?, false);
         }
-        for database in catalog.databases().values().filter(|_| snapshots != Snapshots::None) {
-            match database.mode {
-                Mode::Available if cx.has_available => _ = nodes.insert(cx.io.env.me(), true),
-                Mode::Local(home) if cx.reaches(home) => _ = nodes.insert(home, true),
-                _ => {}
-            }
-        }
+        let databases = || catalog.databases().values();
+        let own = Some(cx.io.env.me()).filter(|_| snapshots != Snapshots::None && cx.has_available);
+        let source = source.filter(|node| cx.reaches(*node)).or(own);
+        let source = source.filter(|_| databases().any(|database| database.mode == Mode::Available));
+        let homes =
+            databases().flat_map(|database| database.homes()).filter(|_| snapshots != Snapshots::None);
+        nodes.extend(homes.filter(|home| cx.reaches(*home)).chain(source).map(|node| (node, true)));
         let id = cx.io.env.rng().next_u64();
         for (&node, &local) in &nodes {
             cx.send(
@@ -85,6 +93,7 @@ impl Barrier {
             held: BTreeMap::new(),
             confirmed: BTreeMap::new(),
             mark: Mark::default(),
+            source,
         })
     }
 
@@ -185,7 +194,8 @@ impl Barrier {
             self.prepared().filter(|(id, shards)| shards.iter().all(|shard| votes.contains(&(shard, *id))));
         let committed: BTreeSet<TxId> = committed.map(|(id, _)| *id).collect();
         let mark = Mark { committed: committed.into_iter().collect(), ..std::mem::take(&mut self.mark) };
-        Ok(Cut { mark, held: std::mem::take(&mut self.held) })
+        let source = self.source.filter(|node| self.held.contains_key(&Owner::Node(*node)));
+        Ok(Cut { mark, held: std::mem::take(&mut self.held), source })
     }
 }
 

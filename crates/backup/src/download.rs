@@ -86,12 +86,12 @@ impl Download {
         self.stage = match &mut self.stage {
             Stage::Waiting(at) if now >= *at => {
                 let snapshots = if waited < LOCAL_TIMEOUT { Snapshots::All } else { Snapshots::Possible };
-                Barrier::begin(cx, snapshots).map_or_else(retry, Stage::Barrier)
+                Barrier::begin(cx, snapshots, None).map_or_else(retry, Stage::Barrier)
             }
             Stage::Barrier(barrier) => match barrier.poll(cx) {
                 Some(Ok(cut)) => {
                     let series = series_name(ONCE, cut.mark.time, cx.io.env.rng().next_u64(), cx.cluster());
-                    Stage::Reading(Box::new(Full::new(cx, full_name(&series, cut.mark.time, 0), cut)))
+                    Stage::Reading(Box::new(Full::new(cx, full_name(&series, cut.mark.time, 0), cut, false)))
                 }
                 Some(Err(why)) => retry(why),
                 None => return,

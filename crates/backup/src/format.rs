@@ -82,6 +82,21 @@ pub struct Segment {
     pub mark: Option<Mark>,
     /// Consecutive encoded entries of each group that has any.
     pub ranges: Vec<(GroupId, Bytes)>,
+    /// The same for the source of the available databases.
+    pub available: Option<AvailableRange>,
+}
+
+/// A piece of the log of one node's local group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AvailableRange {
+    /// The node.
+    pub node: NodeId,
+    /// The term of all its entries.
+    pub term: Term,
+    /// Its last entry at the segment's mark, if that is in this segment or an earlier one.
+    pub marked: Option<Index>,
+    /// Consecutive encoded entries.
+    pub entries: Bytes,
 }
 
 /// The name of the object by which the nodes recognize the location of a plan.
@@ -189,7 +204,16 @@ impl Segment {
         let ranges = self.ranges.into_iter().flat_map(|(group, range)| {
             [Bytes::copy_from_slice(&group.0.to_le_bytes()), length_of(&range), range]
         });
-        std::iter::once(header.into()).chain(ranges).collect()
+        let available =
+            self.available.into_iter().flat_map(|AvailableRange { node, term, marked, entries }| {
+                let fields = [
+                    &node.0.to_le_bytes()[..],
+                    &term.0.to_le_bytes(),
+                    &marked.unwrap_or_default().0.to_le_bytes(),
+                ];
+                [fields.concat().into(), length_of(&entries), entries]
+            });
+        std::iter::once(header.into()).chain(ranges).chain(available).collect()
     }
 }
 
@@ -197,7 +221,18 @@ impl Decode for Segment {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         let (previous, mark) = (from.string()?, from.option()?);
         let ranges = (0..from.u32()?).map(|_| Ok((GroupId(from.u32()?), from.bytes()?)));
-        Ok(Self { previous, mark, ranges: ranges.collect::<Result<_, DecodeError>>()? })
+        let ranges = ranges.collect::<Result<_, DecodeError>>()?;
+        if from.is_empty() {
+            return Ok(Self { previous, mark, ranges, available: None });
+        }
+        let (node, term, marked) = (NodeId(from.u32()?), Term(from.u64()?), Index(from.u64()?));
+        let marked = Some(marked).filter(|index| *index > Index::ZERO);
+        Ok(Self {
+            previous,
+            mark,
+            ranges,
+            available: Some(AvailableRange { node, term, marked, entries: from.bytes()? }),
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use crate::barrier::Cut;
 use crate::context::Context;
 use crate::format::{MANIFEST, Manifest, Owner, Part, length_of};
 use base::codec::Encode;
-use base::{Duration, GroupId, NodeId, Time};
+use base::{DatabaseId, Duration, GroupId, NodeId, Time};
 use bytes::Bytes;
 use catalog::state::databases::Mode;
 use env::api::Object;
@@ -42,6 +42,9 @@ pub(crate) struct Full {
     block: Vec<Bytes>,
     ready: VecDeque<Object>,
     failure: Option<String>,
+    /// The part whose CRDT state is kept, because a log is replayed on it.
+    replayed: Option<Owner>,
+    local: Vec<(DatabaseId, NodeId)>,
 }
 
 #[derive(Debug)]
@@ -58,24 +61,32 @@ struct Source {
 }
 
 impl Full {
-    /// Begins to read the snapshots of `cut`, for the folder `name`.
-    pub(crate) fn new(cx: &Context, name: String, Cut { mark, held }: Cut) -> Self {
+    /// Begins to read the snapshots of `cut`, for the folder `name`. `has_log` if a log continues that of the
+    /// available databases.
+    pub(crate) fn new(cx: &Context, name: String, cut: Cut, has_log: bool) -> Self {
+        let Cut { mark, held, source: available_from } = cut;
         let (now, me) = (cx.io.env.now(), cx.io.env.me());
-        let available_from = Some(me).filter(|me| cx.has_available && held.contains_key(&Owner::Node(*me)));
         let databases = cx.raft.catalog().into_iter().flat_map(|catalog| catalog.databases());
-        let omitted = databases.filter_map(|(index, database)| {
-            let why = match database.mode {
-                Mode::Available if available_from.is_none() => {
-                    format!("node {me} has no complete replica of it")
-                }
-                Mode::Local(home) if !held.contains_key(&Owner::Node(home)) => {
-                    format!("it is local to node {home}, which didn't deliver it")
-                }
-                _ => return None,
-            };
-            Some(format!("database {} ('{}'): {why}", index.0, database.name.as_deref().unwrap_or_default()))
+        let omitted = databases.flat_map(|(index, database)| {
+            let is_missing = database.mode == Mode::Available && available_from.is_none();
+            let available = is_missing.then(|| format!("node {me} has no complete replica of it"));
+            // A removed node has left a database that others still have.
+            let is_member =
+                |home: &NodeId| cx.raft.catalog().is_some_and(|it| it.active_member(*home).is_some());
+            let has_member = database.homes().any(|home| is_member(&home));
+            let homes = database.homes().filter(move |home| is_member(home) || !has_member);
+            let local = homes.filter(|home| !held.contains_key(&Owner::Node(*home)));
+            let local = local.map(|home| format!("it is local to node {home}, which didn't deliver it"));
+            let name = database.name.as_deref().unwrap_or_default();
+            available
+                .into_iter()
+                .chain(local)
+                .map(move |why| format!("database {} ('{name}'): {why}", index.0))
         });
         let (omitted, cluster) = (omitted.collect(), cx.cluster());
+        let databases = cx.raft.catalog().into_iter().flat_map(|catalog| catalog.databases().values());
+        let copies = databases.flat_map(|database| database.homes().map(|home| (database.id, home)));
+        let local = copies.filter(|(_, home)| held.contains_key(&Owner::Node(*home))).collect();
         let sources = held.into_iter().map(|(owner, (node, held))| Source {
             part: Part { owner, blocks: 0, bytes: 0 },
             node,
@@ -97,12 +108,24 @@ impl Full {
             block: Vec::new(),
             ready: VecDeque::new(),
             failure: None,
+            local,
+            replayed: available_from.filter(|_| has_log).map(Owner::Node),
         }
     }
 
     /// The manifest so far.
     pub(crate) fn manifest(&self) -> &Manifest {
         &self.manifest
+    }
+
+    /// Whether a log of this node can be replayed on it.
+    pub(crate) fn is_replayed(&self, node: NodeId) -> bool {
+        self.replayed == Some(Owner::Node(node))
+    }
+
+    /// The local databases that it has, each with its node.
+    pub(crate) fn local_databases(&self) -> &[(DatabaseId, NodeId)] {
+        &self.local
     }
 
     /// The bytes that have been read, and an estimate of all.
@@ -183,8 +206,11 @@ impl Full {
         while let Some(source) = self.sources.front_mut()
             && let Some(chunk) = self.arrived.remove(&self.next)
         {
-            // Keys are restored as plain values, so the CRDT metadata isn't needed.
-            if self.next == 0 || chunk.first() != Some(&CRDT_CHUNK) {
+            // Keys are restored as plain values, so only a replay needs the CRDT state.
+            if self.next == 0
+                || self.replayed == Some(source.part.owner)
+                || chunk.first() != Some(&CRDT_CHUNK)
+            {
                 self.block.extend([length_of(&chunk), chunk]);
             }
             (self.next, self.progress_at) = (self.next + 1, cx.io.env.now());

@@ -6,7 +6,7 @@ use crate::participant::Participant;
 use crate::relay::Relay;
 use crate::shipper::Shipper;
 use crate::start::Checks;
-use base::{GroupId, NodeId, Time, UnixMillis};
+use base::{GroupId, Index, NodeId, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::backup::BackupPlan;
 use env::Io;
@@ -63,7 +63,13 @@ impl Backups {
         (self.is_due, self.has_available) = (true, has_available);
         let backup = raft.catalog().and_then(|catalog| catalog.backup());
         let series = backup.and_then(|backup| backup.progress.series.as_ref());
-        let shipped = series.map(|series| series.shipped.clone()).unwrap_or_default();
+        let mut shipped = series.map(|series| series.shipped.clone()).unwrap_or_default();
+        let source = backup.and_then(|backup| backup.progress.coverage.source);
+        if let Some(source) = source.filter(|source| source.node == io.env.me()) {
+            let local = raft.view().local_group.0 as usize;
+            shipped.resize(shipped.len().max(local + 1), Index::ZERO);
+            shipped[local] = source.shipped;
+        }
         let config = io.env.config();
         let bytes_max =
             config.backup_backlog_bytes.min(config.memory_cap_bytes.unwrap_or(u64::MAX) / BACKLOG_SHARE);

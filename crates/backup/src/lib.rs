@@ -23,6 +23,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod available_log;
 mod barrier;
 mod context;
 mod download;

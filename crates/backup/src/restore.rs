@@ -2,28 +2,34 @@
 //!
 //! The log is read once, checked for gaps, and sorted by group into a [`Spool`]. A shard's log is then
 //! replayed on the keys that it touches. Only those are in memory, and only for one shard at a time, with
-//! those that were split off it since the full backup.
+//! those that were split off it since the full backup. The log of the available databases is replayed on all
+//! data of its node's local group.
 //!
 //! Every error names the object that is missing or damaged.
 
 use crate::footprint::Footprint;
-use crate::format::{MANIFEST, Manifest, Mark, Owner, Part, Segment, chunks_of, entries_of};
+use crate::format::{AvailableRange, MANIFEST, Manifest, Mark, Owner, Part, Segment, chunks_of, entries_of};
 use crate::inventory::{Point, StoredFull, StoredSegment};
 use base::codec::{Decode, Encode, Encoder};
-use base::{DatabaseId, Entry, GroupId, Index, UnixMillis};
+use base::{DatabaseId, Entry, GroupId, Index, NodeId, Term, UnixMillis};
 use bytes::Bytes;
 use catalog::Catalog;
 use catalog::state::databases::Mode;
 use keyspace::{AssembledKey, Assembler, UndoLog};
 use shard::StateMachine;
 use shard::op::Split;
+use shard::state_machine::crdt::CRDT_CHUNK;
 use shard::state_machine::uploads::UPLOAD_CHUNK;
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use twophase::Decision;
 
 /// The size of the chunks in which replayed keys are read out.
 const CHUNK_BYTES: usize = 256 << 10;
+
+/// The id under which the log of the available databases is spooled.
+const AVAILABLE: GroupId = GroupId(u32::MAX);
 
 /// A callback that can stop its caller with an error.
 pub type Visit<'a, T> = &'a mut dyn FnMut(T) -> Result<(), String>;
@@ -53,6 +59,18 @@ pub struct LogReader {
     first_segment: u64,
     last: Vec<Index>,
     names: BTreeSet<String>,
+    /// The full backup's node of the available databases, and its time.
+    source: Option<NodeId>,
+    since: UnixMillis,
+    available: Vec<AvailableMark>,
+}
+
+/// The last entry of the available databases' source at a mark.
+#[derive(Clone, Copy, Debug)]
+struct AvailableMark {
+    time: UnixMillis,
+    term: Term,
+    index: Index,
 }
 
 impl LogReader {
@@ -62,6 +80,9 @@ impl LogReader {
             first_segment: full.first_segment,
             last: manifest.mark.indexes.clone(),
             names: BTreeSet::new(),
+            source: manifest.available_from,
+            since: manifest.mark.time,
+            available: Vec::new(),
         }
     }
 
@@ -97,6 +118,13 @@ impl LogReader {
             }
             *last = entries.last().map_or(*last, |entry| entry.index);
             visit(group, &entries)?;
+        }
+        if let Some(AvailableRange { marked, entries, term, .. }) =
+            segment.available.filter(|it| Some(it.node) == self.source)
+        {
+            visit(AVAILABLE, &entries_of(entries).map_err(|error| unreadable(name, error))?)?;
+            let time = segment.mark.as_ref().map(|mark| mark.time).filter(|time| *time >= self.since);
+            self.available.extend(time.zip(marked).map(|(time, index)| AvailableMark { time, term, index }));
         }
         let is_covered = |mark: &Mark| {
             mark.indexes.len() <= self.last.len()
@@ -135,6 +163,9 @@ pub struct Restore<'a> {
     full: String,
     manifest: Manifest,
     mark: Mark,
+    available: Vec<AvailableMark>,
+    /// The time of the available databases, once they are read.
+    available_at: Cell<UnixMillis>,
     /// Whether whole shards are loaded, for checkers to compare.
     pub loads_everything: bool,
 }
@@ -168,7 +199,9 @@ impl<'a> Restore<'a> {
         {
             return Err(failed(format!("the log after {} has no mark of that time", point.full.name)));
         }
-        Ok(Self { archive, spool, full: point.full.name.clone(), manifest, mark, loads_everything: false })
+        let (full, available, available_at) =
+            (point.full.name.clone(), log.available, Cell::new(manifest.mark.time));
+        Ok(Self { archive, spool, full, manifest, mark, available, available_at, loads_everything: false })
     }
 
     /// The folder of the full backup that it begins with.
@@ -184,6 +217,11 @@ impl<'a> Restore<'a> {
     /// The moment.
     pub fn mark(&self) -> &Mark {
         &self.mark
+    }
+
+    /// The moment of the available databases, once their part has been read. It is earlier if their log ends.
+    pub fn available_at(&self) -> UnixMillis {
+        self.available_at.get()
     }
 
     /// The catalog at that moment.
@@ -211,7 +249,13 @@ impl<'a> Restore<'a> {
     /// Calls `emit` with every key of a part. Those of dropped databases may be among them.
     pub fn read_keys(&self, part: &Part, emit: Visit<'_, AssembledKey>) -> Result<(), String> {
         let mut footprint = Footprint::default();
-        let Owner::Group(group) = part.owner else { return self.load(part, &mut footprint, emit).map(drop) };
+        let group = match part.owner {
+            Owner::Group(group) => group,
+            Owner::Node(node) if self.manifest.available_from == Some(node) && !self.available.is_empty() => {
+                return self.read_available(part, emit);
+            }
+            Owner::Node(_) => return self.load(part, &mut footprint, emit).map(drop),
+        };
         let (mut unread, mut read) = (vec![group], BTreeSet::new());
         while let Some(group) = unread.pop() {
             if read.insert(group) {
@@ -234,6 +278,48 @@ impl<'a> Restore<'a> {
             self.emit_replayed(machine, emit)?;
         }
         Ok(())
+    }
+
+    /// Replays the log of the available databases for as long as it continues their snapshot.
+    fn read_available(&self, part: &Part, emit: Visit<'_, AssembledKey>) -> Result<(), String> {
+        let (mut loaded, mut has_state) = (None::<StateMachine>, false);
+        self.archive.read(&part.block_names(&self.full), &mut |name, block| {
+            for chunk in chunks_of(block).map_err(|error| unreadable(name, error))? {
+                match &mut loaded {
+                    Some(machine) => {
+                        has_state |= chunk.first() == Some(&CRDT_CHUNK);
+                        machine.load_chunk(&chunk).map_err(|error| unreadable(name, error))?;
+                    }
+                    None => {
+                        let machine =
+                            StateMachine::from_header(chunk).map_err(|error| unreadable(name, error))?;
+                        loaded.insert(machine).init_local_group();
+                    }
+                }
+            }
+            Ok(())
+        })?;
+        let mut machine = loaded.ok_or_else(|| self.bad(format!("{} ends too early", part.owner)))?;
+        // A restart of the node begins another term, and a log that belongs to a later full backup.
+        let first = self.available.first().filter(|first| has_state && first.index >= machine.applied());
+        let marks: Vec<_> =
+            self.available.iter().take_while(|it| Some(it.term) == first.map(|it| it.term)).collect();
+        self.spool.read(AVAILABLE, &mut |range| {
+            let entries = entries_of(range)
+                .map_err(|error| format!("the temporary copy of the log is damaged: {error}"))?;
+            for entry in entries
+                .iter()
+                .filter(|it| marks.last().is_some_and(|last| it.term == last.term && it.index <= last.index))
+            {
+                if entry.index == machine.applied().next() {
+                    self.replay(&mut machine, entry)?;
+                }
+            }
+            Ok(())
+        })?;
+        let reached = marks.iter().rfind(|mark| mark.index <= machine.applied());
+        self.available_at.set(reached.map_or(self.manifest.mark.time, |mark| mark.time));
+        self.emit_replayed(machine, emit)
     }
 
     /// Decides the prepared transactions of a shard whose log has been replayed, and emits its keys.
@@ -275,6 +361,9 @@ impl<'a> Restore<'a> {
                     loaded = Some(machine);
                     continue;
                 };
+                if chunk.first() == Some(&CRDT_CHUNK) {
+                    continue;
+                }
                 if chunk.first() == Some(&UPLOAD_CHUNK) {
                     machine.load_chunk(&chunk).map_err(|error| unreadable(name, error))?;
                     continue;

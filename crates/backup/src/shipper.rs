@@ -8,18 +8,22 @@
 //! nothing changes, most marks aren't stored: the last stored one has the same data.
 
 use crate::access::Access;
+use crate::available_log::AvailableLog;
 use crate::barrier::{Barrier, Cut, NO_SNAPSHOT, Snapshots};
 use crate::context::{Archived, Context};
-use crate::format::{CONTINUOUS, full_name, segment_name, series_name};
+use crate::format::{CONTINUOUS, Owner, full_name, segment_name, series_name};
 use crate::full::Full;
 use crate::maintenance::Maintenance;
 use crate::tail::Tail;
 use base::codec::Encode;
 use base::{Duration, GroupId, Index, NodeId, Term, Time, UnixMillis};
 use bytes::Bytes;
-use catalog::backup::{BackupChange, BackupPlan, BackupProgress, ContinuousBackup, Findings, SeriesProgress};
+use catalog::backup::{
+    AvailableSource, BackupChange, BackupPlan, BackupProgress, ContinuousBackup, Findings, SeriesProgress,
+};
 use catalog::command::CatalogCommand;
-use catalog::state::RELAY_VERSION;
+use catalog::state::databases::Mode;
+use catalog::state::{AVAILABLE_LOG_VERSION, RELAY_VERSION};
 use env::api::{ArchiveError, Level, Object};
 use env::request::Waiter;
 use env::wire::ChunkId;
@@ -88,6 +92,9 @@ struct Upload {
     request: Option<u64>,
     mark: Option<UnixMillis>,
     shipped: Vec<Index>,
+    /// The source of the available databases after it, and whether its mark has them.
+    source: Option<AvailableSource>,
+    has_available: bool,
 }
 
 #[derive(Debug)]
@@ -137,7 +144,11 @@ impl Shipper {
                     }),
                 )
             }),
-            tail: series.map(|series| Tail::new(&series.shipped)),
+            tail: series.map(|series| {
+                let mut tail = Tail::new(&series.shipped);
+                tail.available = backup.progress.coverage.source.map(|source| AvailableLog::new(source, now));
+                tail
+            }),
             segment: None,
             full: None,
             full_at: now,
@@ -246,17 +257,46 @@ impl Shipper {
             None if has_room && cx.io.env.now() >= self.mark_at => Snapshots::None,
             None => return,
         };
-        match Barrier::begin(cx, snapshots) {
+        match Barrier::begin(cx, snapshots, self.available_log().map(AvailableLog::node)) {
             Ok(barrier) => self.barrier = Some((barrier, position)),
             Err(why) => self.end_barrier(cx, None, Err(why)),
         }
     }
 
+    fn available_log(&self) -> Option<&AvailableLog> {
+        self.tail.as_ref()?.available.as_ref()
+    }
+
+    /// Whether there are available databases, and no full backup that their log continues.
+    fn lacks_available(&self, cx: &Context) -> bool {
+        let mut databases = cx.raft.catalog().into_iter().flat_map(|catalog| catalog.databases().values());
+        cx.io.env.cluster_version() >= AVAILABLE_LOG_VERSION
+            && cx.has_available
+            && self.progress.coverage.source.is_none_or(|source| !source.has_base)
+            && databases.any(|database| database.mode == Mode::Available)
+    }
+
+    /// Tells the log of the available databases of a mark. One for a full backup begins such a log if need
+    /// be.
+    fn mark_available(&mut self, cx: &Context, cut: &Cut, is_full: bool) {
+        let (Some(tail), Some(node), now) = (&mut self.tail, cut.source, cx.io.env.now()) else { return };
+        let applied = cut.held[&Owner::Node(node)].1.applied;
+        let is_continued = tail.available.as_ref().is_some_and(|log| log.leads_to(node, applied));
+        if is_full && !is_continued && cx.io.env.cluster_version() >= AVAILABLE_LOG_VERSION {
+            let source =
+                AvailableSource { node, term: applied.term, shipped: applied.index, has_base: false };
+            (tail.available, self.progress.coverage.source) =
+                (Some(AvailableLog::new(source, now)), Some(source));
+        }
+        tail.available.iter_mut().for_each(|log| log.push_mark(cut.mark.time, applied, now));
+    }
+
     fn position_of_due_full(&self, cx: &Context) -> Option<Position> {
         let (series, tail) = (self.progress.series.as_ref()?, self.tail.as_ref()?);
         let is_old = |at: UnixMillis| at.until(cx.io.env.agreed_wall()) >= self.plan.full_every_ms;
-        let is_due =
-            series.full_at.is_none_or(is_old) || series.log_bytes > LOG_BYTES_MIN.max(2 * series.full_bytes);
+        let is_due = self.lacks_available(cx)
+            || series.full_at.is_none_or(is_old)
+            || series.log_bytes > LOG_BYTES_MIN.max(2 * series.full_bytes);
         // A store that takes no segments would take no blocks either.
         let is_possible = self.access.is_ready() && self.access.error().is_none();
         (is_due && is_possible && self.full.is_none() && cx.io.env.now() >= self.full_at).then(|| Position {
@@ -293,6 +333,7 @@ impl Shipper {
             Tail::new(&mark.indexes)
         });
         tail.push_mark(mark.clone());
+        self.mark_available(cx, &cut, position.is_some());
         let Some(Position { series, segment, collected }) = position else {
             let unable = cut.held.values().find(|(_, held)| !held.can_snapshot);
             self.may_begin_full = unable.is_none();
@@ -305,7 +346,7 @@ impl Shipper {
         if collected.iter().zip(&mark.indexes).any(|(collected, index)| collected > index) {
             return self.fail_full(cx, "a shard's leader lags behind its followers".into());
         }
-        let full = Full::new(cx, full_name(&series, mark.time, segment), cut);
+        let full = Full::new(cx, full_name(&series, mark.time, segment), cut, self.available_log().is_some());
         self.full = Some(FullUpload { full, series, began: now, block: None });
     }
 
@@ -317,6 +358,14 @@ impl Shipper {
                 &format!("the nodes have dropped entries of {group} before they were stored"),
             );
         }
+        if let Some(lost) = self.tail.as_mut().and_then(|tail| tail.available.take_if(|log| log.is_broken()))
+        {
+            base::mark!("backup_source_is_lost");
+            let why =
+                format!("node {} has restarted, is unreachable, or has dropped its log of them", lost.node());
+            cx.io.env.log(Level::Warn, format!("the available databases need a new full backup: {why}"));
+            self.progress.coverage.source = None;
+        }
         let (Some(series), Some(tail), true) =
             (&self.progress.series, &mut self.tail, self.access.is_ready())
         else {
@@ -325,13 +374,23 @@ impl Shipper {
         let is_recorded = |it: &SeriesProgress| it.name == series.name && it.segments == series.segments;
         if self.segment.is_none() && self.recorded.series.as_ref().is_some_and(is_recorded) {
             let idle_until = series.mark_at.plus(cx.io.env.config().backup_idle_interval.as_millis() as u64);
-            if let mark @ Some(_) = tail.poll_idle_mark(cx, idle_until) {
-                self.segment = Some(Upload { object: None, request: None, mark, shipped: Vec::new() });
-            } else if let Some(segment) = tail.poll_segment(cx.object_bytes(), &series.last_segment) {
+            if let Some((time, has_available)) = tail.poll_idle_mark(cx, idle_until) {
+                let (source, mark) = (self.progress.coverage.source, Some(time));
+                self.segment = Some(Upload {
+                    object: None,
+                    request: None,
+                    mark,
+                    shipped: Vec::new(),
+                    source,
+                    has_available,
+                });
+            } else if let Some(segment) = tail.poll_segment(cx, &series.last_segment) {
                 let mark = segment.mark.as_ref().map(|mark| mark.time);
+                let has_available = segment.available.as_ref().is_some_and(|range| range.marked.is_some());
+                let (shipped, source) = (tail.collected(), tail.available.as_ref().map(AvailableLog::source));
                 let name = segment_name(&series.name, series.segments, mark, self.term);
                 let object = Some(Object { name, pieces: segment.into_pieces() });
-                self.segment = Some(Upload { object, request: None, mark, shipped: tail.collected() });
+                self.segment = Some(Upload { object, request: None, mark, shipped, source, has_available });
             }
         }
         if let Some(upload) = self.segment.as_mut().filter(|upload| upload.request.is_none()) {
@@ -351,6 +410,14 @@ impl Shipper {
         if let Some((full_at, mark)) = series.full_at.zip(upload.mark) {
             self.progress.restorable_at = Some(full_at.max(mark));
         }
+        let coverage = &mut self.progress.coverage;
+        if let Some((source, stored)) = coverage.source.as_mut().zip(upload.source)
+            && (source.node, source.term) == (stored.node, stored.term)
+        {
+            source.shipped = source.shipped.max(stored.shipped);
+            let mark = upload.mark.filter(|_| source.has_base && upload.has_available);
+            coverage.available_at = coverage.available_at.max(mark);
+        }
     }
 
     /// Gives up the log. The next mark begins another series; a full backup in progress is still completed.
@@ -359,6 +426,7 @@ impl Shipper {
             cx.io.env.log(Level::Warn, format!("the continuous backup starts from a new full backup: {why}"));
         }
         (self.tail, self.segment, self.mark_at) = (None, None, cx.io.env.now());
+        self.progress.coverage.source = None;
     }
 
     fn advance_full(&mut self, cx: &mut Context) {
@@ -402,6 +470,9 @@ impl Shipper {
             restorable_at = time.max(series.mark_at);
         }
         self.progress.restorable_at = Some(restorable_at);
+        if cx.io.env.cluster_version() >= AVAILABLE_LOG_VERSION {
+            self.record_coverage(&full);
+        }
         // A store that can't keep up mustn't cause one full backup after the other.
         self.full_at = now + now.since(began);
         (self.full_failures, self.fulls_given_up, self.errors.full) = (0, 0, None);
@@ -413,6 +484,17 @@ impl Shipper {
             }
         }
         self.maintenance.handle_full_stored();
+    }
+
+    /// Records what a new full backup has of the local groups.
+    fn record_coverage(&mut self, full: &Full) {
+        let (manifest, coverage) = (full.manifest(), &mut self.progress.coverage);
+        // A restore takes the newest full backup, also if that lacks them.
+        coverage.available_at = manifest.available_from.map(|_| manifest.mark.time);
+        if let Some(source) = &mut coverage.source {
+            source.has_base = full.is_replayed(source.node);
+        }
+        coverage.local = full.local_databases().to_vec();
     }
 
     fn report(&mut self, cx: &mut Context) {
@@ -432,7 +514,8 @@ impl Shipper {
             return;
         }
         self.progress.version = self.recorded.version + 1;
-        let report = CatalogCommand::Backup(BackupChange::Report(self.plan.id, self.progress.clone()));
+        let report =
+            CatalogCommand::Backup(BackupChange::Report(self.plan.id, Box::new(self.progress.clone())));
         cx.raft.write(cx.io, GroupId::META, Waiter::None, &Op::Catalog(&report.to_bytes()));
         self.report = Some((self.progress.clone(), cx.io.env.now() + cx.io.env.config().request_timeout));
     }

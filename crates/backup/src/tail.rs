@@ -1,6 +1,7 @@
 //! Collects the applied entries of all groups for the next segment. They come from this node's own backlogs
 //! where possible, and otherwise from any replica's.
 
+use crate::available_log::AvailableLog;
 use crate::context::Context;
 use crate::format::{Mark, Segment};
 use crate::participant::read_range;
@@ -18,9 +19,9 @@ const OBJECTS_MAX: usize = 8;
 /// The most marks that wait for a store that is down.
 const MARKS_MAX: usize = 256;
 /// How often other nodes are asked while they have little.
-const FETCH_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const FETCH_INTERVAL: Duration = Duration::from_millis(100);
 /// After this long, a request counts as lost.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Entries are given up after this many refusals in a row from each voter, counting at least three voters.
 const MISSES_PER_VOTER: u32 = 2;
 
@@ -29,6 +30,8 @@ const MISSES_PER_VOTER: u32 = 2;
 pub(crate) struct Tail {
     /// By group.
     logs: Vec<Log>,
+    /// That of the available databases, if they have a source.
+    pub(crate) available: Option<AvailableLog>,
     marks: VecDeque<Mark>,
     /// When each node may be asked again.
     fetch_at: BTreeMap<NodeId, Time>,
@@ -36,8 +39,9 @@ pub(crate) struct Tail {
     miss_at: Time,
 }
 
+/// The collected entries of one group.
 #[derive(Debug)]
-struct Log {
+pub(crate) struct Log {
     /// The last collected entry.
     last: Index,
     range: Vec<u8>,
@@ -54,7 +58,7 @@ impl Tail {
     /// Continues after these entries.
     pub(crate) fn new(shipped: &[Index]) -> Self {
         let logs = shipped.iter().copied().map(Log::after).collect();
-        Self { logs, marks: VecDeque::new(), fetch_at: BTreeMap::new(), miss_at: Time::ZERO }
+        Self { logs, available: None, marks: VecDeque::new(), fetch_at: BTreeMap::new(), miss_at: Time::ZERO }
     }
 
     /// The last collected entry of each group.
@@ -73,6 +77,9 @@ impl Tail {
     /// Handles a message, if it brings entries.
     pub(crate) fn handle_message(&mut self, cx: &Context, from: NodeId, message: &BackupMessage) {
         let BackupMessage::Fetched(ranges) = message else { return };
+        if ranges.iter().any(|range| range.group == cx.raft.view().local_group) {
+            return self.available.iter_mut().for_each(|log| log.handle_ranges(cx, from, ranges));
+        }
         let before = self.bytes();
         for range in ranges {
             let is_overdue = self.is_awaited(range.group);
@@ -97,6 +104,7 @@ impl Tail {
         if self.bytes() >= OBJECTS_MAX * cx.object_bytes() {
             return Ok(());
         }
+        self.available.iter_mut().for_each(|log| log.collect(cx));
         let now = cx.io.env.now();
         let counts_misses = now >= self.miss_at;
         if counts_misses {
@@ -134,33 +142,46 @@ impl Tail {
         Ok(())
     }
 
-    /// Takes the next mark, if it is before `until` and the last segment's mark has the same data.
-    #[cfg_attr(not(feature = "bugs"), expect(unused_variables))]
-    pub(crate) fn poll_idle_mark(&mut self, cx: &Context, until: UnixMillis) -> Option<UnixMillis> {
-        let is_idle = self.logs.iter().all(|log| log.marked.is_some_and(|marked| log.changed <= marked));
+    /// Takes the next mark, if it is before `until` and the last segment's mark has the same data. Also
+    /// returns whether that holds for the available databases.
+    pub(crate) fn poll_idle_mark(&mut self, cx: &Context, until: UnixMillis) -> Option<(UnixMillis, bool)> {
+        let is_idle = self.logs.iter().all(Log::is_idle) && self.available.iter().all(AvailableLog::is_idle);
         #[cfg(feature = "bugs")]
         let is_idle = is_idle || cx.io.env.config().bugs.backup_misses_changes;
-        let mark =
-            self.marks.pop_front_if(|mark| is_idle && mark.time < until && is_complete(mark, &self.logs));
-        mark.map(|mark| mark.time)
+        let time = self.complete_mark(cx).filter(|time| is_idle && *time < until)?;
+        self.marks.pop_front();
+        let has_available = self.available.as_ref().is_some_and(|log| log.index_at(time).is_some());
+        self.available.iter_mut().for_each(|log| log.pop_mark(time));
+        Some((time, has_available))
     }
 
     /// Takes a segment, if a mark is complete or there is enough to fill one.
-    pub(crate) fn poll_segment(&mut self, object_bytes: usize, previous: &str) -> Option<Segment> {
-        let mark = self.marks.pop_front_if(|mark| is_complete(mark, &self.logs));
-        if mark.is_none() && self.bytes() < object_bytes {
+    pub(crate) fn poll_segment(&mut self, cx: &Context, previous: &str) -> Option<Segment> {
+        let time = self.complete_mark(cx);
+        let mark = self.marks.pop_front_if(|_| time.is_some());
+        if mark.is_none() && self.bytes() < cx.object_bytes() {
             return None;
         }
         for (log, index) in self.logs.iter_mut().zip(mark.iter().flat_map(|mark| &mark.indexes)) {
-            log.marked = Some(*index);
+            log.set_marked(*index);
         }
         let logs = (0..).map(GroupId).zip(&mut self.logs).filter(|(_, log)| !log.range.is_empty());
-        let ranges = logs.map(|(group, log)| (group, std::mem::take(&mut log.range).into())).collect();
-        Some(Segment { previous: previous.into(), mark, ranges })
+        let ranges = logs.map(|(group, log)| (group, log.take())).collect();
+        let available = self.available.as_mut().map(|log| log.take(time));
+        self.available.iter_mut().zip(time).for_each(|(log, time)| log.pop_mark(time));
+        Some(Segment { previous: previous.into(), mark, ranges, available })
+    }
+
+    /// The time of the next mark, if all its entries have been collected.
+    fn complete_mark(&self, cx: &Context) -> Option<UnixMillis> {
+        let mark = self.marks.front()?;
+        let is_complete = mark.indexes.iter().zip(&self.logs).all(|(index, log)| log.last >= *index);
+        (is_complete && !self.available.iter().any(|log| log.delays(mark.time, cx.io.env.now())))
+            .then_some(mark.time)
     }
 
     fn bytes(&self) -> usize {
-        self.logs.iter().map(|log| log.range.len()).sum()
+        self.logs.iter().map(Log::bytes).chain(self.available.iter().map(AvailableLog::bytes)).sum()
     }
 
     /// Whether a mark needs entries of a group that haven't been collected.
@@ -172,12 +193,33 @@ impl Tail {
 
 impl Log {
     /// Continues after `last`. With 0, it stands for an id that no shard has.
-    fn after(last: Index) -> Self {
+    pub(crate) fn after(last: Index) -> Self {
         Self { last, range: Vec::new(), changed: last, marked: None, turn: 0, misses: 0 }
     }
 
+    pub(crate) fn last(&self) -> Index {
+        self.last
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.range.len()
+    }
+
+    pub(crate) fn take(&mut self) -> Bytes {
+        std::mem::take(&mut self.range).into()
+    }
+
+    pub(crate) fn set_marked(&mut self, index: Index) {
+        self.marked = Some(index);
+    }
+
+    /// Whether the last mark that a segment has taken has all changes.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.marked.is_some_and(|marked| self.changed <= marked)
+    }
+
     /// Appends a range that continues the log, and returns whether it had any entries.
-    fn append(&mut self, range: &EntryRange) -> bool {
+    pub(crate) fn append(&mut self, range: &EntryRange) -> bool {
         let before = self.last;
         for entry in range.entries.iter().flatten() {
             if entry.index == self.last.next() {
@@ -190,11 +232,6 @@ impl Log {
         }
         self.last > before
     }
-}
-
-/// Whether all entries of a mark have been collected.
-fn is_complete(mark: &Mark, logs: &[Log]) -> bool {
-    mark.indexes.iter().zip(logs).all(|(index, log)| log.last >= *index)
 }
 
 /// False for elections, and for the entries by which the backup itself confirms and records its marks.

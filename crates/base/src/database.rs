@@ -216,6 +216,14 @@ pub trait Database: Lists + Sets + Hashes + SortedSets + Streams + Documents + F
     /// Overwrites part of a string in place, starting at `offset` and padding with zero bytes if needed. A
     /// missing key counts as an empty string. Keeps the TTL. Returns the new length.
     fn splice_string(&mut self, key: &[u8], offset: usize, part: &[u8]) -> Result<usize, WrongType>;
+    /// Like `splice_string`, for a command that writes only the bits of `mask`. A CRDT database replicates
+    /// those bits, even if they don't change. Other databases leave an unchanged string alone.
+    fn set_bits(&mut self, key: &[u8], offset: usize, part: &[u8], _mask: &[u8]) -> Result<(), WrongType> {
+        match self.string(key)?.and_then(|value| value.get(offset..offset + part.len())) == Some(part) {
+            true => Ok(()),
+            false => self.splice_string(key, offset, part).map(drop),
+        }
+    }
     /// Deletes `key`. Returns true if it existed.
     fn remove(&mut self, key: &[u8]) -> bool;
     /// Sets or clears (`None`) the expiry time of `key`. A time not after [`Database::now`] deletes the key.

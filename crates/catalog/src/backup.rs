@@ -4,7 +4,7 @@
 use crate::acl::User;
 use crate::jobs::Job;
 use crate::settings::{balance, replication};
-use base::{DatabaseIndex, Index, UnixMillis};
+use base::{DatabaseId, DatabaseIndex, Index, NodeId, Term, UnixMillis};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -108,6 +108,39 @@ pub struct BackupProgress {
     pub error: Option<String>,
     /// What else an operator must know. Empty before cluster version 17.
     pub findings: Findings,
+    /// What it has of the databases that aren't consistent. Empty before cluster version 22.
+    pub coverage: Coverage,
+}
+
+/// What a continuous backup has of the nodes' local groups.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Coverage {
+    /// The log that is being stored for the available databases.
+    pub source: Option<AvailableSource>,
+    /// The newest moment at which they can be restored.
+    pub available_at: Option<UnixMillis>,
+    /// The local databases in the newest full backup, each with its node.
+    pub local: Vec<(DatabaseId, NodeId)>,
+}
+
+/// The node whose local group's log a series has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AvailableSource {
+    /// The node.
+    pub node: NodeId,
+    /// The term of its local group. It ends with a restart, which may lose applied entries.
+    pub term: Term,
+    /// The last stored entry.
+    pub shipped: Index,
+    /// Whether a complete full backup has the snapshot that the log continues.
+    pub has_base: bool,
+}
+
+impl Coverage {
+    /// Whether it has nothing.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// Faults of a continuous backup that needn't make it fall behind.
@@ -157,7 +190,7 @@ pub enum BackupChange {
     /// Stops it.
     Stop,
     /// Records the progress of the plan with this id.
-    Report(u64, BackupProgress),
+    Report(u64, Box<BackupProgress>),
     /// Notes how far a restore of release 0.2.0 has come, in a text that only it reads. `None` ends it.
     RestoreNote(Option<String>),
     /// Adds a job of a backup, for the database at this index. A job of the same name is kept instead.

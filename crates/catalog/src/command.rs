@@ -5,7 +5,7 @@ use crate::acl::rules::Rule;
 use crate::backup::BackupChange;
 use crate::jobs::JobChange;
 use crate::member::{Addresses, JoinRequest};
-use crate::state::databases::{Holder, Mode};
+use crate::state::databases::{Holder, Mode, OptionChange};
 use crate::state::moves::Move;
 use crate::state::scripts::{LibraryRecord, RestorePolicy};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
@@ -117,6 +117,22 @@ pub enum CatalogCommand {
         id: DatabaseId,
         /// Whether to drop it even if it has keys.
         force: bool,
+    },
+    /// Like `CreateDatabase` for a local one, but the name may have one on other nodes.
+    AddLocalDatabase {
+        /// Its name.
+        name: String,
+        /// The node that gets it.
+        node: NodeId,
+        /// Its number, if one was chosen.
+        index: Option<DatabaseIndex>,
+    },
+    /// Changes a database's memory limit or eviction policy.
+    SetDatabaseOptions {
+        /// The database's incarnation.
+        id: DatabaseId,
+        /// The changes, in order.
+        changes: Vec<OptionChange>,
     },
     /// Gives an empty database another mode.
     ChangeMode {
@@ -296,6 +312,8 @@ impl CatalogCommand {
             CatalogCommand::BeginSplit { .. } => 32,
             CatalogCommand::FinishSplit { .. } => 33,
             CatalogCommand::MoveReplica(_) => 34,
+            CatalogCommand::AddLocalDatabase { .. } => 35,
+            CatalogCommand::SetDatabaseOptions { .. } => 36,
         }
     }
 }
@@ -337,26 +355,12 @@ impl Encode for CatalogCommand {
             CatalogCommand::DeleteLibrary { name } => to.str(name),
             CatalogCommand::LoadScript { text } => to.bytes(text),
             CatalogCommand::FlushLibraries | CatalogCommand::FlushScripts => {}
-            CatalogCommand::CreateDatabase { name, mode, index } => {
-                to.str(name);
-                mode.encode(to);
-                to.bool(index.is_some());
-                to.u32(index.map_or(0, |index| index.0));
-            }
-            CatalogCommand::DropDatabase { id, force } => {
-                to.u64(id.0);
-                to.bool(*force);
-            }
-            CatalogCommand::ChangeMode { id, mode } => {
-                to.u64(id.0);
-                mode.encode(to);
-            }
-            CatalogCommand::Fenced { id, number, holder, keys } => {
-                to.u64(id.0);
-                to.u64(*number);
-                holder.encode(to);
-                to.u64(*keys);
-            }
+            CatalogCommand::CreateDatabase { .. }
+            | CatalogCommand::AddLocalDatabase { .. }
+            | CatalogCommand::SetDatabaseOptions { .. }
+            | CatalogCommand::DropDatabase { .. }
+            | CatalogCommand::ChangeMode { .. }
+            | CatalogCommand::Fenced { .. } => self.encode_database_change(to),
             CatalogCommand::RaiseVersion { version } => to.u32(*version),
             CatalogCommand::Job(change) => change.encode(to),
             CatalogCommand::SetZone { node, zone } => {
@@ -388,6 +392,43 @@ impl Encode for CatalogCommand {
             CatalogCommand::PreferLeader { group, node } => {
                 [group.0, node.0].into_iter().for_each(|id| to.u32(id))
             }
+        }
+    }
+}
+
+impl CatalogCommand {
+    fn encode_database_change(&self, to: &mut Encoder<'_>) {
+        match self {
+            CatalogCommand::CreateDatabase { name, mode, index } => {
+                to.str(name);
+                mode.encode(to);
+                to.bool(index.is_some());
+                to.u32(index.map_or(0, |index| index.0));
+            }
+            CatalogCommand::AddLocalDatabase { name, node, index } => {
+                to.str(name);
+                node.encode(to);
+                to.option(index.map(|index| u64::from(index.0)).as_ref());
+            }
+            CatalogCommand::SetDatabaseOptions { id, changes } => {
+                to.u64(id.0);
+                to.list(changes.iter());
+            }
+            CatalogCommand::DropDatabase { id, force } => {
+                to.u64(id.0);
+                to.bool(*force);
+            }
+            CatalogCommand::ChangeMode { id, mode } => {
+                to.u64(id.0);
+                mode.encode(to);
+            }
+            CatalogCommand::Fenced { id, number, holder, keys } => {
+                to.u64(id.0);
+                to.u64(*number);
+                holder.encode(to);
+                to.u64(*keys);
+            }
+            _ => unreachable!("the caller writes all others"),
         }
     }
 }
@@ -453,6 +494,12 @@ impl Decode for CatalogCommand {
             32 => CatalogCommand::BeginSplit { parent: GroupId(from.u32()?), at: from.option()? },
             33 => CatalogCommand::FinishSplit { child: GroupId(from.u32()?), origin: Index(from.u64()?) },
             34 => CatalogCommand::MoveReplica(Move::decode(from)?),
+            35 => CatalogCommand::AddLocalDatabase {
+                name: from.string()?,
+                node: NodeId::decode(from)?,
+                index: from.option::<u64>()?.map(|index| DatabaseIndex(index as u32)),
+            },
+            36 => CatalogCommand::SetDatabaseOptions { id: DatabaseId(from.u64()?), changes: from.list()? },
             _ => return Err(DecodeError::Invalid("a catalog command's kind")),
         })
     }

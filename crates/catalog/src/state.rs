@@ -42,7 +42,17 @@ mod tests;
 pub mod topology;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = BALANCER_VERSION;
+pub const CLUSTER_VERSION: u32 = GENERATIONS_VERSION;
+
+/// From this cluster version on, TTLs in available databases belong to generations, bits are merged singly,
+/// and nodes report the keys that they read.
+pub const GENERATIONS_VERSION: u32 = 22;
+
+/// From this cluster version on, a database can have a memory limit, and a local one several nodes.
+pub const DATABASE_OPTIONS_VERSION: u32 = 22;
+
+/// From this cluster version on, a continuous backup has the log of the available databases.
+pub const AVAILABLE_LOG_VERSION: u32 = 22;
 
 /// From this cluster version on, a balancer or an operator moves single replicas.
 pub const BALANCER_VERSION: u32 = 21;

@@ -3,7 +3,7 @@
 use crate::member::PeerAddress;
 use crate::settings::failover::Failover;
 use crate::state::Catalog;
-use crate::state::databases::{Mode, have_same_mode, is_consistent};
+use crate::state::databases::{have_same_mode, is_consistent};
 use crate::state::placement::Placement;
 use crate::state::splits::OpenSplit;
 use base::database::ScanPosition;
@@ -112,8 +112,8 @@ impl CatalogView {
 pub fn databases_of(catalog: &Catalog, me: NodeId) -> Vec<Option<DatabaseId>> {
     let count = catalog.databases().keys().map(|index| index.0 + 1).max().unwrap_or(0);
     let usable = |index| {
-        let (id, mode) = catalog.database(DatabaseIndex(index))?;
-        (!matches!(mode, Mode::Local(home) if home != me)).then_some(id)
+        let (id, _) = catalog.database(DatabaseIndex(index))?;
+        catalog.databases()[&DatabaseIndex(index)].is_usable_on(me).then_some(id)
     };
     (0..count).map(usable).collect()
 }

@@ -25,7 +25,8 @@ use base::{DatabaseId, Time};
 use batch::BatchQueues;
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
-use catalog::state::RECEIPTS_VERSION;
+use catalog::state::databases::is_available;
+use catalog::state::{GENERATIONS_VERSION, RECEIPTS_VERSION};
 use env::api::ClientId;
 use env::request::ReplyTicket;
 use env::{Env, Io};
@@ -202,6 +203,7 @@ impl Coordinator {
             round_trip_bytes: env.config().round_trip_bytes,
             small_bytes_max: env.config().round_trip_bytes,
             can_ask: env.cluster_version() >= RECEIPTS_VERSION,
+            records_bits: is_available(database) && env.cluster_version() >= GENERATIONS_VERSION,
         })
     }
 }

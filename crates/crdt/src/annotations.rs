@@ -6,9 +6,11 @@
 //! `Store::open` or `Store::unpack` before reading or changing a key that may be annotated. See
 //! docs/decisions/0026-strings-kept-once.md.
 
-use crate::data::{DatabaseState, Entry, Location, Position};
+use crate::data::{DatabaseState, Location, Position};
 use crate::element::{Element, Elements, Payload, dots, put_origin, take_origin, take_u64};
 use crate::encoding::Part;
+use crate::entry::Entry;
+use crate::indexes::Due;
 use crate::inline_bytes::InlineBytes;
 use crate::snapshot::BadChunk;
 use crate::store::Store;
@@ -30,9 +32,14 @@ mod overwrite;
 const CHECKED: &str = "annotations are validated on load";
 
 /// Encodes the annotation of a string with these elements. Leaves it empty if the string can't be annotated.
-fn write(elements: &[Element], value: &[u8], annotation: &mut Vec<u8>) {
-    // The search for baselines covers only entries.
-    if value.len() > ANNOTATED_BYTES_MAX || elements.iter().any(Element::has_baseline) {
+fn write(entry: &Entry, value: &[u8], annotation: &mut Vec<u8>) {
+    // The search for baselines and the indexes cover only entries.
+    let elements = entry.string();
+    let is_indexed = || !matches!(Due::of(entry), Due { part: 0, orphan: 0, .. });
+    if value.len() > ANNOTATED_BYTES_MAX
+        || elements.iter().any(Element::has_baseline)
+        || elements.iter().any(Element::has_ttl) && is_indexed()
+    {
         return;
     }
     if !elements.iter().all(|Element { dot, payload }| put_payload(annotation, *dot, payload, value)) {
@@ -189,7 +196,7 @@ impl Store {
         if let Some(entry) =
             self.entry_of(loc).filter(|entry| self.rules.annotates && !entry.has_collections())
         {
-            write(entry.string(), value, annotation);
+            write(entry, value, annotation);
         }
     }
 

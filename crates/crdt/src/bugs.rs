@@ -1,5 +1,5 @@
 //! Bug injection, only with the feature `bugs`. Each flag disables one rule, and a test checks that the
-//! failure is detected. The rules are listed in docs/decisions/0013-available-data.md.
+//! failure is detected. The rules are listed in decisions 13 and 48.
 
 use crate::element::{Content, Counter, Deadline, Elements, Payload, Ttl};
 use alloc::vec::Vec;
@@ -26,6 +26,16 @@ pub struct Bugs {
     pub no_baselines: bool,
     /// EXPIRE and PERSIST change the TTL in place, without new dots.
     pub ttl_changes_keep_dots: bool,
+    /// EXPIRE and PERSIST rewrite the key's data.
+    pub ttl_changes_rewrite_data: bool,
+    /// An expired key is deleted at once, with its TTL.
+    pub expiry_deletes_at_once: bool,
+    /// A write after the deadline, by a node that didn't know of it, ends with the key.
+    pub late_writes_expire: bool,
+    /// SETBIT writes the whole string.
+    pub bitmaps_are_one_value: bool,
+    /// The deletion of a bitmap leaves no mark for a concurrent compaction.
+    pub compaction_survives_deletion: bool,
     /// The contexts of merged ranges aren't recorded.
     pub no_range_contexts: bool,
     /// A repair commits even if some ranges include batches that others lack.

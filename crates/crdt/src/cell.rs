@@ -13,6 +13,7 @@
 use crate::HllMerge;
 use crate::amount::Unit;
 use crate::element::{Content, Counter, Deadline, Element, Payload, Register, Stamp, Ttl};
+use crate::generation::Generation;
 use crate::i256::I256;
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -71,21 +72,23 @@ fn chains(elements: &[Element]) -> Chains {
     chains
 }
 
-/// Whether there is nothing to delete. Baselines stay until their owner folds them.
-pub(crate) fn is_only_baselines(elements: &[Element]) -> bool {
-    elements.iter().all(Element::is_baseline)
+/// Whether there is something to delete. Baselines stay until their owner folds them, and TTLs until they are
+/// collected.
+pub(crate) fn has_data(elements: &[Element]) -> bool {
+    elements.iter().any(Element::is_data)
 }
 
 /// Whether the part has no visible value.
 pub(crate) fn is_empty(elements: &[Element]) -> bool {
     if !elements.iter().any(Element::has_baseline) {
-        return elements.is_empty();
+        return elements.iter().all(Element::is_expiry);
     }
-    elements.iter().all(Element::is_counter) && !chains(elements).iter().any(|chain| chain.counter.is_live())
+    elements.iter().all(|element| element.is_counter() || element.is_expiry())
+        && !chains(elements).iter().any(|chain| chain.counter.is_live())
 }
 
 /// The newest register, with the longest TTL that it was given.
-fn newest(elements: &[Element]) -> Option<(Register<'_>, Ttl)> {
+pub(crate) fn newest(elements: &[Element]) -> Option<(Register<'_>, Ttl)> {
     let mut newest: Option<(Register<'_>, Ttl)> = None;
     for element in elements {
         let Some(register) = element.register() else { continue };
@@ -117,7 +120,9 @@ pub(crate) fn effective_ttl(elements: &[Element]) -> Ttl {
     if !elements.iter().any(Element::has_ttl) {
         return Ttl::default();
     }
-    if let [one] = elements {
+    if let [one] = elements
+        && !one.is_expiry()
+    {
         return one.ttl();
     }
     let newest = newest(elements);
@@ -127,20 +132,25 @@ pub(crate) fn effective_ttl(elements: &[Element]) -> Ttl {
     counting.fold(newest.map_or(Ttl::default(), |(_, ttl)| ttl), Ttl::max)
 }
 
-/// How long the part keeps its key alive: the latest key deadline among elements that aren't deleted.
-pub(crate) fn key_deadline(elements: &[Element]) -> Deadline {
-    if elements.len() == 1 || !elements.iter().any(Element::has_baseline) {
-        return elements.iter().map(|element| element.ttl().key).max().unwrap_or_default();
-    }
-    let chains = chains(elements);
-    let is_dead = |element: &&Element| match element.decode().content {
+/// The generations of the elements that aren't deleted, each with the latest key deadline that they carry.
+pub(crate) fn carried_deadlines(elements: &[Element]) -> SmallVec<[(Generation, Deadline); 2]> {
+    let chains = if elements.iter().any(Element::has_baseline) { chains(elements) } else { Chains::new() };
+    let is_dead = |element: &Element| match element.decode().content {
         Content::Counter(counter) => {
             chains.iter().any(|chain| chain.counter.chain == counter.chain && !chain.counter.is_live())
         }
         _ => false,
     };
-    let live = elements.iter().filter(|element| !is_dead(element));
-    live.map(|element| element.ttl().key).max().unwrap_or_default()
+    let mut all: SmallVec<[(Generation, Deadline); 2]> = SmallVec::new();
+    for element in elements.iter().filter(|it| it.is_data() && (chains.is_empty() || !is_dead(it))) {
+        let Ttl { key, label, .. } = element.ttl();
+        let generation = label.map_or(Generation::UNLABELLED, |label| label.generation);
+        match all.iter_mut().find(|(known, _)| *known == generation) {
+            Some((_, latest)) => *latest = key.max(*latest),
+            None => all.push((generation, key)),
+        }
+    }
+    all
 }
 
 /// The visible value, if any.
@@ -188,13 +198,14 @@ pub(crate) struct Edit<'a> {
     pub(crate) new: SmallVec<[Payload<'a>; 1]>,
 }
 
-/// Deletes the part. Chains of origins for which `is_local` is false leave a baseline until their owner folds
-/// it.
+/// Deletes the part's data. Chains of origins for which `is_local` is false leave a baseline until their
+/// owner folds it.
 #[inline]
 pub(crate) fn removal<'a>(elements: &[Element], is_own: impl Fn(Origin) -> bool) -> Edit<'a> {
     let mut edit = Edit::default();
     if !elements.iter().any(Element::is_counter) {
-        elements.iter().for_each(|element| edit.removed.push(element.dot));
+        edit.removed
+            .extend(elements.iter().filter(|element| !element.is_expiry()).map(|element| element.dot));
         return edit;
     }
     // A chain that is already deleted keeps its baseline, which the deleting replica has published, until it
@@ -207,7 +218,8 @@ pub(crate) fn removal<'a>(elements: &[Element], is_own: impl Fn(Origin) -> bool)
             counter.is_live()
                 || chains.iter().any(|chain| chain.counter.chain == counter.chain && should_remove(chain))
         }
-        _ => true,
+        Content::Expiry(_) => false,
+        Content::Member | Content::Register(_) => true,
     };
     edit.removed.extend(elements.iter().filter(is_removed).map(|element| element.dot));
     edit.new.extend(baselines(&chains, &is_own, should_remove));
@@ -310,12 +322,12 @@ pub(crate) fn baseline_fold<'a>(elements: &[Element], is_own: impl Fn(Origin) ->
     Some(edit)
 }
 
-/// Rewrites every element except baselines with a new TTL.
+/// Rewrites the data with a new TTL.
 pub(crate) fn ttl_change<'a>(elements: &'a [Element], change: impl Fn(Ttl) -> Ttl) -> Edit<'a> {
     let mut edit = Edit::default();
     for element in elements {
         let Payload { ttl, content } = element.decode();
-        if element.is_baseline() {
+        if !element.is_data() {
             continue;
         }
         edit.removed.push(element.dot);

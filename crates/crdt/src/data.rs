@@ -1,20 +1,17 @@
-//! The elements of one database, by key and part, and the state derived from them: digests, expiry deadlines
-//! and memory accounting. Every change goes through `DatabaseState::edit`, which maintains the derived state.
-//! Annotated strings (see `annotations`) contribute only to the digests and the key count.
+//! The elements of one database, by key and part, and the state derived from them: digests, indexes of
+//! deadlines and memory accounting. Every change goes through `DatabaseState::edit`, which maintains the
+//! derived state. Annotated strings (see `annotations`) contribute only to the digests and the key count.
 
 use crate::annotations::dots_in;
-use crate::cell;
-use crate::element::{Deadline, Element, Elements, dots};
+use crate::bitmap::COMPACTED_FROM;
+use crate::element::{Element, Elements, dots};
 use crate::encoding::Part;
+use crate::entry::Entry;
+use crate::indexes::{Due, Indexes};
 use crate::name_map::{Hasher, Lookup, NameMap, prefetch_ref};
-use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use base::database::Kind;
 use base::database::annotations::Annotations;
-use base::{DatabaseId, Digest, Dot, UnixMillis};
-use core::cmp::Ordering;
-use smallvec::SmallVec;
+use base::{DatabaseId, Digest, Dot};
 
 /// The position of a part in the global order: the hash of its key, then the hash of its name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,158 +69,7 @@ pub(crate) struct DatabaseState {
     /// The number of annotated strings. They aren't in `keys`.
     annotated_len: usize,
     totals: Totals,
-    /// Expiry index: maps a deadline and a key hash to the number of such keys.
-    deadlines: BTreeMap<(u64, u64), u32>,
-}
-
-/// The elements of one key.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Entry {
-    string: Elements,
-    /// Hash fields, set members and sorted-set members.
-    collections: Option<Box<[Collection; 3]>>,
-}
-
-/// A key's parts of one type.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Collection {
-    parts: NameMap<Elements>,
-    /// The number of parts with a visible value.
-    live: usize,
-    /// The key deadlines of the parts, as a multiset.
-    key_deadlines: BTreeMap<u64, u32>,
-    /// The deadlines of visible hash fields, as a multiset.
-    field_deadlines: BTreeMap<u64, u32>,
-}
-
-fn count_deadline(times: &mut BTreeMap<u64, u32>, time: u64, is_added: bool) {
-    if time == 0 {
-        return;
-    }
-    let count = times.entry(time).or_default();
-    if is_added {
-        *count += 1;
-    } else {
-        *count -= 1;
-        if *count == 0 {
-            times.remove(&time);
-        }
-    }
-}
-
-impl Entry {
-    /// The visible type. After concurrent writes of different types the precedence is string, hash, set,
-    /// sorted set.
-    pub(crate) fn kind(&self) -> Option<Kind> {
-        if !cell::is_empty(&self.string) {
-            return Some(Kind::String);
-        }
-        let collections = self.collections.as_ref()?;
-        let index = collections.iter().position(|collection| collection.live > 0)?;
-        Some([Kind::Hash, Kind::Set, Kind::SortedSet][index])
-    }
-
-    /// Whether a part is of the visible type.
-    pub(crate) fn is_visible(&self, part: Part<'_>) -> bool {
-        let kind = match part {
-            Part::String => Kind::String,
-            Part::Field(_) => Kind::Hash,
-            Part::Member(_) => Kind::Set,
-            Part::Scored(_) => Kind::SortedSet,
-        };
-        self.kind() == Some(kind)
-    }
-
-    /// The deadline of the visible value.
-    pub(crate) fn key_deadline(&self) -> Deadline {
-        match self.kind() {
-            None => Deadline::UNSET,
-            Some(Kind::String) => cell::effective_ttl(&self.string).key,
-            Some(kind) => {
-                let longest = self.collection(kind).and_then(|it| it.key_deadlines.last_key_value());
-                longest.map_or(Deadline::UNSET, |(until, _)| Deadline(*until))
-            }
-        }
-    }
-
-    /// The earliest deadline of the key or of a visible field; 0 if there is none.
-    fn next_deadline(&self) -> u64 {
-        let until = self.key_deadline().time().map_or(0, |time| time.0);
-        let fields = self.collection(Kind::Hash).filter(|_| self.kind() == Some(Kind::Hash));
-        let due = fields.and_then(|fields| fields.field_deadlines.first_key_value());
-        let due = due.and_then(|(due, _)| Deadline(*due).time()).map_or(0, |due| due.0);
-        if until == 0 || due == 0 { until.max(due) } else { until.min(due) }
-    }
-
-    /// Whether the key has parts other than a string.
-    pub(crate) fn has_collections(&self) -> bool {
-        self.collections.is_some()
-    }
-
-    pub(crate) fn string(&self) -> &[Element] {
-        &self.string
-    }
-
-    /// Only for the open key (`Store::open`), which isn't included in the totals.
-    pub(crate) fn string_mut(&mut self) -> &mut Elements {
-        &mut self.string
-    }
-
-    fn collection(&self, kind: Kind) -> Option<&Collection> {
-        let index = match kind {
-            Kind::Hash => 0,
-            Kind::Set => 1,
-            Kind::SortedSet => 2,
-            _ => return None,
-        };
-        self.collections.as_ref().map(|collections| &collections[index])
-    }
-
-    /// The parts of a collection type, with their names.
-    pub(crate) fn parts_of(&self, kind: Kind) -> impl Iterator<Item = (&[u8], &[Element])> {
-        let collection = self.collection(kind).into_iter();
-        collection.flat_map(|it| it.parts.iter().map(|(_, name, elements)| (name, &elements[..])))
-    }
-
-    /// The elements of a part.
-    pub(crate) fn part(&self, hash: u64, part: Part<'_>) -> &[Element] {
-        match (part, &self.collections) {
-            (Part::String, _) => &self.string,
-            (_, None) => &[],
-            (_, Some(all)) => all[usize::from(part.kind()) - 1]
-                .parts
-                .get(hash, part.name())
-                .map_or(&[], |elements| elements),
-        }
-    }
-
-    /// All parts with name hashes from `first` to `last`, in hash order.
-    pub(crate) fn parts(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, Part<'_>, &[Element])> {
-        let string = (first == 0 && !self.string.is_empty()).then_some((0, Part::String, &self.string[..]));
-        let mut kinds: SmallVec<[_; 3]> = SmallVec::new();
-        for (collection, kind) in
-            self.collections.iter().flat_map(|collections| collections.iter()).zip(1u8..)
-        {
-            let parts = collection.parts.range(first..=last);
-            let parts = parts.map(move |(hash, name, elements)| (hash, Part::of(kind, name), &elements[..]));
-            kinds.push(parts.peekable());
-        }
-        let others = core::iter::from_fn(move || {
-            // There is almost never more than one type.
-            let nexts = kinds.iter_mut().filter_map(|parts| Some((parts.peek()?.0, parts)));
-            let (_, first) = nexts.min_by_key(|(hash, _)| *hash)?;
-            first.next()
-        });
-        string.into_iter().chain(others)
-    }
-
-    fn is_empty(&self) -> bool {
-        self.string.is_empty()
-            && self
-                .collections
-                .as_ref()
-                .is_none_or(|all| all.iter().all(|collection| collection.parts.is_empty()))
-    }
+    indexes: Indexes,
 }
 
 /// A hash of an element's location and dot. Digests are sums of these.
@@ -242,9 +88,6 @@ fn fingerprint(database: DatabaseId, position: Position, part: Part<'_>, dot: Do
         (product >> 64) as u64 ^ product as u64
     })
 }
-
-/// The fixed memory overhead of a key with collections.
-const COLLECTIONS_BYTES: u64 = size_of::<[Collection; 3]>() as u64 + 16;
 
 /// Digests and memory use, derived from the elements of a database.
 #[derive(Clone, Debug, Default)]
@@ -309,26 +152,6 @@ pub(crate) fn sort_by_dot(elements: &mut Elements) {
     }
 }
 
-impl Collection {
-    /// Changes a part.
-    fn edit(&mut self, hash: u64, name: &[u8], edit: impl FnOnce(&mut Elements)) {
-        let Self { parts, live, key_deadlines, field_deadlines } = self;
-        let elements = parts.get_or_default(hash, name);
-        let mut count_all = |elements: &Elements, is_added| {
-            count_deadline(key_deadlines, cell::key_deadline(elements).0, is_added);
-            count_deadline(field_deadlines, cell::effective_ttl(elements).field.0, is_added);
-        };
-        count_all(elements, false);
-        *live -= usize::from(!cell::is_empty(elements));
-        edit(elements);
-        count_all(elements, true);
-        *live += usize::from(!cell::is_empty(elements));
-        if elements.is_empty() {
-            parts.remove(hash, name);
-        }
-    }
-}
-
 impl DatabaseState {
     pub(crate) fn new(id: DatabaseId) -> Self {
         Self {
@@ -336,7 +159,7 @@ impl DatabaseState {
             keys: NameMap::default(),
             annotated_len: 0,
             totals: Totals::default(),
-            deadlines: BTreeMap::new(),
+            indexes: Indexes::default(),
         }
     }
 
@@ -392,65 +215,37 @@ impl DatabaseState {
         Location { key, part, at, .. }: Location<'_>,
         edit: impl FnOnce(&mut Elements),
     ) {
-        let Self { id, keys, totals, deadlines, .. } = self;
+        let Self { id, keys, totals, indexes, .. } = self;
         let hash = at.key();
         let entry = keys.get_or_default(hash, key);
         let key_bytes = NameMap::<Entry>::bytes_of(key);
         if entry.is_empty() {
             totals.memory_bytes += key_bytes;
         }
-        let before = entry.next_deadline();
-        let tracked_edit = |elements: &mut Elements| {
+        let before = Due::of(entry);
+        let growth = entry.edit(at.part(), part, |elements| {
             totals.update(*id, at, part, elements, false);
             edit(elements);
             sort_by_dot(elements);
-            totals.update(*id, at, part, elements, true);
-        };
-        match part {
-            Part::String => tracked_edit(&mut entry.string),
-            _ => {
-                let is_first = entry.collections.is_none();
-                let collections = entry.collections.get_or_insert_default();
-                let collection = &mut collections[usize::from(part.kind()) - 1];
-                let parts = collection.parts.len();
-                collection.edit(at.part(), part.name(), tracked_edit);
-                let part_bytes = NameMap::<Elements>::bytes_of(part.name());
-                match collection.parts.len().cmp(&parts) {
-                    Ordering::Greater => totals.memory_bytes += part_bytes,
-                    Ordering::Less => totals.memory_bytes -= part_bytes,
-                    Ordering::Equal => {}
+            if matches!(part, Part::Bits(_)) {
+                if elements.capacity() > 2 * elements.len() {
+                    elements.shrink_to_fit();
                 }
-                let is_last = collections.iter().all(|collection| collection.parts.is_empty());
-                if is_last {
-                    entry.collections = None;
-                }
-                if is_first != is_last {
-                    let bytes = &mut totals.memory_bytes;
-                    *bytes = if is_first { *bytes + COLLECTIONS_BYTES } else { *bytes - COLLECTIONS_BYTES };
-                }
+                indexes.set_compactable(at, elements.len() >= COMPACTED_FROM);
             }
-        }
-        let after = entry.next_deadline();
-        let is_removed = entry.is_empty();
-        if is_removed {
+            totals.update(*id, at, part, elements, true);
+        });
+        totals.memory_bytes = totals.memory_bytes.saturating_add_signed(growth);
+        indexes.update(hash, before, Due::of(entry));
+        if entry.is_empty() {
             keys.remove(hash, key);
             totals.memory_bytes -= key_bytes;
         }
-        if before != after {
-            move_deadline(deadlines, hash, before, after);
-        }
     }
 
-    /// Keys that have expired at `now` or have expired fields, earliest deadline first.
-    pub(crate) fn expired(&self, now: UnixMillis) -> impl Iterator<Item = (UnixMillis, &[u8])> {
-        self.deadlines.range(..=(now.0, u64::MAX)).flat_map(|((time, hash), _)| {
-            self.keys.range(*hash..=*hash).map(|(_, key, _)| (UnixMillis(*time), key))
-        })
-    }
-
-    /// The earliest deadline.
-    pub(crate) fn first_deadline(&self) -> Option<UnixMillis> {
-        self.deadlines.first_key_value().map(|((time, _), _)| UnixMillis(*time))
+    /// The keys that have something due, by time.
+    pub(crate) fn indexes(&self) -> &Indexes {
+        &self.indexes
     }
 
     /// The digest of the elements from `first` to `last`.
@@ -569,20 +364,6 @@ impl DatabaseState {
             "bucket digests match the elements",
             rebuilt.is_empty() || rebuilt.totals.digests == *digests
         );
-        base::invariant!("the expiry index matches the elements", rebuilt.deadlines == self.deadlines);
-    }
-}
-
-fn move_deadline(deadlines: &mut BTreeMap<(u64, u64), u32>, hash: u64, before: u64, after: u64) {
-    if after != 0 {
-        *deadlines.entry((after, hash)).or_default() += 1;
-    }
-    if before != 0
-        && let Some(count) = deadlines.get_mut(&(before, hash))
-    {
-        *count -= 1;
-        if *count == 0 {
-            deadlines.remove(&(before, hash));
-        }
+        base::invariant!("the indexes match the elements", rebuilt.indexes == self.indexes);
     }
 }

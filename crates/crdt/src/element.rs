@@ -2,6 +2,7 @@
 //! immutable: an update removes elements and adds others. So replicas are equal as soon as they agree on the
 //! set of live dots.
 
+use crate::generation::{Generation, Label};
 use crate::i256::I256;
 use crate::inline_bytes::InlineBytes;
 use alloc::vec::Vec;
@@ -29,13 +30,15 @@ pub(crate) struct Payload<'a> {
     pub(crate) content: Content<'a>,
 }
 
-/// The deadlines that an element carries.
+/// What an element carries to decide when it expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ttl {
-    /// The deadline of its key.
+    /// The deadline of its key, as its writer knew it.
     pub(crate) key: Deadline,
     /// Its own deadline, if it belongs to a hash field.
     pub(crate) field: Deadline,
+    /// Absent on the value of a SET, and on elements from before `Rule::Generations`.
+    pub(crate) label: Option<Label>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -46,6 +49,17 @@ pub(crate) enum Content<'a> {
     Register(Register<'a>),
     /// Increments of a string, field or score.
     Counter(Counter),
+    /// The TTL of a generation. It is stored with the key's string, whatever the key's type.
+    Expiry(ExpiryContent<'a>),
+}
+
+/// What an EXPIRE or PERSIST has overridden.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ExpiryContent<'a> {
+    /// The latest deadline that it has replaced. An element that carries a later one knows of an extension.
+    pub(crate) replaced: Deadline,
+    /// For `Generation::UNLABELLED`, its writer's encoded causal context; otherwise empty.
+    pub(crate) seen: &'a [u8],
 }
 
 /// An expiry time in Unix milliseconds. Among concurrent deadlines the greatest wins.
@@ -99,27 +113,45 @@ impl Deadline {
 impl Ttl {
     /// A TTL with a key deadline only.
     pub(crate) fn of_key(key: Deadline) -> Self {
-        Self { key, field: Deadline::UNSET }
+        Self { key, ..Self::default() }
     }
 
-    /// The later of each pair of deadlines.
+    /// The later of each pair of deadlines, and the label that was written last.
     pub(crate) fn max(self, other: Self) -> Self {
-        Self { key: self.key.max(other.key), field: self.field.max(other.field) }
+        Self {
+            key: self.key.max(other.key),
+            field: self.field.max(other.field),
+            label: self.label.max(other.label),
+        }
     }
 
     fn bits(self) -> u8 {
         let bit = |until: Deadline, bit: u8| if until == Deadline::UNSET { 0 } else { bit };
-        bit(self.key, HAS_KEY_TTL) | bit(self.field, HAS_FIELD_TTL)
+        bit(self.key, HAS_KEY_TTL) | bit(self.field, HAS_FIELD_TTL) | self.label.map_or(0, |_| HAS_LABEL)
     }
 
     fn encode(self, to: &mut Vec<u8>) {
         let deadlines = [self.key, self.field].into_iter().filter(|until| *until != Deadline::UNSET);
         deadlines.for_each(|until| put_varint(to, until.0));
+        if let Some(Label { written_ms, generation }) = self.label {
+            to.extend_from_slice(&generation.0.to_le_bytes());
+            put_varint(to, written_ms.wrapping_sub(generation.born_ms()));
+        }
     }
 
+    #[inline]
     fn decode(head: u8, rest: &mut &[u8]) -> Result<Self, DecodeError> {
         let mut until = |bit| if head & bit == 0 { Ok(Deadline::UNSET) } else { varint(rest).map(Deadline) };
-        Ok(Self { key: until(HAS_KEY_TTL)?, field: until(HAS_FIELD_TTL)? })
+        let (key, field) = (until(HAS_KEY_TTL)?, until(HAS_FIELD_TTL)?);
+        if head & HAS_LABEL == 0 {
+            return Ok(Self { key, field, label: None });
+        }
+        let generation = Generation(take_u64(rest)?);
+        let written_ms = varint(rest)?.wrapping_add(generation.born_ms());
+        if written_ms >> 48 != 0 {
+            return Err(DecodeError::Invalid("an element's time"));
+        }
+        Ok(Self { key, field, label: Some(Label { written_ms, generation }) })
     }
 }
 
@@ -134,15 +166,17 @@ impl Counter {
 const KIND: u8 = 3;
 const REGISTER: u8 = 1;
 const COUNTER: u8 = 2;
+const EXPIRY: u8 = 3;
 const HAS_KEY_TTL: u8 = 1 << 2;
 const HAS_FIELD_TTL: u8 = 1 << 3;
 /// The origin of the stamp or chain differs from that of the dot.
 const IS_FOREIGN: u8 = 1 << 4;
 const HAS_BASE: u8 = 1 << 5;
 const HAS_BASELINE: u8 = 1 << 6;
+const HAS_LABEL: u8 = 1 << 7;
 
 /// Enough bytes for most counter payloads.
-const COUNTER_BYTES: usize = 48;
+const COUNTER_BYTES: usize = 64;
 
 #[inline]
 pub(crate) fn put_origin(to: &mut Vec<u8>, origin: Origin) {
@@ -201,7 +235,7 @@ impl<'a> Payload<'a> {
             }
             Content::Register(Register { stamp, value }) => {
                 to.reserve_exact(
-                    value.len() + 9 + if ttl == 0 && stamp.origin == dot_origin { 0 } else { 34 },
+                    value.len() + 9 + if ttl == 0 && stamp.origin == dot_origin { 0 } else { 48 },
                 );
                 Register::put_header(*stamp, self.ttl, dot_origin, &mut to);
                 to.extend_from_slice(value);
@@ -209,6 +243,12 @@ impl<'a> Payload<'a> {
             Content::Counter(counter) => {
                 to.reserve(COUNTER_BYTES);
                 counter.encode(self.ttl, dot_origin, &mut to);
+            }
+            Content::Expiry(ExpiryContent { replaced, seen }) => {
+                to.push(EXPIRY | ttl);
+                self.ttl.encode(&mut to);
+                put_varint(&mut to, replaced.0);
+                to.extend_from_slice(seen);
             }
         }
         to.into()
@@ -230,6 +270,10 @@ impl<'a> Payload<'a> {
                 Content::Register(Register { stamp: Stamp { time, origin }, value: core::mem::take(rest) })
             }
             COUNTER => Content::Counter(Counter::decode(head, rest, dot_origin)?),
+            _ if ttl.label.is_some() => Content::Expiry(ExpiryContent {
+                replaced: Deadline(varint(rest)?),
+                seen: core::mem::take(rest),
+            }),
             _ => return Err(DecodeError::Invalid("an element's kind")),
         };
         if rest.is_empty() {
@@ -269,8 +313,10 @@ impl Counter {
     /// Decodes a plain counter: a chain of `dot_origin` itself, without base, TTL or baseline. `None` for any
     /// other payload.
     #[inline]
-    pub(crate) fn decode_plain(payload: &[u8], dot_origin: Origin) -> Option<Self> {
-        Self::decode(COUNTER, &mut payload.strip_prefix(&[COUNTER])?, dot_origin).ok()
+    pub(crate) fn decode_plain(payload: &[u8], dot_origin: Origin) -> Option<(Self, Option<Label>)> {
+        let (head, mut rest) = payload.split_first().filter(|(head, _)| *head & !HAS_LABEL == COUNTER)?;
+        let label = Ttl::decode(*head, &mut rest).ok()?.label;
+        Some((Self::decode(COUNTER, &mut rest, dot_origin).ok()?, label))
     }
 
     #[inline]
@@ -316,10 +362,35 @@ impl Element {
         self.head() & (HAS_KEY_TTL | HAS_FIELD_TTL) != 0
     }
 
-    /// Its deadlines.
+    /// Its deadlines and its label.
     #[inline]
     pub(crate) fn ttl(&self) -> Ttl {
-        if self.has_ttl() { self.decode().ttl } else { Ttl::default() }
+        let Some((head, mut rest)) = self.payload.split_first() else { return Ttl::default() };
+        Ttl::decode(*head, &mut rest).expect("elements are validated on input")
+    }
+
+    /// The later of its stamp and its label's time, or 0.
+    #[inline]
+    pub(crate) fn time_ms(&self) -> u64 {
+        let stamped = self.register().map_or(0, |register| register.stamp.time >> 16);
+        self.label().map_or(stamped, |label| label.written_ms.max(stamped))
+    }
+
+    #[inline]
+    pub(crate) fn label(&self) -> Option<Label> {
+        if self.head() & HAS_LABEL == 0 { None } else { self.ttl().label }
+    }
+
+    /// Whether it is the TTL of a generation.
+    #[inline]
+    pub(crate) fn is_expiry(&self) -> bool {
+        self.head() & KIND == EXPIRY
+    }
+
+    /// Whether it adds to a value: it is neither a TTL nor only a baseline.
+    #[inline]
+    pub(crate) fn is_data(&self) -> bool {
+        !self.is_expiry() && !self.is_baseline()
     }
 
     /// Its stamp and value, if it is a register.
@@ -395,10 +466,17 @@ mod tests {
             ..counter
         };
         let payload = |key, field, content| Payload {
-            ttl: Ttl { key: Deadline(key), field: Deadline(field) },
+            ttl: Ttl { key: Deadline(key), field: Deadline(field), label: None },
             content,
         };
+        let labelled = |content| {
+            let label = Label { written_ms: 7, generation: Generation(5 << 16 | 9) };
+            Payload { ttl: Ttl { label: Some(label), ..Ttl::of_key(Deadline(300)) }, content }
+        };
+        let expiry = ExpiryContent { replaced: Deadline(3), seen: b"s" };
         for (payload, golden) in [
+            (labelled(Content::Member), "84 ac02 0900050000000000 02"),
+            (labelled(Content::Expiry(expiry)), "87 ac02 0900050000000000 02 03 73"),
             (payload(0, 0, Content::Member), ""),
             (payload(300, 0, Content::Member), "04 ac02"),
             (payload(0, 0, register(A)), "01 0b0a000000000000 76"),

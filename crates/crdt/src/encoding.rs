@@ -20,6 +20,8 @@ pub(crate) enum Part<'a> {
     Member(&'a [u8]),
     /// The member of a sorted set.
     Scored(&'a [u8]),
+    /// The changes to one block of a string's bits, by the block's number (`bitmap`).
+    Bits(&'a [u8]),
 }
 
 impl<'a> Part<'a> {
@@ -30,16 +32,18 @@ impl<'a> Part<'a> {
             Part::Field(_) => 1,
             Part::Member(_) => 2,
             Part::Scored(_) => 3,
+            Part::Bits(_) => BITS,
         }
     }
 
-    /// The part with this type tag, which must be below `REMOVE`.
+    /// The part with this type tag, which must be one of `Part::kind`.
     pub(crate) fn of(kind: u8, name: &'a [u8]) -> Self {
         match kind {
             0 => Part::String,
             1 => Part::Field(name),
             2 => Part::Member(name),
-            _ => Part::Scored(name),
+            3 => Part::Scored(name),
+            _ => Part::Bits(name),
         }
     }
 
@@ -47,13 +51,16 @@ impl<'a> Part<'a> {
     pub(crate) fn name(self) -> &'a [u8] {
         match self {
             Part::String => &[],
-            Part::Field(name) | Part::Member(name) | Part::Scored(name) => name,
+            Part::Field(name) | Part::Member(name) | Part::Scored(name) | Part::Bits(name) => name,
         }
     }
 
     /// Whether this payload is valid for this type of part.
     pub(crate) fn accepts(self, payload: &Payload<'_>) -> bool {
         match (&payload.content, self) {
+            (Content::Expiry(expiry), _) => self == Part::String && expiry.context().is_ok(),
+            (Content::Register(register), Part::Bits(name)) => crate::bitmap::is_valid(name, register.value),
+            (_, Part::Bits(_)) => false,
             (Content::Member, _) => matches!(self, Part::Member(_)),
             (_, Part::Member(_)) => false,
             (Content::Register(register), Part::Scored(_)) => {
@@ -75,6 +82,8 @@ pub(crate) enum Item<'a> {
     Part { database: DatabaseId, key: &'a [u8], part: Part<'a>, removed: RemovedDots, new: Elements },
     /// Removes elements from any parts of a key.
     Remove { database: DatabaseId, key: &'a [u8], removed: RemovedDots },
+    /// The following items of this key are an eviction.
+    Evict { database: DatabaseId, key: &'a [u8] },
     /// A flush: removes all elements of the database whose dots are in `seen`.
     Clear { database: DatabaseId, seen: Context },
     /// Retires origins. `seen` is the sender's context for those origins.
@@ -86,9 +95,12 @@ const KIND: u8 = 7;
 const REMOVE: u8 = 4;
 const CLEAR: u8 = 5;
 const RETIRE: u8 = 6;
+pub(crate) const BITS: u8 = 7;
 /// The database (or the key) differs from that of the previous item, and follows.
 const NEW_DATABASE: u8 = 1 << 3;
 const NEW_KEY: u8 = 1 << 4;
+/// With `REMOVE`: the item is an `Item::Evict`.
+const EVICTS: u8 = 1 << 5;
 
 /// Enough for a small batch, so that it needs one allocation.
 const RESERVE_BYTES: usize = 256;
@@ -193,6 +205,11 @@ impl Writer {
     pub(crate) fn remove(&mut self, (database, key): (DatabaseId, &[u8]), removed: &[Dot]) {
         self.head(REMOVE, database, key);
         self.dots(removed);
+    }
+
+    /// Writes an `Item::Evict`.
+    pub(crate) fn evict(&mut self, database: DatabaseId, key: &[u8]) {
+        self.head(REMOVE | EVICTS, database, key);
     }
 
     /// Writes an `Item::Clear`.
@@ -300,11 +317,12 @@ impl<'a> Reader<'a> {
         let database = self.database.ok_or(DecodeError::Invalid("an item without a database"))?;
         let key = self.key.ok_or(DecodeError::Invalid("an item without a key"));
         Ok(Some(match head & KIND {
-            kind @ 0..REMOVE => {
+            kind @ (0..REMOVE | BITS) => {
                 let name = if kind == 0 { &[][..] } else { slice(&mut self.rest)? };
                 let part = Part::of(kind, name);
                 Item::Part { database, key: key?, part, removed: self.dots()?, new: self.elements(part)? }
             }
+            REMOVE if head & EVICTS != 0 => Item::Evict { database, key: key? },
             REMOVE => Item::Remove { database, key: key?, removed: self.dots()? },
             CLEAR => Item::Clear { database, seen: take_decoded(&mut self.rest)? },
             _ => return Err(DecodeError::Invalid("an item's kind")),

@@ -31,8 +31,8 @@
 //! - A counter has one running total for each origin. Deleting it leaves a *baseline*, the observed total, so
 //!   that exactly the concurrent increments survive (for the anomaly, see Baquero, Almeida and Lerche, "The
 //!   Problem with Embedded CRDT Counters and a Solution", 2016). The owner folds the baseline into its total.
-//! - TTLs are stored in the elements, and changing one assigns new dots. So EXPIRE and PERSIST win over a
-//!   concurrent expiry.
+//! - A TTL is an element of its own, and belongs to a *generation* of its key. An expired key is hidden, and
+//!   deleted only when no extension can arrive any more.
 //! - Batches stay atomic under anti-entropy: fetched ranges are staged and committed together.
 //! - Origins that have ended are retired, which keeps the context bounded.
 //!
@@ -48,10 +48,11 @@
 //! | modules | subject |
 //! |---|---|
 //! | `element`, `cell` | elements, and the value that they add up to |
-//! | `data`, `store`, `view` | the state, and local writes |
+//! | `entry`, `data`, `indexes`, `store`, `view` | the state, and local writes |
+//! | `generation`, `expiry`, `bitmap` | TTLs, and changes of single bits |
 //! | `batch`, `encoding`, `merge`, `materialize` | producing and merging deltas |
 //! | `repair`, `range_contexts`, `staged`, `deferred` | anti-entropy |
-//! | `inherit`, `retire`, `rewind` | garbage collection, and clock correction |
+//! | `collect`, `inherit`, `retire`, `rewind` | garbage collection, and clock correction |
 //! | `snapshot`, `rules` | persistence, and behaviour that depends on the cluster version |
 //! | `annotations`, `prefetch`, `name_map` | memory and speed |
 //!
@@ -70,11 +71,15 @@ mod amount;
 mod annotations;
 /// The open batch of local writes, and its delta.
 mod batch;
+/// Changes of single bits.
+mod bitmap;
 /// Bug injection for tests.
 #[cfg(feature = "bugs")]
 pub mod bugs;
 /// Register and counter semantics of a string, field or score.
 mod cell;
+/// Garbage collection of what all replicas have seen.
+mod collect;
 /// The elements of one database, with digests and expiry indexes.
 mod data;
 /// Flushes that wait for their causal dependencies.
@@ -83,8 +88,16 @@ mod deferred;
 mod element;
 /// The encoding of elements in deltas, ranges and snapshots.
 mod encoding;
+/// The elements of one key.
+mod entry;
+/// Local writes that concern generations.
+mod expiry;
+/// The lives of a key, and their deadlines.
+mod generation;
 /// 256-bit integers.
 mod i256;
+/// The keys that have something due.
+mod indexes;
 /// Inheritance of counters from ended origins.
 mod inherit;
 /// Byte strings that are stored inline when short.
@@ -117,6 +130,7 @@ mod store;
 mod view;
 
 pub use batch::Delta;
+pub use collect::{Garbage, Stable};
 pub use materialize::MaterializedView;
 pub use merge::{MergeError, MergeOutcome};
 pub use prefetch::Prefetch;

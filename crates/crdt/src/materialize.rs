@@ -1,10 +1,12 @@
 //! Materialization: writes visible values to the keyspace that commands read. The result depends only on the
 //! elements and the time, so replicas with equal elements return equal values.
 
+use crate::bitmap::{self, BLOCK_BYTES};
 use crate::cell::{self, Value};
-use crate::data::{Entry, Location};
+use crate::data::Location;
 use crate::element::{Deadline, Element};
 use crate::encoding::Part;
+use crate::entry::Entry;
 use crate::store::{Store, unit_of};
 use alloc::vec::Vec;
 use base::database::annotations::{Annotated, Annotations};
@@ -41,6 +43,30 @@ impl Store {
         self.close_with(loc, |store, annotation| store.materialize_with(loc, annotation, keyspace));
     }
 
+    /// Materializes a whole key again, and closes it.
+    pub(crate) fn rematerialize(&mut self, loc: Location<'_>, keyspace: &mut dyn Annotated) {
+        if keyspace.kind(loc.key) != Some(Kind::String) {
+            keyspace.remove(loc.key);
+        }
+        self.materialize(loc.string(), keyspace);
+    }
+
+    /// Like `materialize`, if only TTLs have changed. Then a long string isn't written again.
+    pub(crate) fn materialize_deadline(&mut self, loc: Location<'_>, keyspace: &mut dyn Annotated) {
+        let visible = self
+            .entry_of(loc)
+            .filter(|entry| entry.kind().is_some() && entry.kind() == keyspace.kind(loc.key));
+        match visible.map(|entry| entry.key_deadline().time()) {
+            Some(until) if until.is_none_or(|until| until > keyspace.now()) => {
+                if keyspace.expires_at(loc.key) != Some(until) {
+                    keyspace.set_expiry(loc.key, until);
+                }
+                self.close(loc, keyspace);
+            }
+            _ => self.materialize(loc, keyspace),
+        }
+    }
+
     /// Leaves the key's new annotation in `annotation`.
     fn materialize_with(&self, loc: Location<'_>, annotation: &mut Vec<u8>, keyspace: &mut dyn Annotated) {
         let Location { key, part, at, .. } = loc;
@@ -50,13 +76,15 @@ impl Store {
             keyspace.remove(key);
             return;
         };
-        if kind == Kind::String {
+        if kind == Kind::String && !entry.has_bits() {
             let value =
                 self.value(entry.string(), Part::String).expect("a string that is visible has a value");
             self.write_annotation(loc, &value.bytes, annotation);
             return keyspace.put_annotated(at.key(), key, &value.bytes, to_expiry(until), annotation);
         }
-        let is_done = if keyspace.kind(key) == Some(kind) {
+        let is_done = if kind == Kind::String {
+            self.materialize_bits(entry, loc, keyspace)
+        } else if keyspace.kind(key) == Some(kind) {
             self.materialize_part(entry.part(at.part(), part), key, part, kind, keyspace)
         } else {
             keyspace.remove(key);
@@ -68,7 +96,29 @@ impl Store {
         }
     }
 
-    fn value<'a>(&self, elements: &'a [Element], part: Part<'_>) -> Option<Value<'a>> {
+    /// Materializes one block of a bitmap, or all if the string's value or its length may have changed.
+    fn materialize_bits(
+        &self,
+        entry: &Entry,
+        loc: Location<'_>,
+        keyspace: &mut dyn Annotated,
+    ) -> Result<(), WrongType> {
+        let value = self.value(entry.string(), Part::String).map(|value| value.bytes).unwrap_or_default();
+        if let (Part::Bits(name), Ok(Some(string))) = (loc.part, keyspace.string(loc.key)) {
+            let mut block = bitmap::block(entry, &value, name, self.elements(loc));
+            let (start, length) = (bitmap::start_of(name), string.len());
+            if length > start + BLOCK_BYTES {
+                block.resize(BLOCK_BYTES, 0);
+            }
+            if length <= start + block.len() || length > start + BLOCK_BYTES {
+                return keyspace.splice_string(loc.key, start, &block).map(drop);
+            }
+        }
+        keyspace.put_annotated(loc.at.key(), loc.key, &bitmap::whole(entry, &value), Expiry::Clear, &[]);
+        Ok(())
+    }
+
+    pub(crate) fn value<'a>(&self, elements: &'a [Element], part: Part<'_>) -> Option<Value<'a>> {
         cell::value(elements, unit_of(part), self.hll_merge)
     }
 

@@ -15,8 +15,11 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use base::codec::DecodeError;
 use base::compact::{byte, varint};
+use base::database::EventClass;
+use base::database::annotations::Annotated;
 use base::{Context, DatabaseId, Dot, Dots, UnixMillis};
 use core::fmt;
+use smallvec::SmallVec;
 
 /// The most items that are preallocated for a delta.
 const ITEMS_EXPECTED_MAX: u64 = 1024;
@@ -70,11 +73,13 @@ pub(crate) struct Touched {
     key: InlineBytes,
     part: PartName,
     at: Position,
+    /// Whether only TTLs have changed.
+    is_ttl: bool,
 }
 
 impl Touched {
     pub(crate) fn at(Location { database, key, part, at }: Location<'_>) -> Self {
-        Self { database, key: key.into(), part: PartName::of(part), at }
+        Self { database, key: key.into(), part: PartName::of(part), at, is_ttl: false }
     }
 
     fn location(&self) -> Location<'_> {
@@ -137,7 +142,7 @@ impl Store {
             return MergeOutcome::Duplicate;
         }
         let locs: Vec<Option<Location<'_>>> = items.iter().map(|item| self.location_of(item)).collect();
-        let (mut touched, mut flushes) = (Vec::new(), Vec::new());
+        let (mut touched, mut flushes, mut evicted) = (Vec::new(), Vec::new(), Vec::new());
         for (index, item) in items.into_iter().enumerate() {
             if index % PREFETCH_BATCH_MAX == 0 {
                 let next = locs[index..].iter().take(PREFETCH_BATCH_MAX).flatten();
@@ -150,6 +155,9 @@ impl Store {
                 (Item::Remove { removed, .. }, Some(loc)) => {
                     self.merge_removal(loc, &removed, &mut touched, keyspace)
                 }
+                (Item::Evict { database, key }, _) => keyspace.with(database, &mut |keyspace| {
+                    evicted.extend(keyspace.kind(key).map(|_| (database, key)));
+                }),
                 (Item::Clear { database, seen }, _) => {
                     self.check_own_retirement(&seen, keyspace);
                     self.remove_in_range(
@@ -171,7 +179,18 @@ impl Store {
         self.pending_flushes.extend(flushes);
         self.advance_context();
         self.finish_merge(touched, keyspace);
+        for (database, key) in evicted {
+            keyspace.with(database, &mut |keyspace| self.report_eviction(key, keyspace));
+        }
         MergeOutcome::Applied
+    }
+
+    /// Reports the eviction of a key that was visible, unless a concurrent write has kept it.
+    pub(crate) fn report_eviction(&mut self, key: &[u8], keyspace: &mut dyn Annotated) {
+        if keyspace.kind(key).is_none() {
+            keyspace.notify(EventClass::Evicted, "evicted", key);
+            self.evicted.push(key.into());
+        }
     }
 
     /// Validates a delta as `Store::merge` would, without changing anything.
@@ -187,7 +206,7 @@ impl Store {
         match *item {
             Item::Part { database, key, part, .. } => Some(self.locate(database, key, part)),
             Item::Remove { database, key, .. } => Some(self.locate(database, key, Part::String)),
-            Item::Clear { .. } | Item::Retire { .. } => None,
+            Item::Evict { .. } | Item::Clear { .. } | Item::Retire { .. } => None,
         }
     }
 
@@ -219,8 +238,7 @@ impl Store {
         new: impl Iterator<Item = &'a Element>,
         now: UnixMillis,
     ) -> Result<(), MergeError> {
-        let times = new.filter_map(Element::register).map(|register| register.stamp.time >> 16);
-        let ahead = times.max().unwrap_or(0).saturating_sub(now.0);
+        let ahead = new.map(Element::time_ms).max().unwrap_or(0).saturating_sub(now.0);
         if ahead > Self::AHEAD_MS_MAX { Err(MergeError::ClockAhead(ahead)) } else { Ok(()) }
     }
 
@@ -245,6 +263,10 @@ impl Store {
         for register in new.iter().filter_map(Element::register) {
             self.clock = self.clock.max(register.stamp.time);
         }
+        for label in new.iter().filter_map(Element::label) {
+            self.rules.has_generations = true;
+            self.observe_time(label.written_ms);
+        }
         if self.dropped.contains(&loc.database) || (new.is_empty() && removed.is_empty()) {
             return;
         }
@@ -255,15 +277,20 @@ impl Store {
                 (Part::String, _) => self.open(loc, keyspace),
                 _ => self.unpack(loc, keyspace),
             }
+            let is_kept = |element: &Element| element.is_expiry() || !removed.contains(&element.dot);
+            let is_ttl = loc.part == Part::String
+                && new.iter().all(Element::is_expiry)
+                && self.elements(loc).iter().all(is_kept);
             let has_changed = self.replace_elements(loc, removed, &mut new);
             if let Some(entry) = &self.open {
-                // A string without baselines can be materialized before the rest of the batch.
-                if has_changed && !entry.string().iter().any(Element::has_baseline) {
+                // A string that needs no local write can be materialized before the rest of the batch.
+                let may_end = |it: &Element| self.rules.has_generations && it.has_ttl();
+                if has_changed && !entry.string().iter().any(|it| it.has_baseline() || may_end(it)) {
                     return self.materialize(loc, keyspace);
                 }
                 self.close(loc, keyspace);
             }
-            touched.extend(has_changed.then(|| Touched::at(loc)));
+            touched.extend(has_changed.then(|| Touched { is_ttl, ..Touched::at(loc) }));
         });
     }
 
@@ -282,7 +309,8 @@ impl Store {
             replace(elements, removed, new);
             #[cfg(feature = "bugs")]
             bugs.inject(elements);
-            is_conflict = elements.len() > 1 && cell::sibling_count(elements) > 1;
+            is_conflict =
+                elements.len() > 1 && !matches!(loc.part, Part::Bits(_)) && cell::sibling_count(elements) > 1;
         });
         self.conflicts += u64::from(is_conflict);
         true
@@ -406,16 +434,38 @@ impl Store {
                 self.write(loc, &edit);
             }
         }
-        let of_databases = touched.chunk_by(|one, other| one.database == other.database);
+        let keys: Vec<&[Touched]> =
+            touched.chunk_by(|one, other| (one.database, &one.key) == (other.database, &other.key)).collect();
+        let of_databases = keys.chunk_by(|one, other| one[0].database == other[0].database);
         for group in of_databases.flat_map(|group| group.chunks(PREFETCH_BATCH_MAX)) {
-            self.prefetch_batch(group.iter().map(|it| (it.database, it.at.key())), keyspace);
-            keyspace.with(group[0].database, &mut |keyspace| {
-                for loc in group.iter().map(Touched::location) {
-                    // The key may have been annotated meanwhile.
-                    self.open(loc, keyspace);
-                    self.materialize(loc, keyspace);
-                }
+            self.prefetch_batch(group.iter().map(|it| (it[0].database, it[0].at.key())), keyspace);
+            keyspace.with(group[0][0].database, &mut |keyspace| {
+                group.iter().for_each(|parts| self.finish_key(parts, keyspace));
             });
+        }
+    }
+
+    /// Materializes the changed parts of one key, after deleting what has ended in them.
+    fn finish_key(&mut self, parts: &[Touched], keyspace: &mut dyn Annotated) {
+        let key = parts[0].location().string();
+        // The key may have been annotated meanwhile.
+        self.open(key, keyspace);
+        if self.rules.has_generations {
+            // A TTL concerns all parts.
+            let changed: SmallVec<[_; 2]> = parts.iter().map(Touched::location).collect();
+            let changed = Some(&changed[..]).filter(|_| parts[0].location().part != Part::String);
+            if self.remove_deleted_blocks(key, changed) | self.separate_ended(key, changed, keyspace.now()) {
+                return self.rematerialize(key, keyspace);
+            }
+        }
+        for (nth, part) in parts.iter().enumerate() {
+            if nth > 0 {
+                self.open(key, keyspace);
+            }
+            match part.is_ttl {
+                true => self.materialize_deadline(key, keyspace),
+                false => self.materialize(part.location(), keyspace),
+            }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Cache prefetching for upcoming writes, one step at a time across a batch of keys. See
 //! `keyspace::prefetch`.
 
-use crate::data::Entry;
+use crate::entry::Entry;
 use crate::materialize::MaterializedView;
 use crate::name_map::{Lookup, prefetch_ref};
 use crate::store::Store;

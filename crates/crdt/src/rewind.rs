@@ -5,6 +5,7 @@ use crate::cell::Edit;
 use crate::data::{FULL_RANGE, Location};
 use crate::element::{Content, Counter, Deadline, Element, Elements, Payload, Register, Stamp, Ttl};
 use crate::encoding::Part;
+use crate::generation::{Generation, Label};
 use crate::materialize::MaterializedView;
 use crate::store::{PartName, Store};
 use alloc::boxed::Box;
@@ -17,13 +18,17 @@ fn stamp_of(element: &Element) -> Option<Stamp> {
     match element.decode().content {
         Content::Register(register) => Some(register.stamp),
         Content::Counter(counter) => counter.base,
-        Content::Member => None,
+        Content::Member | Content::Expiry(_) => None,
     }
 }
 
-/// Moves a deadline so that the TTL that began at `stamp` begins at `now`.
-fn shifted(until: Deadline, stamp: Stamp, now: UnixMillis) -> Deadline {
-    let written_ms = stamp.time >> 16;
+/// The latest time in an element, as a hybrid logical clock.
+fn time_of(element: &Element) -> u64 {
+    stamp_of(element).map_or(0, |stamp| stamp.time).max(element.time_ms() << 16)
+}
+
+/// Moves a deadline so that the TTL that began at `written_ms` begins at `now`.
+fn shifted(until: Deadline, written_ms: u64, now: UnixMillis) -> Deadline {
     match until.time() {
         Some(at) if at.0 >= written_ms => Deadline(now.0 + (at.0 - written_ms)),
         _ => until,
@@ -43,7 +48,7 @@ impl Store {
         self.clock = now.0 << 16;
         for (database, data) in &self.databases {
             for (_, key, part, elements) in data.parts(FULL_RANGE, keyspace) {
-                let newest = elements.iter().filter_map(stamp_of).map(|stamp| stamp.time).max().unwrap_or(0);
+                let newest = elements.iter().map(time_of).max().unwrap_or(0);
                 if newest > latest {
                     future.push((*database, key.into(), PartName::of(part)));
                 } else {
@@ -59,7 +64,12 @@ impl Store {
         let mut stale: Vec<(DatabaseId, Box<[u8]>)> =
             future.into_iter().map(|(database, key, _)| (database, key)).collect();
         for (database, data) in &self.databases {
-            stale.extend(data.expired(UnixMillis(u64::MAX)).map(|(_, key)| (*database, key.into())));
+            let due = [&data.indexes().keys, &data.indexes().parts]
+                .into_iter()
+                .flat_map(|it| it.range(0..=u64::MAX));
+            stale.extend(
+                due.flat_map(|(_, hash)| data.keys(hash, hash)).map(|(_, key, _)| (*database, key.into())),
+            );
         }
         stale.sort_unstable();
         stale.dedup();
@@ -79,15 +89,28 @@ impl Store {
             elements.iter().filter_map(future).map(|stamp| (stamp, stamp)).collect();
         stamps.values_mut().for_each(|stamp| *stamp = self.stamp(now));
         let mut edit = Edit::default();
-        for element in &elements {
-            let Some(before) = future(element) else { continue };
+        for element in elements.iter().filter(|element| time_of(element) > latest) {
             let Payload { ttl, content } = element.decode();
-            let ttl = Ttl { key: shifted(ttl.key, before, now), field: shifted(ttl.field, before, now) };
-            let stamp = stamps[&before];
-            let content = match content {
-                Content::Register(register) => Content::Register(Register { stamp, ..register }),
-                Content::Counter(counter) => Content::Counter(Counter { base: Some(stamp), ..counter }),
-                Content::Member => Content::Member,
+            let (stamp, written_ms) = (future(element).map(|before| stamps[&before]), time_of(element) >> 16);
+            let label = match (ttl.label, element.register()) {
+                (Some(label), _) => Some(label.generation),
+                // Its TTLs know the value by its old stamp.
+                (None, Some(value)) if self.rules.has_generations && loc.part == Part::String => {
+                    Some(Generation(value.stamp.time))
+                }
+                (None, _) => None,
+            };
+            let ttl = Ttl {
+                key: shifted(ttl.key, written_ms, now),
+                field: shifted(ttl.field, written_ms, now),
+                label: label.map(|generation| Label { written_ms: now.0, generation }),
+            };
+            let content = match (content, stamp) {
+                (Content::Register(register), Some(stamp)) => {
+                    Content::Register(Register { stamp, ..register })
+                }
+                (Content::Counter(counter), Some(_)) => Content::Counter(Counter { base: stamp, ..counter }),
+                (content, _) => content,
             };
             edit.removed.push(element.dot);
             edit.new.push(Payload { ttl, content });

@@ -12,6 +12,9 @@ pub enum Rule {
     StageRanges,
     /// Defer a batch with a flush until everything in its sender's context has been seen.
     DeferFlushes,
+    /// Label writes with their key's generation, keep TTLs apart from the data, and write single bits. A
+    /// replica that merges such an element enables this by itself.
+    Generations,
     /// Whether this is the only replica. If so, no deltas are built from the next batch on, and replicas that
     /// join later fetch ranges. This changes where large batches end.
     Standalone(bool),
@@ -23,6 +26,7 @@ pub(crate) struct Rules {
     pub(crate) annotates: bool,
     pub(crate) stages_ranges: bool,
     pub(crate) defers_flushes: bool,
+    pub(crate) has_generations: bool,
     pub(crate) is_standalone: bool,
 }
 
@@ -33,6 +37,7 @@ impl Store {
             Rule::Annotations => self.rules.annotates = true,
             Rule::StageRanges => self.rules.stages_ranges = true,
             Rule::DeferFlushes => self.rules.defers_flushes = true,
+            Rule::Generations => self.rules.has_generations = true,
             Rule::Standalone(is_standalone) => self.rules.is_standalone = is_standalone,
         }
     }
@@ -43,6 +48,7 @@ impl Store {
             Rule::Annotations => self.rules.annotates,
             Rule::StageRanges => self.rules.stages_ranges,
             Rule::DeferFlushes => self.rules.defers_flushes,
+            Rule::Generations => self.rules.has_generations,
             Rule::Standalone(is_standalone) => self.rules.is_standalone == is_standalone,
         }
     }

@@ -4,10 +4,13 @@
 use crate::amount::Unit;
 use crate::batch::{Batch, Delta};
 use crate::cell::{self, Edit};
-use crate::data::{DatabaseState, Entry, FULL_RANGE, Location, Position, sort_by_dot};
+use crate::data::{DatabaseState, FULL_RANGE, Location, Position, sort_by_dot};
 use crate::deferred::DeferredFlushes;
 use crate::element::{Content, Deadline, Element, Elements, Payload, Register, Stamp, Ttl};
 use crate::encoding::Part;
+use crate::entry::Entry;
+use crate::generation::{Generation, Label};
+use crate::indexes::TimeIndex;
 use crate::inline_bytes::InlineBytes;
 use crate::name_map::Hasher;
 use crate::range_contexts::RangeContexts;
@@ -60,6 +63,8 @@ pub struct Store {
     pub(crate) snapshot: Option<Snapshot>,
     /// The number of merges that found concurrently written values.
     pub(crate) conflicts: u64,
+    /// The keys that have been evicted here or elsewhere, until `Store::take_evicted`.
+    pub(crate) evicted: Vec<Box<[u8]>>,
     #[cfg(feature = "bugs")]
     pub(crate) bugs: crate::bugs::Bugs,
 }
@@ -76,7 +81,7 @@ pub(crate) struct PendingFlush {
 /// Size statistics, for monitoring that the state stays bounded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CrdtStats {
-    /// Keys, including those that hold only baselines.
+    /// Keys, including those that have expired, or hold only baselines and TTLs.
     pub keys: u64,
     /// Live elements.
     pub elements: u64,
@@ -115,6 +120,7 @@ impl Store {
             batch: None,
             snapshot: None,
             conflicts: 0,
+            evicted: Vec::new(),
             #[cfg(feature = "bugs")]
             bugs: crate::bugs::Bugs::default(),
         }
@@ -174,21 +180,44 @@ impl Store {
         parts.any(|(_, of, _, elements)| of == key && elements.iter().any(is_sum))
     }
 
-    /// Up to `limit` keys that have expired at `now` or have expired fields, earliest deadline first. They
-    /// are already hidden from reads. `View::remove_expired` deletes them, which a node does only while its
-    /// clock agrees with most others. Annotated strings aren't included: the keyspace tracks their expiry.
+    /// Up to `limit` keys for `View::remove_expired` that the keyspace doesn't know as expired, earliest
+    /// deadline first: they have an expired field or generation, or without `Rule::Generations` they have
+    /// expired and aren't annotated. A node removes them only while its clock agrees with most others.
     pub fn expired(&self, now: UnixMillis, limit: usize) -> Vec<(DatabaseId, Box<[u8]>)> {
         let mut due: Vec<_> = Vec::new();
         for (database, data) in &self.databases {
-            due.extend(data.expired(now).take(limit).map(|(at, key)| (at, *database, key)));
+            for index in self.expiry_indexes(data) {
+                let keys = index
+                    .range(0..=now.0)
+                    .flat_map(|(at, hash)| data.keys(hash, hash).map(move |it| (at, it.1)));
+                due.extend(keys.take(limit).map(|(at, key)| (at, *database, key)));
+            }
         }
         due.sort_unstable();
+        let mut listed = BTreeSet::new();
+        due.retain(|(_, database, key)| listed.insert((*database, *key)));
         due.into_iter().take(limit).map(|(_, database, key)| (database, Box::from(key))).collect()
     }
 
-    /// The earliest deadline, not counting annotated strings.
+    /// The earliest time at which `Store::expired` finds a key.
     pub fn next_expiry(&self) -> Option<UnixMillis> {
-        self.databases.values().filter_map(DatabaseState::first_deadline).min()
+        let indexes = self.databases.values().flat_map(|data| self.expiry_indexes(data));
+        indexes.filter_map(TimeIndex::first).min().map(UnixMillis)
+    }
+
+    fn expiry_indexes<'a>(&self, data: &'a DatabaseState) -> impl Iterator<Item = &'a TimeIndex> + use<'a> {
+        let indexes = data.indexes();
+        (!self.rules.has_generations).then_some(&indexes.keys).into_iter().chain([&indexes.parts])
+    }
+
+    /// The keys that were evicted since the last call, by this replica or by a merged one.
+    pub fn take_evicted(&mut self) -> Vec<Box<[u8]>> {
+        core::mem::take(&mut self.evicted)
+    }
+
+    /// The memory that one database takes, without the materialized view.
+    pub fn memory_bytes_of(&self, database: DatabaseId) -> u64 {
+        self.databases.get(&database).map_or(0, DatabaseState::memory_bytes)
     }
 
     /// Drops a database for good. Later remote updates to it are ignored.
@@ -259,10 +288,19 @@ impl Store {
         if edit.removed.is_empty() && edit.new.is_empty() {
             return;
         }
-        let own = self.origin;
+        let (own, has_generations) = (self.origin, self.rules.has_generations);
         let batch = self.batch();
         let mut new = Elements::new();
-        edit.new.iter().for_each(|payload| new.push(Element::new(batch.next_dot(own), payload)));
+        for payload in &edit.new {
+            let mut element = Element::new(batch.next_dot(own), payload);
+            // An old element that is rewritten would be taken for a late write of an old node.
+            let is_value = loc.part == Part::String && !element.is_counter();
+            if has_generations && payload.ttl.label.is_none() && !is_value && element.is_data() {
+                let ttl = Ttl { label: Some(Label::default()), ..payload.ttl };
+                element = Element::new(element.dot, &Payload { ttl, ..payload.clone() });
+            }
+            new.push(element);
+        }
         batch.record(|writer| writer.part((loc.database, loc.key), loc.part, &edit.removed, &new));
         self.mark_removed_locally(&edit.removed);
         self.edit(loc, |elements| replace(elements, &edit.removed, &mut new));
@@ -302,10 +340,15 @@ impl Store {
         }
     }
 
-    /// Replaces the contents of a part with a value.
+    /// Replaces the contents of a part with a value. Without a label, that of a string begins a generation.
     pub(crate) fn put(&mut self, loc: Location<'_>, (value, ttl): (&[u8], Ttl), now: UnixMillis) {
         let stamp = self.stamp(now);
         let mut edit = self.removal(self.elements(loc));
+        if ttl.label.is_none() {
+            // What is added to the old value meanwhile loses against this one, and needs no TTL.
+            let is_ttl = |it: &&Element| it.is_expiry() && Generation::of(it) != Generation::DELETED_BITS;
+            edit.removed.extend(self.elements(loc).iter().filter(is_ttl).map(|element| element.dot));
+        }
         edit.new.push(Payload { ttl, content: Content::Register(Register { stamp, value }) });
         self.write(loc, &edit);
     }
@@ -316,7 +359,9 @@ impl Store {
         let unit = unit_of(loc.part);
         let dot = Dot { origin: self.origin, sequence: self.batch().next_sequence() };
         let elements = self.elements(loc);
-        if let Some((edit, encoded)) = cell::increment(elements, unit, dot, sum, ttl) {
+        if loc.part == Part::String && self.entry_of(loc).is_some_and(Entry::has_bits) {
+            self.remove_parts(loc.database, loc.key, |part| matches!(part, Part::Bits(_)));
+        } else if let Some((edit, encoded)) = cell::increment(elements, unit, dot, sum, ttl) {
             self.write(loc, &edit);
             return encoded;
         }
@@ -325,17 +370,16 @@ impl Store {
     }
 
     /// Adds a set member. An existing member gets a new dot, so that the add wins over a concurrent remove.
-    pub(crate) fn insert(&mut self, database: DatabaseId, key: &[u8], member: &[u8], until: Deadline) {
-        let loc = self.locate(database, key, Part::Member(member));
+    pub(crate) fn insert(&mut self, loc: Location<'_>, ttl: Ttl) {
         let mut edit = self.removal(self.elements(loc));
-        edit.new.push(Payload { ttl: Ttl::of_key(until), content: Content::Member });
+        edit.new.push(Payload { ttl, content: Content::Member });
         self.write(loc, &edit);
     }
 
     /// Deletes a part.
     pub(crate) fn remove(&mut self, database: DatabaseId, key: &[u8], part: Part<'_>) {
         let loc = self.locate(database, key, part);
-        if !cell::is_only_baselines(self.elements(loc)) {
+        if cell::has_data(self.elements(loc)) {
             let edit = self.removal(self.elements(loc));
             self.write(loc, &edit);
         }
@@ -351,7 +395,7 @@ impl Store {
         let Some(entry) = self.entry(database, key) else { return };
         let mut edits = Vec::new();
         for (_, part, elements) in entry.parts(0, u64::MAX) {
-            if wanted(part) && !cell::is_only_baselines(elements) {
+            if wanted(part) && cell::has_data(elements) {
                 edits.push((PartName::of(part), self.removal(elements)));
             }
         }
@@ -360,6 +404,9 @@ impl Store {
         if !removed.is_empty() {
             self.batch().record(|writer| writer.remove((database, key), &removed));
             self.mark_removed_locally(&removed);
+        }
+        if edits.iter().any(|(part, _)| matches!(part.part(), Part::Bits(_))) {
+            self.mark_bits_deleted(self.locate(database, key, Part::String));
         }
         for (part, edit) in edits {
             if edit.new.is_empty() {
@@ -375,9 +422,12 @@ impl Store {
     /// Flushes a database.
     pub(crate) fn clear(&mut self, database: DatabaseId, annotations: &dyn Annotations) {
         let Some(data) = self.databases.get(&database).filter(|data| !data.is_empty()) else { return };
-        let (mut removed, mut baselines) = (Vec::new(), Vec::new());
+        let (mut removed, mut baselines, mut bitmaps) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (_, key, part, elements) in data.parts(FULL_RANGE, annotations) {
             removed.extend(elements.iter().map(|element| element.dot));
+            if matches!(part, Part::Bits(_)) && !bitmaps.contains(key) {
+                bitmaps.insert(Box::<[u8]>::from(key));
+            }
             if elements.iter().any(Element::is_counter) {
                 let new = cell::surviving_baselines(&elements, self.owns_origin());
                 baselines.push((Box::<[u8]>::from(key), PartName::of(part), new));
@@ -390,10 +440,11 @@ impl Store {
         for (key, part, new) in baselines {
             self.write(self.locate(database, &key, part.part()), &Edit { new, ..Edit::default() });
         }
+        bitmaps.iter().for_each(|key| self.mark_bits_deleted(self.locate(database, key, Part::String)));
     }
 
-    /// Sets a key's deadline. Every element gets a new dot, so that a replica that concurrently expires the
-    /// key under the old deadline doesn't delete it.
+    /// Sets a key's deadline without `Rule::Generations`. Every element gets a new dot, so that a replica
+    /// that concurrently expires the key under the old deadline doesn't delete it.
     pub(crate) fn set_key_deadline(&mut self, database: DatabaseId, key: &[u8], until: Deadline) {
         let Some(entry) = self.entry(database, key) else { return };
         let parts = entry.parts(0, u64::MAX).filter(|(_, _, elements)| !cell::is_empty(elements));
@@ -412,8 +463,8 @@ impl Store {
         }
     }
 
-    /// Sets the key deadline of one visible part. That extends the key's life, because the latest deadline of
-    /// its parts wins.
+    /// Sets the key deadline of one visible part, without `Rule::Generations`. That extends the key's life,
+    /// because the latest deadline of its parts wins.
     pub(crate) fn extend_key_deadline(&mut self, database: DatabaseId, key: &[u8], until: Deadline) {
         let Some(entry) = self.entry(database, key) else { return };
         let parts = entry.parts(0, u64::MAX);

@@ -1,7 +1,7 @@
 //! Test harness: replicas in one process run real commands on real keyspaces, and deltas are lost, duplicated
 //! and reordered.
 
-use crate::{Delta, MaterializedView, MergeError, MergeOutcome, Store};
+use crate::{Delta, MaterializedView, MergeError, MergeOutcome, Rule, Stable, Store};
 use alloc::collections::BTreeMap;
 use base::database::annotations::{Annotated, AnnotatedString, Annotations};
 use base::database::{Database, ScanPosition};
@@ -17,10 +17,14 @@ use std::vec::Vec;
 
 /// Annotated strings.
 mod annotations;
+/// Changes of single bits.
+mod bitmaps;
 /// Counterexamples to simpler merge rules.
 mod cases;
 /// Golden encodings of deltas, ranges and snapshots.
 mod formats;
+/// TTLs under `Rule::Generations`.
+mod generations;
 /// Lattice laws for every type.
 mod laws;
 /// Randomized comparison of several replicas with a reference model.
@@ -158,6 +162,28 @@ impl Replica {
         replica
     }
 
+    /// With the rules of cluster version 22.
+    fn with_generations(node: u32) -> Self {
+        let mut replica = Self::new(node);
+        replica.store.enable(Rule::Generations);
+        replica
+    }
+
+    /// Advances the clock, and hides what has expired.
+    fn wait(&mut self, millis: u64) -> Vec<Delta> {
+        self.materialized.now = self.materialized.now.plus(millis);
+        self.remove_expired();
+        self.store.take_delta().into_iter().collect()
+    }
+
+    /// Collects garbage as if all replicas had confirmed this one's state.
+    fn collect(&mut self, absent_since: Option<UnixMillis>) -> Vec<Delta> {
+        let stable = Stable { seen: self.store.context().clone(), time: self.materialized.now, absent_since };
+        let garbage = self.store.find_garbage(&stable, UnixMillis(0), &|_| true, usize::MAX);
+        self.store.collect(&stable, &garbage, &mut self.materialized);
+        self.store.take_delta().into_iter().collect()
+    }
+
     fn empty(mut store: Store, now: UnixMillis) -> Self {
         let mut keyspace = Keyspace::new(HASH_KEY);
         keyspace.order_by_hash();
@@ -229,9 +255,12 @@ impl Replica {
     fn expired(&self) -> Vec<(DatabaseId, Box<[u8]>)> {
         let Materialized { keyspace, now } = &self.materialized;
         let mut keys = keyspace.expired(*now, usize::MAX);
-        keys.retain(|(database, key)| keyspace.is_annotated(*database, key));
+        keys.retain(|(database, key)| {
+            self.store.rules.has_generations || keyspace.is_annotated(*database, key)
+        });
         keys.extend(self.store.expired(*now, usize::MAX));
         keys.sort();
+        keys.dedup();
         keys
     }
 

@@ -6,9 +6,11 @@
 //! commands are rejected earlier, and their mutators here change nothing.
 
 use crate::cell;
-use crate::data::{Entry, Location};
+use crate::data::Location;
 use crate::element::{Deadline, Element, Ttl};
 use crate::encoding::Part;
+use crate::entry::Entry;
+use crate::generation::Target;
 use crate::store::Store;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -61,14 +63,13 @@ impl<'a> View<'a> {
         result
     }
 
-    /// The deadline for a write that keeps the key's TTL. Preserves `FOREVER`, which may be overriding a
-    /// concurrent EXPIRE.
-    fn kept_deadline(&self, key: &[u8]) -> Deadline {
-        let entry = self.keyspace.expires_at(key).and_then(|_| self.store.entry(self.database, key));
-        entry.map_or(Deadline::UNSET, Entry::key_deadline)
+    /// The TTL of a write to one part.
+    fn ttl_of(&self, target: &Target, loc: Location<'_>) -> Ttl {
+        target.ttl(self.store.origin(), || self.store.elements(loc))
     }
 
-    /// Like `kept_deadline`, for a hash field.
+    /// The deadline for a write that keeps a field's TTL. Preserves `FOREVER`, which may be overriding a
+    /// concurrent HEXPIRE.
     fn kept_field_deadline(&self, key: &[u8], field: &[u8]) -> Deadline {
         let hash = self.keyspace.hash(key).ok().flatten();
         match hash.and_then(|hash| hash.expires_at(field, self.keyspace.now())) {
@@ -77,17 +78,27 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The deadline that a new part inherits from its key. If the key isn't visible, any leftover elements
-    /// have expired and are removed.
-    fn deadline_for_new_part(&mut self, key: &[u8]) -> Deadline {
+    /// What a write inherits from its key. If the key isn't visible, any leftover data has expired and is
+    /// removed, and a generation begins.
+    fn begin_write(&mut self, key: &[u8]) -> Target {
+        let (loc, now) = (self.locate(key, Part::String), self.now());
         if self.keyspace.expires_at(key).is_some() {
-            return self.store.entry(self.database, key).map_or(Deadline::UNSET, Entry::key_deadline);
+            return self.store.target_of(loc, now);
         }
         if self.store.open.is_none() {
             self.release(key);
         }
         self.store.remove_parts(self.database, key, |_| true);
-        Deadline::UNSET
+        self.store.begin_generation(loc, Deadline::UNSET, now)
+    }
+
+    /// Whether TTLs are elements of their own.
+    fn has_ttl_elements(&self) -> bool {
+        #[cfg(feature = "bugs")]
+        if self.store.bugs.ttl_changes_rewrite_data {
+            return false;
+        }
+        self.store.rules.has_generations
     }
 
     /// Call after removing parts of `key`. If the visible type is empty now, a hidden type may become
@@ -96,6 +107,15 @@ impl<'a> View<'a> {
         let Some(until) = self.store.entry(self.database, key).map(Entry::key_deadline) else { return };
         match self.keyspace.expires_at(key) {
             None => self.store.materialize(self.locate(key, Part::String), self.keyspace),
+            Some(at) if until.time() != at && self.has_ttl_elements() => match at {
+                Some(at) => self.store.set_deadline(
+                    self.locate(key, Part::String),
+                    Deadline(at.0),
+                    self.keyspace.now(),
+                ),
+                // A generation without a TTL has gone.
+                None => self.store.materialize(self.locate(key, Part::String), self.keyspace),
+            },
             Some(at) if until.time() != at => {
                 self.store.extend_key_deadline(
                     self.database,
@@ -119,6 +139,9 @@ impl<'a> View<'a> {
         self.store.remove_parts(database, key, |_| true);
         let until = to_deadline(self.keyspace.expires_at(key).flatten());
         let (store, keyspace) = (&mut *self.store, &*self.keyspace);
+        let ttl = store
+            .begin_generation(store.locate(database, key, Part::String), until, now)
+            .ttl(store.origin(), || &[]);
         if let Ok(Some(value)) = keyspace.string(key) {
             store.put(store.locate(database, key, Part::String), (value, Ttl::of_key(until)), now);
         } else if let Ok(Some(hash)) = keyspace.hash(key) {
@@ -126,44 +149,77 @@ impl<'a> View<'a> {
                 let field_deadline = to_deadline(hash.expires_at(field, now).flatten());
                 store.put(
                     store.locate(database, key, Part::Field(field)),
-                    (value, Ttl { key: until, field: field_deadline }),
+                    (value, Ttl { field: field_deadline, ..ttl }),
                     now,
                 );
                 true
             });
         } else if let Ok(Some(set)) = keyspace.set(key) {
             set.walk(&mut |member| {
-                store.insert(database, key, member, until);
+                store.insert(store.locate(database, key, Part::Member(member)), ttl);
                 true
             });
         } else if let Ok(Some(set)) = keyspace.sorted_set(key) {
             set.walk(0, base::database::Direction::Forward, &mut |member, score| {
                 let score = score.to_bits().to_le_bytes();
-                store.put(
-                    store.locate(database, key, Part::Scored(member)),
-                    (&score, Ttl::of_key(until)),
-                    now,
-                );
+                store.put(store.locate(database, key, Part::Scored(member)), (&score, ttl), now);
                 true
             });
         }
         self.store.close(self.locate(key, Part::String), self.keyspace);
     }
 
-    /// Removes `key` if it has expired, or those of its fields that have. Whether anything was removed.
-    pub fn remove_expired(&mut self, key: &[u8]) -> bool {
-        self.with_open(key, |view| view.remove_expired_open(key))
+    /// Evicts a key on all replicas.
+    pub fn evict(&mut self, key: &[u8]) {
+        let is_reported = self.store.rules.has_generations && self.keyspace.kind(key).is_some();
+        if is_reported {
+            self.store.batch().record(|writer| writer.evict(self.database, key));
+        }
+        self.remove(key);
+        if is_reported {
+            self.store.report_eviction(key, self.keyspace);
+        }
     }
 
-    fn remove_expired_open(&mut self, key: &[u8]) -> bool {
-        let now = self.keyspace.now();
-        let Some(entry) = self.store.entry(self.database, key) else { return false };
-        if entry.key_deadline().time().is_some_and(|at| at <= now) {
-            self.store.remove_parts(self.database, key, |_| true);
-            // This emits the `expired` event.
-            self.keyspace.remove(key);
-            return true;
+    /// Takes `key` out of the materialized view if it has expired, or removes those of its fields and
+    /// generations that have. Whether there was anything to do.
+    pub fn remove_expired(&mut self, key: &[u8]) -> bool {
+        let (loc, now) = (self.locate(key, Part::String), self.now());
+        let is_due = |view: &Self| {
+            view.store.entry_of(loc).and_then(|entry| entry.key_deadline().time()).is_some_and(|at| at <= now)
+        };
+        if !self.store.rules.has_generations {
+            return self.with_open(key, |view| match is_due(view) {
+                true => {
+                    view.store.remove_parts(view.database, key, |_| true);
+                    // This emits the `expired` event.
+                    view.keyspace.remove(key);
+                    true
+                }
+                false => view.remove_expired_fields(key),
+            });
         }
+        self.release(key);
+        let has_fields = self.remove_expired_fields(key);
+        let has_generations = self.store.separate_ended(loc, None, now);
+        if has_generations {
+            self.store.rematerialize(loc, self.keyspace);
+        }
+        let (is_due, is_final) = (is_due(self), self.store.rules.is_standalone);
+        #[cfg(feature = "bugs")]
+        let is_final = is_final || self.store.bugs.expiry_deletes_at_once;
+        if is_due && is_final {
+            self.store.remove_expired_key(loc);
+        }
+        self.store.open(loc, self.keyspace);
+        self.store.materialize_deadline(loc, self.keyspace);
+        has_fields || has_generations || is_due
+    }
+
+    fn remove_expired_fields(&mut self, key: &[u8]) -> bool {
+        let now = self.keyspace.now();
+        let entry = self.store.entry(self.database, key);
+        let Some(entry) = entry.filter(|entry| entry.has_collections()) else { return false };
         // The TTL of a losing sibling doesn't expire the winner.
         let is_due =
             |elements: &[Element]| cell::effective_ttl(elements).field.time().is_some_and(|at| at <= now);
@@ -242,11 +298,17 @@ impl Database for View<'_> {
             return;
         }
         self.store.open(loc, self.keyspace);
-        let until = until.unwrap_or_else(|| self.kept_deadline(key));
+        let ttl = match until {
+            None if self.keyspace.expires_at(key).is_some() => {
+                let target = self.store.target_of(loc, now);
+                self.ttl_of(&target, loc)
+            }
+            until => Ttl::of_key(until.unwrap_or_default()),
+        };
         if self.store.entry_of(loc).is_some_and(Entry::has_collections) {
             self.store.remove_parts(self.database, key, |part| part != Part::String);
         }
-        self.store.put(loc, (value, Ttl::of_key(until)), now);
+        self.store.put(loc, (value, ttl), now);
         self.store.put_and_close(loc, value, expiry, self.keyspace);
     }
 
@@ -256,21 +318,45 @@ impl Database for View<'_> {
             return;
         }
         self.store.open(loc, self.keyspace);
-        let (now, until) = (self.now(), self.deadline_for_new_part(key));
-        let sum = self.store.add(loc, (sum, Ttl::of_key(until)), now);
+        let target = self.begin_write(key);
+        let sum = self.store.add(loc, (sum, self.ttl_of(&target, loc)), target.now);
         self.store.put_and_close(loc, &sum, Expiry::Keep, self.keyspace);
     }
 
     fn splice_string(&mut self, key: &[u8], offset: usize, part: &[u8]) -> Result<usize, WrongType> {
         self.with_open(key, |view| {
-            let (now, until) = (view.now(), view.deadline_for_new_part(key));
+            let (loc, target) = (view.locate(key, Part::String), view.begin_write(key));
             let length = view.keyspace.splice_string(key, offset, part)?;
             if !part.is_empty() {
-                let value = view.keyspace.string(key)?.unwrap_or_default();
-                view.store.put(view.locate(key, Part::String), (value, Ttl::of_key(until)), now);
+                if view.store.entry_of(loc).is_some_and(Entry::has_bits) {
+                    view.store.remove_parts(view.database, key, |part| matches!(part, Part::Bits(_)));
+                }
+                let (ttl, value) =
+                    (view.ttl_of(&target, loc), view.keyspace.string(key)?.unwrap_or_default());
+                view.store.put(loc, (value, ttl), target.now);
             }
             Ok(length)
         })
+    }
+
+    fn set_bits(&mut self, key: &[u8], offset: usize, part: &[u8], mask: &[u8]) -> Result<(), WrongType> {
+        let is_changed =
+            self.keyspace.string(key)?.and_then(|it| it.get(offset..offset + part.len())) != Some(part);
+        let has_bits = self.store.rules.has_generations;
+        #[cfg(feature = "bugs")]
+        let has_bits = has_bits && !self.store.bugs.bitmaps_are_one_value;
+        let loc = self.locate(key, Part::String);
+        if has_bits {
+            self.release(key);
+        }
+        // The digits of a counter change under the bits.
+        let is_counter = |element: &Element| element.is_counter() && element.is_data();
+        if !has_bits || self.keyspace.kind(key).is_some() && self.store.elements(loc).iter().any(is_counter) {
+            return if is_changed { self.splice_string(key, offset, part).map(drop) } else { Ok(()) };
+        }
+        let target = self.begin_write(key);
+        self.store.set_bits(loc, offset, part, mask, &target);
+        if is_changed { self.keyspace.splice_string(key, offset, part).map(drop) } else { Ok(()) }
     }
 
     fn remove(&mut self, key: &[u8]) -> bool {
@@ -286,12 +372,13 @@ impl Database for View<'_> {
             return self.remove(key);
         }
         self.with_open(key, |view| {
-            if before.is_some() || at.is_some() {
-                view.store.set_key_deadline(
-                    view.database,
-                    key,
-                    at.map_or(Deadline::FOREVER, |at| Deadline(at.0)),
-                );
+            let until = at.map_or(Deadline::FOREVER, |at| Deadline(at.0));
+            match before.or(at) {
+                None => {}
+                Some(_) if view.has_ttl_elements() => {
+                    view.store.set_deadline(view.locate(key, Part::String), until, view.keyspace.now())
+                }
+                Some(_) => view.store.set_key_deadline(view.database, key, until),
             }
             view.keyspace.set_expiry(key, at)
         })
@@ -379,7 +466,7 @@ impl Hashes for View<'_> {
             Expiry::Keep => fields.iter().map(|(field, _)| self.kept_field_deadline(key, field)).collect(),
             _ => Vec::new(),
         };
-        let key_deadline = self.deadline_for_new_part(key);
+        let target = self.begin_write(key);
         for (index, (field, value)) in fields.iter().enumerate() {
             let field_deadline = match expiry {
                 Expiry::At(at) if at <= now => {
@@ -389,8 +476,8 @@ impl Hashes for View<'_> {
                 Expiry::At(at) => Deadline(at.0),
                 _ => kept.get(index).copied().unwrap_or_default(),
             };
-            let ttl = Ttl { key: key_deadline, field: field_deadline };
-            self.store.put(self.locate(key, Part::Field(field)), (value, ttl), now);
+            let loc = self.locate(key, Part::Field(field));
+            self.store.put(loc, (value, Ttl { field: field_deadline, ..self.ttl_of(&target, loc) }), now);
         }
         let new = self.keyspace.hash_set(key, fields, expiry)?;
         if matches!(expiry, Expiry::At(_)) {
@@ -407,8 +494,8 @@ impl Hashes for View<'_> {
             self.store.remove(self.database, key, Part::Field(field));
         }
         let field_deadline = self.kept_field_deadline(key, field);
-        let ttl = Ttl { key: self.deadline_for_new_part(key), field: field_deadline };
-        let sum = self.store.add(self.locate(key, Part::Field(field)), (sum, ttl), now);
+        let (loc, target) = (self.locate(key, Part::Field(field)), self.begin_write(key));
+        let sum = self.store.add(loc, (sum, Ttl { field: field_deadline, ..self.ttl_of(&target, loc) }), now);
         self.keyspace.hash_add(key, field, &sum)
     }
 
@@ -451,8 +538,11 @@ impl Sets for View<'_> {
 
     fn set_add(&mut self, key: &[u8], members: &[&[u8]]) -> Result<usize, WrongType> {
         self.keyspace.set(key)?;
-        let until = self.deadline_for_new_part(key);
-        members.iter().for_each(|member| self.store.insert(self.database, key, member, until));
+        let target = self.begin_write(key);
+        for member in members {
+            let loc = self.locate(key, Part::Member(member));
+            self.store.insert(loc, self.ttl_of(&target, loc));
+        }
         self.keyspace.set_add(key, members)
     }
 
@@ -473,21 +563,18 @@ impl SortedSets for View<'_> {
 
     fn sorted_set_put(&mut self, key: &[u8], members: &[(&[u8], f64)]) -> Result<usize, WrongType> {
         self.keyspace.sorted_set(key)?;
-        let until = self.deadline_for_new_part(key);
-        let now = self.now();
+        let target = self.begin_write(key);
         for (member, score) in members {
-            let score = score.to_bits().to_le_bytes();
-            self.store.put(self.locate(key, Part::Scored(member)), (&score, Ttl::of_key(until)), now);
+            let (loc, score) = (self.locate(key, Part::Scored(member)), score.to_bits().to_le_bytes());
+            self.store.put(loc, (&score, self.ttl_of(&target, loc)), target.now);
         }
         self.keyspace.sorted_set_put(key, members)
     }
 
     fn sorted_set_add(&mut self, key: &[u8], member: &[u8], sum: f64) -> Result<(), WrongType> {
         self.keyspace.sorted_set(key)?;
-        let until = self.deadline_for_new_part(key);
-        let now = self.now();
-        let sum = sum.to_bits().to_le_bytes();
-        let sum = self.store.add(self.locate(key, Part::Scored(member)), (&sum, Ttl::of_key(until)), now);
+        let (loc, target) = (self.locate(key, Part::Scored(member)), self.begin_write(key));
+        let sum = self.store.add(loc, (&sum.to_bits().to_le_bytes(), self.ttl_of(&target, loc)), target.now);
         let bits = <[u8; 8]>::try_from(&sum[..]).map(u64::from_le_bytes).expect("a score has eight bytes");
         self.keyspace.sorted_set_add(key, member, f64::from_bits(bits))
     }

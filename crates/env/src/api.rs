@@ -110,6 +110,8 @@ pub enum Input {
         /// The reporting member.
         by: NodeId,
     },
+    /// A removed member has connected, and was rejected.
+    RemovedPeerCalled(NodeId),
     /// A member was found at a seed address (`--join`).
     Located(PeerAddress),
     /// The IP address that the cluster has for this node doesn't belong to this machine.
@@ -362,6 +364,11 @@ pub struct Config {
     /// After this long, no delta sent by an ended incarnation or a removed node is assumed to be still in
     /// flight.
     pub delta_lifetime_max: Duration,
+    /// How long a removed node that can't be reached may still hand over its available data.
+    pub handover_time_max: Duration,
+    /// How long expired keys of available databases are kept for an unreachable node, which may have extended
+    /// their TTLs.
+    pub absence_max: Duration,
     /// A group's log is compacted once it is longer than this and than its last snapshot.
     pub log_bytes_max: u64,
     /// With more WAL segments than this, groups that still need the oldest one take snapshots so that it can
@@ -568,6 +575,8 @@ impl Default for Config {
             lease_reads: timing.lease_reads,
             clock_skew_max: Duration::from_millis(500),
             delta_lifetime_max: Duration::from_secs(60),
+            handover_time_max: Duration::from_secs(24 * 3600),
+            absence_max: Duration::from_secs(6 * 3600),
             log_bytes_max: 64 << 20,
             log_segments_max: 4,
             log_cache_bytes: 4 << 20,

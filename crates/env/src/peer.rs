@@ -370,6 +370,13 @@ impl Env {
         self.peers.iter().filter(|(_, peer)| self.is_active(peer)).map(|(node, _)| *node)
     }
 
+    /// Whether this node counts and reports what happens to a key that all nodes have. While they are in
+    /// contact, exactly one of them does.
+    pub fn owns_key(&self, key: &[u8]) -> bool {
+        let rank = self.active_peers().filter(|node| *node < self.me()).count();
+        usize::from(base::slot_of(key).number()) % (self.active_peers().count() + 1) == rank
+    }
+
     /// Whether `node` is in contact with all of this node's active peers in both directions, and also with
     /// those partitioned from it.
     pub fn is_better_connected(&self, node: NodeId) -> bool {

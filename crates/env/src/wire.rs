@@ -209,6 +209,8 @@ pub enum PeerMessage {
     Usage(usage::Usage),
     /// The sender's load, for the balancer.
     Load(Box<load::Load>),
+    /// The keys of available databases that the sender's clients have read, for eviction.
+    Accesses(Vec<keyspace::usage::Access>),
     /// A step of a split.
     Split(split::SplitMessage),
     /// A step of a backup.

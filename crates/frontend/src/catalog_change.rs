@@ -222,7 +222,7 @@ impl Frontend<'_> {
                 }
                 (Some((index, record)), Some(closing)) => {
                     let holders =
-                        self.raft.catalog().map(|catalog| catalog.holders(record.mode)).unwrap_or_default();
+                        self.raft.catalog().map(|catalog| catalog.holders(record)).unwrap_or_default();
                     let pending: Vec<String> =
                         holders.difference(&closing.acked).map(ToString::to_string).collect();
                     let error = format!(

@@ -451,11 +451,10 @@ impl Frontend<'_> {
         }
         let index = self.connections.get(connection)?.database;
         let database = self.raft.database(index).filter(|database| is_available(*database))?;
-        Some(
-            self.available
-                .initial_sync_error(self.env, database)
-                .map_or_else(|| self.available.removed_node_error(self.env, self.raft), Cow::Borrowed),
-        )
+        match self.raft.view().removed && !spec.is_readonly() {
+            true => Some(self.available.removed_node_error(self.env, self.raft)),
+            false => self.available.initial_sync_error(self.env, database).map(Cow::Borrowed),
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use crate::keyspace::Keyspace;
 use crate::mutators::Store;
 use crate::pick::sample_any;
 use crate::record::Record;
-use crate::usage::{LfuConfig, access_second};
+use crate::usage::{Access, LfuConfig, access_second};
 use base::database::EventClass;
 use base::{DatabaseId, Rng, UnixMillis};
 
@@ -30,28 +30,48 @@ pub struct Candidate<'a> {
     pub frequency: u8,
 }
 
+/// The keys among which a victim is chosen.
+#[derive(Clone, Copy)]
+pub struct Among<'a> {
+    /// Whether they must have a TTL.
+    pub volatile: bool,
+    /// Whether a database's keys are among them.
+    pub has_database: &'a dyn Fn(DatabaseId) -> bool,
+}
+
+impl std::fmt::Debug for Among<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Among").field("volatile", &self.volatile).finish_non_exhaustive()
+    }
+}
+
 impl Keyspace {
-    /// The number of candidates: all keys, or only the volatile ones.
-    pub fn candidates(&self, volatile: bool) -> u64 {
-        self.stores.iter().map(|store| count(store, volatile)).sum()
+    /// The number of candidates.
+    pub fn candidates(&self, among: Among<'_>) -> u64 {
+        self.stores.iter().map(|store| count(store, among)).sum()
     }
 
-    /// A nearly uniform random key, among all keys or only the volatile ones.
-    pub fn sample_candidate(&self, volatile: bool, now: UnixMillis, rng: &mut Rng) -> Option<Candidate<'_>> {
-        let total = self.candidates(volatile);
+    /// A nearly uniform random candidate.
+    pub fn sample_candidate(
+        &self,
+        among: Among<'_>,
+        now: UnixMillis,
+        rng: &mut Rng,
+    ) -> Option<Candidate<'_>> {
+        let total = self.candidates(among);
         if total == 0 {
             return None;
         }
         let mut nth = rng.below(total);
         let store = self.stores.iter().find(|store| {
-            let len = count(store, volatile);
+            let len = count(store, among);
             let found = nth < len;
             if !found {
                 nth -= len;
             }
             found
         })?;
-        let record = if volatile { expiring(store, nth)? } else { sample_any(store, nth, rng) };
+        let record = if among.volatile { expiring(store, nth)? } else { sample_any(store, nth, rng) };
         Some(self.candidate_of(store, record, now))
     }
 
@@ -59,11 +79,12 @@ impl Keyspace {
     /// which are assumed to be mostly the earliest.
     pub fn next_to_expire(
         &self,
+        among: Among<'_>,
         now: UnixMillis,
         chosen: u64,
         is_chosen: &dyn Fn(DatabaseId, &[u8]) -> bool,
     ) -> Option<Candidate<'_>> {
-        let firsts = self.stores.iter().filter_map(|store| {
+        let firsts = self.stores.iter().filter(|store| (among.has_database)(store.id)).filter_map(|store| {
             let (mut low, mut high) = (0, chosen.min(store.deadlines.len()));
             while low < high {
                 let middle = low.midpoint(high);
@@ -129,6 +150,23 @@ impl Keyspace {
         self.usage.lfu = lfu;
     }
 
+    /// Takes the accesses that were recorded for other replicas, and sets whose are recorded from now on.
+    pub fn take_accesses(&mut self, is_shared: Option<fn(DatabaseId) -> bool>) -> Vec<Access> {
+        self.usage.is_shared = is_shared;
+        std::mem::take(&mut self.usage.accesses)
+    }
+
+    /// Records an access that another replica has served.
+    pub fn merge_access(&mut self, Access { database, key, frequency }: &Access, now: UnixMillis) {
+        let (position, lfu) = (self.placement.of(key), self.usage.lfu);
+        let Some(index) = self.store(*database) else { return };
+        if let Some(entry) = self.stores[index].table.get_mut(position, key) {
+            let frequency = lfu.frequency(&entry.record, now).max(*frequency);
+            entry.record.set_frequency(frequency);
+            entry.record.set_access(access_second(now));
+        }
+    }
+
     /// Sets the wall-clock time with which later accesses are recorded.
     #[inline]
     pub fn set_clock(&mut self, wall: UnixMillis) {
@@ -147,8 +185,12 @@ impl Keyspace {
     }
 }
 
-fn count(store: &Store, volatile: bool) -> u64 {
-    if volatile { store.deadlines.len() } else { store.table.len() }
+fn count(store: &Store, among: Among<'_>) -> u64 {
+    match among.volatile {
+        _ if !(among.has_database)(store.id) => 0,
+        true => store.deadlines.len(),
+        false => store.table.len(),
+    }
 }
 
 /// The record at this rank of the expiry index, unless it is already chosen.

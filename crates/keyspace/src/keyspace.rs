@@ -285,6 +285,11 @@ impl Keyspace {
         self.stores.iter().map(|store| store.memory_bytes.total()).sum()
     }
 
+    /// The same for one database.
+    pub fn memory_bytes_of(&self, database: DatabaseId) -> u64 {
+        self.store(database).map_or(0, |index| self.stores[index].memory_bytes.total())
+    }
+
     /// The additional memory of old values that a running snapshot has yet to write.
     pub fn retained_bytes(&self) -> u64 {
         self.snapshot.as_ref().map_or(0, Snapshot::retained_bytes)

@@ -3,13 +3,31 @@
 //! Every record has the second of its last access and Redis's eight-bit logarithmic counter, which decays
 //! while the key is idle. A write updates both on every replica; a read does so only on the leader that
 //! serves it. So this data is local to a replica: it isn't replicated state or part of a snapshot, and a new
-//! leader knows of the writes that it applied but not of earlier reads.
+//! leader knows of the writes that it applied but not of earlier reads. Where every replica serves reads,
+//! they exchange an `Access` for them.
 
 use crate::record::Record;
-use base::{Rng, UnixMillis};
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{DatabaseId, Rng, UnixMillis};
+use bytes::Bytes;
 
 /// The LFU counter of a new key. Above zero, so that new keys aren't evicted first.
 pub const FREQUENCY_INITIAL: u8 = 5;
+
+/// The most accesses that wait to be taken, and their longest key. Further ones aren't shared.
+const ACCESSES_MAX: usize = 4096;
+const ACCESS_KEY_BYTES_MAX: usize = 1024;
+
+/// A read of a key, for the other replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Access {
+    /// Its database.
+    pub database: DatabaseId,
+    /// The key.
+    pub key: Bytes,
+    /// Its LFU counter afterwards.
+    pub frequency: u8,
+}
 
 /// The LFU settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +56,9 @@ pub(crate) struct Usage {
     pub(crate) clock: UnixMillis,
     /// Read hits and misses since the last `take_lookups`.
     pub(crate) lookups: [u64; 2],
+    /// The databases whose reads are recorded in `accesses`.
+    pub(crate) is_shared: Option<fn(DatabaseId) -> bool>,
+    pub(crate) accesses: Vec<Access>,
     rng: Rng,
 }
 
@@ -53,6 +74,8 @@ impl Usage {
             hidden: false,
             clock: UnixMillis(0),
             lookups: [0; 2],
+            is_shared: None,
+            accesses: Vec::new(),
             rng: Rng::new(seed),
         }
     }
@@ -79,6 +102,21 @@ impl Usage {
         record.set_access(access_second(self.at(now)));
     }
 
+    /// Records a read, and shares it if it changes the record's rank.
+    #[inline]
+    pub(crate) fn read(&mut self, database: DatabaseId, record: &mut Record, now: UnixMillis) {
+        let before = (record.access(), record.frequency());
+        self.touch(record, now);
+        if self.is_shared.is_some_and(|is_shared| is_shared(database))
+            && before != (record.access(), record.frequency())
+            && self.accesses.len() < ACCESSES_MAX
+            && record.key().len() <= ACCESS_KEY_BYTES_MAX
+        {
+            let key = Bytes::copy_from_slice(record.key());
+            self.accesses.push(Access { database, key, frequency: record.frequency() });
+        }
+    }
+
     /// The record's LFU counter after one more access.
     #[inline]
     pub(crate) fn next_frequency(&mut self, record: &Record, now: UnixMillis) -> u8 {
@@ -100,6 +138,20 @@ impl LfuConfig {
         }
         let minutes = (access_second(now) / 60).saturating_sub(record.access() / 60);
         record.frequency().saturating_sub(u8::try_from(minutes / self.decay_minutes).unwrap_or(u8::MAX))
+    }
+}
+
+impl Encode for Access {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u64(self.database.0);
+        to.bytes(&self.key);
+        to.u8(self.frequency);
+    }
+}
+
+impl Decode for Access {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self { database: DatabaseId(from.u64()?), key: from.bytes()?, frequency: from.u8()? })
     }
 }
 

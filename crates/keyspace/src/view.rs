@@ -290,10 +290,10 @@ impl Database for View<'_> {
 
     fn touch(&mut self, key: &[u8]) -> bool {
         let position = self.keyspace.placement.of(key);
-        let now = self.now;
+        let (now, database) = (self.now, self.store().id);
         let entry = self.keyspace.stores[self.store].table.get_mut(position, key);
         let Some(entry) = entry.filter(|entry| entry.record.is_live(now)) else { return false };
-        self.keyspace.usage.touch(&mut entry.record, now);
+        self.keyspace.usage.read(database, &mut entry.record, now);
         true
     }
 

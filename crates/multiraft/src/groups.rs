@@ -10,7 +10,7 @@ use crate::flush::timers::Timers;
 use crate::forward::Forwarder;
 use crate::load::LoadMeter;
 use crate::memory::capacity::Capacity;
-use crate::memory::eviction::EvictionPool;
+use crate::memory::eviction::EvictionPools;
 use crate::memory::usage::UsageReports;
 use crate::peers::addresses::Relocations;
 use crate::peers::leaders::LeaderHint;
@@ -21,7 +21,7 @@ use crate::startup::LoadingReplica;
 use crate::startup::barrier::StartupBarrier;
 use crate::submit::Uploads;
 use crate::tick::Ticks;
-use base::{GroupId, Time};
+use base::{GroupId, NodeId, Time};
 use catalog::member::PeerAddress;
 use catalog::state::Timing;
 use catalog::view::CatalogView;
@@ -64,7 +64,7 @@ pub struct MultiRaft {
     /// `min-replicas-to-write`.
     pub(crate) replicas_min: usize,
     /// Best eviction candidates sampled so far (approximate LRU/LFU, as in Redis).
-    pub(crate) eviction_pool: EvictionPool,
+    pub(crate) eviction_pools: EvictionPools,
     pub(crate) startup_barrier: StartupBarrier,
     /// Whether CLIENT PAUSE has suspended expiry.
     pub(crate) expiry_paused: bool,
@@ -84,7 +84,11 @@ pub struct MultiRaft {
     /// Groups whose replica on disk is damaged.
     pub(crate) damaged: BTreeSet<GroupId>,
     /// A member has reported that this node was removed.
-    pub(crate) removal_noticed: bool,
+    pub(crate) removal_noticed_at: Option<Time>,
+    /// The members that have reported it.
+    pub(crate) rejected_by: BTreeSet<NodeId>,
+    /// The removed nodes that may hand over their available data, each until this time.
+    pub(crate) readmitted: BTreeMap<NodeId, Time>,
     /// When to check next for lost replicas that need a replacement.
     pub(crate) next_replace_check: Time,
     /// The group that began a snapshot last.
@@ -133,7 +137,7 @@ impl MultiRaft {
             view: CatalogView::unknown(),
             active_expire: true,
             replicas_min: 0,
-            eviction_pool: EvictionPool::default(),
+            eviction_pools: EvictionPools::default(),
             startup_barrier: StartupBarrier::default(),
             expiry_paused: false,
             wants_tick: false,
@@ -146,7 +150,9 @@ impl MultiRaft {
             timing: None,
             generations: BTreeMap::new(),
             damaged: BTreeSet::new(),
-            removal_noticed: false,
+            removal_noticed_at: None,
+            rejected_by: BTreeSet::new(),
+            readmitted: BTreeMap::new(),
             next_replace_check: now,
             last_snapshotted: GroupId::META,
             next_heartbeat: now,

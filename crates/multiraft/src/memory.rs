@@ -5,15 +5,20 @@
 //! command that may add data, so a rejected command leaves no trace in any log. If the policy allows
 //! eviction, keys are evicted first.
 //!
-//! `eviction` chooses those keys. `capacity` enforces the limits that disks and the system impose.
+//! `budgets` has the limits of single databases, and that of the local ones. `eviction` chooses the keys,
+//! with the help of the peers' `accesses`. `capacity` enforces the limits that disks and the system impose.
 
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::per_group::{GroupSet, Totals};
 use crate::replica::Replica;
 use base::GroupId;
-use catalog::memory::{KEY_OVERHEAD_BYTES, MemoryLimits};
+use budgets::{Budgets, Limit};
+use catalog::memory::MemoryLimits;
 use env::Env;
+use std::collections::BTreeSet;
 
+mod accesses;
+pub(crate) mod budgets;
 pub(crate) mod capacity;
 pub(crate) mod eviction;
 pub(crate) mod usage;
@@ -35,8 +40,10 @@ pub struct Memory {
     pub(crate) pending_free: u64,
     /// Bytes that the next operation adds beyond the size of its arguments.
     next_growth: u64,
-    /// Whether the last eviction step found no key to evict.
-    exhausted: bool,
+    /// The limits besides `maxmemory`.
+    budgets: Budgets,
+    /// The limits for which the last eviction step found no key to evict.
+    exhausted: BTreeSet<Limit>,
     /// Each replica's part of `used`, `pending_growth` and `pending_free` when it was last counted.
     counted: [Totals; 3],
     /// The groups whose parts may have changed since.
@@ -58,28 +65,24 @@ impl Memory {
     /// Whether there is a limit.
     #[inline]
     pub(crate) fn is_limited(&self) -> bool {
-        self.limits.bytes != 0
+        self.limits.bytes != 0 || self.budgets.has_limits()
     }
 
-    /// The bytes to free so that used memory, pending operations and the next operation fit within the limit.
+    /// Whether any limit is exceeded.
     #[inline]
-    pub(crate) fn excess(&self) -> u64 {
-        if !self.is_limited() {
-            return 0;
-        }
-        (self.used + self.pending_growth + self.next_growth)
-            .saturating_sub(self.pending_free)
-            .saturating_sub(self.limits.bytes)
+    pub(crate) fn has_excess(&self) -> bool {
+        self.is_limited() && self.all_limits().any(|limit| self.excess(limit) > 0)
     }
 
-    /// Whether a command that may add data must be rejected, after eviction has been tried.
+    /// Whether `maxmemory` rejects a command that may add data, after eviction has been tried.
     #[inline]
     pub fn is_full(&self) -> bool {
-        let frees = self.limits.policy.strategy.is_some() && !self.exhausted;
-        self.is_limited()
-            && !frees
-            && (self.used.saturating_sub(self.pending_free) + KEY_OVERHEAD_BYTES > self.limits.bytes
-                || self.excess() > OVERSHOOT_BYTES_MAX)
+        self.limits.bytes != 0 && self.rejects(Limit::Node)
+    }
+
+    /// Whether `maxmemory` is all but reached.
+    pub fn is_short(&self) -> bool {
+        self.limits.bytes != 0 && self.used > self.limits.bytes / 100 * budgets::LOCAL_PERCENT
     }
 }
 
@@ -99,7 +102,8 @@ impl MultiRaft {
 
     /// Counts the replicas that may have changed.
     pub(crate) fn count_memory(&mut self) {
-        let Memory { counted, uncounted, used, pending_growth, pending_free, .. } = &mut self.shared.memory;
+        let Memory { counted, uncounted, used, pending_growth, pending_free, budgets, .. } =
+            &mut self.shared.memory;
         self.shared.dirty.iter().for_each(|group| uncounted.insert(*group));
         uncounted.retain(|group| {
             let replica = self.replicas.get(group.0 as usize).and_then(ReplicaState::active);
@@ -107,10 +111,12 @@ impl MultiRaft {
             let (growth, freed) = pending.fold((0, 0), |sum, it| (sum.0 + it.growth, sum.1 + it.freed));
             let parts = [replica.map_or(0, |replica| replica.machine.memory_bytes()), growth, freed];
             counted.iter_mut().zip(parts).for_each(|(totals, part)| totals.set(group, part));
+            budgets.count(group, replica);
             // An open batch grows without a flush.
             replica.is_some_and(Replica::has_open_batch)
         });
         [*used, *pending_growth, *pending_free] = counted.each_ref().map(Totals::sum);
+        budgets.sum_up();
     }
 
     /// Panics if a replica has changed unnoticed.

@@ -43,7 +43,7 @@ use wait_queue::WaitQueue;
 mod admission;
 mod apply;
 mod backlog;
-mod expiry;
+pub mod expiry;
 pub(crate) mod linked;
 mod locks;
 mod long_operations;

@@ -48,6 +48,7 @@ impl MultiRaft {
         self.detect_faults(io.env);
         self.shared.tick_commit_subscriptions(io.env);
         self.tick_capacity(io.env);
+        self.tick_accesses(io.env);
         self.cancel_blocking_snapshot(io);
         io.env.retry_disk();
     }

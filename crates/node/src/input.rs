@@ -34,6 +34,7 @@ impl Node {
                 self.raft.handle_peer_down(&mut Io::new(&mut self.env, &mut self.connections), node)
             }
             Input::Removed { by } => self.raft.handle_removal_notice(&mut self.env, by),
+            Input::RemovedPeerCalled(node) => self.raft.readmit_removed(&mut self.env, node),
             Input::Located(peer) => self.raft.handle_address_hint(&mut self.env, peer),
             Input::Join { ticket, request } => self.handle_join_request(ticket, request),
 
@@ -79,9 +80,11 @@ impl Node {
         if !self.raft.record_peer_activity(&mut self.env, from, bytes.is_empty()) {
             return;
         }
-        let mut decoder = Decoder::new(bytes);
+        let (mut decoder, is_readmitted) = (Decoder::new(bytes), self.raft.is_readmitted(from));
         while !decoder.is_empty() {
             match PeerMessage::decode(&mut decoder) {
+                // Its catalog is outdated, with the users and their passwords, so it forwards nothing.
+                Ok(message) if is_readmitted && !is_for_handover(&message) => {}
                 Ok(message) => self.handle_peer_message(from, message),
                 Err(error) => return self.warn_undecodable(from, error),
             }
@@ -158,6 +161,7 @@ impl Node {
             }
             PeerMessage::RunReply(reply) => self.coordinator.queue_run_reply(reply),
 
+            PeerMessage::Accesses(accesses) => self.raft.handle_accesses(&self.env, &accesses),
             PeerMessage::Gossip(message) => {
                 self.available.handle_gossip(&self.env, &mut self.raft, from, message)
             }
@@ -210,4 +214,12 @@ impl Node {
             _ => {}
         }
     }
+}
+
+/// Whether a removed node needs this message to hand over its available data.
+fn is_for_handover(message: &PeerMessage) -> bool {
+    matches!(
+        message,
+        PeerMessage::Heartbeat(_) | PeerMessage::Ping(_) | PeerMessage::Pong(_) | PeerMessage::Gossip(_)
+    )
 }

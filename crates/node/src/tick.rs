@@ -14,7 +14,10 @@ impl Node {
         self.env.tick();
         self.refresh_catalog();
         self.raft.plan_tick(&self.env);
-        if self.raft.view().removed || (self.raft.view().any_removed && self.raft.has_awake_groups()) {
+        if self.raft.view().removed
+            || self.raft.has_readmitted()
+            || (self.raft.view().any_removed && self.raft.has_awake_groups())
+        {
             self.tick_decommission();
         }
         if self.raft.tick_heartbeat(&mut Io::new(&mut self.env, &mut self.connections)) {
@@ -31,7 +34,7 @@ impl Node {
             self.tick_comparison();
         }
         self.raft.tick(&mut Io::new(&mut self.env, &mut self.connections));
-        self.available.tick_retirement(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
+        self.available.tick(&mut Io::new(&mut self.env, &mut self.connections), &mut self.raft);
         let (is_starting, has_available) =
             (self.frontend.is_loading(), self.available.can_serve_available(&self.env));
         let io = &mut Io::new(&mut self.env, &mut self.connections);

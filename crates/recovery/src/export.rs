@@ -25,10 +25,9 @@ impl<D: Disk> Survivors<D> {
             databases.map(|(at, found)| (found.id, at.0.into())).collect();
         plan.catalog.scripts().libraries().for_each(|library| writer.function(&library.code));
         let (mut count, mut pending) = (0, Vec::new());
-        let mut write = |machine: StateMachine, with_available: bool| {
+        let mut write = |machine: StateMachine, has_database: &dyn Fn(DatabaseId) -> bool| {
             visit_keys(machine, |AssembledKey { database, key, value, expires_at }| {
-                let is_wanted =
-                    (with_available || !is_available(database)) && expires_at.is_none_or(|at| at > now);
+                let is_wanted = has_database(database) && expires_at.is_none_or(|at| at > now);
                 // A dropped database has no index.
                 let Some(&database) = indexes.get(&database).filter(|_| is_wanted) else { return Ok(()) };
                 let key = Key { database, key, value, expires_at, idle_s: None, frequency: None };
@@ -42,12 +41,16 @@ impl<D: Disk> Survivors<D> {
             })
         };
         for shard in plan.shards.keys() {
-            write(self.load_shard(plan, *shard, progress)?, false)?;
+            write(self.load_shard(plan, *shard, progress)?, &|_| true)?;
         }
         // A file needs no CRDT state, so the values of a damaged snapshot will do.
         let available_from = plan.available_from.or(plan.local_groups.first().map(|own| own.node));
         for own in &plan.local_groups {
-            write(self.reload_local_group(plan, own, progress)?, Some(own.node) == available_from)?;
+            let has_database = |id| match is_available(id) {
+                true => Some(own.node) == available_from,
+                false => !plan.is_other_copy(id, own.node),
+            };
+            write(self.reload_local_group(plan, own, progress)?, &has_database)?;
         }
         pending.append(&mut writer.finish());
         output(&pending).map_err(Error::Export)?;

@@ -7,7 +7,7 @@ use crate::transactions::{self, History, TornTransaction, Unchecked};
 use crate::{Error, Progress};
 use base::{DatabaseId, DatabaseIndex, GroupId, NodeId};
 use catalog::Catalog;
-use catalog::state::databases::{Mode, is_available, is_consistent};
+use catalog::state::databases::{DatabaseRecord, Mode, is_available, is_consistent};
 use catalog::state::{CLUSTER_VERSION, InitialCluster, Timing};
 use keyspace::Keyspace;
 use shard::StateMachine;
@@ -83,15 +83,20 @@ impl Plan {
         (commits, self.decisions.len() - commits)
     }
 
-    /// The local databases of members whose local groups don't survive, with those members.
+    /// The local databases of members whose local groups don't survive, with those members. The new cluster
+    /// has one node, so that includes all but one copy of a name.
     pub fn lost_local_databases(&self) -> impl Iterator<Item = (DatabaseId, NodeId)> {
-        let is_lost = |home: NodeId| {
-            self.catalog.active_member(home).is_some() && self.local_groups.iter().all(|own| own.node != home)
-        };
-        self.catalog.databases().values().filter_map(move |record| match record.mode {
-            Mode::Local(home) if is_lost(home) => Some((record.id, home)),
-            _ => None,
+        self.catalog.databases().values().flat_map(move |record| {
+            let is_lost = move |home: &NodeId| {
+                self.catalog.active_member(*home).is_some() && self.kept_home(record) != Some(*home)
+            };
+            record.homes().filter(is_lost).map(|home| (record.id, home))
         })
+    }
+
+    /// The first surviving node of a local database.
+    fn kept_home(&self, record: &DatabaseRecord) -> Option<NodeId> {
+        record.homes().find(|home| self.local_groups.iter().any(|own| own.node == *home))
     }
 
     /// The id of every node's local group.
@@ -99,10 +104,17 @@ impl Plan {
         self.catalog.local_group()
     }
 
-    /// The local databases of one node.
+    /// Whether a node's keys of a database belong to a copy that isn't taken.
+    pub(crate) fn is_other_copy(&self, id: DatabaseId, node: NodeId) -> bool {
+        self.catalog
+            .database_by_id(id)
+            .is_some_and(|(_, it)| it.is_local_to(node) && self.kept_home(it) != Some(node))
+    }
+
+    /// The local databases that are taken from one node.
     pub(crate) fn local_databases(&self, node: NodeId) -> impl Iterator<Item = DatabaseId> {
         let all = self.catalog.databases().values();
-        all.filter(move |record| record.mode == Mode::Local(node)).map(|record| record.id)
+        all.filter(move |record| self.kept_home(record) == Some(node)).map(|record| record.id)
     }
 
     /// Declares the databases that only the shards and local groups know. Their ids would be given out again.

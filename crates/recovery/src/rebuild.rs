@@ -80,6 +80,10 @@ impl<D: Disk> Survivors<D> {
         detach(&mut machine, floor);
         begin_incarnation(&mut machine, origin);
         let keyspace = machine.keyspace_mut().expect("a local group has a keyspace");
+        for own in &first {
+            let copies = keyspace.database_ids().into_iter().filter(|id| plan.is_other_copy(*id, own.node));
+            copies.for_each(|id| keyspace.drop_database(id));
+        }
         for own in others {
             let wanted: BTreeSet<_> = plan.local_databases(own.node).collect();
             if !own.keys.keys().any(|id| wanted.contains(id)) {

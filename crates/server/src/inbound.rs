@@ -138,6 +138,7 @@ impl PeerAcceptor {
     /// Accepts a member's process, unless another of that member keeps answering.
     async fn judge(&self, node: NodeId, process: Option<u64>) -> Verdict {
         if self.links.is_removed(node) {
+            self.sink.input(clock::now(), Input::RemovedPeerCalled(node));
             return Verdict::Removed;
         }
         loop {

@@ -107,6 +107,8 @@ pub struct Layout {
     pub small_bytes_max: u32,
     /// Whether the cluster version lets shards and nodes answer questions.
     pub can_ask: bool,
+    /// Whether the database merges single bits.
+    pub records_bits: bool,
 }
 
 /// The reason why a command produced no reply.

@@ -72,6 +72,7 @@ pub fn run(arguments: &Arguments) -> Result<Exit, String> {
             .map_err(|why| format!("{why}. {}", writer::RESUME))?;
         if !arguments.dry_run {
             writer.finish(&mut cluster)?;
+            databases::restore_limits(&catalog, &destinations, is_own, &mut cluster)?;
         }
         report_keys(arguments, &totals, archive.progress.borrow().elapsed());
         let has_keys = report_databases(&restore, &destinations, &totals)?;
@@ -132,13 +133,24 @@ fn report_databases(
             format!("some keys of {name}, which was itself being restored at that moment")
         } else if destination.mode == Mode::Consistent {
             continue;
-        } else if older.database_by_id(destination.id).is_none() {
+        } else if destination.mode == Mode::Available && restore.available_at() > manifest.mark.time {
+            if restore.available_at() != restore.mark().time {
+                println!("{name} is as of {}.", moment::format(restore.available_at()));
+            }
+            continue;
+        } else if !older.database_by_id(destination.id).is_some_and(|(_, it)| it.has_mode(destination.mode)) {
             format!("the keys of {name}, which is newer than the full backup of {full_time}")
         } else if !manifest.parts.iter().any(|part| restore.holds(part, destination.mode)) {
             format!("the keys of {name}, which aren't in that full backup")
         } else {
             if manifest.mark.time != restore.mark().time {
-                println!("{name} is as of the full backup of {full_time}.");
+                let is_replayed = manifest.available_from.map(Mode::Local) == Some(destination.mode);
+                match restore.available_at() {
+                    at if is_replayed && at > manifest.mark.time => {
+                        println!("{name} is as of {}.", moment::format(at))
+                    }
+                    _ => println!("{name} is as of the full backup of {full_time}."),
+                }
             }
             if matches!(destination.mode, Mode::Local(_)) {
                 println!("{name} is on the node at {}.", destination.gateways.current());

@@ -33,6 +33,8 @@ pub mod linearizability;
 pub mod locks;
 /// Terms, commit indexes and applied indexes never decrease.
 pub mod logs;
+/// A rate limiter, sessions, carts, presence and a bitmap work in an available database.
+pub mod patterns;
 /// A pipeline takes effect in order, and stops at a failure.
 pub mod pipelines;
 /// Pub/sub messages arrive at most once and in order, and no invalidation is lost.
@@ -93,6 +95,7 @@ pub fn check_history(history: &History) -> Vec<Violation> {
         serializability::check,
         locks::check,
         available::check,
+        patterns::check,
         pubsub::check,
         gathers::check,
         pipelines::check,

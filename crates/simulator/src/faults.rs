@@ -383,7 +383,10 @@ fn apply<P: Program>(world: &mut World<P>, fault: &Fault, duration: u64) {
         Fault::BreakLinks(host) => {
             (0..world.host_count()).for_each(|other| world.break_link(*host, other, Some(20)));
         }
-        Fault::WallClock(host, error_ms) => world.set_wall_clock(*host, *error_ms),
+        Fault::WallClock(host, error_ms) => {
+            world.workload.history.patterns.had_wrong_clock = true;
+            world.set_wall_clock(*host, *error_ms)
+        }
         Fault::AllClocks(error_ms) => {
             world.workload.history.wrong_clocks = Some(WrongClocks { until, are_ahead: *error_ms > 0 });
             (0..world.host_count()).for_each(|host| world.set_wall_clock(host, *error_ms));

@@ -16,6 +16,8 @@ pub mod gathers;
 pub mod jobs;
 /// Jobs over a database.
 pub mod keyspace_jobs;
+/// Everyday patterns in an available database.
+pub mod patterns;
 /// Pipelines across shards.
 pub mod pipelines;
 
@@ -395,6 +397,13 @@ pub struct AvailableHistory {
     pub hung_until: BTreeMap<usize, u64>,
 }
 
+impl AvailableHistory {
+    /// Whether a write that was sent to this host at this time may have been lost.
+    pub fn may_have_lost(&self, host: usize, called: u64) -> bool {
+        self.losses.iter().any(|loss| loss.host == host && (loss.from..=loss.until).contains(&called))
+    }
+}
+
 /// A window of time in which writes acknowledged by one host may have been lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LossWindow {
@@ -459,6 +468,8 @@ pub struct History {
     pub leased: Vec<(u64, usize)>,
     /// The available database.
     pub available: AvailableHistory,
+    /// The everyday patterns in another.
+    pub patterns: patterns::Patterns,
     /// Pub/sub and client-side caching.
     pub pubsub: PubSubHistory,
     /// The replies to SIHAI GATHER, in the order of their arrival.

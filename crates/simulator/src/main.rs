@@ -93,6 +93,8 @@ enum Only {
     /// Reads and writes in available databases.
     #[value(name = "rumours", alias = "available")]
     Available,
+    /// A rate limiter, sessions, carts, presence and a bitmap in an available database.
+    Patterns,
     /// Cross-shard transactions.
     Transactions,
     /// Queues with blocking pops.
@@ -116,6 +118,7 @@ impl Cli {
         let workloads = match self.only {
             None => return settings,
             Some(Only::Available) => WorkloadSet { available: true, batches: true, ..WorkloadSet::default() },
+            Some(Only::Patterns) => WorkloadSet { available: true, patterns: true, ..WorkloadSet::default() },
             Some(Only::Transactions) => {
                 WorkloadSet { list_append: true, cross_shard_accounts: true, ..WorkloadSet::default() }
             }

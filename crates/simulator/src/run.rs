@@ -148,6 +148,7 @@ pub fn settings(seed: u64) -> Settings {
         },
         // Short, or no incarnation would be retired before the run ends.
         delta_lifetime_max: base::Duration::from_secs(1 + seed % 5),
+        handover_time_max: base::Duration::from_secs(10),
         // Small enough that an outage of the store leaves a gap in the log.
         backup_backlog_bytes: if seed % 3 == 1 { 24 << 10 } else { Config::default().backup_backlog_bytes },
         // Short, or a run would end before an idle cluster's next mark is stored.
@@ -248,6 +249,7 @@ fn workloads(seed: u64, order: PipelineOrder) -> WorkloadSet {
         pipelines: rng.chance(1, 2) && order != PipelineOrder::Shard,
         keyspace_jobs: rng.chance(1, 3),
         backups: rng.chance(1, 3),
+        patterns: rng.chance(1, 2),
     }
 }
 

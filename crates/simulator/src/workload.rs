@@ -30,6 +30,8 @@ pub mod leases;
 pub mod list_append;
 /// Locks without a TTL.
 pub mod locks;
+/// Everyday patterns in an available database.
+pub mod patterns;
 /// Pipelines across shards.
 pub mod pipelines;
 /// The client pool that runs an optional workload.

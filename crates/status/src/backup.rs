@@ -2,7 +2,10 @@
 
 use crate::info::one_line;
 use base::UnixMillis;
-use catalog::backup::{BackupPlan, ContinuousBackup, LAG_MS_MAX, StoppedBackup};
+use catalog::Catalog;
+use catalog::backup::{BackupPlan, BackupProgress, ContinuousBackup, LAG_MS_MAX, StoppedBackup};
+use catalog::state::AVAILABLE_LOG_VERSION;
+use catalog::state::databases::Mode;
 use serde::{Deserialize, Serialize};
 
 /// The continuous backup.
@@ -29,6 +32,20 @@ pub struct BackupStatus {
     /// The last time that stored objects were found missing.
     #[serde(default)]
     pub loss: Option<Loss>,
+    /// The copies of the databases that aren't consistent.
+    #[serde(default)]
+    pub databases: Vec<DatabaseCopy>,
+}
+
+/// What a continuous backup has of an available database, or of a local one on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseCopy {
+    /// The database's name.
+    pub name: String,
+    /// The node of a local one.
+    pub node: Option<u32>,
+    /// The age of its copy; `None` if there is none.
+    pub age_ms: Option<u64>,
 }
 
 /// The settings of a continuous backup.
@@ -97,9 +114,20 @@ impl StoppedBackupStatus {
 
 impl BackupStatus {
     /// Its state at `now`.
-    pub fn of(backup: &ContinuousBackup, now: UnixMillis) -> Self {
+    pub fn of(backup: &ContinuousBackup, catalog: &Catalog, now: UnixMillis) -> Self {
         let progress = &backup.progress;
         let lag_ms = progress.restorable_at.unwrap_or(backup.started_at).until(now);
+        let databases = copies_of(backup, catalog, now);
+        // A new database has no copy for a moment, which `databases` shows.
+        let is_old =
+            |copy: &&DatabaseCopy| copy.node.is_none() && copy.age_ms.is_some_and(|age| age > LAG_MS_MAX);
+        let stale = databases
+            .iter()
+            .find(is_old)
+            .filter(|_| lag_ms <= LAG_MS_MAX && catalog.version() >= AVAILABLE_LOG_VERSION);
+        let stale = stale.map(|_| {
+            "its copy of the available databases is behind, until a new full backup is complete".into()
+        });
         let findings = &progress.findings;
         let retention = findings.retention.iter().map(|cause| format!("old backups aren't deleted: {cause}"));
         Self {
@@ -111,7 +139,8 @@ impl BackupStatus {
                 || progress.restorable_at.is_none() && (progress.error.is_some() || findings.loss.is_some()),
             error: progress.error.clone(),
             settings: Some(BackupSettings::of(&backup.plan)),
-            problems: retention.chain(findings.problems.iter().cloned()).collect(),
+            problems: retention.chain(findings.problems.iter().cloned()).chain(stale).collect(),
+            databases,
             loss: findings.loss.clone().map(|(at, cause)| Loss { at_ms: at.0, cause }),
         }
     }
@@ -131,4 +160,27 @@ impl BackupStatus {
         let all = behind.into_iter().chain(problems.map(|problem| format!(": {problem}")));
         all.map(|what| one_line(&format!("the continuous backup to {}{what}", self.url))).collect()
     }
+}
+
+fn copies_of(backup: &ContinuousBackup, catalog: &Catalog, now: UnixMillis) -> Vec<DatabaseCopy> {
+    let BackupProgress { coverage, series, restorable_at, .. } = &backup.progress;
+    let full_at = series.as_ref().and_then(|series| series.full_at);
+    // Earlier versions don't record what a full backup has.
+    let is_recorded = catalog.version() >= AVAILABLE_LOG_VERSION;
+    let mut copies = Vec::new();
+    for record in catalog.databases().values() {
+        let copy = |node, at: Option<UnixMillis>| DatabaseCopy {
+            name: record.name.clone().unwrap_or_default(),
+            node,
+            age_ms: restorable_at.and(if is_recorded { at } else { full_at }).map(|at| at.until(now)),
+        };
+        copies.extend((record.mode == Mode::Available).then(|| copy(None, coverage.available_at)));
+        let homes = record.homes().filter(|home| catalog.active_member(*home).is_some());
+        copies.extend(
+            homes.map(|home| {
+                copy(Some(home.0), full_at.filter(|_| coverage.local.contains(&(record.id, home))))
+            }),
+        );
+    }
+    copies
 }

@@ -247,12 +247,24 @@ pub struct Database {
     pub mode: String,
     /// `open` or `closing`.
     pub state: String,
-    /// The node of a local database.
+    /// The node of a local database: the reporting one if it has it.
     pub node: Option<u32>,
     /// The number of keys.
     pub keys: u64,
     /// Those of them that have a TTL.
     pub volatile: u64,
+    /// All members that have a local database. Release 0.2.0 doesn't report them, nor the following.
+    #[serde(default)]
+    pub nodes: Vec<u32>,
+    /// The memory that it takes.
+    #[serde(default)]
+    pub memory_bytes: u64,
+    /// Its own limit for that; 0 if it has none.
+    #[serde(default)]
+    pub maxmemory: u64,
+    /// The eviction policy in force for it.
+    #[serde(default)]
+    pub maxmemory_policy: String,
 }
 
 /// The reporting node's replica of the available databases, and its peers' lag.
@@ -515,6 +527,10 @@ impl Database {
             node: database.home.map(|home| home.0),
             keys: database.keys,
             volatile: database.volatile,
+            nodes: database.homes.iter().map(|home| home.0).collect(),
+            memory_bytes: database.memory_bytes,
+            maxmemory: database.maxmemory,
+            maxmemory_policy: database.policy.into(),
         }
     }
 }

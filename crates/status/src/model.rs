@@ -221,8 +221,16 @@ pub struct DatabaseStatus {
     pub name: String,
     /// `open` or `closing`.
     pub state: &'static str,
-    /// The node of a local database.
+    /// The node of a local database: this one if it has it.
     pub home: Option<NodeId>,
+    /// All members that have it.
+    pub homes: Vec<NodeId>,
+    /// The memory that it takes on this node.
+    pub memory_bytes: u64,
+    /// Its own limit for that; 0 if it has none.
+    pub maxmemory: u64,
+    /// The eviction policy in force for it.
+    pub policy: &'static str,
     /// Its mode: `consistent`, `available` or `local`.
     pub mode: &'static str,
     /// Keys in this node's replicas.

@@ -368,7 +368,8 @@ fn status_json_is_stable() {
         {\"group\":1,\"name\":\"shard 1\",\"slots\":[[0,8191]],\"leader\":1,\"term\":2,\"copies\":[\
         {\"node\":1,\"generation\":4,\"voter\":true,\"durable\":9,\"lag\":0}],\"own\":{\"leads\":true,\"last\":9,\
         \"committed\":9,\"applied\":8,\"keys\":2,\"memory_bytes\":1000,\"log_bytes\":300,\"requests\":12},\"settled\":false}],\
-        \"databases\":[{\"index\":0,\"name\":\"\",\"mode\":\"consistent\",\"state\":\"open\",\"node\":null,\"keys\":4,\"volatile\":1}],\"available\":null,\
+        \"databases\":[{\"index\":0,\"name\":\"\",\"mode\":\"consistent\",\"state\":\"open\",\"node\":null,\"keys\":4,\"volatile\":1,\
+        \"nodes\":[],\"memory_bytes\":0,\"maxmemory\":0,\"maxmemory_policy\":\"\"}],\"available\":null,\
         \"disk\":{\"log_bytes\":4096,\"free_bytes\":77,\"degraded\":[\"second\"]},\
         \"machine\":{\"memory_bytes\":3500000,\"memory_total_bytes\":8589934592,\"memory_limit_bytes\":null,\"keyspace_bytes\":1000,\
         \"cpu_user_us\":1500000,\"cpu_system_us\":250001},\

@@ -39,7 +39,7 @@ fn manifest_encoding_is_stable() {
 fn segment_encoding_is_stable() {
     let entry = Entry { term: Term(1), index: Index(3), payload: Payload::Empty };
     let ranges = vec![(GroupId(1), entry.to_bytes())];
-    let segment = Segment { previous: "p".into(), mark: Some(mark()), ranges };
+    let segment = Segment { previous: "p".into(), mark: Some(mark()), ranges, available: None };
     let bytes = segment.clone().into_pieces().concat();
     let wanted =
         format!("0100000070 01 {MARK} 01000000 01000000 11000000 0100000000000000 0300000000000000 00");

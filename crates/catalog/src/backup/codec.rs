@@ -1,13 +1,13 @@
 //! The encodings of a backup's state and changes (`docs/formats/backup.md`).
 
 use super::{
-    BackupChange, BackupPlan, BackupProgress, ContinuousBackup, Findings, Location, SeriesProgress,
-    StoppedBackup,
+    AvailableSource, BackupChange, BackupPlan, BackupProgress, ContinuousBackup, Coverage, Findings,
+    Location, SeriesProgress, StoppedBackup,
 };
 use crate::jobs::Job;
 use crate::state::codec::{decode_map, encode_map};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseIndex, Index, UnixMillis};
+use base::{DatabaseId, DatabaseIndex, Index, NodeId, Term, UnixMillis};
 use std::collections::BTreeMap;
 
 impl Encode for BackupChange {
@@ -19,6 +19,13 @@ impl Encode for BackupChange {
                 to.u64(at.0);
             }
             Self::Stop => to.u8(2),
+            Self::Report(plan, progress) if !progress.coverage.is_empty() => {
+                to.u8(9);
+                to.u64(*plan);
+                progress.encode(to);
+                progress.findings.encode(to);
+                progress.coverage.encode(to);
+            }
             Self::Report(plan, progress) => {
                 let findings = Some(&progress.findings).filter(|findings| !findings.is_empty());
                 to.u8(if findings.is_some() { 7 } else { 3 });
@@ -53,15 +60,20 @@ impl Decode for BackupChange {
         Ok(match from.u8()? {
             1 => Self::Start(BackupPlan::decode(from)?, UnixMillis(from.u64()?)),
             2 => Self::Stop,
-            3 => Self::Report(from.u64()?, BackupProgress::decode(from)?),
+            3 => Self::Report(from.u64()?, Box::new(BackupProgress::decode(from)?)),
             4 => Self::RestoreNote(from.option()?),
             5 => Self::RestoreJob(DatabaseIndex(from.u32()?), Box::new(Job::decode(from)?)),
             6 => Self::RestoreAccess(decode_table(from)?, decode_table(from)?),
             7 => {
                 let (plan, progress) = (from.u64()?, BackupProgress::decode(from)?);
-                Self::Report(plan, BackupProgress { findings: Findings::decode(from)?, ..progress })
+                Self::Report(plan, Box::new(BackupProgress { findings: Findings::decode(from)?, ..progress }))
             }
             8 => Self::FailJobs(DatabaseIndex(from.u32()?)),
+            9 => {
+                let (plan, progress) = (from.u64()?, BackupProgress::decode(from)?);
+                let (findings, coverage) = (Findings::decode(from)?, Coverage::decode(from)?);
+                Self::Report(plan, Box::new(BackupProgress { findings, coverage, ..progress }))
+            }
             _ => return Err(DecodeError::Invalid("a backup change's kind")),
         })
     }
@@ -147,7 +159,42 @@ impl Decode for Findings {
     }
 }
 
-/// Without the findings, which follow it where the format has them.
+impl Encode for Coverage {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.bool(self.source.is_some());
+        if let Some(AvailableSource { node, term, shipped, has_base }) = self.source {
+            node.encode(to);
+            to.u64(term.0);
+            to.u64(shipped.0);
+            to.bool(has_base);
+        }
+        to.option(self.available_at.map(|at| at.0).as_ref());
+        to.u32(self.local.len() as u32);
+        for (database, node) in &self.local {
+            to.u64(database.0);
+            node.encode(to);
+        }
+    }
+}
+
+impl Decode for Coverage {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let source = match from.bool()? {
+            true => Some(AvailableSource {
+                node: NodeId::decode(from)?,
+                term: Term(from.u64()?),
+                shipped: Index(from.u64()?),
+                has_base: from.bool()?,
+            }),
+            false => None,
+        };
+        let available_at = from.option()?.map(UnixMillis);
+        let local = (0..from.u32()?).map(|_| Ok((DatabaseId(from.u64()?), NodeId::decode(from)?)));
+        Ok(Self { source, available_at, local: local.collect::<Result<_, DecodeError>>()? })
+    }
+}
+
+/// Without the findings and the coverage, which follow it where the format has them.
 impl Encode for BackupProgress {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u64(self.version);
@@ -165,6 +212,7 @@ impl Decode for BackupProgress {
             restorable_at: from.option()?.map(UnixMillis),
             error: from.option()?,
             findings: Findings::default(),
+            coverage: Coverage::default(),
         })
     }
 }

@@ -114,6 +114,8 @@ fn number(value: &str) -> u32 {
 /// Reads the memory limits from the catalog.
 pub fn from_catalog(catalog: &Catalog) -> MemoryLimits {
     let mut limits = super::from_catalog(&PARAMETERS, catalog);
-    limits.lfu.enabled = limits.policy.strategy == Some(EvictionStrategy::Lfu);
+    let mut policies =
+        catalog.databases().values().filter_map(|record| record.options.policy).chain([limits.policy]);
+    limits.lfu.enabled = policies.any(|policy| policy.strategy == Some(EvictionStrategy::Lfu));
     limits
 }

@@ -60,6 +60,10 @@ impl Catalog {
                 Ok(CatalogOutcome::Done)
             }
             CatalogCommand::CreateDatabase { name, mode, index } => self.create_database(name, mode, index),
+            CatalogCommand::AddLocalDatabase { name, node, index } => {
+                self.add_local_database(name, node, index)
+            }
+            CatalogCommand::SetDatabaseOptions { id, changes } => self.set_database_options(id, &changes),
             CatalogCommand::DropDatabase { id, force } => self.drop_database(id, force),
             CatalogCommand::ChangeMode { id, mode } => self.change_mode(id, mode),
             CatalogCommand::Fenced { id, number, holder, keys } => {

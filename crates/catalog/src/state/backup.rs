@@ -57,7 +57,7 @@ impl Catalog {
                 let backup = self.backup.as_mut().filter(|backup| {
                     backup.plan.id == plan && backup.progress.version.checked_add(1) == Some(progress.version)
                 });
-                backup.ok_or("the report is out of date")?.progress = progress;
+                backup.ok_or("the report is out of date")?.progress = *progress;
             }
             BackupChange::RestoreNote(Some(note)) => _ = self.set(setting::RESTORE.into(), note)?,
             BackupChange::RestoreNote(None) => _ = self.settings.remove(setting::RESTORE),

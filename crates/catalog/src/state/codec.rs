@@ -6,9 +6,11 @@
 use super::{Catalog, Member, MemberState, initial_users, setting};
 use crate::acl::User;
 use crate::acl::password::PasswordDigest;
-use crate::backup::{ContinuousBackup, Findings};
+use crate::backup::{ContinuousBackup, Coverage, Findings};
 use crate::member::Addresses;
-use crate::state::databases::{Closing, DatabaseRecord, DatabaseState, Holder, Mode, Successor};
+use crate::state::databases::{
+    Closing, DatabaseOptions, DatabaseRecord, DatabaseState, Holder, Mode, Successor,
+};
 use crate::state::jobs::JobTable;
 use crate::state::placement::Placement;
 use crate::state::scripts::ScriptStore;
@@ -19,7 +21,10 @@ use routing::SlotMap;
 use std::collections::BTreeMap;
 
 /// The newest version.
-const FORMAT: u8 = 8;
+const FORMAT: u8 = 9;
+/// The version without options of databases, and without a backup's coverage. It is written while there are
+/// none.
+const WITHOUT_OPTIONS: u8 = 8;
 /// The version without splits. It is written until there has been one.
 const WITHOUT_SPLITS: u8 = 7;
 
@@ -45,8 +50,13 @@ const WITHOUT_USERS: u8 = 1;
 impl Encode for Catalog {
     fn encode(&self, to: &mut Encoder<'_>) {
         let findings = self.backup.as_ref().map(|backup| &backup.progress.findings);
+        let coverage = self.backup.as_ref().map(|backup| &backup.progress.coverage);
+        let options =
+            self.databases.iter().filter(|(_, record)| record.options != DatabaseOptions::default());
+        let options: BTreeMap<_, _> = options.map(|(index, record)| (*index, &record.options)).collect();
         let format = match (self.topology.is_empty(), self.jobs.revision()) {
-            _ if self.splits.is_some() => FORMAT,
+            _ if !options.is_empty() || coverage.is_some_and(|coverage| !coverage.is_empty()) => FORMAT,
+            _ if self.splits.is_some() => WITHOUT_OPTIONS,
             _ if !self.drains.is_empty() || self.stopped_backup.is_some() => WITHOUT_SPLITS,
             _ if findings.is_some_and(|findings| !findings.is_empty()) => WITHOUT_SPLITS,
             _ if self.backup.is_some() => WITHOUT_DRAINS,
@@ -103,6 +113,14 @@ impl Encode for Catalog {
                 node.encode(to);
                 to.u64(*incarnation);
             });
+        }
+        if format > WITHOUT_OPTIONS {
+            encode_map(to, &options, |to, index, options| {
+                to.u32(index.0);
+                options.encode(to);
+            });
+            coverage.iter().for_each(|coverage| coverage.encode(to));
+            to.bool(self.splits.is_some());
         }
         self.splits.iter().for_each(|splits| splits.encode(to));
     }
@@ -167,7 +185,21 @@ impl Decode for Catalog {
             catalog.stopped_backup = from.option()?.map(Box::new);
             catalog.drains = decode_map(from, |from| Ok((NodeId::decode(from)?, from.u64()?)))?;
         }
-        if format > WITHOUT_SPLITS {
+        if format > WITHOUT_OPTIONS {
+            let options =
+                decode_map(from, |from| Ok((DatabaseIndex(from.u32()?), DatabaseOptions::decode(from)?)))?;
+            for (index, options) in options {
+                catalog
+                    .databases
+                    .get_mut(&index)
+                    .ok_or(DecodeError::Invalid("the options of no database"))?
+                    .options = options;
+            }
+            if let Some(backup) = &mut catalog.backup {
+                backup.progress.coverage = Coverage::decode(from)?;
+            }
+        }
+        if format == WITHOUT_OPTIONS || format > WITHOUT_OPTIONS && from.bool()? {
             catalog.splits = Some(super::splits::Splits::decode(from)?);
         }
         catalog.verify().map_err(DecodeError::Invalid)?;
@@ -229,6 +261,7 @@ impl Decode for DatabaseRecord {
                 3 => DatabaseState::Closing(Closing::decode(from)?),
                 _ => return Err(DecodeError::Invalid("the state of a database")),
             },
+            options: DatabaseOptions::default(),
         })
     }
 }

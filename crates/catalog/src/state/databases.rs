@@ -14,8 +14,11 @@ use base::{DatabaseId, DatabaseIndex, GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+mod options;
 #[cfg(test)]
 mod tests;
+
+pub use options::{DatabaseOptions, OptionChange};
 
 /// The number of databases that exist without being declared, as in Redis's default configuration.
 /// Automatically assigned indexes start after them.
@@ -71,6 +74,8 @@ pub struct DatabaseRecord {
     pub name: Option<String>,
     /// Whether it is open.
     pub state: DatabaseState,
+    /// Its options. They are empty before cluster version 22.
+    pub options: DatabaseOptions,
 }
 
 /// A database's consistency mode.
@@ -80,7 +85,7 @@ pub enum Mode {
     Consistent,
     /// Replicated as CRDTs on every node; stays writable during partitions and converges afterwards.
     Available,
-    /// Stored on this node only.
+    /// Not replicated. This is the first node that has it; see [`DatabaseRecord::homes`].
     Local(NodeId),
 }
 
@@ -164,7 +169,13 @@ impl fmt::Display for Holder {
 impl DatabaseRecord {
     /// A default database: consistent and unnamed.
     pub(crate) fn undeclared(id: DatabaseId) -> Self {
-        Self { id, mode: Mode::Consistent, name: None, state: DatabaseState::Open }
+        Self {
+            id,
+            mode: Mode::Consistent,
+            name: None,
+            state: DatabaseState::Open,
+            options: DatabaseOptions::default(),
+        }
     }
 
     /// The closing in progress, if any.
@@ -199,13 +210,15 @@ impl Catalog {
         self.databases.iter().find(|(_, record)| matches_name(record)).map(|(&index, record)| (index, record))
     }
 
-    /// The holders that must acknowledge the closing of a database in this mode.
-    pub fn holders(&self, mode: Mode) -> BTreeSet<Holder> {
-        match mode {
+    /// The holders that must acknowledge the closing of a database.
+    pub fn holders(&self, record: &DatabaseRecord) -> BTreeSet<Holder> {
+        match record.mode {
             Mode::Consistent => self.slots.groups().into_iter().map(Holder::Shard).collect(),
             Mode::Available => self.active().map(|(node, _)| Holder::Node(node)).collect(),
             // The data of a removed node is gone.
-            Mode::Local(node) => self.active_member(node).map(|_| Holder::Node(node)).into_iter().collect(),
+            Mode::Local(_) => {
+                record.homes().filter(|node| self.active_member(*node).is_some()).map(Holder::Node).collect()
+            }
         }
     }
 
@@ -279,7 +292,7 @@ impl Catalog {
         self.check_mode(mode)?;
         let index = self.open_database(id)?;
         let record = &self.databases[&index];
-        if record.mode == mode {
+        if record.has_mode(mode) {
             return Ok(CatalogOutcome::Database { index, id, complete: true });
         }
         if record.name.is_none() {
@@ -329,7 +342,7 @@ impl Catalog {
             // The shard that a split creates must confirm too.
             let awaits_split = record.mode == Mode::Consistent && self.open_split().is_some();
             !awaits_split
-                && record.closing().is_some_and(|closing| self.holders(record.mode).is_subset(&closing.acked))
+                && record.closing().is_some_and(|closing| self.holders(record).is_subset(&closing.acked))
         };
         let finished =
             self.databases.iter().filter(|(_, record)| is_finished(record)).map(|(&index, _)| index);
@@ -342,10 +355,14 @@ impl Catalog {
             if closing.reopens {
                 continue;
             }
+            let limits = DatabaseOptions { other_homes: BTreeSet::new(), ..record.options.clone() };
             self.databases.remove(&index);
             if let Some(Successor { mode, name }) = closing.next {
+                // A change of the mode keeps the limits, and a drop doesn't.
+                let options = if name.is_some() { limits } else { DatabaseOptions::default() };
                 let id = self.next_database_id(mode);
-                self.databases.insert(index, DatabaseRecord { mode, name, ..DatabaseRecord::undeclared(id) });
+                self.databases
+                    .insert(index, DatabaseRecord { mode, name, options, ..DatabaseRecord::undeclared(id) });
             }
         }
     }
@@ -364,7 +381,11 @@ impl Catalog {
             Ok(record.clone())
         };
         let (of_a, of_b) = (record(a)?, record(b)?);
-        if of_a.mode != of_b.mode {
+        if of_a.mode.name() == of_b.mode.name() && BTreeSet::from_iter(of_a.homes()) != of_b.homes().collect()
+        {
+            return Err(format!("databases {} and {} are local to different nodes", a.0, b.0));
+        }
+        if of_a.mode.name() != of_b.mode.name() {
             return Err(format!(
                 "database {} is {} and database {} is {}: nothing moves between modes",
                 a.0,

@@ -230,7 +230,7 @@ impl Catalog {
         let node = match database.mode {
             Mode::Consistent => None,
             Mode::Available => Some(gateway),
-            Mode::Local(node) => Some(node),
+            Mode::Local(first) => Some(if database.is_local_to(gateway) { gateway } else { first }),
         };
         self.jobs.revision += 1;
         let (id, epoch) = (JobId(self.jobs.revision), self.jobs.revision);

@@ -66,6 +66,7 @@ impl Catalog {
         for record in self.databases.values_mut() {
             if local.contains(&record.id) {
                 record.mode = Mode::Local(node);
+                record.options.other_homes.clear();
             }
             // The shards' fences are dropped, so every holder must confirm again.
             if let DatabaseState::Closing(closing) = &mut record.state {

@@ -225,7 +225,7 @@ fn bitfield(c: &mut Context<'_>, reads_only: bool) -> Result<(), Error> {
     // As in Redis, the string grows for every write, even one that then fails on overflow.
     let grows = c.db.string(key)?.map_or(0, <[u8]>::len) < end;
     if grows {
-        c.db.splice_string(key, end - 1, &[0])?;
+        c.db.set_bits(key, end - 1, &[0], &[0])?;
     }
     c.reply.array(steps.len());
     let mut changed = false;
@@ -235,11 +235,11 @@ fn bitfield(c: &mut Context<'_>, reads_only: bool) -> Result<(), Error> {
         let (reply, after) = step.outcome(before);
         if let Some(after) = after {
             changed |= grows || after != before;
-            if after != before {
-                let mut part = value[step.bytes()].to_vec();
-                put(&mut part, &FieldOp { at: step.at % 8, ..*step }, after);
-                c.db.splice_string(key, step.at / 8, &part)?;
-            }
+            let (mut part, field) = (value[step.bytes()].to_vec(), FieldOp { at: step.at % 8, ..*step });
+            let mut mask = vec![0; part.len()];
+            put(&mut part, &field, after);
+            put(&mut mask, &field, -1);
+            c.db.set_bits(key, step.at / 8, &part, &mask)?;
         }
         match reply {
             Some(reply) => c.reply.integer(reply),

@@ -70,10 +70,10 @@ fn setbit(c: &mut Context<'_>) -> Result<(), Error> {
     };
     let value = c.db.string(key)?.unwrap_or_default();
     let (before, byte) = bit_at(value, at);
-    // A write that changes nothing must not touch the key, or it would trigger WATCH.
-    if before != on || at / 8 >= value.len() {
-        let byte = if on { byte | mask(at) } else { byte & !mask(at) };
-        c.db.splice_string(key, at / 8, &[byte])?;
+    let is_changed = before != on || at / 8 >= value.len();
+    let byte = if on { byte | mask(at) } else { byte & !mask(at) };
+    c.db.set_bits(key, at / 8, &[byte], &[mask(at)])?;
+    if is_changed {
         c.db.notify(EventClass::String, "setbit", key);
     }
     c.reply.integer(i64::from(before));

@@ -327,6 +327,11 @@ const DATABASE: &[Spec] = &[
         "O(N) for N shards or nodes",
         "<name> consistent|available|local: gives an empty database another mode.",
     ),
+    server(997, "database|set", -5).flags(&[F::ADMIN, F::NOSCRIPT]).docs(
+        "7.2.0",
+        "O(1)",
+        "<name> [MAXMEMORY <bytes>] [MAXMEMORY-POLICY <policy>|default]: limits a database's memory on each node.",
+    ),
     server(918, "database|help", 2).flags(&[F::LOADING, F::STALE]).docs(
         "7.2.0",
         "O(1)",

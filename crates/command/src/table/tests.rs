@@ -452,6 +452,7 @@ fn command_ids_never_change() {
         (994, "sihai|rebuild"),
         (995, "sihai|split"),
         (996, "sihai|move"),
+        (997, "database|set"),
         (700, "xnack"),
         (701, "xcfgset"),
         (702, "xidmprecord"),

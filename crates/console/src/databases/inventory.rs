@@ -20,11 +20,21 @@ pub(super) struct Database {
     /// Empty if it has none.
     pub(super) name: String,
     pub(super) mode: Mode,
-    /// The node of a local database.
-    pub(super) home: Option<u32>,
+    /// The nodes of a local database.
+    pub(super) homes: Vec<u32>,
+    /// Its own memory limit, if it has one.
+    pub(super) limit: Option<Limit>,
     /// It is being dropped, or is changing its mode.
     pub(super) is_closing: bool,
     pub(super) keys: KeyCount,
+}
+
+/// A database's memory limit on each node.
+pub(super) struct Limit {
+    pub(super) bytes: u64,
+    /// The most that it takes on one node.
+    pub(super) used_bytes: u64,
+    pub(super) policy: String,
 }
 
 /// A database's key count, according to the reports.
@@ -46,19 +56,28 @@ pub(super) fn list(cluster: &Cluster) -> Vec<Database> {
     let replicas = ShardReplicas::of(cluster);
     let describe = |index: u32| {
         let known = listed.get(&index);
-        let home = known.and_then(|database| database.node);
+        let mut homes = known.map(|database| database.nodes.clone()).unwrap_or_default();
+        if homes.is_empty() {
+            homes.extend(known.and_then(|database| database.node));
+        }
+        let copies = cluster.fresh().flat_map(|report| &report.databases).filter(|it| it.index == index);
+        let limit = known.filter(|database| database.maxmemory > 0).map(|database| Limit {
+            bytes: database.maxmemory,
+            used_bytes: copies.map(|copy| copy.memory_bytes).max().unwrap_or(0),
+            policy: database.maxmemory_policy.clone(),
+        });
         let counts = cluster.fresh().map(|report| keys_on(report, index));
         let (mode, keys) = match known.map(|database| database.mode.as_str()) {
             Some("available") => (Mode::Available, range(counts)),
             Some("local") => {
-                let report = cluster.fresh().find(|report| Some(report.node) == home);
-                (Mode::Local, range(report.map(|report| keys_on(report, index))))
+                let reports = cluster.fresh().filter(|report| homes.contains(&report.node));
+                (Mode::Local, range(reports.map(|report| keys_on(report, index))))
             }
             _ => (Mode::Consistent, replicas.count(counts.sum())),
         };
         let name = known.map(|database| database.name.clone()).unwrap_or_default();
         let is_closing = known.is_some_and(|database| database.state == "closing");
-        Database { index, name, mode, home, is_closing, keys }
+        Database { index, name, mode, homes, limit, is_closing, keys }
     };
     [0].into_iter().chain(listed.keys().copied().filter(|index| *index != 0)).map(describe).collect()
 }

@@ -58,7 +58,11 @@ fn entry(viewer: &Viewer, database: &Database) -> Markup {
                     @if database.name.is_empty() { (tr!(language, "Database {index}", "数据库 {index}")) }
                     @else { (format::visible(&database.name)) }
                 }
-                @if let Some(home) = database.home { (layout::badge(Tone::Neutral, &viewer.node_name(home))) }
+                @for home in &database.homes { (layout::badge(Tone::Neutral, &viewer.node_name(*home))) }
+                @if let Some(limit) = &database.limit {
+                    @let (used, most) = (format::bytes(limit.used_bytes), format::bytes(limit.bytes));
+                    (layout::badge(Tone::Neutral, &format!("{used} / {most} · {}", limit.policy)))
+                }
                 @if database.is_closing { (layout::badge(Tone::Warn, language.pick("closing", "关闭中"))) }
                 (key_count(language, database.keys))
             }

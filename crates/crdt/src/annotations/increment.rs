@@ -7,6 +7,7 @@ use super::{put_payload, take_element};
 use crate::amount::Unit;
 use crate::data::Location;
 use crate::element::{Counter, Element, Ttl};
+use crate::generation::{Generation, Label};
 use crate::i256::I256;
 use crate::store::Store;
 use base::database::Expiry;
@@ -23,6 +24,8 @@ struct PlainCounter<'a> {
     others_total: I256,
     /// The element of the incrementing origin.
     own: Option<(Dot, Counter)>,
+    /// Its generation, or else that of the first element.
+    generation: Option<Generation>,
 }
 
 impl Store {
@@ -45,7 +48,10 @@ impl Store {
             if has_value || last.replace(dot.origin) == Some(dot.origin) {
                 return None;
             }
-            let state = Counter::decode_plain(payload, dot.origin)?;
+            let (state, label) = Counter::decode_plain(payload, dot.origin)?;
+            if dot.origin == of || counter.generation.is_none() {
+                counter.generation = Some(label.unwrap_or_default().generation);
+            }
             if dot.origin == of {
                 counter.own = Some((dot, state));
             } else {
@@ -73,10 +79,18 @@ impl Store {
         let before = counter.own.map(|(before, _)| before);
         let chain = counter.own.map_or(dot, |(_, state)| state.chain);
         let total = sum.minus(counter.others_total);
+        let label = self.rules.has_generations.then(|| {
+            let now = keyspace.now();
+            self.observe_time(now.0);
+            Label {
+                written_ms: now.0,
+                generation: counter.generation.unwrap_or_else(|| self.new_generation(now)),
+            }
+        });
         let mut payload = core::mem::take(&mut self.header);
         payload.clear();
         Counter { chain, sequence: dot.sequence, total, ..Counter::default() }.encode(
-            Ttl::default(),
+            Ttl { label, ..Ttl::default() },
             own,
             &mut payload,
         );
@@ -98,7 +112,7 @@ impl Store {
         new: &Element,
         keyspace: &mut dyn Annotated,
     ) -> bool {
-        let Some(Counter { total, .. }) = Counter::decode_plain(&new.payload, new.dot.origin) else {
+        let Some((Counter { total, .. }, _)) = Counter::decode_plain(&new.payload, new.dot.origin) else {
             return false;
         };
         let Some(counter) = self.plain_counter(loc, new.dot.origin, keyspace) else { return false };

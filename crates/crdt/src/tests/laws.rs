@@ -17,6 +17,11 @@ const TYPES: [&str; 6] = [
 /// Replicas that have written concurrently and merged some of each other's deltas.
 fn diverged(rng: &mut Rng, table: &str) -> (Vec<Replica>, Vec<Delta>) {
     let mut replicas: Vec<Replica> = (1..=3).map(Replica::new).collect();
+    // The others enable the rule when they merge one of its elements.
+    replicas
+        .iter_mut()
+        .filter(|_| rng.chance(1, 2))
+        .for_each(|replica| replica.store.enable(Rule::Generations));
     let mut deltas: Vec<Delta> = Vec::new();
     for _ in 0..rng.below(40) {
         let index = rng.below(3) as usize;
@@ -86,5 +91,42 @@ fn delivery_order_does_not_matter() {
             }
             assert_converged(&mut replicas);
         }
+    }
+}
+
+/// Merges, expiry and collections cause local writes here, so only the final state can be compared.
+#[test]
+fn replicas_converge_while_keys_expire_and_garbage_is_collected() {
+    let all_types = TYPES.join(";") + ";FLUSHDB;SETBIT K 1030 1;BITFIELD K SET u8 1020 N";
+    for (seed, table) in (0..1_400).zip(TYPES.into_iter().chain([&*all_types]).cycle()) {
+        let mut rng = Rng::new(seed);
+        let mut replicas = [Replica::with_generations(1), Replica::with_generations(2), Replica::new(3)];
+        let mut deltas: Vec<Delta> = Vec::new();
+        for _ in 0..120 {
+            let index = rng.below(3) as usize;
+            let replica = &mut replicas[index];
+            match rng.below(20) {
+                0..10 => {
+                    match random_command(&mut rng, table).replace("k3", "k0").replace("k4", "k1") {
+                        line if line == "FLUSHDB" => replica.clear(),
+                        line => _ = replica.call(&line),
+                    }
+                    deltas.extend(replica.store.take_delta());
+                }
+                10..17 if !deltas.is_empty() => {
+                    let back = rng.below(deltas.len().min(10) as u64) as usize;
+                    deltas.extend(replica.merge_all(&[&deltas[deltas.len() - 1 - back]]));
+                }
+                17 => deltas.extend(replica.collect(None)),
+                _ => {
+                    let millis = rng.below(700);
+                    deltas.extend(replicas.iter_mut().flat_map(|replica| replica.wait(millis)));
+                }
+            }
+            replicas[index].check();
+        }
+        converge(&mut replicas, deltas);
+        let restored = replicas[0].backup().restored(replicas[0].materialized.now);
+        assert_eq!(restored.state(), replicas[0].state(), "seed {seed}");
     }
 }

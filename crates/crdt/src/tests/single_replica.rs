@@ -25,9 +25,10 @@ pub(super) fn random_command(rng: &mut Rng, table: &str) -> String {
 
 #[test]
 fn single_replica_matches_a_plain_keyspace() {
-    for seed in 0..60 {
+    for seed in 0..120 {
         let mut rng = Rng::new(seed);
-        let (mut replica, mut plain) = (Replica::new(1), Keyspace::new(HASH_KEY));
+        let mut replica = if seed % 3 == 0 { Replica::new(1) } else { Replica::with_generations(1) };
+        let mut plain = Keyspace::new(HASH_KEY);
         for step in 0..400 {
             let line = random_command(&mut rng, COMMANDS);
             // Make flushes rare.
@@ -58,6 +59,8 @@ fn single_replica_matches_a_plain_keyspace() {
                     replica.remove_expired();
                     assert!(replica.materialized.keyspace.next_expiry().is_none_or(|next| next > now));
                     assert!(replica.store.next_expiry().is_none_or(|next| next > now));
+                    replica.store.take_delta();
+                    replica.collect(None);
                 }
             }
         }

@@ -166,6 +166,10 @@ impl PeerMessage {
                 reply.encode(to);
             }
             PeerMessage::NotServing => to.u8(37),
+            PeerMessage::Accesses(accesses) => {
+                to.u8(46);
+                to.list(accesses.iter());
+            }
             PeerMessage::Load(load) => {
                 to.u8(45);
                 load.encode(to);
@@ -173,10 +177,6 @@ impl PeerMessage {
             PeerMessage::Split(message) => {
                 to.u8(44);
                 message.encode(to);
-            }
-            PeerMessage::Faults(faults) => {
-                to.u8(41);
-                to.list(faults.iter());
             }
             PeerMessage::Digests(digests) => {
                 to.u8(43);
@@ -227,6 +227,10 @@ impl PeerMessage {
                 to.u8(33);
                 request.encode(to);
                 to.bytes(report);
+            }
+            PeerMessage::Faults(faults) => {
+                to.u8(41);
+                to.list(faults.iter());
             }
             _ => unreachable!("the callers write all others"),
         }
@@ -308,6 +312,7 @@ impl Decode for PeerMessage {
             35 => PeerMessage::RunReply(RunReply::decode(from)?),
             37 => PeerMessage::NotServing,
             44 => PeerMessage::Split(super::split::SplitMessage::decode(from)?),
+            46 => PeerMessage::Accesses(from.list()?),
             45 => PeerMessage::Load(Box::new(super::load::Load::decode(from)?)),
             41 => PeerMessage::Faults(from.list()?),
             43 => PeerMessage::Digests(Digests::decode(from)?),

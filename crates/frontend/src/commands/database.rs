@@ -1,5 +1,5 @@
 //! The DATABASE command: creates, lists and drops databases, and sets their mode (consistent, available or
-//! local).
+//! local) and their memory limits.
 
 use super::{CommandResult, is, lossy, syntax};
 use crate::catalog_change::not_empty_error;
@@ -9,8 +9,11 @@ use base::database::Database;
 use base::{DatabaseId, DatabaseIndex};
 use catalog::Catalog;
 use catalog::command::CatalogCommand;
+use catalog::memory::EvictionPolicy;
 use catalog::settings::durability::appendfsync;
-use catalog::state::databases::{DatabaseRecord, Holder, Mode, is_consistent};
+use catalog::settings::parse;
+use catalog::state::DATABASE_OPTIONS_VERSION;
+use catalog::state::databases::{DatabaseRecord, Holder, Mode, OptionChange, is_consistent};
 use command::Spec;
 use env::request::ConnectionId;
 use resp::Writer;
@@ -34,9 +37,16 @@ impl Frontend<'_> {
             }
             ("mode", [name, mode]) => {
                 let ((index, id), mode) = (self.find_database(name)?, self.parse_mode(mode)?);
-                let present = self.raft.catalog().and_then(|meta| meta.database(index));
-                let replaced = present.is_some_and(|(_, present)| present != mode).then_some((index, id));
+                let present = self.raft.catalog().and_then(|meta| meta.databases().get(&index));
+                let replaced = present.is_some_and(|present| !present.has_mode(mode)).then_some((index, id));
                 self.change_databases(connection, args, replaced, CatalogCommand::ChangeMode { id, mode })
+            }
+            ("set", [name, options @ ..]) => {
+                self.require_version(DATABASE_OPTIONS_VERSION)?;
+                let (_, id) = self.find_database(name)?;
+                let changes = options.chunks(2).map(parse_option).collect::<Result<_, _>>()?;
+                self.change_catalog(connection, args, &CatalogCommand::SetDatabaseOptions { id, changes });
+                Ok(())
             }
             ("help", _) => {
                 let container = command::lookup(b"database").expect("DATABASE is in the table");
@@ -80,12 +90,13 @@ impl Frontend<'_> {
             let record = self.raft.catalog()?.databases().get(&index)?;
             (record.name.is_none() && record.mode != mode).then_some((index, record.id))
         });
-        self.change_databases(
-            connection,
-            args,
-            replaced,
-            CatalogCommand::CreateDatabase { name, mode, index },
-        )
+        let change = match mode {
+            Mode::Local(node) if self.env.cluster_version() >= DATABASE_OPTIONS_VERSION => {
+                CatalogCommand::AddLocalDatabase { name, node, index }
+            }
+            mode => CatalogCommand::CreateDatabase { name, mode, index },
+        };
+        self.change_databases(connection, args, replaced, change)
     }
 
     fn drop_database(
@@ -169,9 +180,38 @@ impl Frontend<'_> {
     }
 }
 
+/// Parses an option of DATABASE SET with its value.
+fn parse_option(pair: &[&[u8]]) -> Result<OptionChange, String> {
+    match pair {
+        [option, value] if is(option, "maxmemory") => {
+            parse::size(&lossy(value)).map(|bytes| OptionChange::Maxmemory(bytes as u64)).ok_or_else(|| {
+                format!(
+                    "ERR '{}' is no memory value: give bytes, as in 512mb, or 0 for no limit",
+                    lossy(value)
+                )
+            })
+        }
+        [option, value] if is(option, "maxmemory-policy") && is(value, "default") => {
+            Ok(OptionChange::Policy(None))
+        }
+        [option, value] if is(option, "maxmemory-policy") => {
+            let policy =
+                EvictionPolicy::from_name(&lossy(value)).map(|policy| OptionChange::Policy(Some(policy)));
+            let names = EvictionPolicy::ALL.map(|policy| policy.name).join(", ");
+            policy.ok_or_else(|| {
+                format!("ERR '{}' is no eviction policy: there are {names}, and default", lossy(value))
+            })
+        }
+        _ => Err(
+            "ERR DATABASE SET takes a database, and then MAXMEMORY bytes, MAXMEMORY-POLICY policy, or both"
+                .into(),
+        ),
+    }
+}
+
 /// The hosts of a database that haven't yet acknowledged its fence.
 fn unacknowledged(meta: &Catalog, record: &DatabaseRecord) -> Vec<Holder> {
-    let holders = meta.holders(record.mode);
+    let holders = meta.holders(record);
     record.closing().map_or_else(Vec::new, |closing| holders.difference(&closing.acked).copied().collect())
 }
 
@@ -180,6 +220,7 @@ enum Field {
     Text(String),
     Count(u64),
     List(Vec<String>),
+    Counts(Vec<u64>),
 }
 
 fn describe(
@@ -197,6 +238,7 @@ fn describe(
     ];
     if let Some(home) = database.home {
         fields.push(("node", Field::Count(home.0.into())));
+        fields.push(("nodes", Field::Counts(database.homes.iter().map(|home| home.0.into()).collect())));
     }
     if !waits_for.is_empty() {
         fields.push(("waits-for", Field::List(waits_for.iter().map(ToString::to_string).collect())));
@@ -209,12 +251,19 @@ fn describe(
         fields.push(("conflicts", Field::Count(available.conflicts)));
         fields.push(("repairs", Field::Count(available.repairs)));
     }
+    fields.push(("used-memory", Field::Count(database.memory_bytes)));
+    fields.push(("maxmemory", Field::Count(database.maxmemory)));
+    fields.push(("maxmemory-policy", Field::Text(database.policy.into())));
     reply.map(fields.len());
     for (name, field) in fields {
         reply.text(name);
         match field {
             Field::Text(text) => reply.text(&text),
             Field::Count(count) => reply.count(count),
+            Field::Counts(counts) => {
+                reply.array(counts.len());
+                counts.into_iter().for_each(|count| reply.count(count));
+            }
             Field::List(items) => {
                 reply.array(items.len());
                 items.iter().for_each(|item| reply.text(item));

@@ -63,7 +63,7 @@ fn config_get_gives_every_parameter_that_matches_once() {
         ("pipeline-order", "connection"),
         ("protected-mode", "yes"),
         ("proto-max-bulk-len", "536870912"),
-        ("shards", "16"),
+        ("shards", "1"),
         ("requirepass", ""),
         ("election-timeout", "300"),
     ] {

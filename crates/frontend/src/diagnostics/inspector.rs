@@ -8,7 +8,6 @@ use base::{GroupId, Term, Time};
 use catalog::Catalog;
 use catalog::backup::RESTORE_KEY;
 use catalog::settings::{balance, upgrade};
-use catalog::state::databases::Mode;
 use coordinator::Coordinator;
 use env::Env;
 use env::faults::Fault;
@@ -108,7 +107,7 @@ impl<'a> Inspector<'a> {
         status
             .warnings
             .extend(status.system.warnings.iter().map(|text| format!("node {}: {text}", status.me)));
-        status.backup = meta.backup().map(|backup| BackupStatus::of(backup, self.env.agreed_wall()));
+        status.backup = meta.backup().map(|backup| BackupStatus::of(backup, meta, self.env.agreed_wall()));
         status.stopped_backup = meta.stopped_backup().map(StoppedBackupStatus::of);
         status.warnings.extend(status.backup.iter().flat_map(BackupStatus::warnings));
         status.warnings.extend(status.stopped_backup.as_ref().and_then(StoppedBackupStatus::warning));
@@ -291,23 +290,40 @@ impl<'a> Inspector<'a> {
     /// dropped.
     pub(crate) fn database_statuses(&self, meta: &Catalog, all: bool) -> Vec<DatabaseStatus> {
         let mut sums = BTreeMap::new();
-        for keyspace in self.raft.replicas().filter_map(|replica| replica.machine().keyspace()) {
+        for machine in self.raft.replicas().map(|replica| replica.machine()) {
+            let Some(keyspace) = machine.keyspace() else { continue };
             for id in keyspace.database_ids() {
-                let (keys, volatile) = sums.entry(id).or_insert((0, 0));
+                let (keys, volatile, bytes) = sums.entry(id).or_insert((0, 0, 0));
                 *keys += keyspace.len(id);
                 *volatile += keyspace.volatile_len(id);
+                *bytes += machine.memory_bytes_of(id);
             }
         }
+        let me = self.env.me();
         meta.databases()
             .iter()
             .filter_map(|(index, record)| {
-                let (keys, volatile) = sums.get(&record.id).copied().unwrap_or_default();
-                let listed = all || keys > 0 || record.name.is_some() || record.closing().is_some();
+                let (keys, volatile, memory_bytes) = sums.get(&record.id).copied().unwrap_or_default();
+                let listed = all
+                    || keys > 0
+                    || record.name.is_some()
+                    || record.closing().is_some()
+                    || record.options != Default::default();
+                let homes: Vec<_> =
+                    record.homes().filter(|home| meta.active_member(*home).is_some()).collect();
                 listed.then(|| DatabaseStatus {
                     index: index.0,
                     name: record.name.clone().unwrap_or_default(),
                     state: if record.closing().is_some() { "closing" } else { "open" },
-                    home: if let Mode::Local(home) = record.mode { Some(home) } else { None },
+                    home: record
+                        .is_local_to(me)
+                        .then_some(me)
+                        .or(homes.first().copied())
+                        .or(record.homes().next()),
+                    homes,
+                    memory_bytes,
+                    maxmemory: record.options.maxmemory,
+                    policy: record.options.policy.unwrap_or(self.raft.memory().limits().policy).name,
                     mode: record.mode.name(),
                     keys,
                     volatile,

@@ -150,6 +150,7 @@ pub(super) fn is_pipeline_barrier(spec: &Spec) -> bool {
             | id::DATABASE_CREATE
             | id::DATABASE_DROP
             | id::DATABASE_MODE
+            | id::DATABASE_SET
             | id::DATABASE_INFO
             | id::WAIT
             | id::DEBUG

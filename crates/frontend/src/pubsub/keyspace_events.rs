@@ -2,6 +2,7 @@
 
 use crate::frontend::Frontend;
 use base::database::EventClasses;
+use multiraft::replica::expiry::reports_removal;
 use shard::keyspace_events::ChannelKind;
 
 impl Frontend<'_> {
@@ -11,6 +12,11 @@ impl Frontend<'_> {
             let found =
                 self.raft.view().databases.iter().position(|database| *database == Some(event.database));
             let Some(index) = found else { continue };
+            if matches!(&*event.event, "expired" | "evicted")
+                && !reports_removal(self.env, event.database, &event.key)
+            {
+                continue;
+            }
             let enabled = self.raft.event_classes();
             for (wanted, form) in [
                 (EventClasses::KEYSPACE, ChannelKind::Keyspace),

@@ -14,7 +14,6 @@ use crate::frontend::Frontend;
 use barrier::Barrier;
 use base::{DatabaseId, Duration, GroupId, Index, NodeId, Time, UnixMillis};
 use bytes::Bytes;
-use catalog::state::databases::Mode;
 use command::{Spec, id};
 use env::Env;
 use env::api::{ClientId, Effect, Level};
@@ -455,13 +454,14 @@ impl Frontend<'_> {
     /// Describes the local databases of other nodes, which this node can't read.
     fn omitted_databases(&self) -> Vec<String> {
         let Some(meta) = self.raft.catalog() else { return Vec::new() };
-        let omitted = meta.databases().iter().filter_map(|(index, record)| match record.mode {
-            Mode::Local(home) if home != self.env.me() => {
-                let name = record.name.as_deref().unwrap_or_default();
-                let address = meta.nodes().get(&home).map_or("gone", |member| &member.addresses.client);
-                Some(format!("database {} ('{name}'), which is local to node {home} ({address})", index.0))
-            }
-            _ => None,
+        let copies = meta
+            .databases()
+            .iter()
+            .flat_map(|(index, record)| record.homes().map(move |it| (index, record, it)));
+        let omitted = copies.filter(|(.., home)| *home != self.env.me()).map(|(index, record, home)| {
+            let name = record.name.as_deref().unwrap_or_default();
+            let address = meta.nodes().get(&home).map_or("gone", |member| &member.addresses.client);
+            format!("database {} ('{name}'), which is local to node {home} ({address})", index.0)
         });
         omitted.collect()
     }

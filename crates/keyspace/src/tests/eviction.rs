@@ -10,6 +10,10 @@ fn put_until(keyspace: &mut crate::Keyspace, key: &[u8], at: UnixMillis) {
     keyspace.database(ONE, NOW).put_string(key, b"v", Expiry::At(at));
 }
 
+fn among(volatile: bool) -> crate::eviction::Among<'static> {
+    crate::eviction::Among { volatile, has_database: &|_| true }
+}
+
 #[test]
 fn sampling_is_about_uniform() {
     let mut keyspace = shard();
@@ -21,17 +25,18 @@ fn sampling_is_about_uniform() {
     }
     let mut rng = Rng::new(3);
     for (volatile, keys) in [(false, 60), (true, 30)] {
-        assert_eq!(keyspace.candidates(volatile), keys);
+        assert_eq!(keyspace.candidates(among(volatile)), keys);
         let mut drawn = BTreeMap::<Vec<u8>, u32>::new();
         for _ in 0..keys * 200 {
-            let candidate = keyspace.sample_candidate(volatile, NOW, &mut rng).expect("there are keys");
+            let candidate =
+                keyspace.sample_candidate(among(volatile), NOW, &mut rng).expect("there are keys");
             assert!(!volatile || candidate.deadline.is_some());
             *drawn.entry(candidate.key.to_vec()).or_default() += 1;
         }
         assert_eq!(drawn.len() as u64, keys);
         assert!(drawn.values().all(|count| (120..300).contains(count)), "{drawn:?}");
     }
-    assert!(shard().sample_candidate(false, NOW, &mut rng).is_none());
+    assert!(shard().sample_candidate(among(false), NOW, &mut rng).is_none());
 }
 
 #[test]
@@ -45,13 +50,14 @@ fn next_to_expire_skips_chosen_keys() {
     let mut chosen: Vec<Vec<u8>> = Vec::new();
     for step in 0..51usize {
         let is_chosen = |_, key: &[u8]| chosen.iter().any(|other| other == key);
-        let next = keyspace.next_to_expire(NOW, chosen.len() as u64, &is_chosen).expect("one is left");
+        let next =
+            keyspace.next_to_expire(among(true), NOW, chosen.len() as u64, &is_chosen).expect("one is left");
         let expected = if step == 0 { "first".to_string() } else { format!("k{:02}", step - 1) };
         assert_eq!(next.key, expected.as_bytes());
         chosen.push(next.key.to_vec());
     }
     let is_chosen = |_, key: &[u8]| chosen.iter().any(|other| other == key);
-    assert!(keyspace.next_to_expire(NOW, 51, &is_chosen).is_none());
+    assert!(keyspace.next_to_expire(among(true), NOW, 51, &is_chosen).is_none());
 }
 
 #[test]

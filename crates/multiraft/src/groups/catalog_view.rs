@@ -81,9 +81,9 @@ impl MultiRaft {
             catalog::settings::memory::from_catalog(catalog).per_engine(catalog.engines_with(env.me()));
         let durability = durability::from_catalog(catalog);
         let failover = failover::from_catalog(catalog);
-        let removed = self.removal_noticed || catalog.is_removed(env.me());
+        let removed = self.removal_noticed_at.is_some() || catalog.is_removed(env.me());
         let any_removed =
-            self.removal_noticed || catalog.nodes().keys().any(|node| catalog.is_removed(*node));
+            self.removal_noticed_at.is_some() || catalog.nodes().keys().any(|node| catalog.is_removed(*node));
         let swapped = databases != self.view.databases;
         if self.shared.is_tracking && swapped {
             // Databases were swapped, or one was dropped.
@@ -135,6 +135,7 @@ impl MultiRaft {
             failover,
         };
         self.ensure_local_group(env);
+        self.refresh_budgets(env);
         self.measure_memory(env);
         self.update_timing(env, timing);
         Some(ViewChange { new_shards, databases_changed: swapped })

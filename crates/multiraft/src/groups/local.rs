@@ -71,15 +71,23 @@ impl MultiRaft {
     pub fn missing_database_error(&self, index: DatabaseIndex) -> Cow<'static, str> {
         let gone = Cow::Borrowed(DATABASE_GONE);
         let Some(catalog) = self.catalog() else { return gone };
-        let Some((_, Mode::Local(home))) = catalog.database(index) else { return gone };
-        let name = catalog.databases()[&index].name.clone().unwrap_or_default();
-        Cow::Owned(match catalog.active_member(home) {
-            Some(member) => format!(
-                "ERR database {} ('{name}') is local: it lives on node {home} only, which clients reach at {}",
-                index.0, member.addresses.client
+        let Some((_, Mode::Local(first))) = catalog.database(index) else { return gone };
+        let record = &catalog.databases()[&index];
+        let name = record.name.as_deref().unwrap_or_default();
+        let members =
+            record.homes().filter_map(|home| Some((home, &catalog.active_member(home)?.addresses.client)));
+        let (homes, addresses): (Vec<_>, Vec<_>) =
+            members.map(|(home, at)| (home.to_string(), at.as_str())).unzip();
+        Cow::Owned(match homes.len() {
+            1.. => format!(
+                "ERR database {} ('{name}') is local: it lives on node {} only, which clients reach at {}. \
+                 DATABASE CREATE {name} MODE local gives this node an empty one",
+                index.0,
+                homes.join(" and "),
+                addresses.join(" and ")
             ),
-            None => format!(
-                "ERR database {} ('{name}') was local to node {home}, which is no longer a member: its data is gone. \
+            0 => format!(
+                "ERR database {} ('{name}') was local to node {first}, which is no longer a member: its data is gone. \
                  DATABASE DROP {name} frees its number",
                 index.0
             ),

@@ -6,14 +6,15 @@
 //! recency or frequency list is kept, and a step costs the same for any number of keys.
 
 use super::OVERSHOOT_BYTES_MAX;
+use super::budgets::{Limit, Victims};
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
 use base::{DatabaseId, GroupId, Rng, UnixMillis};
 use bytes::Bytes;
-use catalog::memory::{EvictionStrategy, MemoryLimits};
+use catalog::memory::EvictionStrategy;
 use env::Io;
 use env::request::Waiter;
-use keyspace::eviction::Candidate;
+use keyspace::eviction::{Among, Candidate};
 use shard::op::{Evicted, Op, encode_op};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +28,9 @@ const SAMPLE_ATTEMPTS_MAX: u32 = 32;
 /// The hard limit on evictions before one command, if the command needs more memory than the tenacity would
 /// free.
 const KEYS_MAX: u64 = 4096;
+
+/// A pool for each step of eviction: by limit, by policy, and by whether the policy is the databases' own.
+pub(crate) type EvictionPools = BTreeMap<(Limit, &'static str, bool), EvictionPool>;
 
 /// The best sampled candidates not yet evicted, best last.
 #[derive(Debug, Default)]
@@ -62,7 +66,8 @@ struct Chosen(BTreeMap<(usize, DatabaseId), BTreeSet<Bytes>>);
 struct Search<'a> {
     replicas: &'a [ReplicaState],
     led: &'a [LedShard],
-    limits: MemoryLimits,
+    among: Among<'a>,
+    samples: u32,
     now: UnixMillis,
     rng: &'a mut Rng,
     pool: &'a mut EvictionPool,
@@ -73,7 +78,7 @@ impl MultiRaft {
     /// the rest is evicted before the next command or in later flushes.
     #[inline]
     pub fn free_memory(&mut self, io: &mut Io) {
-        if self.shared.memory.excess() > 0 {
+        if self.shared.memory.has_excess() {
             self.evict(io);
         }
     }
@@ -91,53 +96,69 @@ impl MultiRaft {
     }
 
     fn evict(&mut self, io: &mut Io) {
-        let limits = self.shared.memory.limits;
-        let Some(strategy) = limits.policy.strategy else { return };
-        let volatile = limits.policy.volatile;
+        for limit in self.shared.memory.all_limits().collect::<Vec<_>>() {
+            if self.shared.memory.excess(limit) == 0 {
+                continue;
+            }
+            // A later step is taken only if the earlier ones have no keys left.
+            let steps = self.shared.memory.victims_of(limit);
+            let has_evicted = steps.into_iter().any(|victims| self.evict_among(io, victims));
+            let may_find_more = has_evicted
+                || !self.replicas().any(|it| it.may_evict(io.env) && it.machine.keyspace().is_some());
+            let exhausted = &mut self.shared.memory.exhausted;
+            if may_find_more {
+                exhausted.remove(&limit)
+            } else {
+                exhausted.insert(limit)
+            };
+        }
+    }
+
+    /// Takes one step, and returns whether it has found a victim.
+    fn evict_among(&mut self, io: &mut Io, victims: Victims) -> bool {
+        let (memory, Some(strategy)) = (&self.shared.memory, victims.policy.strategy) else { return false };
+        let has_database = |database| memory.is_among(victims, database);
+        let among = Among { volatile: victims.policy.volatile, has_database: &has_database };
         let led: Vec<LedShard> = self
             .replicas
             .iter()
             .enumerate()
             .filter_map(|(index, state)| {
                 let replica = state.active().filter(|replica| replica.may_evict(io.env))?;
-                Some((index, replica.machine.keyspace()?.candidates(volatile)))
+                Some((index, replica.machine.keyspace()?.candidates(among)))
             })
             .collect();
         let now = io.env.wall();
         let (mut chosen, mut count) = (BTreeMap::<usize, Vec<Victim>>::new(), 0);
-        let keys_max = keys_max(limits.tenacity);
+        let (keys_max, mut excess) = (keys_max(memory.limits.tenacity), memory.excess(victims.limit));
         let mut search = Search {
             replicas: &self.replicas,
             led: &led,
-            limits,
+            among,
+            samples: memory.limits.samples,
             now,
             rng: io.env.rng(),
-            pool: &mut self.eviction_pool,
+            pool: self
+                .eviction_pools
+                .entry((victims.limit, victims.policy.name, victims.is_own))
+                .or_default(),
         };
         let mut taken = Chosen::default();
-        let memory = &mut self.shared.memory;
-        loop {
-            let excess = memory.excess();
-            if excess == 0 || count >= KEYS_MAX || (count >= keys_max && excess <= OVERSHOOT_BYTES_MAX) {
-                break;
-            }
+        while excess > 0 && count < KEYS_MAX && (count < keys_max || excess > OVERSHOOT_BYTES_MAX) {
             let Some(victim) = search.next(strategy, &taken) else { break };
-            memory.pending_free += victim.memory_bytes;
-            count += 1;
+            (excess, count) = (excess.saturating_sub(victim.memory_bytes), count + 1);
             taken.0.entry((victim.replica, victim.database)).or_default().insert(victim.key.clone());
             chosen.entry(victim.replica).or_default().push(victim);
         }
-        memory.exhausted = count == 0 && !led.is_empty();
         for (index, victims) in chosen {
             self.propose_eviction(io, index, &victims);
         }
+        count > 0
     }
 
     fn propose_eviction(&mut self, io: &mut Io, index: usize, victims: &[Victim]) {
         let Some(replica) = self.replicas[index].active_mut() else { return };
         for victim in victims {
-            // `mark_removing` counts it again.
-            self.shared.memory.pending_free -= victim.memory_bytes;
             replica.mark_removing(
                 &mut self.shared.context(io),
                 (victim.database, victim.key.clone()),
@@ -227,7 +248,7 @@ impl<'a> Search<'a> {
             let count =
                 replica.admission.removing_count() + chosen.map(|(_, keys)| keys.len() as u64).sum::<u64>();
             let is_taken = |database, key: &[u8]| !self.is_evictable(taken, index, database, key);
-            let candidate = keyspace.next_to_expire(self.now, count, &is_taken)?;
+            let candidate = keyspace.next_to_expire(self.among, self.now, count, &is_taken)?;
             let in_time = until.is_none_or(|until| candidate.deadline.is_some_and(|at| at <= until));
             in_time.then_some((index, candidate))
         });
@@ -252,8 +273,7 @@ impl<'a> Search<'a> {
             });
             let index = led?.0;
             let keyspace = self.replica(index)?.machine.keyspace()?;
-            let volatile = self.limits.policy.volatile;
-            let Some(candidate) = keyspace.sample_candidate(volatile, self.now, self.rng) else { continue };
+            let Some(candidate) = keyspace.sample_candidate(self.among, self.now, self.rng) else { continue };
             if self.is_evictable(taken, index, candidate.database, candidate.key) {
                 return Some((index, candidate));
             }
@@ -263,21 +283,21 @@ impl<'a> Search<'a> {
 
     /// Samples into the pool and returns its best candidate.
     fn best(&mut self, strategy: EvictionStrategy, taken: &Chosen) -> Option<Victim> {
-        for _ in 0..self.limits.samples {
+        for _ in 0..self.samples {
             let Some((index, candidate)) = self.sample(taken) else { break };
             let key = Bytes::copy_from_slice(candidate.key);
             let (rank, database) = (rank(strategy, &candidate), candidate.database);
             self.pool.add(PoolEntry { rank, replica: index, database, key });
         }
         while let Some(best) = self.pool.0.pop() {
-            let volatile = self.limits.policy.volatile;
             let led = self.led.iter().any(|(index, _)| *index == best.replica);
             let keyspace = self.replica(best.replica).filter(|_| led).and_then(|r| r.machine.keyspace());
             let candidate = keyspace.and_then(|k| k.candidate(best.database, &best.key, self.now));
             let is_valid = |candidate: &Candidate<'_>| {
                 // A key that was used since it was sampled has lost its rank.
                 rank(strategy, candidate) >= best.rank
-                    && (!volatile || candidate.deadline.is_some())
+                    && (!self.among.volatile || candidate.deadline.is_some())
+                    && (self.among.has_database)(best.database)
                     && self.is_evictable(taken, best.replica, best.database, &best.key)
             };
             if let Some(candidate) = candidate.filter(is_valid) {

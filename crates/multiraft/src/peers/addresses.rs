@@ -23,6 +23,9 @@ use shard::op::Op;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+/// How long a readmitted node may be silent: longer than the driver's pause between two dials.
+const READMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// How long a link must be down before another address is tried: longer than the driver's pause between two
 /// dials.
 const RELOCATE_AFTER: Duration = Duration::from_millis(1_500);
@@ -47,16 +50,24 @@ struct Relocation {
 }
 
 impl MultiRaft {
-    /// Keeps links to all members, and to removed nodes while their replicas are still in a group.
+    /// Keeps links to all members, and to removed nodes while their replicas are still in a group, or they
+    /// are readmitted.
     pub fn refresh_members(&mut self, env: &mut Env) {
+        self.readmitted.retain(|node, until| {
+            if env.is_in_contact(*node) {
+                *until = env.now() + READMISSION_TIMEOUT;
+            }
+            env.now() < *until
+        });
         let Some(catalog) = self.catalog() else { return };
         let is_needed = |node: NodeId| {
             self.replicas()
                 .filter(|replica| !replica.id().is_local())
                 .any(|replica| replica.raft.membership().on_node(node).is_some())
         };
-        let (members, departed): (Vec<_>, Vec<_>) =
-            catalog.nodes().iter().partition(|(node, _)| !catalog.is_removed(**node) || is_needed(**node));
+        let (members, departed): (Vec<_>, Vec<_>) = catalog.nodes().iter().partition(|(node, _)| {
+            !catalog.is_removed(**node) || is_needed(**node) || self.readmitted.contains_key(node)
+        });
         let mut addresses: Vec<PeerAddress> = members
             .into_iter()
             .map(|(node, member)| PeerAddress { node: *node, address: member.addresses.peer.clone() })
@@ -81,10 +92,42 @@ impl MultiRaft {
         }
     }
 
+    /// Keeps a link to a removed node that has called, until it exits. It may have acknowledged writes to
+    /// available databases that no member has.
+    pub fn readmit_removed(&mut self, env: &mut Env, node: NodeId) {
+        if !self.view.gossip_members.is_empty() && !self.view.removed && self.view.departed.contains(&node) {
+            base::mark!("removed_node_readmitted");
+            self.readmitted.insert(node, env.now() + READMISSION_TIMEOUT);
+            self.refresh_members(env);
+        }
+    }
+
+    /// Whether a removed node is readmitted.
+    pub fn has_readmitted(&self) -> bool {
+        !self.readmitted.is_empty()
+    }
+
+    /// Whether `node` has a link only to hand over its available data.
+    pub fn is_readmitted(&self, node: NodeId) -> bool {
+        self.readmitted.contains_key(&node)
+    }
+
+    /// Whether member `node` has reported this node's removal, and so needs none of its replicas.
+    pub fn is_rejected_by(&self, node: NodeId) -> bool {
+        self.rejected_by.contains(&node)
+    }
+
+    /// When this node learned from a member that it was removed, if it did.
+    pub fn removal_noticed_at(&self) -> Option<Time> {
+        self.removal_noticed_at
+    }
+
     /// Member `by` reports that this node was removed while it was offline. The node continues as if the
     /// catalog had said so: others may still need its data.
     pub fn handle_removal_notice(&mut self, env: &mut Env, by: NodeId) {
-        if !std::mem::replace(&mut self.removal_noticed, true) {
+        self.rejected_by.insert(by);
+        if self.removal_noticed_at.is_none() {
+            self.removal_noticed_at = Some(env.now());
             (self.view.removed, self.view.any_removed) = (true, true);
             let text = format!(
                 "node {by} says that this node was removed from the cluster while it was away: it accepts no more writes to available databases, and exits once no other node needs its data"

@@ -36,6 +36,8 @@ pub(crate) struct PendingMemory {
     pub(crate) freed: u64,
     /// Those keys.
     keys: Vec<DatabaseKey>,
+    /// The parts of `growth` and `freed` in each database that has a limit.
+    pub(crate) of_databases: BTreeMap<DatabaseId, (u64, u64)>,
 }
 
 impl Admission {
@@ -87,12 +89,17 @@ impl Replica {
         if cx.shared.memory.is_full() && !is_reserved {
             return Err(RequestError::OutOfMemory);
         }
+        let budgeted = if cx.shared.memory.has_budgets() { growing_databases(op) } else { BTreeSet::new() };
+        budgeted.iter().try_for_each(|database| cx.shared.memory.check_budget(*database))?;
         if cx.shared.must_check_capacity(cx.env) {
             let gap = self.gap_bytes(op);
             self.check_capacity(cx, op, bytes + gap)?;
         }
         self.admission.batch.growth += bytes;
         cx.shared.memory.pending_growth += bytes;
+        for database in budgeted.into_iter().filter(|it| cx.shared.memory.add_pending(*it, bytes, 0)) {
+            self.admission.batch.of_databases.entry(database).or_default().0 += bytes;
+        }
         Ok(())
     }
 
@@ -134,6 +141,9 @@ impl Replica {
             self.admission.batch.freed += bytes;
             self.admission.batch.keys.push((database, key));
             cx.shared.memory.pending_free += bytes;
+            if cx.shared.memory.add_pending(database, 0, bytes) {
+                self.admission.batch.of_databases.entry(database).or_default().1 += bytes;
+            }
         }
     }
 
@@ -179,6 +189,14 @@ pub(crate) fn growth_of(op: &Op<'_>) -> Option<u64> {
     grows.then(|| {
         op.commands().iter().map(bytes_of).sum::<u64>() + effects.map_or(0, |effects| effects.len() as u64)
     })
+}
+
+/// The databases to which an operation may add data.
+pub(super) fn growing_databases(op: &Op<'_>) -> BTreeSet<DatabaseId> {
+    let commands = op.commands().iter().filter(|command| command.spec.flags.has(Flags::DENYOOM));
+    let effects = if let Op::Transaction(transaction) = op { transaction.write_set } else { None };
+    let mutations = effects.iter().filter(|effects| effects.grows).flat_map(|effects| effects.mutations());
+    commands.map(|command| command.database).chain(mutations.map(|mutation| mutation.database)).collect()
 }
 
 /// The estimated bytes that a command adds.

@@ -2,13 +2,21 @@
 
 use super::{PROPOSAL_BACKOFF, Replica};
 use crate::shared::Context;
-use base::Time;
+use base::{DatabaseId, Time};
+use catalog::state::GENERATIONS_VERSION;
+use catalog::state::databases::is_available;
 use env::Env;
 use env::request::Waiter;
 use shard::op::{Op, encode_op};
 
 /// The maximum number of keys removed by one operation.
 const EXPIRE_KEYS_MAX: usize = 1000;
+
+/// Whether this node counts and publishes the expiry or eviction of a key. In an available database, every
+/// node sees it happen.
+pub fn reports_removal(env: &Env, database: DatabaseId, key: &[u8]) -> bool {
+    !is_available(database) || env.cluster_version() < GENERATIONS_VERSION || env.owns_key(key)
+}
 
 impl Replica {
     /// Proposes the removal of expired keys, if this replica is serving.
@@ -27,7 +35,8 @@ impl Replica {
             self.backoff_until = cx.env.now() + PROPOSAL_BACKOFF;
             return;
         }
-        cx.env.counters_mut().expired += keys.len() as u64;
+        let reported = keys.iter().filter(|(database, key)| reports_removal(cx.env, *database, key)).count();
+        cx.env.counters_mut().expired += reported as u64;
         if cx.shared.memory.is_limited() {
             self.mark_expired(cx, &keys, wall);
         }

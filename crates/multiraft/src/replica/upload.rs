@@ -20,6 +20,9 @@ impl Replica {
         if self.lacks_time_for(cx.env, &op) {
             return Err(RequestError::UnknownTime);
         }
+        super::admission::growing_databases(&op)
+            .into_iter()
+            .try_for_each(|it| cx.shared.memory.check_budget(it))?;
         match self.gap_bytes(&op) {
             0 => Ok(()),
             gap => self.check_capacity(cx, &op, gap),

@@ -23,6 +23,8 @@ impl MultiRaft {
     /// barrier.
     pub fn is_catalog_synced(&mut self, io: &mut Io) -> bool {
         match self.startup_barrier {
+            // No leader answers a removed node.
+            _ if self.removal_noticed_at.is_some() => true,
             StartupBarrier::NotStarted => {
                 self.startup_barrier = StartupBarrier::Querying;
                 let mut query = Vec::new();

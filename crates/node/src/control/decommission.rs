@@ -1,10 +1,11 @@
 //! Decommissioning. A removed node keeps serving until its replicas have left their groups and a peer has its
 //! available data, and then drains. If it was offline when it was removed, the first member that it connects
-//! to tells it, and it exits with an error.
+//! to tells it, and takes its available data. It then exits with an error.
 
 use crate::Node;
-use base::Duration;
+use base::{Duration, NodeId};
 use env::api::Level;
+use env::peer::Peer;
 use multiraft::groups::ReplicaState;
 
 /// A removed node that has had no contact with a member for this long is no longer needed.
@@ -30,17 +31,20 @@ impl Node {
         let groups = (0..).map(base::GroupId).zip(self.raft.replica_states());
         let mut shards =
             groups.filter(|(group, _)| !group.is_meta() && *group != self.raft.view().local_group);
-        let is_done = self.raft.view().removed
-            && shards.all(|(_, replica)| matches!(replica, ReplicaState::Absent))
-            && self.available.is_handoff_complete(&self.env, &self.raft);
+        let is_handed_over =
+            self.raft.view().removed && self.available.is_handoff_complete(&self.env, &self.raft);
+        let is_done = is_handed_over && shards.all(|(_, replica)| matches!(replica, ReplicaState::Absent));
         // Any member that needs this node's replicas keeps a link to it and sends on it. Other removed nodes
         // don't count, or they would keep each other alive.
-        let mut peers = self.env.peers().values();
-        let mut is_alone = || {
-            peers.all(|peer| {
-                peer.is_removed() || self.env.now().since(peer.last_received()) > ISOLATION_TIMEOUT
-            })
+        let is_needed_by = |(node, peer): (&NodeId, &Peer)| {
+            !peer.is_removed()
+                && self.env.now().since(peer.last_received()) <= ISOLATION_TIMEOUT
+                && !(is_handed_over && self.raft.is_rejected_by(*node))
         };
+        // A member that has rejected it may accept its next call.
+        let awaits_readmission = !self.raft.view().gossip_members.is_empty()
+            && self.raft.removal_noticed_at().is_some_and(|at| self.env.now().since(at) < ISOLATION_TIMEOUT);
+        let is_alone = || !awaits_readmission && !self.env.peers().iter().any(is_needed_by);
         if self.raft.is_stopping() {
             return;
         }
@@ -49,6 +53,11 @@ impl Node {
                 .log(Level::Info, "this node was removed from its cluster, and has handed everything over");
             self.raft.stop(&self.env);
         } else if is_done || (self.raft.view().removed && is_alone()) {
+            if !is_handed_over {
+                let text = "no member has confirmed that it has this node's last writes to available databases: \
+                            start it again once it reaches one";
+                self.env.log(Level::Error, text);
+            }
             self.env.fatal(REMOVED.to_string());
         }
     }

@@ -48,7 +48,7 @@ impl Node {
         let mut due: Vec<(GroupId, DatabaseId, Closing)> = Vec::new();
         for record in catalog.databases().values() {
             let Some(closing) = record.closing() else { continue };
-            for holder in catalog.holders(record.mode).difference(&closing.acked) {
+            for holder in catalog.holders(record).difference(&closing.acked) {
                 match holder {
                     Holder::Shard(group) => due.push((*group, record.id, closing.clone())),
                     // Fencing removes expired keys, which is a CRDT write and needs this incarnation's final

@@ -260,11 +260,8 @@ fn node_removed_while_down_rejects_writes_after_restart() {
     world.restart(3);
     world.restart(4);
     let third = connect_available(&mut world, 3);
-    let mut rejected = world.call(third, "SADD s late");
-    while rejected.starts_with("-LOADING") {
-        world.run_for(Duration::from_millis(10));
-        rejected = world.call(third, "SADD s late");
-    }
+    world.run_for(Duration::from_secs(2));
+    let rejected = world.call(third, "SADD s late");
     assert!(rejected.starts_with("-READONLY") && rejected.contains("10.0.0.1:6379"), "{rejected}");
     world.until("both end", |world| {
         [3, 4].iter().all(|node| world.members[&NodeId(*node)].exit_reason.is_some())
@@ -297,7 +294,8 @@ fn redundant_add_wins_over_concurrent_remove() {
 /// that was deleted later.
 #[test]
 fn deleted_counters_are_garbage_collected_for_all_incarnations() {
-    let (mut world, clients) = world(4);
+    let handover_time_max = Duration::from_secs(10);
+    let (mut world, clients) = world_with(4, Config { shards: 2, handover_time_max, ..config() });
     let elements = |world: &World| [1, 2, 3].map(|node| world.status(node).available.map(|all| all.elements));
     for client in &clients {
         world.call(*client, "INCR n");

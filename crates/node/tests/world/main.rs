@@ -10,6 +10,7 @@ mod audit;
 /// Available databases.
 mod available;
 /// Basic guarantees of a single node.
+mod available_patterns;
 mod balancer;
 mod basics;
 /// Batched transactions and scripts.
@@ -29,6 +30,7 @@ mod cross_shard_commands;
 /// Cross-shard MULTI and split commands.
 mod cross_shard_transactions;
 /// Databases and their modes.
+mod database_limits;
 mod databases;
 /// DEBUG JOURNEY.
 mod debug_journey;

@@ -11,7 +11,7 @@ use crate::prefetch::prefetch_all;
 use crate::state_machine::snapshot::BAD_CHUNK;
 use base::codec::{Decode, DecodeError};
 use base::database::annotations::{Annotated, AnnotatedString, Annotations};
-use base::database::{Database, EventClasses};
+use base::database::{EventClass, EventClasses};
 use base::{DatabaseId, Digest, Entry, Payload, Range, UnixMillis};
 use bytes::Bytes;
 use catalog::modes::COUNTER_MOVE;
@@ -39,11 +39,12 @@ pub const CRDT_CHUNK: u8 = 0xff;
 const SYNCED: u8 = 0xff;
 
 /// The same for the chunks that mark a rule as enabled.
-const RULES: [(Rule, u8); 4] = [
+const RULES: [(Rule, u8); 5] = [
     (Rule::Annotations, 0xfe),
     (Rule::StageRanges, 0xfd),
     (Rule::Standalone(true), 0xfc),
     (Rule::DeferFlushes, 0xfb),
+    (Rule::Generations, 0xfa),
 ];
 
 /// Output of the local group for the replicator.
@@ -55,6 +56,10 @@ pub enum CrdtEvent {
     Compared(u64, Vec<Range>),
     /// A remote delta or range couldn't be merged.
     Rejected(MergeError),
+    /// These keys were evicted, here or on another node.
+    Evicted(Vec<Box<[u8]>>),
+    /// A `CrdtOp::Collect` was applied.
+    Collected,
 }
 
 /// The state of a node's available databases, apart from the materialized values.
@@ -80,10 +85,11 @@ struct Materialized<'a> {
 }
 
 impl MaterializedView for Materialized<'_> {
-    /// Suppresses keyspace events: they are published by the node whose client made the change.
+    /// Suppresses the events of commands: they are published by the node whose client made the change.
     fn with(&mut self, database: DatabaseId, action: &mut dyn FnMut(&mut dyn Annotated)) {
         let listening = self.keyspace.listening();
-        self.keyspace.listen(EventClasses::default());
+        let without_client = EventClass::Expired as u32 | EventClass::Evicted as u32;
+        self.keyspace.listen(EventClasses(listening.0 & without_client));
         action(&mut self.keyspace.database(database, self.now));
         self.keyspace.listen(listening);
     }
@@ -128,6 +134,10 @@ impl CrdtState {
     /// Ends the current delta. Peers merge it atomically.
     pub(super) fn end_batch(&mut self) {
         self.events.extend(self.store.take_delta().map(CrdtEvent::Delta));
+        let evicted = self.store.take_evicted();
+        if !evicted.is_empty() {
+            self.events.push(CrdtEvent::Evicted(evicted));
+        }
     }
 
     /// Blocks writes until the new incarnation has its origin. Discards staged ranges, which may be older
@@ -135,6 +145,8 @@ impl CrdtState {
     pub(super) fn end_incarnation(&mut self) {
         self.has_origin = false;
         self.store.abort_repair();
+        // A replay counts nothing.
+        self.events.retain(|event| !matches!(event, CrdtEvent::Evicted(_) | CrdtEvent::Collected));
     }
 
     /// The CRDT store.
@@ -193,7 +205,7 @@ impl CrdtState {
         let found = keyspace.candidate(evicted.database, evicted.key, now);
         if found.is_some_and(|found| found.revision == evicted.revision) {
             let mut view = keyspace.database(evicted.database, now);
-            self.store.view(evicted.database, &mut view).remove(evicted.key);
+            self.store.view(evicted.database, &mut view).evict(evicted.key);
         }
     }
 
@@ -268,6 +280,11 @@ impl CrdtState {
             }
             CrdtOp::Retire(retirement) => {
                 self.store.retire(retirement);
+                return self.end_batch();
+            }
+            CrdtOp::Collect(stable, garbage) => {
+                self.store.collect(&stable, &garbage, &mut view);
+                self.events.push(CrdtEvent::Collected);
                 return self.end_batch();
             }
             CrdtOp::Delta(delta) => (self.store.merge(&delta, now, &mut view).map(drop), delta.len()),
@@ -350,6 +367,13 @@ impl StateMachine {
         self.keyspace().map_or(0, Keyspace::memory_bytes) + available + self.uploads.memory_bytes()
     }
 
+    /// The same for one database.
+    pub fn memory_bytes_of(&self, database: DatabaseId) -> u64 {
+        let available =
+            self.available.as_ref().map_or(0, |available| available.store.memory_bytes_of(database));
+        self.keyspace().map_or(0, |keyspace| keyspace.memory_bytes_of(database)) + available
+    }
+
     /// The earliest expiry time.
     pub fn next_expiry(&self) -> Option<UnixMillis> {
         let available = self.available.as_ref().and_then(|available| available.store.next_expiry());
@@ -361,9 +385,11 @@ impl StateMachine {
         let Some(keyspace) = self.keyspace() else { return Vec::new() };
         let mut keys = keyspace.expired(now, keys_max);
         if let Some(available) = &self.available {
-            // For keys without inline metadata, the store has deadlines of hidden values that the keyspace
-            // doesn't know.
-            keys.retain(|(database, key)| !is_available(*database) || keyspace.is_annotated(*database, key));
+            // The store lists the keys that aren't annotated, if it deletes them at once.
+            let hides = available.store.is_enabled(Rule::Generations);
+            keys.retain(|(database, key)| {
+                hides || !is_available(*database) || keyspace.is_annotated(*database, key)
+            });
             keys.extend(available.store.expired(now, keys_max));
         }
         keys

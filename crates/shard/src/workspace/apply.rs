@@ -68,6 +68,11 @@ fn put(db: &mut View<'_>, key: &[u8], value: &[u8], expires_at: Option<UnixMilli
     db.put_value(key, value, expires_at).ok()
 }
 
+/// The offset of a string's part, if the string may be that long.
+fn offset_of(offset: u64, part: &[u8]) -> Option<usize> {
+    usize::try_from(offset).ok().filter(|offset| offset.saturating_add(part.len()) <= rdb::STRING_BYTES_MAX)
+}
+
 /// Applies one action. `None` if it doesn't fit the state.
 fn replay(db: &mut dyn Database, key: &[u8], action: &Action<'_>) -> Option<()> {
     match action {
@@ -80,12 +85,10 @@ fn replay(db: &mut dyn Database, key: &[u8], action: &Action<'_>) -> Option<()> 
             Some(())
         }
         Action::Splice { offset, part } => {
-            let offset = usize::try_from(*offset).ok()?;
-            let end = offset.checked_add(part.len())?;
-            if end > rdb::STRING_BYTES_MAX {
-                return None;
-            }
-            db.splice_string(key, offset, part).ok().map(drop)
+            db.splice_string(key, offset_of(*offset, part)?, part).ok().map(drop)
+        }
+        Action::SetBits { offset, part, mask } => {
+            db.set_bits(key, offset_of(*offset, part).filter(|_| mask.len() == part.len())?, part, mask).ok()
         }
         Action::Remove => db.remove(key).then_some(()),
         Action::SetExpiry { at } => db.set_expiry(key, *at).then_some(()),

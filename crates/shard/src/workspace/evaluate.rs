@@ -90,6 +90,7 @@ impl StateMachine {
             round_trip_bytes: 0,
             small_bytes_max: 0,
             can_ask: false,
+            records_bits: false,
         };
         match self.evaluate_on(Workspace::new(layout, 0), evaluation, now) {
             Ok(answer) => answer,

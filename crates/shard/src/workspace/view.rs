@@ -204,6 +204,16 @@ impl Database for RecordingView<'_> {
         self.edit(key, |view| view.splice_string(key, offset, part), |_| (!part.is_empty()).then_some(action))
     }
 
+    fn set_bits(&mut self, key: &[u8], offset: usize, part: &[u8], mask: &[u8]) -> Result<(), WrongType> {
+        if self.layout.records_bits {
+            let action = Action::SetBits { offset: offset as u64, part, mask };
+            return self.edit(key, |view| view.set_bits(key, offset, part, mask), |()| Some(action));
+        }
+        let is_unchanged =
+            self.string(key)?.and_then(|value| value.get(offset..offset + part.len())) == Some(part);
+        if is_unchanged { Ok(()) } else { self.splice_string(key, offset, part).map(drop) }
+    }
+
     fn remove(&mut self, key: &[u8]) -> bool {
         self.track_overwrite(self.database, key);
         let existed = self.view.remove(key);

@@ -35,6 +35,8 @@ pub enum Action<'a> {
     PutString { value: &'a [u8], expiry: Expiry },
     /// Overwrites a part of a string.
     Splice { offset: u64, part: &'a [u8] },
+    /// Like `Splice`, for the bits of a mask that is as long as the part.
+    SetBits { offset: u64, part: &'a [u8], mask: &'a [u8] },
     /// Deletes the key.
     Remove,
     /// Sets or clears the key's expiry.
@@ -149,6 +151,7 @@ impl<'a> Action<'a> {
             Action::Put { .. }
             | Action::PutString { .. }
             | Action::Splice { .. }
+            | Action::SetBits { .. }
             | Action::Remove
             | Action::SetExpiry { .. }
             | Action::SetUsage { .. }
@@ -247,6 +250,12 @@ impl<'a> Action<'a> {
                 to.push(3);
                 put_varint(to, *offset);
                 put_slice(to, part);
+            }
+            Action::SetBits { offset, part, mask } => {
+                to.push(38);
+                put_varint(to, *offset);
+                put_slice(to, part);
+                put_slice(to, mask);
             }
             Action::Remove => to.push(4),
             Action::SetExpiry { at } => {
@@ -384,6 +393,7 @@ impl<'a> Action<'a> {
             33 => Action::SortedSetAdd { member: slice(rest)?, sum: score(rest)? },
             36 => Action::DocumentEdit { edit: slice(rest)? },
             37 => Action::FilterEdit { edit: edits::of_filter(rest)? },
+            38 => Action::SetBits { offset: varint(rest)?, part: slice(rest)?, mask: slice(rest)? },
             kind => Self::decode_of_stream(kind, rest)?,
         })
     }

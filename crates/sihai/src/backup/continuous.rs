@@ -10,7 +10,7 @@ use base::UnixMillis;
 use catalog::backup::{BackupPlan, LAG_MS_MAX, Location, option};
 use client::connection::Connection;
 use client::human::{duration, printable};
-use status::backup::{BackupSettings, BackupStatus};
+use status::backup::{BackupSettings, BackupStatus, DatabaseCopy};
 use status::json::Report;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -145,7 +145,16 @@ pub(crate) fn describe(backup: &BackupStatus) -> String {
             loss.cause
         )
     });
-    let lines = [format!("Backup to {}: {state}{key}{error}", backup.url)].into_iter().chain(loss);
+    let copies = backup.databases.iter().map(|DatabaseCopy { name, node, age_ms }| {
+        let place = node.map_or("available".into(), |node| format!("local to node {node}"));
+        let age = age_ms.map(|age| format!("is {} old", duration(Duration::from_millis(age))));
+        format!(
+            "  Its copy of '{name}' ({place}) {}",
+            age.as_deref().unwrap_or("comes with the next full backup")
+        )
+    });
+    let lines =
+        [format!("Backup to {}: {state}{key}{error}", backup.url)].into_iter().chain(copies).chain(loss);
     lines.map(|line| format!("{}\n", printable(&line))).collect()
 }
 

@@ -31,6 +31,9 @@ pub struct Arguments {
     /// Put them into this empty database. One that doesn't exist is created.
     #[arg(long, value_name = "DATABASE", requires = "db")]
     pub into: Option<String>,
+    /// The node of the backup whose copy to restore, for each local database that several nodes had.
+    #[arg(long, value_name = "NODE")]
+    pub local_from: Option<u32>,
     /// The cluster whose backup to restore, if URL has those of several: its id, or the beginning of that.
     #[arg(long, value_name = "ID")]
     pub cluster: Option<String>,

@@ -6,9 +6,10 @@ use super::cluster::Cluster;
 use super::record::{Record, Source};
 use crate::backup::moment;
 use crate::gateways::Gateways;
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, NodeId, UnixMillis};
 use catalog::Catalog;
 use catalog::backup::RESTORE_KEY;
+use catalog::state::DATABASE_OPTIONS_VERSION;
 use catalog::state::databases::{DATABASES, DatabaseRecord, Mode};
 use client::human;
 use resp::Frame;
@@ -17,7 +18,7 @@ use status::json::Database;
 /// A database of the backup, and where its keys go.
 #[derive(Debug)]
 pub(super) struct Destination {
-    /// Its id and mode in the backup.
+    /// Its id and mode in the backup. A local one names the node whose keys are restored.
     pub(super) id: DatabaseId,
     pub(super) mode: Mode,
     /// Its name and number in the cluster. [`declare`] gives it a number if it has none.
@@ -121,6 +122,59 @@ pub(super) fn check_empty(
 
 /// The databases to restore.
 pub(super) fn plan(
+    arguments: &Arguments,
+    catalog: &Catalog,
+    cluster: &Cluster,
+) -> Result<Vec<Destination>, String> {
+    let mut destinations = map_databases(arguments, catalog, cluster)?;
+    for destination in &mut destinations {
+        let Some((_, record)) = catalog.database_by_id(destination.id) else { continue };
+        let homes: Vec<NodeId> =
+            record.homes().filter(|home| catalog.active_member(*home).is_some()).collect();
+        match (&homes[..], arguments.local_from.map(NodeId)) {
+            ([], _) => {}
+            ([home], _) => destination.mode = Mode::Local(*home),
+            (_, Some(home)) if homes.contains(&home) => destination.mode = Mode::Local(home),
+            _ => {
+                let homes: Vec<String> = homes.iter().map(NodeId::to_string).collect();
+                return Err(format!(
+                    "the nodes {} each had their own local database '{}': name one of them with --local-from. The copies \
+                     of the others can be restored afterwards, with --db",
+                    homes.join(", "),
+                    human::printable(record.name.as_deref().unwrap_or_default())
+                ));
+            }
+        }
+    }
+    Ok(destinations)
+}
+
+/// Gives the databases their limits, after their keys. In the backup's own cluster, only new ones get them.
+pub(super) fn restore_limits(
+    catalog: &Catalog,
+    destinations: &[Destination],
+    is_own: bool,
+    cluster: &mut Cluster,
+) -> Result<(), String> {
+    for destination in destinations {
+        let Some((_, DatabaseRecord { options, .. })) = catalog.database_by_id(destination.id) else {
+            continue;
+        };
+        let has_limits = options.maxmemory > 0 || options.policy.is_some();
+        if has_limits && (destination.is_new || !is_own) && cluster.version() >= DATABASE_OPTIONS_VERSION {
+            let (number, bytes) = (destination.number().to_string(), options.maxmemory.to_string());
+            let policy = options.policy.map_or("default", |policy| policy.name);
+            cluster.call(
+                &["DATABASE", "SET", &number, "MAXMEMORY", &bytes, "MAXMEMORY-POLICY", policy]
+                    .map(str::as_bytes),
+            )?;
+            println!("Database {number} has its limits again: MAXMEMORY {bytes} MAXMEMORY-POLICY {policy}.");
+        }
+    }
+    Ok(())
+}
+
+fn map_databases(
     arguments: &Arguments,
     catalog: &Catalog,
     cluster: &Cluster,

@@ -7,7 +7,7 @@
 //! not.
 
 use super::Violation;
-use crate::history::{AvailableAction, AvailableHistory, AvailableOp, History, LossWindow, Outcome, Reply};
+use crate::history::{AvailableAction, AvailableHistory, AvailableOp, History, Outcome, Reply};
 use crate::world::MILLI;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,8 +31,7 @@ fn violation(text: String) -> Violation {
 
 /// True if the operation was acknowledged and lies in no loss window.
 fn is_durable(history: &History, op: &AvailableOp) -> bool {
-    let lost = |loss: &LossWindow| loss.host == op.host && (loss.from..=loss.until).contains(&op.called);
-    matches!(op.outcome, Outcome::Done(_)) && !history.available.losses.iter().any(lost)
+    matches!(op.outcome, Outcome::Done(_)) && !history.available.may_have_lost(op.host, op.called)
 }
 
 fn wrong_sum(history: &History, counter: usize, sum: i64) -> Option<Violation> {
@@ -99,7 +98,7 @@ fn wrong_members(history: &History, members: &BTreeSet<u64>) -> Vec<Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::FinalRead;
+    use crate::history::{FinalRead, LossWindow};
 
     fn count_violations(
         ops: &[(AvailableAction, i64)],

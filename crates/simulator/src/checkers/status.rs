@@ -20,8 +20,8 @@ pub fn check_redundancy(
 ) -> Option<Violation> {
     committed.iter().find_map(|(group, committed)| {
         let whole = replicas.get(group).into_iter().flatten().filter(|last| *last >= committed).count();
-        let text =
-            format!("node {} says that all is well, but {group} has {whole} whole replicas", report.node);
+        let (node, ends) = (report.node, replicas.get(group));
+        let text = format!("node {node} says that all is well, but {group} had committed {committed:?}, and its logs end at {ends:?}");
         (whole < report.copies_wanted).then(|| Violation::new("status", text))
     })
 }

@@ -92,7 +92,7 @@ impl Available {
         let text = [b"t", &key[..]].concat();
         let hash = [b"h", &key[..]].concat();
         let sorted = [b"z", &key[..]].concat();
-        let kinds = if worker < CHECKED { 14 } else { 15 };
+        let kinds = if worker < CHECKED { 17 } else { 18 };
         let args: Vec<&[u8]> = match out.rng.below(kinds) {
             0 => vec![b"SET", &text, &value],
             1 => vec![b"SET", &text, &value, b"PX", &value],
@@ -108,6 +108,9 @@ impl Available {
             11 => vec![b"ZREM", &sorted, &field],
             12 => vec![b"PERSIST", &sorted],
             13 => vec![b"APPEND", &text, &value],
+            14 => vec![b"SETBIT", &text, &value, b"1"],
+            15 => vec![b"PEXPIRE", &text, &value],
+            16 => vec![b"PEXPIRE", &hash, &value],
             _ => vec![b"FLUSHDB"],
         };
         self.put(worker, &args, Purpose::Noise, out);

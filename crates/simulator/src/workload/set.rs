@@ -3,7 +3,7 @@
 use super::pool::PoolWorkload;
 use super::{
     accounts, available, backups, batches, gathers, jobs, keyspace_jobs, leases, list_append, locks,
-    pipelines, queues, subscribers,
+    patterns, pipelines, queues, subscribers,
 };
 
 /// The workloads that run in addition to the base clients.
@@ -23,6 +23,8 @@ pub struct WorkloadSet {
     pub available: bool,
     /// Atomic multi-key writes in an available database. Needs `available`.
     pub batches: bool,
+    /// A rate limiter, sessions, carts, presence and a bitmap in an available database. Needs `available`.
+    pub patterns: bool,
     /// Locks without a TTL.
     pub locks: bool,
     /// Locks with a TTL, checked by scripts.
@@ -44,7 +46,7 @@ pub struct WorkloadSet {
 impl WorkloadSet {
     /// The selected workloads, for a cluster of `hosts` hosts.
     pub(super) fn workloads(self, hosts: usize) -> impl Iterator<Item = Box<dyn PoolWorkload>> {
-        let kinds: [(bool, Box<dyn PoolWorkload>); 14] = [
+        let kinds: [(bool, Box<dyn PoolWorkload>); 15] = [
             (self.queues, Box::new(queues::Queues { cross_shard: self.cross_shard_queues })),
             (self.accounts, Box::new(accounts::Accounts::default())),
             (self.cross_shard_accounts, Box::new(accounts::Accounts::cross_shard())),
@@ -59,6 +61,7 @@ impl WorkloadSet {
             (self.pipelines, Box::new(pipelines::Pipelines::default())),
             (self.keyspace_jobs, Box::new(keyspace_jobs::KeyspaceJobs::default())),
             (self.backups, Box::new(backups::Backups::default())),
+            (self.available && self.patterns, Box::new(patterns::Patterns::default())),
         ];
         kinds.into_iter().filter_map(|(enabled, kind)| enabled.then_some(kind))
     }

@@ -612,6 +612,7 @@ fn source_of(input: &Input) -> (u8, u64) {
         Input::PeerUp { node }
         | Input::PeerDown { node }
         | Input::Peer { from: node, .. }
+        | Input::RemovedPeerCalled(node)
         | Input::Removed { by: node } => (1, node.0.into()),
         Input::Join { ticket, .. } => (2, *ticket),
         Input::Disk(_) | Input::ScriptTaskDone(_) | Input::LongOperationDone(_) => (3, 0),

@@ -144,6 +144,7 @@ impl<P: Program> World<P> {
         for (one, other) in [(a, b), (b, a)] {
             let caller = self.hosts[other].node;
             if self.hosts[one].process.as_ref().is_some_and(|process| process.removed.contains(&caller)) {
+                self.inject(one, Input::RemovedPeerCalled(caller));
                 self.inject(other, Input::Removed { by: self.hosts[one].node });
                 return self.schedule_dial(a, b, 1_000);
             }

@@ -68,6 +68,7 @@ impl Trace {
             Input::PeerDown { node } => self.two(6, node.0.into()),
             Input::Removed { by } => self.two(15, by.0.into()),
             Input::Located(peer) => self.with(16, peer.node.0.into(), peer.address.as_bytes()),
+            Input::RemovedPeerCalled(node) => self.two(40, node.0.into()),
             Input::AddressLost => self.word(17),
             Input::Peer { from, bytes } => self.with(7, from.0.into(), bytes),
             Input::Join { ticket, request } => self.with(8, *ticket, &request.nonce.to_le_bytes()),

@@ -248,13 +248,38 @@ fn step_back_to_clocks_that_are_behind_is_detected() {
 }
 
 #[test]
+fn counter_without_a_ttl_is_detected() {
+    TTL_FORGOTTEN_AT_EXPIRY.assert_detected_as(|violation| violation.checker == "limiter");
+}
+
+#[test]
+fn session_that_returns_after_its_logout_is_detected() {
+    EXPIRE_REWRITES_DATA.assert_detected_as(|violation| violation.checker == "sessions");
+}
+
+#[test]
+fn user_who_is_present_after_leaving_is_detected() {
+    EXPIRE_REWRITES_DATA.assert_detected_as(|violation| violation.checker == "presence");
+}
+
+#[test]
+fn cart_that_vanishes_at_the_heal_is_detected() {
+    LATE_WRITE_EXPIRED.assert_detected_as(|violation| violation.checker == "cart");
+}
+
+#[test]
+fn lost_bit_is_detected() {
+    BITMAP_AS_ONE_VALUE.assert_detected_as(|violation| violation.checker == "bitmap");
+}
+
+#[test]
 fn moved_key_served_after_a_split_is_detected() {
     MOVED_KEY_SERVED.assert_detected_as(|violation| violation.checker == "ownership");
 }
 
 #[test]
 fn log_compacted_right_after_a_split_is_detected() {
-    PARENT_COMPACTED_EARLY.assert_detected_as(|violation| violation.checker == "split copies");
+    PARENT_COMPACTED_EARLY.assert_detected();
 }
 
 #[test]

@@ -46,9 +46,9 @@ fn findings() -> Findings {
 fn only_the_next_report_of_the_running_plan_counts() {
     let mut catalog = catalog();
     assert!(apply(&mut catalog, start(1, "/a", 3)));
-    assert!(apply(&mut catalog, BackupChange::Report(1, progress(1))));
-    assert!(!apply(&mut catalog, BackupChange::Report(1, progress(1))));
-    assert!(!apply(&mut catalog, BackupChange::Report(2, progress(2))));
+    assert!(apply(&mut catalog, BackupChange::Report(1, progress(1).into())));
+    assert!(!apply(&mut catalog, BackupChange::Report(1, progress(1).into())));
+    assert!(!apply(&mut catalog, BackupChange::Report(2, progress(2).into())));
     assert_eq!(Catalog::from_bytes(catalog.to_bytes()).unwrap(), catalog);
 
     assert!(!apply(&mut catalog, start(2, "/b", 3)));
@@ -58,7 +58,7 @@ fn only_the_next_report_of_the_running_plan_counts() {
 
     assert!(apply(
         &mut catalog,
-        BackupChange::Report(1, BackupProgress { findings: findings(), ..progress(2) })
+        BackupChange::Report(1, BackupProgress { findings: findings(), ..progress(2) }.into())
     ));
     assert_eq!(catalog.backup().unwrap().progress.findings, findings());
     assert_eq!(Catalog::from_bytes(catalog.to_bytes()).unwrap(), catalog);
@@ -121,13 +121,16 @@ fn backup_encodings_are_stable() {
         ),
         (BackupChange::Stop, "011b02"),
         (
-            BackupChange::Report(7, progress(8)),
+            BackupChange::Report(7, progress(8).into()),
             "011b03 0700000000000000 0800000000000000 01 0100000073 0100000000000000 010000006c \
              01000000 0200000000000000 0300000000000000 01 0400000000000000 0500000000000000 \
              0600000000000000 00 01 0100000065",
         ),
         (
-            BackupChange::Report(7, BackupProgress { findings: findings(), ..BackupProgress::default() }),
+            BackupChange::Report(
+                7,
+                BackupProgress { findings: findings(), ..BackupProgress::default() }.into(),
+            ),
             "011b07 0700000000000000 0000000000000000 00 00 00 01 0100000000000000 010000006c 00 01000000 \
              0100000070",
         ),

@@ -53,7 +53,7 @@ fn create(
 fn ack_all(catalog: &mut Catalog, id: DatabaseId, keys: u64) {
     let Some((_, record)) = catalog.database_by_id(id) else { panic!("it is there") };
     let number = record.closing().expect("it closes").number;
-    for holder in catalog.holders(record.mode) {
+    for holder in catalog.holders(record) {
         assert!(catalog.database_by_id(id).is_some(), "it ends when all have answered");
         apply(catalog, CatalogCommand::Fenced { id, number, holder, keys });
     }
@@ -65,7 +65,10 @@ fn drop_completes_when_all_holders_have_acked() {
     for (mode, count) in [(Mode::Consistent, 2), (Mode::Available, 3), (Mode::Local(NodeId(2)), 1)] {
         let (index, id, complete) = create(&mut catalog, "d", mode, None);
         assert!(complete);
-        assert_eq!(catalog.holders(mode).len(), count);
+        assert_eq!(
+            catalog.holders(&DatabaseRecord { mode, ..DatabaseRecord::undeclared(DatabaseId(1)) }).len(),
+            count
+        );
         apply(&mut catalog, CatalogCommand::DropDatabase { id, force: false });
         assert_eq!(catalog.database(index), None, "it serves no more");
         let again =
@@ -179,7 +182,12 @@ fn database_encodings_are_stable() {
     let next = Successor { mode: Mode::Consistent, name: Some("e".into()) };
     let acked = BTreeSet::from([holder, Holder::Node(NodeId(1))]);
     let closing = Closing { number: 7, next: Some(next), force: false, reopens: true, acked };
-    let record = DatabaseRecord { id, mode, name: Some("d".into()), state: DatabaseState::Closing(closing) };
+    let record = DatabaseRecord {
+        mode,
+        name: Some("d".into()),
+        state: DatabaseState::Closing(closing),
+        ..DatabaseRecord::undeclared(id)
+    };
     let expected = "0900000000000000 04 03000000 01 01000000 64 03 0700000000000000 01 01 01 01000000 65 00 01 02000000 \
         01 02000000 02 01000000";
     assert_eq!(hex(record.to_bytes()), expected.replace(' ', ""));

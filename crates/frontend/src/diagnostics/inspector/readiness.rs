@@ -19,6 +19,8 @@ const DRAINING: &str = "the node is draining, and about to exit";
 const CUT_OFF: &str = "this node reaches no majority of its cluster";
 const LOCAL_LOADING: &str = "this node's local and available databases aren't loaded yet";
 const INITIAL_SYNC: &str = "the initial sync of the available databases isn't complete";
+const CATCHING_UP: &str =
+    "this node is catching up with the writes to available databases that it has missed";
 
 /// The history that readiness depends on.
 #[derive(Debug, Default)]
@@ -38,7 +40,8 @@ impl Frontend<'_> {
 impl Inspector<'_> {
     /// Why clients of consistent databases should use another node.
     pub(super) fn not_serving(&self) -> Option<&'static str> {
-        self.starting_or_draining().or(self.raft.outage().map(|_| CUT_OFF)).or(self.env.refusal())
+        let outage = self.raft.outage().map(|_| CUT_OFF);
+        self.starting_or_draining().or(outage).or(self.env.refusal()).or(self.catching_up())
     }
 
     /// The same for available databases.
@@ -71,7 +74,15 @@ impl Inspector<'_> {
         let is_loading = !self.raft.is_serving(self.raft.view().local_group);
         let is_syncing =
             !self.available.can_serve_available(self.env) && !self.raft.view().gossip_members.is_empty();
-        is_loading.then_some(LOCAL_LOADING).into_iter().chain(is_syncing.then_some(INITIAL_SYNC))
+        is_loading
+            .then_some(LOCAL_LOADING)
+            .into_iter()
+            .chain(is_syncing.then_some(INITIAL_SYNC).or(self.catching_up()))
+    }
+
+    fn catching_up(&self) -> Option<&'static str> {
+        (!self.raft.view().gossip_members.is_empty() && self.available.is_catching_up(self.env))
+            .then_some(CATCHING_UP)
     }
 
     fn node_reasons(&self, meta: &Catalog) -> Vec<String> {

@@ -822,6 +822,7 @@ impl World {
             if let Some((by, node)) =
                 [(a, b), (b, a)].into_iter().find(|(by, node)| has_removed(*by, *node) && !is_up)
             {
+                self.member(by.0).inbox.push(Input::RemovedPeerCalled(node));
                 self.member(node.0).inbox.push(Input::Removed { by });
             } else if self.links.insert((a, b)) {
                 self.member(a.0).inbox.push(Input::PeerUp { node: b });

@@ -3,13 +3,14 @@
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Context, Digest, NodeId, Origin, Range, Retirement, UnixMillis};
 use bytes::Bytes;
-use crdt::Rule;
+use crdt::{Garbage, Rule, Stable};
 
 /// The tags of the ops that carry data from peers.
 const DELTA: u8 = 2;
 const RANGE: u8 = 3;
 const COMPARE: u8 = 4;
 pub(super) const COMMIT_REPAIR: u8 = 12;
+const COLLECT: u8 = 16;
 
 /// A CRDT control operation in the local group's log. The encoding is specified in
 /// `docs/formats/operations.md`.
@@ -30,6 +31,8 @@ pub enum CrdtOp {
     Compact(Range),
     /// All replicas have seen the same dots of these incarnations, so causal contexts can drop them.
     Retire(Retirement),
+    /// Deletes expired keys and compacts bitmaps, as far as that is safe at this point.
+    Collect(Stable, Vec<Garbage>),
     /// Enables a rule of the store from this entry on.
     Enable(Rule),
     /// Ends a repair: the staged ranges are merged if they make up complete batches, and discarded otherwise.
@@ -91,6 +94,12 @@ impl Encode for CrdtOp {
             CrdtOp::Enable(Rule::Annotations) => to.u8(10),
             CrdtOp::Enable(Rule::StageRanges) => to.u8(11),
             CrdtOp::Enable(Rule::DeferFlushes) => to.u8(14),
+            CrdtOp::Enable(Rule::Generations) => to.u8(15),
+            CrdtOp::Collect(stable, garbage) => {
+                to.u8(COLLECT);
+                stable.encode(to);
+                to.list(garbage.iter());
+            }
             CrdtOp::CommitRepair => to.u8(COMMIT_REPAIR),
             CrdtOp::Enable(Rule::Standalone(is_alone)) => {
                 to.u8(13);
@@ -137,6 +146,8 @@ impl Decode for CrdtOp {
             COMMIT_REPAIR => CrdtOp::CommitRepair,
             13 => CrdtOp::Enable(Rule::Standalone(from.bool()?)),
             14 => CrdtOp::Enable(Rule::DeferFlushes),
+            15 => CrdtOp::Enable(Rule::Generations),
+            COLLECT => CrdtOp::Collect(Stable::decode(from)?, from.list()?),
             _ => return Err(DecodeError::Invalid("a CRDT operation's kind")),
         })
     }

@@ -11,10 +11,12 @@ fn a_split_waits_for_an_export_that_is_read_slowly() {
     let (mut client, mut exporter, value) = (node.client(), node.client(), "v".repeat(100_000));
     (0..300).for_each(|key| assert_eq!(client.call(&["SET", &key.to_string(), &value]), ok()));
     assert_eq!(exporter.call(&["REPLCONF", "rdb-only", "1"]), ok());
+    // A file with its length in front is made at once.
+    assert_eq!(exporter.call(&["REPLCONF", "capa", "eof"]), ok());
     exporter.send(&request(&["SYNC"])).unwrap();
     let mut file = BufReader::new(exporter.stream());
     let header = file.by_ref().lines().map(Result::unwrap).find(|line| !line.is_empty()).unwrap();
-    let length: u64 = header[1..].parse().expect("it is the file's length");
+    let end = header.strip_prefix("$EOF:").expect("it is the mark at the file's end").as_bytes();
 
     assert_eq!(client.call(&["SIHAI", "SPLIT", "1"]), resp::Frame::Integer(3));
     let address = format!("--addr=127.0.0.1:{}", node.ports.client);
@@ -22,7 +24,11 @@ fn a_split_waits_for_an_export_that_is_read_slowly() {
     let grown = run(&["shard", "grow", "2", "--timeout=1s", &address]);
     assert!(grown.code == Some(1) && grown.err.contains("after any running export"), "{}", grown.err);
 
-    assert_eq!(std::io::copy(&mut file.take(length), &mut std::io::sink()).unwrap(), length);
+    let mut content = Vec::new();
+    while !content.ends_with(end) {
+        assert_ne!(file.read_until(end[end.len() - 1], &mut content).unwrap(), 0, "the export was cut off");
+    }
+    assert!(content.len() > 300 * value.len());
     wait_for("the split is finished", || (node.status()?["shards"] == 2).then_some(()));
 }
 

@@ -160,6 +160,67 @@ fn a_store_that_is_gone_is_reported_and_writes_go_on() {
     assert_eq!(ask(&mut node.client(), "SELECT 1; GET during"), "OK\n\"outage\"");
 }
 
+#[test]
+fn available_writes_are_restored_to_each_moment_and_local_databases_by_node() {
+    let dir = Dir::new("continuous-available");
+    let (mut nodes, url) = (cluster_with(&dir, 3, &[], |_| {}), dir.at("store"));
+    wait_voters(&nodes[0], 3);
+    ask(
+        &mut nodes[0].client(),
+        "DATABASE CREATE carts MODE available INDEX 1; DATABASE SET carts MAXMEMORY 1gb",
+    );
+    for (number, node) in nodes.iter().enumerate().skip(1) {
+        ask(
+            &mut node.client(),
+            &format!("DATABASE CREATE cache MODE local INDEX 2; SELECT 2; SET node {number}"),
+        );
+    }
+    expect(0, &format!("backup start {url} {}", addr(&nodes[1])));
+    let wait_available = |node: &Node| {
+        let since = now().0;
+        wait_for("the available databases are backed up", || {
+            let age = node.status()?["backup"]["databases"][0]["age_ms"].as_u64()?;
+            (now().0 - age > since + 500).then_some(())
+        });
+        node.status().unwrap()["backup"]["restorable_ms"].as_u64().unwrap()
+    };
+    let mut moments = Vec::new();
+    for round in 0..3 {
+        wait_available(&nodes[round]);
+        ask(
+            &mut nodes[round].client(),
+            &format!("SELECT 1; INCR count; SADD cart {round}; EXPIRE cart 999; WAIT 2 9000"),
+        );
+        moments.push(wait_available(&nodes[round]));
+        if round == 1 {
+            // The source of the log is among them.
+            nodes.iter_mut().for_each(Node::kill);
+            let restart = |(number, old): (usize, &Node)| {
+                Node::start(old.ports, &["--dir", &dir.at(&number.to_string())])
+            };
+            nodes = nodes.iter().enumerate().map(restart).collect();
+            nodes.iter_mut().for_each(Node::wait_ready);
+        }
+    }
+    let status = expect(0, &format!("backup status {}", addr(&nodes[0])));
+    assert!(
+        status.contains("'carts' (available) is ") && status.contains("'cache' (local to node 3) is "),
+        "{status}"
+    );
+    let target = single(&dir, "target", 1);
+    for (round, moment) in moments.iter().enumerate() {
+        let at = moment::format(UnixMillis(*moment));
+        expect(0, &format!("restore {url} --at {at} --db carts --into at{round} {}", addr(&target)));
+        let restored = ask(&mut target.client(), &format!("SELECT at{round}; GET count; SCARD cart"));
+        assert_eq!(restored, format!("OK\n\"{0}\"\n(integer) {0}", round + 1));
+    }
+    assert!(ask(&mut target.client(), "DATABASE INFO at0").contains("1073741824"));
+    let restore = format!("restore {url} --db cache {}", addr(&target));
+    assert!(expect(1, &restore).contains("--local-from"));
+    expect(0, &format!("{restore} --local-from 3"));
+    assert_eq!(ask(&mut target.client(), "SELECT cache; GET node"), "OK\n\"2\"");
+}
+
 /// The URL of a prefix in the test's bucket, and the flags to reach it.
 fn bucket(prefix: &str) -> String {
     let variable = |name| std::env::var(name).expect("`.ci/long backup` sets it");

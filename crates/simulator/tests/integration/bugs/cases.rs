@@ -11,7 +11,12 @@ use simulator::workload::WorkloadSet;
 use simulator::world::{SECOND, Settings, World};
 
 /// The checkers of safety properties. Other violations, such as a late reply, don't prove a bug.
-const SAFETY_CHECKERS: [&str; 27] = [
+const SAFETY_CHECKERS: [&str; 32] = [
+    "limiter",
+    "sessions",
+    "cart",
+    "presence",
+    "bitmap",
     "ownership",
     "split copies",
     "status",
@@ -54,6 +59,7 @@ pub const BASE_ONLY: WorkloadSet = WorkloadSet {
     cross_shard_queues: false,
     available: false,
     batches: false,
+    patterns: false,
     locks: false,
     leases: false,
     subscribers: false,
@@ -399,14 +405,36 @@ pub const PIPELINE_REORDERED: Case = Case {
 pub const PIPELINE_CONTINUED: Case =
     Case { bug: |settings| settings.config.bugs.pipelines_ignore_failures = true, ..PIPELINE_REORDERED };
 
+pub const TTL_FORGOTTEN_AT_EXPIRY: Case = Case {
+    faults: Scripted(scripts::isolate_each_host_for_long),
+    bug: |settings| settings.config.bugs.crdt.expiry_deletes_at_once = true,
+    workloads: WorkloadSet { available: true, patterns: true, ..BASE_ONLY },
+};
+
+pub const EXPIRE_REWRITES_DATA: Case = Case {
+    bug: |settings| settings.config.bugs.crdt.ttl_changes_rewrite_data = true,
+    ..TTL_FORGOTTEN_AT_EXPIRY
+};
+
+pub const LATE_WRITE_EXPIRED: Case =
+    Case { bug: |settings| settings.config.bugs.crdt.late_writes_expire = true, ..TTL_FORGOTTEN_AT_EXPIRY };
+
+pub const BITMAP_AS_ONE_VALUE: Case = Case {
+    bug: |settings| settings.config.bugs.crdt.bitmaps_are_one_value = true,
+    ..TTL_FORGOTTEN_AT_EXPIRY
+};
+
 pub const MOVED_KEY_SERVED: Case = Case {
     faults: Random(Style::Splits),
     bug: |settings| settings.config.bugs.parent_ignores_range = true,
     workloads: CROSS_SHARD,
 };
 
-pub const PARENT_COMPACTED_EARLY: Case =
-    Case { bug: |settings| settings.config.bugs.parent_compacts_early = true, ..SPLIT_BEFORE_DISK };
+pub const PARENT_COMPACTED_EARLY: Case = Case {
+    bug: |settings| settings.config.bugs.parent_compacts_early = true,
+    workloads: BASE_ONLY,
+    ..MOVED_KEY_SERVED
+};
 
 pub const SPLIT_WHILE_PREPARED: Case = Case {
     faults: Scripted(scripts::split_amid_abandoned_prepares),
@@ -495,6 +523,10 @@ pub const ALL: &[(&str, Case)] = &[
     ("pipeline-reordered", PIPELINE_REORDERED),
     ("pipeline-continued", PIPELINE_CONTINUED),
     ("cursor-in-own-entry", CURSOR_IN_OWN_ENTRY),
+    ("ttl-forgotten-at-expiry", TTL_FORGOTTEN_AT_EXPIRY),
+    ("expire-rewrites-data", EXPIRE_REWRITES_DATA),
+    ("late-write-expired", LATE_WRITE_EXPIRED),
+    ("bitmap-as-one-value", BITMAP_AS_ONE_VALUE),
     ("moved-key-served", MOVED_KEY_SERVED),
     ("parent-compacted-early", PARENT_COMPACTED_EARLY),
     ("split-while-prepared", SPLIT_WHILE_PREPARED),

@@ -105,6 +105,17 @@ pub fn partition_each_host(world: &mut Cluster) {
     }
 }
 
+/// Each host in turn misses some TTLs, and goes on writing beyond their deadlines.
+pub fn isolate_each_host_for_long(world: &mut Cluster) {
+    for host in (0..3).cycle().take(6) {
+        // The workloads take a new key every three seconds, and give it a TTL a moment after its first write.
+        world.run_until(world.now().next_multiple_of(3 * SECOND) + 100 * MILLI);
+        let cut = isolate(world, host);
+        run_for(world, 2_200);
+        world.end_fault(cut);
+    }
+}
+
 /// Replies to forwarded requests are lost.
 pub fn break_slow_links(world: &mut Cluster) {
     delay_messages(world, 10);

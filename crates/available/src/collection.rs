@@ -1,0 +1,205 @@
+//! Garbage collection of expired keys, of TTLs without data, and of the changes of bitmaps.
+//!
+//! A *round* finds out what is causally stable. It notes this replica's context and the time, and waits until
+//! the members report that context, and then until this replica has all that they have reported. After that,
+//! no member can extend an earlier deadline, or write without knowing the TTLs. See
+//! docs/decisions/0048-generations.md.
+//!
+//! A member that doesn't answer is *absent*. The generations that it may know are kept for it, so the garbage
+//! is at most the data that existed when it left.
+
+use crate::local::{local_store, try_propose_crdt_op};
+use crate::replicator::Replicator;
+use base::{Context, Duration, NodeId, Time, UnixMillis};
+use crdt::{Garbage, Rule, Stable};
+use env::api::Level;
+use env::{Env, Io};
+use multiraft::MultiRaft;
+use shard::state_machine::crdt::CrdtOp;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// The pause between two rounds, unless the first has left work undone.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval at which members that haven't confirmed a round are asked.
+const QUERY_INTERVAL: Duration = Duration::from_millis(200);
+/// A step of a round is given up after this long.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most work of one round, and of one operation.
+const ROUND_KEYS_MAX: usize = 32_768;
+const OP_KEYS_MAX: usize = 4096;
+/// While members are absent, each round looks again at the deadlines of this many milliseconds.
+const OVERLAP_MS: u64 = 10_000;
+
+/// The state of the garbage collection.
+#[derive(Debug, Default)]
+pub(crate) struct Collection {
+    step: Step,
+    /// When the step began, and when the next may.
+    since: Time,
+    next_at: Time,
+    absent: BTreeMap<NodeId, Absence>,
+    /// The keys with earlier deadlines are collected, or kept for the absent members.
+    scanned_until: UnixMillis,
+    has_given_up: bool,
+}
+
+#[derive(Debug, Default)]
+enum Step {
+    #[default]
+    Idle,
+    /// Waits for the members in contact to report `Stable::seen`.
+    Confirming(Stable),
+    /// Waits until this replica has what they have reported.
+    CatchingUp(Stable, Context),
+    /// Logs the work, one operation at a time.
+    Collecting { stable: Stable, work: VecDeque<Garbage>, is_applying: bool, is_partial: bool },
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Absence {
+    /// When it first missed a round.
+    since: Time,
+    /// When it was last seen to receive updates, or else first missed a round.
+    seen_at: (Time, UnixMillis),
+}
+
+impl Collection {
+    /// Records that the last operation was applied.
+    pub(crate) fn handle_collected(&mut self) {
+        if let Step::Collecting { is_applying, .. } = &mut self.step {
+            *is_applying = false;
+        }
+    }
+
+    /// The time from which on the absent members know no generation.
+    fn absent_since(&self) -> Option<UnixMillis> {
+        self.absent.values().map(|absence| absence.seen_at.1).max().filter(|_| !self.has_given_up)
+    }
+
+    fn first_deadline(&self) -> UnixMillis {
+        self.absent_since()
+            .map_or(UnixMillis(0), |_| UnixMillis(self.scanned_until.0.saturating_sub(OVERLAP_MS)))
+    }
+}
+
+impl Replicator {
+    /// Takes the next step of the garbage collection.
+    pub(crate) fn tick_collection(&mut self, io: &mut Io, raft: &mut MultiRaft) {
+        let now = io.env.now();
+        let has_store = local_store(raft).is_some_and(|store| store.is_enabled(Rule::Generations));
+        if !has_store || raft.view().gossip_members.is_empty() || self.is_committing_repair(raft) {
+            return;
+        }
+        let (step, is_late) =
+            (std::mem::take(&mut self.collection.step), now.since(self.collection.since) > STEP_TIMEOUT);
+        self.collection.step = match step {
+            Step::Idle if now >= self.collection.next_at => self.begin_round(io, raft),
+            Step::Confirming(stable) => self.confirm_round(io, raft, stable, is_late),
+            Step::CatchingUp(stable, reported) => match local_store(raft) {
+                Some(store) if store.context().covers(&reported) => self.find_work(io.env, raft, stable),
+                _ if is_late => Step::Idle,
+                _ => Step::CatchingUp(stable, reported),
+            },
+            Step::Collecting { is_applying: true, .. } if is_late => Step::Idle,
+            Step::Collecting { stable, mut work, is_applying: false, is_partial } if !work.is_empty() => {
+                let garbage = work.drain(..work.len().min(OP_KEYS_MAX)).collect();
+                try_propose_crdt_op(io, raft, &CrdtOp::Collect(stable.clone(), garbage));
+                self.collection.since = now;
+                Step::Collecting { stable, work, is_applying: true, is_partial }
+            }
+            Step::Collecting { stable, is_applying: false, is_partial, .. } => {
+                if !is_partial {
+                    (self.collection.scanned_until, self.collection.next_at) =
+                        (stable.time, now + ROUND_INTERVAL);
+                }
+                Step::Idle
+            }
+            step @ (Step::Idle | Step::Collecting { .. }) => step,
+        };
+    }
+
+    fn begin_round(&mut self, io: &mut Io, raft: &mut MultiRaft) -> Step {
+        let (now, skew_ms) = (io.env.now(), io.env.config().clock_skew_max.as_millis() as u64);
+        let may_collect =
+            io.env.clock_agreement().agree && self.has_final_origin(io.env, raft) && !raft.view().removed;
+        let Some(store) = local_store(raft).filter(|_| may_collect) else { return Step::Idle };
+        let time = UnixMillis(io.env.agreed_wall().0.saturating_sub(skew_ms));
+        if !store.may_have_garbage(time) {
+            self.collection.next_at = now + ROUND_INTERVAL;
+            return Step::Idle;
+        }
+        self.collection.since = now;
+        let stable = Stable { seen: store.context().clone(), time, absent_since: None };
+        self.query_version_vectors(io, raft);
+        self.collection.next_at = now + QUERY_INTERVAL;
+        Step::Confirming(stable)
+    }
+
+    fn confirm_round(&mut self, io: &mut Io, raft: &mut MultiRaft, stable: Stable, is_late: bool) -> Step {
+        let (now, began) = (io.env.now(), self.collection.since);
+        let (mut reported, mut missing) = (Context::default(), BTreeSet::new());
+        for node in raft.view().gossip_members.iter().filter(|node| **node != io.env.me()) {
+            match self.peer_state(*node).filter(|it| it.at >= began && it.context.covers(&stable.seen)) {
+                Some(state) => reported.merge(&state.context),
+                None => _ = missing.insert(*node),
+            }
+        }
+        if !is_late && missing.iter().any(|node| io.env.is_in_contact(*node)) {
+            if now >= self.collection.next_at {
+                self.collection.next_at = now + QUERY_INTERVAL;
+                self.query_version_vectors(io, raft);
+            }
+            return Step::Confirming(stable);
+        }
+        self.record_absences(io.env, raft, &missing);
+        self.collection.since = now;
+        Step::CatchingUp(Stable { absent_since: self.collection.absent_since(), ..stable }, reported)
+    }
+
+    fn record_absences(&mut self, env: &mut Env, raft: &MultiRaft, missing: &BTreeSet<NodeId>) {
+        let (now, skew_ms) = (env.now(), env.config().clock_skew_max.as_millis() as u64);
+        let seen_at = (now, env.agreed_wall().plus(skew_ms));
+        let mut absent = std::mem::take(&mut self.collection.absent);
+        if !absent.keys().eq(missing) {
+            self.collection.scanned_until = UnixMillis(0);
+        }
+        absent.retain(|node, _| missing.contains(node));
+        for node in missing {
+            let absence = absent.entry(*node).or_insert(Absence { since: now, seen_at });
+            let is_relayed = |peer: NodeId| env.peers()[&peer].active_peers().contains(node);
+            if self.peer_state(*node).is_some_and(|it| it.at > absence.seen_at.0)
+                || env.active_peers().any(is_relayed)
+            {
+                absence.seen_at = seen_at;
+            }
+        }
+        // A minority must not: its deletions would undo the extensions of the majority.
+        let is_majority = 2 * absent.len() < raft.view().gossip_members.len();
+        let is_long = |absence: &Absence| now.since(absence.since) > env.config().absence_max;
+        let is_needed =
+            self.collection.has_given_up || absent.values().all(is_long) || raft.memory().is_short();
+        let gives_up = is_majority && is_needed && !absent.is_empty();
+        if gives_up && !self.collection.has_given_up {
+            let nodes: Vec<String> = absent.keys().map(NodeId::to_string).collect();
+            let text = format!(
+                "available databases: expired keys are no longer kept for node {}, which can't be reached. Any TTLs \
+                 that it has extended meanwhile are lost",
+                nodes.join(" and ")
+            );
+            env.log(Level::Warn, text);
+        }
+        (self.collection.absent, self.collection.has_given_up) = (absent, gives_up);
+    }
+
+    fn find_work(&mut self, env: &Env, raft: &MultiRaft, stable: Stable) -> Step {
+        let Some(store) = local_store(raft) else { return Step::Idle };
+        // Nodes that reach different members don't agree on who does what.
+        let reach = env.active_peers().count();
+        let is_shared = stable.absent_since.is_none()
+            && env.active_peers().all(|node| env.peers()[&node].active_peers().len() == reach);
+        let is_own = |key: &[u8]| !is_shared || env.owns_key(key);
+        let work = store.find_garbage(&stable, self.collection.first_deadline(), &is_own, ROUND_KEYS_MAX);
+        let is_partial = work.len() >= ROUND_KEYS_MAX;
+        Step::Collecting { stable, work: work.into(), is_applying: false, is_partial }
+    }
+}

@@ -1,0 +1,173 @@
+//! Garbage collection of what is *causally stable*: expired keys, TTLs without data, and the changes of
+//! bitmaps. The caller establishes a [`Stable`] point with the other replicas, picks the work with
+//! `Store::find_garbage`, and logs it for `Store::collect`.
+
+use crate::cell::Edit;
+use crate::data::{DatabaseState, Location};
+use crate::encoding::Part;
+use crate::entry::Entry;
+use crate::generation::{self, Generation};
+use crate::materialize::MaterializedView;
+use crate::store::Store;
+use alloc::vec::Vec;
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::database::annotations::Annotated;
+use base::{Context, DatabaseId, Dot, UnixMillis};
+use bytes::Bytes;
+
+/// What the reachable replicas have confirmed. This one has all that they had when they did.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stable {
+    /// They have seen these dots.
+    pub seen: Context,
+    /// Their clocks have passed this time, so they can't extend an earlier deadline any more.
+    pub time: UnixMillis,
+    /// If some replicas are unreachable: since when. They may know the generations that had begun by then.
+    pub absent_since: Option<UnixMillis>,
+}
+
+/// A key that has something to collect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Garbage {
+    /// Its database.
+    pub database: DatabaseId,
+    /// The key.
+    pub key: Bytes,
+    /// The name of the block to compact; empty for the key's generations.
+    pub block: Bytes,
+}
+
+impl Stable {
+    fn may_forget(&self, generation: Generation) -> bool {
+        self.absent_since.is_none_or(|since| generation.born_ms() > since.0)
+    }
+
+    fn has_ended(&self, entry: &Entry) -> bool {
+        let lifetimes = entry.lifetimes();
+        generation::key_deadline(&lifetimes).time().is_some_and(|at| at <= self.time)
+            && lifetimes.iter().all(|lifetime| {
+                self.may_forget(lifetime.generation)
+                    && entry.expiries(lifetime.generation).all(|(dot, ..)| self.seen.contains(dot))
+            })
+    }
+
+    fn orphans(&self, entry: &Entry) -> impl Iterator<Item = Dot> {
+        let stable = entry.orphans().filter(|(dot, it)| self.may_forget(*it) && self.seen.contains(*dot));
+        stable.map(|(dot, _)| dot)
+    }
+
+    /// The hashes of the keys that may have something to collect, with deadlines from `from` on.
+    fn candidates(&self, data: &DatabaseState, from: UnixMillis) -> impl Iterator<Item = u64> {
+        let indexes = data.indexes();
+        let orphans = indexes.orphans.range(self.absent_since.map_or(0, |since| since.0 + 2)..=u64::MAX);
+        indexes.keys.range(from.0..=self.time.0).chain(orphans).map(|(_, hash)| hash)
+    }
+}
+
+impl Store {
+    /// Whether `Store::find_garbage` may find anything at a point with this time.
+    pub fn may_have_garbage(&self, time: UnixMillis) -> bool {
+        self.databases.values().map(DatabaseState::indexes).any(|indexes| {
+            indexes.keys.first().is_some_and(|first| first <= time.0)
+                || indexes.orphans.first().is_some()
+                || !indexes.blocks.is_empty()
+        })
+    }
+
+    /// Up to `limit` blocks and as many keys, among the keys that `is_own` accepts. Deadlines before `from`
+    /// are skipped.
+    pub fn find_garbage(
+        &self,
+        stable: &Stable,
+        from: UnixMillis,
+        is_own: &dyn Fn(&[u8]) -> bool,
+        limit: usize,
+    ) -> Vec<Garbage> {
+        let garbage = |database, key, block| Garbage {
+            database,
+            key: Bytes::copy_from_slice(key),
+            block: Bytes::copy_from_slice(block),
+        };
+        let (mut blocks, mut keys) = (Vec::new(), Vec::new());
+        for (&database, data) in &self.databases {
+            let positions = data.indexes().blocks.iter().take_while(|_| stable.absent_since.is_none());
+            let parts = positions.flat_map(|at| data.parts_of_entries(*at, *at)).filter(|it| is_own(it.1));
+            let found = parts.map(|(_, key, part, _)| garbage(database, key, part.name()));
+            blocks.extend(found.take(limit - blocks.len()));
+            let entries = stable.candidates(data, from).flat_map(|hash| data.keys(hash, hash));
+            let is_due = |entry| stable.has_ended(entry) || stable.orphans(entry).next().is_some();
+            let due = entries.filter(|(_, key, entry)| is_own(key) && is_due(entry));
+            keys.extend(due.map(|(_, key, _)| garbage(database, key, &[])).take(limit - keys.len()));
+        }
+        // A block must not be compacted at the stable point that ends the mark of its deletion.
+        blocks.append(&mut keys);
+        blocks
+    }
+
+    /// Collects what is still garbage. The changes are returned by the next `Store::take_delta`.
+    pub fn collect(&mut self, stable: &Stable, all: &[Garbage], keyspace: &mut dyn MaterializedView) {
+        for Garbage { database, key, block } in all {
+            if !block.is_empty() {
+                self.compact_block(self.locate(*database, key, Part::Bits(block)), &stable.seen);
+            } else if let loc = self.locate(*database, key, Part::String)
+                && self.entry_of(loc).is_some()
+            {
+                keyspace.with(*database, &mut |keyspace| self.collect_key(loc, stable, keyspace));
+            }
+        }
+    }
+
+    fn collect_key(&mut self, loc: Location<'_>, stable: &Stable, keyspace: &mut dyn Annotated) {
+        let has_changed = self.separate_ended(loc, None, keyspace.now());
+        let Some(entry) = self.entry_of(loc) else { return };
+        let has_ended = stable.has_ended(entry);
+        let removed: Vec<Dot> = stable.orphans(entry).collect();
+        if has_ended {
+            base::mark!("expired_key_collected");
+            self.remove_expired_key(loc);
+        }
+        self.write(loc, &Edit { removed: removed.into(), ..Edit::default() });
+        match has_changed || has_ended {
+            true => self.rematerialize(loc, keyspace),
+            false => self.materialize_deadline(loc, keyspace),
+        }
+    }
+
+    /// Deletes a key's data, with the TTLs of its visible generations.
+    pub(crate) fn remove_expired_key(&mut self, loc: Location<'_>) {
+        let Some(entry) = self.entry_of(loc) else { return };
+        let expiries = entry.lifetimes().into_iter().flat_map(|lifetime| entry.expiries(lifetime.generation));
+        let removed = expiries.map(|(dot, ..)| dot).collect();
+        self.remove_parts(loc.database, loc.key, |_| true);
+        self.write(loc, &Edit { removed, ..Edit::default() });
+    }
+}
+
+impl Encode for Stable {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        self.seen.encode(to);
+        to.u64(self.time.0);
+        to.option(self.absent_since.map(|since| since.0).as_ref());
+    }
+}
+
+impl Decode for Stable {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let (seen, time) = (Context::decode(from)?, UnixMillis(from.u64()?));
+        Ok(Self { seen, time, absent_since: from.option()?.map(UnixMillis) })
+    }
+}
+
+impl Encode for Garbage {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u64(self.database.0);
+        to.bytes(&self.key);
+        to.bytes(&self.block);
+    }
+}
+
+impl Decode for Garbage {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self { database: DatabaseId(from.u64()?), key: from.bytes()?, block: from.bytes()? })
+    }
+}

@@ -1,0 +1,189 @@
+//! `Entry`: the elements of one key, by part.
+
+use crate::cell;
+use crate::element::{Deadline, Element, Elements};
+use crate::encoding::{BITS, Part};
+use crate::generation::Generation;
+use crate::name_map::NameMap;
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use base::database::Kind;
+use smallvec::SmallVec;
+
+/// The types that have named parts, each with its parts' tag. Those of a string are the blocks of its bits.
+const COLLECTIONS: [(Kind, u8); 4] =
+    [(Kind::String, BITS), (Kind::Hash, 1), (Kind::Set, 2), (Kind::SortedSet, 3)];
+
+/// The fixed memory overhead of a key with collections.
+const COLLECTIONS_BYTES: i64 = size_of::<[Collection; 4]>() as i64 + 16;
+
+/// The elements of one key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Entry {
+    string: Elements,
+    /// In the order of `COLLECTIONS`.
+    collections: Option<Box<[Collection; 4]>>,
+}
+
+/// A key's parts of one type.
+#[derive(Clone, Debug, Default)]
+struct Collection {
+    parts: NameMap<Elements>,
+    /// The number of parts with a visible value.
+    live: usize,
+    /// The parts' generations with the key deadlines that they carry, as a multiset.
+    key_deadlines: BTreeMap<(Generation, Deadline), u32>,
+    /// The deadlines of visible hash fields, as a multiset.
+    field_deadlines: BTreeMap<Deadline, u32>,
+}
+
+/// Adds a member to a multiset, or removes one.
+pub(crate) fn count<T: Ord>(counts: &mut BTreeMap<T, u32>, member: T, is_added: bool) {
+    match counts.get_mut(&member) {
+        None => counts.extend(is_added.then_some((member, 1))),
+        Some(count) if is_added => *count += 1,
+        Some(1) => _ = counts.remove(&member),
+        Some(count) => *count -= 1,
+    }
+}
+
+/// The index of a named part's collection.
+fn index_of(part: Part<'_>) -> usize {
+    usize::from(part.kind() % BITS)
+}
+
+impl Entry {
+    /// The visible type. After concurrent writes of different types the precedence is string, hash, set,
+    /// sorted set.
+    pub(crate) fn kind(&self) -> Option<Kind> {
+        if !cell::is_empty(&self.string) {
+            return Some(Kind::String);
+        }
+        let index = self.collections.as_ref()?.iter().position(|collection| collection.live > 0)?;
+        Some(COLLECTIONS[index].0)
+    }
+
+    /// Whether a part is of the visible type.
+    pub(crate) fn is_visible(&self, part: Part<'_>) -> bool {
+        self.kind() == Some(COLLECTIONS[index_of(part)].0)
+    }
+
+    /// The earliest deadline of a visible field.
+    pub(crate) fn first_field_deadline(&self) -> Deadline {
+        let fields = self.collection(Kind::Hash).filter(|_| self.kind() == Some(Kind::Hash));
+        fields.and_then(|fields| fields.field_deadlines.keys().next().copied()).unwrap_or_default()
+    }
+
+    /// The generations of a type's named parts, each with the latest key deadline that they carry.
+    pub(crate) fn carried_deadlines(&self, kind: Kind) -> impl Iterator<Item = (Generation, Deadline)> {
+        let all = self.collection(kind).map(|collection| &collection.key_deadlines);
+        let earlier = move |(generation, _): &(Generation, Deadline)| {
+            all?.range(..(*generation, Deadline::UNSET)).next_back().map(|(found, _)| *found)
+        };
+        core::iter::successors(all.and_then(|all| all.keys().next_back().copied()), earlier)
+    }
+
+    /// Whether the key has named parts.
+    pub(crate) fn has_collections(&self) -> bool {
+        self.collections.is_some()
+    }
+
+    /// Whether it has changes of single bits.
+    pub(crate) fn has_bits(&self) -> bool {
+        self.collection(Kind::String).is_some_and(|bits| bits.live > 0)
+    }
+
+    pub(crate) fn string(&self) -> &[Element] {
+        &self.string
+    }
+
+    /// Only for the open key (`Store::open`), which isn't included in the totals.
+    pub(crate) fn string_mut(&mut self) -> &mut Elements {
+        &mut self.string
+    }
+
+    fn collection(&self, kind: Kind) -> Option<&Collection> {
+        Some(&self.collections.as_ref()?[COLLECTIONS.iter().position(|(of, _)| *of == kind)?])
+    }
+
+    /// The named parts of a type.
+    pub(crate) fn parts_of(&self, kind: Kind) -> impl Iterator<Item = (&[u8], &[Element])> {
+        let collection = self.collection(kind).into_iter();
+        collection.flat_map(|it| it.parts.iter().map(|(_, name, elements)| (name, &elements[..])))
+    }
+
+    /// The elements of a part.
+    pub(crate) fn part(&self, hash: u64, part: Part<'_>) -> &[Element] {
+        match (part, &self.collections) {
+            (Part::String, _) => &self.string,
+            (_, None) => &[],
+            (_, Some(all)) => {
+                all[index_of(part)].parts.get(hash, part.name()).map_or(&[], |elements| elements)
+            }
+        }
+    }
+
+    /// All parts with name hashes from `first` to `last`, in hash order.
+    pub(crate) fn parts(&self, first: u64, last: u64) -> impl Iterator<Item = (u64, Part<'_>, &[Element])> {
+        let string = (first == 0 && !self.string.is_empty()).then_some((0, Part::String, &self.string[..]));
+        let mut kinds: SmallVec<[_; 4]> = SmallVec::new();
+        for (collection, (_, tag)) in self.collections.iter().flat_map(|all| all.iter()).zip(COLLECTIONS) {
+            let parts = collection.parts.range(first..=last);
+            let parts = parts.map(move |(hash, name, elements)| (hash, Part::of(tag, name), &elements[..]));
+            kinds.push(parts.peekable());
+        }
+        let others = core::iter::from_fn(move || {
+            // There is almost never more than one type.
+            let nexts = kinds.iter_mut().filter_map(|parts| Some((parts.peek()?.0, parts)));
+            let (_, first) = nexts.min_by_key(|(hash, _)| *hash)?;
+            first.next()
+        });
+        string.into_iter().chain(others)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.string.is_empty() && self.collections.is_none()
+    }
+
+    /// Changes a part. Returns the change of the memory that names and collections take.
+    pub(crate) fn edit(&mut self, hash: u64, part: Part<'_>, edit: impl FnOnce(&mut Elements)) -> i64 {
+        if part == Part::String {
+            edit(&mut self.string);
+            return 0;
+        }
+        let was_empty = self.collections.is_none();
+        let collections = self.collections.get_or_insert_default();
+        let added = collections[index_of(part)].edit(hash, part, edit);
+        self.collections.take_if(|all| all.iter().all(|collection| collection.parts.is_empty()));
+        added * NameMap::<Elements>::bytes_of(part.name()) as i64
+            + (i64::from(was_empty) - i64::from(self.collections.is_none())) * COLLECTIONS_BYTES
+    }
+}
+
+impl Collection {
+    /// Changes a part. Returns the change of the number of parts.
+    fn edit(&mut self, hash: u64, part: Part<'_>, edit: impl FnOnce(&mut Elements)) -> i64 {
+        let Self { parts, live, key_deadlines, field_deadlines } = self;
+        let before = parts.len();
+        let elements = parts.get_or_default(hash, part.name());
+        let mut count_all = |elements: &Elements, is_added| {
+            for carried in cell::carried_deadlines(elements) {
+                count(key_deadlines, carried, is_added);
+            }
+            if matches!(part, Part::Field(_))
+                && let until @ Deadline(1..) = cell::effective_ttl(elements).field
+            {
+                count(field_deadlines, until, is_added);
+            }
+        };
+        count_all(elements, false);
+        *live -= usize::from(!cell::is_empty(elements));
+        edit(elements);
+        count_all(elements, true);
+        *live += usize::from(!cell::is_empty(elements));
+        if elements.is_empty() {
+            parts.remove(hash, part.name());
+        }
+        parts.len() as i64 - before as i64
+    }
+}

@@ -1,0 +1,80 @@
+//! The indexes of one database's entries that have something due: an expiry, a collection or a compaction.
+
+use crate::data::Position;
+use crate::entry::{Entry, count};
+use crate::generation;
+use alloc::collections::{BTreeMap, BTreeSet};
+use core::ops::RangeInclusive;
+
+/// The times under which one key is indexed; 0 stands for none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Due {
+    /// When the whole key expires.
+    pub(crate) key: u64,
+    /// When a field or one of several generations expires, if that is earlier.
+    pub(crate) part: u64,
+    /// Just after the birth of its newest generation that has a TTL and no data.
+    pub(crate) orphan: u64,
+}
+
+/// A multiset of times, each with a key's hash.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TimeIndex(BTreeMap<(u64, u64), u32>);
+
+/// All indexes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Indexes {
+    /// By the fields of `Due`.
+    pub(crate) keys: TimeIndex,
+    pub(crate) parts: TimeIndex,
+    pub(crate) orphans: TimeIndex,
+    /// The blocks of bitmaps that have enough changes to be compacted.
+    pub(crate) blocks: BTreeSet<Position>,
+}
+
+impl Due {
+    pub(crate) fn of(entry: &Entry) -> Self {
+        let lifetimes = entry.lifetimes();
+        let key = generation::key_deadline(&lifetimes).time();
+        let deadlines = lifetimes.iter().map(|it| it.deadline).chain([entry.first_field_deadline()]);
+        let part = deadlines.filter_map(|it| it.time()).filter(|at| key.is_none_or(|key| *at < key)).min();
+        let orphan = entry.orphans().map(|(_, generation)| generation.born_ms() + 1).max();
+        Self { key: key.map_or(0, |at| at.0), part: part.map_or(0, |at| at.0), orphan: orphan.unwrap_or(0) }
+    }
+}
+
+impl TimeIndex {
+    /// The times in a range, in order, each with a key's hash.
+    pub(crate) fn range(&self, times: RangeInclusive<u64>) -> impl Iterator<Item = (u64, u64)> {
+        let all = self.0.range((*times.start(), 0)..).map(|(found, _)| *found);
+        all.take_while(move |(time, _)| time <= times.end())
+    }
+
+    pub(crate) fn first(&self) -> Option<u64> {
+        self.0.first_key_value().map(|((time, _), _)| *time)
+    }
+
+    fn replace(&mut self, hash: u64, before: u64, after: u64) {
+        for (time, is_added) in [(before, false), (after, true)] {
+            if time != 0 && before != after {
+                count(&mut self.0, (time, hash), is_added);
+            }
+        }
+    }
+}
+
+impl Indexes {
+    pub(crate) fn update(&mut self, hash: u64, before: Due, after: Due) {
+        self.keys.replace(hash, before.key, after.key);
+        self.parts.replace(hash, before.part, after.part);
+        self.orphans.replace(hash, before.orphan, after.orphan);
+    }
+
+    pub(crate) fn set_compactable(&mut self, block: Position, is_compactable: bool) {
+        if is_compactable {
+            self.blocks.insert(block)
+        } else {
+            self.blocks.remove(&block)
+        };
+    }
+}

@@ -1,0 +1,215 @@
+//! The memory limits besides `maxmemory`, and the order in which databases give way.
+//!
+//! A database may have a limit and an eviction policy of its own. Local databases have a common limit just
+//! below the node's, so that they are refused or evicted before any replicated data is.
+
+use super::{Memory, OVERSHOOT_BYTES_MAX};
+use crate::groups::MultiRaft;
+use crate::per_group::Totals;
+use crate::replica::Replica;
+use base::{DatabaseId, GroupId};
+use bytes::Bytes;
+use catalog::memory::{EvictionPolicy, KEY_OVERHEAD_BYTES};
+use catalog::state::databases::is_consistent;
+use env::Env;
+use shard::errors::RequestError;
+use std::collections::BTreeMap;
+
+/// Local databases grow only while the node's data is below this percentage of its limit.
+pub(crate) const LOCAL_PERCENT: u64 = 90;
+
+/// One of the limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Limit {
+    /// A database's own.
+    Database(DatabaseId),
+    /// That of the local databases, which counts all data.
+    Local,
+    /// `maxmemory`.
+    Node,
+}
+
+/// The databases that are local to this node, or have a limit or a policy of their own.
+#[derive(Debug, Default)]
+pub(crate) struct Budgets {
+    databases: BTreeMap<DatabaseId, Budget>,
+    /// `Limit::Local`; 0 if there is none.
+    local_bytes: u64,
+    has_limits: bool,
+}
+
+#[derive(Debug, Default)]
+struct Budget {
+    /// 0 if it has no limit.
+    bytes: u64,
+    policy: Option<EvictionPolicy>,
+    is_local: bool,
+    /// Its number and name, for errors.
+    title: String,
+    /// What it uses, and what pending operations may add and will free: each replica's part, and the sums.
+    counted: [Totals; 3],
+    sums: [u64; 3],
+}
+
+/// The keys among which one step of eviction chooses.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Victims {
+    pub(crate) limit: Limit,
+    pub(crate) policy: EvictionPolicy,
+    /// Whether the databases have that policy of their own.
+    pub(crate) is_own: bool,
+}
+
+impl Budgets {
+    #[inline]
+    pub(super) fn has_limits(&self) -> bool {
+        self.has_limits
+    }
+
+    /// Counts one replica's part of each limited database.
+    pub(super) fn count(&mut self, group: GroupId, replica: Option<&Replica>) {
+        for (id, budget) in self.databases.iter_mut().filter(|(_, budget)| budget.bytes > 0) {
+            let pending = replica
+                .into_iter()
+                .flat_map(Replica::pending_memory)
+                .filter_map(|it| it.of_databases.get(id));
+            let (growth, freed) = pending.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+            let parts = [replica.map_or(0, |replica| replica.machine.memory_bytes_of(*id)), growth, freed];
+            budget.counted.iter_mut().zip(parts).for_each(|(totals, part)| totals.set(group, part));
+        }
+    }
+
+    pub(super) fn sum_up(&mut self) {
+        self.databases
+            .values_mut()
+            .for_each(|budget| budget.sums = budget.counted.each_ref().map(Totals::sum));
+    }
+}
+
+impl Memory {
+    /// The limits in force, in the order in which keys are evicted for them.
+    pub(super) fn all_limits(&self) -> impl Iterator<Item = Limit> {
+        let own = self.budgets.databases.keys().map(|id| Limit::Database(*id));
+        own.chain([Limit::Local, Limit::Node]).filter(|limit| self.state_of(*limit).0 > 0)
+    }
+
+    /// A limit's bytes; and the used ones, those that pending operations may add, and those that they free.
+    fn state_of(&self, limit: Limit) -> (u64, [u64; 3]) {
+        let all = [self.used, self.pending_growth, self.pending_free];
+        match limit {
+            Limit::Database(id) => {
+                self.budgets.databases.get(&id).map_or((0, [0; 3]), |it| (it.bytes, it.sums))
+            }
+            Limit::Local => (self.budgets.local_bytes, all),
+            Limit::Node => (self.limits.bytes, all),
+        }
+    }
+
+    /// The bytes to free so that used memory, pending operations and the next operation fit within a limit.
+    pub(super) fn excess(&self, limit: Limit) -> u64 {
+        let (bytes, [used, growth, freed]) = self.state_of(limit);
+        let next = if matches!(limit, Limit::Database(_)) { 0 } else { self.next_growth };
+        (used + growth + next).saturating_sub(freed).saturating_sub(bytes)
+    }
+
+    /// Whether a limit rejects a command that may add data, after eviction has been tried.
+    pub(super) fn rejects(&self, limit: Limit) -> bool {
+        let (bytes, [used, _, freed]) = self.state_of(limit);
+        let is_reached = used.saturating_sub(freed) + KEY_OVERHEAD_BYTES > bytes
+            || self.excess(limit) > OVERSHOOT_BYTES_MAX;
+        bytes > 0 && is_reached && (self.exhausted.contains(&limit) || self.victims_of(limit).is_empty())
+    }
+
+    /// The error for adding data to a database, if its own limit or that of the local databases rejects it.
+    pub(crate) fn check_budget(&self, database: DatabaseId) -> Result<(), RequestError> {
+        let Some(budget) = self.budgets.databases.get(&database) else { return Ok(()) };
+        let (title, why) = (&budget.title, "OOM command not allowed when used memory > 'maxmemory'");
+        Err(RequestError::Other(Bytes::from(if self.rejects(Limit::Database(database)) {
+            format!(
+                "-{why} of database {title}. Delete keys, or change its limit or its policy with DATABASE SET\r\n"
+            )
+        } else if budget.is_local && self.rejects(Limit::Local) {
+            format!(
+                "-{why}: database {title} is local, and the last {} % of this node's limit are for replicated data\r\n",
+                100 - LOCAL_PERCENT
+            )
+        } else {
+            return Ok(());
+        })))
+    }
+
+    /// Whether any database has a budget.
+    #[inline]
+    pub(crate) fn has_budgets(&self) -> bool {
+        self.budgets.has_limits
+    }
+
+    /// Counts a pending operation's bytes for its database. Returns false if that has no limit.
+    pub(crate) fn add_pending(&mut self, database: DatabaseId, growth: u64, freed: u64) -> bool {
+        let budget = self.budgets.databases.get_mut(&database).filter(|budget| budget.bytes > 0);
+        budget
+            .map(|budget| {
+                (budget.sums[1], budget.sums[2]) = (budget.sums[1] + growth, budget.sums[2] + freed)
+            })
+            .is_some()
+    }
+
+    /// The steps of eviction for a limit. Databases with a policy of their own give way first.
+    pub(super) fn victims_of(&self, limit: Limit) -> Vec<Victims> {
+        let budgets = self.budgets.databases.iter().filter(|(id, _)| self.counts_for(limit, **id));
+        let policies = budgets.map(|(_, budget)| budget.policy).chain((limit == Limit::Node).then_some(None));
+        let mut all: Vec<Victims> = Vec::new();
+        for own in policies {
+            let (policy, is_own) = (own.unwrap_or(self.limits.policy), own.is_some());
+            if policy.strategy.is_some() && !all.iter().any(|it| (it.policy, it.is_own) == (policy, is_own)) {
+                all.push(Victims { limit, policy, is_own });
+            }
+        }
+        all.sort_by_key(|victims| !victims.is_own);
+        all
+    }
+
+    /// Whether a database's keys are among the victims.
+    pub(super) fn is_among(&self, victims: Victims, database: DatabaseId) -> bool {
+        let own = self.budgets.databases.get(&database).and_then(|budget| budget.policy);
+        own == victims.is_own.then_some(victims.policy) && self.counts_for(victims.limit, database)
+    }
+
+    fn counts_for(&self, limit: Limit, database: DatabaseId) -> bool {
+        match limit {
+            Limit::Database(id) => id == database,
+            Limit::Local => self.budgets.databases.get(&database).is_some_and(|budget| budget.is_local),
+            Limit::Node => true,
+        }
+    }
+}
+
+impl MultiRaft {
+    /// Takes the budgets from the catalog.
+    pub(crate) fn refresh_budgets(&mut self, env: &Env) {
+        let Some(catalog) = self.catalog() else { return };
+        let (mut databases, engines) = (BTreeMap::new(), catalog.engines_with(env.me()) as u64);
+        for (index, record) in catalog.databases() {
+            let (options, is_local) = (&record.options, record.is_local_to(env.me()));
+            if is_local || options.maxmemory > 0 || options.policy.is_some() {
+                let name = record.name.as_ref().map_or(String::new(), |name| format!(" ('{name}')"));
+                // Each engine has a whole local or available database.
+                let shares = if is_consistent(record.id) { engines } else { 1 };
+                let (bytes, title) = (options.maxmemory.div_ceil(shares), format!("{}{name}", index.0));
+                databases.insert(
+                    record.id,
+                    Budget { bytes, policy: options.policy, is_local, title, ..Budget::default() },
+                );
+            }
+        }
+        let node_bytes = self.shared.memory_limit(env).unwrap_or(self.shared.memory.limits.bytes);
+        let local_bytes =
+            if databases.values().any(|it| it.is_local) { node_bytes / 100 * LOCAL_PERCENT } else { 0 };
+        let has_own = databases.values().any(|budget| budget.bytes > 0);
+        let memory = &mut self.shared.memory;
+        memory.budgets = Budgets { databases, local_bytes, has_limits: has_own || local_bytes > 0 };
+        if has_own {
+            (0..self.replicas.len() as u32).for_each(|group| memory.uncounted.insert(GroupId(group)));
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! The history of the everyday patterns in an available database.
+
+use super::Outcome;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An application of an available database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pattern {
+    /// Counts requests, and gives a counter a TTL when it counts its first.
+    Limiter,
+    /// Logs in and out, while other clients extend the sessions.
+    Sessions,
+    /// Adds items to carts that are given a short TTL once.
+    Cart,
+    /// Joins and leaves a sorted set, whose TTL every client extends.
+    Presence,
+    /// Sets and clears single bits.
+    Bitmap,
+}
+
+/// What a command does to an item.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Adds it: an increment, a session, a member or a bit.
+    Add,
+    /// Removes it, through the connection that has added it.
+    Remove,
+    /// Gives its key a TTL.
+    Expire,
+}
+
+/// One write.
+#[derive(Clone, Debug)]
+pub struct PatternOp {
+    /// Its application.
+    pub pattern: Pattern,
+    /// The number of its key.
+    pub key: u64,
+    /// The number of its item, which is unique in the run.
+    pub item: u64,
+    /// What it does.
+    pub step: Step,
+    /// The host that it was sent to.
+    pub host: usize,
+    /// When it was sent.
+    pub called: u64,
+    /// When it was answered.
+    pub returned: u64,
+    /// Its outcome.
+    pub outcome: Outcome,
+}
+
+/// The history of all patterns.
+#[derive(Clone, Debug, Default)]
+pub struct Patterns {
+    /// The writes, in the order in which they were sent.
+    pub ops: Vec<PatternOp>,
+    /// The items that each pattern has in the end. The limiter's are its keys without a TTL.
+    pub left: BTreeMap<Pattern, BTreeSet<u64>>,
+    /// Whether some host's wall clock was wrong at any time.
+    pub had_wrong_clock: bool,
+}
+
+/// The TTL of a cart, in milliseconds.
+pub const CART_TTL_MS: u64 = 300;

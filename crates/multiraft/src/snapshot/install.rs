@@ -247,6 +247,11 @@ impl Replica {
         self.snapshots.install.is_some()
     }
 
+    /// Whether it lacks committed entries until a snapshot has arrived, which may wait for disk space.
+    pub fn awaits_snapshot(&self) -> bool {
+        self.is_installing() || self.snapshots.postponed_install.is_some()
+    }
+
     /// Whether it is blank, and no snapshot is about to change that.
     pub(crate) fn can_inherit(&self) -> bool {
         let is_fetching =

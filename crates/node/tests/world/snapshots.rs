@@ -241,7 +241,12 @@ fn snapshot_without_disk_space_blocks_no_other_group() {
     }
     world.restart(2);
     world.member(3).disk.set_capacity(None);
-    world.run_for(Duration::from_secs(12));
+    world.run_for(Duration::from_secs(2));
+    // The disk has room, and the fetch is still postponed.
+    let behind = "this node's replica of shard 1 is catching up from a snapshot".to_string();
+    assert!(world.status(3).changes.contains(&behind), "{:?}", world.status(3).changes);
+    world.run_for(Duration::from_secs(10));
+    assert_eq!(world.status(3).changes, [""; 0]);
     assert_converged(&mut world, &[1, 2, 3]);
 }
 

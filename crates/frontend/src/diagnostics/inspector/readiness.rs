@@ -197,7 +197,11 @@ impl Inspector<'_> {
                 has_lost || is_joining,
             ));
         }
-        let awaited = wanted.replicas.iter().find(|replica| !voters.contains(replica))?;
+        let Some(awaited) = wanted.replicas.iter().find(|replica| !voters.contains(replica)) else {
+            let is_behind = own.awaits_snapshot();
+            return is_behind
+                .then(|| (format!("this node's replica of {group} is catching up from a snapshot"), false));
+        };
         Some((format!("a replica of {group} is being built on node {}", awaited.node), is_joining))
     }
 

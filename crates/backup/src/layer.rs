@@ -65,11 +65,15 @@ impl Backups {
         let series = backup.and_then(|backup| backup.progress.series.as_ref());
         let mut shipped = series.map(|series| series.shipped.clone()).unwrap_or_default();
         let source = backup.and_then(|backup| backup.progress.coverage.source);
-        if let Some(source) = source.filter(|source| source.node == io.env.me()) {
-            let local = raft.view().local_group.0 as usize;
-            shipped.resize(shipped.len().max(local + 1), Index::ZERO);
-            shipped[local] = source.shipped;
-        }
+        let (me, local) = (io.env.me(), raft.view().local_group.0 as usize);
+        shipped.resize(shipped.len().max(local + 1), Index::ZERO);
+        shipped[local] = match source.filter(|source| source.node == me) {
+            Some(source) => source.shipped,
+            None if self.shipper.as_ref().is_some_and(|shipper| shipper.may_read_local_log(me)) => {
+                Index::ZERO
+            }
+            None => Index(u64::MAX),
+        };
         let config = io.env.config();
         let bytes_max =
             config.backup_backlog_bytes.min(config.memory_cap_bytes.unwrap_or(u64::MAX) / BACKLOG_SHARE);

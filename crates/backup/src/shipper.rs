@@ -263,6 +263,11 @@ impl Shipper {
         }
     }
 
+    /// Whether this node is the source of the available databases, or a full backup is about to make it that.
+    pub(crate) fn may_read_local_log(&self, me: NodeId) -> bool {
+        matches!(self.barrier, Some((_, Some(_)))) || self.available_log().is_some_and(|log| log.node() == me)
+    }
+
     fn available_log(&self) -> Option<&AvailableLog> {
         self.tail.as_ref()?.available.as_ref()
     }

@@ -226,9 +226,10 @@ impl Frontend<'_> {
                     let pending: Vec<String> =
                         holders.difference(&closing.acked).map(ToString::to_string).collect();
                     let error = format!(
-                        "-UNKNOWN database {} is being closed; that completes as soon as these have answered: {}. There is no need to retry; DATABASE INFO shows the progress\r\n",
+                        "-UNKNOWN database {} is being closed; that completes as soon as these have answered: {}{}. There is no need to retry; DATABASE INFO shows the progress\r\n",
                         index.0,
-                        pending.join(", ")
+                        pending.join(", "),
+                        if closing.force { "" } else { ". If one of them has keys, it stays as it is" }
                     );
                     replies.push((ticket, error.into()));
                 }
@@ -243,7 +244,7 @@ impl Frontend<'_> {
 /// The error for dropping a database that has keys, or changing its mode.
 pub(crate) fn not_empty_error(index: DatabaseIndex) -> String {
     format!(
-        "ERR database {} isn't empty, and stays as it is: FLUSHDB empties it, and DATABASE DROP name FORCE drops it with its keys",
+        "ERR database {} isn't empty, and stays as it is: FLUSHDB empties it (a local one on each of its nodes), and DATABASE DROP name FORCE drops it with its keys",
         index.0
     )
 }

@@ -11,7 +11,7 @@
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::per_group::{GroupSet, Totals};
 use crate::replica::Replica;
-use base::GroupId;
+use base::{GroupId, Time};
 use budgets::{Budgets, Limit};
 use catalog::memory::MemoryLimits;
 use env::Env;
@@ -44,6 +44,8 @@ pub struct Memory {
     budgets: Budgets,
     /// The limits for which the last eviction step found no key to evict.
     exhausted: BTreeSet<Limit>,
+    /// Since when a limit has been exceeded.
+    exceeded_since: Option<Time>,
     /// Each replica's part of `used`, `pending_growth` and `pending_free` when it was last counted.
     counted: [Totals; 3],
     /// The groups whose parts may have changed since.
@@ -78,11 +80,6 @@ impl Memory {
     #[inline]
     pub fn is_full(&self) -> bool {
         self.limits.bytes != 0 && self.rejects(Limit::Node)
-    }
-
-    /// Whether `maxmemory` is all but reached.
-    pub fn is_short(&self) -> bool {
-        self.limits.bytes != 0 && self.used > self.limits.bytes / 100 * budgets::LOCAL_PERCENT
     }
 }
 

@@ -40,7 +40,7 @@ use std::collections::{BTreeMap, VecDeque};
 use storage::Op as DiskOp;
 use wait_queue::WaitQueue;
 
-mod admission;
+pub(crate) mod admission;
 mod apply;
 mod backlog;
 pub mod expiry;

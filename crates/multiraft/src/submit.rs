@@ -37,7 +37,9 @@ impl MultiRaft {
             "operations without a request id are never forwarded",
             !matches!(op, Op::Crdt(_) | Op::Txn(_))
         );
-        if self.upload_if_large(io, group, waiter, op, false) {
+        if self.reject_if_oversized(io, group, waiter, op)
+            || self.upload_if_large(io, group, waiter, op, false)
+        {
             return;
         }
         self.preserve_order(io, group);
@@ -70,7 +72,9 @@ impl MultiRaft {
     /// Writes through the forwarder even if this node leads: only a write with a sequence number can be
     /// resolved after leadership is lost.
     pub fn write_persistently(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, op: &Op<'_>) {
-        if self.upload_if_large(io, group, waiter, op, true) {
+        if self.reject_if_oversized(io, group, waiter, op)
+            || self.upload_if_large(io, group, waiter, op, true)
+        {
             return;
         }
         let mut bytes = Vec::new();

@@ -29,7 +29,8 @@ fn render(reply: &Frame, name: &str) -> String {
         Frame::Array(rows) if rows.iter().all(|row| matches!(row, Frame::Array(_))) => {
             let rows = rows.iter().map(fields_of).map(|fields| {
                 let field = |name: &str| fields.get(name).cloned().unwrap_or_default();
-                let mode = match fields.get("node") {
+                let mode = match fields.get("nodes").or(fields.get("node")) {
+                    Some(nodes) if nodes.contains(' ') => format!("{} (nodes {nodes})", field("mode")),
                     Some(node) => format!("{} (node {node})", field("mode")),
                     None => field("mode"),
                 };

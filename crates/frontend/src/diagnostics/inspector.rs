@@ -8,6 +8,7 @@ use base::{GroupId, Term, Time};
 use catalog::Catalog;
 use catalog::backup::RESTORE_KEY;
 use catalog::settings::{balance, upgrade};
+use catalog::state::databases::is_available;
 use coordinator::Coordinator;
 use env::Env;
 use env::faults::Fault;
@@ -293,17 +294,20 @@ impl<'a> Inspector<'a> {
         for machine in self.raft.replicas().map(|replica| replica.machine()) {
             let Some(keyspace) = machine.keyspace() else { continue };
             for id in keyspace.database_ids() {
-                let (keys, volatile, bytes) = sums.entry(id).or_insert((0, 0, 0));
+                let (keys, volatile) = sums.entry(id).or_insert((0, 0));
                 *keys += keyspace.len(id);
                 *volatile += keyspace.volatile_len(id);
-                *bytes += machine.memory_bytes_of(id);
             }
         }
         let me = self.env.me();
         meta.databases()
             .iter()
             .filter_map(|(index, record)| {
-                let (keys, volatile, memory_bytes) = sums.get(&record.id).copied().unwrap_or_default();
+                let (keys, volatile) = sums.get(&record.id).copied().unwrap_or_default();
+                // An available database without keys may keep expired ones.
+                let has_data = sums.contains_key(&record.id) || is_available(record.id);
+                let replicas = self.raft.replicas().take_while(|_| has_data);
+                let memory_bytes = replicas.map(|replica| replica.machine().memory_bytes_of(record.id)).sum();
                 let listed = all
                     || keys > 0
                     || record.name.is_some()

@@ -7,16 +7,22 @@ use super::{Memory, OVERSHOOT_BYTES_MAX};
 use crate::groups::MultiRaft;
 use crate::per_group::Totals;
 use crate::replica::Replica;
+use crate::replica::admission::{growing_databases, growth_of};
 use base::{DatabaseId, GroupId};
 use bytes::Bytes;
 use catalog::memory::{EvictionPolicy, KEY_OVERHEAD_BYTES};
-use catalog::state::databases::is_consistent;
-use env::Env;
+use catalog::state::databases::{is_available, is_consistent};
+use env::request::{Outcome, Waiter};
+use env::{Env, Io};
 use shard::errors::RequestError;
-use std::collections::BTreeMap;
+use shard::op::Op;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Local databases grow only while the node's data is below this percentage of its limit.
-pub(crate) const LOCAL_PERCENT: u64 = 90;
+const LOCAL_PERCENT: u64 = 90;
+
+/// Smaller writes aren't checked for their own size: they exceed a limit by too little to matter.
+const LARGE_WRITE_BYTES: u64 = 4 << 10;
 
 /// One of the limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,9 +72,11 @@ impl Budgets {
         self.has_limits
     }
 
-    /// Counts one replica's part of each limited database.
+    /// Counts one replica's part of each limited or local database.
     pub(super) fn count(&mut self, group: GroupId, replica: Option<&Replica>) {
-        for (id, budget) in self.databases.iter_mut().filter(|(_, budget)| budget.bytes > 0) {
+        for (id, budget) in
+            self.databases.iter_mut().filter(|(_, budget)| budget.bytes > 0 || budget.is_local)
+        {
             let pending = replica
                 .into_iter()
                 .flat_map(Replica::pending_memory)
@@ -122,13 +130,30 @@ impl Memory {
 
     /// The error for adding data to a database, if its own limit or that of the local databases rejects it.
     pub(crate) fn check_budget(&self, database: DatabaseId) -> Result<(), RequestError> {
+        self.check(database, |limit| self.rejects(limit))
+    }
+
+    /// The same, if no eviction that those limits allow could make room for `bytes`.
+    pub(crate) fn check_fit(&self, database: DatabaseId, bytes: u64) -> Result<(), RequestError> {
+        self.check(database, |limit| {
+            let may_evict = |budget: &Budget| budget.policy.unwrap_or(self.limits.policy).strategy.is_some();
+            let local = self.budgets.databases.values().filter(|budget| budget.is_local && may_evict(budget));
+            let kept = match limit {
+                Limit::Local => self.used.saturating_sub(local.map(|budget| budget.sums[0]).sum()),
+                _ => 0,
+            };
+            (1..kept + bytes).contains(&self.state_of(limit).0)
+        })
+    }
+
+    fn check(&self, database: DatabaseId, rejects: impl Fn(Limit) -> bool) -> Result<(), RequestError> {
         let Some(budget) = self.budgets.databases.get(&database) else { return Ok(()) };
         let (title, why) = (&budget.title, "OOM command not allowed when used memory > 'maxmemory'");
-        Err(RequestError::Other(Bytes::from(if self.rejects(Limit::Database(database)) {
+        Err(RequestError::Other(Bytes::from(if rejects(Limit::Database(database)) {
             format!(
                 "-{why} of database {title}. Delete keys, or change its limit or its policy with DATABASE SET\r\n"
             )
-        } else if budget.is_local && self.rejects(Limit::Local) {
+        } else if budget.is_local && rejects(Limit::Local) {
             format!(
                 "-{why}: database {title} is local, and the last {} % of this node's limit are for replicated data\r\n",
                 100 - LOCAL_PERCENT
@@ -136,6 +161,22 @@ impl Memory {
         } else {
             return Ok(());
         })))
+    }
+
+    /// Whether `maxmemory`, or the limit of an available database, is all but reached.
+    pub fn is_short(&self) -> bool {
+        let is_concerned = |limit: &Limit| match limit {
+            Limit::Database(id) => is_available(*id),
+            other => *other == Limit::Node,
+        };
+        let mut states = self.all_limits().filter(is_concerned).map(|limit| self.state_of(limit));
+        states.any(|(bytes, [used, ..])| used > bytes / 100 * LOCAL_PERCENT)
+    }
+
+    /// The part of a limit's excess that this node's pending operations and the next one cause.
+    pub(super) fn own_excess(&self, limit: Limit) -> u64 {
+        let (_, [_, growth, freed]) = self.state_of(limit);
+        self.excess(limit).min((growth + self.next_growth).saturating_sub(freed))
     }
 
     /// Whether any database has a budget.
@@ -185,6 +226,31 @@ impl Memory {
 }
 
 impl MultiRaft {
+    /// Rejects a write that can't fit into its database's limits, before it makes other databases evict.
+    #[inline]
+    pub(crate) fn reject_if_oversized(
+        &mut self,
+        io: &mut Io,
+        group: GroupId,
+        waiter: Waiter,
+        op: &Op<'_>,
+    ) -> bool {
+        let rejection = self.shared.memory.has_budgets().then(|| self.check_size(group, op));
+        let Some(Err(error)) = rejection else { return false };
+        self.shared.context(io).complete(group, waiter, Outcome::Rejected(error));
+        true
+    }
+
+    fn check_size(&mut self, group: GroupId, op: &Op<'_>) -> Result<(), RequestError> {
+        let Some(bytes) = growth_of(op) else { return Ok(()) };
+        let bytes = bytes + self.replica_mut(group).map_or(0, |replica| replica.gap_bytes(op));
+        let mut databases = if bytes < LARGE_WRITE_BYTES { BTreeSet::new() } else { growing_databases(op) };
+        match databases.pop_first() {
+            Some(database) if databases.is_empty() => self.shared.memory.check_fit(database, bytes),
+            _ => Ok(()),
+        }
+    }
+
     /// Takes the budgets from the catalog.
     pub(crate) fn refresh_budgets(&mut self, env: &Env) {
         let Some(catalog) = self.catalog() else { return };
@@ -208,7 +274,7 @@ impl MultiRaft {
         let has_own = databases.values().any(|budget| budget.bytes > 0);
         let memory = &mut self.shared.memory;
         memory.budgets = Budgets { databases, local_bytes, has_limits: has_own || local_bytes > 0 };
-        if has_own {
+        if memory.budgets.has_limits {
             (0..self.replicas.len() as u32).for_each(|group| memory.uncounted.insert(GroupId(group)));
         }
     }

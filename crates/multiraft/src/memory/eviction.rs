@@ -9,11 +9,12 @@ use super::OVERSHOOT_BYTES_MAX;
 use super::budgets::{Limit, Victims};
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
-use base::{DatabaseId, GroupId, Rng, UnixMillis};
+use base::{DatabaseId, Duration, GroupId, Rng, UnixMillis};
 use bytes::Bytes;
 use catalog::memory::EvictionStrategy;
-use env::Io;
+use catalog::state::databases::is_available;
 use env::request::Waiter;
+use env::{Env, Io};
 use keyspace::eviction::{Among, Candidate};
 use shard::op::{Evicted, Op, encode_op};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,10 @@ const SAMPLE_ATTEMPTS_MAX: u32 = 32;
 /// The hard limit on evictions before one command, if the command needs more memory than the tenacity would
 /// free.
 const KEYS_MAX: u64 = 4096;
+
+/// How long each node, in the order of their ids, waits for the one before to evict from available databases.
+const TURN: Duration = Duration::from_millis(500);
+const TURNS_MAX: usize = 4;
 
 /// A pool for each step of eviction: by limit, by policy, and by whether the policy is the databases' own.
 pub(crate) type EvictionPools = BTreeMap<(Limit, &'static str, bool), EvictionPool>;
@@ -80,6 +85,8 @@ impl MultiRaft {
     pub fn free_memory(&mut self, io: &mut Io) {
         if self.shared.memory.has_excess() {
             self.evict(io);
+        } else {
+            self.shared.memory.exceeded_since = None;
         }
     }
 
@@ -96,6 +103,7 @@ impl MultiRaft {
     }
 
     fn evict(&mut self, io: &mut Io) {
+        self.shared.memory.exceeded_since.get_or_insert(io.env.now());
         for limit in self.shared.memory.all_limits().collect::<Vec<_>>() {
             if self.shared.memory.excess(limit) == 0 {
                 continue;
@@ -111,10 +119,15 @@ impl MultiRaft {
             } else {
                 exhausted.insert(limit)
             };
+            if has_evicted && limit == Limit::Local {
+                // No replicated key goes while local ones can.
+                exhausted.remove(&Limit::Node);
+                return;
+            }
         }
     }
 
-    /// Takes one step, and returns whether it has found a victim.
+    /// Takes one step, and returns whether it has found a victim, or leaves that to a peer.
     fn evict_among(&mut self, io: &mut Io, victims: Victims) -> bool {
         let (memory, Some(strategy)) = (&self.shared.memory, victims.policy.strategy) else { return false };
         let has_database = |database| memory.is_among(victims, database);
@@ -130,7 +143,10 @@ impl MultiRaft {
             .collect();
         let now = io.env.wall();
         let (mut chosen, mut count) = (BTreeMap::<usize, Vec<Victim>>::new(), 0);
-        let (keys_max, mut excess) = (keys_max(memory.limits.tenacity), memory.excess(victims.limit));
+        let keys_max = keys_max(memory.limits.tenacity);
+        let awaits_peer = self.awaits_peer_eviction(io.env, among);
+        let mut excess =
+            if awaits_peer { memory.own_excess(victims.limit) } else { memory.excess(victims.limit) };
         let mut search = Search {
             replicas: &self.replicas,
             led: &led,
@@ -153,7 +169,19 @@ impl MultiRaft {
         for (index, victims) in chosen {
             self.propose_eviction(io, index, &victims);
         }
-        count > 0
+        count > 0 || awaits_peer
+    }
+
+    /// Whether it is another node's turn to evict for what this one has received. An eviction from an
+    /// available database is one on all nodes, so together they would evict several times the excess.
+    fn awaits_peer_eviction(&self, env: &Env, among: Among<'_>) -> bool {
+        let has_database = |database| is_available(database) && (among.has_database)(database);
+        let local = self.replica(self.view.local_group).and_then(|replica| replica.machine.keyspace());
+        let rank = env.active_peers().filter(|node| *node < env.me()).take(TURNS_MAX).count() as u32;
+        self.shared.memory.exceeded_since.is_some_and(|since| env.now().since(since) < TURN * rank)
+            && local.is_some_and(|keyspace| {
+                keyspace.candidates(Among { has_database: &has_database, ..among }) > 0
+            })
     }
 
     fn propose_eviction(&mut self, io: &mut Io, index: usize, victims: &[Victim]) {

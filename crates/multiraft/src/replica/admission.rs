@@ -192,7 +192,7 @@ pub(crate) fn growth_of(op: &Op<'_>) -> Option<u64> {
 }
 
 /// The databases to which an operation may add data.
-pub(super) fn growing_databases(op: &Op<'_>) -> BTreeSet<DatabaseId> {
+pub(crate) fn growing_databases(op: &Op<'_>) -> BTreeSet<DatabaseId> {
     let commands = op.commands().iter().filter(|command| command.spec.flags.has(Flags::DENYOOM));
     let effects = if let Op::Transaction(transaction) = op { transaction.write_set } else { None };
     let mutations = effects.iter().filter(|effects| effects.grows).flat_map(|effects| effects.mutations());

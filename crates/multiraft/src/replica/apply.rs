@@ -98,7 +98,7 @@ impl Replica {
                     self.serve_read(cx, read);
                 }
             }
-            if !cx.shared.skips_backlog && !self.id().is_local() {
+            if !cx.shared.skips_backlog {
                 self.backlog.push(entry);
             }
         }

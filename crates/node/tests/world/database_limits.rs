@@ -135,3 +135,58 @@ fn wrong_limits_are_refused() {
     }
     assert!(world.call(main, "DATABASE INFO cache").contains("maxmemory\r\n:0\r\n"));
 }
+
+#[test]
+fn an_oversized_write_to_a_local_database_evicts_nothing() {
+    let large = "v".repeat(600_000);
+    let script = "for i = 1, 300 do redis.call('SET', 'k' .. i, string.rep('v', 2000)) end";
+    for options in ["MAXMEMORY 100kb", "MAXMEMORY-POLICY noeviction", "MAXMEMORY-POLICY default"] {
+        let (mut world, main, cache) = with_cache("local");
+        let settings = "CONFIG SET maxmemory 500000 maxmemory-policy allkeys-lru";
+        assert_replies(
+            &mut world,
+            main,
+            &[(settings, "+OK"), (&format!("DATABASE SET cache {options}"), "+OK")],
+        );
+        fill(&mut world, main, "", 50);
+        for args in [&["SET", "k", &large][..], &["SETBIT", "k", "4800000", "1"], &["EVAL", script, "0"]] {
+            let reply = world.call_args(cache, args);
+            assert!(reply.contains("OOM") && reply.contains("'cache'"), "{options}: {reply}");
+            world.run_for(Duration::from_secs(1));
+            assert_eq!((keys(&mut world, main), keys(&mut world, cache)), (50, 0), "{options}: {}", args[0]);
+        }
+    }
+}
+
+#[test]
+fn after_a_partition_the_excess_is_evicted_once() {
+    let (mut world, main, first) = with_cache("available");
+    assert_replies(
+        &mut world,
+        main,
+        &[("DATABASE SET cache MAXMEMORY 300kb MAXMEMORY-POLICY allkeys-lru", "+OK")],
+    );
+    let third = world.connect(3);
+    world.run_for(Duration::from_secs(1));
+    assert_replies(&mut world, third, &[("SELECT cache", "+OK")]);
+    world.isolate(3);
+    fill(&mut world, first, "a", 300);
+    fill(&mut world, third, "b", 300);
+    let full = keys(&mut world, first);
+    world.heal();
+    world.run_for(Duration::from_secs(6));
+    let left = keys(&mut world, first);
+    assert!((full * 8 / 10..=full * 11 / 10).contains(&left), "{left} of {full}");
+}
+
+#[test]
+fn expired_keys_do_not_fill_a_database_for_an_absent_node() {
+    let (mut world, main, cache) = with_cache("available");
+    assert_replies(&mut world, main, &[("DATABASE SET cache MAXMEMORY 300kb", "+OK")]);
+    let value = "v".repeat(1000);
+    (0..300).for_each(|key| _ = world.call(cache, &format!("SET old{key} {value} EX 4")));
+    world.run_for(Duration::from_secs(1));
+    world.isolate(3);
+    world.run_for(Duration::from_secs(12));
+    assert_eq!(fill(&mut world, cache, "", 100).0, 100);
+}

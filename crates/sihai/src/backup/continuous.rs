@@ -71,7 +71,7 @@ pub(super) fn start(arguments: &Start) -> Result<(), String> {
             "This machine doesn't see that directory. Check it with 'sihai backup list' where you would restore."
         );
     }
-    for database in report.databases.iter().filter(|database| database.mode != "consistent") {
+    for database in report.databases.iter().filter(|database| database.mode == "local") {
         println!("'{}' is {}, so only the full backups have it.", printable(&database.name), database.mode);
     }
     Ok(())

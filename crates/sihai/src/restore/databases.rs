@@ -15,6 +15,8 @@ use client::human;
 use resp::Frame;
 use status::json::Database;
 
+const OTHER_COPIES: &str = "The others can be restored one at a time, with --db";
+
 /// A database of the backup, and where its keys go.
 #[derive(Debug)]
 pub(super) struct Destination {
@@ -111,8 +113,13 @@ pub(super) fn check_empty(
                  others with --db and --into"
             ),
             (None, Some(_)) => {
+                let place = if database.is_consistent {
+                    String::new()
+                } else {
+                    format!(" at {}", database.gateways.current())
+                };
                 format!(
-                    "the database isn't empty (database {index} has {keys}): name an empty or a new one with --into"
+                    "the database isn't empty (database {index} has {keys}{place}): name an empty or a new one with --into"
                 )
             }
         });
@@ -131,17 +138,27 @@ pub(super) fn plan(
         let Some((_, record)) = catalog.database_by_id(destination.id) else { continue };
         let homes: Vec<NodeId> =
             record.homes().filter(|home| catalog.active_member(*home).is_some()).collect();
+        let list = homes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
+        let name = human::printable(record.name.as_deref().unwrap_or_default());
         match (&homes[..], arguments.local_from.map(NodeId)) {
             ([], _) => {}
-            ([home], _) => destination.mode = Mode::Local(*home),
-            (_, Some(home)) if homes.contains(&home) => destination.mode = Mode::Local(home),
-            _ => {
-                let homes: Vec<String> = homes.iter().map(NodeId::to_string).collect();
+            ([home], named) if arguments.db.is_none() || named.is_none() => {
+                destination.mode = Mode::Local(*home)
+            }
+            (_, Some(home)) if homes.contains(&home) => {
+                destination.mode = Mode::Local(home);
+                if homes.len() > 1 {
+                    println!("'{name}' is node {home}'s copy, of those on the nodes {list}. {OTHER_COPIES}.");
+                }
+            }
+            (_, Some(other)) => {
                 return Err(format!(
-                    "the nodes {} each had their own local database '{}': name one of them with --local-from. The copies \
-                     of the others can be restored afterwards, with --db",
-                    homes.join(", "),
-                    human::printable(record.name.as_deref().unwrap_or_default())
+                    "--local-from: node {other} had no local database '{name}'; it was on node {list}"
+                ));
+            }
+            (_, None) => {
+                return Err(format!(
+                    "the nodes {list} each had their own local database '{name}': name one of them with --local-from. {OTHER_COPIES}"
                 ));
             }
         }

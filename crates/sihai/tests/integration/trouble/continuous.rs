@@ -193,6 +193,8 @@ fn available_writes_are_restored_to_each_moment_and_local_databases_by_node() {
         );
         moments.push(wait_available(&nodes[round]));
         if round == 1 {
+            let has_lost_log = |node: &Node| node.log().contains("need a new full backup");
+            assert!(!nodes.iter().any(has_lost_log), "the log has the writes");
             // The source of the log is among them.
             nodes.iter_mut().for_each(Node::kill);
             let restart = |(number, old): (usize, &Node)| {

@@ -248,10 +248,20 @@ impl CrdtState {
         is_done
     }
 
+    fn has_used_unnumbered_origin(&self) -> bool {
+        let origin = self.store.origin();
+        self.store.is_enabled(Rule::Generations)
+            && self.has_origin
+            && origin.number().is_none()
+            && self.store.context().newest(origin) > 0
+    }
+
     fn apply(&mut self, op: CrdtOp, keyspace: &mut Keyspace, now: UnixMillis) {
         self.end_batch();
         let mut view = Materialized { keyspace, now };
         let (merged, bytes) = match op {
+            // A merge that was in flight has written, so the incarnation stays unnumbered.
+            CrdtOp::Begin(origin) if origin.number().is_some() && self.has_used_unnumbered_origin() => return,
             CrdtOp::Begin(origin) => {
                 self.store.start(origin);
                 self.has_origin = true;

@@ -110,6 +110,22 @@ fn writes_after_a_snapshot_survive_a_restart() {
     assert!(restored.available.is_some_and(|available| available.is_synced()));
 }
 
+#[test]
+fn an_incarnation_that_has_written_takes_no_number() {
+    let (unnumbered, numbered) =
+        (Origin::unnumbered(NodeId(1), 7), Origin::numbered(NodeId(1), 1, 7).unwrap());
+    for (writes, expected) in [(false, numbered), (true, unnumbered)] {
+        let mut machine = local_group();
+        write(&mut machine, &Op::Crdt(&CrdtOp::Begin(unnumbered).to_bytes()));
+        write(&mut machine, &Op::Crdt(&CrdtOp::Enable(Rule::Generations).to_bytes()));
+        if writes {
+            add(&mut machine, b"a");
+        }
+        write(&mut machine, &Op::Crdt(&CrdtOp::Begin(numbered).to_bytes()));
+        assert_eq!(machine.crdt_parts().unwrap().0.origin(), expected);
+    }
+}
+
 /// Log replay may use different steps, or start from a snapshot with staged ranges.
 #[test]
 fn incremental_repair_commit_equals_a_single_step() {

@@ -11,7 +11,7 @@ from harness.nodes import Node
 from harness.ports import free_port
 from harness.processes import Process
 
-from .cluster import PASSWORD
+from .cluster import PASSWORD, NodeWithSentinelPort
 from .faults import FAULTS
 
 PROGRAMS = Path(__file__).resolve().parents[1] / "clients"
@@ -30,12 +30,16 @@ class Application:
     haproxy_backend: str | None = None
     settings: Mapping[str, str] = field(default_factory=dict)
     faults: tuple[str, ...] = tuple(FAULTS)
+    sentinel_ports: bool = False
 
     def start(self, nodes: list[Node], directory: Path, stack: contextlib.ExitStack) -> list[Process]:
         variables = environment(self.name, nodes)
         commands = {"writer": self.writer}
         if self.worker:
             commands["worker"] = self.worker
+        if self.sentinel_ports:
+            ports = [str(node.sentinel_port) for node in nodes if isinstance(node, NodeWithSentinelPort)]
+            variables["SENTINEL_PORTS"] = ",".join(ports)
         if self.haproxy_backend:
             variables |= {"BACKEND": self.haproxy_backend, "PORTS": str(free_port())}
             for number, node in enumerate(nodes, 1):

@@ -66,10 +66,11 @@ class _Running:
 
     def writes_to(self, node: Node) -> bool:
         """A cluster client may ignore a node, and would then seem to survive its failure."""
-        writers = re.findall(r" addr=(\S+) .* cmd=(?:rpush|lpush|exec|evalsha) ", node.ask("CLIENT", "LIST"))
+        writers = re.findall(r" addr=\S+:(\d+) .* cmd=(?:rpush|lpush|exec|evalsha) ", node.ask("CLIENT", "LIST"))
         sockets = run("ss", "--no-header", "--tcp", "--numeric", "--processes", f"dport = :{node.port}").splitlines()
         own = [line for line in sockets if any(f"pid={process.child.pid}," in line for process in self.processes)]
-        return any(line.split()[3] in writers for line in own)
+        # By port, because the JVM and .NET use IPv6 sockets, whose addresses are written differently.
+        return any(line.split()[3].rpartition(":")[2] in writers for line in own)
 
     def executions(self, node: Node, acknowledged: set[int]) -> Counter[int]:
         """How often each number was stored, or its job was run."""

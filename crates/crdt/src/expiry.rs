@@ -15,7 +15,11 @@ use base::{Context, Dot, UnixMillis};
 use bytes::Bytes;
 
 /// The most TTLs of earlier generations that a key keeps when it begins a new one.
-const ORPHANS_MAX: usize = 4;
+const ORPHANS_MAX: usize = 24;
+
+/// How many of those are the oldest ones. Collection stops where the first member falls behind, so these are
+/// the generations that members may still write to.
+const OLDEST_ORPHANS_KEPT: usize = 20;
 
 /// The shortest time that the late increments of a counter are given.
 const RENEWAL_MS_MIN: u64 = 1_000;
@@ -95,9 +99,11 @@ impl Store {
             generation.0 += 1;
         }
         if orphans.len() > ORPHANS_MAX {
-            // The oldest is the one that an unreachable node may know.
             orphans.sort_unstable_by_key(|(_, generation)| *generation);
-            let removed = orphans[1..=orphans.len() - ORPHANS_MAX].iter().map(|(dot, _)| *dot).collect();
+            let removed = orphans[OLDEST_ORPHANS_KEPT..][..orphans.len() - ORPHANS_MAX]
+                .iter()
+                .map(|(dot, _)| *dot)
+                .collect();
             self.write(loc.string(), &Edit { removed, ..Edit::default() });
         }
         Target { deadline, generations: [generation].into_iter().collect(), now }

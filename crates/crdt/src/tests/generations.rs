@@ -197,7 +197,7 @@ fn generations_that_an_absent_replica_never_saw_are_collected() {
 fn a_key_keeps_few_ttls_of_earlier_generations() {
     let [mut a] = replicas(Bugs::default());
     (0..100).for_each(|_| _ = a.run_batch(&["DEL k", "SADD k a", "EXPIRE k 100"]));
-    assert!(a.store.stats().elements <= 6, "{:?}", a.store.stats());
+    assert!(a.store.stats().elements <= 26, "{:?}", a.store.stats());
 }
 
 #[test]
@@ -232,6 +232,27 @@ fn a_counter_that_was_incremented_after_the_deadline_gets_its_ttl_again() {
     converge(&mut all, deltas);
     assert_all(&mut all, "GET k", "$1 1");
     assert_all(&mut all, "TTL k", ":5");
+}
+
+#[test]
+fn the_ttl_that_a_cut_off_node_has_missed_outlasts_many_later_generations() {
+    let mut all: [Replica; 2] = replicas(Bugs::default());
+    let mut deltas = Vec::new();
+    for round in 0..60 {
+        // The first three haven't been collected when the second replica is cut off.
+        if round <= 3 {
+            converge(&mut all, core::mem::take(&mut deltas));
+            share(&mut all, &["INCR k"]);
+        } else {
+            deltas.push(all[0].run_batch(&["INCR k"]));
+        }
+        deltas.push(all[0].run_batch(&["PEXPIRE k 1000"]));
+        deltas.extend(wait(&mut all, 2_000));
+    }
+    assert!(all[0].store.stats().elements < 30);
+    deltas.push(all[1].run_batch(&["INCR k"]));
+    converge(&mut all, deltas);
+    assert_all(&mut all, "TTL k", ":1");
 }
 
 #[test]

@@ -465,6 +465,10 @@ impl Replica {
             }
             Effect::Apply { entries } if self.is_applying() => self.unapplied.extend(entries),
             Effect::Apply { entries } => self.apply(cx, entries.into()),
+            // The replica has inherited its state since. An installation would reset the log that follows it.
+            Effect::Restore { index, .. } if !self.raft.awaits_snapshot(index) => {
+                base::mark!("offer_outdated_by_a_split")
+            }
             Effect::Restore { from, index, term, membership, manifest } => {
                 self.begin_install(cx, from, index, term, membership, manifest);
             }

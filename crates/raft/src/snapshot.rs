@@ -77,6 +77,11 @@ impl Raft {
         self.log.release(through.min(self.applied).min(self.disk.durable()));
     }
 
+    /// Whether the snapshot of this index, from `Effect::Restore`, is still awaited.
+    pub fn awaits_snapshot(&self, index: Index) -> bool {
+        self.snapshots.restoring.as_ref().is_some_and(|snapshot| snapshot.index == index)
+    }
+
     /// Starts a blank replica at a state that the node has obtained by itself, as the upper half of a split
     /// shard. Its term and vote are kept. That state has no manifest until the first snapshot.
     pub fn inherit(&mut self, now: Time, (index, term): (Index, Term), membership: Membership) {

@@ -251,6 +251,8 @@ pub trait Database: Lists + Sets + Hashes + SortedSets + Streams + Documents + F
     fn notify(&mut self, class: EventClass, event: &'static str, key: &[u8]);
     /// Like `notify`, for a key in any database of this shard.
     fn notify_in(&mut self, database: DatabaseId, class: EventClass, event: &'static str, key: &[u8]);
+    /// Records which fields an event of a hash concerns.
+    fn notify_fields(&mut self, event: &'static str, key: &[u8], fields: &[&[u8]]);
 }
 
 /// The payload isn't an RDB-encoded value that this release can read.

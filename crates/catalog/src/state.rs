@@ -42,7 +42,11 @@ mod tests;
 pub mod topology;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = GENERATIONS_VERSION;
+pub const CLUSTER_VERSION: u32 = PUBSUB_VERSION;
+
+/// The version from which nodes resend and relay published messages, and commands have the dialects for
+/// XINFO STREAM and for detailed keyspace events.
+pub const PUBSUB_VERSION: u32 = 23;
 
 /// From this cluster version on, TTLs in available databases belong to generations, bits are merged singly,
 /// and nodes report the keys that they read.

@@ -88,7 +88,8 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "info",
         "Has the sections and fields that apply here, plus `Transactions` and `Sihai`. Keys and memory are \
          those of this node's replicas. Reads by scripts and by commands that combine several shards aren't \
-         counted in `keyspace_hits` and `keyspace_misses`.",
+         counted in `keyspace_hits` and `keyspace_misses`. \
+         `keysizes` isn't a default section, and above 20,000 keys in a database it is estimated from that many.",
     ),
     ("job", "Not in Redis: see [jobs](jobs.md)."),
     ("lastsave", "Returns the current time: acknowledged writes are already on disk."),
@@ -172,7 +173,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "xadd",
         "`~` trims as in `XTRIM`. `IDMPAUTO` has another digest, so it doesn't recognize a message that Redis took.",
     ),
-    ("xinfo", "The fields of idempotent `XADD` and of `XNACK` appear only once those were used."),
+    ("xinfo", "The field of `XNACK` appears only once that was used."),
     ("xnack", "Released entries are claimed in the order of their ids."),
     (
         "xreadgroup",

@@ -11,9 +11,14 @@ pub enum Dialect {
     Redis8,
     /// With the rest: documents, filters, idempotent producers and released entries of streams.
     Redis8Types,
+    /// XINFO STREAM has the fields of idempotent XADD for every stream.
+    Redis8Info,
+    /// Commands also emit the events `overwritten` and `type_changed`, and name the fields of a hash. A
+    /// transaction keeps all its events until it commits, so this is chosen only while they are wanted.
+    DetailedEvents,
 }
 
 impl Dialect {
-    /// The newest.
-    pub const LATEST: Self = Self::Redis8Types;
+    /// The newest, with the usual events.
+    pub const LATEST: Self = Self::Redis8Info;
 }

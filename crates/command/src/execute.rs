@@ -4,7 +4,7 @@ use crate::Dialect;
 use crate::error::{Error, NilReply};
 use crate::spec::Spec;
 use base::DatabaseId;
-use base::database::{Database, EventClass};
+use base::database::{Database, EventClass, Kind};
 use resp::Writer;
 
 /// Size limit of replies that a count argument alone can inflate, such as HRANDFIELD with a negative count.
@@ -74,8 +74,42 @@ impl<'a> Context<'a> {
     /// Emits the keyspace event for a removal from `key`, followed by `del` if that emptied the key.
     pub(crate) fn notify_removal(&mut self, class: EventClass, event: &'static str, key: &[u8]) {
         self.db.notify(class, event, key);
+        self.notify_if_emptied(key);
+    }
+
+    /// Emits `del` if a removal has emptied `key`.
+    pub(crate) fn notify_if_emptied(&mut self, key: &[u8]) {
         if self.db.kind(key).is_none() {
             self.db.notify(EventClass::Generic, "del", key);
+        }
+    }
+
+    /// Emits the keyspace event for a change of these fields of the hash that the command names.
+    pub(crate) fn notify_hash<'b>(
+        &mut self,
+        event: &'static str,
+        fields: impl IntoIterator<Item = &'b [u8]>,
+    ) {
+        self.db.notify(EventClass::Hash, event, self.args[1]);
+        if self.has(Dialect::DetailedEvents) {
+            self.db.notify_fields(event, self.args[1], &fields.into_iter().collect::<Vec<_>>());
+        }
+    }
+
+    /// The type of the value that is about to be replaced, if `notify_overwrite` needs it.
+    #[inline]
+    pub(crate) fn overwritten_kind(&self, key: &[u8]) -> Option<Kind> {
+        self.has(Dialect::DetailedEvents).then(|| self.db.kind(key)).flatten()
+    }
+
+    /// Emits the events for the replacement of a value of type `before`, if there was one.
+    #[inline]
+    pub(crate) fn notify_overwrite(&mut self, key: &[u8], before: Option<Kind>) {
+        if before.is_some() {
+            self.db.notify(EventClass::Overwritten, "overwritten", key);
+            if self.db.kind(key) != before {
+                self.db.notify(EventClass::TypeChanged, "type_changed", key);
+            }
         }
     }
 }

@@ -322,6 +322,10 @@ impl Database for Model {
         self.notify_in(SELECTED_DB, class, event, key);
     }
 
+    fn notify_fields(&mut self, event: &'static str, key: &[u8], fields: &[&[u8]]) {
+        self.events.push((event, [&[key], fields].concat().join(&b'.')));
+    }
+
     fn notify_in(&mut self, database: DatabaseId, _class: EventClass, event: &'static str, key: &[u8]) {
         match database {
             SELECTED_DB => self.events.push((event, key.to_vec())),

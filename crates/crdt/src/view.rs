@@ -231,6 +231,11 @@ impl<'a> View<'a> {
         }
         if !due.is_empty() && self.keyspace.kind(key).is_some() {
             self.keyspace.notify(EventClass::Hash, "hexpired", key);
+            self.keyspace.notify_fields(
+                "hexpired",
+                key,
+                &due.iter().map(|field| &field[..]).collect::<Vec<_>>(),
+            );
         }
         !due.is_empty()
     }
@@ -442,6 +447,10 @@ impl Database for View<'_> {
 
     fn notify(&mut self, class: EventClass, event: &'static str, key: &[u8]) {
         self.keyspace.notify(class, event, key);
+    }
+
+    fn notify_fields(&mut self, event: &'static str, key: &[u8], fields: &[&[u8]]) {
+        self.keyspace.notify_fields(event, key, fields);
     }
 
     fn notify_in(&mut self, database: DatabaseId, class: EventClass, event: &'static str, key: &[u8]) {

@@ -69,6 +69,8 @@ pub enum Input {
         address: String,
         /// Whether the client is on this machine. Protected mode rejects all others.
         loopback: bool,
+        /// Whether it came to the Sentinel port.
+        is_sentinel: bool,
     },
     /// Bytes arrived from a client.
     Received {
@@ -440,6 +442,8 @@ pub struct Config {
     pub protected_mode: bool,
     /// Whether the ports take TLS.
     pub has_tls: bool,
+    /// The port on which it acts as a Sentinel only, if any.
+    pub sentinel_port: Option<u16>,
     /// How many entries ACL LOG keeps.
     pub acl_log_length_max: usize,
     /// The order in which a connection's pipelined commands take effect.
@@ -610,6 +614,7 @@ impl Default for Config {
             clients_os_max: u32::MAX as usize,
             protected_mode: true,
             has_tls: false,
+            sentinel_port: None,
             acl_log_length_max: 128,
             pipeline_order: PipelineOrder::Connection,
             version: env!("CARGO_PKG_VERSION"),

@@ -39,6 +39,8 @@ pub struct Env {
     pub(crate) me: NodeId,
     /// The cluster version according to the local catalog. All members support it.
     pub(crate) cluster_version: u32,
+    /// Whether `notify-keyspace-events` has classes that need `Dialect::DetailedEvents`.
+    pub(crate) has_detailed_events: bool,
     /// This incarnation of this node.
     pub(crate) session: SessionId,
     /// The time of the current input.
@@ -99,6 +101,7 @@ impl Env {
         Self {
             me: session.node,
             cluster_version: 0,
+            has_detailed_events: false,
             session,
             now,
             recovering_until: Time::ZERO,

@@ -51,6 +51,7 @@ pub struct Peer {
     /// Since when its heartbeats have said that it doesn't hear this node.
     deaf_since: Option<Time>,
     faults: Vec<Fault>,
+    sentinel_port: Option<u16>,
     /// The number of consecutive checks in which it had been silent for too long.
     silent_checks: u32,
     /// Whether a second link was requested since it fell silent.
@@ -84,6 +85,7 @@ impl Peer {
             active_peers: Vec::new(),
             deaf_since: None,
             faults: Vec::new(),
+            sentinel_port: None,
             silent_checks: 0,
             second_link_requested: false,
             warned_at: None,
@@ -139,6 +141,7 @@ impl Peer {
         (self.version, self.can_lead, self.removed) = (version, can_lead, removed);
         (self.active_peers, self.health) = (active_peers, Health::default());
         self.faults.clear();
+        self.sentinel_port = None;
     }
 
     /// Records whether its last heartbeat has named `me` among the members that it hears.
@@ -156,6 +159,16 @@ impl Peer {
     /// Its faults, as of its last heartbeat.
     pub(crate) fn faults(&self) -> &[Fault] {
         &self.faults
+    }
+
+    /// Records the port on which it acts as a Sentinel, until its next heartbeat.
+    pub fn record_sentinel_port(&mut self, port: u16) {
+        self.sentinel_port = Some(port);
+    }
+
+    /// That port, as of its last heartbeat.
+    pub fn sentinel_port(&self) -> Option<u16> {
+        self.sentinel_port
     }
 
     /// Records that clients should avoid it, until its next heartbeat.

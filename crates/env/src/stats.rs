@@ -60,6 +60,10 @@ pub struct Counters {
     pub changes: u64,
     /// Clients disconnected because of `maxmemory-clients`.
     pub clients_evicted: u64,
+    /// Subscribers disconnected because they may have missed a message.
+    pub missed_message_disconnections: u64,
+    /// Published messages that this node had to fetch, from their origin or from another node.
+    pub messages_fetched: u64,
     /// Entries proposed by this node as a leader.
     pub proposals: u64,
     /// Write requests submitted to the disk.

@@ -25,6 +25,7 @@ pub mod digests;
 pub mod gather;
 pub mod load;
 pub mod page;
+pub mod relay;
 pub mod run;
 pub mod snapshot_lease;
 pub mod split;
@@ -116,7 +117,7 @@ pub enum PeerMessage {
     },
     /// A request or notification to all other nodes.
     Broadcast {
-        /// Its position among the sender's broadcasts. Every release sends it.
+        /// Its position in the sender's stream; `None` for a query.
         serial: Option<BroadcastSerial>,
         /// The request id; 0 if no reply is wanted.
         id: u64,
@@ -211,6 +212,10 @@ pub enum PeerMessage {
     Load(Box<load::Load>),
     /// The keys of available databases that the sender's clients have read, for eviction.
     Accesses(Vec<keyspace::usage::Access>),
+    /// A step in the resending of published messages.
+    Relay(Box<relay::RelayMessage>),
+    /// The sender's `--sentinel-port`. It follows a heartbeat.
+    SentinelPort(u16),
     /// A step of a split.
     Split(split::SplitMessage),
     /// A step of a backup.

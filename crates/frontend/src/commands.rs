@@ -26,6 +26,7 @@ mod database;
 mod debug;
 mod debug_journey;
 mod hotkeys;
+mod info;
 mod latency;
 pub(crate) mod pubsub;
 mod replconf;

@@ -15,7 +15,7 @@ use catalog::settings::ignored::HIDDEN;
 use catalog::settings::parse::{boolean, integer, size, yes_no};
 use catalog::settings::{durability, encodings, failover, ignored, upgrade};
 use catalog::state::databases::DATABASES;
-use catalog::state::setting;
+use catalog::state::{PUBSUB_VERSION, setting};
 use catalog::{Catalog, settings};
 use command::families::hyperloglog::SPARSE_BYTES_MAX;
 use coordinator::map_reduce::RESULTS_BYTES_MAX;
@@ -268,7 +268,10 @@ const PARAMETERS: [Parameter; 51] = [
     ),
     settable("commandlog-slow-execution-max-len", show_slow_entries_max, read_slow_entries_max),
     fixed("daemonize", |_, _| "no".to_string()),
-    fixed("databases", |_, _| DATABASES.to_string()),
+    // Some libraries refuse the numbers from this one on.
+    fixed("databases", |_, meta| {
+        meta.databases().keys().map(|index| index.0 + 1).fold(DATABASES, u32::max).to_string()
+    }),
     fixed(setting::ELECTION_TIMEOUT, |_, meta| meta.timing().election_timeout.as_millis().to_string()),
     fixed("heartbeat-interval", |config, _| config.heartbeat_interval.as_millis().to_string()),
     fixed("hll-sparse-max-bytes", |_, _| SPARSE_BYTES_MAX.to_string()),
@@ -293,8 +296,8 @@ const PARAMETERS: [Parameter; 51] = [
         setting::NOTIFY_KEYSPACE_EVENTS,
         |_, meta| meta.events().to_string(),
         |value| {
-            let classes =
-                EventClasses::parse(value).ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?;
+            let classes = EventClasses::parse(value)
+                .ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.")?;
             Ok(ConfigChange::Events(classes))
         },
     ),
@@ -484,10 +487,18 @@ fn parse_set(arguments: &[&[u8]], config: &Config, catalog: &Catalog) -> Result<
                         config.clients_os_max
                     ));
                 }
+                Ok(ConfigChange::Events(classes))
+                    if classes.has_any(EventClasses::OF_REDIS_8) && catalog.version() < PUBSUB_VERSION =>
+                {
+                    return failed(&format!(
+                        "the classes 'ocaSTIV' need cluster version {PUBSUB_VERSION}: upgrade all nodes first"
+                    ));
+                }
                 Ok(change) => changes.push(change),
                 Err(why) => return failed(&why),
             },
             None if (parameter.value)(config, catalog).eq_ignore_ascii_case(value) => {}
+            None if parameter.name == "databases" && value == DATABASES.to_string() => {}
             // Redis would start listening on the new port.
             None if parameter.name == "port" => {
                 return failed(

@@ -97,7 +97,10 @@ impl Frontend<'_> {
     #[inline]
     fn resolve_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> Option<&'static Spec> {
         match command::resolve(args) {
-            Ok(spec) => match self.available_rejection(connection, spec) {
+            Ok(spec) => match self
+                .sentinel_rejection(connection, spec, args)
+                .or_else(|| self.available_rejection(connection, spec))
+            {
                 None => return Some(spec),
                 Some(why) => self.reject_command(connection, args, why),
             },
@@ -343,7 +346,12 @@ impl Frontend<'_> {
     ) -> Option<Invocation<'a>> {
         let client = self.connections.get(connection)?;
         let (index, protocol) = (client.database, client.protocol);
+        let needs_old_fields = spec.id == id::XINFO_STREAM && client.rejects_new_stream_fields();
         match self.invocation_in(index, protocol, spec, args) {
+            Ok(invocation) if needs_old_fields => Some(Invocation {
+                dialect: invocation.dialect.min(command::Dialect::Redis8Types),
+                ..invocation
+            }),
             Ok(invocation) => Some(invocation),
             Err(error) => {
                 self.reply_error(connection, error);

@@ -21,6 +21,7 @@ use crate::jobs::JobWaiters;
 use crate::migrate::Migrations;
 use crate::pubsub::Subscriptions;
 use crate::pubsub::broadcast::Broadcasts;
+use crate::pubsub::relay::Streams;
 use crate::scripts::ScriptLoads;
 use crate::sentinel::Sentinel;
 use crate::startup::Startup;
@@ -59,6 +60,7 @@ pub struct FrontendState {
     pub(crate) job_waiters: JobWaiters,
     pub(crate) subscriptions: Subscriptions,
     pub(crate) broadcasts: Broadcasts,
+    pub(crate) streams: Streams,
     pub(crate) tracking: TrackingTable,
     pub(crate) migrations: Migrations,
     pub(crate) exports: Exports,
@@ -108,6 +110,7 @@ impl FrontendState {
             job_waiters: JobWaiters::default(),
             subscriptions: Subscriptions::default(),
             broadcasts: Broadcasts::default(),
+            streams: Streams::default(),
             tracking: TrackingTable::default(),
             migrations: Migrations::default(),
             exports: Exports::default(),
@@ -178,6 +181,7 @@ impl<'a> Frontend<'a> {
         self.connections.tick_output();
         self.connections.tick_admission();
         self.tick_broadcasts();
+        self.tick_streams();
         self.tick_exports();
         self.tick_backups();
         self.tick_followers();

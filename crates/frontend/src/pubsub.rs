@@ -1,6 +1,7 @@
 //! This node's pub/sub subscriptions: channels, patterns and sharded channels, indexed by name and by client.
 
 use crate::frontend::Frontend;
+use base::Time;
 use bytes::Bytes;
 use command::{CommandId, Spec, glob, id};
 use env::api::ClientId;
@@ -10,7 +11,11 @@ use resp::Protocol;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) mod broadcast;
+mod delivery;
 mod keyspace_events;
+mod missed;
+pub(crate) mod relay;
+mod stream;
 
 /// The commands allowed to a subscribed RESP2 client, which can't tell replies from messages.
 const ALLOWED_WHILE_SUBSCRIBED: &[CommandId] = &[
@@ -42,6 +47,10 @@ struct ClientSubscriptions {
     channels: BTreeSet<Bytes>,
     patterns: BTreeSet<Bytes>,
     sharded: BTreeSet<Bytes>,
+    /// When the first was made.
+    since: Time,
+    /// Whether the client is on the Sentinel port, where it gets only Sentinel's messages.
+    is_sentinel: bool,
 }
 
 impl ClientSubscriptions {
@@ -71,6 +80,19 @@ impl Subscriptions {
             Kind::Pattern => &mut self.patterns,
             Kind::Sharded => &mut self.sharded,
         }
+    }
+
+    /// Describes a client before its first `add`.
+    pub(crate) fn begin(&mut self, client: ClientId, since: Time, is_sentinel: bool) {
+        self.by_client.entry(client).or_insert(ClientSubscriptions {
+            since,
+            is_sentinel,
+            ..Default::default()
+        });
+    }
+
+    fn is_sentinel(&self, client: ClientId) -> bool {
+        self.by_client.get(&client).is_some_and(|own| own.is_sentinel)
     }
 
     /// Subscribes a client. Returns its subscription count for the reply: channels and patterns together, or
@@ -160,6 +182,13 @@ impl Subscriptions {
 
     /// The recipients of a message on a channel, each with the pattern that matched, if any.
     fn recipients(&self, sharded: bool, channel: &[u8]) -> Vec<(ClientId, Option<Bytes>)> {
+        let mut recipients = self.matching(sharded, channel);
+        recipients.retain(|(client, _)| !self.is_sentinel(*client));
+        recipients
+    }
+
+    /// Like `recipients`, with those on the Sentinel port.
+    fn matching(&self, sharded: bool, channel: &[u8]) -> Vec<(ClientId, Option<Bytes>)> {
         let by_name = if sharded { &self.sharded } else { &self.channels };
         let mut recipients: Vec<(ClientId, Option<Bytes>)> =
             by_name.get(channel).into_iter().flatten().map(|client| (*client, None)).collect();

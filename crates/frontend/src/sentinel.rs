@@ -2,18 +2,25 @@
 //!
 //! Every name stands for the whole cluster. MASTERS and the messages must spell names out, so they use those
 //! of `sentinel-names` and those that this node's clients have asked for.
+//!
+//! The client port is a Sentinel too. `--sentinel-port` is nothing else, for clients that check that.
 
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
-use command::Spec;
+use command::families::sentinel::{RESERVED_CHANNEL, is_sentinel_channel};
+use command::{Spec, id};
 use env::request::ConnectionId;
 use status::format::split_address;
-use status::sentinel;
+use status::sentinel::{self, Port};
+use std::borrow::Cow;
 use std::collections::VecDeque;
 
 /// How many of the names that clients have asked for are remembered, and how long one may be.
 const NAMES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
+
+/// The commands of the Sentinel port.
+const COMMANDS: &str = "auth client command hello info ping psubscribe punsubscribe quit reset role sentinel subscribe unsubscribe";
 
 /// This node's state as a sentinel.
 #[derive(Debug, Default)]
@@ -43,6 +50,24 @@ impl Sentinel {
 }
 
 impl Frontend<'_> {
+    /// The error for a command that the Sentinel port lacks, or for a message that would pass for a
+    /// Sentinel's.
+    #[inline]
+    pub(crate) fn sentinel_rejection(
+        &self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> Option<Cow<'static, str>> {
+        if self.env.config().sentinel_port.is_none() || self.port_of(connection) == Port::Client {
+            return (spec.id == id::PUBLISH && is_sentinel_channel(args[1])).then(|| RESERVED_CHANNEL.into());
+        }
+        let name = spec.name.split('|').next().unwrap_or_default();
+        let why = "this is a Sentinel port. SENTINEL GET-MASTER-ADDR-BY-NAME names the port for data";
+        (!COMMANDS.split(' ').any(|known| known == name))
+            .then(|| format!("ERR unknown command '{name}': {why}").into())
+    }
+
     pub(crate) fn sentinel_command(
         &mut self,
         connection: ConnectionId,
@@ -53,6 +78,7 @@ impl Frontend<'_> {
         self.state.sentinel.remember(&name);
         self.state.sentinel.is_used = true;
         let status = &self.inspector().status(self.env.now());
+        let port = self.port_of(connection);
         match spec.short_name() {
             "get-master-addr-by-name" => {
                 self.reply(connection, |reply| sentinel::master_address(status, reply))
@@ -60,20 +86,29 @@ impl Frontend<'_> {
             "master" if status.primary.is_none() => {
                 return Err("NOQUORUM this node knows of no healthy node; ask another".into());
             }
-            "master" => self.reply(connection, |reply| sentinel::master(status, &name, reply)),
+            "master" => self.reply(connection, |reply| sentinel::master(status, port, &name, reply)),
             "masters" => {
                 let names = self.sentinel_names();
                 self.reply(connection, |reply| {
                     reply.array(names.len());
-                    names.iter().for_each(|name| sentinel::master(status, name, reply));
+                    names.iter().for_each(|name| sentinel::master(status, port, name, reply));
                 });
             }
             "replicas" | "slaves" => self.reply(connection, |reply| sentinel::replicas(status, reply)),
-            "sentinels" => self.reply(connection, |reply| sentinel::sentinels(status, reply)),
+            "sentinels" => self.reply(connection, |reply| sentinel::sentinels(status, port, reply)),
+            "ckquorum" => self.reply(connection, |reply| sentinel::check_quorum(status, reply)),
             "myid" => self.reply(connection, |reply| sentinel::id(status, reply)),
             _ => return self.reply_help(connection, "sentinel"),
         }
         Ok(())
+    }
+
+    /// The port to which a client has come.
+    pub(crate) fn port_of(&self, connection: ConnectionId) -> Port {
+        match self.connections.at(connection).is_some_and(|client| client.is_sentinel) {
+            true => Port::Sentinel,
+            false => Port::Client,
+        }
     }
 
     /// Tells this node's subscribers when the primary is lost, is back, or is replaced.
@@ -113,7 +148,8 @@ impl Frontend<'_> {
         }
     }
 
-    fn sentinel_names(&self) -> Vec<String> {
+    /// The names that MASTERS and the messages spell out.
+    pub(crate) fn sentinel_names(&self) -> Vec<String> {
         let configured = &self.raft.view().failover.sentinel_names;
         let asked = self.state.sentinel.names.iter().filter(|name| !configured.contains(name));
         configured.iter().chain(asked).cloned().collect()

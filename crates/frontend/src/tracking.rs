@@ -8,13 +8,16 @@
 //! cached value (its client has disconnected, or has dropped the value), but a cached value never outlives
 //! its entry.
 
-use base::GroupId;
+use base::{GroupId, Time};
 use bytes::Bytes;
 use env::api::ClientId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 mod invalidate;
+
+/// The channel on which a RESP2 client receives redirected invalidations.
+pub(crate) const INVALIDATE_CHANNEL: &str = "__redis__:invalidate";
 
 /// One client's tracking options and state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,6 +56,9 @@ pub(crate) struct TrackingTable {
     eviction_cursor: Bytes,
     /// The groups whose changes this node doesn't see, or not promptly.
     unobserved: BTreeSet<GroupId>,
+    /// When the clients in broadcast mode last had nothing stale: all was observed, or they were told to
+    /// flush.
+    flushed_at: Time,
 }
 
 impl Tracker {

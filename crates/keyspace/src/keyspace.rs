@@ -11,6 +11,7 @@ use crate::rdb::Value;
 use crate::record::{REVISION_MAX, Record, RecordMeta};
 use crate::shared::SharedValue;
 use crate::snapshot::Snapshot;
+use crate::types::Typed;
 use crate::types::hashes::HashValue;
 use crate::types::{Collection, FieldExpiry};
 use crate::undo::UndoScope;
@@ -73,6 +74,14 @@ pub struct Event {
     pub event: Cow<'static, str>,
     /// The key.
     pub key: Box<[u8]>,
+    /// The fields of a hash, in class `Fields`.
+    pub fields: Box<[Box<[u8]>]>,
+}
+
+impl Event {
+    pub(crate) fn new(database: DatabaseId, class: EventClass, event: Cow<'static, str>, key: &[u8]) -> Self {
+        Self { database, class, event, key: Box::from(key), fields: Box::default() }
+    }
 }
 
 impl Keyspace {
@@ -199,6 +208,11 @@ impl Keyspace {
         let Some(index) = self.store(id) else { return false };
         let Some(entry) = self.stores[index].table.get(position, key) else { return false };
         let has_due_fields = entry.record.field_expiry().first.is_some_and(|at| at <= now);
+        let collection = self.stores[index].table.collection(&entry.record);
+        let hash = collection.filter(|_| has_due_fields && self.listening.has(EventClass::Fields));
+        let names = hash.and_then(HashValue::of).map(|hash| hash.expired_names(now)).unwrap_or_default();
+        let names: Vec<&[u8]> = names.iter().map(|name| &name[..]).collect();
+        let has_key_expired = entry.record.expires_at().is_some_and(|at| at <= now);
         if entry.record.is_live(now) {
             if has_due_fields {
                 let mut change = self.change(index, now);
@@ -206,8 +220,12 @@ impl Keyspace {
                     (hash.remove_expired(now), true)
                 });
                 self.emit_event(id, EventClass::Hash, "hexpired", key);
+                self.emit_full_event(id, EventClass::Fields, "hexpired", key, &names);
             }
             return has_due_fields;
+        }
+        if !has_key_expired {
+            self.emit_full_event(id, EventClass::Fields, "hexpired", key, &names);
         }
         self.change(index, now).remove(position, key);
         true
@@ -256,16 +274,23 @@ impl Keyspace {
         key: &[u8],
     ) {
         if self.listening.has(class) {
-            let event = Cow::Borrowed(event);
-            self.events.push(Event { database, class, event, key: Box::from(key) });
+            self.events.push(Event::new(database, class, Cow::Borrowed(event), key));
         }
     }
 
-    /// Records an event of a command that was executed elsewhere, if its class is enabled.
-    pub fn emit_remote_event(&mut self, database: DatabaseId, class: EventClass, event: &str, key: &[u8]) {
+    /// Like `emit_event`, for one that has fields, or whose command was executed elsewhere.
+    pub fn emit_full_event(
+        &mut self,
+        database: DatabaseId,
+        class: EventClass,
+        event: &str,
+        key: &[u8],
+        fields: &[&[u8]],
+    ) {
         if self.listening.has(class) {
-            let event = Cow::Owned(event.to_owned());
-            self.events.push(Event { database, class, event, key: Box::from(key) });
+            let fields = fields.iter().copied().map(Box::from).collect();
+            self.events
+                .push(Event { fields, ..Event::new(database, class, Cow::Owned(event.to_owned()), key) });
         }
     }
 

@@ -66,6 +66,7 @@ mod pick;
 mod position;
 /// A key, its value and its metadata in one allocation.
 mod record;
+mod sizes;
 /// The slab of a database's collections.
 mod slab;
 /// The entries of one slot, in order.

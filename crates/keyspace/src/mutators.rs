@@ -271,8 +271,7 @@ impl Change<'_> {
     #[inline]
     fn emit_event(&mut self, class: EventClass, event: &'static str, key: &[u8]) {
         if self.listening.has(class) {
-            let (database, event) = (self.store.id, event.into());
-            self.events.push(Event { database, class, event, key: Box::from(key) });
+            self.events.push(Event::new(self.store.id, class, event.into(), key));
         }
     }
 

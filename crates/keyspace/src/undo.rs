@@ -286,6 +286,10 @@ impl Encode for UndoLog {
             to.u32(event.class as u32);
             to.str(&event.event);
             to.bytes(&event.key);
+            if event.class == EventClass::Fields {
+                to.u32(event.fields.len() as u32);
+                event.fields.iter().for_each(|field| to.bytes(field));
+            }
         }
     }
 }
@@ -317,7 +321,11 @@ impl Decode for UndoLog {
             let class = EventClass::of_bit(from.u32()?).ok_or(DecodeError::Invalid("a class of events"))?;
             let event = String::from_utf8(from.bytes()?.to_vec());
             let event = Cow::Owned(event.map_err(|_| DecodeError::Invalid("an event"))?);
-            undo.events.push(Event { database, class, event, key: Box::from(&from.bytes()?[..]) });
+            let mut event = Event::new(database, class, event, &from.bytes()?);
+            if class == EventClass::Fields {
+                event.fields = from.list::<Bytes>()?.iter().map(|field| Box::from(&field[..])).collect();
+            }
+            undo.events.push(event);
         }
         Ok(undo)
     }

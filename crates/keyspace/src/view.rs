@@ -370,4 +370,9 @@ impl Database for View<'_> {
     fn notify_in(&mut self, database: DatabaseId, class: EventClass, event: &'static str, key: &[u8]) {
         self.keyspace.emit_event(database, class, event, key);
     }
+
+    fn notify_fields(&mut self, event: &'static str, key: &[u8], fields: &[&[u8]]) {
+        let database = self.store().id;
+        self.keyspace.emit_full_event(database, EventClass::Fields, event, key, fields);
+    }
 }

@@ -66,6 +66,13 @@ impl MultiRaft {
         std::mem::take(&mut self.shared.keyspace_events)
     }
 
+    /// Whether keyspace events may have been lost since the last call.
+    #[inline]
+    pub fn take_lost_events(&mut self) -> bool {
+        std::mem::take(&mut self.shared.has_lost_events)
+            && self.shared.event_classes != EventClasses::default()
+    }
+
     /// Takes the slow operations of this node's clients, each encoded and with its timeline.
     #[inline]
     pub fn take_slow_ops(&mut self) -> Vec<(ReplyTicket, Bytes, Vec<TraceEvent>)> {

@@ -41,6 +41,9 @@ impl MultiRaft {
             PeerMessage::NotServing => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_not_serving());
             }
+            PeerMessage::SentinelPort(port) => {
+                io.env.peers_mut().entry(from).and_modify(|peer| peer.record_sentinel_port(port));
+            }
             PeerMessage::Faults(faults) => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_faults(faults));
             }

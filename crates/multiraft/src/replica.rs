@@ -30,6 +30,7 @@ use env::events::NodeEvent;
 use env::request::{Outcome, Request, Waiter};
 use env::wal::sync_policy;
 use env::wire::PeerMessage;
+use env::wire::relay::MESSAGE_TIMEOUT;
 use participant::TxnState;
 use raft::{Effect, Input, Raft};
 use read::{PlacedRead, Read};
@@ -154,6 +155,8 @@ struct Inflight {
     memory: PendingMemory,
     /// Whether the entry contains an expiry or a tick.
     has_maintenance: bool,
+    /// Whether subscribers were told that its keyspace events may be missing.
+    is_overdue: bool,
 }
 
 impl Replica {
@@ -363,6 +366,7 @@ impl Replica {
                     barriers,
                     memory,
                     has_maintenance,
+                    is_overdue: false,
                 });
             }
             Err(_) => {
@@ -560,6 +564,7 @@ impl Replica {
     /// Fails all proposals in flight, whose outcome can't be known here after a snapshot has replaced the
     /// state.
     pub(crate) fn fail_inflight(&mut self, cx: &mut Context) {
+        cx.shared.has_lost_events |= !self.inflight.is_empty() && !self.group.is_meta();
         for inflight in std::mem::take(&mut self.inflight) {
             self.admission.release(inflight.memory);
             // Forwarded writes are resent when no reply comes, and the group's session table knows whether
@@ -604,6 +609,11 @@ impl Replica {
         }
         for inflight in &mut self.inflight {
             let since = inflight.since;
+            // Another leader may have committed the entry, whose events only this replica emits.
+            if !self.raft.is_leader() && !self.group.is_meta() && cx.env.now().since(since) > MESSAGE_TIMEOUT
+            {
+                cx.shared.has_lost_events |= !std::mem::replace(&mut inflight.is_overdue, true);
+            }
             // The participant must learn of its proposals whenever they are applied.
             let is_expired =
                 |waiter: &Waiter| !matches!(waiter, Waiter::Participant(_)) && is_late(*waiter, since);

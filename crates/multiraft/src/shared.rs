@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     pub(crate) commit_notify: CommitSubscribers,
     /// Keyspace events of local leaders, waiting to be published.
     pub(crate) keyspace_events: Vec<keyspace::keyspace::Event>,
+    /// Whether a replica can't emit the events of entries that it has proposed, and that may be committed.
+    pub(crate) has_lost_events: bool,
     /// The enabled event classes (`notify-keyspace-events`).
     pub(crate) event_classes: EventClasses,
     /// The thresholds by which OBJECT ENCODING names encodings.

@@ -15,8 +15,8 @@ impl Node {
     /// Hands an input to the layer that it concerns.
     pub(crate) fn handle_input(&mut self, input: Input) {
         match input {
-            Input::Connected { client, address, loopback } => {
-                self.frontend().handle_client_connected(client, address, loopback)
+            Input::Connected { client, address, loopback, is_sentinel } => {
+                self.frontend().handle_client_connected(client, address, loopback, is_sentinel)
             }
             Input::Received { client, bytes } => self.frontend().handle_client_input(client, bytes),
             Input::Backlog { client, bytes } => self.frontend().handle_client_backlog(client, bytes),
@@ -119,6 +119,7 @@ impl Node {
             | PeerMessage::Located(_)
             | PeerMessage::Health(_)
             | PeerMessage::NotServing
+            | PeerMessage::SentinelPort(_)
             | PeerMessage::Usage(_)
             | PeerMessage::Faults(_)
             | PeerMessage::ReadStarted { .. }
@@ -169,6 +170,7 @@ impl Node {
             PeerMessage::Wakeup { .. }
             | PeerMessage::Broadcast { .. }
             | PeerMessage::BroadcastReply { .. }
+            | PeerMessage::Relay(_)
             | PeerMessage::Gather(_)
             | PeerMessage::ClientCommand { .. }
             | PeerMessage::GatherReply { .. }
@@ -198,6 +200,7 @@ impl Node {
             PeerMessage::BroadcastReply { id, response } => {
                 self.frontend().handle_broadcast_response(from, id, response)
             }
+            PeerMessage::Relay(message) => self.frontend().handle_relay_message(from, *message),
             PeerMessage::Gather(request) => self.frontend().handle_gather_request(from, request),
             PeerMessage::ClientCommand { request, args } => {
                 self.frontend().handle_client_command(from, request, &args)

@@ -11,15 +11,15 @@ use std::collections::BTreeMap;
 use storage::Disk;
 
 impl<D: Disk> Survivors<D> {
-    /// Passes the file to `output` in pieces, and returns the number of keys. Those that have expired by
-    /// `now` are left out.
+    /// Passes the file to `output` in pieces, and returns the numbers of keys, and of streams that have lost
+    /// their producers. Keys that have expired by `now` are left out.
     pub fn export(
         &self,
         plan: &Plan,
         (mut writer, now): (Writer, UnixMillis),
         output: &mut dyn FnMut(&[u8]) -> Result<(), String>,
         progress: Progress<'_>,
-    ) -> Result<u64, Error> {
+    ) -> Result<(u64, u64), Error> {
         let databases = plan.catalog.databases().iter();
         let indexes: BTreeMap<DatabaseId, u64> =
             databases.map(|(at, found)| (found.id, at.0.into())).collect();
@@ -52,9 +52,10 @@ impl<D: Disk> Survivors<D> {
             };
             write(self.reload_local_group(plan, own, progress)?, &has_database)?;
         }
+        let without_producers = writer.streams_without_producers();
         pending.append(&mut writer.finish());
         output(&pending).map_err(Error::Export)?;
-        Ok(count)
+        Ok((count, without_producers))
     }
 }
 

@@ -19,6 +19,7 @@ use crate::tls::Establishing;
 use base::Duration;
 use bytes::Bytes;
 use node::api::{ClientId, Input};
+use status::sentinel::Port;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
@@ -36,7 +37,7 @@ const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long further input is then discarded, so that a TCP reset doesn't destroy those replies.
 const LINGER: Duration = Duration::from_secs(1);
 /// How long accepting pauses when the process has no file descriptors left.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Idle time before the first TCP keepalive probe.
 const KEEPALIVE: Duration = Duration::from_secs(300);
 
@@ -156,7 +157,7 @@ enum CloseReason {
 }
 
 /// Accepts clients forever.
-pub async fn accept<C: NodeCore>(engine: Rc<Engine<C>>, listener: impl Into<Listener>) {
+pub async fn accept<C: NodeCore>(engine: Rc<Engine<C>>, listener: impl Into<Listener>, port: Port) {
     let listener = listener.into();
     let mut warned = false;
     loop {
@@ -164,7 +165,7 @@ pub async fn accept<C: NodeCore>(engine: Rc<Engine<C>>, listener: impl Into<List
             Ok((socket, _)) if engine.counts.is_full() => reject(socket),
             Ok((socket, address)) => {
                 warned = false;
-                connect(&engine, listener.establish(socket, address), address, Bytes::new());
+                connect(&engine, listener.establish(socket, address), (address, port), Bytes::new());
             }
             // The connection was reset before it was accepted.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
@@ -180,7 +181,12 @@ pub async fn accept<C: NodeCore>(engine: Rc<Engine<C>>, listener: impl Into<List
 }
 
 /// Registers a client once its connection is established. `early` holds input that was already read.
-pub fn connect<C: NodeCore>(engine: &Rc<Engine<C>>, stream: Establishing, address: SocketAddr, early: Bytes) {
+pub fn connect<C: NodeCore>(
+    engine: &Rc<Engine<C>>,
+    stream: Establishing,
+    from: (SocketAddr, Port),
+    early: Bytes,
+) {
     // During its handshake it holds a file descriptor already.
     engine.counts.open.update(|open| open + 1);
     let engine = engine.clone();
@@ -188,7 +194,7 @@ pub fn connect<C: NodeCore>(engine: &Rc<Engine<C>>, stream: Establishing, addres
         let established = stream.await;
         engine.counts.open.update(|open| open - 1);
         if let Some(Stream { read, write }) = established {
-            register(&engine, read, Writer::Tcp(write), address, early);
+            register(&engine, read, Writer::Tcp(write), from, early);
         }
     });
 }
@@ -197,7 +203,7 @@ fn register<C: NodeCore>(
     engine: &Rc<Engine<C>>,
     read: impl AsyncRead + Unpin + 'static,
     writer: Writer,
-    address: SocketAddr,
+    (address, port): (SocketAddr, Port),
     early: Bytes,
 ) {
     let counts = &engine.counts;
@@ -220,7 +226,15 @@ fn register<C: NodeCore>(
     });
     engine.insert(client.clone());
     let now = clock::now();
-    engine.step(now, Input::Connected { client: id, address: address.to_string(), loopback });
+    engine.step(
+        now,
+        Input::Connected {
+            client: id,
+            address: address.to_string(),
+            loopback,
+            is_sentinel: port == Port::Sentinel,
+        },
+    );
     if !early.is_empty() {
         engine.step(now, Input::Received { client: id, bytes: early });
     }

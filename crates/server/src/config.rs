@@ -146,6 +146,15 @@ impl Options {
                 "--engines must be between 1 and {ENGINES_MAX}; one for two cores is plenty"
             ));
         }
+        // As in Redis, port 0 turns it off.
+        let sentinel_port = self.sentinel_port.map(|port| port.0).filter(|port| *port != 0);
+        if let Some(port) =
+            sentinel_port.filter(|port| [client, peer, http].iter().any(|used| used.port() == *port))
+        {
+            return error(format!(
+                "--sentinel-port needs a port of its own, and {port} is for clients, peers or HTTP"
+            ));
+        }
         let segment_bytes = self.tuning.segment_bytes.map(|size| size.0);
         let membership = self.membership()?;
         let dirs = if self.dir.is_empty() { vec![PathBuf::from("sihai-data")] } else { self.dir };
@@ -164,7 +173,7 @@ impl Options {
             secret,
             segment_bytes: segment_bytes.unwrap_or(storage::Options::default().segment_bytes),
             node: node_config(
-                node::Config { has_tls: tls.is_some(), ..membership },
+                node::Config { has_tls: tls.is_some(), sentinel_port, ..membership },
                 self.shards.or(self
                     .engines
                     .filter(|engines| *engines > 1)

@@ -160,7 +160,11 @@ fn engine_settings(first: &Settings, number: u16) -> Result<Settings, String> {
         http: shifted(first.http)?,
         advertise: first.advertise.clone().map(mapped).transpose()?,
         advertise_peer: first.advertise_peer.clone().map(mapped).transpose()?,
-        node: node::Config { seed: crate::random::u64(), ..first.node.clone() },
+        node: node::Config {
+            seed: crate::random::u64(),
+            sentinel_port: first.node.sentinel_port.filter(|_| number == 1),
+            ..first.node.clone()
+        },
         ..first.clone()
     })
 }

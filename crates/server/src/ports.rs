@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 /// The length of the accept queue.
 const LISTEN_BACKLOG: i32 = 1024;
 
-/// The three ports of an engine.
+/// The ports of an engine.
 #[derive(Debug)]
 pub struct Listeners {
     /// For Redis clients.
@@ -24,10 +24,12 @@ pub struct Listeners {
     pub peer: BoundPort,
     /// For the console, probes and metrics.
     pub http: BoundPort,
+    /// For clients that need a pure Sentinel.
+    pub sentinel: Option<BoundPort>,
 }
 
 impl Listeners {
-    /// Opens all three ports.
+    /// Opens all ports.
     pub fn open(settings: &Settings) -> Result<Self, String> {
         let clients = Purpose { name: "clients", port_flag: "--port", address_flag: "--bind" };
         let peers = Purpose { name: "peers", port_flag: "--peer-port", ..clients };
@@ -37,7 +39,11 @@ impl Listeners {
             tls: settings.tls.clone().map(|tls| Acceptor::new(tls, service)),
             ..port
         };
+        let sentinel = Purpose { name: "Sentinel clients", port_flag: "--sentinel-port", ..clients };
+        let sentinel =
+            settings.node.sentinel_port.map(|port| BoundPort::open(&settings.bind, port, sentinel));
         Ok(Self {
+            sentinel: sentinel.transpose()?.map(|port| secured(port, Service::Client)),
             client: secured(
                 BoundPort::open(&settings.bind, settings.client.port(), clients)?,
                 Service::Client,

@@ -13,7 +13,7 @@ use crate::http::{self, StatusHandle, StatusRequest};
 use crate::loading::EarlyClient;
 use crate::machine;
 use crate::peers::Links;
-use crate::ports::{Listener, Listeners};
+use crate::ports::{BoundPort, Listener, Listeners};
 use crate::signals::Signals;
 use crate::workers::Workers;
 use base::{Duration, Time};
@@ -21,6 +21,7 @@ use node::Node;
 use node::api::Input;
 use shard::scripting::ScriptTask;
 use status::Status;
+use status::sentinel::Port;
 use std::path::PathBuf;
 use std::rc::Rc;
 use tokio::sync::{mpsc, oneshot};
@@ -68,10 +69,11 @@ pub(crate) async fn run(
     let (status_handle, client_capacity) = (StatusHandle::default(), host.client_capacity);
     let connector = InProcessConnector::default();
     let router = http::router(&settings.http_access, listeners.http.port(), &status_handle, &connector);
-    let ports = serve_ports(listeners, router)?;
+    let (ports, sentinel) = serve_ports(listeners, router)?;
     let node_state = tokio::select! {
         node_state = bootstrap_engine(host, number, &mut settings, &ports) => node_state?,
         () = wait_for_stop(host, &mut signals) => return Ok(Exit::Stopped),
+        never = turn_away(sentinel.as_ref()) => match never {},
     };
     let Bootstrapped { store, recovery, identity, addresses, peers, early } = node_state;
     settings.node.guesses_address = settings.guesses_address();
@@ -123,9 +125,12 @@ pub(crate) async fn run(
     spawn_local(engine.peer_acceptor().accept(ports.peer));
     spawn_local(crate::bootstrap::watch_membership(engine.clone(), settings.clone()));
     for EarlyClient { stream, address, bytes } in early {
-        clients::connect(&engine, stream, address, bytes);
+        clients::connect(&engine, stream, (address, Port::Client), bytes);
     }
-    spawn_local(clients::accept(engine.clone(), ports.client));
+    spawn_local(clients::accept(engine.clone(), ports.client, Port::Client));
+    if let Some(sentinel) = sentinel {
+        spawn_local(clients::accept(engine.clone(), sentinel, Port::Sentinel));
+    }
     spawn_local(connector.accept(engine.clone()));
     spawn_local(log_when_ready(engine.clone(), host.started));
     let stop_timeout = settings.node.drain_delay + settings.node.request_timeout * 3 / 2 + STOP_MARGIN;
@@ -185,13 +190,27 @@ fn exit_result(engine: &Engine<Node>, exit: Option<ExitReason>) -> Result<Exit, 
     }
 }
 
-fn serve_ports(Listeners { client, peer, http }: Listeners, router: axum::Router) -> Result<Ports, String> {
-    let opened = || -> std::io::Result<Ports> {
+fn serve_ports(
+    Listeners { client, peer, http, sentinel }: Listeners,
+    router: axum::Router,
+) -> Result<(Ports, Option<Listener>), String> {
+    let opened = || -> std::io::Result<_> {
         let numbers = [client.port(), peer.port(), http.port()];
         http::spawn(http, router)?;
-        Ok(Ports { client: client.register()?, peer: peer.register()?, numbers })
+        let ports = Ports { client: client.register()?, peer: peer.register()?, numbers };
+        Ok((ports, sentinel.map(BoundPort::register).transpose()?))
     };
     opened().map_err(|error| format!("the ports can't be served: {error}"))
+}
+
+/// Closes the connections to the Sentinel port of a node that is loading, so that their clients ask another.
+async fn turn_away(sentinel: Option<&Listener>) -> std::convert::Infallible {
+    let Some(listener) = sentinel else { return std::future::pending().await };
+    loop {
+        if listener.accept().await.is_err() {
+            tokio::time::sleep(clients::ACCEPT_PAUSE).await;
+        }
+    }
 }
 
 /// Passes disk completions to the node.

@@ -76,6 +76,12 @@ pub struct Bugs {
     pub crdt: crdt::bugs::Bugs,
     /// Tracking clients get invalidations only for shards that their own node leads.
     pub followers_invalidate_nothing: bool,
+    /// Subscribers stay connected although a node has been silent for long, or has restarted.
+    pub subscribers_outlive_gaps: bool,
+    /// A message that follows a missing one is delivered as if none were missing.
+    pub skips_missing_messages: bool,
+    /// A replica that no longer leads emits no events for the entries that it has proposed.
+    pub former_leader_drops_events: bool,
     /// SIHAI GATHER passes off a silent peer's last status as a fresh one.
     pub gather_hides_age: bool,
     /// The first initial member takes a silent one for empty, and creates a cluster.

@@ -1,12 +1,10 @@
 //! Keyspace notifications: events for applied changes and key misses, published to subscribers on all nodes.
 //!
-//! A leader emits events in log order, and only for committed entries that it proposed during its current
-//! leadership. Delivery is therefore at most once: events not yet published at a leader change are lost, like
-//! any PUBLISH.
+//! An entry's events are emitted when it is applied, and only by the replica that has proposed it.
 
 use crate::op::Invocation;
 use base::UnixMillis;
-use base::database::{Database, EventClass};
+use base::database::{Database, EventClass, EventClasses};
 use bytes::Bytes;
 use command::{Spec, id};
 use keyspace::{Event, Keyspace, View};
@@ -49,24 +47,40 @@ pub(crate) fn notify_misses(keyspace: &mut Keyspace, reads: &[Invocation<'_>], n
     }
 }
 
-/// The two channel families on which an event is published.
-#[derive(Clone, Copy)]
-pub enum ChannelKind {
-    /// `__keyspace@<db>__:<key>`, with the event as the message.
-    Keyspace,
-    /// `__keyevent@<db>__:<event>`, with the key as the message.
-    Keyevent,
-}
+/// The beginnings of the channels on which events are published.
+pub const CHANNEL_PREFIXES: [&[u8]; 6] = [
+    b"__keyspace@",
+    b"__keyevent@",
+    b"__subkeyspace@",
+    b"__subkeyevent@",
+    b"__subkeyspaceitem@",
+    b"__subkeyspaceevent@",
+];
 
-impl ChannelKind {
-    /// The channel and the message for an event in the database at `index`.
-    pub fn message(self, index: usize, event: &Event) -> (Bytes, Bytes) {
-        let (kind, suffix, message) = match self {
-            ChannelKind::Keyspace => ("keyspace", &event.key[..], event.event.as_bytes()),
-            ChannelKind::Keyevent => ("keyevent", event.event.as_bytes(), &event.key[..]),
-        };
-        let mut channel = format!("__{kind}@{index}__:").into_bytes();
-        channel.extend_from_slice(suffix);
-        (channel.into(), Bytes::copy_from_slice(message))
+/// The channels and messages, in Redis's formats, for an event in the database at `index`.
+pub fn messages(enabled: EventClasses, index: usize, event: &Event) -> Vec<(Bytes, Bytes)> {
+    let [keyspace, keyevent, subkeyspace, subkeyevent, item, subkeyspace_event] = CHANNEL_PREFIXES;
+    let (name, key, database) = (event.event.as_bytes(), &event.key[..], format!("{index}__:"));
+    let mut messages = Vec::new();
+    let mut add = |flag, prefix: &[u8], suffix: &[&[u8]], message: &[&[u8]]| {
+        if enabled.has_any(flag) {
+            let channel = [prefix, database.as_bytes()].into_iter().chain(suffix.iter().copied());
+            messages.push((channel.collect::<Vec<_>>().concat().into(), message.concat().into()));
+        }
+    };
+    if event.class != EventClass::Fields {
+        add(EventClasses::KEYSPACE, keyspace, &[key], &[name]);
+        add(EventClasses::KEYEVENT, keyevent, &[name], &[key]);
+        return messages;
     }
+    let with_length = |text: &[u8]| [format!("{}:", text.len()).as_bytes(), text].concat();
+    let fields = event.fields.iter().map(|field| with_length(field)).collect::<Vec<_>>().join(&b',');
+    add(EventClasses::SUBKEYSPACE, subkeyspace, &[key], &[name, b"|", &fields]);
+    add(EventClasses::SUBKEYEVENT, subkeyevent, &[name], &[&with_length(key), b"|", &fields]);
+    // A line break separates the key from the field.
+    for field in event.fields.iter().filter(|_| !key.contains(&b'\n')) {
+        add(EventClasses::SUBKEYSPACE_ITEM, item, &[key, b"\n", field], &[name]);
+    }
+    add(EventClasses::SUBKEYSPACE_EVENT, subkeyspace_event, &[name, b"|", key], &[&fields]);
+    messages
 }

@@ -21,7 +21,7 @@ use client::human::{bytes, duration, keys, printable};
 use client::retry::Failure;
 use client::uninterrupted::Uninterrupted;
 use keyspace::rdb::VERSION_FIELD_EXPIRY;
-use keyspace::rdb::file::{Item, Reader};
+use keyspace::rdb::file::{Item, Reader, WITHOUT_PRODUCERS_FIELD};
 use std::io::Read;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -42,6 +42,7 @@ struct Contents {
     keys: u64,
     bytes: u64,
     omitted: Vec<String>,
+    streams_without_producers: u64,
 }
 
 /// Runs the export. An exception is that the file was written, but lacks databases or may have a wrong
@@ -81,6 +82,7 @@ pub fn run(arguments: &Export) -> Result<Exit, String> {
         true => eprintln!("{report}"),
         false => println!("{report}"),
     }
+    warn_of_lost_producers(contents.streams_without_producers);
     for database in &contents.omitted {
         eprintln!("NOT in it: {database}. Export through that node to get it");
     }
@@ -91,6 +93,15 @@ pub fn run(arguments: &Export) -> Result<Exit, String> {
         eprintln!("The file may have the WRONG replica's data: {}", printable(difference));
     }
     Ok(Exit::complete_if(contents.omitted.is_empty() && differences.is_empty()))
+}
+
+fn warn_of_lost_producers(streams: u64) {
+    if streams > 0 {
+        eprintln!(
+            "NOT in it: the messages that idempotent XADD remembers, in {streams} of the streams. A repeated XADD \
+             would be added again; --rdb-version 14 keeps them"
+        );
+    }
 }
 
 /// Requests the file and waits until it starts, which takes as long as the shards need for their snapshots.
@@ -144,6 +155,9 @@ fn copy(
                 Ok(Some(Item::Key(_))) => contents.keys += 1,
                 Ok(Some(Item::Aux { name, value })) if name == keyspace::rdb::file::OMITTED_FIELD => {
                     contents.omitted.push(String::from_utf8_lossy(&value).into_owned());
+                }
+                Ok(Some(Item::Aux { name, value })) if name == WITHOUT_PRODUCERS_FIELD => {
+                    contents.streams_without_producers = String::from_utf8_lossy(&value).parse().unwrap_or(0);
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => break,

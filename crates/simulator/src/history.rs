@@ -497,7 +497,7 @@ pub struct History {
 /// The history of pub/sub and client-side caching.
 #[derive(Clone, Debug, Default)]
 pub struct PubSubHistory {
-    /// True if links drop frames without breaking, even after healing. Messages aren't retransmitted.
+    /// True if links drop frames without breaking, even after healing.
     pub is_lossy: bool,
     /// All messages. A message's payload is its index here.
     pub published: Vec<Published>,
@@ -510,8 +510,8 @@ pub struct PubSubHistory {
 /// A published message.
 #[derive(Clone, Copy, Debug)]
 pub struct Published {
-    /// The index of the subscriber that published it.
-    pub by: usize,
+    /// The index of the subscriber that published it; `None` for a keyspace event.
+    pub by: Option<usize>,
     /// When it was sent.
     pub called: u64,
     /// Its outcome.

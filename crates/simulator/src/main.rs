@@ -101,6 +101,8 @@ enum Only {
     Queues,
     /// Consoles that poll with SIHAI GATHER.
     Gathers,
+    /// Pub/sub, keyspace events and client-side caching.
+    Subscribers,
     /// Pipelines across shards.
     Pipelines,
     /// Jobs over a database.
@@ -123,6 +125,7 @@ impl Cli {
                 WorkloadSet { list_append: true, cross_shard_accounts: true, ..WorkloadSet::default() }
             }
             Some(Only::Gathers) => WorkloadSet { gathers: true, ..WorkloadSet::default() },
+            Some(Only::Subscribers) => WorkloadSet { subscribers: true, ..WorkloadSet::default() },
             Some(Only::Jobs) => WorkloadSet { keyspace_jobs: true, ..WorkloadSet::default() },
             Some(Only::Backups) => {
                 WorkloadSet { backups: true, cross_shard_accounts: true, ..WorkloadSet::default() }

@@ -221,6 +221,11 @@ fn offset_of(shard: &GroupStatus, me: NodeId, node: NodeId) -> u64 {
 
 /// One line per node. All are masters, since all accept writes; each lists the slots that it leads.
 fn nodes(status: &Status) -> String {
+    // Clients fail on slots without a master, so one of the replicas stands in during an election.
+    let stand_in =
+        |shard| serving(status, shard).into_iter().min_by_key(|node| node.not_serving).map(|node| node.id);
+    let masters: Vec<_> =
+        shards(status).map(|shard| (shard.leader.or_else(|| stand_in(shard)), shard)).collect();
     let mut text = String::new();
     for node in &status.nodes {
         let me = node.id == status.me;
@@ -240,8 +245,8 @@ fn nodes(status: &Status) -> String {
             node_name(status.cluster, node.id),
             status.epoch
         );
-        let led = shards(status).filter(|shard| shard.leader == Some(node.id));
-        let mut ranges: Vec<_> = led.flat_map(|shard| shard.slots.iter().copied()).collect();
+        let led = masters.iter().filter(|(master, _)| *master == Some(node.id));
+        let mut ranges: Vec<_> = led.flat_map(|(_, shard)| shard.slots.iter().copied()).collect();
         ranges.sort_unstable();
         for (first, last) in merge_adjacent(ranges) {
             let _ = if first == last { write!(text, " {first}") } else { write!(text, " {first}-{last}") };

@@ -8,13 +8,13 @@ use crate::format::{
 use crate::model::{PeerLag, Status};
 use crate::prometheus::{transaction_counters, transaction_gauges};
 use crate::replication::FollowerStatus;
-use crate::sentinel::primary_address;
+use crate::sentinel::{Port, other_sentinels, primary_address};
 use catalog::settings::failover::ClusterEmulation;
 use env::api::Config;
 use std::fmt::{Display, Write};
 
 /// The sections in order: the name by which each is requested, its title, and its writer.
-const SECTIONS: [(&str, &str, Fill); 15] = [
+const SECTIONS: [(&str, &str, Fill); 16] = [
     ("server", "Server", server),
     ("clients", "Clients", clients),
     ("memory", "Memory", memory),
@@ -28,35 +28,69 @@ const SECTIONS: [(&str, &str, Fill); 15] = [
     ("latencystats", "Latencystats", latencystats),
     ("cluster", "Cluster", cluster),
     ("keyspace", "Keyspace", keyspace),
+    ("keysizes", "Keysizes", key_sizes),
     ("transactions", "Transactions", transactions),
     ("sihai", "Sihai", sihai),
 ];
 
 /// Sections shown only when requested by name, or by `all` or `everything`.
-const DETAILS: [&str; 2] = ["commandstats", "latencystats"];
+const DETAILS: [&str; 3] = ["commandstats", "latencystats", "keysizes"];
 
 type Fill = fn(&mut Fields, &Status, &Config);
 
-/// The reply to INFO with these arguments; none selects the default sections. Unknown names are ignored, as
-/// in Redis.
+/// Whether these arguments of INFO select a section. None select the default ones.
+pub fn is_requested<A: AsRef<[u8]>>(arguments: &[A], name: &str) -> bool {
+    (arguments.is_empty() && !DETAILS.contains(&name))
+        || arguments.iter().any(|argument| {
+            let is = |word: &str| argument.as_ref().eq_ignore_ascii_case(word.as_bytes());
+            is(name) || is("all") || is("everything") || (is("default") && !DETAILS.contains(&name))
+        })
+}
+
+/// The reply to INFO with these arguments. Unknown names are ignored, as in Redis.
 pub fn info<A: AsRef<[u8]>>(status: &Status, config: &Config, arguments: &[A]) -> String {
-    let requested = |name: &str| {
-        (arguments.is_empty() && !DETAILS.contains(&name))
-            || arguments.iter().any(|argument| {
-                let is = |word: &str| argument.as_ref().eq_ignore_ascii_case(word.as_bytes());
-                is(name) || is("all") || is("everything") || (is("default") && !DETAILS.contains(&name))
-            })
-    };
     let mut fields = Fields { text: String::with_capacity(4 << 10) };
-    for (name, title, fill) in SECTIONS {
-        if !requested(name) {
-            continue;
-        }
-        if !fields.text.is_empty() {
-            fields.text.push_str("\r\n");
-        }
-        fields.line(format_args!("# {title}"));
+    for (_, title, fill) in SECTIONS.into_iter().filter(|(name, ..)| is_requested(arguments, name)) {
+        fields.section(title);
         fill(&mut fields, status, config);
+    }
+    fields.text
+}
+
+/// The same on the Sentinel port, where the cluster has these names.
+pub fn sentinel_info<A: AsRef<[u8]>>(
+    status: &Status,
+    config: &Config,
+    names: &[String],
+    arguments: &[A],
+) -> String {
+    let mut fields = Fields { text: String::new() };
+    let sections: [(&str, &str, Fill); 4] = [
+        ("server", "Server", sentinel_server),
+        ("clients", "Clients", clients),
+        ("stats", "Stats", stats),
+        ("cpu", "CPU", cpu),
+    ];
+    for (_, title, fill) in sections.into_iter().filter(|(name, ..)| is_requested(arguments, name)) {
+        fields.section(title);
+        fill(&mut fields, status, config);
+    }
+    if is_requested(arguments, "sentinel") {
+        fields.section("Sentinel");
+        fields.field("sentinel_masters", names.len());
+        fields.field("sentinel_tilt", 0);
+        let (state, (host, port)) = (status.primary.map_or("sdown", |_| "ok"), primary_address(status));
+        let (replicas, sentinels) =
+            (status.nodes.len().saturating_sub(1), other_sentinels(status, Port::Sentinel).count() + 1);
+        for (number, name) in names.iter().enumerate() {
+            let address = format!("{}:{port}", one_line(host));
+            fields.field(
+                format_args!("master{number}"),
+                format_args!(
+                    "name={name},status={state},address={address},slaves={replicas},sentinels={sentinels}"
+                ),
+            );
+        }
     }
     fields.text
 }
@@ -66,6 +100,13 @@ struct Fields {
 }
 
 impl Fields {
+    fn section(&mut self, title: &str) {
+        if !self.text.is_empty() {
+            self.text.push_str("\r\n");
+        }
+        self.line(format_args!("# {title}"));
+    }
+
     fn field(&mut self, name: impl Display, value: impl Display) {
         self.line(format_args!("{name}:{value}"));
     }
@@ -97,21 +138,31 @@ fn human(bytes: u64) -> String {
 }
 
 fn server(fields: &mut Fields, status: &Status, _: &Config) {
-    let me = status.nodes.iter().find(|node| node.id == status.me);
+    let port = status.node(status.me).map(|me| split_address(&me.addresses.client).1);
+    process(fields, status, format::redis_mode(status.emulation), port);
+}
+
+fn sentinel_server(fields: &mut Fields, status: &Status, config: &Config) {
+    process(fields, status, "sentinel", config.sentinel_port);
+}
+
+/// 40 digits that name this incarnation of this node.
+fn run_id(status: &Status) -> String {
+    format!("{:016x}{:08x}{:016x}", status.cluster as u64, status.me.0, status.incarnation)
+}
+
+fn process(fields: &mut Fields, status: &Status, mode: &str, port: Option<u16>) {
     fields.field("redis_version", format::redis_version(status.cluster_version));
     // As in a Redis built outside a git repository.
     fields.field("redis_git_sha1", "00000000");
     fields.field("redis_git_dirty", 0);
-    fields.field("redis_mode", format::redis_mode(status.emulation));
+    fields.field("redis_mode", mode);
     fields.field("os", one_line(&status.system.os));
     fields.field("arch_bits", usize::BITS);
     fields.field("process_id", status.system.process_id);
-    fields.field(
-        "run_id",
-        format_args!("{:016x}{:08x}{:016x}", status.cluster as u64, status.me.0, status.incarnation),
-    );
-    if let Some(me) = me {
-        fields.field("tcp_port", split_address(&me.addresses.client).1);
+    fields.field("run_id", run_id(status));
+    if let Some(port) = port {
+        fields.field("tcp_port", port);
     }
     fields.field("server_time_usec", status.wall.0.saturating_mul(1000));
     fields.field("uptime_in_seconds", status.uptime_ms / 1000);
@@ -211,6 +262,8 @@ fn stats(fields: &mut Fields, status: &Status, _: &Config) {
     fields.field("pubsub_channels", channels);
     fields.field("pubsub_patterns", patterns);
     fields.field("pubsubshard_channels", sharded);
+    fields.field("pubsub_messages_fetched", counters.messages_fetched);
+    fields.field("missed_message_disconnections", counters.missed_message_disconnections);
     let [auth, command, key, channel] = counters.access_denied;
     fields.field("acl_access_denied_auth", auth);
     fields.field("acl_access_denied_cmd", command);
@@ -257,6 +310,9 @@ fn replication(fields: &mut Fields, status: &Status, _: &Config) {
             format_args!("ip={host},port={port},state={state},offset={offset},lag={lag_s}"),
         );
     }
+    // The offset begins again with every incarnation.
+    fields.field("master_replid", run_id(status));
+    fields.field("master_replid2", "0".repeat(40));
     let applied = status.groups.iter().filter_map(|group| Some(group.local?.applied.0));
     fields.field("master_repl_offset", replication.offset(applied.sum()));
 }
@@ -317,6 +373,10 @@ fn keyspace(fields: &mut Fields, status: &Status, _: &Config) {
             format_args!("keys={},expires={},avg_ttl=0", database.keys, database.volatile),
         );
     }
+}
+
+fn key_sizes(fields: &mut Fields, status: &Status, _: &Config) {
+    status.key_sizes.fields().for_each(|(name, value)| fields.field(name, value));
 }
 
 fn sihai(fields: &mut Fields, status: &Status, config: &Config) {

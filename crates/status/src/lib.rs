@@ -20,6 +20,7 @@ pub mod gather;
 pub mod health;
 pub mod info;
 pub mod json;
+pub mod key_sizes;
 pub mod model;
 pub mod prometheus;
 pub mod replication;

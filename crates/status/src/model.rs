@@ -21,6 +21,8 @@ pub struct Status {
     pub cluster: u128,
     /// The reporting node.
     pub me: NodeId,
+    /// The sizes of this node's keys. Filled in only for `INFO keysizes`.
+    pub key_sizes: crate::key_sizes::KeySizes,
     /// Scripts and functions.
     pub scripts: ScriptStats,
     /// The placement epoch.
@@ -124,6 +126,8 @@ pub struct NodeStatus {
     pub host: Option<NodeId>,
     /// Its addresses.
     pub addresses: Addresses,
+    /// Its `--sentinel-port`, if it has one and has been heard.
+    pub sentinel_port: Option<u16>,
     /// Whether this node has a link to it, and has heard from it recently (true for itself).
     pub connected: bool,
     /// Whether clients should use another node: this one is starting, silent, cut off, draining or faulty.

@@ -29,7 +29,7 @@ pub fn metrics(status: &Status) -> String {
 }
 
 /// The node's counters: name without prefix and suffix, help text, value.
-fn counter_values(counters: &Counters) -> [(&'static str, &'static str, u64); 17] {
+fn counter_values(counters: &Counters) -> [(&'static str, &'static str, u64); 19] {
     [
         ("connections", "Clients accepted.", counters.connections),
         ("connections_refused", "Clients rejected.", counters.connections_refused),
@@ -41,6 +41,16 @@ fn counter_values(counters: &Counters) -> [(&'static str, &'static str, u64); 17
         ("keyspace_misses", "Keys that reads didn't find.", counters.keyspace_misses),
         ("expired", "Keys expired.", counters.expired),
         ("evicted", "Keys evicted to free memory.", counters.evicted),
+        (
+            "pubsub_messages_fetched",
+            "Published messages that had to be resent or relayed.",
+            counters.messages_fetched,
+        ),
+        (
+            "missed_message_disconnections",
+            "Subscribers closed because they may have missed a message.",
+            counters.missed_message_disconnections,
+        ),
         ("proposals", "Log entries proposed as a leader.", counters.proposals),
         ("disk_writes", "Write requests given to the disk.", counters.disk_writes),
         ("lease_reads", "Reads answered under a lease.", counters.lease_reads),

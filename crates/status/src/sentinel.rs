@@ -5,6 +5,27 @@ use crate::format::{node_name, split_address};
 use crate::model::{NodeStatus, Status};
 use resp::Writer;
 
+/// The port on which a client asks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Port {
+    /// The client port, on which every node is a sentinel.
+    Client,
+    /// `--sentinel-port`.
+    Sentinel,
+}
+
+/// The other nodes that are sentinels on this kind of port, each with its number.
+pub(crate) fn other_sentinels(status: &Status, port: Port) -> impl Iterator<Item = (&NodeStatus, u16)> {
+    status.nodes.iter().filter(|node| node.id != status.me).filter_map(move |node| match port {
+        Port::Client => Some((node, client_port(node))),
+        Port::Sentinel => Some((node, node.sentinel_port?)),
+    })
+}
+
+fn client_port(node: &NodeStatus) -> u16 {
+    split_address(&node.addresses.client).1
+}
+
 /// GET-MASTER-ADDR-BY-NAME. After nil, clients ask the next sentinel.
 pub fn master_address(status: &Status, reply: &mut Writer<'_>) {
     if status.primary.is_none() {
@@ -17,17 +38,17 @@ pub fn master_address(status: &Status, reply: &mut Writer<'_>) {
 }
 
 /// MASTER, and an element of MASTERS. A node that knows no healthy one reports itself, as down.
-pub fn master(status: &Status, name: &str, reply: &mut Writer<'_>) {
+pub fn master(status: &Status, port: Port, name: &str, reply: &mut Writer<'_>) {
     let Some(node) = status.node(status.primary.unwrap_or(status.me)) else { return reply.map(0) };
     let others = status.nodes.len() - 1;
     let more = [
         ("role-reported", "master".to_string()),
         ("config-epoch", status.epoch.to_string()),
         ("num-slaves", others.to_string()),
-        ("num-other-sentinels", others.to_string()),
+        ("num-other-sentinels", other_sentinels(status, port).count().to_string()),
         ("quorum", (status.replicas_wanted / 2 + 1).to_string()),
     ];
-    describe(status, node, name, "master", &more, reply);
+    describe(status, (node, client_port(node)), name, "master", &more, reply);
 }
 
 /// REPLICAS.
@@ -41,17 +62,37 @@ pub fn replicas(status: &Status, reply: &mut Writer<'_>) {
             ("master-host", host.to_string()),
             ("master-port", port.to_string()),
         ];
-        describe(status, node, &node.addresses.client, "slave", &more, reply);
+        describe(status, (node, client_port(node)), &node.addresses.client, "slave", &more, reply);
     }
 }
 
 /// SENTINELS.
-pub fn sentinels(status: &Status, reply: &mut Writer<'_>) {
-    let nodes = status.nodes.iter().filter(|node| node.id != status.me);
-    reply.array(nodes.clone().count());
-    for node in nodes {
-        describe(status, node, &node_name(status.cluster, node.id), "sentinel", &[], reply);
+pub fn sentinels(status: &Status, port: Port, reply: &mut Writer<'_>) {
+    reply.array(other_sentinels(status, port).count());
+    for (node, port) in other_sentinels(status, port) {
+        describe(status, (node, port), &node_name(status.cluster, node.id), "sentinel", &[], reply);
     }
+}
+
+/// CKQUORUM. The nodes themselves decide on a failover, whether they have a Sentinel port or not.
+pub fn check_quorum(status: &Status, reply: &mut Writer<'_>) {
+    let usable = status.nodes.iter().filter(|node| node.connected).count();
+    match status.primary {
+        Some(_) => reply.simple(&format!(
+            "OK {usable} usable Sentinels. Quorum and failover authorization can be reached"
+        )),
+        None => reply.error(format!(
+            "NOQUORUM {usable} usable Sentinels. This node knows of no healthy node with a majority"
+        )),
+    }
+}
+
+/// ROLE on the Sentinel port.
+pub fn role_of_sentinel(names: &[String], reply: &mut Writer<'_>) {
+    reply.array(2);
+    reply.text("sentinel");
+    reply.array(names.len());
+    names.iter().for_each(|name| reply.text(name));
 }
 
 /// MYID.
@@ -87,13 +128,13 @@ pub(crate) fn primary_address(status: &Status) -> (&str, u16) {
 
 fn describe(
     status: &Status,
-    node: &NodeStatus,
+    (node, port): (&NodeStatus, u16),
     name: &str,
     role: &str,
     more: &[(&str, String)],
     reply: &mut Writer<'_>,
 ) {
-    let (host, port) = split_address(&node.addresses.client);
+    let host = split_address(&node.addresses.client).0;
     let fields = [
         ("name", name.to_string()),
         ("ip", host.to_string()),

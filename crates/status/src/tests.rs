@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 fn node(id: u32, connected: bool, leads: usize) -> NodeStatus {
     NodeStatus {
+        sentinel_port: None,
         id: NodeId(id),
         not_serving: false,
         zone: None,
@@ -66,6 +67,7 @@ fn shard(group: u32, slots: &[(u16, u16)], leader: Option<u32>) -> GroupStatus {
 fn sample_status() -> Status {
     let catalog = GroupStatus { local: None, ..shard(0, &[], Some(2)) };
     Status {
+        key_sizes: Default::default(),
         notes: Vec::new(),
         auto_balance: true,
         is_balancing: false,
@@ -158,9 +160,10 @@ fn info_output_is_stable() {
         # Stats|total_connections_received:5|total_commands_processed:70|total_net_input_bytes:0|\
         total_net_output_bytes:0|instantaneous_ops_per_sec:0|instantaneous_input_kbps:0.00|instantaneous_output_kbps:0.00|\
         rejected_connections:0|expired_keys:0|evicted_keys:0|evicted_clients:0|keyspace_hits:6|\
-        keyspace_misses:0|pubsub_channels:0|pubsub_patterns:0|pubsubshard_channels:0|\
+        keyspace_misses:0|pubsub_channels:0|pubsub_patterns:0|pubsubshard_channels:0|pubsub_messages_fetched:0|missed_message_disconnections:0|\
         acl_access_denied_auth:0|acl_access_denied_cmd:0|acl_access_denied_key:0|acl_access_denied_channel:0|tracking_total_keys:0|tracking_total_items:0|tracking_total_prefixes:0|migrate_cached_sockets:0|total_error_replies:3||\
-        # Replication|role:master|connected_slaves:0|master_repl_offset:16||\
+        # Replication|role:master|connected_slaves:0|master_replid:0000000000000abc000000010000000000000009|\
+        master_replid2:0000000000000000000000000000000000000000|master_repl_offset:16||\
         # CPU|used_cpu_sys:0.250001|used_cpu_user:1.500000||\
         # Modules||\
         # Errorstats|errorstat_ERR:count=2|errorstat_NOQUORUM:count=1||\

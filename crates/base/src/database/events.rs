@@ -34,6 +34,12 @@ pub enum EventClass {
     Module = 1 << 13,
     /// `n`: a key was created.
     New = 1 << 14,
+    /// `o`: a key's whole value was replaced.
+    Overwritten = 1 << 15,
+    /// `c`: the new value has another type.
+    TypeChanged = 1 << 16,
+    /// The fields that an event of a hash concerns. It has no letter: `h` and a subkey channel enable it.
+    Fields = 1 << 17,
 }
 
 impl EventClass {
@@ -42,18 +48,37 @@ impl EventClass {
         use EventClass::*;
         let all =
             [Generic, String, List, Set, Hash, SortedSet, Expired, Evicted, Stream, KeyMiss, Module, New];
-        all.into_iter().find(|class| *class as u32 == bit)
+        all.into_iter().chain([Overwritten, TypeChanged, Fields]).find(|class| *class as u32 == bit)
     }
 }
 
 impl EventClasses {
-    /// Every class, without the `K` and `E` channel flags.
-    pub const EVERY: Self = Self(Self::ALL.0 | EventClass::KeyMiss as u32 | EventClass::New as u32);
+    /// Every class, without the flags of channels.
+    pub const EVERY: Self =
+        Self(Self::ALL.0 | EventClass::KeyMiss as u32 | EventClass::New as u32 | Self::DETAILED.0);
+    /// The classes that commands emit only in the dialect for them.
+    pub const DETAILED: Self =
+        Self(EventClass::Overwritten as u32 | EventClass::TypeChanged as u32 | EventClass::Fields as u32);
     /// `K`: publish on `__keyspace@<db>__:<key>`.
     pub const KEYSPACE: Self = Self(1);
     /// `E`: publish on `__keyevent@<db>__:<event>`.
     pub const KEYEVENT: Self = Self(1 << 1);
-    /// `A`: all classes but key misses and new keys.
+    /// `S`: publish on `__subkeyspace@<db>__:<key>`.
+    pub const SUBKEYSPACE: Self = Self(1 << 19);
+    /// `T`: publish on `__subkeyevent@<db>__:<event>`.
+    pub const SUBKEYEVENT: Self = Self(1 << 20);
+    /// `I`: publish on `__subkeyspaceitem@<db>__:<key>\n<field>`.
+    pub const SUBKEYSPACE_ITEM: Self = Self(1 << 21);
+    /// `V`: publish on `__subkeyspaceevent@<db>__:<event>|<key>`.
+    pub const SUBKEYSPACE_EVENT: Self = Self(1 << 22);
+    const SUBKEYS: Self = Self(
+        Self::SUBKEYSPACE.0 | Self::SUBKEYEVENT.0 | Self::SUBKEYSPACE_ITEM.0 | Self::SUBKEYSPACE_EVENT.0,
+    );
+    /// `a`: Redis's arrays, which don't exist here.
+    const ARRAY: Self = Self(1 << 18);
+    /// The letters that a node before cluster version 23 can't parse.
+    pub const OF_REDIS_8: Self = Self(Self::DETAILED.0 | Self::SUBKEYS.0 | Self::ARRAY.0);
+    /// `A`: the classes of the types, generic commands, expiry and eviction.
     pub const ALL: Self = Self(
         EventClass::Generic as u32
             | EventClass::String as u32
@@ -73,6 +98,12 @@ impl EventClasses {
         self.0 & class as u32 != 0
     }
 
+    /// True if any of these classes or flags is enabled.
+    #[inline]
+    pub const fn has_any(self, others: Self) -> bool {
+        self.0 & others.0 != 0
+    }
+
     /// Parses the letters of `notify-keyspace-events`. `None` if a letter is unknown.
     pub fn parse(letters: &str) -> Option<Self> {
         let mut classes = Self(0);
@@ -82,12 +113,15 @@ impl EventClasses {
                 letter => LETTERS.iter().find(|(known, _)| *known == letter)?.1,
             };
         }
+        if classes.has(EventClass::Hash) && classes.has_any(Self::SUBKEYS) {
+            classes.0 |= EventClass::Fields as u32;
+        }
         Some(classes)
     }
 }
 
 /// The letters of single classes, in the order in which Redis shows them.
-const LETTERS: [(char, u32); 14] = [
+const LETTERS: [(char, u32); 21] = [
     ('g', EventClass::Generic as u32),
     ('$', EventClass::String as u32),
     ('l', EventClass::List as u32),
@@ -98,10 +132,17 @@ const LETTERS: [(char, u32); 14] = [
     ('e', EventClass::Evicted as u32),
     ('t', EventClass::Stream as u32),
     ('d', EventClass::Module as u32),
+    ('a', EventClasses::ARRAY.0),
+    ('o', EventClass::Overwritten as u32),
+    ('c', EventClass::TypeChanged as u32),
     ('K', EventClasses::KEYSPACE.0),
     ('E', EventClasses::KEYEVENT.0),
     ('m', EventClass::KeyMiss as u32),
     ('n', EventClass::New as u32),
+    ('S', EventClasses::SUBKEYSPACE.0),
+    ('T', EventClasses::SUBKEYEVENT.0),
+    ('I', EventClasses::SUBKEYSPACE_ITEM.0),
+    ('V', EventClasses::SUBKEYSPACE_EVENT.0),
 ];
 
 /// The CONFIG GET form, in which `A` replaces the classes that it includes.
@@ -112,7 +153,7 @@ impl fmt::Display for EventClasses {
             f.write_char('A')?;
         }
         for (letter, bit) in LETTERS {
-            if self.0 & bit != 0 && !(all && Self::ALL.0 & bit != 0) {
+            if self.0 & bit != 0 && !(all && (Self::ALL.0 | Self::ARRAY.0) & bit != 0) {
                 f.write_char(letter)?;
             }
         }
@@ -127,8 +168,8 @@ mod tests {
 
     #[test]
     fn letters_round_trip_as_in_redis() {
-        for (given, shown) in [("", ""), ("KEA", "AKE"), ("xE", "xE"), ("Kg$lshzxetd", "AK"), ("mKn", "Kmn")]
-        {
+        let old = [("", ""), ("KEA", "AKE"), ("xE", "xE"), ("Kg$lshzxetd", "AK"), ("mKn", "Kmn")];
+        for (given, shown) in old.into_iter().chain([("VITSocEKa$", "$aocKESTIV"), ("aAoS", "AoS")]) {
             assert_eq!(EventClasses::parse(given).map(|classes| classes.to_string()).as_deref(), Some(shown));
         }
         assert_eq!(EventClasses::parse("KX"), None);

@@ -1,5 +1,5 @@
-//! Cluster-wide settings of failover: how clients are led to a healthy node, and when a dead node's replicas
-//! are rebuilt.
+//! Cluster-wide settings of failover: how clients are led to a healthy node, what subscribers are told, and
+//! when a dead node's replicas are rebuilt.
 
 use super::ClusterParameter;
 use crate::settings::parse::integer;
@@ -11,6 +11,10 @@ use base::Duration;
 pub struct Failover {
     /// `on-no-quorum`.
     pub on_no_quorum: OnNoQuorum,
+    /// `on-missed-message`.
+    pub on_missed_message: OnMissedMessage,
+    /// `keyspace-events-scope`.
+    pub events_scope: EventsScope,
     /// `cluster-emulation`.
     pub emulation: ClusterEmulation,
     /// `sentinel-names`: the names that SENTINEL MASTERS always lists.
@@ -31,6 +35,26 @@ pub enum OnNoQuorum {
     Error,
 }
 
+/// What happens to a subscriber that may have missed a message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnMissedMessage {
+    /// It is closed.
+    #[default]
+    Disconnect,
+    /// It stays open.
+    Ignore,
+}
+
+/// Whose subscribers get a keyspace event.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EventsScope {
+    /// Those of all nodes.
+    #[default]
+    Cluster,
+    /// Those of the node that leads the key's shard.
+    Leader,
+}
+
 /// How much of Redis Cluster a node presents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClusterEmulation {
@@ -43,10 +67,19 @@ pub enum ClusterEmulation {
     No,
 }
 
+impl Failover {
+    /// Whether a client is told that it may have missed a message. `on-no-quorum error` closes nobody.
+    pub fn reports_missed_messages(&self) -> bool {
+        self.on_missed_message == OnMissedMessage::Disconnect && self.on_no_quorum != OnNoQuorum::Error
+    }
+}
+
 impl Default for Failover {
     fn default() -> Self {
         Self {
             on_no_quorum: OnNoQuorum::default(),
+            on_missed_message: OnMissedMessage::default(),
+            events_scope: EventsScope::default(),
             emulation: ClusterEmulation::default(),
             sentinel_names: vec!["mymaster".into(), "sihai".into()],
             dead_node_timeout: Duration::from_secs(300),
@@ -59,15 +92,35 @@ pub const DEAD_NODE_TIMEOUT: &str = "dead-node-timeout";
 /// Below this, an election would count as a death. It also catches a value that was meant as seconds.
 const DEAD_NODE_TIMEOUT_MS_MIN: u64 = 1_000;
 
-type Choices<T> = [(&'static str, T); 3];
+type Choices<T> = &'static [(&'static str, T)];
 
+const ON_MISSED_MESSAGE: Choices<OnMissedMessage> =
+    &[("disconnect", OnMissedMessage::Disconnect), ("ignore", OnMissedMessage::Ignore)];
+const EVENTS_SCOPE: Choices<EventsScope> =
+    &[("cluster", EventsScope::Cluster), ("leader", EventsScope::Leader)];
 const ON_NO_QUORUM: Choices<OnNoQuorum> =
-    [("auto", OnNoQuorum::Auto), ("disconnect", OnNoQuorum::Disconnect), ("error", OnNoQuorum::Error)];
+    &[("auto", OnNoQuorum::Auto), ("disconnect", OnNoQuorum::Disconnect), ("error", OnNoQuorum::Error)];
 const EMULATION: Choices<ClusterEmulation> =
-    [("auto", ClusterEmulation::Auto), ("yes", ClusterEmulation::Yes), ("no", ClusterEmulation::No)];
+    &[("auto", ClusterEmulation::Auto), ("yes", ClusterEmulation::Yes), ("no", ClusterEmulation::No)];
 
 /// The failover parameters.
-pub static PARAMETERS: [ClusterParameter<Failover>; 4] = [
+pub static PARAMETERS: [ClusterParameter<Failover>; 6] = [
+    ClusterParameter {
+        key: "on-missed-message",
+        alias: "",
+        read: |value| choose(ON_MISSED_MESSAGE, value).map(|_| value.to_ascii_lowercase()),
+        show: |failover| name_of(ON_MISSED_MESSAGE, failover.on_missed_message),
+        set: |failover, value| {
+            failover.on_missed_message = choose(ON_MISSED_MESSAGE, value).unwrap_or_default()
+        },
+    },
+    ClusterParameter {
+        key: "keyspace-events-scope",
+        alias: "",
+        read: |value| choose(EVENTS_SCOPE, value).map(|_| value.to_ascii_lowercase()),
+        show: |failover| name_of(EVENTS_SCOPE, failover.events_scope),
+        set: |failover, value| failover.events_scope = choose(EVENTS_SCOPE, value).unwrap_or_default(),
+    },
     ClusterParameter {
         key: "on-no-quorum",
         alias: "",
@@ -113,7 +166,7 @@ fn choose<T: Copy>(choices: Choices<T>, value: &str) -> Result<T, String> {
         Some((_, choice)) => Ok(*choice),
         None => Err(format!(
             "argument(s) must be one of the following: {}",
-            choices.map(|(name, _)| name).join(", ")
+            choices.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
         )),
     }
 }

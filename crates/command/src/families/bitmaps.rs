@@ -284,7 +284,9 @@ fn bitop(c: &mut Context<'_>) -> Result<(), Error> {
         .map(|index| op.byte(at(sources[0], index), sources[1..].iter().map(|source| at(source, index))))
         .collect();
     if length > 0 {
+        let before = c.overwritten_kind(target);
         c.db.put_string(target, &result, Expiry::Clear);
+        c.notify_overwrite(target, before);
         c.db.notify(EventClass::String, "set", target);
     } else if c.db.remove(target) {
         c.db.notify(EventClass::Generic, "del", target);

@@ -10,7 +10,7 @@ use crate::families::expiry::Unit;
 use crate::families::hashes::hash;
 use crate::spec::{self, Flags as F, Spec};
 use base::UnixMillis;
-use base::database::{EventClass, Expiry};
+use base::database::Expiry;
 
 const fn setter(id: u16, name: &'static str) -> Spec {
     hash(id, name, -6).flags(&[F::WRITE, F::DENYOOM, F::FAST]).keys_at(spec::KEY_UPDATED)
@@ -166,7 +166,7 @@ fn expire(c: &mut Context<'_>, unit: Unit, from: TimeBase, command: &'static str
     let (condition, rest) = Condition::take(&c.args[3..]);
     let fields = fields(rest, "ERR Parameter `numFields` should be greater than 0")?;
     c.reply.array(fields.len());
-    let (mut set, mut removed) = (false, false);
+    let (mut changed, is_past) = (Vec::new(), until <= now);
     for field in fields {
         let before = c.db.hash(key)?.and_then(|hash| hash.expires_at(field, now));
         let reply = match before {
@@ -174,24 +174,23 @@ fn expire(c: &mut Context<'_>, unit: Unit, from: TimeBase, command: &'static str
             Some(before) if !condition.allows(before, until) => 0,
             Some(_) => {
                 c.db.hash_set_expiry(key, field, Some(until))?;
-                let past = until <= now;
-                (set, removed) = (set || !past, removed || past);
-                if past { 2 } else { 1 }
+                changed.push(*field);
+                if is_past { 2 } else { 1 }
             }
         };
         c.reply.integer(reply);
     }
-    notify(c, set.then_some("hexpire"), removed);
+    notify(c, if is_past { "hdel" } else { "hexpire" }, changed);
     Ok(())
 }
 
-/// Emits one keyspace event, as Redis does: `hdel` if fields were removed (plus `del` if the key was), else
-/// `changed`.
-fn notify(c: &mut Context<'_>, changed: Option<&'static str>, removed: bool) {
-    if removed {
-        c.notify_removal(EventClass::Hash, "hdel", c.args[1]);
-    } else if let Some(event) = changed {
-        c.db.notify(EventClass::Hash, event, c.args[1]);
+/// Emits the keyspace event if any field has changed, and `del` if their removal has emptied the key.
+fn notify(c: &mut Context<'_>, event: &'static str, changed: Vec<&[u8]>) {
+    if !changed.is_empty() {
+        c.notify_hash(event, changed);
+        if event == "hdel" {
+            c.notify_if_emptied(c.args[1]);
+        }
     }
 }
 
@@ -201,21 +200,21 @@ fn hpersist(c: &mut Context<'_>) -> Result<(), Error> {
     c.db.hash(key)?;
     let fields = fields(&c.args[2..], NO_POSITIVE_COUNT)?;
     c.reply.array(fields.len());
-    let mut changed = false;
+    let mut changed = Vec::new();
     for field in fields {
         let before = c.db.hash(key)?.and_then(|hash| hash.expires_at(field, now));
         let reply = match before {
             None => NO_FIELD,
             Some(None) => NO_TTL,
             Some(Some(_)) => {
-                changed = true;
+                changed.push(*field);
                 c.db.hash_set_expiry(key, field, None)?;
                 1
             }
         };
         c.reply.integer(reply);
     }
-    notify(c, changed.then_some("hpersist"), false);
+    notify(c, "hpersist", changed);
     Ok(())
 }
 
@@ -245,13 +244,15 @@ fn hgetdel(c: &mut Context<'_>) -> Result<(), Error> {
     let fields = fields(&c.args[2..], NO_POSITIVE_COUNT)?;
     let now = c.db.now();
     c.reply.array(fields.len());
-    let mut removed = 0;
+    let mut removed = Vec::new();
     for field in fields {
         // Remove one by one, so that a repeated field returns its value only once.
         c.reply.bulk_or_null(c.db.hash(key)?.and_then(|hash| hash.get(field, now)));
-        removed += c.db.hash_remove(key, &[field])?;
+        if c.db.hash_remove(key, &[field])? > 0 {
+            removed.push(*field);
+        }
     }
-    notify(c, None, removed > 0);
+    notify(c, "hdel", removed);
     Ok(())
 }
 
@@ -296,7 +297,7 @@ fn hgetex(c: &mut Context<'_>) -> Result<(), Error> {
         _ => None,
     };
     c.reply.array(fields.len());
-    let (mut changed, mut removed) = (false, false);
+    let mut changed = Vec::new();
     for field in fields {
         let hash = c.db.hash(key)?;
         c.reply.bulk_or_null(hash.and_then(|hash| hash.get(field, now)));
@@ -306,11 +307,10 @@ fn hgetex(c: &mut Context<'_>) -> Result<(), Error> {
         };
         if before != until {
             c.db.hash_set_expiry(key, field, until)?;
-            let past = until.is_some_and(|until| until <= now);
-            (changed, removed) = (changed || !past, removed || past);
+            changed.push(*field);
         }
     }
-    notify(c, changed.then_some(if until.is_some() { "hexpire" } else { "hpersist" }), removed);
+    notify(c, until.map_or("hpersist", |until| if until <= now { "hdel" } else { "hexpire" }), changed);
     Ok(())
 }
 
@@ -386,9 +386,11 @@ fn hsetex(c: &mut Context<'_>) -> Result<(), Error> {
             TtlOption::Unspecified | TtlOption::Persist => Expiry::Clear,
         };
         c.db.hash_set(key, &pairs, expiry)?;
-        c.db.notify(EventClass::Hash, "hset", key);
-        let until = if let TtlOption::Until(until) = options.ttl { Some(until) } else { None };
-        notify(c, until.map(|_| "hexpire"), until.is_some_and(|until| until <= now));
+        let fields = || pairs.iter().map(|(field, _)| *field);
+        c.notify_hash("hset", fields());
+        if let TtlOption::Until(until) = options.ttl {
+            notify(c, if until <= now { "hdel" } else { "hexpire" }, fields().collect());
+        }
     }
     c.reply.integer(i64::from(applies));
     Ok(())

@@ -171,9 +171,11 @@ fn renamenx(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 fn rename_and_notify(c: &mut Context<'_>, from: &[u8], to: &[u8]) {
+    let before = c.overwritten_kind(to);
     c.db.rename(from, to);
     c.db.notify(EventClass::Generic, "rename_from", from);
     c.db.notify(EventClass::Generic, "rename_to", to);
+    c.notify_overwrite(to, before);
 }
 
 /// The options of COPY.
@@ -214,10 +216,15 @@ fn copy(c: &mut Context<'_>) -> Result<(), Error> {
         Some(database) => c.db.exists_in(database, to),
         None => c.db.kind(to).is_some(),
     };
-    let into = other_db.unwrap_or(c.database);
+    let (into, before) =
+        (other_db.unwrap_or(c.database), other_db.map_or_else(|| c.overwritten_kind(to), |_| None));
     let applies = (options.replace || !taken) && c.db.copy(from, into, to);
     if applies {
         c.db.notify_in(into, EventClass::Generic, "copy_to", to);
+        c.notify_overwrite(to, before);
+        if other_db.is_some() && taken && c.has(Dialect::DetailedEvents) {
+            c.db.notify_in(into, EventClass::Overwritten, "overwritten", to);
+        }
     }
     c.reply.integer(i64::from(applies));
     Ok(())
@@ -318,6 +325,7 @@ fn restore(c: &mut Context<'_>) -> Result<(), Error> {
         Some(at) if at > now => Expiry::At(at),
         _ => Expiry::Clear,
     };
+    let overwritten = c.overwritten_kind(key);
     // Remove the old value first, and restore it if the payload turns out to be invalid.
     let before = if taken { c.db.dump(key).map(|dump| (dump, c.db.expires_at(key).flatten())) } else { None };
     c.db.remove(key);
@@ -339,6 +347,7 @@ fn restore(c: &mut Context<'_>) -> Result<(), Error> {
         let idle_ms = options.idle.map(|seconds| (seconds as u64).saturating_mul(1000));
         c.db.set_usage(key, idle_ms, options.frequency.map(|frequency| frequency as u8));
         c.db.notify(EventClass::Generic, "restore", key);
+        c.notify_overwrite(key, overwritten);
     }
     c.reply.ok();
     Ok(())

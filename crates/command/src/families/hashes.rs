@@ -1,5 +1,6 @@
 //! Hash commands. Those for field TTLs are in `field_expiry`.
 
+use crate::Dialect;
 use crate::args::integer;
 use crate::error::Error;
 use crate::execute::{Context, check_length};
@@ -7,9 +8,10 @@ use crate::families::sampling::{Sample, SampleRequest};
 use crate::families::scans::{ElementScan, reply_page};
 use crate::long_double::LongDouble;
 use crate::spec::{self, Flags as F, Group, Scope, Spec};
-use base::database::{EventClass, Expiry};
+use base::database::Expiry;
 use resp::Protocol;
 use resp::number::IntegerText;
+use std::collections::BTreeSet;
 
 pub(crate) const fn hash(id: u16, name: &'static str, arity: i32) -> Spec {
     Spec::new(id, name, arity, Group::Hash, Scope::Keys)
@@ -110,7 +112,7 @@ fn set(c: &mut Context<'_>, command: &'static str) -> Result<usize, Error> {
     }
     let pairs: Vec<_> = pairs.iter().map(|[field, value]| (*field, *value)).collect();
     let new = c.db.hash_set(c.args[1], &pairs, Expiry::Clear)?;
-    c.db.notify(EventClass::Hash, "hset", c.args[1]);
+    c.notify_hash("hset", pairs.iter().map(|(field, _)| *field));
     Ok(new)
 }
 
@@ -132,7 +134,7 @@ fn hsetnx(c: &mut Context<'_>) -> Result<(), Error> {
     let free = c.db.hash(key)?.is_none_or(|hash| hash.get(field, now).is_none());
     if free {
         c.db.hash_set(key, &[(field, value)], Expiry::Clear)?;
-        c.db.notify(EventClass::Hash, "hset", key);
+        c.notify_hash("hset", [field]);
     }
     c.reply.integer(i64::from(free));
     Ok(())
@@ -193,9 +195,19 @@ fn reply_all(c: &mut Context<'_>, part: for<'a> fn(&'a [u8], &'a [u8]) -> &'a [u
 }
 
 fn hdel(c: &mut Context<'_>) -> Result<(), Error> {
-    let removed = c.db.hash_remove(c.args[1], &c.args[2..])?;
+    let (key, now, mut present) = (c.args[1], c.db.now(), Vec::new());
+    if c.has(Dialect::DetailedEvents)
+        && let Some(hash) = c.db.hash(key)?
+    {
+        let mut seen = BTreeSet::new();
+        present.extend(
+            c.args[2..].iter().filter(|field| hash.get(field, now).is_some() && seen.insert(**field)),
+        );
+    }
+    let removed = c.db.hash_remove(key, &c.args[2..])?;
     if removed > 0 {
-        c.notify_removal(EventClass::Hash, "hdel", c.args[1]);
+        c.notify_hash("hdel", present);
+        c.notify_if_emptied(key);
     }
     c.reply.count(removed as u64);
     Ok(())
@@ -232,7 +244,7 @@ fn hincrby(c: &mut Context<'_>) -> Result<(), Error> {
     };
     let after = before.checked_add(by).ok_or(Error::Overflow)?;
     c.db.hash_add(key, field, IntegerText::new(after).as_bytes())?;
-    c.db.notify(EventClass::Hash, "hincrby", key);
+    c.notify_hash("hincrby", [field]);
     c.reply.integer(after);
     Ok(())
 }
@@ -251,7 +263,7 @@ fn hincrbyfloat(c: &mut Context<'_>) -> Result<(), Error> {
     let after = before.plus(by).filter(|sum| sum.is_finite()).ok_or(Error::NotFinite)?;
     let text = after.to_text();
     c.db.hash_add(key, field, text.as_bytes())?;
-    c.db.notify(EventClass::Hash, "hincrbyfloat", key);
+    c.notify_hash("hincrbyfloat", [field]);
     c.reply.text(&text);
     Ok(())
 }

@@ -24,5 +24,19 @@ const SUBCOMMANDS: &[Spec] = &[
     sentinel(985, "sentinel|slaves", 3, "<name>: the same as REPLICAS."),
     sentinel(986, "sentinel|sentinels", 3, "<name>: describes all nodes but this one."),
     sentinel(987, "sentinel|myid", 2, "Returns this node's id."),
+    sentinel(989, "sentinel|ckquorum", 3, "<name>: checks that enough nodes are reachable for a failover."),
     sentinel(988, "sentinel|help", 2, "Explains the subcommands."),
 ];
+
+/// The error for a PUBLISH to one of Sentinel's channels.
+pub const RESERVED_CHANNEL: &str =
+    "ERR only a Sentinel publishes on this channel: clients act on its messages";
+
+/// The events on which Sentinel clients look for another node, each with `+` or `-` before it.
+const EVENTS: &str = "convert-to-slave failover-end failover-end-for-timeout fix-slave-config odown reboot replica-reconf-done \
+                      role-change sdown sentinel slave slave-reconf-done switch-master";
+
+/// Whether Sentinel clients trust the messages of this channel.
+pub fn is_sentinel_channel(channel: &[u8]) -> bool {
+    matches!(channel, [b'+' | b'-', name @ ..] if EVENTS.split(' ').any(|event| event.as_bytes() == name))
+}

@@ -411,3 +411,21 @@ fn memory_usage(c: &mut Context<'_>) -> Result<(), Error> {
     }
     Ok(())
 }
+
+/// Validates the numbers of disks that WAITAOF asks for. The error is the text of the reply.
+pub fn check_waitaof(own: &[u8], replicas: &[u8]) -> Result<(), &'static str> {
+    if !crate::args::integer(own).is_ok_and(|own| (0..=1).contains(&own)) {
+        return Err("ERR value is out of range, value must between 0 and 1");
+    }
+    match crate::args::integer(replicas) {
+        Ok(0..) => Ok(()),
+        _ => Err("ERR value is out of range, must be positive"),
+    }
+}
+
+/// Writes the reply to WAITAOF. One of the disks that hold all acknowledged writes counts as the local one.
+pub fn write_waitaof_reply(disks: u64, reply: &mut resp::Writer<'_>) {
+    reply.array(2);
+    reply.count(disks.min(1));
+    reply.count(disks.saturating_sub(1));
+}

@@ -352,6 +352,7 @@ fn combine(c: &mut Context<'_>, operation: SetOperation) -> Result<(), Error> {
 /// Overwrites the first key with the result of a set operation.
 fn store(c: &mut Context<'_>, operation: SetOperation, event: &'static str) -> Result<(), Error> {
     let (target, sources) = (c.args[1], &c.args[2..]);
+    let before = c.overwritten_kind(target);
     let sets = sets_at(c.db, sources)?;
     let (count, replaced) =
         if sets.iter().flatten().map(|set| set.len()).sum::<usize>() < COMBINED_IN_PLACE_MIN {
@@ -367,6 +368,7 @@ fn store(c: &mut Context<'_>, operation: SetOperation, event: &'static str) -> R
             }
         };
     if count > 0 {
+        c.notify_overwrite(target, before);
         c.db.notify(EventClass::Set, event, target);
     } else if replaced {
         c.db.notify(EventClass::Generic, "del", target);

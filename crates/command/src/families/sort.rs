@@ -308,9 +308,11 @@ fn run(c: &mut Context<'_>, may_store: bool) -> Result<(), Error> {
 /// Overwrites `target` with a list of `values`, or deletes it if there are none.
 fn store(c: &mut Context<'_>, target: &[u8], values: &Copies) -> Result<(), Error> {
     let values: Vec<&[u8]> = values.iter().collect();
+    let before = c.overwritten_kind(target);
     let replaced = c.db.remove(target);
     if !values.is_empty() {
         c.db.list_insert(target, 0, &values)?;
+        c.notify_overwrite(target, before);
         c.db.notify(EventClass::List, "sortstore", target);
     } else if replaced {
         c.db.notify(EventClass::Generic, "del", target);

@@ -299,9 +299,11 @@ pub(crate) fn store(
     members: &[(&[u8], f64)],
     event: &'static str,
 ) -> Result<(), Error> {
+    let before = c.overwritten_kind(key);
     let existed = c.db.remove(key);
     if !members.is_empty() {
         c.db.sorted_set_put(key, members)?;
+        c.notify_overwrite(key, before);
         c.db.notify(EventClass::SortedSet, event, key);
     } else if existed {
         c.db.notify(EventClass::Generic, "del", key);

@@ -281,7 +281,9 @@ fn set(c: &mut Context<'_>) -> Result<(), Error> {
 
 /// Stores the string at `key` and emits the keyspace events.
 pub(super) fn put(c: &mut Context<'_>, key: &[u8], value: &[u8], expiry: Expiry) {
+    let before = c.overwritten_kind(key);
     c.db.put_string(key, value, expiry);
+    c.notify_overwrite(key, before);
     c.db.notify(EventClass::String, "set", key);
     if matches!(expiry, Expiry::At(_)) {
         c.db.notify(EventClass::Generic, "expire", key);

@@ -438,6 +438,7 @@ fn command_ids_never_change() {
         (985, "sentinel|slaves"),
         (986, "sentinel|sentinels"),
         (987, "sentinel|myid"),
+        (989, "sentinel|ckquorum"),
         (988, "sentinel|help"),
         (20, "delifeq"),
         (37, "increx"),

@@ -176,6 +176,7 @@ impl Scripts {
                 .collect(),
             memory_is_full: raft.memory().is_full(),
             acked_replicas: raft.guaranteed_replicas(database),
+            acked_disks: raft.acked_disks(env, database),
             lacks_replicas: raft.lacks_replicas(),
             observers: CallObservers { monitors: self.is_monitored, is_tracking: false },
         }

@@ -42,10 +42,17 @@ impl Env {
     #[inline]
     pub fn dialect(&self) -> command::Dialect {
         match self.cluster_version {
+            catalog::state::PUBSUB_VERSION.. if self.has_detailed_events => command::Dialect::DetailedEvents,
+            catalog::state::PUBSUB_VERSION.. => command::Dialect::Redis8Info,
             catalog::state::TYPES_VERSION.. => command::Dialect::Redis8Types,
             catalog::state::REDIS8_VERSION => command::Dialect::Redis8,
             _ => command::Dialect::Redis7,
         }
+    }
+
+    /// Sets whether [`Self::dialect`] is that with detailed keyspace events.
+    pub fn set_detailed_events(&mut self, value: bool) {
+        self.has_detailed_events = value;
     }
 
     /// Sets [`Self::cluster_version`].

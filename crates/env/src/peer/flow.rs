@@ -39,6 +39,7 @@ impl Flow {
             | PeerMessage::Majority(_)
             | PeerMessage::Health(_)
             | PeerMessage::NotServing
+            | PeerMessage::SentinelPort(_)
             | PeerMessage::Faults(_)
             | PeerMessage::Usage(_)
             | PeerMessage::Ping(_)

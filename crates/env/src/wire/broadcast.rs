@@ -40,6 +40,10 @@ pub enum BroadcastRequest {
         /// The channel.
         channel: Bytes,
     },
+    /// The sender can't publish the keyspace events of some writes.
+    EventsLost,
+    /// The sender is about to exit, and has published everything.
+    End,
 }
 
 /// One node's response, or several merged.
@@ -51,12 +55,12 @@ pub struct BroadcastResponse {
     pub counts: Vec<u64>,
 }
 
-/// A request's position among those of its sender.
+/// A message's position in the stream of its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BroadcastSerial {
     /// Random for each incarnation. A counter could repeat on a node restored from a backup.
     pub incarnation: u64,
-    /// Increases with every request.
+    /// Increases by one with every message; up to release 0.2.0, with every other request too.
     pub number: u64,
 }
 
@@ -92,7 +96,9 @@ impl BroadcastResponse {
             BroadcastRequest::Publish { .. } | BroadcastRequest::Receivers { .. } => {
                 writer.count(self.counts.first().copied().unwrap_or(0))
             }
-            BroadcastRequest::CatalogApplied(_) => writer.ok(),
+            BroadcastRequest::CatalogApplied(_) | BroadcastRequest::EventsLost | BroadcastRequest::End => {
+                writer.ok()
+            }
             BroadcastRequest::Names { kind: Kind::Pattern, .. } => writer.count(self.names.len() as u64),
             BroadcastRequest::Names { .. } => {
                 writer.array(self.names.len());
@@ -173,6 +179,8 @@ impl Encode for BroadcastRequest {
                 to.bool(*sharded);
                 to.bytes(channel);
             }
+            BroadcastRequest::EventsLost => to.u8(6),
+            BroadcastRequest::End => to.u8(7),
         }
     }
 }
@@ -189,6 +197,8 @@ impl Decode for BroadcastRequest {
             3 => BroadcastRequest::Counts { kind: Kind::decode(from)?, names: from.list()? },
             4 => BroadcastRequest::CatalogApplied(Index(from.u64()?)),
             5 => BroadcastRequest::Receivers { sharded: from.bool()?, channel: from.bytes()? },
+            6 => BroadcastRequest::EventsLost,
+            7 => BroadcastRequest::End,
             _ => return Err(DecodeError::Invalid("a broadcast request")),
         })
     }

@@ -166,22 +166,6 @@ impl PeerMessage {
                 reply.encode(to);
             }
             PeerMessage::NotServing => to.u8(37),
-            PeerMessage::Accesses(accesses) => {
-                to.u8(46);
-                to.list(accesses.iter());
-            }
-            PeerMessage::Load(load) => {
-                to.u8(45);
-                load.encode(to);
-            }
-            PeerMessage::Split(message) => {
-                to.u8(44);
-                message.encode(to);
-            }
-            PeerMessage::Digests(digests) => {
-                to.u8(43);
-                digests.encode(to);
-            }
             PeerMessage::ReadStarted { group, session, id } => {
                 to.u8(42);
                 to.u32(group.0);
@@ -195,6 +179,37 @@ impl PeerMessage {
             PeerMessage::Backup(message) => {
                 to.u8(39);
                 message.encode(to);
+            }
+            _ => self.encode_background(to),
+        }
+    }
+
+    /// Encodes the messages of work that no client waits for.
+    fn encode_background(&self, to: &mut Encoder<'_>) {
+        match self {
+            PeerMessage::Accesses(accesses) => {
+                to.u8(46);
+                to.list(accesses.iter());
+            }
+            PeerMessage::Relay(message) => {
+                to.u8(47);
+                message.encode(to);
+            }
+            PeerMessage::SentinelPort(port) => {
+                to.u8(48);
+                to.u16(*port);
+            }
+            PeerMessage::Load(load) => {
+                to.u8(45);
+                load.encode(to);
+            }
+            PeerMessage::Split(message) => {
+                to.u8(44);
+                message.encode(to);
+            }
+            PeerMessage::Digests(digests) => {
+                to.u8(43);
+                digests.encode(to);
             }
             _ => self.encode_diagnostics(to),
         }
@@ -311,11 +326,6 @@ impl Decode for PeerMessage {
             34 => PeerMessage::RunRequest(RunRequest::decode(from)?),
             35 => PeerMessage::RunReply(RunReply::decode(from)?),
             37 => PeerMessage::NotServing,
-            44 => PeerMessage::Split(super::split::SplitMessage::decode(from)?),
-            46 => PeerMessage::Accesses(from.list()?),
-            45 => PeerMessage::Load(Box::new(super::load::Load::decode(from)?)),
-            41 => PeerMessage::Faults(from.list()?),
-            43 => PeerMessage::Digests(Digests::decode(from)?),
             42 => PeerMessage::ReadStarted {
                 group: GroupId(from.u32()?),
                 session: decode_session(from)?,
@@ -325,9 +335,22 @@ impl Decode for PeerMessage {
             39 => PeerMessage::Backup(Box::new(BackupMessage::decode(from)?)),
             40 => PeerMessage::ClientCommand { request: GatherRequest::decode(from)?, args: from.list()? },
             21 => PeerMessage::Gossip(gossip::Message::decode(from)?),
-            _ => return Err(DecodeError::Invalid("a message between nodes")),
+            kind => decode_background(kind, from)?,
         })
     }
+}
+
+fn decode_background(kind: u8, from: &mut Decoder) -> Result<PeerMessage, DecodeError> {
+    Ok(match kind {
+        41 => PeerMessage::Faults(from.list()?),
+        43 => PeerMessage::Digests(Digests::decode(from)?),
+        44 => PeerMessage::Split(super::split::SplitMessage::decode(from)?),
+        45 => PeerMessage::Load(Box::new(super::load::Load::decode(from)?)),
+        46 => PeerMessage::Accesses(from.list()?),
+        47 => PeerMessage::Relay(Box::new(super::relay::RelayMessage::decode(from)?)),
+        48 => PeerMessage::SentinelPort(from.u16()?),
+        _ => return Err(DecodeError::Invalid("a message between nodes")),
+    })
 }
 
 impl Encode for Heartbeat {

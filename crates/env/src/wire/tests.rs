@@ -436,6 +436,40 @@ fn load_encoding_is_stable() {
 }
 
 #[test]
+fn relay_encodings_are_stable() {
+    use super::relay::{Batch, Fetch, Position, RelayMessage};
+    let ms = base::Duration::from_millis;
+    let position = Position {
+        id: 1,
+        incarnation: 2,
+        age: ms(3),
+        last: 4,
+        newest: [(5, ms(6)), (7, ms(8))],
+        has_ended: true,
+    };
+    let of_position: String =
+        (1..=8).map(|number| format!("0{number}00000000000000")).chain(["01".into()]).collect();
+    let fetch = Fetch { origin: NodeId(2), id: Some(1), after: 3, asked_at: base::Time::from_nanos(4) };
+    let of_fetch = "02000000 01 0100000000000000 0300000000000000 0400000000000000";
+    let messages =
+        [BroadcastRequest::EventsLost, BroadcastRequest::End].map(|message| message.to_bytes()).into();
+    let batch = Batch { fetch, position, confirmed_ago: ms(9), messages };
+    let relay = |message| PeerMessage::Relay(Box::new(message));
+    for (message, golden) in [
+        (relay(RelayMessage::Position(position)), format!("2f 01 {of_position}")),
+        (relay(RelayMessage::Fetch(fetch)), format!("2f 02 {of_fetch}")),
+        (
+            relay(RelayMessage::Batch(batch)),
+            format!("2f 03 {of_fetch} {of_position} 0900000000000000 02000000 01000000 06 01000000 07"),
+        ),
+        (PeerMessage::SentinelPort(26379), "30 0b67".into()),
+    ] {
+        assert_eq!(hex(&message.to_bytes()), golden.replace(' ', ""));
+        assert_eq!(PeerMessage::from_bytes(message.to_bytes()), Ok(message));
+    }
+}
+
+#[test]
 fn split_message_encodings_are_stable() {
     use super::split::{SplitMessage, SplitStep};
     let open = Decode::from_bytes(Bytes::from_static(b"\x01\0\0\0\x03\0\0\0\x02\x01\xff\x3f")).unwrap();

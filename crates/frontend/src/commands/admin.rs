@@ -42,6 +42,11 @@ impl Frontend<'_> {
                 self.reply(connection, |reply| reply.count(now));
                 Ok(())
             }
+            ("role", _) if self.port_of(connection) == status::sentinel::Port::Sentinel => {
+                let names = self.sentinel_names();
+                self.reply(connection, |reply| status::sentinel::role_of_sentinel(&names, reply));
+                Ok(())
+            }
             ("role", _) => {
                 let status = self.status_for(connection);
                 self.reply(connection, |reply| status::sentinel::role(&status, reply));

@@ -2,6 +2,7 @@
 //! shard's leader.
 
 use super::CommandResult;
+use crate::connection::Client;
 use crate::frontend::Frontend;
 use catalog::settings::failover::ClusterEmulation;
 use command::{Spec, id};
@@ -16,7 +17,11 @@ impl Frontend<'_> {
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> CommandResult {
-        if self.raft.view().failover.emulation == ClusterEmulation::No {
+        let is_refused = match self.raft.view().failover.emulation {
+            ClusterEmulation::Auto => self.connections.at(connection).is_some_and(Client::spreads_over_nodes),
+            emulation => emulation == ClusterEmulation::No,
+        };
+        if is_refused {
             return Err("ERR This instance has cluster support disabled".into());
         }
         if spec.id == id::CLUSTER_SLOT_STATS {
@@ -27,7 +32,7 @@ impl Frontend<'_> {
         let command = ClusterCommand::parse(&args[1..])?;
         match command {
             // Its map would keep cluster clients here. After an error, they ask another node.
-            ClusterCommand::Slots | ClusterCommand::Shards if is_cut_off => {
+            ClusterCommand::Slots | ClusterCommand::Shards | ClusterCommand::Nodes if is_cut_off => {
                 return Err("CLUSTERDOWN this node reaches no majority of its cluster; ask another".into());
             }
             ClusterCommand::CountKeysInSlot(of) => self.scatter_slot(connection, of, None),

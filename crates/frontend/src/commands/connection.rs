@@ -155,7 +155,8 @@ impl Frontend<'_> {
             client.name = name.to_vec();
         }
         let (id, number) = (client.id, if client.protocol == Protocol::Resp3 { 3 } else { 2 });
-        let server_mode = redis_mode(self.raft.view().failover.emulation);
+        let server_mode =
+            if client.is_sentinel { "sentinel" } else { redis_mode(self.raft.view().failover.emulation) };
         // Redis clients don't expect this field, so it appears only for databases that aren't consistent.
         let index = client.database;
         let (id, cluster_version) = (self.public_id(id), self.env.cluster_version());

@@ -61,6 +61,7 @@ impl Frontend<'_> {
     fn subscribe(&mut self, connection: ConnectionId, spec: &Spec, kind: Kind, names: &[&[u8]]) {
         let Some(client) = self.connections.get(connection) else { return };
         let id = client.id;
+        self.state.subscriptions.begin(id, self.env.now(), client.is_sentinel);
         for name in names {
             let count = self.state.subscriptions.add(id, kind, name);
             self.update_subscribed(connection);

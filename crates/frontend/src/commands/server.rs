@@ -1,16 +1,16 @@
-//! Server commands: INFO, MEMORY, COMMAND, TIME, LOLWUT, SWAPDB, WAIT and WAITAOF.
+//! Server commands: MEMORY, COMMAND, TIME, LOLWUT, SWAPDB, WAIT and WAITAOF.
 
 use super::{CommandResult, lossy};
 use crate::frontend::Frontend;
 use base::{DatabaseIndex, Duration, Time};
 use catalog::command::CatalogCommand;
 use catalog::state::databases::{is_available, is_consistent};
+use command::families::server::{check_waitaof, write_waitaof_reply};
 use command::{Error, Spec};
 use env::request::ConnectionId;
 use resp::Writer;
 use resp::number::parse_integer;
 use status::format::redis_version;
-use status::info::info;
 use std::borrow::Cow;
 
 /// Converts a timeout argument in milliseconds to a deadline. 0 means no deadline.
@@ -29,8 +29,7 @@ impl Frontend<'_> {
     ) -> CommandResult {
         match (spec.name, args) {
             ("info", _) => {
-                let text = info(&self.status_for(connection), self.env.config(), &args[1..]);
-                self.reply(connection, |reply| reply.verbatim(*b"txt", text.as_bytes()));
+                self.info_command(connection, &args[1..]);
                 Ok(())
             }
             ("time", _) => {
@@ -121,8 +120,6 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// WAITAOF. One of the disks that are guaranteed to hold all acknowledged writes is reported as the local
-    /// one.
     fn waitaof_command(
         &mut self,
         connection: ConnectionId,
@@ -130,30 +127,23 @@ impl Frontend<'_> {
         replicas: &[u8],
         timeout: &[u8],
     ) -> CommandResult {
-        if !parse_integer(own).is_some_and(|own| (0..=1).contains(&own)) {
-            return Err("ERR value is out of range, value must between 0 and 1".into());
-        }
-        if parse_integer(replicas).is_none_or(|replicas| replicas < 0) {
-            return Err("ERR value is out of range, must be positive".into());
-        }
+        check_waitaof(own, replicas)?;
         let deadline = parse_deadline(self.env.now(), timeout)?;
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
         let (index, is_assembling) = (client.database, client.is_assembling());
-        let guaranteed = if self.raft.database(index).is_none_or(is_consistent) {
-            self.raft.guaranteed_disks() as u64
-        } else if is_assembling {
-            u64::from(!self.env.fsync().is_every_second())
-        } else {
-            // Only the local disk can be vouched for, and it may not be synced yet.
-            let ticket = self.connections.ticket(connection, None);
-            self.wait_for_local_sync(ticket, deadline);
-            return Ok(());
+        let disks = match self.raft.database(index) {
+            None => self.raft.guaranteed_disks() as u64,
+            Some(database) if is_assembling || is_consistent(database) => {
+                self.raft.acked_disks(self.env, database)
+            }
+            Some(_) => {
+                // Only the local disk can be vouched for, and it may not be synced yet.
+                let ticket = self.connections.ticket(connection, None);
+                self.wait_for_local_sync(ticket, deadline);
+                return Ok(());
+            }
         };
-        self.reply(connection, |reply| {
-            reply.array(2);
-            reply.count(guaranteed.min(1));
-            reply.count(guaranteed.saturating_sub(1));
-        });
+        self.reply(connection, |reply| write_waitaof_reply(disks, reply));
         Ok(())
     }
 

@@ -28,6 +28,8 @@ pub(crate) struct Client {
     pub(crate) address: String,
     /// The address isn't a loopback address.
     pub(crate) is_remote: bool,
+    /// It came to the Sentinel port.
+    pub(crate) is_sentinel: bool,
     /// When it connected.
     pub(crate) since: Time,
     /// When it last sent a command.
@@ -176,6 +178,7 @@ impl Client {
             id,
             address,
             is_remote: false,
+            is_sentinel: false,
             since: now,
             last_command_at: now,
             last_command: "NULL",

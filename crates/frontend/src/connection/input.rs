@@ -18,7 +18,13 @@ const WAITING_BYTES_MAX: usize = 16 << 10;
 
 impl Frontend<'_> {
     /// Admits a new connection, unless `maxclients` or protected mode rejects it.
-    pub fn handle_client_connected(&mut self, id: ClientId, address: String, loopback: bool) {
+    pub fn handle_client_connected(
+        &mut self,
+        id: ClientId,
+        address: String,
+        loopback: bool,
+        is_sentinel: bool,
+    ) {
         let rejection = if self.connections.len() >= self.env.config().clients_max {
             Some("-ERR max number of clients reached\r\n")
         } else if !loopback && self.is_protected() {
@@ -37,7 +43,7 @@ impl Frontend<'_> {
         let now = self.env.now();
         let connection = self.connections.connect(id, address, now, user.clone());
         let Some(client) = self.connections.get(connection) else { return };
-        client.is_remote = !loopback;
+        (client.is_remote, client.is_sentinel) = (!loopback, is_sentinel);
         if self.state.startup.is_loading() {
             client.set_user(user, false);
         }

@@ -5,8 +5,23 @@ use super::Client;
 const NODE_REDIS: &[u8] = b"node-redis";
 /// Followed by the language.
 const GLIDE: &[u8] = b"Glide";
+const GO_REDIS: &[u8] = b"go-redis";
+const LETTUCE: &[u8] = b"Lettuce";
+const STACKEXCHANGE: &[u8] = b"SE.Redis";
 
 impl Client {
+    /// Whether it stays with a node, or with the first of its Sentinels, for as long as the handshake
+    /// succeeds.
+    pub(super) fn trusts_a_handshake(&self) -> bool {
+        self.is_one_of([LETTUCE])
+    }
+
+    /// Whether it spreads one client's commands over the nodes that CLUSTER NODES names, also in standalone
+    /// mode, so that they lose their order.
+    pub(crate) fn spreads_over_nodes(&self) -> bool {
+        self.is_one_of([STACKEXCHANGE])
+    }
+
     /// Whether its cluster client reloads the slot map only when it can't reconnect to a node.
     pub(super) fn keeps_its_map(&self) -> bool {
         self.is_one_of([NODE_REDIS, GLIDE])
@@ -16,6 +31,13 @@ impl Client {
     /// connect to replicas, and glide merges all such ranges.
     pub(crate) fn needs_one_role_per_node(&self) -> bool {
         self.is_one_of([NODE_REDIS, GLIDE])
+    }
+
+    /// Whether it fails on the fields that Redis 8.6 has added to XINFO STREAM, as go-redis does before 9.18.
+    pub(crate) fn rejects_new_stream_fields(&self) -> bool {
+        let version = String::from_utf8_lossy(&self.library.1);
+        let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
+        self.is_one_of([GO_REDIS]) && numbers[..] < [9, 18][..]
     }
 
     fn is_one_of<const N: usize>(&self, libraries: [&[u8]; N]) -> bool {

@@ -86,11 +86,14 @@ impl Frontend<'_> {
 
     /// Closes a connection that has just named its library, if only a failed handshake makes that fail over.
     pub(crate) fn refuse_reconnection(&mut self, connection: ConnectionId) {
-        let is_refused = self.connections.refusals.refuses_handshakes
-            && self
-                .connections
-                .at(connection)
-                .is_some_and(|client| client.keeps_its_map() && self.fails_over(client));
+        let must_fail = |client: &Client| match client.keeps_its_map() {
+            true => self.connections.refusals.refuses_handshakes,
+            false => client.trusts_a_handshake() && self.raft.outage().is_some(),
+        };
+        let is_refused = self
+            .connections
+            .at(connection)
+            .is_some_and(|client| must_fail(client) && self.fails_over(client));
         if let Some(client) =
             self.connections.get(connection).filter(|client| is_refused && !client.assembling)
         {

@@ -268,6 +268,11 @@ impl<'a> Inspector<'a> {
                     id,
                     host: member.host,
                     addresses: member.addresses.clone(),
+                    sentinel_port: if me {
+                        self.env.config().sentinel_port
+                    } else {
+                        peer.and_then(|peer| peer.sentinel_port())
+                    },
                     connected: me || in_contact,
                     not_serving: !self.raft.serves_clients(self.env, id),
                     zone: meta.zone_of(id).map(String::from),

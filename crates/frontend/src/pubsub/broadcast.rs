@@ -2,18 +2,16 @@
 //! everywhere.
 //!
 //! Every node executes a request against its own subscriptions, and the sender merges the responses. A node
-//! that is unreachable or doesn't respond in time is left out, and its subscribers may miss the message.
+//! that is unreachable or doesn't respond in time is left out of the reply, and gets the message from
+//! `relay`.
 //!
-//! Invariant: a node's messages are delivered everywhere at most once, in the order of publication. A peer
-//! connection preserves order, and a late message from a replaced connection is recognized by its serial
-//! number.
+//! Invariant: a node's messages are delivered everywhere at most once, in the order of publication.
 
 use super::Subscriptions;
 use crate::frontend::Frontend;
 use base::{Duration, Index, NodeId, Time};
 use bytes::Bytes;
 use coordinator::optimistic::QuestionId;
-use env::api::ClientId;
 use env::request::{ConnectionId, ReplyTicket};
 use env::wire::PeerMessage;
 use env::wire::broadcast::{BroadcastRequest, BroadcastResponse, BroadcastSerial};
@@ -26,14 +24,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A script waits less, because the others in its batch wait too, and few scripts use the answer.
 const SCRIPT_RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Broadcasts in flight, and the serial numbers that order them.
+/// Broadcasts in flight.
 #[derive(Debug, Default)]
 pub(crate) struct Broadcasts {
     pending: BTreeMap<u64, PendingBroadcast>,
     next: u64,
-    /// The serial number of the last request sent; `received` has the last one from each peer.
-    sent: Option<BroadcastSerial>,
-    received: BTreeMap<NodeId, BroadcastSerial>,
     /// Peers' `CatalogApplied` requests that wait for the local catalog: index, sender, request id and
     /// arrival time.
     deferred: Vec<(Index, NodeId, u64, Time)>,
@@ -53,6 +48,8 @@ enum PendingReply {
     Merged(Asker, Protocol, BroadcastRequest, BroadcastResponse),
     /// The prepared reply to a client's catalog change.
     CatalogChange(ReplyTicket, Bytes),
+    /// None: a drain waits for it.
+    End,
 }
 
 /// The recipient of merged responses.
@@ -65,10 +62,11 @@ enum Asker {
 /// Answers a request from the local subscriptions, without delivering any message.
 fn query_subscriptions(subscriptions: &Subscriptions, request: &BroadcastRequest) -> BroadcastResponse {
     match request {
-        BroadcastRequest::Publish { .. } | BroadcastRequest::CatalogApplied(_) => {
+        BroadcastRequest::CatalogApplied(_) | BroadcastRequest::EventsLost | BroadcastRequest::End => {
             BroadcastResponse::default()
         }
-        BroadcastRequest::Receivers { sharded, channel } => {
+        BroadcastRequest::Publish { sharded, channel, .. }
+        | BroadcastRequest::Receivers { sharded, channel } => {
             let counts = vec![subscriptions.recipients(*sharded, channel).len() as u64];
             BroadcastResponse { names: Vec::new(), counts }
         }
@@ -81,6 +79,11 @@ fn query_subscriptions(subscriptions: &Subscriptions, request: &BroadcastRequest
             BroadcastResponse { names: Vec::new(), counts }
         }
     }
+}
+
+/// Whether a request belongs to its sender's stream, unlike a query.
+fn is_message(request: &BroadcastRequest) -> bool {
+    matches!(request, BroadcastRequest::Publish { .. } | BroadcastRequest::EventsLost | BroadcastRequest::End)
 }
 
 impl Frontend<'_> {
@@ -99,6 +102,7 @@ impl Frontend<'_> {
     fn start_broadcast(&mut self, connection: ConnectionId, protocol: Protocol, request: BroadcastRequest) {
         let response = self.execute_broadcast(&request);
         if !self.env.peers().values().any(|peer| peer.is_up()) {
+            self.send_broadcast(0, request.clone());
             self.connections
                 .reply_now(connection, |out| response.reply(&request, &mut Writer::new(out, protocol)));
             return;
@@ -145,21 +149,28 @@ impl Frontend<'_> {
     }
 
     fn await_peers(&mut self, request: BroadcastRequest, reply: PendingReply) {
-        let waits_for: BTreeSet<NodeId> =
-            self.env.peers().iter().filter(|(_, peer)| peer.is_up()).map(|(node, _)| *node).collect();
+        let linked = self.env.peers().iter().filter(|(_, peer)| peer.is_up()).map(|(node, _)| *node);
+        // A silent node fetches a message later, so it needn't hold up the publisher.
+        let waits_for: BTreeSet<NodeId> = match is_message(&request) {
+            true => self.env.active_peers().collect(),
+            false => linked.collect(),
+        };
         let is_alone = waits_for.is_empty();
         self.state.broadcasts.next += 1;
         let id = self.state.broadcasts.next;
         let until = match reply {
             PendingReply::Merged(Asker::Script(_), ..) => self.env.now() + SCRIPT_RESPONSE_TIMEOUT,
-            PendingReply::Merged(..) => self.env.now() + RESPONSE_TIMEOUT,
+            PendingReply::Merged(..) | PendingReply::End => self.env.now() + RESPONSE_TIMEOUT,
             // The catalog change has used part of the request timeout.
             PendingReply::CatalogChange(ticket, _) => {
                 (self.env.now() + RESPONSE_TIMEOUT).min(ticket.since() + self.env.config().request_timeout)
             }
         };
         self.state.broadcasts.pending.insert(id, PendingBroadcast { reply, waits_for, until });
-        if is_alone { self.end_broadcast(id) } else { self.send_broadcast(id, request) }
+        self.send_broadcast(id, request);
+        if is_alone {
+            self.end_broadcast(id);
+        }
     }
 
     /// Responds to the deferred `CatalogApplied` requests that the local catalog now satisfies.
@@ -171,21 +182,33 @@ impl Frontend<'_> {
     }
 
     /// Publishes a message on all nodes, without waiting for responses.
-    pub(crate) fn publish_to_cluster(&mut self, sharded: bool, channel: Bytes, message: Bytes) {
-        let request = BroadcastRequest::Publish { sharded, channel, message };
-        self.execute_broadcast(&request);
-        self.send_broadcast(0, request);
+    pub(crate) fn publish_to_cluster(&mut self, message: BroadcastRequest) {
+        self.deliver(&message);
+        self.send_broadcast(0, message);
     }
 
+    /// Tells the other nodes that this one has published everything, so that its exit closes none of their
+    /// subscribers. Returns whether they have answered, or their time is up.
+    pub fn end_publishing(&mut self) -> bool {
+        if self.has_relay() && !self.own_stream().has_ended() {
+            self.await_peers(BroadcastRequest::End, PendingReply::End);
+        }
+        !self.state.broadcasts.pending.values().any(|pending| matches!(pending.reply, PendingReply::End))
+    }
+
+    /// A message is numbered and kept also if no link is up.
     fn send_broadcast(&mut self, id: u64, request: BroadcastRequest) {
-        let sent = self
-            .state
-            .broadcasts
-            .sent
-            .get_or_insert_with(|| BroadcastSerial { incarnation: self.env.rng().next_u64(), number: 0 });
-        sent.number += 1;
-        let serial = Some(*sent);
+        let serial = is_message(&request).then(|| self.append_to_own_stream(&request));
         self.env.send_to_all(&PeerMessage::Broadcast { serial, id, request });
+    }
+
+    /// Executes a request on this node.
+    fn execute_broadcast(&mut self, request: &BroadcastRequest) -> BroadcastResponse {
+        if is_message(request) {
+            self.deliver(request)
+        } else {
+            query_subscriptions(&self.state.subscriptions, request)
+        }
     }
 
     /// Handles a peer's request. An `id` of 0 asks for no response.
@@ -199,14 +222,12 @@ impl Frontend<'_> {
         if let BroadcastRequest::CatalogApplied(index) = request {
             return self.state.broadcasts.deferred.push((*index, node, id, self.env.now()));
         }
-        let both = serial.zip(self.state.broadcasts.received.get(&node));
-        let response = if both
-            .is_some_and(|(this, last)| this.incarnation == last.incarnation && this.number <= last.number)
-        {
-            query_subscriptions(&self.state.subscriptions, request)
-        } else {
-            self.state.broadcasts.received.extend(serial.map(|serial| (node, serial)));
-            self.execute_broadcast(request)
+        // A message out of sequence is counted now, and delivered after those before it.
+        let response = match serial.filter(|_| is_message(request)) {
+            Some(serial) if !self.accept_message(node, serial, request) => {
+                query_subscriptions(&self.state.subscriptions, request)
+            }
+            _ => self.execute_broadcast(request),
         };
         if id > 0 {
             self.env.send(node, &PeerMessage::BroadcastReply { id, response });
@@ -258,59 +279,7 @@ impl Frontend<'_> {
                 }
             }
             PendingReply::CatalogChange(ticket, reply) => self.reply_to_catalog_change(ticket, &reply),
+            PendingReply::End => {}
         }
-    }
-
-    /// Executes a request on this node.
-    fn execute_broadcast(&mut self, request: &BroadcastRequest) -> BroadcastResponse {
-        let BroadcastRequest::Publish { sharded, channel, message } = request else {
-            return query_subscriptions(&self.state.subscriptions, request);
-        };
-        self.stream_published(*sharded, channel, message);
-        let recipients = self.state.subscriptions.recipients(*sharded, channel);
-        let kind = if *sharded { "smessage" } else { "message" };
-        for (client, pattern) in &recipients {
-            self.push_to_subscriber(*client, kind, pattern.as_deref(), channel, message);
-        }
-        BroadcastResponse { names: Vec::new(), counts: vec![recipients.len() as u64] }
-    }
-
-    /// Sends a sentinel's message to this node's subscribers. Those of all channels get it only if
-    /// `is_expected`: an application that doesn't use Sentinel takes every message for its own.
-    pub(crate) fn publish_sentinel_event(&mut self, channel: &[u8], message: &[u8], is_expected: bool) {
-        for (client, pattern) in self.state.subscriptions.recipients(false, channel) {
-            if is_expected || pattern.as_deref() != Some(b"*") {
-                self.push_to_subscriber(client, "message", pattern.as_deref(), channel, message);
-            }
-        }
-    }
-
-    fn push_to_subscriber(
-        &mut self,
-        id: ClientId,
-        kind: &str,
-        pattern: Option<&[u8]>,
-        channel: &[u8],
-        message: &[u8],
-    ) {
-        let Some(connection) = self.connections.find(id) else { return };
-        let Some(client) = self.connections.get(connection) else { return };
-        let protocol = client.protocol;
-        self.connections.push_after_tracked(connection, |out| {
-            let mut writer = Writer::new(out, protocol);
-            match pattern {
-                Some(pattern) => {
-                    writer.push(4);
-                    writer.text("pmessage");
-                    writer.bulk(pattern);
-                }
-                None => {
-                    writer.push(3);
-                    writer.text(kind);
-                }
-            }
-            writer.bulk(channel);
-            writer.bulk(message);
-        });
     }
 }

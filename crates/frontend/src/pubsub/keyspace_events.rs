@@ -1,9 +1,10 @@
-//! Publishes the keyspace events of the shards that this node leads.
+//! Publishes the keyspace events of the entries that this node has proposed.
 
 use crate::frontend::Frontend;
-use base::database::EventClasses;
+use catalog::settings::failover::EventsScope;
+use env::wire::broadcast::BroadcastRequest;
 use multiraft::replica::expiry::reports_removal;
-use shard::keyspace_events::ChannelKind;
+use shard::keyspace_events::messages;
 
 impl Frontend<'_> {
     /// Publishes the collected keyspace events.
@@ -17,16 +18,19 @@ impl Frontend<'_> {
             {
                 continue;
             }
-            let enabled = self.raft.event_classes();
-            for (wanted, form) in [
-                (EventClasses::KEYSPACE, ChannelKind::Keyspace),
-                (EventClasses::KEYEVENT, ChannelKind::Keyevent),
-            ] {
-                if enabled.0 & wanted.0 != 0 {
-                    let (channel, message) = form.message(index, &event);
-                    self.publish_to_cluster(false, channel, message);
-                }
+            for (channel, message) in messages(self.raft.event_classes(), index, &event) {
+                self.publish_event(BroadcastRequest::Publish { sharded: false, channel, message });
             }
+        }
+        if self.raft.take_lost_events() && self.has_relay() {
+            self.publish_event(BroadcastRequest::EventsLost);
+        }
+    }
+
+    fn publish_event(&mut self, message: BroadcastRequest) {
+        match self.raft.view().failover.events_scope {
+            EventsScope::Cluster => self.publish_to_cluster(message),
+            EventsScope::Leader => drop(self.deliver(&message)),
         }
     }
 }

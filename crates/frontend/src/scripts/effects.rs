@@ -7,6 +7,7 @@ use crate::frontend::Frontend;
 use bytes::Bytes;
 use env::api::{ClientId, Level};
 use env::request::ReplyTicket;
+use env::wire::broadcast::BroadcastRequest;
 use script::host::LogLevel;
 use shard::error_counts::add_errors;
 use shard::op::args_of;
@@ -71,7 +72,7 @@ impl Frontend<'_> {
             }
         }
         for Published { is_sharded, channel, message } in effects.published {
-            self.publish_to_cluster(is_sharded, channel, message);
+            self.publish_to_cluster(BroadcastRequest::Publish { sharded: is_sharded, channel, message });
         }
         for (level, text) in effects.logged {
             let level = match level {

@@ -10,7 +10,6 @@ use env::Io;
 use env::wire::broadcast::BroadcastRequest;
 use resp::{Protocol, Writer};
 use shard::op::args_of;
-use status::info::info;
 
 impl Frontend<'_> {
     /// Answers a script's question, at once or after the other nodes have.
@@ -25,7 +24,7 @@ impl Frontend<'_> {
         match command::resolve(&args) {
             Ok(spec) if spec.id == id::INFO => {
                 let status = self.inspector().status(self.env.now());
-                writer.verbatim(*b"txt", info(&status, self.env.config(), &args[1..]).as_bytes());
+                writer.verbatim(*b"txt", self.info_text(status, &args[1..]).as_bytes());
             }
             Ok(spec) => match introspection_request(spec, &args[2..]) {
                 Some(request) => return self.broadcast_for_script(id, protocol, request),

@@ -11,11 +11,12 @@
 //! When the changed keys can't be known (a replica was replaced by a snapshot, a shard has no leader for
 //! longer than an election takes, databases were swapped), clients are told to flush their whole cache. A
 //! shard without a local replica can't be observed, so every reply from it is followed by its own
-//! invalidation.
+//! invalidation. A client in broadcast mode may also cache what other connections have read, so it is told
+//! to flush for as long as a shard isn't observed.
 
-use super::Tracker;
+use super::{INVALIDATE_CHANNEL, Tracker};
 use crate::frontend::Frontend;
-use base::GroupId;
+use base::{Duration, GroupId};
 use bytes::Bytes;
 use command::Spec;
 use env::api::ClientId;
@@ -24,8 +25,9 @@ use keyspace::ChangedKey;
 use resp::{Protocol, Writer};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The channel on which a RESP2 client receives redirected invalidations.
-const INVALIDATE_CHANNEL: &str = "__redis__:invalidate";
+/// While changes can't be observed, clients in broadcast mode are told at this interval to flush their
+/// caches.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Frontend<'_> {
     /// Tracks the keys of a read; call it before the read is submitted. Returns whether the client caches the
@@ -138,6 +140,23 @@ impl Frontend<'_> {
         if lost_any {
             base::mark!("tracking_may_miss_changes");
             self.raft.report_unknown_changes();
+        }
+        self.flush_broadcast_clients();
+    }
+
+    fn flush_broadcast_clients(&mut self) {
+        let now = self.env.now();
+        if self.state.tracking.prefixes.is_empty()
+            || self.raft.view().shards.iter().all(|shard| self.observes_changes(*shard))
+        {
+            self.state.tracking.flushed_at = now;
+        } else if now.since(self.state.tracking.flushed_at) >= FLUSH_INTERVAL
+            && self.raft.view().failover.reports_missed_messages()
+        {
+            self.state.tracking.flushed_at = now;
+            let clients: BTreeSet<ClientId> =
+                self.state.tracking.prefixes.values().flatten().copied().collect();
+            clients.into_iter().for_each(|id| self.invalidate(id, None));
         }
     }
 

@@ -101,6 +101,9 @@ impl Skipped {
 /// The name of the auxiliary fields in which an export lists the databases that it lacks.
 pub const OMITTED_FIELD: &[u8] = b"sihai-omitted";
 
+/// The auxiliary field that counts the streams whose idempotent producers the file lacks.
+pub const WITHOUT_PRODUCERS_FIELD: &[u8] = b"sihai-streams-without-producers";
+
 const MAGIC: &[u8; 5] = b"REDIS";
 const MAGIC_VALKEY: &[u8; 6] = b"VALKEY";
 

@@ -232,6 +232,7 @@ fn expired_fields_are_hidden_until_a_logged_removal() {
     assert_eq!((keyspace.len(ONE), keyspace.memory_bytes(), keyspace.next_expiry()), (0, 0, None));
 
     let event = |class, event: &'static str, key: &[u8]| Event {
+        fields: Box::default(),
         database: ONE,
         class,
         event: event.into(),

@@ -155,6 +155,18 @@ impl HashValue {
         }
     }
 
+    /// The names of those fields.
+    pub(crate) fn expired_names(&self, now: UnixMillis) -> Vec<Box<[u8]>> {
+        let Form::Tree(hash) = self else {
+            return self.rows().filter(|row| !row.is_live(now)).map(|row| Box::from(row.name)).collect();
+        };
+        let due = hash.deadlines.iter().take(hash.count_expired(now));
+        let field = |deadline: &FieldDeadline| {
+            hash.fields.get_hashed(deadline.hash, |field| field.until == Some(deadline.at))
+        };
+        due.filter_map(field).map(|field| Box::from(field.row().name)).collect()
+    }
+
     pub(super) fn is_empty_at(&self, now: UnixMillis) -> bool {
         self.count() == self.count_expired(now)
     }

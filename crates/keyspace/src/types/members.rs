@@ -163,6 +163,12 @@ impl<T: Named> Members<T> {
         Some(self.tree.remove(rank + index))
     }
 
+    /// The element that `remove_hashed` would remove.
+    pub(crate) fn get_hashed(&self, hash: u64, matches: impl Fn(&T) -> bool) -> Option<&T> {
+        let rank = self.tree.search(hash, |element| element.key() < hash);
+        self.tree.iter_from(rank).take_while(|element| element.key() == hash).find(|element| matches(element))
+    }
+
     /// Visits about `limit` elements from `cursor` on, and returns the next cursor. Elements that share a
     /// cursor value are visited together.
     pub(crate) fn scan(&self, cursor: u64, limit: usize, mut visit: impl FnMut(&T)) -> Option<u64> {

@@ -101,6 +101,7 @@ impl MultiRaft {
         let new_shards =
             shards.iter().copied().filter(|group| self.view.shards.binary_search(group).is_err()).collect();
         self.shared.event_classes = event_classes;
+        env.set_detailed_events(event_classes.has_any(EventClasses::DETAILED));
         self.shared.encodings = encodings;
         self.shared.memory.limits = memory;
         self.replicas_min = durability.replicas_min;

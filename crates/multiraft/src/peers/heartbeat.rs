@@ -5,7 +5,7 @@ use super::GROUPS_MAX;
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use base::{Duration, NodeId, Time};
-use catalog::state::{FAULTS_VERSION, GATHER_VERSION, HEALTH_VERSION, ZONES_VERSION};
+use catalog::state::{FAULTS_VERSION, GATHER_VERSION, HEALTH_VERSION, PUBSUB_VERSION, ZONES_VERSION};
 use env::peer::Peer;
 use env::wire::{Heartbeat, Leadership, PeerMessage};
 use env::{Env, Io};
@@ -63,6 +63,11 @@ impl MultiRaft {
         if !faults.is_empty() {
             for node in self.peers_of_version(io.env, FAULTS_VERSION) {
                 io.env.send(node, &PeerMessage::Faults(faults.clone()));
+            }
+        }
+        if let Some(port) = io.env.config().sentinel_port {
+            for node in self.peers_of_version(io.env, PUBSUB_VERSION) {
+                io.env.send(node, &PeerMessage::SentinelPort(port));
             }
         }
         if let Some(majority) = majority.filter(|_| self.view.known) {

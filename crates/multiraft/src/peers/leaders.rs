@@ -98,6 +98,14 @@ impl MultiRaft {
         if is_consistent(database) { self.guaranteed_disks().saturating_sub(1) } else { 0 }
     }
 
+    /// The number of disks that are guaranteed to have every acknowledged write of this database.
+    pub fn acked_disks(&self, env: &Env, database: DatabaseId) -> u64 {
+        match is_consistent(database) {
+            true => self.guaranteed_disks() as u64,
+            false => u64::from(!env.fsync().is_every_second()),
+        }
+    }
+
     /// True if fewer other nodes are guaranteed to have a write than `min-replicas-to-write` demands.
     #[inline]
     pub fn lacks_replicas(&self) -> bool {

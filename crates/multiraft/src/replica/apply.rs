@@ -31,9 +31,8 @@ impl Replica {
     }
 
     pub(super) fn apply(&mut self, cx: &mut Context, mut entries: VecDeque<Entry>) {
-        // Keyspace events are cluster-wide, so only the leader emits them, and only for entries of its own
-        // term. Its predecessor may have emitted the older ones.
         let leader_term = self.raft.is_leader().then(|| self.raft.term());
+        let mut has_events = leader_term.is_some();
         let is_serving = self.is_serving();
         if let Some(keyspace) = self.machine.keyspace_mut() {
             keyspace.set_encodings(cx.shared.encodings);
@@ -56,11 +55,17 @@ impl Replica {
                 self.unapplied = entries;
                 break;
             }
-            if let Some(keyspace) = self.machine.keyspace_mut() {
-                let emits_events = leader_term == Some(entry.term);
-                keyspace.listen(if emits_events { cx.shared.event_classes } else { Default::default() });
-            }
             let (waiters, reads, barriers) = self.take_proposal(cx, &entry);
+            // Keyspace events go to all nodes, so one replica emits them: the one that has proposed the
+            // entry, also if it no longer leads.
+            let is_own = !waiters.is_empty();
+            #[cfg(feature = "bugs")]
+            let is_own = is_own && !cx.env.config().bugs.former_leader_drops_events;
+            if let Some(keyspace) = self.machine.keyspace_mut() {
+                let emits_events = is_own || leader_term == Some(entry.term);
+                keyspace.listen(if emits_events { cx.shared.event_classes } else { Default::default() });
+                has_events |= emits_events;
+            }
             if cx.env.tracer().is_on() {
                 cx.env.trace_committed(self.group, entry.index);
             }
@@ -88,16 +93,7 @@ impl Replica {
             }
             self.applied_term = entry.term;
             self.raft.step(cx.env.now(), Input::Applied { index: entry.index }, &mut self.effects);
-            while let Some(first) = self.reads.first_entry() {
-                if *first.key() > entry.index {
-                    break;
-                }
-                // The quorum has already confirmed these reads. Another round would let later requests of
-                // their session overtake them.
-                for read in first.remove() {
-                    self.serve_read(cx, read);
-                }
-            }
+            self.serve_confirmed_reads(cx, entry.index);
             if !cx.shared.skips_backlog {
                 self.backlog.push(entry);
             }
@@ -112,8 +108,22 @@ impl Replica {
             // Discard the hit and miss counts: the replica that served the commands has counted them.
             keyspace.take_lookups();
         }
-        if leader_term.is_some() {
+        if has_events {
             cx.shared.collect_events(cx.env, &mut self.machine);
+        }
+    }
+
+    #[inline]
+    fn serve_confirmed_reads(&mut self, cx: &mut Context, applied: Index) {
+        while let Some(first) = self.reads.first_entry() {
+            if *first.key() > applied {
+                break;
+            }
+            // The quorum has already confirmed these reads. Another round would let later requests of
+            // their session overtake them.
+            for read in first.remove() {
+                self.serve_read(cx, read);
+            }
         }
     }
 

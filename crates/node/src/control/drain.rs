@@ -1,6 +1,7 @@
 //! Graceful shutdown, in two phases. First the node keeps serving, while its leaderships move and load
 //! balancers and Sentinel clients turn away. Then it answers the commands that it has read, and closes its
-//! connections. Each phase has a timeout.
+//! connections. Last, it tells the other nodes that they have all its published messages. Each phase has a
+//! timeout.
 //!
 //! A signal begins it at once, and `SHUTDOWN SAFE` when the catalog has allowed it.
 
@@ -57,7 +58,9 @@ impl Node {
         } else if is_busy {
             self.drain = Drain::Closing { since, busy_at: now };
             return;
-        } else if !self.connections.is_empty() && now.since(busy_at) < LINGER {
+        } else if !self.frontend().end_publishing()
+            || (!self.connections.is_empty() && now.since(busy_at) < LINGER)
+        {
             return;
         }
         self.drain = Drain::Stopped;

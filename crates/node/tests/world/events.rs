@@ -1,6 +1,6 @@
 //! Keyspace notifications: subscribers on any node receive the committed changes of the whole cluster.
 
-use crate::common::World;
+use crate::common::{World, assert_replies};
 use base::Duration;
 
 #[test]
@@ -39,7 +39,10 @@ fn events_are_not_repeated_after_failover_or_restart() {
     let mut world = World::cluster(3);
     let (listener, client) = (world.connect(1), world.connect(3));
     world.call(client, "DATABASE CREATE here MODE local");
-    assert_eq!(world.call(client, "CONFIG SET notify-keyspace-events KA"), "+OK\r\n");
+    assert_eq!(
+        world.call(client, "CONFIG SET notify-keyspace-events KA on-missed-message ignore"),
+        "+OK\r\n"
+    );
     world.run_for(Duration::from_secs(1));
     assert!(world.call(listener, "PSUBSCRIBE *").starts_with('*'));
     let key = world.key_led_by(3);
@@ -184,4 +187,33 @@ fn keymiss_events_are_published() {
     assert_eq!(received.matches("$22\r\n__keyevent@0__:keymiss\r\n$4\r\nnone\r\n").count(), 1, "{received}");
     assert_eq!(received.matches("__:keymiss\r\n$4\r\ngone\r\n").count(), 1, "{received}");
     assert_eq!(received.matches("pmessage").count(), 2, "{received}");
+}
+
+/// The expected messages are those of Redis 8.8.
+#[test]
+fn overwrites_and_the_fields_of_hashes_are_published_on_every_path() {
+    let mut world = World::cluster(3);
+    let (client, subscriber) = (world.connect(1), world.connect(2));
+    assert_replies(&mut world, client, &[("CONFIG SET notify-keyspace-events EocSTIVh", "+OK")]);
+    world.call(subscriber, "PSUBSCRIBE *");
+    let hset = "__keyevent@0__:hset h, __subkeyspace@0__:h hset|1:f,2:gg, __subkeyevent@0__:hset 1:h|1:f,2:gg, \
+                __subkeyspaceitem@0__:h\nf hset, __subkeyspaceitem@0__:h\ngg hset, __subkeyspaceevent@0__:hset|h 1:f,2:gg";
+    let mut check = |command: &str, expected: &str| {
+        world.send(client, format!("{command}\r\n").as_bytes());
+        world.run_for(base::Duration::from_millis(300));
+        let text = world.take(subscriber);
+        let lines: Vec<&str> = text.split("\r\n").collect();
+        let messages: Vec<String> = lines.chunks_exact(9).map(|it| format!("{} {}", it[6], it[8])).collect();
+        assert_eq!(messages.join(", "), expected, "{command}");
+    };
+    check("HSET h f 1 gg 2", hset);
+    check("MULTI\r\nHSET h f 1 gg 2\r\nMSET a 1 b 1 c 1\r\nEXEC", hset);
+    check("EVAL \"redis.call('hset', 'h', 'f', 1, 'gg', 2)\" 1 h", hset);
+    check("CONFIG SET notify-keyspace-events Th\r\nHDEL h f none f", "__subkeyevent@0__:hdel 1:h|1:f");
+    check(
+        "HPEXPIRE h 50 FIELDS 2 gg none",
+        "__subkeyevent@0__:hexpire 1:h|2:gg, __subkeyevent@0__:hexpired 1:h|2:gg",
+    );
+    check("CONFIG SET notify-keyspace-events Eoc\r\nSET a 2", "__keyevent@0__:overwritten a");
+    check("SADD s 1\r\nRENAME s b", "__keyevent@0__:overwritten b, __keyevent@0__:type_changed b");
 }

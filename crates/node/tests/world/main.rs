@@ -56,6 +56,8 @@ mod jobs;
 mod large_writes;
 /// Time bounds under faults, in virtual time.
 mod latency;
+/// What Java, .NET and Go clients need.
+mod libraries;
 /// Operations on forks of their keys.
 mod long_operations;
 /// `ALLSHARDS` functions.
@@ -90,6 +92,8 @@ mod snapshots;
 /// Blocking reads of streams.
 mod splits;
 mod streams;
+/// Subscribers get every message, or are closed.
+mod subscribers;
 /// Client-side caching.
 mod tracking;
 /// COMMANDLOG, HOTKEYS, CLUSTER SLOT-STATS, and CLIENT LIST and KILL across nodes.

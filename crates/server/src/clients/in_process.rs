@@ -39,7 +39,13 @@ impl InProcessConnector {
                     reject(pipe, TOO_MANY).await;
                 } else {
                     let (read, write) = split(pipe);
-                    register(&engine, read, Writer::InProcess(write), address, Bytes::new());
+                    register(
+                        &engine,
+                        read,
+                        Writer::InProcess(write),
+                        (address, status::sentinel::Port::Client),
+                        Bytes::new(),
+                    );
                 }
             }
         }

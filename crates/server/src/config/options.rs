@@ -25,6 +25,9 @@ pub struct Options {
     /// The port for the console, probes and metrics [default: the port + 2000].
     #[arg(long, value_name = "PORT", env = "SIHAI_HTTP_PORT")]
     pub http_port: Option<Port>,
+    /// A port that acts as a Redis Sentinel and nothing else, for clients that need one [default: none].
+    #[arg(long, value_name = "PORT", env = "SIHAI_SENTINEL_PORT")]
+    pub sentinel_port: Option<Port>,
     /// The address of the HTTP port [default: those of --bind]. Repeated: all of them.
     #[arg(long, value_name = "ADDR", env = "SIHAI_HTTP_BIND")]
     pub http_bind: Vec<String>,
@@ -225,6 +228,7 @@ impl Options {
             port: first!(port),
             peer_port: first!(peer_port),
             http_port: first!(http_port),
+            sentinel_port: first!(sentinel_port),
             http_bind: if self.http_bind.is_empty() { other.http_bind } else { self.http_bind },
             http_host: if self.http_host.is_empty() { other.http_host } else { self.http_host },
             http_auth: first!(http_auth),

@@ -127,7 +127,7 @@ impl Fixture {
         let peers = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let client = clients.local_addr().expect("it is bound");
         let peer = peers.local_addr().expect("it is bound");
-        tokio::task::spawn_local(clients::accept(engine.clone(), clients));
+        tokio::task::spawn_local(clients::accept(engine.clone(), clients, status::sentinel::Port::Client));
         let acceptor: Rc<inbound::PeerAcceptor> = engine.peer_acceptor();
         let peers = Listener::new(vec![peers], tls.map(|tls| Acceptor::new(tls, Service::Peer)));
         tokio::task::spawn_local(acceptor.accept(peers));

@@ -48,7 +48,8 @@ fn reserved(settings: &Settings, engines: u64) -> u64 {
     // Each group keeps its snapshot open, and a second one while that is being written.
     let files = 2 * groups + u64::from(settings.node.log_segments_max) + PER_DIRECTORY;
     let storage = settings.dirs.len() as u64 * files;
-    let listeners = (2 * settings.bind.len() + settings.http_addresses().len()) as u64;
+    let listeners = ((2 + usize::from(settings.node.sentinel_port.is_some())) * settings.bind.len()
+        + settings.http_addresses().len()) as u64;
     let peers = inbound::HANDSHAKES_MAX as u64 + 2 * MACHINES * engines;
     let engine = storage + listeners + peers + http::connections::CONNECTIONS_MAX as u64 + PER_ENGINE;
     (PER_PROCESS + engines * engine).max(RESERVED_MIN)

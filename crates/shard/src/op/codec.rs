@@ -211,7 +211,8 @@ pub fn begin_transaction(commands: usize, bytes: usize) -> Vec<u8> {
 }
 
 /// The dialects, by their numbers in a command's flags.
-const DIALECTS: [Dialect; 3] = [Dialect::Redis7, Dialect::Redis8, Dialect::Redis8Types];
+const DIALECTS: [Dialect; 5] =
+    [Dialect::Redis7, Dialect::Redis8, Dialect::Redis8Types, Dialect::Redis8Info, Dialect::DetailedEvents];
 
 /// Appends a command. Forwarded reads use the same encoding.
 pub fn encode_invocation(to: &mut Vec<u8>, invocation: &Invocation<'_>) {

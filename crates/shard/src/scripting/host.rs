@@ -13,6 +13,8 @@ use base::{DatabaseId, DatabaseIndex, UnixMillis};
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
 use catalog::modes::CROSS_MODE;
+use command::families::sentinel::{RESERVED_CHANNEL, is_sentinel_channel};
+use command::families::server::{check_waitaof, write_waitaof_reply};
 use command::scatter::slots::{SLOTS_NOT_ATOMIC, has_slots_option};
 use command::{Flags, Scope, Spec, id};
 use resp::{Protocol, Writer};
@@ -56,6 +58,8 @@ pub struct ScriptContext {
     pub memory_is_full: bool,
     /// The number of other nodes guaranteed to have all earlier acknowledged writes; the reply to WAIT.
     pub acked_replicas: usize,
+    /// The number of disks that are guaranteed to have them, for WAITAOF.
+    pub acked_disks: u64,
     /// Whether there are fewer replicas than `min-replicas-to-write` requires.
     pub lacks_replicas: bool,
     /// The features that need a record of the calls.
@@ -181,12 +185,7 @@ impl ScriptHost {
         if spec.id == id::SCAN && has_slots_option(args) {
             return Some(SLOTS_NOT_ATOMIC.into());
         }
-        let is_block = |arg: &&[u8]| arg.eq_ignore_ascii_case(b"block");
-        let options = args.iter().skip(1).take_while(|arg| !arg.eq_ignore_ascii_case(b"streams"));
-        if matches!(spec.id, id::XREAD | id::XREADGROUP) && options.copied().any(|arg| is_block(&arg)) {
-            return Some(format!("ERR {} command is not allowed with BLOCK option from scripts", spec.name));
-        }
-        None
+        (spec.id == id::PUBLISH && is_sentinel_channel(args[1])).then(|| RESERVED_CHANNEL.into())
     }
 
     /// Runs a command that needs no shard.
@@ -202,6 +201,10 @@ impl ScriptHost {
             ("ping", []) => out.simple("PONG"),
             ("ping", [text]) | ("echo", [text]) => out.bulk(text),
             ("wait", _) => out.count(self.context.acked_replicas as u64),
+            ("waitaof", [own, replicas, _]) => match check_waitaof(own, replicas) {
+                Ok(()) => write_waitaof_reply(self.context.acked_disks, &mut out),
+                Err(error) => out.error(error),
+            },
             ("time", _) => {
                 out.array(2);
                 out.text(&(self.micros / 1_000_000).to_string());

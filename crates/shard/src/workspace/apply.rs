@@ -19,7 +19,9 @@ pub(crate) fn apply_write_set<'a>(
 ) {
     for Mutation { database, key, action } in mutations {
         match action {
-            Action::Notify { class, event } => keyspace.emit_remote_event(database, class, event, key),
+            Action::Notify { class, event, fields } => {
+                keyspace.emit_full_event(database, class, event, key, &fields)
+            }
             // The results are ignored: the transaction has already seen them in its workspace.
             action => {
                 let action = postpone_expiry(action, now);

@@ -321,7 +321,13 @@ impl Database for RecordingView<'_> {
 
     fn notify_in(&mut self, database: DatabaseId, class: EventClass, event: &'static str, key: &[u8]) {
         if self.layout.event_classes.has(class) {
-            self.record_in(database, key, Action::Notify { class, event });
+            self.record_in(database, key, Action::Notify { class, event, fields: Vec::new() });
+        }
+    }
+
+    fn notify_fields(&mut self, event: &'static str, key: &[u8], fields: &[&[u8]]) {
+        if self.layout.event_classes.has(EventClass::Fields) {
+            self.record(key, Action::Notify { class: EventClass::Fields, event, fields: fields.to_vec() });
         }
     }
 }

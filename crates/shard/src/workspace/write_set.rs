@@ -101,8 +101,8 @@ pub enum Action<'a> {
     DocumentEdit { edit: &'a [u8] },
     /// Creates or changes a filter.
     FilterEdit { edit: FilterEdit<'a> },
-    /// Emits a keyspace event.
-    Notify { class: EventClass, event: &'a str },
+    /// Emits a keyspace event. Only class `Fields` has fields.
+    Notify { class: EventClass, event: &'a str, fields: Vec<&'a [u8]> },
 }
 
 impl<'a> Mutation<'a> {
@@ -280,10 +280,13 @@ impl<'a> Action<'a> {
                 to.push(31);
                 put_slice(to, sum);
             }
-            Action::Notify { class, event } => {
+            Action::Notify { class, event, fields } => {
                 to.push(30);
                 put_varint(to, u64::from(*class as u32));
                 put_slice(to, event.as_bytes());
+                if *class == EventClass::Fields {
+                    put_slices(to, fields);
+                }
             }
             _ => unreachable!("the other actions are specific to one value type"),
         }
@@ -386,7 +389,8 @@ impl<'a> Action<'a> {
                 let class = u32::try_from(varint(rest)?).ok().and_then(EventClass::of_bit);
                 let class = class.ok_or(BadBatch("a class of events"))?;
                 let event = std::str::from_utf8(slice(rest)?).map_err(|_| BadBatch("an event's name"))?;
-                Action::Notify { class, event }
+                let fields = if class == EventClass::Fields { slices(rest)? } else { Vec::new() };
+                Action::Notify { class, event, fields }
             }
             31 => Action::AddToString { sum: slice(rest)? },
             32 => Action::HashAdd { field: slice(rest)?, sum: slice(rest)? },

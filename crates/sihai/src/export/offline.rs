@@ -31,7 +31,7 @@ pub(super) fn export(arguments: &Export, mut destination: Destination) -> Result
     };
     let written =
         survivors.export(&plan, (writer, server::clock::wall()), output, &mut recover::progress("exporting"));
-    let count = written
+    let (count, without_producers) = written
         .map_err(|error| error.to_string())
         .and_then(|count| destination.finish().map(|()| count))
         .map_err(|why| format!("{why}. {}", destination.after_failure()))?;
@@ -47,6 +47,7 @@ pub(super) fn export(arguments: &Export, mut destination: Destination) -> Result
         true => eprintln!("{summary}"),
         false => println!("{summary}"),
     }
+    super::warn_of_lost_producers(without_producers);
     let losses = report::losses(&plan);
     let labelled = [
         ("Found on disk", &plan.warnings),

@@ -32,6 +32,8 @@ const FOREIGN_WRITES: [&[u8]; 10] = [
 pub struct Dialect {
     /// Names of keys that were skipped, in any database. A name may hold an ordinary value by now.
     skipped: BTreeSet<Vec<u8>>,
+    /// Whether the user has been told that the messages of IDMPAUTO aren't remembered.
+    has_warned_of_digests: bool,
 }
 
 /// The result of translating one command.
@@ -77,7 +79,16 @@ impl Dialect {
                 if from == to { Vec::new() } else { commands }
             }
             (b"FUNCTION", [_, ..]) => function(command)?,
-            (b"XADD" | b"XTRIM", _) => stream_write(command),
+            (b"XADD" | b"XTRIM", _) => {
+                let (commands, drops_producer) = stream_write(command);
+                if drops_producer && !std::mem::replace(&mut self.has_warned_of_digests, true) {
+                    eprintln!(
+                        "The producers of XADD … IDMPAUTO are NOT taken, because its digests differ here: a message \
+                         that is repeated after the switch is added again. Those of IDMP are taken"
+                    );
+                }
+                commands
+            }
             _ => vec![with_absolute_time(command, now)],
         };
         Ok(Translated { commands, skipped: None })
@@ -218,8 +229,8 @@ fn function(mut command: Command) -> Result<Vec<Command>, String> {
 }
 
 /// XADD or XTRIM without the options that only a master may combine in this way. An idempotent XADD
-/// becomes an ordinary one, XIDMPRECORD, and then its trimming.
-fn stream_write(mut command: Command) -> Vec<Command> {
+/// becomes an ordinary one, XIDMPRECORD, and then its trimming. Also returns whether its producer is dropped.
+fn stream_write(mut command: Command) -> (Vec<Command>, bool) {
     let (mut trimming, mut message, mut is_approximate) = (to_command(&[b"XTRIM"]), None, false);
     let mut is_idempotent = false;
     trimming.extend(command.get(1).cloned());
@@ -248,15 +259,15 @@ fn stream_write(mut command: Command) -> Vec<Command> {
     }
     // A new entry has its id by now. Redis sends a duplicate too, as it came.
     if is_idempotent && command.get(2).is_some_and(|id| id == b"*") {
-        return Vec::new();
+        return (Vec::new(), false);
     }
     let (Some(message), [_, key, id, ..]) = (message, &command[..]) else {
         command.splice(2.min(command.len())..2.min(command.len()), trimming.into_iter().skip(2));
-        return vec![command];
+        return (vec![command], is_idempotent);
     };
     let record = [to_command(&[b"XIDMPRECORD", key]), message[1..].to_vec(), vec![id.clone()]].concat();
     let trims = trimming.iter().skip(2).any(|word| matches!(word[..], [b'm' | b'M', ..]));
-    [command, record].into_iter().chain(trims.then_some(trimming)).collect()
+    ([command, record].into_iter().chain(trims.then_some(trimming)).collect(), false)
 }
 
 #[cfg(test)]

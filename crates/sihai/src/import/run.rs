@@ -191,6 +191,10 @@ impl<'a> Run<'a> {
     /// `mark` is the position before this item.
     fn handle_item(&mut self, item: Item, mark: Option<Checkpoint>) -> Result<(), String> {
         match item {
+            Item::Aux { name, value } if name == keyspace::rdb::file::WITHOUT_PRODUCERS_FIELD => eprintln!(
+                "The source has left out the messages that idempotent XADD remembers, in {} of its streams",
+                client::human::printable(&String::from_utf8_lossy(&value))
+            ),
             Item::Aux { .. } => {}
             Item::Function(source) => self.load_library(&source)?,
             Item::Skipped(skipped) => {

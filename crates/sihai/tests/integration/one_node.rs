@@ -298,3 +298,18 @@ fn the_binary_and_its_node_name_the_same_version() {
     let status = run(&["status", "--addr", &format!("127.0.0.1:{}", node.ports.client)]).out;
     assert!(status.lines().any(|row| row.starts_with("1 ") && row.ends_with(sihai::VERSION)), "{status}");
 }
+
+#[test]
+fn the_sentinel_port_names_the_client_port() {
+    let (dir, ports, sentinel) = (Dir::new("sentinel-port"), Ports::free(), Ports::free().client);
+    let mut node = Node::start(ports, &["--dir", &dir.at("data"), "--sentinel-port", &sentinel.to_string()]);
+    node.wait_ready();
+    let mut client = Client::connect(sentinel);
+    let address = Frame::Array(vec![bulk("127.0.0.1"), bulk(&ports.client.to_string())]);
+    let ask = || (client.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "sihai"]) == address).then_some(());
+    wait_for("a master", ask);
+    assert!(matches!(client.call(&["GET", "k"]), Frame::Error(_)));
+    assert_eq!(node.client().call(&["GET", "k"]), Frame::Null);
+    let output = run(&["serve", "--dir", &dir.at("other"), "--port", "7000", "--sentinel-port", "17000"]);
+    assert!(output.code != Some(0) && output.err.contains("needs a port of its own"), "{}", output.err);
+}

@@ -1,6 +1,6 @@
-//! Pub/sub and client-side caching. All workers subscribe and publish to one channel. They also increment
-//! counters, and cache the values they read until these are invalidated (CLIENT TRACKING). Each counter is
-//! used only briefly, so that a later invalidation can't mask a lost one.
+//! Pub/sub and client-side caching. All workers subscribe and publish to one channel, and cause
+//! keyspace events. They also increment counters, and cache the values they read until these are invalidated
+//! (CLIENT TRACKING). Each counter is used only briefly, so that a later invalidation can't mask a lost one.
 
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
@@ -12,7 +12,10 @@ const WORKERS: usize = 4;
 const IN_USE: u64 = 400 * MILLI;
 /// The first commands of a connection, sent one at a time. The database is separate, because other checkers
 /// count the keys of database 0.
-const HANDSHAKE: [&str; 4] = ["HELLO 3", "SELECT 7", "CLIENT TRACKING ON", "SUBSCRIBE news"];
+const HANDSHAKE: [&str; 5] =
+    ["HELLO 3", "SELECT 7", "CLIENT TRACKING ON", "SUBSCRIBE __keyevent@7__:json.set", "SUBSCRIBE news"];
+/// Enables the events of documents, which few other workloads write.
+const ENABLE_EVENTS: &str = "CONFIG SET notify-keyspace-events Ed";
 
 /// The pub/sub and tracking workload.
 #[derive(Debug, Default)]
@@ -20,6 +23,7 @@ pub struct Subscribers {
     /// The worker and purpose of each command, by command id.
     steps: Vec<(usize, Purpose)>,
     stages: [Stage; WORKERS],
+    has_events: bool,
 }
 
 /// The stage of a worker's connection.
@@ -42,7 +46,8 @@ impl Default for Stage {
 #[derive(Clone, Copy, Debug)]
 enum Purpose {
     Handshake,
-    /// A message, by its index in the history.
+    EnableEvents,
+    /// A message or a keyspace event, by its index in the history.
     Publish(usize),
     Increment(u64),
     Read(u64),
@@ -60,7 +65,9 @@ impl Subscribers {
 
 fn number(frame: &Frame) -> Result<u64, String> {
     let digits = frame.as_bytes().and_then(|digits| std::str::from_utf8(digits).ok());
-    digits.and_then(|digits| digits.parse().ok()).ok_or_else(|| format!("nobody has written {frame:?}"))
+    digits
+        .and_then(|digits| digits.trim_start_matches('e').parse().ok())
+        .ok_or_else(|| format!("nobody has written {frame:?}"))
 }
 
 impl PoolWorkload for Subscribers {
@@ -71,16 +78,23 @@ impl PoolWorkload for Subscribers {
     fn next(&mut self, worker: usize, now: u64, history: &mut History, out: &mut Submission) {
         out.think_time = out.rng.below(100) * MILLI;
         let by = match self.stages[worker] {
+            Stage::Handshake(0) if worker == 0 && !self.has_events => {
+                return self.put(worker, ENABLE_EVENTS, Purpose::EnableEvents, out);
+            }
             Stage::Handshake(done) => return self.put(worker, HANDSHAKE[done], Purpose::Handshake, out),
             Stage::Subscribed(subscriber) | Stage::Done(subscriber) => subscriber,
         };
         let (pubsub, counter) = (&mut history.pubsub, now / IN_USE);
         for _ in 0..out.rng.between(1, 3) {
-            match out.rng.below(4) {
+            let (message, status) = (pubsub.published.len(), Status::Unknown);
+            match out.rng.below(5) {
                 0 => {
-                    let message = pubsub.published.len();
-                    pubsub.published.push(Published { by, called: now, status: Status::Unknown });
+                    pubsub.published.push(Published { by: Some(by), called: now, status });
                     self.put(worker, &format!("PUBLISH news {message}"), Purpose::Publish(message), out);
+                }
+                4 if self.has_events => {
+                    pubsub.published.push(Published { by: None, called: now, status });
+                    self.put(worker, &format!("JSON.SET e{message} $ 1"), Purpose::Publish(message), out);
                 }
                 1 => self.put(worker, &format!("INCR {counter}"), Purpose::Increment(counter), out),
                 _ => self.put(worker, &format!("GET {counter}"), Purpose::Read(counter), out),
@@ -125,7 +139,8 @@ impl PoolWorkload for Subscribers {
                 *stage = Stage::Subscribed(pubsub.subscribers.len());
                 pubsub.subscribers.push(Subscriber { since: now, ..Subscriber::default() });
             }
-            (Purpose::Publish(message), _, Frame::Integer(_)) => {
+            (Purpose::EnableEvents, ..) => self.has_events = true,
+            (Purpose::Publish(message), _, Frame::Integer(_) | Frame::Simple(_)) => {
                 pubsub.published[message].status = Status::Done
             }
             (Purpose::Increment(counter), _, Frame::Integer(count)) => {
@@ -151,8 +166,8 @@ impl PoolWorkload for Subscribers {
     fn handle_push(&mut self, worker: usize, parts: &[Frame], history: &mut History) -> Result<bool, String> {
         let kind = parts.first().and_then(Frame::as_bytes).unwrap_or_default();
         let (Stage::Subscribed(subscriber) | Stage::Done(subscriber)) = self.stages[worker] else {
-            // Nothing is cached yet. The other push at this stage is the reply to SUBSCRIBE.
-            return Ok(kind == b"invalidate");
+            // Nothing is cached yet. The other pushes at this stage are the replies to SUBSCRIBE.
+            return Ok(kind != b"subscribe");
         };
         let subscriber = &mut history.pubsub.subscribers[subscriber];
         match (kind, parts) {

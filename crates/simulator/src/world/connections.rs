@@ -108,7 +108,15 @@ impl<P: Program> World<P> {
         if let Some(host) = self.live_host(connection) {
             let client = self.connections.open[&connection].client;
             let address = format!("10.0.1.{}:{}", client + 1, 1_024 + connection % 60_000);
-            self.inject(host, Input::Connected { client: ClientId(connection), address, loopback: true });
+            self.inject(
+                host,
+                Input::Connected {
+                    client: ClientId(connection),
+                    address,
+                    loopback: true,
+                    is_sentinel: false,
+                },
+            );
         }
     }
 

@@ -33,7 +33,10 @@ impl<P: Program> World<P> {
         }
         self.connections.operator.insert(connection, Vec::new());
         let client = ClientId(connection);
-        self.inject(host, Input::Connected { client, address: "127.0.0.1:1".into(), loopback: true });
+        self.inject(
+            host,
+            Input::Connected { client, address: "127.0.0.1:1".into(), loopback: true, is_sentinel: false },
+        );
         self.inject(host, Input::Received { client, bytes: bytes.into() });
         Request { host, connection, commands: commands.len() }
     }

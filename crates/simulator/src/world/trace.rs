@@ -58,7 +58,7 @@ impl Trace {
     /// Hashes an input.
     pub fn input(&mut self, input: &Input) {
         match input {
-            Input::Connected { client, address, loopback } => {
+            Input::Connected { client, address, loopback, .. } => {
                 self.with(1 + (u64::from(*loopback) << 8), client.0, address.as_bytes());
             }
             Input::Received { client, bytes } => self.with(2, client.0, bytes),

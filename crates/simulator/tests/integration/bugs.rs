@@ -178,6 +178,21 @@ fn missed_invalidation_is_detected() {
 }
 
 #[test]
+fn subscriber_that_outlives_a_gap_is_detected() {
+    GAP_UNREPORTED.assert_detected();
+}
+
+#[test]
+fn skipped_message_is_detected() {
+    MESSAGE_SKIPPED.assert_detected();
+}
+
+#[test]
+fn events_dropped_by_a_former_leader_are_detected() {
+    EVENTS_OF_FORMER_LEADER.assert_detected();
+}
+
+#[test]
 fn old_report_passed_off_as_fresh_is_detected() {
     STALE_REPORT.assert_detected();
 }

@@ -8,7 +8,7 @@ use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
 use base::UnixMillis;
-use base::database::streams::{Deduplication, DeduplicationEdit, Fields, MessageKey, PRODUCER_BYTES_MAX};
+use base::database::streams::{DeduplicationEdit, Fields, MessageKey, PRODUCER_BYTES_MAX};
 use base::database::{Database, Stream, StreamId};
 use std::collections::BTreeSet;
 
@@ -156,13 +156,9 @@ pub(super) fn xidmprecord(c: &mut Context<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The fields of XINFO STREAM. There are none until the stream uses the feature, because clients from before
-/// Redis 8.6 may fail on a field that they don't know.
+/// The fields of XINFO STREAM.
 pub(super) fn info_fields(stream: &dyn Stream, now: UnixMillis) -> Vec<(&'static str, u64)> {
     let state = stream.deduplication();
-    if state == Deduplication::default() {
-        return Vec::new();
-    }
     let (mut producers, mut messages) = (BTreeSet::new(), 0);
     stream.walk_recorded(None, &mut |message, id| {
         if !is_expired(stream, id, now) {

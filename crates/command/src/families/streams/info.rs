@@ -30,9 +30,9 @@ pub(super) fn stream(c: &mut Context<'_>) -> Result<(), Error> {
         }
     };
     let stream = c.db.stream(c.args[2])?.ok_or(Error::NoSuchKey)?;
-    let reply = &mut c.reply;
-    let info = stream.info();
-    let of_producers = idempotence::info_fields(stream, c.db.now());
+    let has_producers = c.has(Dialect::Redis8Info) || stream.deduplication() != Default::default();
+    let of_producers = if has_producers { idempotence::info_fields(stream, c.db.now()) } else { Vec::new() };
+    let (reply, info) = (&mut c.reply, stream.info());
     reply.map(of_producers.len() + if full.is_some() { 9 } else { 10 });
     reply.text("length");
     reply.count(stream.len() as u64);

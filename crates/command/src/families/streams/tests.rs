@@ -501,6 +501,10 @@ fn group_lag_is_known_unless_deletions_hide_it() {
 #[test]
 fn xinfo_describes_the_stream() {
     let mut model = with_group();
+    let unused = "$13 idmp-duration :100 $12 idmp-maxsize :100 $12 pids-tracked :0 $12 iids-tracked :0 $10 iids-added :0";
+    assert!(model.exec("XINFO STREAM s").contains(unused));
+    // An older entry of the log gets the reply that it had.
+    model.dialect = crate::Dialect::Redis8Types;
     model.assert_replies(&[
         ("XDEL s 2", ":1"),
         ("XREADGROUP GROUP g a COUNT 1 STREAMS s >", "*1 *2 $1 s *1 *2 $3 1-0 *2 $1 f $2 v1"),

@@ -5,7 +5,7 @@ use super::super::{
     CRC, HashField, VERSION, VERSION_FIELD_EXPIRY, VERSION_FILE_MAX, VERSION_REDIS_7_0, Value,
     write_value_for,
 };
-use super::{Key, MAGIC, opcodes};
+use super::{Key, MAGIC, WITHOUT_PRODUCERS_FIELD, opcodes};
 use crc::{Digest, Table};
 
 /// The start of Valkey's own files, before three digits of version.
@@ -21,6 +21,7 @@ pub struct Writer {
     checksum: Digest<'static, u64, Table<16>>,
     version: u16,
     database: Option<u64>,
+    streams_without_producers: u64,
 }
 
 /// The file's version can't represent a hash with field TTLs.
@@ -89,12 +90,17 @@ impl Writer {
         self.version
     }
 
+    /// How many streams have lost their idempotent producers, for which the version has no place.
+    pub fn streams_without_producers(&self) -> u64 {
+        self.streams_without_producers
+    }
+
     fn of_version(version: u16) -> Self {
         let bytes = match version {
             Self::VERSION_VALKEY_9 => [VALKEY_MAGIC, format!("{version:03}").as_bytes()].concat(),
             _ => [&MAGIC[..], format!("{version:04}").as_bytes()].concat(),
         };
-        Self { bytes, checksum: CRC.digest(), version, database: None }
+        Self { bytes, checksum: CRC.digest(), version, database: None, streams_without_producers: 0 }
     }
 
     /// Writes an auxiliary field.
@@ -124,6 +130,8 @@ impl Writer {
         if self.version < VERSION_FIELD_EXPIRY && has_field_expiry(&key.value) {
             return Err(NeedsFieldExpiry);
         }
+        let has_producers = matches!(&key.value, Value::Stream(stream) if !stream.recorded.is_empty());
+        self.streams_without_producers += u64::from(has_producers && self.version != VERSION_FILE_MAX);
         self.select(key.database);
         if let Some(at) = key.expires_at {
             self.bytes.push(opcodes::EXPIRES_AT_MS);
@@ -164,6 +172,9 @@ impl Writer {
 
     /// Ends the file and returns the remaining output.
     pub fn finish(mut self) -> Vec<u8> {
+        if self.streams_without_producers > 0 {
+            self.aux(WITHOUT_PRODUCERS_FIELD, self.streams_without_producers.to_string().as_bytes());
+        }
         self.bytes.push(opcodes::END);
         let mut bytes = self.take();
         bytes.extend_from_slice(&self.checksum.finalize().to_le_bytes());

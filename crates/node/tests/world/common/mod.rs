@@ -492,12 +492,21 @@ impl World {
 
     /// Connects a client, from the loopback address or a remote one.
     pub fn connect_from(&mut self, node: u32, loopback: bool) -> Connection {
+        self.open_connection(node, loopback, false)
+    }
+
+    /// Connects a client to the Sentinel port.
+    pub fn connect_to_sentinel(&mut self, node: u32) -> Connection {
+        self.open_connection(node, true, true)
+    }
+
+    fn open_connection(&mut self, node: u32, loopback: bool, is_sentinel: bool) -> Connection {
         self.next_client += 1;
         let id = ClientId(self.next_client);
         let address = format!("127.0.0.1:{}", 50_000 + id.0);
         let member = self.member(node);
         member.clients.insert(id, ClientState::default());
-        member.inbox.push(Input::Connected { client: id, address, loopback });
+        member.inbox.push(Input::Connected { client: id, address, loopback, is_sentinel });
         self.run_until_idle();
         Connection { node: NodeId(node), id }
     }

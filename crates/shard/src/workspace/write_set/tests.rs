@@ -60,7 +60,11 @@ fn actions() -> Vec<(Action<'static>, &'static str)> {
         (Action::AddToString { sum: b"4" }, "1f 0134"),
         (Action::HashAdd { field: b"f", sum: b"4" }, "20 0166 0134"),
         (Action::SortedSetAdd { member: b"a", sum: 1.5 }, "21 0161 000000000000f83f"),
-        (Action::Notify { class: EventClass::List, event: "lpush" }, "1e 10 05 6c70757368"),
+        (Action::Notify { class: EventClass::List, event: "lpush", fields: vec![] }, "1e 10 05 6c70757368"),
+        (
+            Action::Notify { class: EventClass::Fields, event: "hset", fields: vec![b"f"] },
+            "1e 808008 04 68736574 01 0166",
+        ),
     ]
     .into_iter()
     .chain(actions_of_version_16())

@@ -2,7 +2,7 @@
 
 use super::sending::{command, serve_others};
 use super::{Fixture, encoded, file_of, key, mixed, string};
-use crate::common::{bulk, sihai, wait_for};
+use crate::common::{bulk, run, sihai, wait_for};
 use base::UnixMillis;
 use keyspace::rdb::file::Key;
 use keyspace::rdb::{HashField, Value, write_dump};
@@ -126,6 +126,27 @@ fn a_cluster_is_followed_as_a_redis_is() {
     holds(&["GET", "new"], bulk("7"));
     holds(&["DBSIZE"], Frame::Integer(1));
     assert_stops_cleanly(follower, Signal::TERM);
+}
+
+#[test]
+fn what_a_copy_leaves_out_or_changes_is_said() {
+    let (origin, fixture) = (Fixture::new("producers"), Fixture::new("producers-copy"));
+    origin.call(&["XADD", "s", "IDMP", "producer", "message", "*", "f", "v"]);
+    let file = origin.dir.at("dump.rdb");
+    let export =
+        |flags: &[&str]| run(&[&["export", &file, "--overwrite", "--addr", &origin.address], flags].concat());
+    assert_eq!(export(&["--rdb-version", "14"]).err, "");
+    let output = export(&[]);
+    assert!(
+        output.code == Some(0) && output.err.contains("idempotent XADD remembers, in 1 of"),
+        "{}",
+        output.err
+    );
+    assert!(fixture.import(&[&file]).err.contains("idempotent XADD remembers, in 1 of"));
+    let copy = || fixture.import(&["--replace", "--from", &format!("redis://{}", origin.address)]).err;
+    assert!(copy().contains("JuiceFS"));
+    fixture.call(&["CONFIG", "SET", "cluster-emulation", "no"]);
+    assert!(!copy().contains("JuiceFS"));
 }
 
 pub fn spawn_follower(fixture: &Fixture, url: &str) -> Child {

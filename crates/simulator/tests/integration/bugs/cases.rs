@@ -390,6 +390,24 @@ pub const MISSED_INVALIDATION: Case = Case {
     workloads: WorkloadSet { subscribers: true, ..BASE_ONLY },
 };
 
+pub const GAP_UNREPORTED: Case = Case {
+    faults: Scripted(scripts::kill_isolated_publishers),
+    bug: |settings| settings.config.bugs.subscribers_outlive_gaps = true,
+    workloads: WorkloadSet { subscribers: true, ..BASE_ONLY },
+};
+
+pub const MESSAGE_SKIPPED: Case = Case {
+    faults: Random(Style::Mixed),
+    bug: |settings| settings.config.bugs.skips_missing_messages = true,
+    workloads: WorkloadSet { subscribers: true, ..BASE_ONLY },
+};
+
+pub const EVENTS_OF_FORMER_LEADER: Case = Case {
+    faults: Scripted(scripts::drop_the_replies_to_leaders),
+    bug: |settings| settings.config.bugs.former_leader_drops_events = true,
+    workloads: WorkloadSet { subscribers: true, ..BASE_ONLY },
+};
+
 pub const STALE_REPORT: Case = Case {
     faults: Random(Style::Mixed),
     bug: |settings| settings.config.bugs.gather_hides_age = true,
@@ -519,6 +537,9 @@ pub const ALL: &[(&str, Case)] = &[
     ("list-abort-not-undone", LIST_ABORT_NOT_UNDONE),
     ("resurrected-deletion", RESURRECTED_DELETION),
     ("missed-invalidation", MISSED_INVALIDATION),
+    ("gap-unreported", GAP_UNREPORTED),
+    ("message-skipped", MESSAGE_SKIPPED),
+    ("events-of-former-leader", EVENTS_OF_FORMER_LEADER),
     ("stale-report", STALE_REPORT),
     ("pipeline-reordered", PIPELINE_REORDERED),
     ("pipeline-continued", PIPELINE_CONTINUED),

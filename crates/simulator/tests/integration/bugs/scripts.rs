@@ -43,6 +43,28 @@ pub fn drop_the_leaders_frames_to_a_follower(world: &mut Cluster) {
     world.run_until(world.now() + DETECTION_TIME + 9 * SECOND);
 }
 
+/// The messages that a host has accepted while it was cut off are lost with its process.
+pub fn kill_isolated_publishers(world: &mut Cluster) {
+    for host in 0..3 {
+        let partition = isolate(world, host);
+        run_for(world, 1_000);
+        world.start_fault(Fault::Kill(vec![host]), 100 * MILLI);
+        world.end_fault(partition);
+        run_for(world, 2_000);
+    }
+}
+
+/// The leader's entries still arrive, and are committed by its successor.
+pub fn drop_the_replies_to_leaders(world: &mut Cluster) {
+    for _ in 0..4 {
+        let Some(leader) = wait_for(world, leader) else { return };
+        for follower in (0..3).filter(|host| *host != leader) {
+            world.start_fault(Fault::OneWayLink(follower, leader), 1_500 * MILLI);
+        }
+        run_for(world, 2_500);
+    }
+}
+
 /// Its original runs undisturbed.
 pub fn start_a_copy(world: &mut Cluster) {
     world.start_fault(Fault::Copy(0), UNTIL_ENDED);

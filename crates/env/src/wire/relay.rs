@@ -1,0 +1,154 @@
+//! The messages with which nodes find and fetch the published messages that they lack. Times travel as
+//! ages, because the nodes' clocks differ.
+
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{Duration, NodeId, Time};
+use bytes::Bytes;
+
+/// How long a published message may be missing before its subscribers are closed.
+pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A message about the stream of what one node, its origin, has published.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RelayMessage {
+    /// How far the sender's own stream has come.
+    Position(Position),
+    /// A request for the messages that the sender lacks.
+    Fetch(Fetch),
+    /// The reply.
+    Batch(Batch),
+}
+
+/// How far a stream has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Position {
+    /// The stream's random id, as in `BroadcastSerial`.
+    pub id: u64,
+    /// Its origin's incarnation.
+    pub incarnation: u64,
+    /// The time since it began.
+    pub age: Duration,
+    /// The number of its last message.
+    pub last: u64,
+    /// The number and age of its newest message from PUBLISH, and of its newest keyspace event.
+    pub newest: [(u64, Duration); 2],
+    /// Whether its last message is `BroadcastRequest::End`.
+    pub has_ended: bool,
+}
+
+/// A request for the messages of a stream that follow number `after`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fetch {
+    /// The stream's origin.
+    pub origin: NodeId,
+    /// The stream that the sender knows, if any.
+    pub id: Option<u64>,
+    /// The last message that the sender has of it.
+    pub after: u64,
+    /// The sender's own time, which the reply repeats.
+    pub asked_at: Time,
+}
+
+/// What the sender has of a stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Batch {
+    /// The request.
+    pub fetch: Fetch,
+    /// How far the sender has the stream.
+    pub position: Position,
+    /// How long ago the sender last knew that it had all of it.
+    pub confirmed_ago: Duration,
+    /// The encoded `BroadcastRequest`s that follow `fetch.after`. Empty if the sender no longer keeps the
+    /// first, or knows another stream of that origin.
+    pub messages: Vec<Bytes>,
+}
+
+fn put_age(to: &mut Encoder<'_>, age: Duration) {
+    to.u64(age.as_millis() as u64);
+}
+
+fn age(from: &mut Decoder) -> Result<Duration, DecodeError> {
+    from.u64().map(Duration::from_millis)
+}
+
+impl Encode for Position {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u64(self.id);
+        to.u64(self.incarnation);
+        put_age(to, self.age);
+        to.u64(self.last);
+        for (number, age) in self.newest {
+            to.u64(number);
+            put_age(to, age);
+        }
+        to.bool(self.has_ended);
+    }
+}
+
+impl Decode for Position {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self {
+            id: from.u64()?,
+            incarnation: from.u64()?,
+            age: age(from)?,
+            last: from.u64()?,
+            newest: [(from.u64()?, age(from)?), (from.u64()?, age(from)?)],
+            has_ended: from.bool()?,
+        })
+    }
+}
+
+impl Encode for Fetch {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        self.origin.encode(to);
+        to.option(self.id.as_ref());
+        to.u64(self.after);
+        to.u64(self.asked_at.as_nanos());
+    }
+}
+
+impl Decode for Fetch {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let origin = NodeId::decode(from)?;
+        Ok(Self { origin, id: from.option()?, after: from.u64()?, asked_at: Time::from_nanos(from.u64()?) })
+    }
+}
+
+impl Encode for RelayMessage {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        match self {
+            RelayMessage::Position(position) => {
+                to.u8(1);
+                position.encode(to);
+            }
+            RelayMessage::Fetch(fetch) => {
+                to.u8(2);
+                fetch.encode(to);
+            }
+            RelayMessage::Batch(batch) => {
+                to.u8(3);
+                batch.fetch.encode(to);
+                batch.position.encode(to);
+                // Rounded up, so that relaying in a circle never makes a report newer.
+                put_age(to, batch.confirmed_ago + Duration::from_nanos(999_999));
+                to.list(batch.messages.iter());
+            }
+        }
+    }
+}
+
+impl Decode for RelayMessage {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(match from.u8()? {
+            1 => RelayMessage::Position(Position::decode(from)?),
+            2 => RelayMessage::Fetch(Fetch::decode(from)?),
+            3 => RelayMessage::Batch(Batch {
+                fetch: Fetch::decode(from)?,
+                position: Position::decode(from)?,
+                confirmed_ago: age(from)?,
+                messages: from.list()?,
+            }),
+            _ => return Err(DecodeError::Invalid("a relay message")),
+        })
+    }
+}

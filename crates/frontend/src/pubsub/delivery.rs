@@ -1,0 +1,74 @@
+//! Hands messages to this node's subscribers.
+
+use crate::frontend::Frontend;
+use command::families::sentinel::is_sentinel_channel;
+use env::api::ClientId;
+use env::wire::broadcast::{BroadcastRequest, BroadcastResponse};
+use resp::Writer;
+
+impl Frontend<'_> {
+    /// Acts on the next message of a stream. The response counts its recipients.
+    pub(super) fn deliver(&mut self, request: &BroadcastRequest) -> BroadcastResponse {
+        let BroadcastRequest::Publish { sharded, channel, message } = request else {
+            if *request == BroadcastRequest::EventsLost {
+                let missed = [None, Some(self.env.now())];
+                self.close_subscribers(
+                    missed,
+                    format_args!("a former leader can't tell what became of its last writes"),
+                );
+            }
+            return BroadcastResponse::default();
+        };
+        // A node of an older release doesn't refuse these.
+        if !sharded && is_sentinel_channel(channel) {
+            return BroadcastResponse { names: Vec::new(), counts: vec![0] };
+        }
+        self.stream_published(*sharded, channel, message);
+        let recipients = self.state.subscriptions.recipients(*sharded, channel);
+        let kind = if *sharded { "smessage" } else { "message" };
+        for (client, pattern) in &recipients {
+            self.push_to_subscriber(*client, kind, pattern.as_deref(), channel, message);
+        }
+        BroadcastResponse { names: Vec::new(), counts: vec![recipients.len() as u64] }
+    }
+
+    /// Sends a sentinel's message to this node's subscribers. Those of all channels get it only if
+    /// `is_expected`: an application that doesn't use Sentinel takes every message for its own.
+    pub(crate) fn publish_sentinel_event(&mut self, channel: &[u8], message: &[u8], is_expected: bool) {
+        for (client, pattern) in self.state.subscriptions.matching(false, channel) {
+            if is_expected || self.state.subscriptions.is_sentinel(client) || pattern.as_deref() != Some(b"*")
+            {
+                self.push_to_subscriber(client, "message", pattern.as_deref(), channel, message);
+            }
+        }
+    }
+
+    fn push_to_subscriber(
+        &mut self,
+        id: ClientId,
+        kind: &str,
+        pattern: Option<&[u8]>,
+        channel: &[u8],
+        message: &[u8],
+    ) {
+        let Some(connection) = self.connections.find(id) else { return };
+        let Some(client) = self.connections.get(connection) else { return };
+        let protocol = client.protocol;
+        self.connections.push_after_tracked(connection, |out| {
+            let mut writer = Writer::new(out, protocol);
+            match pattern {
+                Some(pattern) => {
+                    writer.push(4);
+                    writer.text("pmessage");
+                    writer.bulk(pattern);
+                }
+                None => {
+                    writer.push(3);
+                    writer.text(kind);
+                }
+            }
+            writer.bulk(channel);
+            writer.bulk(message);
+        });
+    }
+}

@@ -1,0 +1,355 @@
+//! Gets every published message to this node, or closes the subscribers that may lack one
+//! (`docs/decisions/0049-subscribers.md`).
+//!
+//! A node numbers what it publishes, and tells the others its position. A node that sees a hole, or doesn't
+//! hear an origin, fetches from it or from a node that does. If it can't confirm for `MESSAGE_TIMEOUT` that
+//! it has everything, there is a gap: its subscribers are closed. When the gap ends, so are the new ones that
+//! have missed something.
+
+use super::stream::{Missed, Stream, latest_time};
+use crate::frontend::Frontend;
+use base::codec::Decode;
+use base::{Duration, NodeId, Time};
+use catalog::state::PUBSUB_VERSION;
+use env::wire::PeerMessage;
+use env::wire::broadcast::{BroadcastRequest, BroadcastSerial};
+use env::wire::relay::{Batch, Fetch, MESSAGE_TIMEOUT, Position, RelayMessage};
+use std::collections::BTreeMap;
+
+/// The interval at which a node tells its position.
+const POSITION_INTERVAL: Duration = Duration::from_millis(200);
+
+/// After this silence of an origin, other nodes are asked for its messages.
+const RELAY_AFTER: Duration = Duration::from_millis(500);
+
+/// After this time without a reply, the next node is asked.
+const FETCH_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The memory for the messages of all streams, in equal shares.
+const KEPT_BYTES_MAX: usize = 64 << 20;
+
+/// This node's own stream, and what it has of the others'.
+#[derive(Debug, Default)]
+pub(crate) struct Streams {
+    own: Option<Stream>,
+    origins: BTreeMap<NodeId, Origin>,
+    position_sent_at: Time,
+}
+
+/// What this node has of another's messages.
+#[derive(Debug)]
+struct Origin {
+    stream: Option<Stream>,
+    /// This node has all that the origin had published by then.
+    confirmed_at: Time,
+    /// When the origin itself last confirmed that, with nothing missing since.
+    in_step_at: Option<Time>,
+    /// Whether subscribers were closed, and nothing has been confirmed since.
+    is_in_gap: bool,
+    /// When the fetch in flight was sent.
+    asked_at: Option<Time>,
+    /// How many fetches have failed. It selects the node to ask.
+    failures: usize,
+}
+
+impl Streams {
+    fn origin(&mut self, node: NodeId, now: Time) -> &mut Origin {
+        self.origins.entry(node).or_insert(Origin {
+            stream: None,
+            confirmed_at: now,
+            in_step_at: None,
+            is_in_gap: false,
+            asked_at: None,
+            failures: 0,
+        })
+    }
+}
+
+impl Origin {
+    fn has_ended(&self) -> bool {
+        self.stream.as_ref().is_some_and(Stream::has_ended)
+    }
+
+    /// Replaces the stream by that of another incarnation, and returns who may have missed a message from
+    /// before it. This node has run since `started`.
+    fn begin_stream(&mut self, now: Time, started: Time, position: &Position) -> Missed {
+        let began = latest_time(now, position.age);
+        let mut stream = Stream::new(position.id, position.incarnation, began);
+        let missed = match self.stream.take().filter(|old| old.incarnation > 0) {
+            Some(old) if old.has_ended() && old.incarnation + 1 == position.incarnation => [None; 2],
+            None if position.age > now.since(started) => stream.skip_to(now, position),
+            None if position.incarnation == 1 => [None; 2],
+            // What an earlier incarnation has published last, nobody may know.
+            _ => [Some(began); 2],
+        };
+        (self.stream, self.confirmed_at) = (Some(stream), self.confirmed_at.max(began));
+        missed
+    }
+}
+
+impl Frontend<'_> {
+    /// Whether all nodes number their messages without holes, and answer fetches.
+    pub(super) fn has_relay(&self) -> bool {
+        self.env.cluster_version() >= PUBSUB_VERSION
+    }
+
+    fn kept_bytes_max(&self) -> usize {
+        if self.env.peers().is_empty() { 0 } else { KEPT_BYTES_MAX / (self.env.peers().len() + 1) }
+    }
+
+    pub(super) fn own_stream(&mut self) -> &mut Stream {
+        let (incarnation, started) = (self.env.session().incarnation, self.state.startup.started());
+        self.state
+            .streams
+            .own
+            .get_or_insert_with(|| Stream::new(self.env.rng().next_u64(), incarnation, started))
+    }
+
+    /// Appends a message to this node's stream, and returns its serial number.
+    pub(super) fn append_to_own_stream(&mut self, message: &BroadcastRequest) -> BroadcastSerial {
+        let (now, bytes_max) = (self.env.now(), self.kept_bytes_max());
+        let stream = self.own_stream();
+        stream.push(now, stream.last() + 1, message, bytes_max);
+        BroadcastSerial { incarnation: stream.id, number: stream.last() }
+    }
+
+    /// Records a message that came from its origin, and returns whether it is the next to deliver.
+    pub(super) fn accept_message(
+        &mut self,
+        from: NodeId,
+        serial: BroadcastSerial,
+        message: &BroadcastRequest,
+    ) -> bool {
+        let (now, bytes_max, has_relay) = (self.env.now(), self.kept_bytes_max(), self.has_relay());
+        let origin = self.state.streams.origin(from, now);
+        // A sender that has told no position may be of a release that neither resends nor numbers without
+        // holes.
+        let may_skip = !has_relay && origin.stream.as_ref().is_none_or(|stream| stream.incarnation == 0);
+        if may_skip && origin.stream.as_ref().is_none_or(|stream| stream.id != serial.incarnation) {
+            origin.stream = Some(Stream::new(serial.incarnation, 0, now));
+        }
+        #[cfg(feature = "bugs")]
+        let may_skip = may_skip || self.env.config().bugs.skips_missing_messages;
+        match origin.stream.as_mut().filter(|stream| stream.id == serial.incarnation) {
+            Some(stream) if serial.number <= stream.last() => false,
+            Some(stream) if may_skip || serial.number == stream.last() + 1 => {
+                stream.push(now, serial.number, message, bytes_max);
+                (origin.confirmed_at, origin.in_step_at, origin.is_in_gap) = (now, Some(now), false);
+                true
+            }
+            _ => {
+                origin.in_step_at = None;
+                false
+            }
+        }
+    }
+
+    /// Handles a peer's position, fetch or batch.
+    pub fn handle_relay_message(&mut self, from: NodeId, message: RelayMessage) {
+        match message {
+            RelayMessage::Fetch(fetch) => self.answer_fetch(from, fetch),
+            RelayMessage::Position(position) => {
+                self.adopt_stream(from, &position);
+                self.confirm_position(from, &position, self.env.now(), true);
+            }
+            RelayMessage::Batch(batch) => self.handle_batch(from, batch),
+        }
+    }
+
+    fn answer_fetch(&mut self, to: NodeId, fetch: Fetch) {
+        let now = self.env.now();
+        let (stream, confirmed_at) = match self.state.streams.origins.get(&fetch.origin) {
+            Some(Origin { stream: Some(stream), confirmed_at, .. }) if stream.incarnation > 0 => {
+                (stream, *confirmed_at)
+            }
+            _ if fetch.origin == self.env.me() => (&*self.own_stream(), now),
+            _ => return,
+        };
+        let messages =
+            if fetch.id == Some(stream.id) { stream.messages_after(fetch.after) } else { Vec::new() };
+        let batch =
+            Batch { fetch, position: stream.position(now), confirmed_ago: now.since(confirmed_at), messages };
+        self.env.send(to, &PeerMessage::Relay(Box::new(RelayMessage::Batch(batch))));
+    }
+
+    fn handle_batch(&mut self, from: NodeId, Batch { fetch, position, confirmed_ago, messages }: Batch) {
+        let (now, bytes_max, node) = (self.env.now(), self.kept_bytes_max(), fetch.origin);
+        let Some(origin) = self.state.streams.origins.get_mut(&node) else { return };
+        let is_outdated = |own: &Stream| own.id != position.id && own.incarnation >= position.incarnation;
+        if fetch.asked_at > now || (from != node && origin.stream.as_ref().is_some_and(is_outdated)) {
+            return;
+        }
+        origin.asked_at = None;
+        self.adopt_stream(node, &position);
+        let mut has_progressed = false;
+        for (number, message) in (fetch.after.saturating_add(1)..).zip(&messages) {
+            let origin = self.state.streams.origin(node, now);
+            // After a gap, the messages are older than the subscribers.
+            let Some(stream) = origin.stream.as_mut().filter(|_| !origin.is_in_gap) else { break };
+            let Ok(message) = BroadcastRequest::from_bytes(message.clone()) else { break };
+            if number == stream.last() + 1 {
+                stream.push(now, number, &message, bytes_max);
+                self.env.counters_mut().messages_fetched += 1;
+                self.deliver(&message);
+                has_progressed = true;
+            }
+        }
+        let origin = self.state.streams.origin(node, now);
+        let is_lost = from == node && fetch.id == Some(position.id) && messages.is_empty();
+        if let Some(stream) = origin.stream.as_mut().filter(|stream| is_lost && stream.last() == fetch.after)
+        {
+            let missed = stream.skip_to(now, &position);
+            self.close_subscribers(
+                missed,
+                format_args!("node {node} no longer keeps the messages that this node lacks"),
+            );
+        }
+        let confirmed_at = fetch.asked_at - confirmed_ago;
+        let is_complete = self.confirm_position(node, &position, confirmed_at, from == node);
+        let is_useful = has_progressed || (is_complete && confirmed_ago < RELAY_AFTER);
+        self.state.streams.origin(node, now).failures += usize::from(!is_useful);
+        if has_progressed && !is_complete {
+            self.fetch_messages(node);
+        }
+    }
+
+    /// Makes the stream of `position` the one that this node follows.
+    fn adopt_stream(&mut self, node: NodeId, position: &Position) {
+        let (now, started) = (self.env.now(), self.state.startup.started());
+        let origin = self.state.streams.origin(node, now);
+        match &mut origin.stream {
+            Some(stream) if stream.id == position.id => stream.incarnation = position.incarnation,
+            _ => {
+                let missed = origin.begin_stream(now, started, position);
+                self.close_for_gap(
+                    missed,
+                    format_args!("node {node} has started, and its earlier messages are unknown"),
+                );
+            }
+        }
+    }
+
+    /// Records that `position` was the origin's own at `at`. Returns whether this node has come as far.
+    fn confirm_position(
+        &mut self,
+        node: NodeId,
+        position: &Position,
+        at: Time,
+        is_from_origin: bool,
+    ) -> bool {
+        let now = self.env.now();
+        let origin = self.state.streams.origin(node, now);
+        let Some(stream) = &mut origin.stream else { return false };
+        let ends_gap = origin.is_in_gap && (position.has_ended || now.since(at) < MESSAGE_TIMEOUT / 2);
+        let missed = if ends_gap { stream.skip_to(now, position) } else { [None; 2] };
+        let is_complete = stream.last() >= position.last;
+        origin.is_in_gap &= !ends_gap;
+        if is_complete {
+            origin.confirmed_at = origin.confirmed_at.max(at);
+        }
+        if is_from_origin {
+            origin.in_step_at = is_complete.then_some(now);
+        }
+        self.close_subscribers(missed, format_args!("node {node} has published while it couldn't be heard"));
+        is_complete
+    }
+
+    /// Asks for the next messages of `node`: itself, or in turn the peers that hear it.
+    fn fetch_messages(&mut self, node: NodeId) {
+        let now = self.env.now();
+        let origin = self.state.streams.origin(node, now);
+        let reaches_origin =
+            |peer: &NodeId| *peer == node || self.env.peers()[peer].active_peers().contains(&node);
+        let mut sources: Vec<NodeId> = self.env.active_peers().filter(reaches_origin).collect();
+        if sources.is_empty() && !origin.is_in_gap {
+            // They may have the last messages of a node that has stopped, or hear it through a third.
+            sources = self.env.active_peers().collect();
+        }
+        sources.sort_by_key(|source| *source != node);
+        let Some(source) = sources.get(origin.failures % sources.len().max(1)) else { return };
+        origin.asked_at = Some(now);
+        let stream = origin.stream.as_ref();
+        let fetch = Fetch {
+            origin: node,
+            id: stream.map(|it| it.id),
+            after: stream.map_or(0, Stream::last),
+            asked_at: now,
+        };
+        self.env.send(*source, &PeerMessage::Relay(Box::new(RelayMessage::Fetch(fetch))));
+    }
+
+    /// Tells this node's position, fetches what may be missing, and detects gaps.
+    pub(crate) fn tick_streams(&mut self) {
+        let (now, bytes_max) = (self.env.now(), self.kept_bytes_max());
+        let streams = &mut self.state.streams;
+        let copies = streams.origins.values_mut().filter_map(|origin| origin.stream.as_mut());
+        copies.chain(&mut streams.own).for_each(|stream| stream.trim(now, bytes_max));
+        let removed = streams.origins.extract_if(.., |node, _| !self.env.peers().contains_key(node));
+        for (node, origin) in removed.collect::<Vec<_>>() {
+            if self.has_relay() && !origin.has_ended() && now.since(origin.confirmed_at) > RELAY_AFTER * 2 {
+                self.close_for_gap(
+                    [Some(now); 2],
+                    format_args!("node {node} was removed while it couldn't be heard"),
+                );
+            }
+        }
+        if !self.has_relay() || self.env.peers().is_empty() {
+            return self.state.streams.origins.values_mut().for_each(|origin| origin.confirmed_at = now);
+        }
+        let sent_at = self.state.streams.position_sent_at;
+        if now.since(sent_at) >= POSITION_INTERVAL
+            || self.env.peers().values().any(|peer| peer.up_since() >= sent_at)
+        {
+            self.state.streams.position_sent_at = now;
+            let position = self.own_stream().position(now);
+            self.env.send_to_all(&PeerMessage::Relay(Box::new(RelayMessage::Position(position))));
+        }
+        // After a stall, the origins seem silent until their input is read.
+        if !self.env.just_resumed() {
+            self.env
+                .peers()
+                .keys()
+                .copied()
+                .collect::<Vec<_>>()
+                .into_iter()
+                .for_each(|node| self.tick_origin(node));
+        }
+    }
+
+    fn tick_origin(&mut self, node: NodeId) {
+        let (now, is_connected) = (self.env.now(), self.env.is_connected(node));
+        let origin = self.state.streams.origin(node, now);
+        if is_connected && origin.in_step_at.is_some_and(|at| now.since(at) < RELAY_AFTER) {
+            origin.failures = 0;
+            return;
+        }
+        // After its end, only a new incarnation matters.
+        let reaches_origin = |peer| self.env.peers()[&peer].active_peers().contains(&node);
+        if origin.has_ended() && !is_connected && !self.env.active_peers().any(reaches_origin) {
+            return;
+        }
+        let begins_gap =
+            !origin.is_in_gap && !origin.has_ended() && now.since(origin.confirmed_at) > MESSAGE_TIMEOUT;
+        origin.is_in_gap |= begins_gap;
+        if origin.asked_at.is_none_or(|at| now.since(at) > FETCH_TIMEOUT) {
+            origin.failures += usize::from(origin.asked_at.take().is_some());
+            self.fetch_messages(node);
+        }
+        if begins_gap {
+            let seconds = MESSAGE_TIMEOUT.as_secs();
+            self.close_for_gap(
+                [Some(now); 2],
+                format_args!("node {node}'s messages haven't arrived for {seconds} s"),
+            );
+        }
+    }
+
+    /// Closes subscribers although it is unknown whether anything was published.
+    fn close_for_gap(&mut self, missed: Missed, why: std::fmt::Arguments<'_>) {
+        #[cfg(feature = "bugs")]
+        if self.env.config().bugs.subscribers_outlive_gaps {
+            return;
+        }
+        self.close_subscribers(missed, why);
+    }
+}

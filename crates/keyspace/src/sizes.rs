@@ -1,0 +1,20 @@
+//! The sizes of keys, for `INFO keysizes`. They are read on request, so that writes maintain no histogram.
+
+use crate::keyspace::Keyspace;
+use base::DatabaseId;
+use base::database::Kind;
+
+impl Keyspace {
+    /// The type and size of a database's first `limit` keys in hash order, which is unrelated to both. The
+    /// size of a string is in bytes, and that of another value in elements.
+    pub fn sample_sizes(&self, id: DatabaseId, limit: usize) -> impl Iterator<Item = (Kind, u64)> {
+        let table = self.store(id).map(|index| &self.stores[index].table);
+        table.into_iter().flat_map(move |table| {
+            table.iter().take(limit).map(|entry| {
+                let elements =
+                    table.collection(&entry.record).map(|collection| collection.contents().count());
+                (entry.record.kind(), elements.unwrap_or(entry.record.value().len()) as u64)
+            })
+        })
+    }
+}

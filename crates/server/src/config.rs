@@ -148,9 +148,11 @@ impl Options {
         }
         // As in Redis, port 0 turns it off.
         let sentinel_port = self.sentinel_port.map(|port| port.0).filter(|port| *port != 0);
-        if let Some(port) =
-            sentinel_port.filter(|port| [client, peer, http].iter().any(|used| used.port() == *port))
-        {
+        let ports_of =
+            |first: SocketAddr| first.port()..first.port().saturating_add(self.engines.unwrap_or(1));
+        let is_used =
+            |port: &u16| [client, peer, http].into_iter().any(|first| ports_of(first).contains(port));
+        if let Some(port) = sentinel_port.filter(is_used) {
             return error(format!(
                 "--sentinel-port needs a port of its own, and {port} is for clients, peers or HTTP"
             ));

@@ -187,6 +187,7 @@ fn info_output_is_stable() {
     assert_eq!(info(&sample_status(), &Config::default(), &["default"]), text);
     let with_details = text
         .replace("# Errorstats", "# Commandstats\r\n\r\n# Errorstats")
+        .replace("# Transactions", "# Keysizes\r\n\r\n# Transactions")
         .replace("# Cluster", "# Latencystats\r\n\r\n# Cluster");
     for all in ["ALL", "everything"] {
         assert_eq!(info(&sample_status(), &Config::default(), &[all]), with_details);

@@ -155,8 +155,9 @@ impl Frontend<'_> {
             client.name = name.to_vec();
         }
         let (id, number) = (client.id, if client.protocol == Protocol::Resp3 { 3 } else { 2 });
+        let is_sentinel = client.is_sentinel;
         let server_mode =
-            if client.is_sentinel { "sentinel" } else { redis_mode(self.raft.view().failover.emulation) };
+            if is_sentinel { "sentinel" } else { redis_mode(self.raft.view().failover.emulation) };
         // Redis clients don't expect this field, so it appears only for databases that aren't consistent.
         let index = client.database;
         let (id, cluster_version) = (self.public_id(id), self.env.cluster_version());
@@ -171,7 +172,9 @@ impl Frontend<'_> {
             reply.integer(number);
             reply.text("id");
             reply.count(id);
-            for (field, value) in [("mode", server_mode), ("role", "master")] {
+            for (field, value) in
+                [("mode", server_mode), ("role", if is_sentinel { "sentinel" } else { "master" })]
+            {
                 reply.text(field);
                 reply.text(value);
             }

@@ -2,6 +2,7 @@
 
 use crate::frontend::Frontend;
 use catalog::settings::failover::EventsScope;
+use catalog::state::databases::is_available;
 use env::wire::broadcast::BroadcastRequest;
 use multiraft::replica::expiry::reports_removal;
 use shard::keyspace_events::messages;
@@ -13,13 +14,19 @@ impl Frontend<'_> {
             let found =
                 self.raft.view().databases.iter().position(|database| *database == Some(event.database));
             let Some(index) = found else { continue };
-            if matches!(&*event.event, "expired" | "evicted")
-                && !reports_removal(self.env, event.database, &event.key)
-            {
+            let is_removal = matches!(&*event.event, "expired" | "evicted");
+            // Every node sees these in an available database. Nodes that disagree on who is reachable would
+            // disagree on which of them reports it, so each tells its own subscribers.
+            let is_seen_by_all = is_removal
+                && is_available(event.database)
+                && self.has_relay()
+                && self.raft.view().failover.events_scope == EventsScope::Cluster;
+            if is_removal && !is_seen_by_all && !reports_removal(self.env, event.database, &event.key) {
                 continue;
             }
             for (channel, message) in messages(self.raft.event_classes(), index, &event) {
-                self.publish_event(BroadcastRequest::Publish { sharded: false, channel, message });
+                let message = BroadcastRequest::Publish { sharded: false, channel, message };
+                if is_seen_by_all { drop(self.deliver(&message)) } else { self.publish_event(message) }
             }
         }
         if self.raft.take_lost_events() && self.has_relay() {

@@ -52,13 +52,16 @@ impl Node {
         let is_busy = self.connections.has_unsent_replies()
             || self.frontend.has_pops_in_flight()
             || self.coordinator.has_received_runs()
-            || self.raft.replicas().any(|replica| !replica.is_idle());
+            || self.raft.replicas().any(|replica| !replica.id().is_local() && !replica.is_idle());
+        // The other nodes' updates keep the local group busy until the end, so they restart no wait.
+        let is_merging = self.raft.replicas().any(|replica| replica.id().is_local() && !replica.is_idle());
         if now.since(since) > self.env.config().request_timeout + LINGER {
             self.env.log(Level::Warn, "stopping although some requests are unanswered");
         } else if is_busy {
             self.drain = Drain::Closing { since, busy_at: now };
             return;
         } else if !self.frontend().end_publishing()
+            || is_merging
             || (!self.connections.is_empty() && now.since(busy_at) < LINGER)
         {
             return;

@@ -43,7 +43,10 @@ fn a_cut_off_node_refuses_lettuce_and_gives_no_map() {
     let (admin, name) = (world.connect(1), "CLIENT SETINFO lib-name Lettuce(spring-data-redis_v4.1.1)");
     assert_replies(&mut world, admin, &[("DATABASE CREATE carts MODE available", ":16")]);
     world.isolate(1);
-    world.run_for(SECOND * 5 / 2);
+    for _ in 0..50 {
+        assert!(!world.call(admin, "CLUSTER NODES").contains("0-16383"), "it claims all slots");
+        world.run_for(SECOND / 20);
+    }
     for client in [world.connect(1), world.connect_to_sentinel(1)] {
         assert_eq!((world.call(client, name).as_str(), world.client(client).closed), ("", true));
     }

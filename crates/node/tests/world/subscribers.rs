@@ -173,6 +173,29 @@ fn a_drain_a_join_and_their_leader_transfers_close_nobody() {
 }
 
 #[test]
+fn an_expiry_in_an_available_database_is_published_once_despite_a_cut_link() {
+    let mut world = cluster("");
+    let writer = world.connect(2);
+    let setup = [
+        ("CONFIG SET notify-keyspace-events Ex", "+OK"),
+        ("DATABASE CREATE av MODE available", ":16"),
+        ("SELECT av", "+OK"),
+    ];
+    assert_replies(&mut world, writer, &setup);
+    let subscribers = [1, 2, 3].map(|node| subscribe(&mut world, node, "__keyevent@16__:expired"));
+    world.cut_link(1, 3);
+    world.run_for(SECOND * 2);
+    numbers(30)
+        .iter()
+        .for_each(|key| assert_eq!(world.call(writer, &format!("SET {key} v PX 1000")), "+OK\r\n"));
+    world.run_for(SECOND * 4);
+    assert_eq!(
+        subscribers.map(|client| sorted(received(&mut world, client))),
+        [0; 3].map(|_| Some(numbers(30)))
+    );
+}
+
+#[test]
 fn with_the_scope_leader_an_event_reaches_one_node() {
     let mut world = cluster("keyspace-events-scope leader");
     let subscribers = [1, 2, 3].map(|node| subscribe(&mut world, node, EVENTS));
@@ -182,7 +205,7 @@ fn with_the_scope_leader_an_event_reaches_one_node() {
 }
 
 #[test]
-fn a_broadcast_tracker_is_told_to_flush_while_its_node_lacks_a_shard() {
+fn a_broadcast_tracker_must_flush_while_its_node_lacks_a_shard() {
     let mut world = World::cluster_with(5, Config { shards: 1, ..config() });
     let shard = world.shard_of("k").0;
     let has_replica = |world: &World, node| {

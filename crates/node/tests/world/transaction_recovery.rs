@@ -188,6 +188,9 @@ fn in_doubt_keys_are_rejected_while_a_participant_lacks_a_majority() {
         // Other keys of the shard remain usable meanwhile.
         assert_replies(&mut world, third, &[(&format!("SET {{{}}}other 1", a.key), "+OK")]);
     }
+    let survives = |node: &&u32| !lost.contains(node) && ![coordinator, a.leader].contains(node);
+    let follower = world.connect(*a.voters.iter().find(survives).expect("the shard has a majority"));
+    assert!(world.call(follower, &format!("INCR {}", a.key)).starts_with("-TRYAGAIN "));
     let reply = world.call(other, &format!("MGET {} {}", a.key, b.key));
     assert!(reply.starts_with("-TRYAGAIN ") || reply.starts_with("-NOQUORUM "), "{reply}");
     lost.iter().for_each(|node| world.restart(*node));

@@ -24,9 +24,6 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-const STANDALONE_SOURCE: &str = "The source is standalone, but Sihai answers CLUSTER INFO. A program that takes that for a Redis \
-                                 Cluster, such as JuiceFS, looks for its keys under other names: CONFIG SET cluster-emulation no for it";
-
 /// How often the masters of a cluster are asked whether their slots have moved.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// A signal this soon after the first is its duplicate, as `timeout` and some shells send one.
@@ -112,8 +109,8 @@ pub fn import(arguments: &Import, target: &Target, url: &str) -> Result<Exit, St
     }
     let mut connection = origin.connect()?;
     let masters = cluster::masters(&origin, &mut connection)?;
-    if masters.is_none() && !arguments.dry_run && answers_cluster_commands(target) {
-        eprintln!("{STANDALONE_SOURCE}");
+    if masters.is_none() {
+        super::report::warn_of_cluster_detection((!arguments.dry_run).then_some(target));
     }
     let shared = Shared::new(masters.as_ref().map_or(1, Vec::len));
     let import = LiveImport { arguments, target, mapping, shared: &shared };
@@ -129,11 +126,6 @@ pub fn import(arguments: &Import, target: &Target, url: &str) -> Result<Exit, St
         None if shared.is_incomplete.into_inner() => Ok(Exit::WithExceptions),
         None => Ok(Exit::Success),
     }
-}
-
-fn answers_cluster_commands(target: &Target) -> bool {
-    let reply = target.connect().ok().and_then(|mut node| node.call(&[b"CLUSTER", b"INFO"]).ok());
-    reply.is_some_and(|reply| reply.as_bytes().is_some_and(|text| text.starts_with(b"cluster_state:")))
 }
 
 fn origin_of(arguments: &Import, url: &str) -> Result<Origin, String> {

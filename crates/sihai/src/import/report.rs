@@ -1,5 +1,6 @@
-//! Messages about the items of a file that an import can't take.
+//! Messages about what an import can't take, or what behaves differently afterwards.
 
+use crate::load::sender::Target;
 use client::human::quoted;
 use keyspace::rdb::BadValue;
 use keyspace::rdb::file::Skipped;
@@ -35,5 +36,22 @@ pub fn unreadable(error: &BadValue, position: u64) -> String {
                 .into()
         }
         error => format!("what begins at byte {position} can't be read: {error}"),
+    }
+}
+
+/// Tells the user of a standalone source about `cluster-emulation`, unless the target is known to have it
+/// off.
+pub fn warn_of_cluster_detection(target: Option<&Target>) {
+    static ONCE: std::sync::Once = std::sync::Once::new();
+    ONCE.call_once(|| warn_unless_disabled(target));
+}
+
+fn warn_unless_disabled(target: Option<&Target>) {
+    let reply = target.and_then(|target| target.connect().ok()?.call(&[b"CLUSTER", b"INFO"]).ok());
+    if !reply.is_some_and(|reply| matches!(reply, resp::Frame::Error(text) if text.ends_with(b"disabled"))) {
+        eprintln!(
+            "The source is standalone, but Sihai answers CLUSTER INFO. A program that takes that for a Redis Cluster, \
+             such as JuiceFS, looks for its keys under other names: CONFIG SET cluster-emulation no for it"
+        );
     }
 }

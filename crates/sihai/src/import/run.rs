@@ -217,6 +217,10 @@ impl<'a> Run<'a> {
                     self.found.unwanted += 1;
                     return Ok(());
                 };
+                // A file doesn't say whether its server was standalone. This key of JuiceFS does.
+                if key.key == b"nextinode" {
+                    super::report::warn_of_cluster_detection(self.pool.is_some().then_some(self.target));
+                }
                 if let Some(tracking) = &mut self.tracking {
                     tracking.databases.insert(database);
                     tracking.deadlines.postpone_key(tracking.now(), database, &mut key);

@@ -5,7 +5,10 @@ use super::{Release, call, elements, render, succeed, text, texts};
 use crate::common::{Client, Node, error_code, wait_for};
 use resp::Frame;
 
-/// The fields of XINFO STREAM. The last six appear once a stream has had producers.
+/// The last six of `STREAM_FIELDS` for a stream that has had no producers. Up to 0.2.0, it lacked them.
+const NO_PRODUCERS: &str = "  idmp-duration: 100\n  idmp-maxsize: 100\n  pids-tracked: 0\n  iids-tracked: 0\n  iids-added: 0\n  iids-duplicates: 0\n";
+
+/// The fields of XINFO STREAM.
 const STREAM_FIELDS: [&str; 9] = [
     "last-generated-id",
     "max-deleted-entry-id",
@@ -118,6 +121,7 @@ impl Transcript<'_> {
         let groups = succeed(self.client, &format!("XINFO GROUPS {key}"));
         let stream = succeed(self.client, &format!("XINFO STREAM {key}"));
         self.add_fields(&stream, &STREAM_FIELDS);
+        self.text.truncate(self.text.trim_end_matches(NO_PRODUCERS).len());
         for group in elements(&groups) {
             self.add_fields(group, &["name", "consumers", "last-delivered-id", "entries-read"]);
             self.add(&format!("XPENDING {key} {}", text(&elements(group)[1])));

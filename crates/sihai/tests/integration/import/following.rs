@@ -129,7 +129,7 @@ fn a_cluster_is_followed_as_a_redis_is() {
 }
 
 #[test]
-fn what_a_copy_leaves_out_or_changes_is_said() {
+fn export_and_import_warn_of_lost_producers_and_of_cluster_detection() {
     let (origin, fixture) = (Fixture::new("producers"), Fixture::new("producers-copy"));
     origin.call(&["XADD", "s", "IDMP", "producer", "message", "*", "f", "v"]);
     let file = origin.dir.at("dump.rdb");

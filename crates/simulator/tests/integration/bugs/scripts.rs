@@ -97,13 +97,21 @@ pub fn kill_coordinators_amid_prepares(world: &mut Cluster) {
 
 /// A split meets the transactions of a coordinator that has died, which are then aborted.
 pub fn split_amid_abandoned_prepares(world: &mut Cluster) {
-    delay_messages(world, 20);
-    for round in 0..6 {
-        run_for(world, 2_000);
-        world.start_fault(Fault::Operation(round % 3, format!("SIHAI SPLIT {}", 1 + round % 2)), MILLI);
-        run_for(world, 100);
-        world.start_fault(Fault::PowerLoss(vec![(round + 1) % 3]), 300 * MILLI);
+    for (parent, other) in [(1, 2), (2, 1)].into_iter().cycle().take(4) {
+        run_for(world, 3_000);
+        let [Some((splitter, _)), Some((unreached, _))] =
+            [parent, other].map(|shard| world.leader_of(GroupId(shard)))
+        else {
+            continue;
+        };
+        let coordinator = (0..3).find(|host| ![splitter, unreached].contains(host)).expect("there are three");
+        // Its transactions are prepared at the parent alone.
+        world.start_fault(Fault::OneWayLink(coordinator, unreached), 400 * MILLI);
+        run_for(world, 350);
+        world.start_fault(Fault::Kill(vec![coordinator]), SECOND);
+        world.start_fault(Fault::Operation(splitter, format!("SIHAI SPLIT {parent}")), MILLI);
     }
+    run_for(world, 2_000);
 }
 
 /// Each step of a split takes long, since one host's disk is far ahead of the others, and one lags behind.

@@ -222,8 +222,9 @@ fn offset_of(shard: &GroupStatus, me: NodeId, node: NodeId) -> u64 {
 /// One line per node. All are masters, since all accept writes; each lists the slots that it leads.
 fn nodes(status: &Status) -> String {
     // Clients fail on slots without a master, so one of the replicas stands in during an election.
-    let stand_in =
-        |shard| serving(status, shard).into_iter().min_by_key(|node| node.not_serving).map(|node| node.id);
+    // This node comes last, since it may be the one that is cut off.
+    let rank = |node: &&NodeStatus| (node.not_serving, !node.connected, node.id == status.me);
+    let stand_in = |shard| serving(status, shard).into_iter().min_by_key(rank).map(|node| node.id);
     let masters: Vec<_> =
         shards(status).map(|shard| (shard.leader.or_else(|| stand_in(shard)), shard)).collect();
     let mut text = String::new();

@@ -27,11 +27,11 @@ impl Frontend<'_> {
         if spec.id == id::CLUSTER_SLOT_STATS {
             return self.scatter_slot_stats(connection, spec, args);
         }
-        // A node that hears nobody would claim the leaderless slots before its outage is certain.
-        let is_alone = self.env.peers().len() > 1 && self.env.active_peers().next().is_none();
+        // Such a node would claim the leaderless slots before its outage is certain.
+        let is_in_minority = 2 * (self.env.active_peers().count() + 1) <= self.env.peers().len() + 1;
         let lacks_leader = |shard: &base::GroupId| self.raft.leader_of(self.env, *shard).is_none();
         let is_cut_off = (self.raft.outage().is_some()
-            || (is_alone && self.raft.view().shards.iter().any(lacks_leader)))
+            || (is_in_minority && self.raft.view().shards.iter().any(lacks_leader)))
             && self.connections.at(connection).is_some_and(|client| self.needs_quorum(client));
         let command = ClusterCommand::parse(&args[1..])?;
         match command {

@@ -28,7 +28,8 @@ impl Frontend<'_> {
             return self.scatter_slot_stats(connection, spec, args);
         }
         // Such a node would claim the leaderless slots before its outage is certain.
-        let is_in_minority = 2 * (self.env.active_peers().count() + 1) <= self.env.peers().len() + 1;
+        let reached = self.env.peers().keys().filter(|node| self.env.is_in_contact(**node)).count();
+        let is_in_minority = 2 * (reached + 1) <= self.env.peers().len() + 1;
         let lacks_leader = |shard: &base::GroupId| self.raft.leader_of(self.env, *shard).is_none();
         let is_cut_off = (self.raft.outage().is_some()
             || (is_in_minority && self.raft.view().shards.iter().any(lacks_leader)))

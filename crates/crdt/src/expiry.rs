@@ -167,6 +167,8 @@ impl Store {
             ..cutoff
         };
         let has_late = |elements: &[Element]| elements.iter().any(|element| cutoff.is_late(element));
+        // Without a TTL element, a changed part may itself have brought the deadline.
+        let changed = changed.filter(|_| entry.expiries(ended.generation).next().is_some());
         let has_late = || match changed {
             Some(parts) => parts.iter().any(|loc| has_late(self.elements(*loc))),
             None => entry.parts(0, u64::MAX).any(|(_, _, elements)| has_late(elements)),

@@ -69,7 +69,8 @@ impl MultiRaft {
     /// Whether keyspace events may have been lost since the last call.
     #[inline]
     pub fn take_lost_events(&mut self) -> bool {
-        std::mem::take(&mut self.shared.has_lost_events)
+        self.shared.knows_event_classes
+            && std::mem::take(&mut self.shared.has_lost_events)
             && self.shared.event_classes != EventClasses::default()
     }
 

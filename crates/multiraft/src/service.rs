@@ -27,7 +27,7 @@ pub struct Outage {
 impl MultiRaft {
     /// Records that the node no longer answers LOADING.
     pub fn set_loaded(&mut self) {
-        self.service.is_loaded = true;
+        (self.service.is_loaded, self.shared.knows_event_classes) = (true, true);
     }
 
     /// Begins a graceful shutdown: the node transfers its leaderships, and accepts no others.

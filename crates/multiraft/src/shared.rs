@@ -54,6 +54,8 @@ pub(crate) struct Shared {
     pub(crate) keyspace_events: Vec<keyspace::keyspace::Event>,
     /// Whether a replica can't emit the events of entries that it has proposed, and that may be committed.
     pub(crate) has_lost_events: bool,
+    /// Whether the node has started, so that `event_classes` comes from a current catalog.
+    pub(crate) knows_event_classes: bool,
     /// The enabled event classes (`notify-keyspace-events`).
     pub(crate) event_classes: EventClasses,
     /// The thresholds by which OBJECT ENCODING names encodings.

@@ -256,6 +256,21 @@ fn the_ttl_that_a_cut_off_node_has_missed_outlasts_many_later_generations() {
 }
 
 #[test]
+fn an_old_element_that_arrives_after_its_ttl_was_removed_ends_no_late_write() {
+    let mut all: [Replica; 3] = replicas(Bugs::default());
+    share(&mut all, &["SADD k a"]);
+    let [a, b, c] = &mut all;
+    let ttl = a.run_batch(&["PEXPIRE k 1000"]);
+    b.merge_all(&[&ttl]);
+    let old = b.run_batch(&["SADD k old"]);
+    [&mut *a, &mut *c].into_iter().for_each(|replica| _ = replica.wait(2_000));
+    let late = c.run_batch(&["SADD k late"]);
+    let separated = a.merge_all(&[&late]);
+    c.merge_all(&separated.iter().chain([&ttl, &old]).collect::<Vec<_>>());
+    assert_eq!(c.call("SMEMBERS k"), "*1 $4 late");
+}
+
+#[test]
 fn a_write_by_a_fast_clock_is_not_late_for_a_ttl_that_has_seen_it() {
     for [write, _] in ADDITIONS.into_iter().chain([["SET k v"; 2]]) {
         let mut all: [Replica; 2] = replicas(Bugs::default());

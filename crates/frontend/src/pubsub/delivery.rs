@@ -14,7 +14,7 @@ impl Frontend<'_> {
                 let missed = [None, Some(self.env.now())];
                 self.close_subscribers(
                     missed,
-                    format_args!("a former leader can't tell what became of its last writes"),
+                    format_args!("a leader can't publish the keyspace events of some of its writes"),
                 );
             }
             return BroadcastResponse::default();

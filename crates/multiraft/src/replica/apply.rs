@@ -65,6 +65,9 @@ impl Replica {
                 let emits_events = is_own || leader_term == Some(entry.term);
                 keyspace.listen(if emits_events { cx.shared.event_classes } else { Default::default() });
                 has_events |= emits_events;
+                // A node that has lost its catalog may still lead a shard.
+                cx.shared.has_lost_events |=
+                    is_own && !cx.shared.knows_event_classes && cx.shared.event_classes == Default::default();
             }
             if cx.env.tracer().is_on() {
                 cx.env.trace_committed(self.group, entry.index);

@@ -35,7 +35,7 @@ pub enum OnNoQuorum {
     Error,
 }
 
-/// What happens to a subscriber that may have missed a message.
+/// The policy for subscribers that may have missed a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnMissedMessage {
     /// It is closed.
@@ -45,13 +45,13 @@ pub enum OnMissedMessage {
     Ignore,
 }
 
-/// Whose subscribers get a keyspace event.
+/// The delivery scope of keyspace events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EventsScope {
-    /// Those of all nodes.
+    /// The subscribers of all nodes.
     #[default]
     Cluster,
-    /// Those of the node that leads the key's shard.
+    /// The subscribers of the node that leads the key's shard.
     Leader,
 }
 

@@ -49,7 +49,7 @@ pub struct Fetch {
     pub asked_at: Time,
 }
 
-/// What the sender has of a stream.
+/// The reply to a fetch: the sender's position in a stream, and the next messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     /// The request.

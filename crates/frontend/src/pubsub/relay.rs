@@ -36,7 +36,7 @@ pub(crate) struct Streams {
     position_sent_at: Time,
 }
 
-/// What this node has of another's messages.
+/// The receive state for one other node's stream.
 #[derive(Debug)]
 struct Origin {
     stream: Option<Stream>,

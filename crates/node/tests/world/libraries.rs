@@ -1,4 +1,4 @@
-//! What StackExchange.Redis, Lettuce, Jedis, go-redis and Redisson need, with the commands that they send.
+//! Compatibility with StackExchange.Redis, Lettuce, Jedis, go-redis and Redisson, by their own commands.
 
 use crate::common::{Connection, World, assert_replies, config, receive};
 use base::Duration;

@@ -56,7 +56,7 @@ mod jobs;
 mod large_writes;
 /// Time bounds under faults, in virtual time.
 mod latency;
-/// What Java, .NET and Go clients need.
+/// Compatibility with Java, .NET and Go clients.
 mod libraries;
 /// Operations on forks of their keys.
 mod long_operations;

@@ -73,7 +73,7 @@ fn elements_of(database: &dyn Database, key: &[u8]) -> Vec<String> {
     let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
     let mut elements = Vec::new();
     if let Ok(Some(value)) = database.string(key) {
-        elements.push(text(value));
+        elements.push(text(&value.bytes()));
     } else if let Ok(Some(hash)) = database.hash(key) {
         hash.walk(now, &mut |field, value| {
             let due = hash.expires_at(field, now).flatten();

@@ -25,6 +25,8 @@ pub mod sets;
 pub mod sorted_sets;
 /// Streams and consumer groups.
 pub mod streams;
+/// Strings.
+pub mod strings;
 
 pub use documents::{Document, Documents};
 pub use events::{EventClass, EventClasses};
@@ -34,6 +36,7 @@ pub use lists::{List, Lists};
 pub use sets::{Set, Sets};
 pub use sorted_sets::{SortedSet, SortedSets};
 pub use streams::{Stream, StreamId, Streams};
+pub use strings::StringRef;
 
 use crate::ids::{DatabaseId, Slot};
 use crate::time::UnixMillis;
@@ -174,7 +177,7 @@ pub trait Database: Lists + Sets + Hashes + SortedSets + Streams + Documents + F
     /// The type of `key`, if it exists.
     fn kind(&self, key: &[u8]) -> Option<Kind>;
     /// The bytes of a string.
-    fn string(&self, key: &[u8]) -> Result<Option<&[u8]>, WrongType>;
+    fn string(&self, key: &[u8]) -> Result<Option<StringRef<'_>>, WrongType>;
     /// The expiry time of `key`: `None` if the key is missing, `Some(None)` if it has no TTL.
     fn expires_at(&self, key: &[u8]) -> Option<Option<UnixMillis>>;
     /// The metadata of `key`.
@@ -219,7 +222,7 @@ pub trait Database: Lists + Sets + Hashes + SortedSets + Streams + Documents + F
     /// Like `splice_string`, for a command that writes only the bits of `mask`. A CRDT database replicates
     /// those bits, even if they don't change. Other databases leave an unchanged string alone.
     fn set_bits(&mut self, key: &[u8], offset: usize, part: &[u8], _mask: &[u8]) -> Result<(), WrongType> {
-        match self.string(key)?.and_then(|value| value.get(offset..offset + part.len())) == Some(part) {
+        match self.string(key)?.is_some_and(|value| value.has_at(offset, part)) {
             true => Ok(()),
             false => self.splice_string(key, offset, part).map(drop),
         }

@@ -9,12 +9,13 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// The settings that suit one cluster's nodes, and that a restore leaves alone.
-pub const PLACEMENT_SETTINGS: [&str; 5] = [
+pub const PLACEMENT_SETTINGS: [&str; 6] = [
     replication::FACTOR,
     replication::LEADER_ZONE,
     balance::AUTO_SPLIT,
     balance::AUTO_BALANCE,
     balance::SHARD_BYTES_MAX,
+    balance::LEADER_PLACEMENT,
 ];
 
 mod codec;

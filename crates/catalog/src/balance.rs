@@ -12,6 +12,7 @@ use base::{Duration, GroupId, NodeId, Slot};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+mod leaders;
 mod moves;
 mod splits;
 #[cfg(test)]
@@ -28,10 +29,13 @@ pub struct Thresholds {
     pub spread_bytes: u64,
     /// How long a host must have been a member before that alone causes a split.
     pub new_host_delay: Duration,
-    /// How long a replica or a leadership that has moved stays where it is.
+    /// How long a replica or a leadership that has moved stays where it is, and how long the cluster must be
+    /// quiet before its leaders regroup.
     pub rest: Duration,
     /// The share of a shard's weight by which a move must improve, so that noise doesn't undo it.
     pub margin: f64,
+    /// How long a node must use a whole core to count as saturated.
+    pub saturation_time: Duration,
 }
 
 impl Default for Thresholds {
@@ -43,6 +47,7 @@ impl Default for Thresholds {
             new_host_delay: Duration::from_secs(30 * 60),
             rest: Duration::from_secs(10 * 60),
             margin: 0.25,
+            saturation_time: Duration::from_secs(60),
         }
     }
 }
@@ -60,6 +65,8 @@ pub struct Measurements {
     pub resting_replicas: BTreeSet<(GroupId, NodeId)>,
     /// The shards whose leadership has.
     pub resting_leaders: BTreeSet<GroupId>,
+    /// Whether all nodes together have used less than half of what saturates one, for [`Thresholds::rest`].
+    pub is_quiet: bool,
 }
 
 /// One member.
@@ -101,6 +108,10 @@ pub enum Decision {
     MoveReplica(Move, Reason),
     /// Moves a preferred leadership.
     MoveLeader(Move, Reason),
+    /// Spreads the leaders, because the primary is saturated.
+    SpreadLeaders,
+    /// Ends that.
+    RegroupLeaders,
 }
 
 /// Why a shard is split or moved.
@@ -120,6 +131,8 @@ pub enum Reason {
     UnevenLoad,
     /// Its leader is outside `leader-zone`.
     LeaderZone,
+    /// `leader-placement` keeps the leaders together.
+    LeaderPlacement,
     /// An operator has asked for it.
     Operator,
 }
@@ -130,6 +143,9 @@ pub fn decide(catalog: &Catalog, measured: &Measurements, thresholds: &Threshold
     if catalog.open_split().is_some() {
         return Vec::new();
     }
+    if let Some(decision) = leaders::by_load(catalog, measured).filter(|_| settings.moves) {
+        return vec![decision];
+    }
     let mut decisions = Vec::new();
     if settings.splits {
         decisions.extend(splits::choose(catalog, measured, thresholds, settings.shard_bytes_max));
@@ -137,7 +153,7 @@ pub fn decide(catalog: &Catalog, measured: &Measurements, thresholds: &Threshold
     if settings.moves && decisions.is_empty() && catalog.is_weighted() {
         decisions = moves::of_replicas(catalog, measured, thresholds);
     }
-    if settings.moves && decisions.is_empty() {
+    if settings.moves && decisions.is_empty() && catalog.leaders().together_on.is_none() {
         decisions = moves::of_leaders(catalog, measured, thresholds);
     }
     if !catalog.is_weighted() {
@@ -150,7 +166,10 @@ pub fn decide(catalog: &Catalog, measured: &Measurements, thresholds: &Threshold
         }
     }
     if settings.moves && decisions.is_empty() {
-        decisions = moves::into_leader_zone(catalog, measured);
+        decisions = match catalog.leaders().together_on {
+            Some(primary) => leaders::back_to_primary(catalog, measured, primary),
+            None => moves::into_leader_zone(catalog, measured),
+        };
     }
     decisions
 }
@@ -163,6 +182,10 @@ impl Decision {
             Self::Split(parent, at, _) => CatalogCommand::BeginSplit { parent, at: Some(at) },
             Self::MoveReplica(step, _) => CatalogCommand::MoveReplica(step),
             Self::MoveLeader(step, _) => CatalogCommand::PreferLeader { group: step.shard, node: step.to },
+            Self::SpreadLeaders => {
+                CatalogCommand::Set { key: setting::SPREAD_FOR_LOAD.into(), value: "yes".into() }
+            }
+            Self::RegroupLeaders => CatalogCommand::Unset { key: setting::SPREAD_FOR_LOAD.into() },
         }
     }
 }
@@ -171,6 +194,12 @@ impl fmt::Display for Decision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TakeOver => write!(f, "from now on, shards are placed by their size and load"),
+            Self::SpreadLeaders => {
+                write!(f, "the leaders spread: the primary has been saturated for a minute")
+            }
+            Self::RegroupLeaders => {
+                write!(f, "the leaders regroup on the primary: the load has been low for ten minutes")
+            }
             Self::Split(shard, at, reason) => write!(f, "{shard} is being split at slot {at}: {reason}"),
             Self::MoveReplica(Move { shard, from, to }, reason) => {
                 write!(f, "a replica of {shard} moves from node {from} to node {to}: {reason}")
@@ -192,6 +221,7 @@ impl fmt::Display for Reason {
             Self::UnevenData => "the first holds more data for its memory",
             Self::UnevenLoad => "the first leads more of the load",
             Self::LeaderZone => "the first is outside the leader-zone",
+            Self::LeaderPlacement => "the second is the primary",
             Self::Operator => "an operator has asked for it",
         })
     }

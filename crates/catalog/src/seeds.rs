@@ -6,6 +6,7 @@ use crate::acl::DEFAULT;
 use crate::acl::password::PasswordDigest;
 use crate::command::{CatalogCommand, CatalogOutcome};
 use crate::settings::balance::AUTO_SPLIT;
+use crate::settings::balance::LEADER_PLACEMENT;
 use crate::settings::failover::DEAD_NODE_TIMEOUT;
 use crate::state::{Catalog, setting};
 
@@ -24,6 +25,8 @@ pub struct Seeds {
     pub members: Option<usize>,
     /// `dead-node-timeout` in milliseconds, for the simulator.
     pub dead_node_timeout_ms: Option<u64>,
+    /// `leader-placement`, for tests and the simulator.
+    pub leader_placement: Option<&'static str>,
 }
 
 impl Seeds {
@@ -34,7 +37,8 @@ impl Seeds {
         let members = self.members.map(|count| (setting::INITIAL_MEMBERS, count.to_string()));
         let timeout = self.dead_node_timeout_ms.map(|millis| (DEAD_NODE_TIMEOUT, millis.to_string()));
         let splits = self.splits.then(|| (AUTO_SPLIT, "yes".to_string()));
-        for (key, value) in [password, maxmemory, members, timeout, splits].into_iter().flatten() {
+        let leaders = self.leader_placement.map(|value| (LEADER_PLACEMENT, value.to_string()));
+        for (key, value) in [password, maxmemory, members, timeout, splits, leaders].into_iter().flatten() {
             let outcome = catalog.apply(CatalogCommand::Set { key: key.into(), value });
             assert!(matches!(outcome, CatalogOutcome::Done), "a new cluster accepts {key}");
         }

@@ -32,6 +32,7 @@ pub(crate) mod codec;
 pub mod databases;
 mod drains;
 pub mod jobs;
+pub mod leaders;
 pub mod moves;
 pub mod placement;
 mod recovery;
@@ -42,7 +43,13 @@ mod tests;
 pub mod topology;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = PUBSUB_VERSION;
+pub const CLUSTER_VERSION: u32 = LEADER_PLACEMENT_VERSION;
+
+/// From this cluster version on, the shards' leaders may stay together on the primary.
+pub const LEADER_PLACEMENT_VERSION: u32 = 24;
+
+/// From this cluster version on, a trace follows a script to the leader that executes it.
+pub const RUN_TRACE_VERSION: u32 = 24;
 
 /// The version from which nodes resend and relay published messages, and commands have the dialects for
 /// XINFO STREAM and for detailed keyspace events.
@@ -537,6 +544,10 @@ pub mod setting {
     pub const RECOVERED_FROM: &str = "recovered-from";
     /// Set once the balancer decides the placement, and not the number of replicas. CONFIG doesn't show it.
     pub const WEIGHTED: &str = "weighted-placement";
+    /// Set while the leaders are spread because the primary was saturated. CONFIG doesn't show it.
+    pub const SPREAD_FOR_LOAD: &str = "leaders-spread-for-load";
+    /// The shards that an operator has taken from the primary, separated by commas. CONFIG doesn't show it.
+    pub const LED_ELSEWHERE: &str = "led-elsewhere";
     /// The running or the last comparison of replicas.
     pub const COMPARISON: &str = "comparison";
     /// The newest request for one, as a number that only grows.

@@ -4,6 +4,7 @@ use crate::member::PeerAddress;
 use crate::settings::failover::Failover;
 use crate::state::Catalog;
 use crate::state::databases::{have_same_mode, is_consistent};
+use crate::state::leaders::Leaders;
 use crate::state::placement::Placement;
 use crate::state::splits::OpenSplit;
 use base::database::ScanPosition;
@@ -47,6 +48,8 @@ pub struct CatalogView {
     pub removed: bool,
     /// Whether any node was removed.
     pub any_removed: bool,
+    /// Where the shards should be led.
+    pub leaders: Leaders,
     /// The failover settings.
     pub failover: Failover,
 }
@@ -70,6 +73,7 @@ impl CatalogView {
             departed: Vec::new(),
             removed: false,
             any_removed: false,
+            leaders: Leaders::default(),
             failover: Failover::default(),
         }
     }

@@ -2,6 +2,7 @@
 //! events.
 
 use crate::execute::{Context, run};
+use base::database::StringRef;
 use base::database::documents::Json;
 use base::database::{
     BadDump, Database, EventClass, Expiry, KeyInfo, KeyUsage, Kind, ScanPosition, WrongType,
@@ -195,10 +196,10 @@ impl Database for Model {
         self.value(key).map(Value::kind)
     }
 
-    fn string(&self, key: &[u8]) -> Result<Option<&[u8]>, WrongType> {
+    fn string(&self, key: &[u8]) -> Result<Option<StringRef<'_>>, WrongType> {
         match self.value(key) {
             None => Ok(None),
-            Some(Value::String(string)) => Ok(Some(string)),
+            Some(Value::String(string)) => Ok(Some(string.into())),
             Some(_) => Err(WrongType),
         }
     }
@@ -260,7 +261,7 @@ impl Database for Model {
     }
 
     fn splice_string(&mut self, key: &[u8], offset: usize, part: &[u8]) -> Result<usize, WrongType> {
-        let mut value = self.string(key)?.unwrap_or_default().to_vec();
+        let mut value = self.string(key)?.unwrap_or_default().bytes().into_owned();
         value.resize(value.len().max(offset + part.len()), 0);
         value[offset..offset + part.len()].copy_from_slice(part);
         self.put_string(key, &value, Expiry::Keep);

@@ -320,16 +320,21 @@ impl Coordinator {
 
     /// Registers a commit and returns its id. `direct_parts` of its parts are submitted without 2PC.
     pub(crate) fn begin_commit(&mut self, env: &mut Env, owner: CommitOwner, direct_parts: usize) -> u64 {
-        let trace_key = match &owner {
-            CommitOwner::Occ(txn, _) | CommitOwner::KeyLocks(txn) => Some(TraceKey::Optimistic(*txn)),
-            CommitOwner::Scatter { id, .. } => Some(TraceKey::Scatter(*id)),
-            owner => self.client_of_owner(owner).map(TraceKey::Client),
-        };
+        let trace_keys = if env.tracer().is_on() { self.trace_keys_of(&owner) } else { Vec::new() };
         let id = self.commits.begin(owner, direct_parts);
-        if let Some(trace_key) = trace_key.filter(|_| env.tracer().is_on()) {
-            env.tracer_mut().alias(trace_key, TraceKey::Commit(id));
-        }
+        trace_keys.into_iter().for_each(|key| env.tracer_mut().alias(key, TraceKey::Commit(id)));
         id
+    }
+
+    fn trace_keys_of(&self, owner: &CommitOwner) -> Vec<TraceKey> {
+        match owner {
+            CommitOwner::Occ(txn, _) | CommitOwner::KeyLocks(txn) => vec![TraceKey::Optimistic(*txn)],
+            CommitOwner::Scatter { id, .. } => vec![TraceKey::Scatter(*id)],
+            CommitOwner::Batch { members, .. } => {
+                members.iter().flat_map(|member| self.trace_keys_of(member.owner())).collect()
+            }
+            owner => self.client_of_owner(owner).map(TraceKey::Client).into_iter().collect(),
+        }
     }
 
     fn client_of_owner(&self, owner: &CommitOwner) -> Option<ClientId> {

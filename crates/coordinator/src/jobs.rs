@@ -120,7 +120,9 @@ impl Coordinator {
         for (txn, result) in std::mem::take(&mut self.jobs.ended) {
             self.handle_page_end(io.env, raft, txn, result);
         }
-        self.jobs.load.measure(io.env.now(), io.env.counters().commands);
+        // A node that leads no shard has no task, and so reports no clients.
+        let counters = io.env.counters();
+        self.jobs.load.measure(io.env.now(), counters.commands + counters.forwarded_here);
         let view = raft.view();
         let groups = view.shards.iter().copied().chain([view.local_group]);
         let led: Vec<GroupId> = groups.filter(|group| raft.is_serving(*group)).collect();

@@ -269,7 +269,7 @@ impl Coordinator {
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);
         let late = self.map_reduce.merging.values().filter(|(_, since)| now.since(*since) >= timeout);
         for id in late.map(|(id, _)| *id).collect::<Vec<u64>>() {
-            self.finish_map_reduce(io, id, &RequestError::ScriptTimedOut.to_resp());
+            self.finish_map_reduce(io, id, &RequestError::MapReduceTimedOut.to_resp());
         }
     }
 }

@@ -29,6 +29,7 @@ use catalog::state::databases::is_available;
 use catalog::state::{GENERATIONS_VERSION, RECEIPTS_VERSION};
 use env::api::ClientId;
 use env::request::ReplyTicket;
+use env::trace::TraceKey;
 use env::{Env, Io};
 use forward::Forwards;
 use key_queue::KeyQueues;
@@ -132,6 +133,13 @@ impl OccOwner {
         }
     }
 
+    fn trace_key(self) -> TraceKey {
+        match self {
+            OccOwner::Client(ticket) | OccOwner::Exec(ticket) => TraceKey::Client(ticket.client()),
+            OccOwner::Blocked { id, .. } => TraceKey::Blocked(id),
+        }
+    }
+
     fn is_blocked(self) -> bool {
         matches!(self, OccOwner::Blocked { .. })
     }
@@ -166,8 +174,7 @@ impl Coordinator {
         let steps = requests.into_iter().map(|request| self.step_of(io.env, raft, request, owner, &user));
         let steps = steps.collect();
         let id = self.occ.next_id();
-        let alone =
-            (!can_batch || io.env.tracer().is_on()).then_some(txn::Conditions { watched, is_tracking });
+        let alone = (!can_batch).then_some(txn::Conditions { watched, is_tracking });
         Some(self.occ.step_queues.push(id, io.env.now(), owner, steps, alone))
     }
 

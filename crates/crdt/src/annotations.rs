@@ -19,6 +19,7 @@ use alloc::vec::Vec;
 use base::codec::DecodeError;
 use base::compact::{put_varint, take, varint};
 use base::database::Expiry;
+use base::database::StringRef;
 use base::database::annotations::{
     ANNOTATED_BYTES_MAX, ANNOTATION_BYTES_MAX, Annotated, AnnotatedString, Annotations,
 };
@@ -154,7 +155,8 @@ impl Store {
     /// Closes a key whose materialized value is up to date, and updates its annotation.
     pub(crate) fn close(&mut self, loc: Location<'_>, keyspace: &mut dyn Annotated) {
         self.close_with(loc, |store, annotation| {
-            if let Ok(Some(value)) = keyspace.string(loc.key) {
+            // A paged string is too long for an annotation.
+            if let Ok(Some(StringRef::Contiguous(value))) = keyspace.string(loc.key) {
                 store.write_annotation(loc, value, annotation);
             }
             if store.open.is_some() || !annotation.is_empty() {

@@ -14,6 +14,7 @@ use crate::generation::Target;
 use crate::store::Store;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use base::database::StringRef;
 use base::database::annotations::Annotated;
 use base::database::streams::{ConsumerInfo, Fields, GroupInfo, PendingEntry, Stream, StreamInfo};
 use base::database::{
@@ -143,7 +144,7 @@ impl<'a> View<'a> {
             .begin_generation(store.locate(database, key, Part::String), until, now)
             .ttl(store.origin(), || &[]);
         if let Ok(Some(value)) = keyspace.string(key) {
-            store.put(store.locate(database, key, Part::String), (value, Ttl::of_key(until)), now);
+            store.put(store.locate(database, key, Part::String), (&value.bytes(), Ttl::of_key(until)), now);
         } else if let Ok(Some(hash)) = keyspace.hash(key) {
             hash.walk(now, &mut |field, value| {
                 let field_deadline = to_deadline(hash.expires_at(field, now).flatten());
@@ -250,7 +251,7 @@ impl Database for View<'_> {
         self.keyspace.kind(key)
     }
 
-    fn string(&self, key: &[u8]) -> Result<Option<&[u8]>, WrongType> {
+    fn string(&self, key: &[u8]) -> Result<Option<StringRef<'_>>, WrongType> {
         self.keyspace.string(key)
     }
 
@@ -338,15 +339,14 @@ impl Database for View<'_> {
                 }
                 let (ttl, value) =
                     (view.ttl_of(&target, loc), view.keyspace.string(key)?.unwrap_or_default());
-                view.store.put(loc, (value, ttl), target.now);
+                view.store.put(loc, (&value.bytes(), ttl), target.now);
             }
             Ok(length)
         })
     }
 
     fn set_bits(&mut self, key: &[u8], offset: usize, part: &[u8], mask: &[u8]) -> Result<(), WrongType> {
-        let is_changed =
-            self.keyspace.string(key)?.and_then(|it| it.get(offset..offset + part.len())) != Some(part);
+        let is_changed = !self.keyspace.string(key)?.is_some_and(|it| it.has_at(offset, part));
         let has_bits = self.store.rules.has_generations;
         #[cfg(feature = "bugs")]
         let has_bits = has_bits && !self.store.bugs.bitmaps_are_one_value;

@@ -307,6 +307,10 @@ pub struct SystemStats {
     pub memory_total_bytes: u64,
     /// CPU time of the process (user, system), in microseconds.
     pub cpu_us: (u64, u64),
+    /// The part of that which this engine's thread has used.
+    pub engine_cpu_us: u64,
+    /// Its I/O threads.
+    pub io_threads: Vec<IoThreadStats>,
     /// Free space on the data directory's file system.
     pub disk_free_bytes: u64,
     /// Whether all data directories have disappeared.
@@ -315,6 +319,15 @@ pub struct SystemStats {
     pub tls_expiry_s: Option<u64>,
     /// The driver's warnings for the operator.
     pub warnings: Vec<String>,
+}
+
+/// The load of a thread that serves clients' sockets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct IoThreadStats {
+    /// Its connections.
+    pub clients: usize,
+    /// Its CPU time, in microseconds.
+    pub cpu_us: u64,
 }
 
 /// A node's configuration, given at startup.
@@ -341,6 +354,8 @@ pub struct Config {
     pub seed: u64,
     /// The longest that a request waits for its reply.
     pub request_timeout: Duration,
+    /// The longest that a script's call takes. Its first execution doesn't count towards `request_timeout`.
+    pub script_timeout: Duration,
     /// A follower starts an election after this long without hearing from a leader (randomized up to twice as
     /// long).
     pub election_timeout: Duration,
@@ -376,6 +391,8 @@ pub struct Config {
     /// With more WAL segments than this, groups that still need the oldest one take snapshots so that it can
     /// be freed.
     pub log_segments_max: u32,
+    /// Whether the WAL may exceed that, up to half of the size of the snapshots.
+    pub log_grows_with_data: bool,
     /// The bytes of entries that a group caches in memory for slightly lagging followers.
     pub log_cache_bytes: u64,
     /// The bytes of applied entries that all replicas together keep until a continuous backup has them.
@@ -442,6 +459,8 @@ pub struct Config {
     pub protected_mode: bool,
     /// Whether the ports take TLS.
     pub has_tls: bool,
+    /// The number of threads on which the driver serves clients' sockets.
+    pub io_threads: usize,
     /// The port on which it acts as a Sentinel only, if any.
     pub sentinel_port: Option<u16>,
     /// How many entries ACL LOG keeps.
@@ -569,6 +588,7 @@ impl Default for Config {
             seed: 0,
             // Clients are promised a reply within five seconds, including the round trip.
             request_timeout: Duration::from_millis(4_500),
+            script_timeout: Duration::from_secs(60),
             election_timeout: timing.election_timeout,
             heartbeat_interval: Duration::from_millis(60),
             cluster_version_max: CLUSTER_VERSION,
@@ -583,6 +603,7 @@ impl Default for Config {
             absence_max: Duration::from_secs(6 * 3600),
             log_bytes_max: 64 << 20,
             log_segments_max: 4,
+            log_grows_with_data: true,
             log_cache_bytes: 4 << 20,
             backup_backlog_bytes: 128 << 20,
             backup_idle_interval: Duration::from_secs(60),
@@ -614,6 +635,7 @@ impl Default for Config {
             clients_os_max: u32::MAX as usize,
             protected_mode: true,
             has_tls: false,
+            io_threads: 0,
             sentinel_port: None,
             acl_log_length_max: 128,
             pipeline_order: PipelineOrder::Connection,

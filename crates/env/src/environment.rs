@@ -14,7 +14,7 @@ use crate::trace::Tracer;
 use crate::wal::sync_policy::SyncPolicy;
 use crate::wal::{DiskQueue, DiskRead, DiskWrite};
 use base::{Duration, GroupId, NodeId, Outbox, ReplicaId, Rng, SessionId, Time, UnixMillis};
-use bytes::Bytes;
+
 use shard::state_machine::WallClock;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::{Op as DiskOp, Token};
@@ -180,8 +180,7 @@ impl Env {
         self.flush_disk();
         for (to, peer) in &mut self.peers {
             if !peer.frame.is_empty() {
-                let bytes = Bytes::from(std::mem::take(&mut peer.frame));
-                self.effects.push(Effect::Peer { to: *to, bytes });
+                self.effects.push(Effect::Peer { to: *to, bytes: peer.take_frame() });
             }
         }
         for effect in self.effects.drain(..) {

@@ -30,7 +30,7 @@ impl Env {
     /// Logs and reports a split or a move, with its reason.
     pub fn record_decision(&mut self, decision: Decision) {
         self.log(crate::api::Level::Info, decision.to_string());
-        if decision != Decision::TakeOver {
+        if !matches!(decision, Decision::TakeOver | Decision::SpreadLeaders | Decision::RegroupLeaders) {
             self.record_event(NodeEvent::Decided(decision));
         }
     }

@@ -8,7 +8,7 @@
 use base::{Duration, Time};
 
 /// There is no linger after a round with fewer operations.
-const BATCH_MIN: usize = 4;
+pub(crate) const BATCH_MIN: usize = 4;
 
 /// The longest linger, however slow a round is.
 const WAIT_MAX: Duration = Duration::from_millis(10);

@@ -16,6 +16,8 @@ pub mod flow;
 
 /// A peer frame is sent once it reaches this size, so it holds at most one message that is longer.
 const FRAME_BYTES: usize = 4 << 20;
+/// The largest frame buffer that a peer keeps between flushes.
+const KEPT_FRAME_BYTES: usize = 128 << 10;
 const _: () = assert!(REPLY_BYTES_MAX + 2 * FRAME_BYTES < PEER_FRAME_BYTES_MAX);
 
 /// A silent link is broken only after this many consecutive checks, so that a node that has stalled reads
@@ -63,6 +65,16 @@ pub struct Peer {
 }
 
 impl Peer {
+    /// Takes the queued messages. One copy is cheaper than growing a new buffer in every flush.
+    pub(crate) fn take_frame(&mut self) -> Bytes {
+        if self.frame.capacity() > KEPT_FRAME_BYTES {
+            return std::mem::take(&mut self.frame).into();
+        }
+        let bytes = Bytes::copy_from_slice(&self.frame);
+        self.frame.clear();
+        bytes
+    }
+
     /// A member that isn't connected yet.
     pub fn new(now: Time) -> Self {
         Self {
@@ -340,8 +352,7 @@ impl Env {
         }
         message.encode(&mut Encoder::new(&mut peer.frame));
         if peer.frame.len() >= FRAME_BYTES {
-            let bytes = Bytes::from(std::mem::take(&mut peer.frame));
-            self.effects.push(Effect::Peer { to, bytes });
+            self.effects.push(Effect::Peer { to, bytes: peer.take_frame() });
         }
     }
 

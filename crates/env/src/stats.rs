@@ -5,6 +5,8 @@ use crate::histogram::Histogram;
 /// Statistics since this node started.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
+    /// Flushes of the node. The commands of one share a log entry, and a write to each socket.
+    pub flushes: u64,
     /// Clients connected now.
     pub clients: u64,
     /// Clients waiting in a blocking command or because of CLIENT PAUSE.
@@ -29,6 +31,8 @@ pub struct Counters {
     pub commands: u64,
     /// Of those, forwarded to another node.
     pub forwarded: u64,
+    /// Commands for shards, and scripts, that other nodes have forwarded to this one.
+    pub forwarded_here: u64,
     /// Per command: its name; calls, microseconds, rejected calls and failed calls; and the p50, p99 and
     /// p99.9 latencies in microseconds.
     pub commands_by_name: Vec<(&'static str, [u64; 4], [u64; 3])>,

@@ -1,6 +1,7 @@
 //! Per-request tracing, shown by DEBUG JOURNEY, the slow log and the node's log.
 //!
-//! Tracing is normally off, and then costs one branch per event site: `Tracer::is_on`. For a traced command,
+//! Tracing is normally off, and then costs one branch per event site: `Tracer::is_on`. It changes the
+//! path of no command: a traced one shares batches like any other. For a traced command,
 //! the client's node begins a trace, and each layer records events under the `TraceKey` by which it knows the
 //! work. A remote node is told to trace just before it gets the request, and returns its events just before
 //! the reply. Its times are relative to the request's arrival: clocks of different nodes are never compared.
@@ -81,7 +82,8 @@ impl TraceKey {
 pub struct Tracer {
     me: NodeId,
     active: BTreeMap<u64, ActiveTrace>,
-    keys: BTreeMap<TraceKey, u64>,
+    /// Each key with the traces that it belongs to. The work of a batch has several.
+    keys: BTreeSet<(TraceKey, u64)>,
     /// Traced log entries, each with its traces and the nodes that have persisted it.
     entries: BTreeMap<(GroupId, Index), (BTreeSet<u64>, BTreeSet<NodeId>)>,
     next: u64,
@@ -98,7 +100,7 @@ struct ActiveTrace {
 impl Tracer {
     /// A tracer without active traces.
     pub fn new(me: NodeId) -> Self {
-        Self { me, active: BTreeMap::new(), keys: BTreeMap::new(), entries: BTreeMap::new(), next: 0 }
+        Self { me, active: BTreeMap::new(), keys: BTreeSet::new(), entries: BTreeMap::new(), next: 0 }
     }
 
     /// Whether any trace is active.
@@ -111,7 +113,7 @@ impl Tracer {
     pub fn begin(&mut self, since: Time, key: TraceKey) {
         self.next += 1;
         self.active.insert(self.next, ActiveTrace { since, is_remote: false, events: Vec::new() });
-        self.keys.insert(key, self.next);
+        self.keys.insert((key, self.next));
     }
 
     /// Begins a trace for another node. Returns false if there are too many.
@@ -130,11 +132,15 @@ impl Tracer {
         true
     }
 
-    /// Makes `other` a further key of the trace of `known`.
+    /// The traces that a key belongs to.
+    fn traces_of(&self, key: TraceKey) -> impl Iterator<Item = u64> {
+        self.keys.range((key, 0)..=(key, u64::MAX)).map(|(_, id)| *id)
+    }
+
+    /// Makes `other` a further key of the traces of `known`.
     pub fn alias(&mut self, known: TraceKey, other: TraceKey) {
-        if let Some(id) = self.keys.get(&known).copied() {
-            self.keys.insert(other, id);
-        }
+        let ids: Vec<u64> = self.traces_of(known).collect();
+        self.keys.extend(ids.into_iter().map(|id| (other, id)));
     }
 
     /// Records an event, optionally at a group.
@@ -146,8 +152,9 @@ impl Tracer {
         kind: Kind,
         number: u64,
     ) {
-        if let Some(id) = self.keys.get(&key).copied() {
-            self.record_by_id(now, id, group.into(), kind, number);
+        let group = group.into();
+        for id in self.traces_of(key).collect::<Vec<_>>() {
+            self.record_by_id(now, id, group, kind, number);
         }
     }
 
@@ -176,49 +183,54 @@ impl Tracer {
 
     /// Whether `key` is being traced.
     pub fn has(&self, key: TraceKey) -> bool {
-        self.keys.contains_key(&key)
+        self.traces_of(key).next().is_some()
     }
 
     /// The local clients that are being traced.
     pub fn clients(&self) -> Vec<ClientId> {
         let of = |key: &TraceKey| if let TraceKey::Client(id) = key { Some(*id) } else { None };
-        self.keys.keys().filter_map(of).collect()
+        self.keys.iter().filter_map(|(key, _)| of(key)).collect()
     }
 
     /// The events recorded so far, if `key` is being traced.
     pub fn events(&self, key: TraceKey) -> Option<Vec<TraceEvent>> {
-        let id = self.keys.get(&key)?;
-        Some(self.active.get(id)?.events.clone())
+        Some(self.active.get(&self.traces_of(key).next()?)?.events.clone())
     }
 
     /// The number of events recorded so far.
     pub fn event_count(&self, key: TraceKey) -> usize {
-        self.keys.get(&key).and_then(|id| self.active.get(id)).map_or(0, |trace| trace.events.len())
+        self.traces_of(key).next().and_then(|id| self.active.get(&id)).map_or(0, |trace| trace.events.len())
     }
 
     /// Adds the events that another node has recorded for a span.
     pub fn add_remote(&mut self, from: NodeId, group: GroupId, span: SpanId, events: Vec<TraceEvent>) {
-        let trace = self.keys.get(&TraceKey::Span(group, span)).and_then(|id| self.active.get_mut(id));
-        let Some(trace) = trace else { return };
-        let room = EVENTS_MAX.saturating_sub(trace.events.len());
-        trace.events.extend(events.into_iter().take(room).map(|event| TraceEvent {
-            node: from,
-            group: Some(group),
-            ..event
-        }));
+        let placed = |event: &TraceEvent| match span {
+            SpanId::Run { .. } => *event,
+            _ => TraceEvent { node: from, group: Some(group), ..*event },
+        };
+        for id in self.traces_of(TraceKey::Span(group, span)).collect::<Vec<_>>() {
+            let Some(trace) = self.active.get_mut(&id) else { continue };
+            let room = EVENTS_MAX.saturating_sub(trace.events.len());
+            trace.events.extend(events.iter().take(room).map(placed));
+        }
     }
 
     /// Takes the events recorded so far. The trace stays active.
     pub fn take(&mut self, key: TraceKey) -> Vec<TraceEvent> {
-        let trace = self.keys.get(&key).and_then(|id| self.active.get_mut(id));
+        let id = self.traces_of(key).next();
+        let trace = id.and_then(|id| self.active.get_mut(&id));
         trace.map(|trace| std::mem::take(&mut trace.events)).unwrap_or_default()
     }
 
     /// Ends a trace and returns its events.
     pub fn end(&mut self, key: TraceKey) -> Option<Vec<TraceEvent>> {
-        let id = self.keys.get(&key).copied()?;
+        let id = self.traces_of(key).next()?;
+        self.end_by_id(id)
+    }
+
+    fn end_by_id(&mut self, id: u64) -> Option<Vec<TraceEvent>> {
         let trace = self.active.remove(&id);
-        self.keys.retain(|_, of| *of != id);
+        self.keys.retain(|(_, of)| *of != id);
         self.entries.retain(|_, (of, _)| !of.remove(&id) || !of.is_empty());
         trace.map(|trace| trace.events)
     }
@@ -228,12 +240,7 @@ impl Tracer {
         let is_old = |trace: &ActiveTrace| trace.is_remote && now.since(trace.since) > limit;
         let old: Vec<u64> =
             self.active.iter().filter(|(_, trace)| is_old(trace)).map(|(id, _)| *id).collect();
-        let old: Vec<TraceKey> = old
-            .iter()
-            .filter_map(|id| self.keys.iter().find(|(_, of)| *of == id))
-            .map(|(key, _)| *key)
-            .collect();
-        old.into_iter().for_each(|key| _ = self.end(key));
+        old.into_iter().for_each(|id| _ = self.end_by_id(id));
     }
 
     // Log entries.
@@ -241,7 +248,7 @@ impl Tracer {
     /// Records that the operations of `waiters` were proposed as one entry.
     pub fn record_proposed(&mut self, now: Time, group: GroupId, index: Index, waiters: &[Waiter]) {
         let named = waiters.iter().filter_map(|waiter| TraceKey::of(group, waiter));
-        let traces: BTreeSet<u64> = named.filter_map(|key| self.keys.get(&key).copied()).collect();
+        let traces: BTreeSet<u64> = named.flat_map(|key| self.traces_of(key)).collect();
         if traces.is_empty() {
             return;
         }

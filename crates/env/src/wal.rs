@@ -17,6 +17,7 @@ use storage::{DiskRequest, Durability, Op, SnapshotId, Token};
 
 mod backlog;
 pub(crate) mod group_commit;
+pub mod quorum_commit;
 pub mod sync_policy;
 
 /// The retry interval for a write that found the disk full.
@@ -146,6 +147,8 @@ pub struct DiskQueue {
     uses_reserve: bool,
     /// Decides when open batches are proposed.
     pub(crate) group_commit: GroupCommit,
+    /// The same, for replicated groups.
+    pub quorum_commit: quorum_commit::QuorumCommit,
     retry_at: Option<Time>,
 }
 

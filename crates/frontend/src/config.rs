@@ -73,6 +73,8 @@ pub(crate) enum ConfigChange {
     BusyThreshold(Duration),
     /// `request-timeout`, of this node.
     RequestTimeout(Duration),
+    /// `script-timeout`, of this node.
+    ScriptTimeout(Duration),
     /// `pipeline-order`, of this node.
     PipelineOrder(PipelineOrder),
     /// `protected-mode`, of this node.
@@ -129,6 +131,7 @@ impl ConfigChange {
             Self::TrackingKeysMax(count) => config.tracking_keys_max = count,
             Self::BusyThreshold(threshold) => config.busy_threshold = threshold,
             Self::RequestTimeout(timeout) => config.request_timeout = timeout,
+            Self::ScriptTimeout(timeout) => config.script_timeout = timeout,
             Self::PipelineOrder(order) => config.pipeline_order = order,
             Self::ProtectedMode(on) => config.protected_mode = on,
             Self::AclLogLength(count) => config.acl_log_length_max = count,
@@ -223,7 +226,7 @@ fn read_busy_threshold(value: &str) -> Result<ConfigChange, String> {
 }
 
 /// Durations are in milliseconds, sizes in bytes.
-const PARAMETERS: [Parameter; 51] = [
+const PARAMETERS: [Parameter; 53] = [
     fixed("acl-pubsub-default", |_, _| "resetchannels".to_string()),
     settable(
         "acllog-max-len",
@@ -285,6 +288,7 @@ const PARAMETERS: [Parameter; 51] = [
     ),
     fixed(setting::LEASE_READS, |_, meta| yes_no(meta.timing().lease_reads)),
     fixed("log-bytes-max", |config, _| config.log_bytes_max.to_string()),
+    fixed("io-threads", |config, _| config.io_threads.to_string()),
     fixed("log-segments-max", |config, _| config.log_segments_max.to_string()),
     settable("lua-time-limit", show_busy_threshold, read_busy_threshold),
     settable(
@@ -319,6 +323,11 @@ const PARAMETERS: [Parameter; 51] = [
             let millis = integer(value, 10, 3_600_000)?;
             Ok(ConfigChange::RequestTimeout(Duration::from_millis(millis)))
         },
+    ),
+    settable(
+        "script-timeout",
+        |config, _| config.script_timeout.as_millis().to_string(),
+        |value| Ok(ConfigChange::ScriptTimeout(Duration::from_millis(integer(value, 100, 86_400_000)?))),
     ),
     settable(
         setting::REQUIREPASS,

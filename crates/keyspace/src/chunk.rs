@@ -1,12 +1,15 @@
 //! The encoding of snapshot chunks, specified in docs/formats/keyspace.md. Chunks are self-contained and can
 //! be loaded in any order. A long string is split into *fragments*, and a large collection into *parts*.
 
+use std::ops::Range;
+
 use crate::part::Cursor;
 use crate::rdb::{self, STRING_BYTES_MAX, Value};
 use crate::record::{Record, RecordMeta};
 use crate::types::Collection;
 use crate::usage::FREQUENCY_INITIAL;
 use base::database::Kind;
+use base::database::StringRef;
 use base::database::annotations::ANNOTATED_BYTES_MAX;
 use base::{DatabaseId, UnixMillis};
 
@@ -75,15 +78,20 @@ impl Writer {
         rdb::write_string_value(&mut self.bytes, record.value());
     }
 
-    /// Writes a key with the bytes `from..to` of its string.
-    pub(crate) fn fragment(&mut self, database: DatabaseId, record: &Record, from: usize, to: usize) {
+    /// Writes a key with a range of its string.
+    pub(crate) fn fragment(
+        &mut self,
+        database: DatabaseId,
+        record: &Record,
+        string: StringRef<'_>,
+        range: Range<usize>,
+    ) {
         self.head(TAG_FRAGMENT, database, record);
-        self.bytes.extend_from_slice(&(record.value().len() as u64).to_le_bytes());
-        self.bytes.extend_from_slice(&(from as u64).to_le_bytes());
-        let fragment = &record.value()[from..to];
-        let length = u32::try_from(fragment.len()).expect("strings are bounded far below 4 GiB");
+        self.bytes.extend_from_slice(&(string.len() as u64).to_le_bytes());
+        self.bytes.extend_from_slice(&(range.start as u64).to_le_bytes());
+        let length = u32::try_from(range.len()).expect("strings are bounded far below 4 GiB");
         self.bytes.extend_from_slice(&length.to_le_bytes());
-        self.bytes.extend_from_slice(fragment);
+        string.pieces(range).for_each(|piece| self.bytes.extend_from_slice(piece));
     }
 
     /// Writes a key with its whole collection.

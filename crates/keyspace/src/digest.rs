@@ -73,7 +73,10 @@ impl Keyspace {
                     }
                     let elements = |collection: &Collection| collection.contents().count() * ELEMENT_BYTES;
                     bytes += record.key().len()
-                        + store.table.collection(record).map_or(record.value().len(), elements);
+                        + match store.table.string(record) {
+                            Some(string) => string.len(),
+                            None => store.table.collection(record).map_or(0, elements),
+                        };
                     keys.push((store.id, record.key()));
                 }
                 next = last.position.next();

@@ -13,11 +13,13 @@ use crate::shared::SharedValue;
 use crate::snapshot::Snapshot;
 use crate::types::Typed;
 use crate::types::hashes::HashValue;
+use crate::types::strings::{CONTIGUOUS_BYTES_MAX, LongString};
 use crate::types::{Collection, FieldExpiry};
 use crate::undo::UndoScope;
 use crate::usage::Usage;
 use crate::view::View;
 use base::database::annotations::AnnotatedString;
+use base::database::strings::Pages;
 use base::database::{EventClass, EventClasses, Kind};
 use base::{DatabaseId, UnixMillis};
 use std::borrow::Cow;
@@ -88,6 +90,12 @@ impl Keyspace {
     /// An empty shard whose entries are ordered under this secret key, the same on every replica.
     pub fn new(hash_key: [u64; 2]) -> Self {
         Self::with_placement(Placement::new(hash_key))
+    }
+
+    /// An empty keyspace for a few keys of any slots, which it doesn't tell apart. Its collections order
+    /// their members as those of a shard with the same secret key do.
+    pub fn without_slots(hash_key: [u64; 2]) -> Self {
+        Self::with_placement(Placement::in_one_slot(hash_key))
     }
 
     /// The secret key under which entries are ordered.
@@ -208,8 +216,8 @@ impl Keyspace {
         let Some(index) = self.store(id) else { return false };
         let Some(entry) = self.stores[index].table.get(position, key) else { return false };
         let has_due_fields = entry.record.field_expiry().first.is_some_and(|at| at <= now);
-        let collection = self.stores[index].table.collection(&entry.record);
-        let hash = collection.filter(|_| has_due_fields && self.listening.has(EventClass::Fields));
+        let needs_names = has_due_fields && self.listening.has(EventClass::Fields);
+        let hash = needs_names.then(|| self.stores[index].table.collection(&entry.record)).flatten();
         let names = hash.and_then(HashValue::of).map(|hash| hash.expired_names(now)).unwrap_or_default();
         let names: Vec<&[u8]> = names.iter().map(|name| &name[..]).collect();
         let has_key_expired = entry.record.expires_at().is_some_and(|at| at <= now);
@@ -427,6 +435,9 @@ impl Keyspace {
             }
             match body {
                 _ if !is_wanted(head.database, head.key) => {}
+                Body::Whole(Value::String(value)) if value.len() > CONTIGUOUS_BYTES_MAX => {
+                    self.load_fragment(&head, value.len(), 0, &value)?
+                }
                 Body::Whole(Value::String(value)) => {
                     let meta = RecordMeta { kind: Kind::String, ..head.meta() };
                     self.load(head.database, Record::new(meta, head.key, &value, &[]))?;
@@ -464,16 +475,25 @@ impl Keyspace {
         let position = self.placement.of(head.key);
         let index = self.store_or_new(head.database);
         if self.stores[index].table.get(position, head.key).is_none() {
+            let mut zeros = LongString::default();
+            zeros.splice(length, &[]);
+            let reference = self.stores[index].insert_collection(position, zeros.into_collection());
             let meta = RecordMeta { kind: Kind::String, ..head.meta() };
-            self.load(head.database, Record::zeroed(meta, head.key, length))?;
+            self.load(
+                head.database,
+                Record::of_reference(meta, head.key, reference, FieldExpiry::default()),
+            )?;
         }
-        let entry = self.stores[index].table.get_mut(position, head.key);
-        let record = &mut entry.expect("it was there or has just been put there").record;
-        if !head.matches(record, Kind::String) || record.value().len() != length {
+        let store = &mut self.stores[index];
+        let record =
+            &store.table.get(position, head.key).expect("it was there or has just been put there").record;
+        if !head.matches(record, Kind::String) || !record.has_reference() {
             return Err(OTHER_VALUE);
         }
-        record.value_mut()[offset..offset + bytes.len()].copy_from_slice(bytes);
-        Ok(())
+        store.change_collection(record.reference(), |collection| {
+            let string = LongString::of_mut(collection).filter(|string| string.length() == length);
+            string.map(|string| _ = string.splice(offset, bytes)).ok_or(OTHER_VALUE)
+        })
     }
 
     /// Loads a collection, or a part of one.
@@ -485,15 +505,17 @@ impl Keyspace {
             let empty = Collection::empty(kind).ok_or(BadChunk("a string in a collection part"))?;
             let reference = self.stores[index].insert_collection(position, empty);
             let meta = RecordMeta { kind, ..head.meta() };
-            let reference_value = Record::reference_value(reference, FieldExpiry::default());
-            self.load(head.database, Record::new(meta, head.key, &reference_value, &[]))?;
+            self.load(
+                head.database,
+                Record::of_reference(meta, head.key, reference, FieldExpiry::default()),
+            )?;
         } else if part.is_none() {
             return Err(BadChunk("a duplicate key"));
         }
         let store = &mut self.stores[index];
         let entry = store.table.get(position, head.key);
         let record = &entry.expect("it was there or has just been put there").record;
-        if !head.matches(record, kind) {
+        if !head.matches(record, kind) || !record.has_reference() {
             return Err(OTHER_VALUE);
         }
         let (reference, partial_lists) = (record.reference(), &mut self.partial_lists);

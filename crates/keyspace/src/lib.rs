@@ -20,7 +20,7 @@ pub mod keyspace;
 pub mod prefetch;
 /// Values detached from their keys.
 pub mod shared;
-/// The types other than strings.
+/// The values that are stored outside their records: collections and long strings.
 mod types;
 /// LRU and LFU access tracking.
 pub mod usage;
@@ -58,6 +58,8 @@ mod mutators;
 mod packed;
 /// A database's memory, by page.
 mod page_bytes;
+/// A persistent array of bytes.
+mod paged;
 /// Cursor and budget for writing a value in parts.
 mod part;
 /// Deterministic random key selection.
@@ -89,7 +91,7 @@ pub use crate::chunk::BadChunk;
 pub use crate::digest::{DigestPage, KeyCursor, KeyDigest};
 pub use crate::encodings::{Compact, Encodings};
 pub use crate::keyspace::{Event, Keyspace};
-pub use crate::shared::SharedValue;
+pub use crate::shared::{SharedEntry, SharedValue};
 pub use crate::split_values::{Completeness, SplitValues};
 pub use crate::undo::UndoLog;
 pub use crate::view::View;

@@ -12,6 +12,7 @@ use crate::record::{Record, RecordMeta};
 use crate::slot::Entry;
 use crate::snapshot::Snapshot;
 use crate::table::{Table, page_of};
+use crate::types::strings::{CONTIGUOUS_BYTES_MAX, LongString};
 use crate::types::{Collection, Typed};
 use crate::usage::{FREQUENCY_INITIAL, Usage, access_second};
 use base::database::annotations::ANNOTATED_BYTES_MAX;
@@ -110,7 +111,7 @@ impl Store {
 
     /// Removes the collection of a record that was removed.
     fn take_collection(&mut self, record: &Record) -> Option<Collection> {
-        if record.kind() == Kind::String {
+        if !record.has_reference() {
             return None;
         }
         let collection = self.table.collections.remove(record.reference());
@@ -148,8 +149,7 @@ impl Store {
         let Some(collection) = self.table.collection(record) else { return };
         let field_expiry = collection.field_expiry();
         if record.field_expiry() != field_expiry {
-            let value = Record::reference_value(record.reference(), field_expiry);
-            let changed = record.with_value(&value);
+            let changed = Record::of_reference(record.meta(), key, record.reference(), field_expiry);
             self.replace(position, changed);
         }
     }
@@ -343,6 +343,16 @@ impl Change<'_> {
             Expiry::Clear => None,
             Expiry::At(at) => Some(at),
         };
+        if value.len() > CONTIGUOUS_BYTES_MAX {
+            let old = self.store.table.get(position, key).filter(|entry| entry.record.is_live(now));
+            let expires_at = expires_at(old.and_then(|entry| entry.record.expires_at()));
+            return self.put_collection(
+                position,
+                key,
+                LongString::of_bytes(value).into_collection(),
+                expires_at,
+            );
+        }
         let store = &mut *self.store;
         let prior = match store.table.find(position, key) {
             Ok(entry) => {
@@ -350,7 +360,7 @@ impl Change<'_> {
                 let before = entry.record.expires_at();
                 meta.frequency = self.usage.next_frequency(&entry.record, now);
                 meta.expires_at = expires_at(before.filter(|_| prior == Prior::Live));
-                let fits = entry.record.kind() == Kind::String
+                let fits = !entry.record.has_reference()
                     && entry.record.value().len() == value.len()
                     && entry.record.annotation().len() == annotation.len()
                     && before.is_some() == meta.expires_at.is_some();
@@ -394,7 +404,7 @@ impl Change<'_> {
     /// Replaces the annotation of an existing string.
     pub(crate) fn set_annotation(&mut self, position: Position, key: &[u8], annotation: &[u8]) {
         let record = &self.store.table.get(position, key).expect("the caller has seen the key").record;
-        base::invariant!("only strings have annotations", record.kind() == Kind::String);
+        base::invariant!("only short strings have annotations", !record.has_reference());
         // A running snapshot distinguishes the old record from the new one by the revision.
         let meta = RecordMeta { revision: self.revision, ..record.meta() };
         let record = Record::of_string(meta, key, (record.value(), annotation));
@@ -430,9 +440,9 @@ impl Change<'_> {
             return;
         }
         let (kind, field_expiry) = (collection.kind(), collection.field_expiry());
-        let value = Record::reference_value(self.store.insert_collection(position, collection), field_expiry);
+        let reference = self.store.insert_collection(position, collection);
         let meta = self.next_meta(position, key, kind, expires_at);
-        self.put(position, Record::new(meta, key, &value, &[]));
+        self.put(position, Record::of_reference(meta, key, reference, field_expiry));
     }
 
     /// Changes the collection of `key`, whose type the caller has checked. A missing key starts as an empty
@@ -480,13 +490,29 @@ impl Change<'_> {
 
     /// Sets `key` to `offset` zero bytes followed by `part`.
     pub(crate) fn put_padded(&mut self, position: Position, key: &[u8], offset: usize, part: &[u8]) {
+        if offset + part.len() > CONTIGUOUS_BYTES_MAX {
+            return self.put_spliced(position, key, LongString::default(), (offset, part), None);
+        }
         let meta = self.next_meta(position, key, Kind::String, None);
         let mut record = Record::zeroed(meta, key, offset + part.len());
         record.value_mut()[offset..].copy_from_slice(part);
         self.put(position, record);
     }
 
-    /// Sets `key` to a copy of a string, with this expiry time.
+    /// Sets `key` to a long string, after writing `part` at `offset` into it.
+    fn put_spliced(
+        &mut self,
+        position: Position,
+        key: &[u8],
+        mut string: LongString,
+        (offset, part): (usize, &[u8]),
+        expires_at: Option<UnixMillis>,
+    ) {
+        string.splice(offset, part);
+        self.put_collection(position, key, string.into_collection(), expires_at);
+    }
+
+    /// Sets `key` to a copy of a short string, with this expiry time.
     pub(crate) fn put_copy(
         &mut self,
         position: Position,
@@ -511,9 +537,11 @@ impl Change<'_> {
         let (collection, is_unwritten) =
             (self.store.take_collection(&record), self.is_unwritten(old, &record));
         let preserved = collection.as_ref().filter(|_| is_unwritten).cloned();
-        let moved = collection
-            .map(|it| Record::reference_value(self.store.insert_collection(new, it), record.field_expiry()));
-        self.put(new, Record::new(meta, to, moved.as_ref().map_or(record.value(), |value| &value[..]), &[]));
+        let moved = match collection.map(|it| self.store.insert_collection(new, it)) {
+            Some(reference) => Record::of_reference(meta, to, reference, record.field_expiry()),
+            None => Record::new(meta, to, record.value(), &[]),
+        };
+        self.put(new, moved);
         if is_unwritten {
             self.preserve(old, record, preserved);
         }
@@ -547,10 +575,8 @@ impl Change<'_> {
             None => record,
             Some(collection) => {
                 let field_expiry = collection.field_expiry();
-                record.with_value(&Record::reference_value(
-                    self.store.insert_collection(position, collection),
-                    field_expiry,
-                ))
+                let reference = self.store.insert_collection(position, collection);
+                Record::of_reference(record.meta(), key, reference, field_expiry)
             }
         };
         if let Some(snapshot) = &mut self.snapshot {
@@ -562,9 +588,19 @@ impl Change<'_> {
     /// Writes `part` at `offset` into the live string of `key`. Returns the new length.
     pub(crate) fn splice(&mut self, position: Position, key: &[u8], offset: usize, part: &[u8]) -> usize {
         let entry = self.store.table.get(position, key).expect("the caller has seen the key");
-        self.changed.record(key);
+        if entry.record.has_reference() {
+            let splice = |string: &mut LongString, _, _: &mut LazyFree| (string.splice(offset, part), true);
+            return self.edit(position, key, false, splice).unwrap_or(0);
+        }
         let end = offset + part.len();
         let length = entry.record.value().len().max(end);
+        if length > CONTIGUOUS_BYTES_MAX {
+            let (string, expires_at) =
+                (LongString::of_bytes(entry.record.value()), entry.record.expires_at());
+            self.put_spliced(position, key, string, (offset, part), expires_at);
+            return length;
+        }
+        self.changed.record(key);
         let unwritten = self.is_unwritten(position, &entry.record).then(|| entry.record.clone());
         let store = &mut *self.store;
         let record = &mut store.table.get_mut(position, key).expect("it is still there").record;

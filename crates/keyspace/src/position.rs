@@ -76,9 +76,19 @@ pub(crate) struct Placement {
     hasher: SipHasher13,
     /// The hash bits that are used: all, except in tests that force collisions.
     mask: u64,
-    has_slots: bool,
+    slots: Slots,
     /// Caches the position of the last key, because a command looks its key up several times.
     last: RefCell<(Vec<u8>, Option<Position>)>,
+}
+
+/// What the upper bits of a position hold.
+#[derive(Clone, Copy, Debug)]
+enum Slots {
+    OfKeys,
+    /// More of the hash.
+    Disabled,
+    /// Zeros, so that a table needs only one page.
+    One,
 }
 
 /// Longer keys aren't cached.
@@ -90,14 +100,19 @@ impl Placement {
         Self {
             hasher: SipHasher13::new_with_keys(key[0], key[1]),
             mask: u64::MAX,
-            has_slots: true,
+            slots: Slots::OfKeys,
             last: RefCell::default(),
         }
     }
 
+    /// A placement that puts all keys into slot 0.
+    pub(crate) fn in_one_slot(key: [u64; 2]) -> Self {
+        Self { slots: Slots::One, ..Self::new(key) }
+    }
+
     /// Makes a key's position its full hash.
     pub(crate) fn disable_slots(&mut self) {
-        (self.has_slots, self.last) = (false, RefCell::default());
+        (self.slots, self.last) = (Slots::Disabled, RefCell::default());
     }
 
     /// Uses only the upper `bits` of the hash, so that keys collide.
@@ -135,10 +150,12 @@ impl Placement {
     #[inline]
     pub(crate) fn compute(&self, key: &[u8]) -> Position {
         let hash = self.hasher.hash(key) & self.mask;
-        if !self.has_slots {
-            return Position::of_hash(hash);
-        }
-        Position(u64::from(slot_of(key).number()) << HASH_BITS | hash >> (64 - HASH_BITS))
+        let slot = match self.slots {
+            Slots::OfKeys => slot_of(key).number(),
+            Slots::Disabled => return Position::of_hash(hash),
+            Slots::One => 0,
+        };
+        Position(u64::from(slot) << HASH_BITS | hash >> (64 - HASH_BITS))
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | bytes | content |
 //! |---|---|
-//! | 1 | type (bits 0–2), has a TTL (bit 3), four-byte key length (bit 4), annotated (bit 5) |
+//! | 1 | type (bits 0–2), has a TTL (3), four-byte key length (4), annotated (5), paged string (6) |
 //! | 7 | shard revision of the last write |
 //! | 1 | logarithmic LFU counter; see `usage` |
 //! | 4 | last access in Unix seconds; 0 if unknown |
@@ -10,7 +10,7 @@
 //! | 0 or 8 | expiry time in milliseconds |
 //! | 0 or 1 + … | length and bytes of a string's annotation |
 //! | … | key |
-//! | … | value: a string's bytes, or a four-byte reference to the collection |
+//! | … | value: a short string's bytes, or a four-byte reference to the collection or paged string |
 //!
 //! A hash with field TTLs has 16 more bytes after the reference: the times, in milliseconds, at which all
 //! fields have expired and at which the first does.
@@ -23,6 +23,7 @@ const KIND: u8 = 0b0000_0111;
 const VOLATILE: u8 = 0b0000_1000;
 const LONG_KEY: u8 = 0b0001_0000;
 const ANNOTATED: u8 = 0b0010_0000;
+const PAGED: u8 = 0b0100_0000;
 
 const REVISION: usize = 1;
 const REVISION_BYTES: usize = 7;
@@ -91,9 +92,19 @@ impl Record {
         Self(bytes.into_boxed_slice())
     }
 
-    /// The same record with another value.
-    pub(crate) fn with_value(&self, value: &[u8]) -> Self {
-        Self::new(self.meta(), self.key(), value, &[])
+    /// A record that refers to a collection or a paged string.
+    pub(crate) fn of_reference(meta: RecordMeta, key: &[u8], reference: u32, fields: FieldExpiry) -> Self {
+        let times = [fields.all, fields.first].map(|time| time.map_or(NEVER, |at| at.0).to_le_bytes());
+        let times = if fields.first.is_some() { times.as_flattened() } else { &[] };
+        let mut record = Self::new(meta, key, &reference.to_le_bytes(), times);
+        record.0[0] |= if meta.kind == Kind::String { PAGED } else { 0 };
+        record
+    }
+
+    /// Whether its value is stored among the collections.
+    #[inline]
+    pub(crate) fn has_reference(&self) -> bool {
+        self.0[0] & (KIND | PAGED) != 0
     }
 
     /// The record's metadata.
@@ -177,7 +188,7 @@ impl Record {
         FieldExpiry { all: time(*all), first: first.first_chunk().copied().and_then(time) }
     }
 
-    /// The reference to the key's collection. Not for strings.
+    /// The reference to the key's collection, if `has_reference`.
     #[inline]
     pub(crate) fn reference(&self) -> u32 {
         u32::from_le_bytes(*self.value().first_chunk().expect("a collection's record holds a reference"))
@@ -186,17 +197,6 @@ impl Record {
     /// Makes a collection's record refer to another place.
     pub(crate) fn set_reference(&mut self, reference: u32) {
         self.value_mut()[..4].copy_from_slice(&reference.to_le_bytes());
-    }
-
-    /// Encodes the value of a record that refers to a collection.
-    pub(crate) fn reference_value(reference: u32, field_expiry: FieldExpiry) -> Vec<u8> {
-        let mut value = reference.to_le_bytes().to_vec();
-        if field_expiry.first.is_some() {
-            for time in [field_expiry.all, field_expiry.first] {
-                value.extend_from_slice(&time.map_or(NEVER, |at| at.0).to_le_bytes());
-            }
-        }
-        value
     }
 
     /// The key.
@@ -262,7 +262,9 @@ impl Record {
 
     /// The same record with another time to live.
     pub(crate) fn with_expiry(&self, expires_at: Option<UnixMillis>) -> Self {
-        Self::new(RecordMeta { expires_at, ..self.meta() }, self.key(), self.value(), &[])
+        let mut record = Self::new(RecordMeta { expires_at, ..self.meta() }, self.key(), self.value(), &[]);
+        record.0[0] |= self.0[0] & PAGED;
+        record
     }
 
     /// Replaces the expiry time in place. Returns false if the record has none.

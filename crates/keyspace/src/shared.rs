@@ -1,6 +1,6 @@
 //! Point-in-time values detached from their keys, so that a command can run on them elsewhere, possibly on
-//! another thread, while the shard continues. Large collections are shared copy-on-write, whatever their
-//! size.
+//! another thread, while the shard continues. Large collections and strings are shared copy-on-write,
+//! whatever their size.
 
 use crate::keyspace::Keyspace;
 use crate::lazy_free::LazyFree;
@@ -8,6 +8,7 @@ use crate::packed;
 use crate::rdb;
 use crate::types::Collection;
 use crate::types::form::Form;
+use base::database::Kind;
 use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 
@@ -19,6 +20,23 @@ pub struct SharedValue(pub(crate) Repr);
 pub(crate) enum Repr {
     String(Bytes),
     Collection(Collection),
+}
+
+/// What a transaction learns of a key in one lookup.
+#[derive(Debug)]
+pub struct SharedEntry {
+    /// Its type.
+    pub kind: Kind,
+    /// The shard revision of its last change.
+    pub revision: u64,
+    /// When the key expires.
+    pub expires_at: Option<UnixMillis>,
+    /// The next time at which the key, or a field of its hash, expires.
+    pub next_deadline: Option<UnixMillis>,
+    /// Its memory.
+    pub memory_bytes: u64,
+    /// Its value without expired fields, if that was wanted.
+    pub value: Option<SharedValue>,
 }
 
 impl Keyspace {
@@ -41,7 +59,7 @@ impl SharedValue {
         typed
     }
 
-    /// Whether it is a collection, which its shard should take back.
+    /// Whether it is a collection or a long string, which its shard should take back.
     pub fn is_collection(&self) -> bool {
         matches!(self.0, Repr::Collection(_))
     }
@@ -54,7 +72,7 @@ impl SharedValue {
         }
     }
 
-    /// An upper bound on the bytes that were copied. Only strings and packed collections are.
+    /// An upper bound on the bytes that were copied. Only short strings and packed collections are.
     pub fn copied_bytes(&self) -> u64 {
         match &self.0 {
             Repr::String(value) => value.len() as u64,

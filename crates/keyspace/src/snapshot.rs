@@ -2,8 +2,8 @@
 //! one chunk at a time, while writes continue. Entries with later revisions are skipped. If an entry changes
 //! before the cursor reaches it, its old version is *preserved*, and takes memory until it is written.
 //!
-//! Only strings that are modified in place are copied. A preserved collection shares all unchanged nodes with
-//! the new version.
+//! Only short strings that are modified in place are copied. A preserved collection shares all unchanged
+//! nodes with the new version.
 //!
 //! Long values are split, so that every chunk stays near its budget and is quick to write.
 
@@ -17,6 +17,7 @@ use crate::record::Record;
 use crate::table::Table;
 use crate::types::Collection;
 use base::DatabaseId;
+use base::database::StringRef;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Values up to this length are written whole.
@@ -216,7 +217,7 @@ impl Snapshot {
                 continue;
             }
             let collection = table.collection(&entry.record);
-            if is_long(&entry.record, collection) {
+            if is_long(collection) {
                 self.long.insert(long_key(database, entry.position, &entry.record), Cursor::default());
             } else {
                 write(chunk, database, &entry.record, collection, Cursor::default());
@@ -264,9 +265,8 @@ fn table_of<'a>(
 }
 
 /// Whether a value is split into fragments or parts.
-fn is_long(record: &Record, collection: Option<&Collection>) -> bool {
-    let bytes = collection.map_or(record.value().len() as u64, Collection::cost);
-    bytes > WHOLE_BYTES_MAX as u64
+fn is_long(collection: Option<&Collection>) -> bool {
+    collection.is_some_and(|collection| collection.cost() > WHOLE_BYTES_MAX as u64)
 }
 
 /// Writes a record, or its next part from `written` on. Returns the next cursor, unless the value is
@@ -278,20 +278,21 @@ fn write(
     collection: Option<&Collection>,
     written: Cursor,
 ) -> Option<Cursor> {
-    let is_long = is_long(record, collection);
+    let is_long = is_long(collection);
     let budget_bytes = chunk.remaining().max(WHOLE_BYTES_MAX);
     match collection {
+        Some(Collection::String(string)) => {
+            let string = StringRef::Paged(&**string);
+            let end = string.len().min(written.rank + budget_bytes);
+            chunk.fragment(database, record, string, written.rank..end);
+            (end < string.len()).then_some(Cursor { rank: end, ..written })
+        }
         Some(collection) if is_long => chunk.part(database, record, collection, written, budget_bytes),
         Some(collection) => {
             chunk.collection(database, record, collection);
             None
         }
-        None if is_long => {
-            let length = record.value().len();
-            let end = length.min(written.rank + budget_bytes);
-            chunk.fragment(database, record, written.rank, end);
-            (end < length).then_some(Cursor { rank: end, ..written })
-        }
+
         None => {
             chunk.string(database, record);
             None

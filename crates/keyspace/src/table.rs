@@ -8,7 +8,7 @@ use crate::record::Record;
 use crate::slab::Collections;
 use crate::slot::{Entry, EntryIndex, Slot};
 use crate::types::Collection;
-use base::database::Kind;
+use base::database::StringRef;
 
 pub(crate) const PAGES: usize = 64;
 const SLOTS: usize = base::Slot::COUNT as usize / PAGES;
@@ -19,7 +19,7 @@ pub(crate) struct Table {
     /// Empty, or one for each page number.
     pages: Vec<Option<Box<Page>>>,
     len: u64,
-    /// The collections that non-string records refer to.
+    /// The collections and paged strings that records refer to.
     pub(crate) collections: Collections,
 }
 
@@ -180,10 +180,20 @@ impl Table {
         &[]
     }
 
-    /// The collection of a record in this table; `None` for a string.
+    /// The collection of a record in this table; `None` for a short string.
     #[inline]
     pub(crate) fn collection(&self, record: &Record) -> Option<&Collection> {
-        (record.kind() != Kind::String).then(|| self.collections.get(record.reference()))
+        record.has_reference().then(|| self.collections.get(record.reference()))
+    }
+
+    /// The string of a record in this table, if it has that type.
+    #[inline]
+    pub(crate) fn string<'a>(&'a self, record: &'a Record) -> Option<StringRef<'a>> {
+        match self.collection(record) {
+            None => Some(StringRef::Contiguous(record.value())),
+            Some(Collection::String(string)) => Some(StringRef::Paged(&**string)),
+            Some(_) => None,
+        }
     }
 
     /// The memory of a record and its collection.
@@ -319,7 +329,7 @@ fn move_collections(entries: &mut [Entry], from: &mut Collections, to: &mut Coll
     let mut bytes = 0;
     for Entry { record, position } in entries {
         bytes += record.cost();
-        if record.kind() != Kind::String {
+        if record.has_reference() {
             let collection = from.remove(record.reference());
             bytes += collection.cost();
             record.set_reference(to.insert(page_of(*position), collection));

@@ -7,6 +7,7 @@ mod collections;
 mod documents;
 mod eviction;
 mod filters;
+mod long_strings;
 mod model;
 mod order;
 mod producers;
@@ -93,7 +94,7 @@ fn expired_key_is_hidden_until_a_logged_removal() {
     keyspace.database(ONE, NOW).put_string(b"k", b"v", Expiry::At(due));
     keyspace.database(ONE, NOW).put_string(b"other", b"v", Expiry::Clear);
     assert_eq!(keyspace.next_expiry(), Some(due));
-    assert_eq!(keyspace.database(ONE, NOW.plus(9)).string(b"k"), Ok(Some(&b"v"[..])));
+    assert_eq!(keyspace.database(ONE, NOW.plus(9)).string(b"k"), Ok(Some(b"v".into())));
 
     let mut view = keyspace.database(ONE, due);
     assert_eq!(view.kind(b"k"), None);
@@ -146,7 +147,7 @@ fn mutators_treat_an_expired_key_as_absent() {
 
     with_expired(&mut keyspace);
     assert_eq!(keyspace.database(ONE, due).splice_string(b"k", 2, b"x"), Ok(3));
-    assert_eq!(keyspace.database(ONE, due).string(b"k"), Ok(Some(&b"\0\0x"[..])));
+    assert_eq!(keyspace.database(ONE, due).string(b"k"), Ok(Some(b"\0\0x".into())));
     assert_eq!(keyspace.database(ONE, due).expires_at(b"k"), Some(None));
 
     for change in [
@@ -215,7 +216,7 @@ fn long_keys_and_values_round_trip() {
         let key = vec![b'k'; length];
         keyspace.database(ONE, NOW).put_string(&key, &vec![7; length * 3], Expiry::At(NOW.plus(1)));
         let view = keyspace.database(ONE, NOW);
-        assert_eq!(view.string(&key), Ok(Some(&vec![7; length * 3][..])));
+        assert_eq!(view.string(&key), Ok(Some((&vec![7; length * 3]).into())));
         assert_eq!(view.expires_at(&key), Some(Some(NOW.plus(1))));
     }
     keyspace.check();

@@ -1,6 +1,6 @@
-//! The collection types: lists, sets, hashes, sorted sets, streams, JSON documents and Bloom filters. Large
-//! collections are persistent trees (`tree`) and small ones are `packed`, so cloning takes bounded time at
-//! any size.
+//! The collection types: lists, sets, hashes, sorted sets, streams, JSON documents, Bloom filters and long
+//! strings. Large collections are persistent trees (`tree`) and small ones are `packed`, so cloning takes
+//! bounded time at any size.
 
 use crate::chunk::BadChunk;
 use crate::encodings::Encodings;
@@ -8,6 +8,7 @@ use crate::lazy_free::LazyFree;
 use crate::part::Cursor;
 use crate::position::MemberOrder;
 use crate::rdb::Value;
+use crate::types::strings::LongString;
 use crate::view::View;
 use base::UnixMillis;
 use base::database::{Kind, WrongType};
@@ -33,6 +34,7 @@ mod members;
 pub(crate) mod sets;
 pub(crate) mod sorted_sets;
 pub(crate) mod streams;
+pub(crate) mod strings;
 
 /// The fixed memory overhead of a collection in tree form: its slot, its trees' allocations and spare
 /// capacity.
@@ -40,7 +42,7 @@ const COLLECTION_BYTES: u64 = 160;
 /// About this many elements are freed at once, and the rest lazily.
 const FREED_AT_ONCE_MAX: usize = 128;
 
-/// The value of a key that isn't a string. Cloning takes bounded time.
+/// The value of a key, unless that is a short string. Cloning takes bounded time.
 #[derive(Clone, Debug)]
 pub(crate) enum Collection {
     List(ListValue),
@@ -50,6 +52,7 @@ pub(crate) enum Collection {
     Stream(Box<StreamValue>),
     Json(Box<Stored>),
     Bloom(Box<FilterValue>),
+    String(Box<LongString>),
 }
 
 /// Conversion between `Collection` and one concrete type.
@@ -129,6 +132,7 @@ impl Collection {
             Collection::Stream(stream) => &**stream,
             Collection::Json(document) => &**document,
             Collection::Bloom(filter) => &**filter,
+            Collection::String(string) => &**string,
         }
     }
 
@@ -141,6 +145,7 @@ impl Collection {
             Collection::Stream(stream) => &mut **stream,
             Collection::Json(document) => &mut **document,
             Collection::Bloom(filter) => &mut **filter,
+            Collection::String(string) => &mut **string,
         }
     }
 
@@ -153,6 +158,7 @@ impl Collection {
             Collection::Stream(_) => Kind::Stream,
             Collection::Json(_) => Kind::Json,
             Collection::Bloom(_) => Kind::Bloom,
+            Collection::String(_) => Kind::String,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Undo logs, for the writes that a cross-shard transaction makes before its outcome is known. Writes are
 //! made in place, between `begin_undoable` and `end_undoable`, and are later committed or rolled back. Saving
-//! the old values is cheap: collections are copy-on-write, and a flushed database is moved aside whole.
-//! Events are held back until commit.
+//! the old values is cheap: collections and long strings are copy-on-write, and a flushed database is moved
+//! aside whole. Events are held back until commit.
 //!
 //! The caller must keep all other readers and writers away from these keys until commit or rollback.
 
@@ -11,6 +11,8 @@ use crate::mutators::Store;
 use crate::rdb::{self, Value};
 use crate::record::{Record, RecordMeta};
 use crate::types::Collection;
+use crate::types::Typed;
+use crate::types::strings::{CONTIGUOUS_BYTES_MAX, LongString};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::{EventClass, EventClasses, Kind};
 use base::{DatabaseId, UnixMillis};
@@ -137,14 +139,12 @@ impl Keyspace {
     pub fn commit(&mut self, undo: UndoLog) -> Vec<(DatabaseId, Box<[u8]>)> {
         let mut changed = Vec::new();
         for entry in undo.keys {
-            let position = self.placement.of(&entry.key);
-            let store = self.store(entry.database).map(|index| &self.stores[index]);
-            let current =
-                store.and_then(|store| store.table.get(position, &entry.key)).map(|e| e.record.revision());
-            let was = entry.value.as_ref().map(OldValue::revision);
+            let exists = |index: usize| {
+                self.stores[index].table.get(self.placement.of(&entry.key), &entry.key).is_some()
+            };
             // Revisions can't show a change, because two writes of one log entry share one. Reporting an
             // unchanged key is harmless.
-            if current.is_some() || was.is_some() {
+            if entry.value.is_some() || self.store(entry.database).is_some_and(exists) {
                 self.changed.record(&entry.key);
                 changed.push((entry.database, entry.key));
             }
@@ -239,12 +239,15 @@ impl Keyspace {
             access: 0,
             frequency: crate::usage::FREQUENCY_INITIAL,
         };
-        if let Value::String(value) = value {
-            return Some((Record::new(meta(Kind::String), key, &value, &[]), None));
-        }
-        let collection = Collection::of_value(value, self.placement.members())?;
-        let reference_value = Record::reference_value(0, collection.field_expiry());
-        Some((Record::new(meta(collection.kind()), key, &reference_value, &[]), Some(collection)))
+        let collection = match value {
+            Value::String(value) if value.len() <= CONTIGUOUS_BYTES_MAX => {
+                return Some((Record::new(meta(Kind::String), key, &value, &[]), None));
+            }
+            Value::String(value) => LongString::of_bytes(&value).into_collection(),
+            value => Collection::of_value(value, self.placement.members())?,
+        };
+        let record = Record::of_reference(meta(collection.kind()), key, 0, collection.field_expiry());
+        Some((record, Some(collection)))
     }
 }
 

@@ -8,9 +8,11 @@ use crate::position::Position;
 use crate::prefetch::prefetch_record;
 use crate::rdb::{self, Value};
 use crate::record::Record;
+use crate::shared::SharedEntry;
 use crate::shared::{Repr, SharedValue};
 use crate::types::Collection;
 use crate::usage::access_second;
+use base::database::StringRef;
 use base::database::{
     BadDump, Database, EventClass, Expiry, KeyInfo, KeyUsage, Kind, ScanPosition, WrongType,
 };
@@ -68,14 +70,31 @@ impl View<'_> {
         Some(typed)
     }
 
-    /// The current value of `key`, without expired hash fields. Strings are copied; large collections are
-    /// shared copy-on-write.
-    pub fn share(&self, key: &[u8]) -> Option<SharedValue> {
-        let record = self.live(key)?;
-        Some(SharedValue(match self.store().table.collection(record) {
+    /// The revision of the last change of `key`; 0 if it doesn't exist.
+    #[inline]
+    pub fn revision(&self, key: &[u8]) -> u64 {
+        self.live(key).map_or(0, Record::revision)
+    }
+
+    /// Reads `key`, which counts as an access. `wants_value` gets its type and memory. A short value is
+    /// copied, and a long one shared copy-on-write.
+    pub fn share(&mut self, key: &[u8], wants_value: impl FnOnce(Kind, u64) -> bool) -> Option<SharedEntry> {
+        let (table, record) = (&self.store().table, self.live(key)?);
+        let (kind, memory_bytes) = (record.kind(), table.cost(record));
+        let value = wants_value(kind, memory_bytes).then(|| match table.collection(record) {
             None => Repr::String(Bytes::copy_from_slice(record.value())),
             Some(collection) => Repr::Collection(collection.clone_at(self.now)),
-        }))
+        });
+        let entry = SharedEntry {
+            kind,
+            revision: record.revision(),
+            expires_at: record.expires_at(),
+            next_deadline: self.next_deadline_of(record),
+            memory_bytes,
+            value: value.map(SharedValue),
+        };
+        self.touch(key);
+        Some(entry)
     }
 
     /// Like `View::put_value`, for a shared value. Members keep their order, so both keyspaces must have the
@@ -111,7 +130,10 @@ impl View<'_> {
 
     /// The next time at which `key`, or a field of its hash, expires.
     pub fn next_deadline(&self, key: &[u8]) -> Option<UnixMillis> {
-        let record = self.live(key)?;
+        self.next_deadline_of(self.live(key)?)
+    }
+
+    fn next_deadline_of(&self, record: &Record) -> Option<UnixMillis> {
         let first = match record.field_expiry().first {
             // Expired fields stay stored until their removal is logged.
             Some(first) if first <= self.now => {
@@ -150,7 +172,7 @@ impl View<'_> {
         self.keyspace.change(self.store, self.now)
     }
 
-    /// The collection of `key`, if the key exists. Fails for a string.
+    /// The collection of `key`, if the key exists. Fails for a short string.
     pub(crate) fn collection(&self, key: &[u8]) -> Result<Option<&Collection>, WrongType> {
         match self.live(key) {
             None => Ok(None),
@@ -170,12 +192,8 @@ impl Database for View<'_> {
     }
 
     #[inline]
-    fn string(&self, key: &[u8]) -> Result<Option<&[u8]>, WrongType> {
-        match self.live(key) {
-            None => Ok(None),
-            Some(record) if record.kind() == Kind::String => Ok(Some(record.value())),
-            Some(_) => Err(WrongType),
-        }
+    fn string(&self, key: &[u8]) -> Result<Option<StringRef<'_>>, WrongType> {
+        self.live(key).map(|record| self.store().table.string(record).ok_or(WrongType)).transpose()
     }
 
     fn expires_at(&self, key: &[u8]) -> Option<Option<UnixMillis>> {
@@ -260,8 +278,7 @@ impl Database for View<'_> {
         let position = self.keyspace.placement.of(key);
         let length = match self.live_at(position, key) {
             None => None,
-            Some(record) if record.kind() == Kind::String => Some(record.value().len()),
-            Some(_) => return Err(WrongType),
+            Some(record) => Some(self.store().table.string(record).ok_or(WrongType)?.len()),
         };
         if part.is_empty() {
             return Ok(length.unwrap_or(0));

@@ -46,6 +46,8 @@ pub struct DiskState {
     pub degraded: Vec<String>,
     /// The groups whose entries keep the oldest segment of a long WAL alive. They need new snapshots.
     pub(crate) pinned: BTreeSet<GroupId>,
+    /// The number of segments, and whether that was too many when it was reached.
+    segments: (u32, bool),
 }
 
 impl MultiRaft {
@@ -70,8 +72,10 @@ impl MultiRaft {
                     io.env.log(Level::Warn, warning.0);
                 }
                 self.disk.degraded = report.degraded;
-                // A few extra segments barely slow a restart, whereas frequent snapshots slow every write.
-                let long = report.segments > io.env.config().log_segments_max || report.uses_reserve;
+                if report.segments != self.disk.segments.0 {
+                    self.disk.segments = (report.segments, self.is_wal_long(io.env, report.segments));
+                }
+                let long = self.disk.segments.1 || report.uses_reserve;
                 self.disk.pinned = report.oldest_segment_groups.into_iter().filter(|_| long).collect();
                 match io.env.take_disk_write(token) {
                     Some(DiskWrite::Raft(marks)) => {

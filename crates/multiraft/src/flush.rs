@@ -14,6 +14,7 @@ impl MultiRaft {
     pub fn begin_flush(&mut self, io: &mut Io) {
         let now = io.env.now();
         self.shared.dirty.extend(io.env.disk_mut().group_commit_mut().take_due(now));
+        self.shared.dirty.extend(io.env.disk_mut().quorum_commit.take_due(now));
         self.measure_memory(io.env);
         self.free_memory(io);
         self.busy_forwarders.retain(|group| {
@@ -81,6 +82,9 @@ impl MultiRaft {
         // A forwarder in backoff needs a timer; one that waits for a leader is woken by the news of it.
         let busy = self.busy_forwarders.iter().map(|group| &self.forwarders[group.0 as usize]);
         let backoffs = busy.filter_map(Forwarder::deadline).filter(|at| *at > env.now());
-        backoffs.chain(env.disk().group_commit().deadline()).fold(self.next_timer(env), Time::min)
+        backoffs
+            .chain(env.disk().group_commit().deadline())
+            .chain(env.disk().quorum_commit.deadline())
+            .fold(self.next_timer(env), Time::min)
     }
 }

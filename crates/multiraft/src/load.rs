@@ -49,7 +49,10 @@ impl MultiRaft {
             }
         });
         let shards = shards.collect();
-        let cpu_us = env.system_stats().cpu_us.0 + env.system_stats().cpu_us.1;
+        // I/O threads use other cores than the engine's.
+        let stats = env.system_stats();
+        let cpu_us = (stats.cpu_us.0 + stats.cpu_us.1)
+            .saturating_sub(stats.io_threads.iter().map(|it| it.cpu_us).sum());
         let load = Load {
             epoch: catalog.epoch(),
             capacity_bytes: self.capacity_bytes(env),

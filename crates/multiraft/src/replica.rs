@@ -316,6 +316,9 @@ impl Replica {
         if waiter != Waiter::None {
             self.requests += 1;
             cx.env.disk_mut().group_commit_mut().count_op();
+            if !matches!(waiter, Waiter::Participant(_)) {
+                cx.env.disk_mut().quorum_commit.count_op();
+            }
         }
         if self.batch.len() >= BATCH_BYTES {
             self.propose(cx);
@@ -353,6 +356,9 @@ impl Replica {
                 self.record_proposal(cx);
                 let term = self.raft.term();
                 let since = cx.env.now();
+                if self.raft.progress().count() > 1 {
+                    cx.env.disk_mut().quorum_commit.handle_proposed(self.group, index, since);
+                }
                 if cx.env.tracer().is_on() {
                     cx.env.tracer_mut().record_proposed(since, self.group, index, &waiters);
                 }
@@ -431,13 +437,7 @@ impl Replica {
         self.resume_split(cx);
         loop {
             let had_effects = self.flush_participant(cx);
-            // A sole replica has nothing to replicate meanwhile, and one entry for many commands is cheaper
-            // than many entries.
-            let is_small = (1..LINGER_OPS_MAX).contains(&self.batch_waiters.len());
-            if !(is_small
-                && self.raft.progress().count() == 1
-                && cx.env.disk_mut().group_commit_mut().may_defer(self.group))
-            {
+            if !self.defers_batch(cx.env) {
                 self.propose(cx);
             }
             cx.shared.commit_notify.nodes().for_each(|node| self.raft.announce_commit(node));
@@ -455,6 +455,16 @@ impl Replica {
             if self.effects.is_empty() {
                 self.effects = effects;
             }
+        }
+    }
+
+    /// Whether the open batch waits for more commands: one entry for many is cheaper than many entries.
+    fn defers_batch(&self, env: &mut Env) -> bool {
+        let now = env.now();
+        match self.raft.progress().count() {
+            _ if !(1..LINGER_OPS_MAX).contains(&self.batch_waiters.len()) => false,
+            1 => env.disk_mut().group_commit_mut().may_defer(self.group),
+            _ => self.is_serving() && env.disk_mut().quorum_commit.may_defer(self.group, now),
         }
     }
 
@@ -543,6 +553,8 @@ impl Replica {
                     record_slow_batch(cx, batch, &found.waiters, (self.group, found.since, found.index));
                 }
                 self.admission.release(found.memory);
+                let now = cx.env.now();
+                cx.env.disk_mut().quorum_commit.handle_applied(self.group, found.index, now);
                 return (found.waiters, found.reads, found.barriers);
             }
             if first.index > entry.index && first.term >= entry.term {

@@ -94,6 +94,18 @@ impl MultiRaft {
         }
     }
 
+    /// Whether the WAL, which has just reached this many segments, is worth a round of snapshots. One
+    /// rewrites all data, so the WAL may first grow to half of that, unless it would take the room for them.
+    pub(crate) fn is_wal_long(&self, env: &Env, segments: u32) -> bool {
+        if segments <= env.config().log_segments_max {
+            return false;
+        }
+        let data_bytes: u64 = self.replicas().map(|it| it.snapshots.bytes + it.snapshot_growth()).sum();
+        let full_bytes = self.disk.log_bytes / u64::from(segments) * u64::from(segments - 1);
+        let lacks_room = (1..data_bytes).contains(&env.system_stats().disk_free_bytes);
+        !env.config().log_grows_with_data || lacks_room || full_bytes >= data_bytes / 2
+    }
+
     /// Whether snapshots may grow. The log is freed only when all groups have new ones; on a full disk, a
     /// round that can't be completed would take the space that the smaller snapshots after a deletion need.
     fn snapshots_may_grow(&self, env: &Env) -> bool {

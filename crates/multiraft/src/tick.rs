@@ -69,6 +69,8 @@ impl MultiRaft {
     fn tick_replicas(&mut self, io: &mut Io) {
         let placements = Arc::clone(&self.view.placement);
         let stopping = self.is_stopping() || io.env.clock_skewed();
+        // While the primary stops, this is its successor already.
+        let primary = self.view.leaders.together_on.and_then(|_| self.primary(io.env));
         for group in self.due_groups() {
             let (index, wanted) = (group.0 as usize, placements.get(&group));
             self.step_snapshot_loader(io, group, |load, env| load.tick(env, wanted));
@@ -80,12 +82,13 @@ impl MultiRaft {
             replica.tick_wait_queue(&mut self.shared.context(io));
             // A node with a full disk that finds no successor goes on leading.
             let transfers = (stopping || io.env.disk().lacks_space() || io.env.has_disk_fault())
-                && replica.transfer_to_any(&mut self.shared.context(io));
+                && replica.transfer_to_any(&mut self.shared.context(io), primary);
             if let Some(wanted) = wanted.filter(|_| !stopping && !transfers) {
                 if !is_splitting {
                     replica.tick_membership(&mut self.shared.context(io), wanted);
                 }
-                replica.tick_leadership(&mut self.shared.context(io), wanted, LINK_UPTIME_MIN);
+                let preferred = self.view.leaders.of(group, wanted);
+                replica.tick_leadership(&mut self.shared.context(io), preferred, LINK_UPTIME_MIN);
             }
         }
     }

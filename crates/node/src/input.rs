@@ -105,6 +105,10 @@ impl Node {
     /// Hands a peer's message to the layer that it concerns. A message that speaks for another node's session
     /// is dropped.
     fn handle_peer_message(&mut self, from: NodeId, message: PeerMessage) {
+        self.env.counters_mut().forwarded_here += u64::from(match &message {
+            PeerMessage::Request(request) => !request.group.is_meta(),
+            message => matches!(message, PeerMessage::RunRequest(_)),
+        });
         let io = &mut Io::new(&mut self.env, &mut self.connections);
         match message {
             PeerMessage::Waits { group, session, message: WaitMessage::Lost }

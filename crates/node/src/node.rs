@@ -201,6 +201,7 @@ impl Core for Node {
 
     fn flush(&mut self, now: Time, out: &mut Outbox<Effect>) {
         self.set_now(now);
+        self.env.counters_mut().flushes += 1;
         self.run_due_work();
         // Results resume clients, whose next commands need replication again.
         loop {

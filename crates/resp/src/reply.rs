@@ -87,6 +87,14 @@ impl<'a> Writer<'a> {
         self.to.extend_from_slice(b"\r\n");
     }
 
+    /// A bulk string of `length` bytes, which come in pieces.
+    pub fn bulk_of_pieces<'p>(&mut self, length: usize, pieces: impl Iterator<Item = &'p [u8]>) {
+        self.to.reserve(length + 16);
+        self.header(b'$', length as i64);
+        pieces.for_each(|piece| self.to.extend_from_slice(piece));
+        self.to.extend_from_slice(b"\r\n");
+    }
+
     /// A bulk string, from a `str`.
     pub fn text(&mut self, value: &str) {
         self.bulk(value.as_bytes());

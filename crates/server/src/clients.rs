@@ -1,70 +1,53 @@
-//! Client connections: accepting, reading into the engine's shared chunk, and writing output that the socket
-//! didn't take at once.
+//! Client connections: reading into a thread's shared chunk, and writing output that the socket didn't take
+//! at once. They are served by the engine or by an I/O thread, each a [`ClientHost`].
 //!
-//! Each client is one task and owns no read buffer, so ten thousand idle clients are cheap. The engine's
-//! flush writes the replies; the task takes over only when the socket is full.
+//! Each client is one task and owns no read buffer, so ten thousand idle clients are cheap. Its host writes
+//! the replies at the end of a round; the task takes over only when the socket is full.
 //!
 //! Invariant: every `Input::Connected` is followed by exactly one `Input::Closed`, whichever side
 //! disconnects, and by no input after that.
 
+mod accept;
 pub mod in_process;
+mod sockets;
 mod writer;
 
-use crate::clock;
-use crate::engine::{Engine, NodeCore};
+pub(crate) use accept::{ACCEPT_PAUSE, configure_socket, reject, when_established};
+pub use accept::{Arrival, ClientCounts, Permit, accept};
+pub use sockets::Output;
+pub(crate) use sockets::{ById, Sockets};
+pub(crate) use writer::Writer;
+
+use crate::io_threads::flow::ConnectionFlow;
 use crate::outgoing::Outgoing;
-use crate::ports::Listener;
-use crate::stream::Stream;
-use crate::tls::Establishing;
 use base::Duration;
 use bytes::Bytes;
 use node::api::{ClientId, Input};
-use status::sentinel::Port;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncRead, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
-use writer::Writer;
 
 /// How long a client that is being disconnected may take to read its last replies.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long further input is then discarded, so that a TCP reset doesn't destroy those replies.
 const LINGER: Duration = Duration::from_secs(1);
-/// How long accepting pauses when the process has no file descriptors left.
-pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Idle time before the first TCP keepalive probe.
-const KEEPALIVE: Duration = Duration::from_secs(300);
 
-/// The error for clients above the limit, as in Redis.
-const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
-
-/// Assigns connection ids and counts open connections.
-#[derive(Debug)]
-pub struct ClientCounts {
-    last: Cell<u64>,
-    open: Cell<usize>,
-    max: usize,
-}
-
-impl ClientCounts {
-    /// For at most `max` clients at once.
-    pub fn new(max: usize) -> Self {
-        Self { last: Cell::new(0), open: Cell::new(0), max }
-    }
-
-    /// How many clients are connected.
-    pub fn open(&self) -> usize {
-        self.open.get()
-    }
-
-    fn is_full(&self) -> bool {
-        self.open.get() >= self.max
+/// The thread that serves a client's socket.
+pub(crate) trait ClientHost: 'static {
+    /// Its clients, and their shared buffers.
+    fn sockets(&self) -> &Sockets;
+    /// Passes an input to the node.
+    fn input(&self, client: &Client, input: Input);
+    /// Tells the node what it must know after a write to a client's socket.
+    fn report_output(&self, client: &Client);
+    /// Whether it takes more of a client's input. If not, it wakes the client when it does.
+    fn has_room(&self, _client: &Client) -> bool {
+        true
     }
 }
 
@@ -75,6 +58,8 @@ pub(crate) struct Client {
     pub(crate) loopback: bool,
     writer: RefCell<Writer>,
     outgoing: RefCell<Outgoing>,
+    /// Used only on an I/O thread.
+    pub(crate) flow: RefCell<ConnectionFlow>,
     /// Whether it is queued for writing at the end of this round.
     pub(crate) dirty: Cell<bool>,
     reading: Cell<bool>,
@@ -129,7 +114,13 @@ impl Client {
         (self.backlog.replace(bytes) != bytes && !self.closing.get()).then_some(bytes)
     }
 
-    fn wake(&self) {
+    /// The number of bytes that the socket has taken so far, and whether others wait for it.
+    pub(crate) fn written(&self) -> (u64, bool) {
+        let outgoing = self.outgoing.borrow();
+        (outgoing.written(), !outgoing.is_empty())
+    }
+
+    pub(crate) fn wake(&self) {
         if let Some(waker) = self.task.take() {
             waker.wake();
         }
@@ -156,66 +147,19 @@ enum CloseReason {
     ClosedByNode,
 }
 
-/// Accepts clients forever.
-pub async fn accept<C: NodeCore>(engine: Rc<Engine<C>>, listener: impl Into<Listener>, port: Port) {
-    let listener = listener.into();
-    let mut warned = false;
-    loop {
-        match listener.accept().await {
-            Ok((socket, _)) if engine.counts.is_full() => reject(socket),
-            Ok((socket, address)) => {
-                warned = false;
-                connect(&engine, listener.establish(socket, address), (address, port), Bytes::new());
-            }
-            // The connection was reset before it was accepted.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
-            Err(error) => {
-                if !warned {
-                    tracing::warn!("no client can be accepted at the moment: {error}; trying again");
-                    warned = true;
-                }
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
-    }
-}
-
-/// Registers a client once its connection is established. `early` holds input that was already read.
-pub fn connect<C: NodeCore>(
-    engine: &Rc<Engine<C>>,
-    stream: Establishing,
-    from: (SocketAddr, Port),
-    early: Bytes,
+/// Serves a connection that the node knows as `id`, until it is closed.
+pub(crate) fn spawn<H: ClientHost>(
+    host: &Rc<H>,
+    (id, loopback): (ClientId, bool),
+    (read, writer): (impl AsyncRead + Unpin + 'static, Writer),
+    permit: Permit,
 ) {
-    // During its handshake it holds a file descriptor already.
-    engine.counts.open.update(|open| open + 1);
-    let engine = engine.clone();
-    tokio::task::spawn_local(async move {
-        let established = stream.await;
-        engine.counts.open.update(|open| open - 1);
-        if let Some(Stream { read, write }) = established {
-            register(&engine, read, Writer::Tcp(write), from, early);
-        }
-    });
-}
-
-fn register<C: NodeCore>(
-    engine: &Rc<Engine<C>>,
-    read: impl AsyncRead + Unpin + 'static,
-    writer: Writer,
-    (address, port): (SocketAddr, Port),
-    early: Bytes,
-) {
-    let counts = &engine.counts;
-    counts.open.set(counts.open.get() + 1);
-    let id = ClientId(counts.last.get() + 1);
-    counts.last.set(id.0);
-    let loopback = address.ip().to_canonical().is_loopback();
     let client = Rc::new(Client {
         id,
         loopback,
         writer: RefCell::new(writer),
         outgoing: RefCell::default(),
+        flow: RefCell::default(),
         dirty: Cell::new(false),
         reading: Cell::new(true),
         closing: Cell::new(false),
@@ -224,52 +168,30 @@ fn register<C: NodeCore>(
         backlog: Cell::new(0),
         task: RefCell::new(None),
     });
-    engine.insert(client.clone());
-    let now = clock::now();
-    engine.step(
-        now,
-        Input::Connected {
-            client: id,
-            address: address.to_string(),
-            loopback,
-            is_sentinel: port == Port::Sentinel,
-        },
-    );
-    if !early.is_empty() {
-        engine.step(now, Input::Received { client: id, bytes: early });
-    }
-    tokio::task::spawn_local(serve(engine.clone(), client, read));
+    host.sockets().insert(client.clone());
+    tokio::task::spawn_local(serve(host.clone(), client, read, permit));
 }
 
-/// Closes a connection above the limit, with an error reply.
-pub(crate) fn reject(stream: TcpStream) {
-    // Best effort. Bypasses tokio, which doesn't know yet that a new socket is writable.
-    let _ = socket2::SockRef::from(&stream).send(TOO_MANY);
-}
-
-/// Enables `TCP_NODELAY` and TCP keepalive.
-pub(crate) fn configure_socket(stream: &TcpStream) {
-    // Neither is needed for correctness, and neither fails on a live socket.
-    let _ = stream.set_nodelay(true);
-    let _ = socket2::SockRef::from(stream)
-        .set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 3));
-}
-
-async fn serve<C: NodeCore>(engine: Rc<Engine<C>>, client: Rc<Client>, mut read: impl AsyncRead + Unpin) {
-    let end = poll_fn(|context| poll_client(&engine, &client, &mut read, context)).await;
+async fn serve(
+    host: Rc<impl ClientHost>,
+    client: Rc<Client>,
+    mut read: impl AsyncRead + Unpin,
+    permit: Permit,
+) {
+    let end = poll_fn(|context| poll_client(&*host, &client, &mut read, context)).await;
     // The client counts as connected until its socket is fully closed.
     match end {
         CloseReason::Broken => {}
-        CloseReason::ClosedByNode => Box::pin(close_gracefully(&engine, &client, &mut read)).await,
+        CloseReason::ClosedByNode => Box::pin(close_gracefully(host.sockets(), &client, &mut read)).await,
     }
-    engine.remove(client.id);
-    engine.counts.open.set(engine.counts.open.get() - 1);
-    engine.step(clock::now(), Input::Closed { client: client.id });
+    host.sockets().remove(client.id);
+    drop(permit);
+    host.input(&client, Input::Closed { client: client.id });
 }
 
 /// Writes the backlog and reads input until both would block.
-fn poll_client<C: NodeCore>(
-    engine: &Rc<Engine<C>>,
+fn poll_client(
+    host: &impl ClientHost,
     client: &Client,
     read: &mut (impl AsyncRead + Unpin),
     context: &mut Context<'_>,
@@ -281,22 +203,20 @@ fn poll_client<C: NodeCore>(
         return Poll::Ready(CloseReason::ClosedByNode);
     }
     if client.backlog.get() > 0 {
-        if engine.with_scratch(|scratch| client.poll_write(scratch, context)).is_err() {
+        if host.sockets().with_scratch(|scratch| client.poll_write(scratch, context)).is_err() {
             return Poll::Ready(CloseReason::Broken);
         }
-        if let Some(bytes) = client.backlog_change() {
-            engine.step(clock::now(), Input::Backlog { client: client.id, bytes });
-        }
+        host.report_output(client);
     }
-    while client.reading.get() && !client.read_closed.get() {
-        let Poll::Ready(received) = poll_read(engine, read, context) else { break };
+    while client.reading.get() && !client.read_closed.get() && host.has_room(client) {
+        let Poll::Ready(received) = poll_read(host.sockets(), read, context) else { break };
         match received {
             Ok((bytes, _)) if bytes.is_empty() => {
                 client.read_closed.set(true);
-                engine.step(clock::now(), Input::ReadClosed { client: client.id });
+                host.input(client, Input::ReadClosed { client: client.id });
             }
             Ok((bytes, more)) => {
-                engine.step(clock::now(), Input::Received { client: client.id, bytes });
+                host.input(client, Input::Received { client: client.id, bytes });
                 if more {
                     // Yield, so that other clients are served and the round ends.
                     context.waker().wake_by_ref();
@@ -312,12 +232,12 @@ fn poll_client<C: NodeCore>(
 
 /// Reads into the shared chunk without copying. Returns the bytes (empty at EOF) and whether the chunk was
 /// filled.
-fn poll_read<C: NodeCore>(
-    engine: &Engine<C>,
+fn poll_read(
+    sockets: &Sockets,
     read: &mut (impl AsyncRead + Unpin),
     context: &mut Context<'_>,
 ) -> Poll<io::Result<(Bytes, bool)>> {
-    engine.with_chunk(|chunk| {
+    sockets.with_chunk(|chunk| {
         let mut buffer = ReadBuf::new(chunk);
         match Pin::new(read).poll_read(context, &mut buffer) {
             Poll::Pending => Poll::Pending,
@@ -331,15 +251,11 @@ fn poll_read<C: NodeCore>(
 }
 
 /// Closes without losing the last replies: writes them, shuts down the sending side, and drains the input.
-async fn close_gracefully<C: NodeCore>(
-    engine: &Rc<Engine<C>>,
-    client: &Client,
-    read: &mut (impl AsyncRead + Unpin),
-) {
+async fn close_gracefully(sockets: &Sockets, client: &Client, read: &mut (impl AsyncRead + Unpin)) {
     let written = timeout(
         FINAL_WRITE_TIMEOUT,
         poll_fn(|context| {
-            let result = engine.with_scratch(|scratch| client.poll_write(scratch, context));
+            let result = sockets.with_scratch(|scratch| client.poll_write(scratch, context));
             if result.is_ok() && !client.outgoing.borrow().is_empty() {
                 return Poll::Pending;
             }
@@ -356,7 +272,7 @@ async fn close_gracefully<C: NodeCore>(
     // read yet.
     let drained = timeout(LINGER, async {
         loop {
-            match poll_fn(|context| poll_read(engine, read, context)).await {
+            match poll_fn(|context| poll_read(sockets, read, context)).await {
                 Ok((bytes, _)) if !bytes.is_empty() => tokio::task::yield_now().await,
                 _ => return,
             }

@@ -58,6 +58,8 @@ pub struct Settings {
     pub http_access: HttpAccess,
     /// The number of engines, if given.
     pub engines: Option<u16>,
+    /// What each I/O thread runs. Only a benchmark replaces it.
+    pub io_thread: fn(crate::io_threads::Endpoint),
     /// Peer addresses of members to join through.
     pub join: Vec<String>,
     /// The client address to advertise, if given. Its host is also that of the other ports.
@@ -141,6 +143,9 @@ impl Options {
         let advertise = parse("--advertise", &self.advertise)?;
         let advertise_peer = parse("--advertise-peer", &self.advertise_peer)?;
         let http_access = self.http_access(advertise.as_ref())?;
+        if self.io_threads.is_some_and(|threads| threads > crate::io_threads::THREADS_MAX) {
+            return error(format!("--io-threads must be at most {}", crate::io_threads::THREADS_MAX));
+        }
         if self.engines.is_some_and(|engines| !(1..=ENGINES_MAX).contains(&engines)) {
             return error(format!(
                 "--engines must be between 1 and {ENGINES_MAX}; one for two cores is plenty"
@@ -169,13 +174,19 @@ impl Options {
             http_bind,
             http_access,
             engines: self.engines,
+            io_thread: crate::io_threads::serve_sockets,
             join: addresses::members("--join", &self.join)?,
             advertise,
             advertise_peer,
             secret,
             segment_bytes: segment_bytes.unwrap_or(storage::Options::default().segment_bytes),
             node: node_config(
-                node::Config { has_tls: tls.is_some(), sentinel_port, ..membership },
+                node::Config {
+                    has_tls: tls.is_some(),
+                    sentinel_port,
+                    io_threads: self.io_threads.unwrap_or(0),
+                    ..membership
+                },
                 self.shards.or(self
                     .engines
                     .filter(|engines| *engines > 1)
@@ -330,6 +341,7 @@ fn node_config(
         shards = shards;
         protected_mode = protected_mode.map(|choice| choice.0);
         request_timeout = tuning.request_timeout.map(|time| time.0);
+        script_timeout = tuning.script_timeout.map(|time| time.0);
         election_timeout = tuning.election_timeout.map(|time| time.0);
         heartbeat_interval = tuning.heartbeat_interval.map(|time| time.0);
         lease_reads = tuning.lease_reads.map(|choice| choice.0);
@@ -344,6 +356,7 @@ fn node_config(
         client_pending_bytes_max = tuning.client_pending_bytes_max.map(|size| size.0 as usize);
         log_bytes_max = tuning.log_bytes_max.map(|size| size.0);
         log_segments_max = tuning.log_segments_max;
+        log_grows_with_data = tuning.log_segments_max.map(|_| false);
         log_cache_bytes = tuning.log_cache_bytes.map(|size| size.0);
         snapshot_chunk_bytes = tuning.snapshot_chunk_bytes.map(|size| size.0 as usize);
     }
@@ -363,6 +376,9 @@ fn node_config(
             "--request-timeout must not be shorter than --election-timeout: no command would survive a change \
              of leader",
         );
+    }
+    if config.script_timeout < base::Duration::from_millis(100) {
+        return error("--script-timeout must be at least 100ms");
     }
     if config.clock_drift_permille >= 500 {
         return error("--clock-drift-permille must be below 500, or leases are over before they begin");

@@ -1,4 +1,5 @@
-//! The event loop: one thread that owns a node and the sockets of its clients and peers.
+//! The event loop: one thread that owns a node and the sockets of its peers and, unless I/O threads have
+//! them, of its clients.
 //!
 //! In each round, every ready socket is read and its input is stepped into the core. Then the core is flushed
 //! once, its effects are applied in order, and each socket gets its output in one write.
@@ -12,32 +13,31 @@
 
 mod former_clusters;
 
-use crate::clients::{Client, ClientCounts};
+use crate::clients::{self, Arrival, Client, ClientCounts, ClientHost, Output, Sockets, Writer};
 use crate::clock::{self, ClockJumpDetector};
 use crate::inbound::PeerAcceptor;
+use crate::io_threads::{Endpoint, IoThreads, ToEngine};
 use crate::join::PendingJoins;
 use crate::migrate::send_migration;
 use crate::peers::Links;
+use crate::ports::Listener;
+use crate::stream::{DetachedStream, Stream};
 use base::{Core, Outbox, Time};
-use bytes::BytesMut;
-use node::api::{ClientId, Effect, Input, Level, MigrateOutcome};
+use bytes::Bytes;
+use node::api::{ClientId, Effect, Input, IoThreadStats, Level, MigrateOutcome};
 use shard::scripting::ScriptTask;
 use status::Status;
+use status::sentinel::Port;
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::future::poll_fn;
-use std::hash::{BuildHasherDefault, Hasher};
+use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use storage::DiskRequest;
+use tokio::io::AsyncRead;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep};
-
-/// The size of the shared read chunk.
-const CHUNK_BYTES: usize = 64 * 1024;
-/// A chunk with less free space than this is replaced.
-const CHUNK_ROOM_MIN: usize = 16 * 1024;
 
 /// The core that an engine drives: the node, or a test double.
 pub trait NodeCore: Core<Input = Input, Effect = Effect> + 'static {
@@ -91,13 +91,13 @@ pub struct Engine<C> {
     out: RefCell<Outbox<Effect>>,
     /// An empty outbox with capacity, swapped in while the other one's effects are applied.
     spare: RefCell<Outbox<Effect>>,
-    clients: RefCell<HashMap<u64, Rc<Client>, BuildHasherDefault<IdHasher>>>,
-    /// Clients with output queued in this round.
-    dirty: RefCell<Vec<Rc<Client>>>,
+    /// The clients that this thread serves itself.
+    sockets: Sockets,
+    io_threads: RefCell<Option<IoThreads>>,
+    last_client: Cell<u64>,
     /// Inputs produced while applying effects, stepped after the flush.
     deferred: RefCell<Vec<Input>>,
-    chunk: RefCell<BytesMut>,
-    scratch: RefCell<Vec<u8>>,
+
     links: Rc<Links>,
     pending_joins: Rc<PendingJoins>,
     disk: Box<dyn Fn(DiskRequest)>,
@@ -109,7 +109,7 @@ pub struct Engine<C> {
     /// The task that waits for the next flush.
     watcher: Cell<Option<Waker>>,
     exit_sender: Cell<Option<oneshot::Sender<ExitReason>>>,
-    /// Connection ids, count and limit.
+    /// The number of connections, and its limit.
     pub counts: ClientCounts,
 }
 
@@ -128,11 +128,11 @@ impl<C: NodeCore> Engine<C> {
             core: RefCell::new(core),
             out: RefCell::default(),
             spare: RefCell::default(),
-            clients: RefCell::default(),
-            dirty: RefCell::default(),
+            sockets: Sockets::default(),
+            io_threads: RefCell::default(),
+            last_client: Cell::new(0),
             deferred: RefCell::default(),
-            chunk: RefCell::default(),
-            scratch: RefCell::default(),
+
             links,
             pending_joins: Rc::default(),
             disk,
@@ -188,34 +188,91 @@ impl<C: NodeCore> Engine<C> {
         &self.links
     }
 
-    /// Runs `read` on the shared chunk, which has at least `CHUNK_ROOM_MIN` free bytes.
-    pub(crate) fn with_chunk<T>(&self, read: impl FnOnce(&mut BytesMut) -> T) -> T {
-        let mut chunk = self.chunk.borrow_mut();
-        if chunk.len() < CHUNK_ROOM_MIN {
-            // The old allocation is reused unless a slice of it is still referenced.
-            chunk.clear();
-            if chunk.try_reclaim(CHUNK_BYTES) {
-                chunk.resize(CHUNK_BYTES, 0);
-            } else {
-                *chunk = BytesMut::zeroed(CHUNK_BYTES);
+    /// Has this many threads, each running `body`, serve the sockets of further clients.
+    pub fn start_io_threads(&self, count: usize, body: fn(Endpoint)) -> io::Result<()> {
+        self.io_threads.replace(Some(IoThreads::spawn(count, body)?));
+        self.want_flush();
+        Ok(())
+    }
+
+    /// Accepts the clients of these ports from now on.
+    pub fn accept(self: &Rc<Self>, listeners: Vec<(Listener, Port)>) -> io::Result<()> {
+        if let Some(threads) = &mut *self.io_threads.borrow_mut() {
+            return threads.accept(listeners, self.counts.clone());
+        }
+        for (listener, port) in listeners {
+            let engine = self.clone();
+            let adopt = move |stream, arrival| engine.adopt(stream, arrival, Bytes::new());
+            tokio::task::spawn_local(clients::accept(listener, port, self.counts.clone(), adopt));
+        }
+        Ok(())
+    }
+
+    /// Serves a connection of this thread's runtime, here or on an I/O thread. `early` holds input that was
+    /// already read.
+    pub(crate) fn adopt(self: &Rc<Self>, stream: Stream, arrival: Arrival, early: Bytes) {
+        if self.io_threads.borrow().is_none() {
+            self.serve_client((stream.read, Writer::Tcp(stream.write)), arrival, early);
+        } else if let Ok(stream) = stream.detach() {
+            self.assign_to_thread(stream, arrival, early);
+        }
+    }
+
+    /// Serves a connection on this thread.
+    pub(crate) fn serve_client(
+        self: &Rc<Self>,
+        halves: (impl AsyncRead + Unpin + 'static, Writer),
+        arrival: Arrival,
+        early: Bytes,
+    ) {
+        clients::spawn(self, self.announce(&arrival, early), halves, arrival.permit);
+    }
+
+    fn assign_to_thread(&self, stream: DetachedStream, arrival: Arrival, early: Bytes) {
+        let (id, _) = self.announce(&arrival, early);
+        if let Some(threads) = &mut *self.io_threads.borrow_mut() {
+            threads.assign(id, stream, arrival.permit);
+        }
+    }
+
+    /// Tells the node of a new client. Returns its id, and whether it is on this machine.
+    fn announce(&self, Arrival { address, port, .. }: &Arrival, early: Bytes) -> (ClientId, bool) {
+        self.last_client.update(|last| last + 1);
+        let (client, now) = (ClientId(self.last_client.get()), clock::now());
+        let (loopback, is_sentinel) = (address.ip().to_canonical().is_loopback(), *port == Port::Sentinel);
+        self.step(now, Input::Connected { client, address: address.to_string(), loopback, is_sentinel });
+        if !early.is_empty() {
+            self.step(now, Input::Received { client, bytes: early });
+        }
+        (client, loopback)
+    }
+
+    /// The load of its I/O threads.
+    pub fn io_thread_stats(&self) -> Vec<IoThreadStats> {
+        self.io_threads.borrow().as_ref().map(IoThreads::stats).unwrap_or_default()
+    }
+
+    /// Steps all that the I/O threads have read. A disconnection must be known before the flush that would
+    /// hand its client a popped element.
+    fn take_thread_inputs(&self) {
+        let Some(mut messages) = self.io_threads.borrow_mut().as_mut().map(IoThreads::take) else { return };
+        let now = clock::now();
+        for message in messages.drain(..) {
+            if let ToEngine::Accepted(accepted) = message {
+                self.assign_to_thread(accepted.0, accepted.1, Bytes::new());
+            } else if let Some(input) =
+                self.io_threads.borrow_mut().as_mut().and_then(|it| it.receive(message))
+            {
+                self.step(now, input);
             }
         }
-        read(&mut chunk)
+        if let Some(threads) = &mut *self.io_threads.borrow_mut() {
+            threads.recycle(messages);
+        }
     }
 
-    /// Runs `write` with the shared buffer in which small writes are coalesced.
-    pub(crate) fn with_scratch<T>(&self, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
-        write(&mut self.scratch.borrow_mut())
-    }
-
-    /// Registers a client.
-    pub(crate) fn insert(&self, client: Rc<Client>) {
-        self.clients.borrow_mut().insert(client.id.0, client);
-    }
-
-    /// Unregisters a client whose socket is closed.
-    pub(crate) fn remove(&self, client: ClientId) {
-        self.clients.borrow_mut().remove(&client.0);
+    fn has_thread_inputs(&self, waker: Option<&Waker>) -> bool {
+        self.io_threads.borrow().as_ref().is_some_and(|threads| threads.has_input(waker))
     }
 
     fn want_flush(&self) {
@@ -231,10 +288,11 @@ impl<C: NodeCore> Engine<C> {
         let mut timer = Timer::default();
         loop {
             poll_fn(|context| self.poll_due(&mut timer, context)).await;
+            self.take_thread_inputs();
             let now = clock::now();
             self.flush(now);
             let again = self.core.borrow().deadline().is_some_and(|deadline| deadline <= now);
-            if again || self.flush_wanted.get() {
+            if again || self.flush_wanted.get() || self.has_thread_inputs(None) {
                 // Yield, so that the next round starts with the sockets.
                 tokio::task::yield_now().await;
             }
@@ -242,7 +300,7 @@ impl<C: NodeCore> Engine<C> {
     }
 
     fn poll_due(&self, timer: &mut Timer, context: &mut Context<'_>) -> Poll<()> {
-        if self.flush_wanted.get() {
+        if self.flush_wanted.get() || self.has_thread_inputs(Some(context.waker())) {
             return Poll::Ready(());
         }
         if timer.poll(self.core.borrow().deadline(), context).is_ready() {
@@ -264,11 +322,13 @@ impl<C: NodeCore> Engine<C> {
             self.apply_effect(effect);
         }
         self.spare.replace(effects);
+        // Peers come first: the next replies wait for their answers.
+        self.sockets.with_scratch(|scratch| self.links.write_now(scratch));
         self.write_to_clients();
         if let Some(watcher) = self.watcher.take() {
             watcher.wake();
         }
-        self.with_scratch(|scratch| self.links.write_now(scratch));
+
         let deferred = self.deferred.take();
         if !deferred.is_empty() {
             let now = clock::now();
@@ -280,11 +340,9 @@ impl<C: NodeCore> Engine<C> {
 
     fn apply_effect(self: &Rc<Self>, effect: Effect) {
         match effect {
-            Effect::Send { client, bytes } => {
-                self.with_client(client, |client| client.send(bytes));
-            }
-            Effect::Close { client } => self.with_client(client, |client| client.close()),
-            Effect::SetReading { client, on } => self.with_client(client, |client| client.set_reading(on)),
+            Effect::Send { client, bytes } => self.output(client, Output::Send(bytes)),
+            Effect::Close { client } => self.output(client, Output::Close),
+            Effect::SetReading { client, on } => self.output(client, Output::SetReading(on)),
             Effect::Peer { to, bytes } => {
                 self.traffic.borrow_mut().remote += 1;
                 self.links.send(to, bytes);
@@ -332,43 +390,62 @@ impl<C: NodeCore> Engine<C> {
                 Level::Warn => tracing::warn!("{text}"),
                 Level::Error => tracing::error!("{text}"),
             },
-            Effect::Stopped => self.exit(ExitReason::Stopped),
+            Effect::Stopped => {
+                let engine = self.clone();
+                tokio::task::spawn_local(async move {
+                    let written = engine.io_threads.borrow_mut().as_mut().map(IoThreads::write_all);
+                    futures_util::future::join_all(written.unwrap_or_default()).await;
+                    engine.exit(ExitReason::Stopped);
+                });
+            }
             Effect::Fatal(why) => self.exit(ExitReason::Fatal(why)),
         }
     }
 
-    /// Does nothing if the client has disconnected meanwhile.
-    fn with_client(&self, id: ClientId, act: impl FnOnce(&Client)) {
-        if let Some(client) = self.clients.borrow().get(&id.0) {
-            act(client);
-            if !client.dirty.replace(true) {
-                self.dirty.borrow_mut().push(client.clone());
-            }
+    fn output(&self, client: ClientId, output: Output) {
+        match self.io_threads.borrow_mut().as_mut().filter(|threads| threads.serves(client)) {
+            Some(threads) => self.deferred.borrow_mut().extend(threads.output(client, output)),
+            None => self.sockets.apply(client, output),
         }
     }
 
     fn write_to_clients(&self) {
-        let mut dirty = self.dirty.take();
-        for client in dirty.drain(..) {
-            client.dirty.set(false);
+        if let Some(threads) = &mut *self.io_threads.borrow_mut() {
+            threads.hand_over();
+        }
+        self.sockets.write(|client| {
             let mut traffic = self.traffic.borrow_mut();
             if client.loopback {
                 traffic.local += 1;
             } else {
                 traffic.remote += 1;
             }
-            self.with_scratch(|scratch| client.write_now(scratch));
             if let Some(bytes) = client.backlog_change() {
                 self.deferred.borrow_mut().push(Input::Backlog { client: client.id, bytes });
             }
-        }
-        self.dirty.replace(dirty);
+        });
     }
 
     pub(crate) fn exit(&self, exit: ExitReason) {
         if let Some(sender) = self.exit_sender.take() {
             // The receiver is gone only in tests.
             let _ = sender.send(exit);
+        }
+    }
+}
+
+impl<C: NodeCore> ClientHost for Engine<C> {
+    fn sockets(&self) -> &Sockets {
+        &self.sockets
+    }
+
+    fn input(&self, _: &Client, input: Input) {
+        self.step(clock::now(), input);
+    }
+
+    fn report_output(&self, client: &Client) {
+        if let Some(bytes) = client.backlog_change() {
+            self.step(clock::now(), Input::Backlog { client: client.id, bytes });
         }
     }
 }
@@ -421,24 +498,6 @@ impl Timer {
                 }
             }
         }
-    }
-}
-
-/// Hashes connection ids. They are sequential and assigned by the server, so one multiplication is enough.
-#[derive(Default)]
-struct IdHasher(u64);
-
-impl Hasher for IdHasher {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, _: &[u8]) {
-        unreachable!("only numbers of connections are hashed");
-    }
-
-    fn write_u64(&mut self, number: u64) {
-        self.0 = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     }
 }
 

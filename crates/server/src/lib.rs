@@ -1,7 +1,7 @@
 //! The driver that ships: it runs nodes on tokio, with real sockets, disks and clocks.
 //!
 //! - Startup: [`config`] produces the settings; [`host`] and [`serve`] start one [`engine`] per thread.
-//! - Clients: [`clients`], [`outgoing`], and [`loading`] until the node has joined a cluster.
+//! - Clients: [`clients`], [`outgoing`], [`io_threads`], and [`loading`] until the node has joined a cluster.
 //! - Peers: [`peers`] (outbound), [`inbound`], [`frame`], [`handshake`], [`join`].
 //! - Transport: [`ports`], [`stream`] and [`tls`].
 //! - Background threads: [`disk`] for storage, [`workers`] for scripts, [`archive`] for backups, [`http`] for
@@ -41,6 +41,8 @@ pub mod http;
 pub mod inbound;
 /// Replaces a node's files by recovered ones.
 pub mod install;
+/// Threads that serve clients' sockets for an engine.
+pub mod io_threads;
 /// The join protocol.
 pub mod join;
 /// LOADING replies before the node has started.

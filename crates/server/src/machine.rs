@@ -24,6 +24,8 @@ pub fn measure(dirs: &[PathBuf], tls: Option<&NodeTls>) -> SystemStats {
         memory_bytes: resident_bytes().unwrap_or(0),
         memory_total_bytes: total_bytes(),
         cpu_us: processor_us().unwrap_or((0, 0)),
+        engine_cpu_us: thread_cpu_us(),
+        io_threads: Vec::new(),
         disk_free_bytes: rustix::fs::statvfs(&dirs[0])
             .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
             .unwrap_or(0),
@@ -31,6 +33,12 @@ pub fn measure(dirs: &[PathBuf], tls: Option<&NodeTls>) -> SystemStats {
         tls_expiry_s: tls.map(NodeTls::expiry_s),
         warnings: tls.map(NodeTls::warnings).unwrap_or_default(),
     }
+}
+
+/// The CPU time of the calling thread.
+pub(crate) fn thread_cpu_us() -> u64 {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000
 }
 
 /// proc_pid_statm(5): the second number is the resident pages.
@@ -41,7 +49,7 @@ fn resident_bytes() -> Option<u64> {
 }
 
 #[cfg(target_os = "linux")]
-fn total_bytes() -> u64 {
+pub(crate) fn total_bytes() -> u64 {
     let info = rustix::system::sysinfo();
     // The fields' widths depend on the architecture.
     #[allow(clippy::useless_conversion, clippy::unnecessary_cast)]
@@ -49,7 +57,7 @@ fn total_bytes() -> u64 {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn total_bytes() -> u64 {
+pub(crate) fn total_bytes() -> u64 {
     0
 }
 

@@ -21,6 +21,7 @@ const IDLE_CAPACITY: usize = 8;
 pub struct Outgoing {
     buffers: VecDeque<Bytes>,
     bytes: usize,
+    written: u64,
 }
 
 impl Outgoing {
@@ -35,6 +36,11 @@ impl Outgoing {
     /// The number of queued bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The number of bytes written so far.
+    pub fn written(&self) -> u64 {
+        self.written
     }
 
     /// Whether the queue is empty.
@@ -94,6 +100,7 @@ impl Outgoing {
 
     fn advance(&mut self, mut count: usize) {
         self.bytes -= count;
+        self.written += count as u64;
         while count > 0 {
             let first = self.buffers.front_mut().expect("a socket takes no more than it was given");
             if first.len() > count {

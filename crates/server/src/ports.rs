@@ -118,6 +118,13 @@ impl Listener {
         Self { sockets, next: Cell::new(0), tls: tls.map(Rc::new) }
     }
 
+    /// Takes the sockets out of the current thread's runtime. Handshakes that have begun go on there.
+    pub(crate) fn deregister(self) -> io::Result<BoundPort> {
+        let sockets: Vec<_> = self.sockets.into_iter().map(|it| it.into_std()).collect::<io::Result<_>>()?;
+        let port = sockets[0].local_addr()?.port();
+        Ok(BoundPort { sockets, port, tls: self.tls.map(|tls| tls.for_other_thread()) })
+    }
+
     /// Waits for a connection. Cancel safe; only one task at a time may wait.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         poll_fn(|context| {

@@ -18,7 +18,7 @@ use crate::signals::Signals;
 use crate::workers::Workers;
 use base::{Duration, Time};
 use node::Node;
-use node::api::Input;
+use node::api::{Input, SystemStats};
 use shard::scripting::ScriptTask;
 use status::Status;
 use status::sentinel::Port;
@@ -113,11 +113,17 @@ pub(crate) async fn run(
         clients::ClientCounts::new(client_capacity),
     );
     engine.step(clock::now(), Input::WallClock(clock::wall()));
-    #[cfg(target_os = "linux")]
-    spawn_local(crate::affinity::colocate_threads(disk_thread, {
-        let engine = engine.clone();
-        move || engine.take_traffic().is_contended()
-    }));
+    if settings.node.io_threads > 0 {
+        engine
+            .start_io_threads(settings.node.io_threads, settings.io_thread)
+            .map_err(|error| format!("the I/O threads can't be started: {error}"))?;
+    } else {
+        #[cfg(target_os = "linux")]
+        spawn_local(crate::affinity::colocate_threads(disk_thread, {
+            let engine = engine.clone();
+            move || engine.take_traffic().is_contended()
+        }));
+    }
     spawn_local(forward_disk_completions(engine.clone(), completions));
     spawn_local(forward_script_results(engine.clone(), script_results));
     spawn_local(tick(engine.clone(), settings.dirs.clone()));
@@ -125,12 +131,13 @@ pub(crate) async fn run(
     spawn_local(engine.peer_acceptor().accept(ports.peer));
     spawn_local(crate::bootstrap::watch_membership(engine.clone(), settings.clone()));
     for EarlyClient { stream, address, bytes } in early {
-        clients::connect(&engine, stream, (address, Port::Client), bytes);
+        let (engine, arrival) = (engine.clone(), engine.counts.arrival(address, Port::Client));
+        clients::when_established(stream, move |stream| engine.adopt(stream, arrival, bytes));
     }
-    spawn_local(clients::accept(engine.clone(), ports.client, Port::Client));
-    if let Some(sentinel) = sentinel {
-        spawn_local(clients::accept(engine.clone(), sentinel, Port::Sentinel));
-    }
+    let listeners = [Some((ports.client, Port::Client)), sentinel.map(|listener| (listener, Port::Sentinel))];
+    engine
+        .accept(listeners.into_iter().flatten().collect())
+        .map_err(|error| format!("the ports can't be served: {error}"))?;
     spawn_local(connector.accept(engine.clone()));
     spawn_local(log_when_ready(engine.clone(), host.started));
     let stop_timeout = settings.node.drain_delay + settings.node.request_timeout * 3 / 2 + STOP_MARGIN;
@@ -243,7 +250,10 @@ async fn tick(engine: Rc<Engine<Node>>, dirs: Vec<PathBuf>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let machine = machine::measure(&dirs, engine.links().tls());
+        let machine = SystemStats {
+            io_threads: engine.io_thread_stats(),
+            ..machine::measure(&dirs, engine.links().tls())
+        };
         let (now, wall) = (clock::now(), clock::wall());
         engine.step(now, Input::WallClock(wall));
         engine.step(now, Input::SystemStats(machine));

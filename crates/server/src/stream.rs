@@ -42,6 +42,20 @@ pub struct WriteHalf {
     tls: Option<Session>,
 }
 
+/// A connection that belongs to no runtime, on its way to another thread.
+#[derive(Debug)]
+pub struct DetachedStream {
+    socket: std::net::TcpStream,
+    tls: Option<Session>,
+}
+
+impl DetachedStream {
+    /// Registers it with the current thread's runtime.
+    pub(crate) fn attach(self) -> io::Result<Stream> {
+        Ok(Stream::new(TcpStream::from_std(self.socket)?, self.tls))
+    }
+}
+
 impl Stream {
     /// A connection without TLS.
     pub fn plain(socket: TcpStream) -> Self {
@@ -56,6 +70,11 @@ impl Stream {
     pub(crate) fn new(socket: TcpStream, tls: Option<Session>) -> Self {
         let (read, write) = socket.into_split();
         Self { read: ReadHalf { socket: read, tls: tls.clone() }, write: WriteHalf { socket: write, tls } }
+    }
+
+    pub(crate) fn detach(self) -> io::Result<DetachedStream> {
+        let socket = self.read.socket.reunite(self.write.socket).map_err(io::Error::other)?;
+        Ok(DetachedStream { socket: socket.into_std()?, tls: self.write.tls })
     }
 
     pub(crate) fn socket(&self) -> &TcpStream {

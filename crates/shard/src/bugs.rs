@@ -28,6 +28,12 @@ pub struct Bugs {
     pub mark_ignores_split: bool,
     /// The shard that a split creates begins all jobs again.
     pub child_restarts_jobs: bool,
+    /// A leader hands over to the primary without regard to its health.
+    pub primary_ignores_health: bool,
+    /// A node that leads all shards of a transaction commits it in one phase, although they have followers.
+    pub one_phase_at_any_leader: bool,
+    /// A read waits for the entries in flight, but not for the batch that is held behind them.
+    pub read_overtakes_held_batch: bool,
     /// A gateway admits all commands at once.
     pub admits_everything: bool,
     /// A node doesn't notice that its disk is stalled.

@@ -366,6 +366,7 @@ fn rewrite_command(
         "set" | "setex" | "psetex" | "increx" => {
             // It may have been conditional.
             let Some(value) = view.string(key).ok()? else { return from_state(argv(&[b"DEL", key])) };
+            let value = &*value.bytes();
             let until = view.expires_at(key).flatten().map(|at| at.0.to_string());
             from_state(match &until {
                 Some(at) => argv(&[b"SET", key, value, b"PXAT", at.as_bytes()]),

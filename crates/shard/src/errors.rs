@@ -44,8 +44,10 @@ pub enum RequestError {
     ReadTimedOut,
     /// An optimistic transaction kept conflicting until its timeout.
     Contention,
-    /// A script ran until the request timeout.
+    /// A script has reached `script-timeout`.
     ScriptTimedOut,
+    /// A function over all shards has reached `request-timeout`.
+    MapReduceTimedOut,
     /// A memory limit is reached.
     OutOfMemory,
     /// The disk of the shard's leader is full.
@@ -69,7 +71,7 @@ pub enum RequestError {
 use RequestError::*;
 
 /// The variants with a fixed text.
-const FIXED: [RequestError; 20] = [
+const FIXED: [RequestError; 21] = [
     Unknown,
     LeaderChanged,
     NoLeader,
@@ -83,6 +85,7 @@ const FIXED: [RequestError; 20] = [
     ReadTimedOut,
     Contention,
     ScriptTimedOut,
+    MapReduceTimedOut,
     OutOfMemory,
     LeaderDiskFull,
     MajorityDisksFull,
@@ -214,6 +217,10 @@ impl RequestError {
                 "-TRYAGAIN not executed: other clients kept changing its keys until request-timeout; retry\r\n"
             }
             ScriptTimedOut => {
+                "-ERR the script was ended, and nothing that it did took effect: it ran for as long as a script may \
+                 take (script-timeout)\r\n"
+            }
+            MapReduceTimedOut => {
                 "-ERR the script was ended, and nothing that it did took effect: it ran for as long as a request may \
                  take (request-timeout)\r\n"
             }

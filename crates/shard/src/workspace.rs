@@ -13,6 +13,7 @@
 use crate::limits::INLINE_WORK_BYTES_MAX;
 use crate::lock_set::DatabaseKey;
 use crate::op::{FetchLevel, Invocation, seed_of};
+use base::database::EventClass;
 use base::database::{Database, EventClasses};
 use base::{DatabaseId, GroupId, UnixMillis};
 use bytes::Bytes;
@@ -49,6 +50,9 @@ pub(crate) mod write_set;
 
 pub use invocation::OwnedInvocation;
 pub use write_log::SubTransaction;
+
+/// An execution leaves the engine's thread once it has produced mutations of this size.
+const INLINE_WRITE_BYTES_MAX: usize = 4 << 20;
 
 /// Loaded keys, and the record of the commands that ran on them.
 #[derive(Debug)]
@@ -90,8 +94,8 @@ struct ExecutionState {
 /// The parameters of a workspace.
 #[derive(Clone, Debug)]
 pub struct Layout {
-    /// The secret hash key that orders keys and members, as on every shard. Random picks depend on that
-    /// order.
+    /// The secret hash key that orders the members of collections, as on every shard. Random picks depend on
+    /// that order.
     pub hash_key: [u64; 2],
     /// Maps keys to shards.
     pub slots: SlotMap,
@@ -126,11 +130,12 @@ pub enum Halt {
 
 impl ExecutionState {
     fn new(layout: &Layout, now: UnixMillis) -> Self {
-        let mut keyspace = Keyspace::new(layout.hash_key);
+        let mut keyspace = Keyspace::without_slots(layout.hash_key);
         keyspace.set_encodings(layout.encodings);
         // LRU/LFU data is kept by the shards.
         keyspace.hide_usage(true);
-        let (writes, listings) = (WriteLog::default(), Vec::new());
+        // Applying a mutation emits the event `new`, so none may be dropped while that is enabled.
+        let (writes, listings) = (WriteLog::new(!layout.event_classes.has(EventClass::New)), Vec::new());
         Self {
             now,
             keyspace,
@@ -150,7 +155,7 @@ impl Workspace {
     /// An empty workspace. `seed` determines the random choices of its commands.
     pub fn new(layout: Layout, seed: u64) -> Self {
         let execution = ExecutionState { is_spoiled: true, ..ExecutionState::new(&layout, UnixMillis(0)) };
-        let (keys, answers) = (KeyTable::default(), BTreeMap::new());
+        let (keys, answers) = (KeyTable::new(layout.hash_key), BTreeMap::new());
         Self { layout, seed, keys, bytes: 0, answers, in_script: false, has_begun: false, execution }
     }
 
@@ -262,6 +267,9 @@ impl Workspace {
         }
         self.execution.commands += 1;
         self.execution.grows |= spec.flags.has(Flags::DENYOOM);
+        if replicas.is_some() && self.execution.writes.produced_bytes() > INLINE_WRITE_BYTES_MAX {
+            return Err(Halt::TooLong);
+        }
         // One shard's share is checked at the commit. This only bounds the memory.
         if self.execution.writes.bytes() > 2 * self.layout.write_bytes_max {
             return Err(Halt::Failed(write_set_too_large(
@@ -382,6 +390,11 @@ impl Workspace {
     /// The number of mutations so far.
     pub fn write_count(&self) -> usize {
         self.execution.writes.count()
+    }
+
+    /// Keeps the mutations so far, whatever follows: the execution may yet be cut off here.
+    pub(crate) fn keep_writes(&mut self) {
+        self.execution.writes.keep();
     }
 
     /// Their total size.

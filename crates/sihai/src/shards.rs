@@ -19,7 +19,7 @@ const SAMPLE_TIME: Duration = Duration::from_secs(1);
 pub enum Shards {
     /// Shows each shard's slots, size, load and replicas.
     List(NodeArgs),
-    /// Splits shards until there are COUNT, and waits until they are spread over the nodes.
+    /// Splits shards until there are COUNT, and waits until they are in place.
     ///
     /// Shards can't be merged again. If this is interrupted, repeat it.
     Grow {

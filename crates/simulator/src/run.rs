@@ -9,6 +9,7 @@ use crate::workload::{Workload, WorkloadSet};
 use crate::world::{Bugs, MILLI, Program, SECOND, Settings, World};
 use base::Rng;
 use catalog::balance::Thresholds;
+use catalog::seeds::Seeds;
 use node::api::{AdmissionLimits, Config, PipelineOrder};
 use std::fmt;
 use std::ops::AddAssign;
@@ -42,6 +43,10 @@ const STEADY: u64 = 4 * SECOND;
 /// The time allowed for the balancer to stop once the load has, and how long it must then rest.
 const BALANCE_MAX: u64 = 40 * SECOND;
 const BALANCED: u64 = 4 * SECOND;
+/// Longer than the pause between two transfers of a leadership.
+const LEADERS_REST: u64 = 4 * SECOND;
+/// After a fault, a group elects a leader, follows the primary, and may have to leave it again.
+const LEADER_CHANGES_MAX: usize = 4;
 /// The time allowed for a continuous backup to catch up.
 const BACKUP_MAX: u64 = 20 * SECOND;
 
@@ -125,6 +130,7 @@ pub fn settings(seed: u64) -> Settings {
         shards: rng.between(2, 5) as u32,
         log_bytes_max: rng.between(3, 12) << 10,
         log_segments_max: 1,
+        log_grows_with_data: false,
         log_cache_bytes: rng.between(1, 8) << 10,
         append_bytes_max: *rng.pick(&[1, 300, 4_000, 1 << 20]).unwrap_or(&1),
         // Small enough that most transactions and some plain commands are split.
@@ -154,6 +160,7 @@ pub fn settings(seed: u64) -> Settings {
         // Short, or a run would end before an idle cluster's next mark is stored.
         backup_idle_interval: base::Duration::from_secs(5),
         version: "simulated",
+        seeds: Seeds { leader_placement: Some("spread"), ..Seeds::default() },
         ..Config::default()
     };
     Settings {
@@ -193,6 +200,8 @@ pub fn deployment(seed: u64) -> Settings {
         settings = with_balancer(settings);
         settings.config.shards = 1 + (seed / 13 % 3) as u32;
     }
+    // With five hosts, the default keeps the leaders together only under a replication factor of 5.
+    settings.config.seeds.leader_placement = (seed % 17 < 8).then_some("primary");
     if !settings.engines.is_empty() {
         return settings;
     }
@@ -351,6 +360,9 @@ fn heal_and_check<P: Program>(world: &mut World<P>) {
     check_backup_catches_up(world, healed);
     check_balancer_stops(world);
     check_convergence(world);
+    if world.settings().inspects {
+        check_leaders_rest(world);
+    }
     check_time_is_right(world);
     // A backup could take the changed value from the victim.
     let Settings { inspects, seed, hosts, workloads, .. } = *world.settings();
@@ -371,6 +383,27 @@ fn check_balancer_stops<P: Program>(world: &mut World<P>) {
     };
     if world.settings().config.seeds.splits && !world.wait(BALANCE_MAX, SECOND / 4, rests) {
         world.report(Violation::new("balance", "the balancer keeps moving the shards of an idle cluster"));
+    }
+}
+
+/// Checks that the leaderships stop moving, under whatever fault lasts.
+pub fn check_leaders_rest<P: Program>(world: &mut World<P>) {
+    let before = world.leader_changes();
+    let mut changed = (before.values().sum::<usize>(), world.now());
+    let rests = world.wait(BALANCE_MAX, SECOND / 4, |world| {
+        let count = world.leader_changes().values().sum();
+        changed = if count == changed.0 { changed } else { (count, world.now()) };
+        world.now() >= changed.1 + LEADERS_REST
+    });
+    for (group, count) in world.leader_changes() {
+        let changes = count - before.get(&group).unwrap_or(&0);
+        if changes > LEADER_CHANGES_MAX {
+            let text = format!("the leader of {group} has changed {changes} times without a new fault");
+            return world.report(Violation::new("leaders", text));
+        }
+    }
+    if !rests {
+        world.report(Violation::new("leaders", "the leaders keep changing without a new fault"));
     }
 }
 

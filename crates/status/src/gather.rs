@@ -173,6 +173,7 @@ pub enum Reason {
     UnevenData,
     UnevenLoad,
     LeaderZone,
+    LeaderPlacement,
     Operator,
     #[serde(other)]
     Unknown,
@@ -188,6 +189,7 @@ impl From<balance::Reason> for Reason {
             balance::Reason::UnevenData => Self::UnevenData,
             balance::Reason::UnevenLoad => Self::UnevenLoad,
             balance::Reason::LeaderZone => Self::LeaderZone,
+            balance::Reason::LeaderPlacement => Self::LeaderPlacement,
             balance::Reason::Operator => Self::Operator,
         }
     }
@@ -199,7 +201,9 @@ impl From<NodeEvent> for EventKind {
             NodeEvent::Elected(group, term) => Self::Elected { group: group.0, term: term.0 },
             NodeEvent::SnapshotInstalled(group) => Self::SnapshotInstalled { group: group.0 },
             NodeEvent::Repaired => Self::Repaired,
-            NodeEvent::Decided(Decision::TakeOver) => Self::Unknown,
+            NodeEvent::Decided(Decision::TakeOver | Decision::SpreadLeaders | Decision::RegroupLeaders) => {
+                Self::Unknown
+            }
             NodeEvent::Decided(Decision::Split(shard, _, reason)) => {
                 Self::SplitDecided { group: shard.0, reason: reason.into() }
             }

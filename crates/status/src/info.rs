@@ -321,6 +321,14 @@ fn cpu(fields: &mut Fields, status: &Status, _: &Config) {
     let (user, system) = status.system.cpu_us;
     fields.field("used_cpu_sys", seconds(system, 6));
     fields.field("used_cpu_user", seconds(user, 6));
+    fields.field("used_cpu_engine", seconds(status.system.engine_cpu_us, 6));
+    for (number, thread) in (1..).zip(&status.system.io_threads) {
+        let (clients, cpu) = (thread.clients, seconds(thread.cpu_us, 6));
+        fields.field(format_args!("io_thread_{number}"), format_args!("clients={clients},used_cpu={cpu}"));
+    }
+    let (commands, flushes) = (status.counters.commands, status.counters.flushes);
+    fields.field("engine_flushes", flushes);
+    fields.field("commands_per_flush", format_args!("{:.2}", commands as f64 / flushes.max(1) as f64));
 }
 
 fn modules(fields: &mut Fields, status: &Status, _: &Config) {

@@ -164,7 +164,7 @@ fn info_output_is_stable() {
         acl_access_denied_auth:0|acl_access_denied_cmd:0|acl_access_denied_key:0|acl_access_denied_channel:0|tracking_total_keys:0|tracking_total_items:0|tracking_total_prefixes:0|migrate_cached_sockets:0|total_error_replies:3||\
         # Replication|role:master|connected_slaves:0|master_replid:0000000000000abc000000010000000000000009|\
         master_replid2:0000000000000000000000000000000000000000|master_repl_offset:16||\
-        # CPU|used_cpu_sys:0.250001|used_cpu_user:1.500000||\
+        # CPU|used_cpu_sys:0.250001|used_cpu_user:1.500000|used_cpu_engine:0.000000|engine_flushes:0|commands_per_flush:70.00||\
         # Modules||\
         # Errorstats|errorstat_ERR:count=2|errorstat_NOQUORUM:count=1||\
         # Cluster|cluster_enabled:0||\

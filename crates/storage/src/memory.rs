@@ -50,6 +50,7 @@ struct Shared {
     syncs: u64,
     /// Writes that reached blocks for the first time.
     first_writes: u64,
+    written_bytes: u64,
     /// The number of the operation that fails, and whether all after it fail too.
     fault: Option<(u64, bool)>,
     /// Whether the next file sync fails with `StorageFull`.
@@ -291,6 +292,11 @@ impl MemoryDisk {
         self.shared().first_writes
     }
 
+    /// The bytes of all writes.
+    pub fn written_bytes(&self) -> u64 {
+        self.shared().written_bytes
+    }
+
     /// Limits the total size of the files; `None` is unlimited.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.shared().capacity_bytes = bytes;
@@ -440,6 +446,7 @@ impl DiskFile for MemoryFile {
             content.written_through = to;
             shared.first_writes += 1;
         }
+        shared.written_bytes += (to - from) as u64;
         Ok(())
     }
 

@@ -44,8 +44,9 @@ pub(super) fn choose(
         };
         Some((shard.bytes, Decision::Split(id, shard.cut?, reason)))
     };
+    let leaders = catalog.leaders();
     let by_load = |(slots, id): (SlotRange, GroupId)| {
-        let leader: &NodeLoad = nodes.get(&catalog.placement_of(id)?.preferred_leader()?)?;
+        let leader: &NodeLoad = nodes.get(&leaders.of(id, catalog.placement_of(id)?)?.node)?;
         let (rate, at) =
             (leader.is_saturated && shards[&id].is_settled).then(|| cut_of(slots, &measured.accesses))??;
         (rate > thresholds.base_rate).then_some((rate, Decision::Split(id, at, Reason::Saturated)))

@@ -132,6 +132,7 @@ fn nodes_hold_data_in_proportion_to_their_memory() {
 #[test]
 fn busy_shards_get_different_leaders_and_one_hot_shard_moves_nothing() {
     let mut cluster = Cluster::new(3, &[1; 12]);
+    cluster.set("leader-placement", "spread");
     let twin = (2..=12).find(|shard| cluster.leader(*shard) == cluster.leader(1)).unwrap();
     cluster.shard(1).rate = 50_000;
     assert_eq!(cluster.decide(), []);

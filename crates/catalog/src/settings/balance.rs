@@ -1,6 +1,7 @@
 //! Cluster-wide settings of the balancer.
 
 use super::ClusterParameter;
+use super::parse::{Choices, choose, name_of};
 use super::parse::{boolean, size, yes_no};
 use crate::state::{BALANCER_VERSION, Catalog};
 
@@ -11,6 +12,8 @@ pub const AUTO_BALANCE: &str = "auto-balance";
 /// The name of [`Balance::shard_bytes_max`].
 pub const SHARD_BYTES_MAX: &str = "shard-bytes-max";
 
+/// The name of [`Balance::leaders`].
+pub const LEADER_PLACEMENT: &str = "leader-placement";
 /// Splits can't be undone, so this catches a size that lacks its unit.
 const SHARD_BYTES_MIN: usize = 1 << 20;
 
@@ -23,16 +26,43 @@ pub struct Balance {
     pub moves: bool,
     /// The size above which it splits a shard.
     pub shard_bytes_max: u64,
+    /// Where the shards' leaders are.
+    pub leaders: LeaderPlacement,
 }
+
+/// The values of `leader-placement`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LeaderPlacement {
+    /// `Primary` where every node has every shard, until the primary is saturated. Otherwise `Spread`.
+    #[default]
+    Auto,
+    /// Together, on the node that Sentinel clients are sent to.
+    Primary,
+    /// Spread by their number or load.
+    Spread,
+}
+
+const LEADER_PLACEMENTS: Choices<LeaderPlacement> = &[
+    ("auto", LeaderPlacement::Auto),
+    ("primary", LeaderPlacement::Primary),
+    ("spread", LeaderPlacement::Spread),
+];
 
 impl Default for Balance {
     fn default() -> Self {
-        Self { splits: false, moves: true, shard_bytes_max: 8 << 30 }
+        Self { splits: false, moves: true, shard_bytes_max: 8 << 30, leaders: LeaderPlacement::Auto }
     }
 }
 
 /// The balancer's parameters.
-pub static PARAMETERS: [ClusterParameter<Balance>; 3] = [
+pub static PARAMETERS: [ClusterParameter<Balance>; 4] = [
+    ClusterParameter {
+        key: LEADER_PLACEMENT,
+        alias: "",
+        read: |value| choose(LEADER_PLACEMENTS, value).map(|_| value.to_ascii_lowercase()),
+        show: |balance| name_of(LEADER_PLACEMENTS, balance.leaders),
+        set: |balance, value| balance.leaders = choose(LEADER_PLACEMENTS, value).unwrap_or_default(),
+    },
     ClusterParameter {
         key: AUTO_SPLIT,
         alias: "",

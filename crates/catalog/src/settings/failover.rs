@@ -2,6 +2,7 @@
 //! when a dead node's replicas are rebuilt.
 
 use super::ClusterParameter;
+use super::parse::{Choices, choose, name_of};
 use crate::settings::parse::integer;
 use crate::state::Catalog;
 use base::Duration;
@@ -92,8 +93,6 @@ pub const DEAD_NODE_TIMEOUT: &str = "dead-node-timeout";
 /// Below this, an election would count as a death. It also catches a value that was meant as seconds.
 const DEAD_NODE_TIMEOUT_MS_MIN: u64 = 1_000;
 
-type Choices<T> = &'static [(&'static str, T)];
-
 const ON_MISSED_MESSAGE: Choices<OnMissedMessage> =
     &[("disconnect", OnMissedMessage::Disconnect), ("ignore", OnMissedMessage::Ignore)];
 const EVENTS_SCOPE: Choices<EventsScope> =
@@ -159,20 +158,6 @@ pub static PARAMETERS: [ClusterParameter<Failover>; 6] = [
 /// Reads the failover settings from the catalog.
 pub fn from_catalog(catalog: &Catalog) -> Failover {
     super::from_catalog(&PARAMETERS, catalog)
-}
-
-fn choose<T: Copy>(choices: Choices<T>, value: &str) -> Result<T, String> {
-    match choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(value)) {
-        Some((_, choice)) => Ok(*choice),
-        None => Err(format!(
-            "argument(s) must be one of the following: {}",
-            choices.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
-        )),
-    }
-}
-
-fn name_of<T: PartialEq>(choices: Choices<T>, chosen: T) -> String {
-    choices.iter().filter(|(_, choice)| *choice == chosen).map(|(name, _)| *name).collect()
 }
 
 fn names(value: &str) -> Vec<String> {

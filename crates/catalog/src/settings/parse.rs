@@ -39,3 +39,20 @@ pub fn integer(value: &str, least: u64, most: u64) -> Result<u64, String> {
     let within = u64::try_from(number).ok().filter(|number| (least..=most).contains(number));
     within.ok_or_else(|| format!("argument must be between {least} and {most} inclusive"))
 }
+
+/// The values of a setting, by name.
+pub(super) type Choices<T> = &'static [(&'static str, T)];
+
+pub(super) fn choose<T: Copy>(choices: Choices<T>, value: &str) -> Result<T, String> {
+    match choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(value)) {
+        Some((_, choice)) => Ok(*choice),
+        None => Err(format!(
+            "argument(s) must be one of the following: {}",
+            choices.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
+        )),
+    }
+}
+
+pub(super) fn name_of<T: PartialEq>(choices: Choices<T>, chosen: T) -> String {
+    choices.iter().filter(|(_, choice)| *choice == chosen).map(|(name, _)| *name).collect()
+}

@@ -226,10 +226,11 @@ impl Catalog {
     }
 
     fn prefer_leader(&mut self, group: GroupId, node: NodeId) -> Result<CatalogOutcome, String> {
-        let voters = &mut self.placement.get_mut(&group).ok_or(format!("there is no {group}"))?.replicas;
+        let voters = &self.placement.get(&group).ok_or(format!("there is no {group}"))?.replicas;
         let at = voters.iter().position(|voter| voter.node == node);
         let at = at.ok_or(format!("node {node} has no voting replica of {group}"))?;
-        voters[..=at].rotate_right(1);
+        self.record_leader_choice(group, node)?;
+        self.placement.entry(group).and_modify(|placement| placement.replicas[..=at].rotate_right(1));
         self.epoch += u64::from(at > 0);
         Ok(CatalogOutcome::Done)
     }

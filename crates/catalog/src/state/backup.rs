@@ -41,6 +41,8 @@ impl Catalog {
             setting::COMPARISON_REQUEST,
             upgrade::VERSION_HOLD,
             setting::WEIGHTED,
+            setting::SPREAD_FOR_LOAD,
+            setting::LED_ELSEWHERE,
         ];
         let mut settings = self.settings.clone();
         settings.retain(|key, _| {

@@ -6,6 +6,7 @@ use crate::execute::Context;
 use crate::families::strings::STRING_BYTES_MAX;
 use crate::spec::{self, Flags as F, Group, KeyFlags as K, Scope, Spec};
 use base::database::EventClass;
+use base::database::StringRef;
 use resp::number::parse_integer;
 
 /// This family's entries in the command table.
@@ -193,9 +194,8 @@ fn parse(args: &[&[u8]]) -> Result<Vec<FieldOp>, Error> {
 }
 
 /// Reads the field from `value`. Bits past its end are zero.
-fn get(value: &[u8], step: &FieldOp) -> i64 {
-    let window =
-        step.bytes().fold(0i128, |window, at| window << 8 | i128::from(value.get(at).copied().unwrap_or(0)));
+fn get(value: StringRef<'_>, step: &FieldOp) -> i64 {
+    let window = step.bytes().fold(0i128, |window, at| window << 8 | i128::from(value.byte(at).unwrap_or(0)));
     step.width.wrap(window >> unused_bits(step))
 }
 
@@ -223,7 +223,7 @@ fn bitfield(c: &mut Context<'_>, reads_only: bool) -> Result<(), Error> {
         return Err(Error::Other("ERR BITFIELD_RO only supports the GET subcommand"));
     }
     // As in Redis, the string grows for every write, even one that then fails on overflow.
-    let grows = c.db.string(key)?.map_or(0, <[u8]>::len) < end;
+    let grows = c.db.string(key)?.map_or(0, StringRef::len) < end;
     if grows {
         c.db.set_bits(key, end - 1, &[0], &[0])?;
     }
@@ -235,7 +235,8 @@ fn bitfield(c: &mut Context<'_>, reads_only: bool) -> Result<(), Error> {
         let (reply, after) = step.outcome(before);
         if let Some(after) = after {
             changed |= grows || after != before;
-            let (mut part, field) = (value[step.bytes()].to_vec(), FieldOp { at: step.at % 8, ..*step });
+            let (mut part, field) =
+                (value.slice(step.bytes()).into_owned(), FieldOp { at: step.at % 8, ..*step });
             let mut mask = vec![0; part.len()];
             put(&mut part, &field, after);
             put(&mut mask, &field, -1);

@@ -1,11 +1,14 @@
 //! Bit operations on strings. Bit 0 is the most significant bit of the first byte.
 
+use std::borrow::Cow;
+
 use crate::Dialect;
 use crate::args::{integer, is};
 use crate::error::Error;
 use crate::execute::Context;
 use crate::families::strings::STRING_BYTES_MAX;
 use crate::spec::{self, Flags as F, Group, KeyFlags as K, Scope, Spec};
+use base::database::StringRef;
 use base::database::{EventClass, Expiry};
 use resp::number::parse_integer;
 
@@ -51,8 +54,8 @@ fn offset(arg: &[u8]) -> Result<usize, Error> {
 }
 
 /// The bit at `at` and the byte that contains it. Both are zero past the end.
-fn bit_at(value: &[u8], at: usize) -> (bool, u8) {
-    let byte = value.get(at / 8).copied().unwrap_or(0);
+fn bit_at(value: StringRef<'_>, at: usize) -> (bool, u8) {
+    let byte = value.byte(at / 8).unwrap_or(0);
     (byte & mask(at) != 0, byte)
 }
 
@@ -114,7 +117,7 @@ impl BitRange {
     }
 
     /// The first and last bit of the range in `value`, or `None` if it is empty.
-    fn bits(&self, value: &[u8]) -> Option<(usize, usize)> {
+    fn bits(&self, value: StringRef<'_>) -> Option<(usize, usize)> {
         let length = (value.len() as i64) * if self.in_bits { 8 } else { 1 };
         let from_front = |at: i64| if at < 0 { at.saturating_add(length).max(0) } else { at };
         let (start, end) = (from_front(self.start), from_front(self.end).min(length - 1));
@@ -141,13 +144,15 @@ fn bitcount(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 /// Counts the set bits from `first` to `last`, both included and inside `value`.
-fn count_ones(value: &[u8], first: usize, last: usize) -> u64 {
-    let bytes = &value[first / 8..=last / 8];
-    let (chunks, rest) = bytes.as_chunks::<8>();
-    let all = chunks.iter().map(|chunk| u64::from(u64::from_ne_bytes(*chunk).count_ones())).sum::<u64>()
-        + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>();
-    let before = value[first / 8] & !(0xff >> (first % 8));
-    let after = value[last / 8] & (0x7f >> (last % 8));
+fn count_ones(value: StringRef<'_>, first: usize, last: usize) -> u64 {
+    let count = |bytes: &[u8]| {
+        let (chunks, rest) = bytes.as_chunks::<8>();
+        chunks.iter().map(|chunk| u64::from(u64::from_ne_bytes(*chunk).count_ones())).sum::<u64>()
+            + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
+    };
+    let all = value.pieces(first / 8..last / 8 + 1).map(count).sum::<u64>();
+    let before = bit_at(value, first).1 & !(0xff >> (first % 8));
+    let after = bit_at(value, last).1 & (0x7f >> (last % 8));
     all - u64::from(before.count_ones()) - u64::from(after.count_ones())
 }
 
@@ -187,17 +192,17 @@ fn bitpos(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 /// Finds the first bit equal to `on` in `first..=last`, which must be inside `value`.
-fn find_bit(value: &[u8], first: usize, last: usize, on: bool) -> Option<usize> {
+fn find_bit(value: StringRef<'_>, first: usize, last: usize, on: bool) -> Option<usize> {
     let skip = if on { 0x00 } else { 0xff };
     let mut at = first;
     while at <= last {
-        let byte = value[at / 8];
+        let (bit, byte) = bit_at(value, at);
         if at.is_multiple_of(8) && byte == skip {
-            let bytes = &value[at / 8..=last / 8];
-            at += 8 * bytes.iter().take_while(|byte| **byte == skip).count();
+            let bytes = value.pieces(at / 8..last / 8 + 1).flatten();
+            at += 8 * bytes.take_while(|byte| **byte == skip).count();
             continue;
         }
-        if (byte & mask(at) != 0) == on {
+        if bit == on {
             return Some(at);
         }
         at += 1;
@@ -275,14 +280,17 @@ fn bitop(c: &mut Context<'_>) -> Result<(), Error> {
     let (target, keys) = (c.args[2], &c.args[3..]);
     let op = BitOp::parse(c.args[1])?;
     op.check(keys.len())?;
-    let sources: Vec<&[u8]> =
-        keys.iter().map(|key| Ok(c.db.string(key)?.unwrap_or_default())).collect::<Result<_, Error>>()?;
+    let sources: Vec<Cow<'_, [u8]>> = keys
+        .iter()
+        .map(|key| Ok(c.db.string(key)?.unwrap_or_default().bytes()))
+        .collect::<Result<_, Error>>()?;
     let length = sources.iter().map(|source| source.len()).max().unwrap_or(0);
     // Shorter sources are padded with zeros.
     let at = |source: &[u8], at: usize| source.get(at).copied().unwrap_or(0);
     let result: Vec<u8> = (0..length)
-        .map(|index| op.byte(at(sources[0], index), sources[1..].iter().map(|source| at(source, index))))
+        .map(|index| op.byte(at(&sources[0], index), sources[1..].iter().map(|source| at(source, index))))
         .collect();
+    drop(sources);
     if length > 0 {
         let before = c.overwritten_kind(target);
         c.db.put_string(target, &result, Expiry::Clear);

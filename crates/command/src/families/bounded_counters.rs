@@ -9,6 +9,7 @@ use crate::execute::Context;
 use crate::long_double::LongDouble;
 use crate::spec::{self, Flags as F, Group, Scope, Spec};
 use base::database::EventClass;
+use base::database::StringRef;
 use resp::Protocol;
 
 /// This family's entries in the command table.
@@ -85,7 +86,7 @@ impl<'a> Options<'a> {
         if lower > upper {
             return Err(CROSSED_BOUNDS);
         }
-        let before = i128::from(c.db.string(c.args[1])?.map_or(Ok(0), integer)?);
+        let before = i128::from(c.db.string(c.args[1])?.map_or(Ok(0), |value| integer(&value.bytes()))?);
         let bounded = (before + by).clamp(lower, upper);
         let is_refused = bounded != before + by && !self.saturates;
         let after = if is_refused { before } else { bounded };
@@ -107,7 +108,8 @@ impl<'a> Options<'a> {
         if upper.is_below(lower) {
             return Err(CROSSED_BOUNDS);
         }
-        let before = parse(c.db.string(c.args[1])?, LongDouble::ZERO, "value")?;
+        let before =
+            parse(c.db.string(c.args[1])?.map(StringRef::bytes).as_deref(), LongDouble::ZERO, "value")?;
         if !before.is_finite() {
             return Err(Error::Other("ERR value cannot be Infinity"));
         }

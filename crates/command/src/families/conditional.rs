@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::execute::Context;
 use crate::spec::{self, Flags as F, Group, KeyFlags as K, Scope, Spec};
 use base::database::EventClass;
+use base::database::StringRef;
 use twox_hash::XxHash3_64;
 
 const fn string(id: u16, name: &'static str, arity: i32) -> Spec {
@@ -89,12 +90,12 @@ impl<'a> Comparison<'a> {
     }
 
     /// A missing value equals nothing.
-    pub(super) fn holds(self, value: Option<&[u8]>) -> Result<bool, Error> {
+    pub(super) fn holds(self, value: Option<StringRef<'_>>) -> Result<bool, Error> {
         let is_equal = match value {
             None => false,
             Some(_) if self.by_digest && self.operand.len() != DIGEST_DIGITS => return Err(BAD_DIGEST),
-            Some(value) if self.by_digest => digest_of(value).eq_ignore_ascii_case(self.operand),
-            Some(value) => value == self.operand,
+            Some(value) if self.by_digest => digest_of(&value.bytes()).eq_ignore_ascii_case(self.operand),
+            Some(value) => value == self.operand.into(),
         };
         Ok(is_equal == self.wants_equal)
     }
@@ -120,7 +121,7 @@ fn delex(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 fn delifeq(c: &mut Context<'_>) -> Result<(), Error> {
-    let applies = c.db.string(c.args[1])? == Some(c.args[2]);
+    let applies = c.db.string(c.args[1])? == Some(c.args[2].into());
     delete_if(c, applies)
 }
 
@@ -134,7 +135,7 @@ fn delete_if(c: &mut Context<'_>, applies: bool) -> Result<(), Error> {
 }
 
 fn digest(c: &mut Context<'_>) -> Result<(), Error> {
-    let digest = c.db.string(c.args[1])?.map(digest_of);
+    let digest = c.db.string(c.args[1])?.map(|value| digest_of(&value.bytes()));
     c.reply.bulk_or_null(digest.as_ref().map(|digest| &digest[..]));
     Ok(())
 }

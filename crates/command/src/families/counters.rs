@@ -32,7 +32,7 @@ pub(crate) const SPECS: &[Spec] = &[
 
 fn add(c: &mut Context<'_>, by: i64) -> Result<(), Error> {
     let key = c.args[1];
-    let before = c.db.string(key)?.map_or(Ok(0), integer)?;
+    let before = c.db.string(key)?.map_or(Ok(0), |value| integer(&value.bytes()))?;
     let after = before.checked_add(by).ok_or(Error::Overflow)?;
     c.db.add_to_string(key, IntegerText::new(after).as_bytes());
     c.db.notify(EventClass::String, "incrby", key);
@@ -43,7 +43,7 @@ fn add(c: &mut Context<'_>, by: i64) -> Result<(), Error> {
 fn add_float(c: &mut Context<'_>) -> Result<(), Error> {
     let key = c.args[1];
     let before = match c.db.string(key)? {
-        Some(value) => LongDouble::parse(value).ok_or(Error::NotAFloat)?,
+        Some(value) => LongDouble::parse(&value.bytes()).ok_or(Error::NotAFloat)?,
         None => LongDouble::ZERO,
     };
     let by = LongDouble::parse(c.args[2]).ok_or(Error::NotAFloat)?;

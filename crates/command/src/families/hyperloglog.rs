@@ -58,7 +58,7 @@ pub(crate) const SPECS: &[Spec] = &[
 
 /// The sketch at `key`, if it exists.
 fn sketch(c: &Context<'_>, key: &[u8]) -> Result<Option<Sketch>, Error> {
-    c.db.string(key)?.map(Sketch::read).transpose()
+    c.db.string(key)?.map(|value| Sketch::read(&value.bytes())).transpose()
 }
 
 fn pfadd(c: &mut Context<'_>) -> Result<(), Error> {

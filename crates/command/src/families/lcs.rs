@@ -61,10 +61,11 @@ impl Options {
 fn lcs(c: &mut Context<'_>) -> Result<(), Error> {
     let string = |key| {
         c.db.string(key)
-            .map(Option::unwrap_or_default)
+            .map(|value| value.unwrap_or_default().bytes())
             .map_err(|_| Error::Other("ERR The specified keys must contain string values"))
     };
     let (a, b) = (string(c.args[1])?, string(c.args[2])?);
+    let (a, b) = (&*a, &*b);
     let options = Options::parse(&c.args[3..])?;
     let table = Table::new(a, b)?;
     if options.length {

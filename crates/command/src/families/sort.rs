@@ -9,7 +9,9 @@ use crate::copies::Copies;
 use crate::error::Error;
 use crate::execute::{Context, check_length};
 use crate::spec::{self, Begin, Categories, Flags as F, Group, KeyFlags as K, KeySpec, Keys, Scope, Spec};
+use base::database::StringRef;
 use base::database::{Database, EventClass, Kind, List, Set, SortedSet};
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
 const fn sort(id: u16, name: &'static str, keys: &'static [KeySpec]) -> Spec {
@@ -127,9 +129,9 @@ pub(crate) fn external_key_option(args: &[&[u8]]) -> Option<&'static str> {
 
 /// Resolves `pattern` for `element`: the element itself for `#`, otherwise the string at the substituted key,
 /// or the hash field after `->`. A pattern without `*` yields `None`.
-fn look_up<'a>(db: &'a dyn Database, pattern: &[u8], element: &'a [u8]) -> Option<&'a [u8]> {
+fn look_up<'a>(db: &'a dyn Database, pattern: &[u8], element: &'a [u8]) -> Option<Cow<'a, [u8]>> {
     if pattern == b"#" {
-        return Some(element);
+        return Some(element.into());
     }
     let star = pattern.iter().position(|byte| *byte == b'*')?;
     let (prefix, suffix) = (&pattern[..star], &pattern[star + 1..]);
@@ -141,8 +143,8 @@ fn look_up<'a>(db: &'a dyn Database, pattern: &[u8], element: &'a [u8]) -> Optio
     let key = [prefix, element, suffix].concat();
     // A key of another type counts as missing.
     match field {
-        Some(field) => db.hash(&key).ok()??.get(field, db.now()),
-        None => db.string(&key).ok()?,
+        Some(field) => db.hash(&key).ok()??.get(field, db.now()).map(Cow::from),
+        None => db.string(&key).ok()?.map(StringRef::bytes),
     }
 }
 
@@ -228,7 +230,7 @@ fn sort_by_number(
 ) -> Result<(), Error> {
     let score = |element: &[u8]| match by {
         None => number(element),
-        Some(by) => look_up(db, by, element).map_or(Some(0.0), number),
+        Some(by) => look_up(db, by, element).map_or(Some(0.0), |text| number(&text)),
     };
     let scored: Option<Vec<_>> = elements.iter().map(|element| Some((score(element)?, *element))).collect();
     let mut scored = scored.ok_or(NOT_NUMBERS)?;
@@ -286,7 +288,7 @@ fn run(c: &mut Context<'_>, may_store: bool) -> Result<(), Error> {
             let start = c.reply.position();
             c.reply.array(elements.len() * get.len());
             for value in found {
-                c.reply.bulk_or_null(value);
+                c.reply.bulk_or_null(value.as_deref());
                 check_length(c.reply.position() - start)?;
             }
             Ok(())
@@ -295,7 +297,7 @@ fn run(c: &mut Context<'_>, may_store: bool) -> Result<(), Error> {
             let mut bytes = 0;
             let mut values = Copies::default();
             for value in found {
-                let value = value.unwrap_or_default();
+                let value = value.as_deref().unwrap_or_default();
                 bytes += value.len();
                 check_length(bytes)?;
                 values.push(value);

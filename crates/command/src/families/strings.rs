@@ -2,6 +2,8 @@
 //!
 //! SET and GET are the hottest commands: their handlers borrow everything and don't allocate.
 
+use std::ops::Range;
+
 use crate::Dialect;
 use crate::args::{integer, is};
 use crate::error::Error;
@@ -11,7 +13,9 @@ use crate::families::expiry::{Unit, parse_timestamp, parse_ttl, set_and_notify};
 use crate::spec::{self, Group, Scope, Spec};
 use crate::spec::{Flags as F, KeyFlags as K};
 use base::UnixMillis;
+use base::database::StringRef;
 use base::database::{EventClass, Expiry};
+use resp::Writer;
 
 /// The maximum string length. It is a constant regardless of a node's configuration, because all replicas
 /// must agree on it.
@@ -111,9 +115,18 @@ pub(crate) const SPECS: &[Spec] = &[
         .handler(setrange),
 ];
 
+#[inline]
+fn write_string(reply: &mut Writer<'_>, value: Option<StringRef<'_>>) {
+    match value {
+        None => reply.null(),
+        Some(StringRef::Contiguous(bytes)) => reply.bulk(bytes),
+        Some(paged) => reply.bulk_of_pieces(paged.len(), paged.pieces(0..paged.len())),
+    }
+}
+
 fn get(c: &mut Context<'_>) -> Result<(), Error> {
     let value = c.db.string(c.args[1])?;
-    c.reply.bulk_or_null(value);
+    write_string(&mut c.reply, value);
     Ok(())
 }
 
@@ -262,7 +275,7 @@ fn set(c: &mut Context<'_>) -> Result<(), Error> {
     let applies = if get || comparison.is_some() {
         let value = c.db.string(key)?;
         if get {
-            c.reply.bulk_or_null(value);
+            write_string(&mut c.reply, value);
         }
         comparison.map_or(Ok(condition.holds(|| value.is_some())), |comparison| comparison.holds(value))?
     } else {
@@ -292,14 +305,14 @@ pub(super) fn put(c: &mut Context<'_>, key: &[u8], value: &[u8], expiry: Expiry)
 
 fn getset(c: &mut Context<'_>) -> Result<(), Error> {
     let value = c.db.string(c.args[1])?;
-    c.reply.bulk_or_null(value);
+    write_string(&mut c.reply, value);
     put(c, c.args[1], c.args[2], Expiry::Clear);
     Ok(())
 }
 
 fn getdel(c: &mut Context<'_>) -> Result<(), Error> {
     let value = c.db.string(c.args[1])?;
-    c.reply.bulk_or_null(value);
+    write_string(&mut c.reply, value);
     if value.is_some() {
         c.db.remove(c.args[1]);
         c.db.notify(EventClass::Generic, "del", c.args[1]);
@@ -324,7 +337,7 @@ fn getex(c: &mut Context<'_>) -> Result<(), Error> {
         return Ok(());
     };
     let until = ttl.at(c.db.now(), "getex")?;
-    c.reply.bulk(value);
+    write_string(&mut c.reply, Some(value));
     let is_volatile = matches!(c.db.expires_at(key), Some(Some(_)));
     match until {
         Some(until) => set_and_notify(c, key, until),
@@ -367,7 +380,7 @@ fn mget(c: &mut Context<'_>) -> Result<(), Error> {
     for key in keys {
         // MGET treats a key of another type as missing.
         let value = c.db.string(key).unwrap_or(None);
-        c.reply.bulk_or_null(value);
+        write_string(&mut c.reply, value);
     }
     Ok(())
 }
@@ -419,7 +432,7 @@ fn append(c: &mut Context<'_>) -> Result<(), Error> {
 }
 
 fn strlen(c: &mut Context<'_>) -> Result<(), Error> {
-    let length = c.db.string(c.args[1])?.map_or(0, <[u8]>::len);
+    let length = c.db.string(c.args[1])?.map_or(0, StringRef::len);
     c.reply.count(length as u64);
     Ok(())
 }
@@ -427,29 +440,27 @@ fn strlen(c: &mut Context<'_>) -> Result<(), Error> {
 fn getrange(c: &mut Context<'_>) -> Result<(), Error> {
     let (start, end) = (integer(c.args[2])?, integer(c.args[3])?);
     let value = c.db.string(c.args[1])?.unwrap_or_default();
-    c.reply.bulk(range(value, start, end));
+    let range = range(value.len(), start, end);
+    c.reply.bulk_of_pieces(range.len(), value.pieces(range));
     Ok(())
 }
 
-/// The bytes in `start..=end`. Negative offsets count from the end.
-fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
+/// The offsets `start..=end` in a string of this length. Negative ones count from the end.
+fn range(length: usize, start: i64, end: i64) -> Range<usize> {
     if start < 0 && end < 0 && start > end {
-        return &[];
+        return 0..0;
     }
-    let length = value.len() as i64;
+    let length = length as i64;
     let from_front = |at: i64| if at < 0 { at.saturating_add(length).max(0) } else { at };
     let (start, end) = (from_front(start), from_front(end).min(length - 1));
-    if start > end {
-        return &[];
-    }
-    &value[start as usize..=end as usize]
+    if start > end { 0..0 } else { start as usize..end as usize + 1 }
 }
 
 fn setrange(c: &mut Context<'_>) -> Result<(), Error> {
     let (key, part) = (c.args[1], c.args[3]);
     let offset = integer(c.args[2])?;
     let offset = usize::try_from(offset).map_err(|_| Error::OffsetOutOfRange)?;
-    let before = c.db.string(key)?.map_or(0, <[u8]>::len);
+    let before = c.db.string(key)?.map_or(0, StringRef::len);
     let length = if part.is_empty() {
         before
     } else {

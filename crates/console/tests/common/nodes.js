@@ -127,6 +127,8 @@ export async function startCluster(count, flags = []) {
   };
   try {
     for (const node of nodes) await node.start();
+    // The pages show the most with leaders on every node.
+    if (count > 1) await nodes[0].call(["CONFIG", "SET", "leader-placement", "spread"]);
   } catch (error) {
     await stop();
     throw error;

@@ -198,10 +198,9 @@ impl Coordinator {
         since: Time,
     ) -> Option<Quorums> {
         let now = env.now();
-        // A batch has the deadline of its oldest member, and a trace should show a single transaction.
+        // A batch has the deadline of its oldest member.
         if now < self.commits.batches.disabled_until
             || now.since(since) > self.commits.batches.split_after()
-            || env.tracer().is_on()
             || bytes > BYTES_MAX
         {
             return None;
@@ -454,6 +453,10 @@ impl BatchedTxn {
         let of_pipeline = self.pipeline().map(|pipeline| pipeline.shards.clone()).unwrap_or_default();
         let own = self.commands.parts.into_iter().map(|part| (part.group, part.count));
         (self.owner, own.chain(of_pipeline))
+    }
+
+    pub(super) fn owner(&self) -> &CommitOwner {
+        &self.owner
     }
 
     fn pipeline(&self) -> Option<&Pipeline> {

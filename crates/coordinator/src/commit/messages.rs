@@ -174,7 +174,7 @@ impl Coordinator {
         let ticket = match span {
             SpanId::Transaction(id) => self.commits.coordinator.ticket_of(id),
             SpanId::Read(id) => self.commits.coordinator.ticket_of_read(id),
-            SpanId::Request { .. } => None,
+            SpanId::Request { .. } | SpanId::Run { .. } => None,
         };
         let (Some(ticket), Some(leader)) = (ticket, leader) else { return };
         let trace_key = TraceKey::Commit(ticket);

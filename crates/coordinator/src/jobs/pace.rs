@@ -29,7 +29,7 @@ pub(super) const YIELDING_INTERVAL: Duration = Duration::from_millis(2);
 const IDLE_COMMANDS_MAX: u64 = 20;
 const LOAD_WINDOW: Duration = Duration::from_millis(100);
 
-/// Whether this node has clients.
+/// Whether this node has clients, or serves those of another node.
 #[derive(Debug, Default)]
 pub(super) struct Load {
     /// The start of the current window, and the node's count of commands then.

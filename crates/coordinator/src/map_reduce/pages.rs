@@ -127,7 +127,7 @@ impl Coordinator {
         let outcome = if reply.first() == Some(&PARTIAL_TAG) {
             PageResult::Done { value: reply, next }
         } else if env.now().since(since) >= env.config().request_timeout {
-            PageResult::Failed(RequestError::ScriptTimedOut.to_resp())
+            PageResult::Failed(RequestError::MapReduceTimedOut.to_resp())
         } else {
             PageResult::Failed(reply)
         };

@@ -51,7 +51,7 @@ impl Coordinator {
         let Some(workspace) = txn.attempt.workspace.take() else { return };
         if txn.thread != Thread::Engine {
             txn.stage = Stage::Running;
-            txn.attempt.worker_since.get_or_insert(io.env.now());
+            txn.attempt.worker_since = io.env.now();
             let (steps, pauses) = (txn.steps.clone(), txn.thread == Thread::Coroutine);
             return self.scripts.submit(
                 io.env,
@@ -107,7 +107,7 @@ impl Coordinator {
     /// Continues a paused execution on a worker.
     pub(super) fn resume_occ(&mut self, env: &mut Env, id: u64, paused: PausedExecution, supplies: Supplies) {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
-        txn.stage = Stage::Running;
+        (txn.stage, txn.attempt.worker_since) = (Stage::Running, env.now());
         self.scripts.submit(
             env,
             ExecutionTask { id, round: txn.round, state: ExecutionStage::Resumed(paused, supplies) },
@@ -118,13 +118,15 @@ impl Coordinator {
     pub(crate) fn handle_occ_task(&mut self, io: &mut Io, raft: &mut MultiRaft, task: ExecutionTask) {
         let ExecutionTask { id, round, state } = task;
         self.jobs.handle_execution_end(id);
-        match (self.occ.txns.get_mut(&id).filter(|txn| txn.round == round), state) {
+        let mut txn = self.occ.txns.get_mut(&id).filter(|txn| txn.round == round);
+        if let Some(txn) = txn.as_mut().filter(|txn| !txn.is_run_timed()) {
+            txn.since = txn.since + io.env.now().since(txn.attempt.worker_since);
+        }
+        match (txn, state) {
             (Some(txn), ExecutionStage::Ended(workspace, execution)) => {
                 txn.attempt.workspace = Some(workspace);
                 txn.stage = Stage::Runnable;
-                if !txn.is_run_timed() && execution.halt.is_none() {
-                    txn.since = io.env.now();
-                }
+
                 self.handle_execution(io, raft, id, execution);
             }
             (Some(txn), ExecutionStage::Paused(paused, needs)) => {
@@ -212,7 +214,10 @@ impl Coordinator {
         };
         if let Some(txn) = self.occ.txns.get_mut(&id) {
             // Decoding a large value may have taken long.
-            if std::mem::replace(&mut txn.thread, thread) != thread && !txn.is_run_timed() {
+            if std::mem::replace(&mut txn.thread, thread) != thread
+                && !txn.is_run_timed()
+                && !txn.has_script()
+            {
                 txn.since = io.env.now();
             }
         }
@@ -223,7 +228,7 @@ impl Coordinator {
     fn fetch_in_time(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64, needs: Needs) {
         let Some(txn) = self.occ.txns.get(&id) else { return };
         if io.env.now().since(txn.since) >= io.env.config().request_timeout {
-            let error = txn.timeout_error(io.env);
+            let error = txn.retries_error();
             return self.fail_occ(io, raft, id, error);
         }
         if !needs.is_empty() {

@@ -14,6 +14,9 @@ use base::{Duration, GroupId, NodeId, Time};
 use bytes::Bytes;
 use catalog::state::RECEIPTS_VERSION;
 use env::request::Waiter;
+use env::trace::TraceKey;
+use env::trace::propagation::SpanId;
+use env::trace::record::Kind;
 use env::wire::PeerMessage;
 use env::wire::run::{RunOutcome, RunReply, RunRequest, RunResults};
 use env::{Env, Io};
@@ -111,6 +114,12 @@ impl Coordinator {
             user: user.map(|user| user.name().clone()),
             steps: steps.into(),
         };
+        if env.tracer().is_on()
+            && let Some(key) = self.occ.step_queues.trace_key_of(forward.run.origin)
+        {
+            let span = SpanId::Run { session: env.session(), sequence: forwards.last_sequence };
+            env.trace_remote(group, key, span, forward.leader);
+        }
         env.send(forward.leader, &PeerMessage::RunRequest(request));
         forwards.all.insert((group, forwards.last_sequence), forward);
     }
@@ -133,6 +142,15 @@ impl Coordinator {
         else {
             return;
         };
+        if io.env.tracer().is_on() {
+            let span = SpanId::Run { session: reply.session, sequence: reply.sequence };
+            io.env.trace(
+                TraceKey::Span(reply.group, span),
+                reply.group,
+                Kind::Replied,
+                forward.leader.0.into(),
+            );
+        }
         match reply.outcome {
             RunOutcome::Done(results) => self.finish_forward(io, key, Some(results)),
             RunOutcome::UnknownSource if forward.has_sources => self.finish_forward(io, key, None),

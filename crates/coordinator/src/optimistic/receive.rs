@@ -10,6 +10,7 @@ use base::GroupId;
 use base::codec::{DecodeError, Decoder};
 use catalog::acl::permissions::Access;
 use env::Env;
+use env::trace::propagation::SpanId;
 use env::wire::PeerMessage;
 use env::wire::run::{RunOutcome, RunReply, RunRequest, encode_results};
 use multiraft::MultiRaft;
@@ -97,5 +98,8 @@ pub(super) fn reply_to_run(
 
 fn send_reply(env: &mut Env, group: GroupId, id: RequestId, outcome: RunOutcome) {
     let RequestId { session, sequence, .. } = id;
+    if env.tracer().is_on() {
+        env.send_trace_events(group, SpanId::Run { session, sequence }, true);
+    }
     env.send(session.node, &PeerMessage::RunReply(RunReply { group, session, sequence, outcome }));
 }

@@ -4,6 +4,7 @@ use super::batch::SPLIT_AFTER;
 use super::txn::{OccTxn, Stage, TxnKind};
 use crate::coordinator::Coordinator;
 use base::Duration;
+use env::Env;
 use env::Io;
 use env::trace::TraceKey;
 use env::trace::record::Kind;
@@ -91,12 +92,14 @@ impl Coordinator {
             // The queries time out themselves, and name the cause.
             Stage::Fetching(_) => false,
         };
-        let late: Vec<u64> =
-            self.occ.txns.iter().filter(|(_, txn)| is_late(txn)).map(|(id, _)| *id).collect();
-        for id in late {
+        let is_stopping = raft.is_stopping();
+        let error_of = |txn: &OccTxn, env: &Env| {
+            txn.script_error(env, is_stopping).or_else(|| is_late(txn).then(|| txn.retries_error()))
+        };
+        let late = self.occ.txns.iter().filter(|(_, txn)| error_of(txn, io.env).is_some());
+        for id in late.map(|(id, _)| *id).collect::<Vec<_>>() {
             // Ending one transaction may have started the next.
-            let Some(txn) = self.occ.txns.get(&id).filter(|txn| is_late(txn)) else { continue };
-            let error = txn.timeout_error(io.env);
+            let Some(error) = self.occ.txns.get(&id).and_then(|txn| error_of(txn, io.env)) else { continue };
             self.fail_occ(io, raft, id, error);
         }
     }

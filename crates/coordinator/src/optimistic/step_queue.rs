@@ -16,8 +16,11 @@ use crate::event::Event;
 use base::{GroupId, Time};
 use env::Io;
 use env::api::ClientId;
+use env::trace::TraceKey;
+use env::trace::propagation::SpanId;
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
+use shard::op::RequestId;
 use shard::scripting::step::{Step, StepResult};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -106,6 +109,17 @@ impl StepQueues {
             && let Some(queue) = self.all.get_mut(&id)
         {
             queue.txn = Some(txn);
+        }
+    }
+
+    /// The key under which a run would be traced.
+    pub(super) fn trace_key_of(&self, origin: Origin) -> Option<TraceKey> {
+        match origin {
+            Origin::Queue(id) => Some(self.all.get(&id)?.owners.back()?.trace_key()),
+            Origin::Gateway(group, RequestId { session, sequence, .. }) => {
+                Some(TraceKey::Span(group, SpanId::Run { session, sequence }))
+            }
+            Origin::Job(_) => None,
         }
     }
 

@@ -77,7 +77,7 @@ pub(super) struct OccTxn {
     /// The steps of all members, in order.
     pub(super) steps: Vec<Step>,
     pub(super) conditions: Conditions,
-    /// When its oldest member began to wait.
+    /// When its oldest member began to wait, plus the time that its first attempt has spent on workers.
     pub(super) since: Time,
     /// When it was created.
     pub(super) began: Time,
@@ -131,8 +131,8 @@ pub(super) enum Thread {
 pub(super) struct Attempt {
     /// When it began to read.
     pub(super) since: Time,
-    /// When it first went to a worker.
-    pub(super) worker_since: Option<Time>,
+    /// When it last went to a worker.
+    pub(super) worker_since: Time,
     /// `None` while a worker or `paused` has it.
     pub(super) workspace: Option<Box<Workspace>>,
     pub(super) paused: Option<PausedExecution>,
@@ -209,21 +209,23 @@ impl OccTxn {
             && self.retries == 0
     }
 
-    /// Whether the time that it spends on a worker counts towards its timeout. Commands always end, however
-    /// large their values, so their first attempt takes as long as it needs.
+    /// Whether the time that it spends on a worker counts towards `request-timeout`. A first attempt takes as
+    /// long as it needs: commands always end, and scripts have `script-timeout`.
     pub(super) fn is_run_timed(&self) -> bool {
-        self.retries > 0 || self.has_script()
+        self.retries > 0
     }
 
-    /// The error for its timeout. A script is blamed only if it has had most of the time: after a long wait
-    /// for a shard, or a stall of this node, the same request may well succeed.
-    pub(super) fn timeout_error(&self, env: &Env) -> RequestError {
-        let is_long = |since| env.now().since(since) >= env.config().request_timeout / 2;
-        if self.has_script() && self.attempt.worker_since.is_some_and(is_long) && !env.just_resumed() {
-            RequestError::ScriptTimedOut
-        } else {
-            self.retries_error()
-        }
+    /// The error that ends a script which isn't committing yet, if its call has taken too long. A node that
+    /// stops doesn't wait longer for it than for any other request.
+    pub(super) fn script_error(&self, env: &Env, is_stopping: bool) -> Option<RequestError> {
+        let (took, config) = (env.now().since(self.members.first()?.since), env.config());
+        let is_late = took >= config.script_timeout;
+        let is_interrupted = is_stopping && took >= config.request_timeout;
+        let may_end = (is_late || is_interrupted) && !matches!(self.stage, Stage::Committing(..));
+        (may_end && self.has_script()).then_some(match is_late && !env.just_resumed() {
+            true => RequestError::ScriptTimedOut,
+            false => RequestError::Interrupted,
+        })
     }
 
     /// The error for retries that have used up its time.
@@ -235,7 +237,7 @@ impl OccTxn {
         }
     }
 
-    fn has_script(&self) -> bool {
+    pub(super) fn has_script(&self) -> bool {
         self.steps.iter().any(|step| step.as_script().is_some())
     }
 
@@ -309,6 +311,7 @@ impl Coordinator {
         runs.iter()
             .filter(|_| batch_key.is_blocking)
             .for_each(|run| self.occ.step_queues.set_txn(run.origin, id));
+        self.trace_runs(io.env, id, &runs);
         self.occ.txns.insert(id, OccTxn::new(TxnKind::Batch(batch_key), runs, io.env));
         self.begin_occ_attempt(io, raft, id);
     }
@@ -325,16 +328,19 @@ impl Coordinator {
         let (id, queue_keys) = (self.occ.next_id(), written_keys(&run.steps));
         self.occ.key_queues.join(id, &queue_keys);
         self.occ.step_queues.set_txn(run.origin, id);
-        if io.env.tracer().is_on() {
-            let trace_key = match owner {
-                OccOwner::Client(ticket) | OccOwner::Exec(ticket) => TraceKey::Client(ticket.client()),
-                OccOwner::Blocked { id, .. } => TraceKey::Blocked(id),
-            };
-            io.env.tracer_mut().alias(trace_key, TraceKey::Optimistic(id));
-        }
+        self.trace_runs(io.env, id, std::slice::from_ref(&run));
         let txn = OccTxn::new(TxnKind::Alone(owner), vec![run], io.env);
         self.occ.txns.insert(id, OccTxn { conditions, queue_keys, ..txn });
         self.begin_occ_attempt(io, raft, id);
+    }
+
+    /// Has the traces of these runs follow their transaction.
+    fn trace_runs(&self, env: &mut Env, id: u64, runs: &[Run]) {
+        if env.tracer().is_on() {
+            for key in runs.iter().filter_map(|run| self.occ.step_queues.trace_key_of(run.origin)) {
+                env.tracer_mut().alias(key, TraceKey::Optimistic(id));
+            }
+        }
     }
 
     /// Begins an attempt, if the transaction is first in all its queues.

@@ -34,6 +34,8 @@ pub(super) struct SourceCache {
     scripts: BTreeMap<Sha, Bytes>,
     order: VecDeque<Sha>,
     bytes: usize,
+    /// The script that EVAL has sent last. Comparing a text with it is much faster than hashing it.
+    last: Option<Source>,
     /// The catalog's SCRIPT FLUSH count when these scripts were cached.
     flushes: u64,
 }
@@ -44,6 +46,17 @@ impl SourceCache {
         if self.flushes != flushes {
             *self = Self { flushes, ..Self::default() };
         }
+    }
+
+    /// Caches a script.
+    fn source_of(&mut self, text: &Bytes) -> Source {
+        if let Some(last) = self.last.as_ref().filter(|last| last.text() == text) {
+            return last.clone();
+        }
+        let source = Source::new(text.clone());
+        self.insert(source.sha(), text);
+        self.last = self.scripts.get(&source.sha()).map(|text| Source::with_sha(text.clone(), source.sha()));
+        source
     }
 
     fn insert(&mut self, sha: Sha, text: &[u8]) {
@@ -130,12 +143,11 @@ impl Coordinator {
         let (source, function, flags) = match spec.id {
             id::EVAL | id::EVAL_RO => {
                 check_key_count(args, "ERR value is not an integer or out of range")?;
-                let (flags, source) = (flags_of(&args[1])?, Source::new(args[1].clone()));
+                let flags = flags_of(&args[1])?;
                 if let Some(catalog) = raft.catalog() {
                     self.scripts.cache.sync_flushes(catalog.scripts().flushes());
                 }
-                self.scripts.cache.insert(source.sha(), source.text());
-                (source, None, flags)
+                (self.scripts.cache.source_of(&args[1]), None, flags)
             }
             id::EVALSHA | id::EVALSHA_RO => {
                 check_key_count(args, "ERR value is not an integer or out of range")?;

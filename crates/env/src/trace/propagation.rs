@@ -7,6 +7,7 @@ use crate::trace::record::{Kind, TraceEvent};
 use crate::wire::{PeerMessage, TxnMessage};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Duration, GroupId, NodeId, SessionId};
+use catalog::state::RUN_TRACE_VERSION;
 use twophase::{ReadId, ReplyBody, RequestBody, Requester, TxId, TxnStatus};
 
 /// Identifies a gateway's request to a group's leader on both nodes.
@@ -23,13 +24,20 @@ pub enum SpanId {
     Transaction(TxId),
     /// A shard's part of an atomic read.
     Read(ReadId),
+    /// Scripts that were forwarded to the shard's leader. They may work on other shards too.
+    Run {
+        /// The gateway's session.
+        session: SessionId,
+        /// The sequence number of their run.
+        sequence: u64,
+    },
 }
 
 impl SpanId {
     /// The session of the requesting gateway.
     pub fn session(&self) -> SessionId {
         match self {
-            SpanId::Request { session, .. } => *session,
+            SpanId::Request { session, .. } | SpanId::Run { session, .. } => *session,
             SpanId::Transaction(id) => id.session,
             SpanId::Read(id) => id.session,
         }
@@ -72,7 +80,9 @@ impl Env {
         self.tracer.alias(key, TraceKey::Span(group, span));
         if leader != self.me {
             self.tracer.record(self.now, key, group, Kind::Asked, leader.0.into());
-            self.send(leader, &PeerMessage::TraceStart { group, span });
+            if !matches!(span, SpanId::Run { .. }) || self.cluster_version() >= RUN_TRACE_VERSION {
+                self.send(leader, &PeerMessage::TraceStart { group, span });
+            }
         }
     }
 
@@ -106,8 +116,8 @@ impl Env {
 impl Encode for SpanId {
     fn encode(&self, to: &mut Encoder<'_>) {
         match self {
-            SpanId::Request { session, id } => {
-                to.u8(1);
+            SpanId::Request { session, id } | SpanId::Run { session, sequence: id } => {
+                to.u8(if matches!(self, SpanId::Run { .. }) { 4 } else { 1 });
                 to.u32(session.node.0);
                 to.u64(session.incarnation);
                 to.u64(*id);
@@ -127,9 +137,14 @@ impl Encode for SpanId {
 impl Decode for SpanId {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         Ok(match from.u8()? {
-            1 => {
+            kind @ (1 | 4) => {
                 let session = SessionId { node: NodeId(from.u32()?), incarnation: from.u64()? };
-                SpanId::Request { session, id: from.u64()? }
+                let id = from.u64()?;
+                if kind == 1 {
+                    SpanId::Request { session, id }
+                } else {
+                    SpanId::Run { session, sequence: id }
+                }
             }
             2 => SpanId::Transaction(TxId::decode(from)?),
             3 => SpanId::Read(ReadId::decode(from)?),
@@ -138,7 +153,30 @@ impl Decode for SpanId {
     }
 }
 
-/// The node and the group aren't encoded: the receiver knows both.
+/// Stands for an event that concerns no group.
+const NO_GROUP: u32 = u32::MAX;
+
+impl SpanId {
+    /// Encodes the events of this span. Only those of a run name their node and group: of any other span, the
+    /// receiver knows both.
+    pub(crate) fn encode_events(&self, events: &[TraceEvent], to: &mut Encoder<'_>) {
+        to.list(events.iter());
+        for event in events.iter().filter(|_| matches!(self, SpanId::Run { .. })) {
+            to.u32(event.node.0);
+            to.u32(event.group.map_or(NO_GROUP, |group| group.0));
+        }
+    }
+
+    pub(crate) fn decode_events(&self, from: &mut Decoder) -> Result<Vec<TraceEvent>, DecodeError> {
+        let mut events: Vec<TraceEvent> = from.list()?;
+        for event in events.iter_mut().filter(|_| matches!(self, SpanId::Run { .. })) {
+            event.node = NodeId(from.u32()?);
+            event.group = Some(from.u32()?).filter(|group| *group != NO_GROUP).map(GroupId);
+        }
+        Ok(events)
+    }
+}
+
 impl Encode for TraceEvent {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u64(u64::try_from(self.after.as_nanos()).unwrap_or(u64::MAX));

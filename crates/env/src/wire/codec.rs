@@ -227,7 +227,7 @@ impl PeerMessage {
                 to.u8(18);
                 to.u32(group.0);
                 span.encode(to);
-                to.list(events.iter());
+                span.encode_events(events, to);
             }
             PeerMessage::Gather(request) => {
                 to.u8(32);
@@ -302,11 +302,10 @@ impl Decode for PeerMessage {
                 id: from.u64()?,
             },
             17 => PeerMessage::TraceStart { group: GroupId(from.u32()?), span: SpanId::decode(from)? },
-            18 => PeerMessage::TraceEvents {
-                group: GroupId(from.u32()?),
-                span: SpanId::decode(from)?,
-                events: from.list()?,
-            },
+            18 => {
+                let (group, span) = (GroupId(from.u32()?), SpanId::decode(from)?);
+                PeerMessage::TraceEvents { group, span, events: span.decode_events(from)? }
+            }
             19 => PeerMessage::PageRequest(PageRequest::decode(from)?),
             20 => PeerMessage::PageReply { name: PageId::decode(from)?, outcome: PageResult::decode(from)? },
             22 => PeerMessage::WantCommitNotify,

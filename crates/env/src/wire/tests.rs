@@ -301,6 +301,20 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
             },
             "12 02000000 03 03000000 0500000000000000 0800000000000000 01000000 e803000000000000 06 0300000000000000",
         ),
+        (
+            PeerMessage::TraceEvents {
+                group: GroupId(2),
+                span: SpanId::Run { session, sequence: 8 },
+                events: vec![TraceEvent {
+                    after: base::Duration::from_micros(1),
+                    node: NodeId(4),
+                    group: Some(GroupId(7)),
+                    kind: Kind::Stored,
+                    number: 3,
+                }],
+            },
+            "12 02000000 04 03000000 0500000000000000 0800000000000000 01000000 e803000000000000 06 0300000000000000 04000000 07000000",
+        ),
         (PeerMessage::Ping(Time::from_nanos(7)), "1e 0700000000000000"),
         (PeerMessage::NotServing, "25"),
         (

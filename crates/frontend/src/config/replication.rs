@@ -7,6 +7,7 @@ use base::{GroupId, NodeId};
 use catalog::command::{CatalogCommand, Setting};
 use catalog::settings::balance;
 use catalog::settings::replication::{self, FACTOR, LEADER_ZONE};
+use catalog::state::LEADER_PLACEMENT_VERSION;
 use catalog::state::{BALANCER_VERSION, REPLICATION_VERSION};
 use env::request::Waiter;
 use shard::op::Op;
@@ -17,6 +18,9 @@ impl Frontend<'_> {
     pub(crate) fn prepare_replication(&mut self, settings: &[Setting]) -> Result<(), Cow<'static, str>> {
         if settings.iter().any(|setting| balance::PARAMETERS.iter().any(|known| known.key == setting.key)) {
             self.require_version(BALANCER_VERSION)?;
+        }
+        if settings.iter().any(|setting| setting.key == balance::LEADER_PLACEMENT) {
+            self.require_version(LEADER_PLACEMENT_VERSION)?;
         }
         let is_concerned = settings.iter().any(|setting| [FACTOR, LEADER_ZONE].contains(&&*setting.key));
         let Some(catalog) = self.raft.catalog().filter(|_| is_concerned) else { return Ok(()) };

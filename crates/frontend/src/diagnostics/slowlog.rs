@@ -134,17 +134,19 @@ impl Frontend<'_> {
 /// The arguments as the slow log stores them, truncated in number and length.
 pub(crate) fn shortened(args: &[&[u8]]) -> Vec<Bytes> {
     let kept = if args.len() > ARGS_MAX { ARGS_MAX - 1 } else { args.len() };
-    let mut shown: Vec<Bytes> = args[..kept]
-        .iter()
-        .map(|arg| match arg.split_at_checked(ARG_BYTES_MAX) {
-            Some((front, rest)) if !rest.is_empty() => {
-                let mut front = front.to_vec();
-                front.extend_from_slice(format!("... ({} more bytes)", rest.len()).as_bytes());
-                front.into()
-            }
-            _ => Bytes::copy_from_slice(arg),
-        })
-        .collect();
+    // Under overload every command is slow, so the arguments share one allocation.
+    let mut text = Vec::with_capacity(args[..kept].iter().map(|arg| arg.len().min(ARG_BYTES_MAX)).sum());
+    let mut lengths = [0; ARGS_MAX];
+    for (arg, length) in args[..kept].iter().zip(&mut lengths) {
+        let (start, (front, rest)) = (text.len(), arg.split_at(arg.len().min(ARG_BYTES_MAX)));
+        text.extend_from_slice(front);
+        if !rest.is_empty() {
+            text.extend_from_slice(format!("... ({} more bytes)", rest.len()).as_bytes());
+        }
+        *length = text.len() - start;
+    }
+    let mut text = Bytes::from(text);
+    let mut shown: Vec<Bytes> = lengths[..kept].iter().map(|length| text.split_to(*length)).collect();
     if args.len() > kept {
         shown.push(format!("... ({} more arguments)", args.len() - kept).into());
     }

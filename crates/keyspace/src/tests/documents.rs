@@ -83,7 +83,7 @@ fn one_member_of_a_large_shared_document_is_found_and_changed_in_few_steps() {
     let mut keyspace = shard();
     let mut view = keyspace.database(ONE, NOW);
     view.document_edit(b"d", &put(wide(20_000))).expect("the key is new");
-    let shared = view.share(b"d");
+    let shared = view.share(b"d", |_, _| true).and_then(|entry| entry.value);
     visited();
     let (rank, _) =
         view.document(b"d").ok().flatten().and_then(|root| root.member(b"member:12345")).expect("it exists");

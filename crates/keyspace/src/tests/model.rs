@@ -217,7 +217,7 @@ impl Run {
         let mut view = self.keyspace.database(d, self.now);
         assert_eq!(view.copy(from, into, to), entry.is_some());
         let Some(entry) = entry else { return };
-        assert_eq!(view.string(from), Ok(Some(&entry.0[..])), "the view still sees its own database");
+        assert_eq!(view.string(from), Ok(Some((&entry.0).into())), "the view still sees its own database");
         assert!(view.exists_in(into, to));
         self.model.insert((into, to.to_vec()), entry);
     }
@@ -293,7 +293,7 @@ impl Run {
             for number in 0..KEYS {
                 let key = key(number);
                 let entry = expected.get(&key);
-                assert_eq!(view.string(&key), Ok(entry.map(|entry| &entry.0[..])));
+                assert_eq!(view.string(&key), Ok(entry.map(|entry| (&entry.0).into())));
                 assert_eq!(view.expires_at(&key), entry.map(|entry| entry.1));
             }
             let mut scanned = Vec::new();

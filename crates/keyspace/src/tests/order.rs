@@ -41,9 +41,9 @@ fn a_slot_grows_and_shrinks_and_stays_in_order() {
             keyspace.check();
             let view = keyspace.database(ONE, NOW);
             assert!(
-                present
-                    .iter()
-                    .all(|number| { view.string(&tagged(*number)) == Ok(Some(&number.to_le_bytes()[..])) })
+                present.iter().all(|number| {
+                    view.string(&tagged(*number)) == Ok(Some((&number.to_le_bytes()).into()))
+                })
             );
             assert_eq!(scan_all(&mut keyspace, NOW).len(), present.len());
         }

@@ -257,7 +257,7 @@ proptest! {
         let mut view = keyspace.database(ONE, NOW);
         let dump = view.dump(b"k").expect("it is there");
         prop_assert_eq!(view.restore(b"l", &dump, Expiry::Clear), Ok(()));
-        prop_assert_eq!(view.string(b"l"), Ok(Some(&value[..])));
+        prop_assert_eq!(view.string(b"l"), Ok(Some((&value).into())));
         let mut broken = dump.to_vec();
         let index = value.first().map_or(0, |&byte| usize::from(byte)) % broken.len();
         broken[index] ^= 1;

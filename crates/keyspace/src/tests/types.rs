@@ -416,7 +416,11 @@ fn share_is_constant_time_and_independent() {
     let digest = keyspace.digest();
     visited();
     for key in LARGE {
-        let shared = keyspace.database(ONE, NOW).share(key).expect("it is there");
+        let shared = keyspace
+            .database(ONE, NOW)
+            .share(key, |_, _| true)
+            .and_then(|entry| entry.value)
+            .expect("it is there");
         assert!(shared.copied_bytes() < 3_000 && shared.memory_bytes() > 1_000_000);
         elsewhere.database(ONE, NOW).put_shared(key, shared, None);
     }
@@ -440,8 +444,11 @@ fn shared_value_omits_expired_fields() {
     // One field of the hash has expired.
     let now = NOW.plus(5);
     for key in [&b"string"[..], b"list", b"set", b"hash", b"zset", b"stream"] {
-        let view = keyspace.database(ONE, now);
-        let (value, shared) = (view.value(key).expect("it is there"), view.share(key).expect("it is there"));
+        let mut view = keyspace.database(ONE, now);
+        let (value, shared) = (
+            view.value(key).expect("it is there"),
+            view.share(key, |_, _| true).and_then(|entry| entry.value).expect("it is there"),
+        );
         assert_eq!(shared.to_rdb(), value);
         // The expired field doesn't reappear in a keyspace with an earlier time.
         let mut there = elsewhere.database(ONE, NOW);
@@ -453,7 +460,9 @@ fn shared_value_omits_expired_fields() {
         Some(1)
     );
     elsewhere.check();
-    assert!(keyspace.database(ONE, now).share(b"nothing").is_none());
+    assert!(
+        keyspace.database(ONE, now).share(b"nothing", |_, _| true).and_then(|entry| entry.value).is_none()
+    );
 }
 
 /// Freeing only one consumer per step would fall behind: each script that acknowledges an entry leaves a
@@ -469,7 +478,11 @@ fn lazy_free_keeps_up_with_shared_streams() {
         assert_eq!(view.consumer_put(b"stream", b"g", &name(number), info), Ok(true));
     }
     for round in 0..500 {
-        let shared = keyspace.database(ONE, NOW).share(b"stream").expect("it is there");
+        let shared = keyspace
+            .database(ONE, NOW)
+            .share(b"stream", |_, _| true)
+            .and_then(|entry| entry.value)
+            .expect("it is there");
         let info = ConsumerInfo { seen_at: NOW.plus(round), ..info };
         assert_eq!(keyspace.database(ONE, NOW).consumer_put(b"stream", b"g", &name(7), info), Ok(true));
         keyspace.release_shared(shared);
@@ -482,7 +495,13 @@ fn lazy_free_keeps_up_with_shared_streams() {
 #[test]
 fn released_value_of_a_deleted_key_is_freed_lazily() {
     let mut keyspace = large();
-    let shared = LARGE.map(|key| keyspace.database(ONE, NOW).share(key).expect("it is there"));
+    let shared = LARGE.map(|key| {
+        keyspace
+            .database(ONE, NOW)
+            .share(key, |_, _| true)
+            .and_then(|entry| entry.value)
+            .expect("it is there")
+    });
     for key in &LARGE[1..] {
         assert!(keyspace.database(ONE, NOW).remove(key));
     }
@@ -494,7 +513,11 @@ fn released_value_of_a_deleted_key_is_freed_lazily() {
     }
     assert!(rounds > 200, "{rounds} rounds of 1,000");
     // A value that its key still holds isn't queued for freeing.
-    let list = keyspace.database(ONE, NOW).share(b"list").expect("it is there");
+    let list = keyspace
+        .database(ONE, NOW)
+        .share(b"list", |_, _| true)
+        .and_then(|entry| entry.value)
+        .expect("it is there");
     let before = keyspace.lazy_free_stats();
     keyspace.database(ONE, NOW).list_insert(b"list", 50_000, &[b"new"]).expect("a list");
     keyspace.release_shared(list);

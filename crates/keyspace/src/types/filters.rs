@@ -4,6 +4,7 @@
 use super::{COLLECTION_BYTES, Collection, Contents, OTHER_TYPE, Typed, digest_bytes};
 use crate::chunk::BadChunk;
 use crate::encodings::Encodings;
+use crate::paged::PagedBytes;
 use crate::part::Cursor;
 use crate::position::MemberOrder;
 use crate::rdb::{FilterPart, Value, filter};
@@ -13,11 +14,9 @@ use base::database::filters::{
 };
 use base::database::{Filter, Filters, WrongType};
 use base::murmur::hash64;
-use bits::Bits;
 use siphasher::sip::SipHasher13;
 
-/// A persistent array of bits.
-mod bits;
+type Bits = PagedBytes<{ if cfg!(test) { 24 } else { 1024 } }>;
 
 /// The seed of an item's first hash, which seeds the second.
 const SEED: u64 = 0xc6a4_a793_5bd1_e995;

@@ -80,7 +80,7 @@ impl MultiRaft {
         let memory =
             catalog::settings::memory::from_catalog(catalog).per_engine(catalog.engines_with(env.me()));
         let durability = durability::from_catalog(catalog);
-        let failover = failover::from_catalog(catalog);
+        let (failover, leaders) = (failover::from_catalog(catalog), catalog.leaders());
         let removed = self.removal_noticed_at.is_some() || catalog.is_removed(env.me());
         let any_removed =
             self.removal_noticed_at.is_some() || catalog.nodes().keys().any(|node| catalog.is_removed(*node));
@@ -95,7 +95,7 @@ impl MultiRaft {
         let shards: Vec<GroupId> = placement.keys().copied().filter(|group| !group.is_meta()).collect();
         let last = shards.last().copied().unwrap_or_default();
         self.ensure_group(env, last);
-        if !Arc::ptr_eq(&placement, &self.view.placement) {
+        if !Arc::ptr_eq(&placement, &self.view.placement) || leaders != self.view.leaders {
             self.wake_all();
         }
         let new_shards =
@@ -133,6 +133,7 @@ impl MultiRaft {
             departed,
             removed,
             any_removed,
+            leaders,
             failover,
         };
         self.ensure_local_group(env);

@@ -4,10 +4,12 @@
 
 use super::Replica;
 use crate::shared::Context;
+use base::NodeId;
 use base::log::{ConfigStep, Transition};
 use base::{ConfigChange, Duration, Index, ReplicaId, Time};
 use bytes::Bytes;
 use catalog::state::FAULTS_VERSION;
+use catalog::state::leaders::Leaders;
 use catalog::state::placement::Placement;
 use env::Env;
 use raft::ProgressState;
@@ -38,9 +40,9 @@ impl Replica {
     }
 
     /// Whether `wanted` asks nothing of this replica.
-    pub(crate) fn is_placed(&self, wanted: &Placement) -> bool {
+    pub(crate) fn is_placed(&self, wanted: &Placement, leaders: &Leaders) -> bool {
         match self.raft.is_leader() {
-            true => self.is_settled(wanted) && wanted.replicas.first() == Some(&self.id()),
+            true => self.is_settled(wanted) && leaders.of(self.group, wanted) == Some(self.id()),
             false => wanted.all().any(|replica| replica == self.id()),
         }
     }
@@ -159,7 +161,12 @@ impl Replica {
 
     /// Transfers leadership to the preferred replica if it is ready or, during a partial partition, to a
     /// better connected one. A slow node gives it to any that isn't.
-    pub(crate) fn tick_leadership(&mut self, cx: &mut Context, wanted: &Placement, uptime_min: Duration) {
+    pub(crate) fn tick_leadership(
+        &mut self,
+        cx: &mut Context,
+        preferred: Option<ReplicaId>,
+        uptime_min: Duration,
+    ) {
         let backs_off =
             cx.env.now().since(self.transfer_at) < TRANSFER_BACKOFF && self.transfer_at > Time::ZERO;
         if !self.is_serving() || backs_off || self.raft.transferring_to().is_some() {
@@ -179,7 +186,7 @@ impl Replica {
             }
             return;
         }
-        let Some(preferred) = wanted.replicas.first().copied() else { return };
+        let Some(preferred) = preferred else { return };
         let link = cx.env.peers().get(&preferred.node);
         let steady = link.is_some_and(|peer| {
             peer.is_up()
@@ -188,6 +195,8 @@ impl Replica {
                 && cx.env.now().since(peer.up_since()) > uptime_min
                 && cx.env.now().since(peer.last_activity()) < cx.env.config().heartbeat_interval * 3
         });
+        #[cfg(feature = "bugs")]
+        let steady = steady || cx.env.config().bugs.primary_ignores_health;
         if preferred == self.raft.id() || !steady || !self.raft.membership().voters.contains(&preferred) {
             return;
         }
@@ -203,9 +212,9 @@ impl Replica {
         }
     }
 
-    /// Transfers leadership to any eligible, caught-up voter, for example before shutdown. Returns whether
-    /// there is one.
-    pub(crate) fn transfer_to_any(&mut self, cx: &mut Context) -> bool {
+    /// Transfers leadership to any eligible, caught-up voter, for example before shutdown, and if possible to
+    /// `favored`. Returns whether there is one.
+    pub(crate) fn transfer_to_any(&mut self, cx: &mut Context, favored: Option<NodeId>) -> bool {
         if !self.raft.is_leader() {
             return false;
         }
@@ -221,6 +230,7 @@ impl Replica {
             .max_by_key(|replica| {
                 (
                     !cx.env.is_slow(replica.node),
+                    Some(replica.node) == favored,
                     self.raft.progress_of(*replica).map(|progress| progress.matched()),
                 )
             });

@@ -318,10 +318,11 @@ impl Replica {
                 !self.blocks_write(&op) && !self.machine.is_fenced(&op) && !self.machine.is_moved(&op)
             })
         };
-        self.is_serving()
-            && self.raft.commits_alone(self.batch.len() + op.len() + ENTRY_OVERHEAD_BYTES)
-            && !self.is_split_proposed()
-            && (self.accepts_any_key() || is_free())
+        let is_alone = self.raft.commits_alone(self.batch.len() + op.len() + ENTRY_OVERHEAD_BYTES);
+        #[cfg(feature = "bugs")]
+        let is_alone =
+            is_alone || self.machine.bugs().one_phase_at_any_leader && self.raft.transferring_to().is_none();
+        self.is_serving() && is_alone && !self.is_split_proposed() && (self.accepts_any_key() || is_free())
     }
 
     /// Whether no lock, fence or split can make it reject an operation.

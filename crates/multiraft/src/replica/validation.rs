@@ -1,7 +1,6 @@
 //! Validates a read set at the leader before it is proposed, for a one-phase commit.
 
 use super::Replica;
-use base::database::Database;
 use base::{DatabaseId, Payload};
 use env::Env;
 use shard::lock_set::visit_locks;
@@ -28,7 +27,7 @@ impl Replica {
         let time = self.time(env).max(self.machine.time());
         let Some(keyspace) = self.machine.keyspace_mut() else { return false };
         part.watched.iter().all(|Watched { database, key, version }| {
-            keyspace.database(*database, time).key_info(key).map_or(0, |info| info.revision) == *version
+            keyspace.database(*database, time).revision(key) == *version
         })
     }
 

@@ -43,8 +43,7 @@ impl MultiRaft {
                     && this.replica_mut(*group).is_some_and(|replica| replica.is_current(env, part, is_read))
             })
         };
-        // A trace should show the protocol.
-        if io.env.tracer().is_on() || !are_current(self, io.env) {
+        if !are_current(self, io.env) {
             return None;
         }
         let encode = |(group, part): (&GroupId, &Transaction<'_>)| {

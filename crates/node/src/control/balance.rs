@@ -10,6 +10,7 @@ use catalog::Catalog;
 use catalog::balance::{self, Measurements, NodeLoad, ShardLoad};
 use catalog::state::BALANCER_VERSION;
 use catalog::state::placement::Placement;
+use catalog::view::CatalogView;
 use env::wire::PeerMessage;
 use env::wire::load::Load;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,9 +25,8 @@ const JOIN_DELAY: Duration = Duration::from_secs(4);
 /// The weight of one report in the averages of a shard's requests, and of a node's CPU time.
 const RATE_WEIGHT: f64 = 1.0 / 30.0;
 const CPU_WEIGHT: f64 = 1.0 / 5.0;
-/// A node is saturated once it has used this much of a core for this long.
+/// A node is saturated once it has used this much of a core for `Thresholds::saturation_time`.
 const SATURATION_PERMILLE: f64 = 850.0;
-const SATURATION_TIME: Duration = Duration::from_secs(60);
 
 /// The inputs of the balancer's decisions.
 #[derive(Debug, Default)]
@@ -34,6 +34,8 @@ pub(crate) struct Balancer {
     next: Time,
     reports: BTreeMap<NodeId, Reported>,
     rates: BTreeMap<GroupId, f64>,
+    /// Since when all nodes together have used less than half of what saturates one.
+    quiet_since: Option<Time>,
     /// Every node keeps this, so that it outlasts a change of the leader.
     history: History,
 }
@@ -54,6 +56,8 @@ struct History {
     members: BTreeMap<NodeId, Time>,
     moved_replicas: BTreeMap<(GroupId, NodeId), Time>,
     moved_leaders: BTreeMap<GroupId, Time>,
+    /// The shards that an operator has taken from the primary.
+    led_elsewhere: BTreeSet<GroupId>,
 }
 
 impl Node {
@@ -68,12 +72,7 @@ impl Node {
         }
         self.balancer.next = now + INTERVAL;
         let Some(catalog) = self.raft.catalog() else { return };
-        self.balancer.history.observe(
-            catalog,
-            &self.raft.view().placement,
-            now,
-            self.env.config().balance.rest,
-        );
+        self.balancer.history.observe(catalog, self.raft.view(), now, self.env.config().balance.rest);
         self.report_load();
         let Some(catalog) = self.led_catalog().filter(|catalog| catalog.open_split().is_none()) else {
             return;
@@ -105,6 +104,9 @@ impl Node {
         known.busy_since =
             (known.cpu_permille >= SATURATION_PERMILLE).then(|| known.busy_since.unwrap_or(now));
         (known.at, known.load) = (now, load);
+        let current = reports.values().filter(|it| now.since(it.at) <= REPORT_AGE_MAX);
+        let is_quiet = current.map(|it| it.cpu_permille).sum::<f64>() < SATURATION_PERMILLE / 2.0;
+        self.balancer.quiet_since = is_quiet.then(|| self.balancer.quiet_since.unwrap_or(now));
     }
 
     fn report_load(&mut self) {
@@ -114,7 +116,7 @@ impl Node {
             Some(leader) if leader == self.env.me() => self.handle_load(leader, load),
             Some(leader) => {
                 // The averages would be out of date when this node leads again.
-                (self.balancer.reports, self.balancer.rates) = Default::default();
+                (self.balancer.reports, self.balancer.rates, self.balancer.quiet_since) = Default::default();
                 self.env.send(leader, &PeerMessage::Load(Box::new(load)));
             }
             None => {}
@@ -136,6 +138,10 @@ impl Node {
         let mut measured = Measurements {
             resting_replicas: history.moved_replicas.keys().copied().collect(),
             resting_leaders: history.moved_leaders.keys().copied().collect(),
+            is_quiet: self
+                .balancer
+                .quiet_since
+                .is_some_and(|since| now.since(since) >= self.env.config().balance.rest),
             ..Measurements::default()
         };
         for (&node, &since) in &history.members {
@@ -149,7 +155,8 @@ impl Node {
                 capacity_bytes: load.capacity_bytes,
                 used_bytes: load.used_bytes,
                 is_disk_full: self.raft.health_of(&self.env, node).disk_full,
-                is_saturated: busy_since.is_some_and(|since| now.since(since) >= SATURATION_TIME),
+                is_saturated: busy_since
+                    .is_some_and(|since| now.since(since) >= self.env.config().balance.saturation_time),
                 is_new: now.since(since) < self.env.config().balance.new_host_delay,
             };
             measured.nodes.insert(node, node_load);
@@ -171,13 +178,8 @@ impl Node {
 
 impl History {
     /// Finds what has moved, whoever has moved it. New members and shards are a reason to move it again.
-    fn observe(
-        &mut self,
-        catalog: &Catalog,
-        placement: &Arc<BTreeMap<GroupId, Placement>>,
-        now: Time,
-        rest: Duration,
-    ) {
+    fn observe(&mut self, catalog: &Catalog, view: &CatalogView, now: Time, rest: Duration) {
+        let placement = &view.placement;
         let is_alive = |node: &NodeId| !catalog.dead_hosts().contains(&catalog.host_of(*node));
         let members: BTreeSet<NodeId> = catalog.active().map(|(node, _)| node).filter(is_alive).collect();
         let before = std::mem::replace(&mut self.placement, Arc::clone(placement));
@@ -195,6 +197,8 @@ impl History {
                 self.moved_replicas.extend(arrived.iter().map(|replica| ((group, replica.node), now)));
             }
         }
+        let before = std::mem::replace(&mut self.led_elsewhere, view.leaders.elsewhere.clone());
+        self.moved_leaders.extend(self.led_elsewhere.difference(&before).map(|shard| (*shard, now)));
         self.moved_replicas.retain(|_, at| now.since(*at) < rest);
         self.moved_leaders.retain(|_, at| now.since(*at) < rest);
     }

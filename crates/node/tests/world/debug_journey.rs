@@ -135,3 +135,26 @@ fn blocking_is_traced_and_streaming_commands_are_rejected() {
     let lines = trace(&mut world, client, "INCRBY queue x");
     assert!(lines[1].starts_with("-ERR value is not an integer"), "{lines:?}");
 }
+
+#[test]
+fn script_is_traced_at_the_leader_and_in_the_batch_where_it_runs() {
+    let mut world = world();
+    let (client, other) = (world.connect(1), world.connect(1));
+    let (key, group) = key_led_by(&world, 2, &[]);
+    let (far, far_group) = key_led_by(&world, 3, &[]);
+    let script = "return(redis.call('INCR',KEYS[1])+redis.call('INCR',KEYS[2]))";
+    assert_eq!(world.call_args(other, &["EVAL", script, "2", &key, &far]), ":2\r\n");
+    world.run_for(base::Duration::from_millis(100));
+    world.send(other, &request(&["EVAL", script, "2", &key, &far]));
+    let lines = trace(&mut world, client, &format!("EVAL {script} 2 {key} {far}"));
+    assert_eq!((lines[1].as_str(), world.take(other).as_str()), (":6", ":4\r\n"));
+    let steps = steps(&lines);
+    let expected = [
+        format!("node1 shard{group} asked"),
+        "node2 - runs".into(),
+        format!("node3 shard{far_group} prepared"),
+        "node2 - agreed".into(),
+        format!("node1 shard{group} replied"),
+    ];
+    assert_eq!(steps.into_iter().filter(|step| expected.contains(step)).collect::<Vec<_>>(), expected);
+}

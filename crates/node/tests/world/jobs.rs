@@ -165,6 +165,32 @@ fn the_rate_holds_and_a_stopped_job_writes_nothing() {
 }
 
 #[test]
+fn a_job_yields_to_the_clients_of_a_node_that_leads_nothing() {
+    let mut world = World::cluster_with(3, Config { shards: 1, ..config() });
+    world.skips_checks = true;
+    let client = world.connect(1);
+    load(&mut world, client, INCR);
+    for batch in 0..20 {
+        let pairs: String = (0..1000).map(|number| format!(" c:{batch}:{number} 0")).collect();
+        assert_eq!(world.call(client, &format!("MSET{pairs}")), "+OK\r\n");
+    }
+    let follower = world.leader_of("a") % 3 + 1;
+    let reader = world.connect(follower);
+    for (command, millis) in [("START j write", 400), ("PAUSE j", 100)] {
+        let words: Vec<&str> = ["JOB"].into_iter().chain(command.split(' ')).collect();
+        world.send(client, &request(&words));
+        for _ in 0..millis {
+            world.send(reader, &request(&["GET", "a"]));
+            world.run_for(Duration::from_millis(1));
+        }
+    }
+    assert_eq!(receive(&mut world, client), "+OK\r\n+OK\r\n");
+    // Fifty keys every two milliseconds, at most.
+    let seen: u64 = field(&mut world, client, "seen").parse().expect("it is a number");
+    assert!((1000..=10_500).contains(&seen), "{seen}");
+}
+
+#[test]
 fn work_resumes_within_a_second_of_a_crash_and_survives_a_restart_from_snapshots() {
     let mut world =
         World::cluster_with(3, Config { log_bytes_max: 2 << 10, log_segments_max: 1, ..config() });

@@ -25,6 +25,8 @@ mod clocks;
 mod cluster;
 /// The test cluster.
 mod common;
+/// The cost of a command follows its change.
+mod costs;
 /// Commands that read keys of several shards at once.
 mod cross_shard_commands;
 /// Cross-shard MULTI and split commands.
@@ -56,6 +58,8 @@ mod jobs;
 mod large_writes;
 /// Time bounds under faults, in virtual time.
 mod latency;
+/// `leader-placement`.
+mod leader_placement;
 /// Compatibility with Java, .NET and Go clients.
 mod libraries;
 /// Operations on forks of their keys.
@@ -81,6 +85,8 @@ mod replication_factor;
 mod replication_stream;
 /// Scripts.
 mod script_placement;
+/// `script-timeout`.
+mod script_timeout;
 mod scripts;
 /// Connection and server commands.
 mod server_commands;

@@ -212,6 +212,7 @@ fn script_is_blamed_for_a_timeout_only_if_it_has_had_the_time() {
     for (is_stalled, error) in [(false, "-ERR the script was ended"), (true, "-TRYAGAIN")] {
         let mut world = World::with(Config { inline_instructions_max: 1, ..config() });
         let client = world.connect(1);
+        assert_eq!(world.call(client, "CONFIG SET script-timeout 5000"), "+OK\r\n");
         world.member(1).held_operations = Some(Vec::new());
         world.send(client, &request(&["EVAL", INCR, "1", "a"]));
         world.run_for(Duration::from_millis(100));

@@ -3,8 +3,8 @@
 //! Each is an ordinary client with the browser's address. Over the client port it would have a loopback
 //! address, and protected mode would admit any browser.
 
+use super::accept::TOO_MANY;
 use super::writer::Writer;
-use super::{TOO_MANY, register};
 use crate::engine::{Engine, NodeCore};
 use bytes::Bytes;
 use console::{BoxFuture, Connector, Stream};
@@ -39,13 +39,8 @@ impl InProcessConnector {
                     reject(pipe, TOO_MANY).await;
                 } else {
                     let (read, write) = split(pipe);
-                    register(
-                        &engine,
-                        read,
-                        Writer::InProcess(write),
-                        (address, status::sentinel::Port::Client),
-                        Bytes::new(),
-                    );
+                    let arrival = engine.counts.arrival(address, status::sentinel::Port::Client);
+                    engine.serve_client((read, Writer::InProcess(write)), arrival, Bytes::new());
                 }
             }
         }

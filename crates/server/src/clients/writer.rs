@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncWrite, DuplexStream, WriteHalf};
 
 /// An enum rather than a trait object, so that a write to a socket stays a direct call.
-pub(super) enum Writer {
+pub(crate) enum Writer {
     Tcp(stream::WriteHalf),
     InProcess(WriteHalf<DuplexStream>),
 }

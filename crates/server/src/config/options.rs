@@ -69,6 +69,10 @@ pub struct Options {
     /// before].
     #[arg(long, value_name = "N", env = "SIHAI_ENGINES", value_parser = number::<u16>)]
     pub engines: Option<u16>,
+    /// The number of threads that serve the sockets and TLS of each engine's clients [default: 0, the engine
+    /// does].
+    #[arg(long, value_name = "N", env = "SIHAI_IO_THREADS", value_parser = number::<usize>)]
+    pub io_threads: Option<usize>,
     /// The host by which others reach this node, and its client port if that is mapped [default: the first
     /// non-loopback --bind, or the address that the join used].
     #[arg(long, value_name = "HOST[:PORT]", env = "SIHAI_ADVERTISE")]
@@ -114,6 +118,9 @@ pub struct Tuning {
     /// The longest that a command waits for its result [default: 4500ms].
     #[arg(long, value_name = "TIME", env = "SIHAI_REQUEST_TIMEOUT")]
     pub request_timeout: Option<Time>,
+    /// The longest that a script takes, including its execution [default: 60s].
+    #[arg(long, value_name = "TIME", env = "SIHAI_SCRIPT_TIMEOUT")]
+    pub script_timeout: Option<Time>,
     /// How long a stopping node keeps serving, so that load balancers and clients can leave [default: 1s].
     #[arg(long, value_name = "TIME", env = "SIHAI_DRAIN_DELAY")]
     pub drain_delay: Option<Time>,
@@ -162,7 +169,8 @@ pub struct Tuning {
     /// A group's log is compacted once it is longer than this and than its snapshot [default: 64mb].
     #[arg(long, value_name = "SIZE", env = "SIHAI_LOG_BYTES_MAX")]
     pub log_bytes_max: Option<Size>,
-    /// With more log segments than this, groups take snapshots to free the oldest [default: 4].
+    /// With more log segments than this, groups take snapshots to free the oldest [default: 4, or
+    /// as many as hold half of the data].
     #[arg(long, value_name = "N", env = "SIHAI_LOG_SEGMENTS_MAX", value_parser = number::<u32>)]
     pub log_segments_max: Option<u32>,
     /// The size of each group's in-memory log cache, for followers that lag slightly [default: 4mb].
@@ -237,6 +245,7 @@ impl Options {
             requirepass_file: first!(requirepass_file),
             maxmemory: first!(maxmemory),
             engines: first!(engines),
+            io_threads: first!(io_threads),
             advertise: first!(advertise),
             advertise_peer: first!(advertise_peer),
             zone: first!(zone),
@@ -255,6 +264,7 @@ impl Options {
             log_format: first!(log_format),
             tuning: Tuning {
                 request_timeout: first!(tuning.request_timeout),
+                script_timeout: first!(tuning.script_timeout),
                 drain_delay: first!(tuning.drain_delay),
                 election_timeout: first!(tuning.election_timeout),
                 heartbeat_interval: first!(tuning.heartbeat_interval),

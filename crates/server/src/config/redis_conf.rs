@@ -11,7 +11,7 @@ const TLS: &str = "with tls-cert-file, tls-key-file and tls-ca-file, all the usu
 const USERS: &str = "create users with ACL SETUSER; the cluster keeps them";
 
 /// Common directives of Redis, each with what to do instead.
-const DIRECTIVES: [(&str, &str); 33] = [
+const DIRECTIVES: [(&str, &str); 34] = [
     ("aclfile", USERS),
     ("appendfilename", DURABLE),
     ("appendfsync", DURABLE),
@@ -23,6 +23,7 @@ const DIRECTIVES: [(&str, &str); 33] = [
     ("dbfilename", "bring that file's data in with sihai import"),
     ("dir", "write dir = \"DIR\", with an empty directory of Sihai's own"),
     ("include", "there is only one file"),
+    ("io-threads", "write io-threads = N, which doesn't count the thread that executes"),
     ("logfile", SERVICE),
     ("loglevel", "write log-level = \"info\""),
     ("masterauth", "nodes authenticate each other with cluster-secret-file = \"FILE\""),

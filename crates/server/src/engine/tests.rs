@@ -1,7 +1,8 @@
 mod in_process;
+mod io_threads;
 
 use super::{Engine, ExitReason, NodeCore};
-use crate::clients::{self, ClientCounts};
+use crate::clients::ClientCounts;
 use crate::handshake::{Identity, Secret};
 use crate::peers::Links;
 use crate::ports::Listener;
@@ -24,6 +25,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
+
+thread_local! {
+/// The number of I/O threads that the fixtures of this test get.
+static IO_THREADS: Cell<usize> = const { Cell::new(0) };
+}
 
 /// The deadline of every wait; it only catches hangs.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
@@ -127,7 +133,12 @@ impl Fixture {
         let peers = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let client = clients.local_addr().expect("it is bound");
         let peer = peers.local_addr().expect("it is bound");
-        tokio::task::spawn_local(clients::accept(engine.clone(), clients, status::sentinel::Port::Client));
+        if IO_THREADS.get() > 0 {
+            engine
+                .start_io_threads(IO_THREADS.get(), crate::io_threads::serve_sockets)
+                .expect("threads start");
+        }
+        engine.accept(vec![(clients.into(), status::sentinel::Port::Client)]).expect("it accepts");
         let acceptor: Rc<inbound::PeerAcceptor> = engine.peer_acceptor();
         let peers = Listener::new(vec![peers], tls.map(|tls| Acceptor::new(tls, Service::Peer)));
         tokio::task::spawn_local(acceptor.accept(peers));

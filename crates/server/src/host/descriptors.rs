@@ -14,6 +14,10 @@ const PER_PROCESS: u64 = 32;
 const PER_ENGINE: u64 = 20;
 /// A directory's lock, spare segment, spare descriptors and other files, beside segments and snapshots.
 const PER_DIRECTORY: u64 = 20;
+/// Shorter segments are for tests, which have little data.
+const SEGMENT_BYTES_USUAL: u64 = 64 << 20;
+/// The runtime of an I/O thread, or of the thread that accepts for them.
+const PER_IO_THREAD: u64 = 4;
 /// Links are reserved for this many machines, each with as many engines as this one.
 const MACHINES: u64 = 12;
 /// Clients get at least this fraction (1/n) of the limit, even if that cuts into the reserve.
@@ -46,13 +50,27 @@ fn reserved(settings: &Settings, engines: u64) -> u64 {
     // snapshots too.
     let groups = snapshots_on_disk(settings).max(u64::from(settings.node.shards) + 2);
     // Each group keeps its snapshot open, and a second one while that is being written.
-    let files = 2 * groups + u64::from(settings.node.log_segments_max) + PER_DIRECTORY;
+    let files = 2 * groups + segments_max(settings, engines) + PER_DIRECTORY;
     let storage = settings.dirs.len() as u64 * files;
     let listeners = ((2 + usize::from(settings.node.sentinel_port.is_some())) * settings.bind.len()
         + settings.http_addresses().len()) as u64;
     let peers = inbound::HANDSHAKES_MAX as u64 + 2 * MACHINES * engines;
-    let engine = storage + listeners + peers + http::connections::CONNECTIONS_MAX as u64 + PER_ENGINE;
+    let io_threads = settings.node.io_threads as u64;
+    let runtimes = (io_threads + io_threads.min(1)) * PER_IO_THREAD;
+    let engine =
+        storage + runtimes + listeners + peers + http::connections::CONNECTIONS_MAX as u64 + PER_ENGINE;
     (PER_PROCESS + engines * engine).max(RESERVED_MIN)
+}
+
+/// The log may grow to half of the data, which fits into memory.
+fn segments_max(settings: &Settings, engines: u64) -> u64 {
+    let data_bytes = settings.node.memory_cap_bytes.unwrap_or(crate::machine::total_bytes() / engines);
+    let for_data = data_bytes / 2 / settings.segment_bytes.max(SEGMENT_BYTES_USUAL);
+    u64::from(settings.node.log_segments_max).max(if settings.node.log_grows_with_data {
+        for_data
+    } else {
+        0
+    })
 }
 
 fn snapshots_on_disk(settings: &Settings) -> u64 {

@@ -47,6 +47,10 @@ impl Acceptor {
         Self { tls, service, log: RefusalLog::new(service.noun()) }
     }
 
+    pub(crate) fn for_other_thread(&self) -> Self {
+        Self::new(self.tls.clone(), self.service)
+    }
+
     pub(crate) async fn establish(self: Rc<Self>, socket: TcpStream, address: SocketAddr) -> Option<Stream> {
         let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
         let mut first = [0];

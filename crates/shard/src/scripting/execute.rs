@@ -114,6 +114,9 @@ impl ScriptRunner {
                         break;
                     }
                     writes = workspace.write_count();
+                    if context.is_batch {
+                        workspace.keep_writes();
+                    }
                 }
                 Err(halt) => {
                     // Whatever else happens after a guess may be due to it.

@@ -3,12 +3,11 @@
 use super::execute::{run_command, run_transaction};
 use super::{State, StateMachine};
 use crate::keyspace_events::notify_misses;
-use crate::op::{FetchKey, FetchLevel, Invocation, Op, Transaction};
+use crate::op::{FetchKey, Invocation, Op, Transaction};
 use crate::state_machine::fences::DATABASE_GONE;
 use crate::whole_shard::{count_slots, run_part};
 use crate::workspace::read_set::{self, FetchedKey, ReadSet, VERSION_CHANGING, WORKSPACE_BYTES_MAX};
 use base::UnixMillis;
-use base::database::{Database, Kind};
 use command::Error;
 use keyspace::Keyspace;
 use resp::Writer;
@@ -86,23 +85,17 @@ impl StateMachine {
         let State::Shard(keyspace) = &mut self.state else { return None };
         let (mut keys, mut bytes) = (Vec::with_capacity(wanted.len()), 0);
         for wanted in wanted {
-            let mut view = keyspace.database(wanted.database, now);
-            let info = view.key_info(wanted.key);
-            if wanted.level == FetchLevel::Value
-                && let Some(info) = info.filter(|info| info.kind == Kind::String)
-            {
-                bytes += info.memory_bytes;
-            }
+            let mut fetched =
+                read_set::fetch_key(&mut keyspace.database(wanted.database, now), wanted, false);
+            let value = fetched.content.as_ref().and_then(|content| content.value.as_ref());
+            bytes += value.map_or(0, read_set::Value::copied_bytes);
             if bytes > WORKSPACE_BYTES_MAX {
                 return None;
             }
-            let version = info.map_or(0, |info| info.revision);
-            let changing = self.in_entry && version == self.applied.0;
-            keys.push(read_set::fetch_key(
-                &mut view,
-                wanted,
-                if changing { VERSION_CHANGING } else { version },
-            ));
+            if self.in_entry && fetched.version == self.applied.0 {
+                fetched.version = VERSION_CHANGING;
+            }
+            keys.push(fetched);
         }
         Some(ReadSet { time: now, keys })
     }
@@ -123,22 +116,10 @@ impl StateMachine {
         if has_expiring_field || self.time > now.plus(TIME_LEAD_MS_MAX) {
             return None;
         }
-        let info = keyspace.database(database, now).key_info(key);
-        let version = info.map_or(0, |info| info.revision);
-        // Nothing is withheld from a local reader. Only a string costs a copy.
-        let level = match (wanted.level, info) {
-            (FetchLevel::SmallValue(bytes_max), Some(info))
-                if info.kind == Kind::String && info.memory_bytes > u64::from(bytes_max) =>
-            {
-                FetchLevel::Metadata
-            }
-            (FetchLevel::SmallValue(_), _) => FetchLevel::Value,
-            (level, _) => level,
-        };
-        let wanted = FetchKey { level, ..wanted };
+        let fetched = read_set::fetch_key(&mut keyspace.database(database, now), &wanted, true);
         let is_ambiguous = !self.txns.allows(database, Some(key), Mode::Shared)
-            && self.txns.undos().any(|undo| undo.may_restore(database, key, version));
-        (!is_ambiguous).then(|| read_set::fetch_key(&mut keyspace.database(database, now), &wanted, version))
+            && self.txns.undos().any(|undo| undo.may_restore(database, key, fetched.version));
+        (!is_ambiguous).then_some(fetched)
     }
 
     /// Writes each key's version for WATCH as a little-endian number: the revision of its last change, or 0
@@ -148,7 +129,7 @@ impl StateMachine {
         let current = keyspace.revision();
         let view = keyspace.database(invocation.database, now);
         for key in &invocation.args[1..] {
-            let revision = view.key_info(key).map_or(0, |info| info.revision);
+            let revision = view.revision(key);
             let changing = self.in_entry && revision == current;
             to.extend_from_slice(&(if changing { VERSION_CHANGING } else { revision }).to_le_bytes());
         }

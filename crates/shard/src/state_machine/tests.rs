@@ -228,7 +228,7 @@ mod prepared {
         apply(&mut machine, &resolve(Decision::Abort));
         assert!(machine.can_snapshot());
         let State::Shard(keyspace) = &mut machine.state else { panic!("it was made with one") };
-        assert_eq!(keyspace.database(DatabaseId(1), UnixMillis(6)).string(b"key"), Ok(Some(&b"value"[..])));
+        assert_eq!(keyspace.database(DatabaseId(1), UnixMillis(6)).string(b"key"), Ok(Some(b"value".into())));
     }
 
     /// Specified in `docs/formats/snapshot.md`.

@@ -140,7 +140,8 @@ impl StateMachine {
                 key: named.key,
                 level: FetchLevel::SmallValue(small_bytes_max),
             };
-            fetch_key(&mut workspace.execution.keyspace.database(named.database, time), &wanted, 0)
+            let mut db = workspace.execution.keyspace.database(named.database, time);
+            FetchedKey { version: 0, ..fetch_key(&mut db, &wanted, false) }
         };
         let keys = named_keys(command, 0).iter().map(after).collect();
         answer.extend(ReadSet { time, keys }.encode().ok_or_else(too_large)?);

@@ -2,13 +2,19 @@
 
 use crate::workspace::read_set::FetchedKey;
 use base::DatabaseId;
-use bytes::Bytes;
+use hashbrown::HashTable;
+use siphasher::sip::SipHasher13;
 use std::cell::Cell;
-use std::collections::BTreeMap;
 
-/// The loaded keys, by database.
-#[derive(Debug, Default)]
-pub(super) struct KeyTable(BTreeMap<DatabaseId, BTreeMap<Bytes, LoadedKey>>);
+/// The loaded keys, in the order in which they came.
+#[derive(Debug)]
+pub(super) struct KeyTable {
+    keys: Vec<LoadedKey>,
+    /// The hash of each key, and its place in `keys`. It is never iterated over.
+    index: HashTable<(u64, usize)>,
+    /// Keyed, so that clients can't choose keys that collide.
+    hasher: SipHasher13,
+}
 
 /// One loaded key.
 #[derive(Debug)]
@@ -47,35 +53,61 @@ impl LoadedKey {
 }
 
 impl KeyTable {
+    pub(super) fn new([first, second]: [u64; 2]) -> Self {
+        Self { keys: Vec::new(), index: HashTable::new(), hasher: SipHasher13::new_with_keys(first, second) }
+    }
+
+    /// Makes room for this many further keys.
+    pub(super) fn reserve(&mut self, count: usize) {
+        self.keys.reserve(count);
+        self.index.reserve(count, |(hash, _)| *hash);
+    }
+
+    /// A key's hash, and its place if it is loaded.
+    #[inline]
+    fn find(&self, database: DatabaseId, key: &[u8]) -> (u64, Option<usize>) {
+        let hash = self.hasher.hash(key);
+        let is_it = |fetched: &FetchedKey| fetched.database == database && fetched.key == key;
+        let found = self.index.find(hash, |(of, at)| *of == hash && is_it(&self.keys[*at].fetched));
+        (hash, found.map(|(_, at)| *at))
+    }
+
     pub(super) fn get(&self, database: DatabaseId, key: &[u8]) -> Option<&LoadedKey> {
-        self.0.get(&database)?.get(key)
+        self.find(database, key).1.map(|at| &self.keys[at])
     }
 
     pub(super) fn get_mut(&mut self, database: DatabaseId, key: &[u8]) -> Option<&mut LoadedKey> {
-        self.0.get_mut(&database)?.get_mut(key)
+        self.find(database, key).1.map(|at| &mut self.keys[at])
     }
 
-    /// Adds a key, and returns the entry that it replaces.
-    pub(super) fn insert(&mut self, loaded: LoadedKey) -> Option<LoadedKey> {
-        self.0.entry(loaded.fetched.database).or_default().insert(loaded.fetched.key.clone(), loaded)
+    /// Adds a key, or replaces its entry.
+    pub(super) fn insert(&mut self, loaded: LoadedKey) {
+        match self.find(loaded.fetched.database, &loaded.fetched.key) {
+            (_, Some(at)) => self.keys[at] = loaded,
+            (hash, None) => {
+                self.index.insert_unique(hash, (hash, self.keys.len()), |(hash, _)| *hash);
+                self.keys.push(loaded);
+            }
+        }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.0.values().map(BTreeMap::len).sum()
+        self.keys.len()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &LoadedKey> {
-        self.0.values().flat_map(BTreeMap::values)
+        self.keys.iter()
     }
 
     /// The keys of one database.
     pub(super) fn of(&self, database: DatabaseId) -> impl Iterator<Item = &LoadedKey> {
-        self.0.get(&database).into_iter().flat_map(BTreeMap::values)
+        self.keys.iter().filter(move |loaded| loaded.fetched.database == database)
     }
 
     /// Removes all keys, and returns those that were really fetched.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = FetchedKey> + use<> {
-        let all = std::mem::take(&mut self.0).into_values().flat_map(BTreeMap::into_values);
+        self.index.clear();
+        let all = std::mem::take(&mut self.keys).into_iter();
         all.filter(|loaded| !loaded.is_guess).map(|loaded| loaded.fetched)
     }
 }

@@ -26,6 +26,7 @@ impl Workspace {
         let first = fetched.iter().filter_map(|fetched| fetched.content.as_ref()?.first_expiry).min();
         let now = first.map_or(time, |first| time.min(UnixMillis(first.0.saturating_sub(1))));
         (self.execution, self.has_begun) = (ExecutionState::new(&self.layout, now), true);
+        self.keys.reserve(fetched.len());
         for fetched in fetched {
             self.store(&fetched)?;
             self.keys.insert(LoadedKey::new(fetched));

@@ -5,17 +5,18 @@
 
 use crate::op::{BadBatch, FetchKey, FetchLevel, slice};
 use base::compact::{byte, put_slice, put_varint, varint};
-use base::database::{Database, Kind};
+use base::database::Kind;
 use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
+use keyspace::SharedEntry;
 use keyspace::{SharedValue, View};
 
 /// The version that WATCH gets for a key with a change in progress, since two changes in one log entry have
 /// the same version. No key has it, so the transaction will find the key changed.
 pub(crate) const VERSION_CHANGING: u64 = u64::MAX;
 
-/// The most bytes that may be copied for one cross-shard command or script (`scratch-bytes-max`). Strings and
-/// values sent by other nodes count.
+/// The most bytes that may be copied for one cross-shard command or script (`scratch-bytes-max`). Short
+/// values, and those sent by other nodes, count.
 pub const WORKSPACE_BYTES_MAX: u64 = 1 << 30;
 
 /// The error for exceeding `WORKSPACE_BYTES_MAX`.
@@ -83,23 +84,33 @@ pub struct ReadSet {
     pub keys: Vec<FetchedKey>,
 }
 
-/// Fetches one key whose version is known.
-pub(crate) fn fetch_key(db: &mut View<'_>, wanted: &FetchKey<'_>, version: u64) -> FetchedKey {
-    let FetchKey { database, key, level } = *wanted;
-    let content = db.kind(key).filter(|_| level != FetchLevel::Version).map(|kind| {
-        db.touch(key);
-        let withheld_bytes = match level {
-            FetchLevel::SmallValue(bytes_max) => {
-                db.key_info(key).map(|info| info.memory_bytes).filter(|bytes| *bytes > u64::from(bytes_max))
-            }
-            _ => None,
-        };
-        let has_value = level > FetchLevel::Metadata && withheld_bytes.is_none();
-        let value = has_value.then(|| db.share(key).map(Value::Shared)).flatten();
-        let (expires_at, first_expiry) = (db.expires_at(key).flatten(), db.next_deadline(key));
-        Content { kind, expires_at, first_expiry, value, withheld_bytes }
+/// Fetches one key. A short string costs a copy, which a local reader saves until it needs the value: with
+/// `is_local`, a string above the level's size comes without its value, and nothing is withheld.
+pub(crate) fn fetch_key(db: &mut View<'_>, wanted: &FetchKey<'_>, is_local: bool) -> FetchedKey {
+    let FetchKey { database, key: name, level } = *wanted;
+    let key = Bytes::copy_from_slice(name);
+    if level == FetchLevel::Version {
+        return FetchedKey { database, key, version: db.revision(name), content: None };
+    }
+    let entry = db.share(name, |kind, bytes| match level {
+        FetchLevel::SmallValue(bytes_max) => {
+            bytes <= u64::from(bytes_max) || is_local && kind != Kind::String
+        }
+        level => level == FetchLevel::Value,
     });
-    FetchedKey { database, key: Bytes::copy_from_slice(key), version, content }
+    let version = entry.as_ref().map_or(0, |entry| entry.revision);
+    let content =
+        entry.map(|SharedEntry { kind, expires_at, next_deadline, memory_bytes, value, .. }| {
+            let is_withheld = value.is_none() && level > FetchLevel::Metadata && !is_local;
+            Content {
+                kind,
+                expires_at,
+                first_expiry: next_deadline,
+                value: value.map(Value::Shared),
+                withheld_bytes: is_withheld.then_some(memory_bytes),
+            }
+        });
+    FetchedKey { database, key, version, content }
 }
 
 impl ReadSet {

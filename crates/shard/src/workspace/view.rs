@@ -10,6 +10,7 @@ use super::needs::Needs;
 use super::write_log::WriteLog;
 use crate::op::FetchLevel;
 use crate::workspace::write_set::{Action, Mutation, edits};
+use base::database::StringRef;
 use base::database::documents::Edit;
 use base::database::filters::{FilterEdit, FilterError};
 use base::database::streams::{
@@ -143,7 +144,7 @@ impl Database for RecordingView<'_> {
         self.view.kind(key)
     }
 
-    fn string(&self, key: &[u8]) -> Result<Option<&[u8]>, WrongType> {
+    fn string(&self, key: &[u8]) -> Result<Option<StringRef<'_>>, WrongType> {
         self.track_value_read(self.database, key);
         self.view.string(key)
     }
@@ -209,8 +210,7 @@ impl Database for RecordingView<'_> {
             let action = Action::SetBits { offset: offset as u64, part, mask };
             return self.edit(key, |view| view.set_bits(key, offset, part, mask), |()| Some(action));
         }
-        let is_unchanged =
-            self.string(key)?.and_then(|value| value.get(offset..offset + part.len())) == Some(part);
+        let is_unchanged = self.string(key)?.is_some_and(|value| value.has_at(offset, part));
         if is_unchanged { Ok(()) } else { self.splice_string(key, offset, part).map(drop) }
     }
 

@@ -1,29 +1,104 @@
 //! The mutations that the commands of a workspace have made, and the sub-transactions that carry them to the
 //! shards.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use super::write_set::Action;
 use crate::op::{ListingCheck, Receipt, RequestId, Transaction, Watched, WriteSet};
 use crate::workspace::OwnedInvocation;
 use crate::workspace::write_set::Mutation;
 use base::{DatabaseId, GroupId, UnixMillis};
 use bytes::Bytes;
+use catalog::state::databases::is_available;
 
-/// The encoded mutations of all shards, in order.
-#[derive(Debug, Default)]
+/// Mutations are compacted whenever they have doubled, and grown by this much.
+const COMPACTION_BYTES_MIN: usize = 32 << 10;
+
+/// The encoded mutations of all shards, in order. Those whose key is overwritten or deleted later are
+/// dropped, so that the log gets the outcome, and not every intermediate value.
+#[derive(Debug)]
 pub(super) struct WriteLog {
     bytes: Vec<u8>,
-    /// The shard of each mutation, and where it ends in `bytes`.
+    /// The shard of each mutation, and where it ends in `bytes`. One that was dropped is empty.
     ends: Vec<(GroupId, usize)>,
+    /// The number of mutations that are never dropped.
+    kept: usize,
+    /// The size of `bytes` at which to compact next.
+    compaction_bytes: usize,
+    /// The size of the dropped mutations.
+    dropped_bytes: usize,
     /// The size of a value that was too large even to be serialized.
     pub(super) oversized_bytes: usize,
 }
 
 impl WriteLog {
+    pub(super) fn new(compacts: bool) -> Self {
+        Self {
+            bytes: Vec::new(),
+            ends: Vec::new(),
+            kept: 0,
+            compaction_bytes: if compacts { COMPACTION_BYTES_MIN } else { usize::MAX },
+            dropped_bytes: 0,
+            oversized_bytes: 0,
+        }
+    }
+
     pub(super) fn push(&mut self, group: GroupId, mutation: &Mutation<'_>) {
         mutation.encode(&mut self.bytes);
         self.ends.push((group, self.bytes.len()));
+        if self.bytes.len() >= self.compaction_bytes && mutation.overwrites() {
+            self.compact();
+            self.compaction_bytes = 2 * self.bytes.len() + COMPACTION_BYTES_MIN;
+        }
     }
 
-    /// The number of mutations.
+    /// Makes sure that [`WriteLog::truncate`] can go back to this point.
+    pub(super) fn keep(&mut self) {
+        self.kept = self.ends.len();
+    }
+
+    fn compact(&mut self) {
+        let mut is_dropped = vec![false; self.ends.len() - self.kept];
+        let mut overwritten = BTreeSet::new();
+        for (nth, is_dropped) in is_dropped.iter_mut().enumerate().rev() {
+            let Ok(mutation) = Mutation::decode(&mut &self.bytes[self.range_of(self.kept + nth)]) else {
+                continue;
+            };
+            let key = (mutation.database, mutation.key);
+            match mutation.action {
+                // Each write to an available database takes part in merges.
+                _ if is_available(mutation.database) => {}
+                Action::Notify { .. } => {}
+                // They read their key.
+                Action::Rename { .. } | Action::Copy { .. } => _ = overwritten.remove(&key),
+                _ if mutation.overwrites() => *is_dropped = !overwritten.insert(key),
+                _ => *is_dropped = overwritten.contains(&key),
+            }
+        }
+        let mut from = self.range_of(self.kept).start;
+        let mut to = from;
+        for ((_, end), is_dropped) in self.ends[self.kept..].iter_mut().zip(is_dropped) {
+            if !is_dropped {
+                self.bytes.copy_within(from..*end, to);
+                to += *end - from;
+            }
+            from = std::mem::replace(end, to);
+        }
+        self.dropped_bytes += from - to;
+        self.bytes.truncate(to);
+    }
+
+    fn range_of(&self, nth: usize) -> Range<usize> {
+        nth.checked_sub(1).map_or(0, |before| self.ends[before].1)..self.ends[nth].1
+    }
+
+    /// The size of all mutations, including the dropped ones.
+    pub(super) fn produced_bytes(&self) -> usize {
+        self.bytes.len() + self.dropped_bytes
+    }
+
+    /// The number of mutations, including the dropped ones.
     pub(super) fn count(&self) -> usize {
         self.ends.len()
     }
@@ -36,6 +111,7 @@ impl WriteLog {
     /// Keeps only the first `count` mutations.
     pub(super) fn truncate(&mut self, count: usize) {
         self.ends.truncate(count);
+        self.kept = self.kept.min(count);
         self.bytes.truncate(self.ends.last().map_or(0, |(_, end)| *end));
         self.oversized_bytes = 0;
     }
@@ -43,7 +119,8 @@ impl WriteLog {
     /// Each encoded mutation, with its shard.
     pub(super) fn iter(&self) -> impl Iterator<Item = (GroupId, &[u8])> {
         let starts = std::iter::once(0).chain(self.ends.iter().map(|(_, end)| *end));
-        starts.zip(&self.ends).map(|(start, (group, end))| (*group, &self.bytes[start..*end]))
+        let all = starts.zip(&self.ends).map(|(start, (group, end))| (*group, &self.bytes[start..*end]));
+        all.filter(|(_, mutation)| !mutation.is_empty())
     }
 }
 

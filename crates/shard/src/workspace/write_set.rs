@@ -118,6 +118,15 @@ impl<'a> Mutation<'a> {
         )
     }
 
+    /// Whether its key's state afterwards doesn't depend on that before.
+    pub(super) fn overwrites(&self) -> bool {
+        match self.action {
+            Action::Put { .. } | Action::Remove => true,
+            Action::PutString { expiry, .. } => expiry != Expiry::Keep,
+            _ => false,
+        }
+    }
+
     /// The keys that it changes, each with its database; none for an event.
     pub fn written_keys(&self) -> impl Iterator<Item = (DatabaseId, &'a [u8])> + use<'a> {
         let own = (!matches!(self.action, Action::Notify { .. } | Action::Copy { .. }))

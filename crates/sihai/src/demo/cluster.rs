@@ -76,7 +76,7 @@ impl Cluster {
     }
 
     /// Executes a command on a node, waiting while it loads. An error reply is an error.
-    async fn call(&self, id: u32, args: &[&str]) -> Result<Frame, String> {
+    pub(super) async fn call(&self, id: u32, args: &[&str]) -> Result<Frame, String> {
         let node = self.node(id)?;
         node.call(args, Instant::now() + ACTION_TIMEOUT)
             .await?

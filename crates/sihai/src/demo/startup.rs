@@ -20,6 +20,7 @@ pub(super) async fn form(cluster: &Cluster) -> Result<(), String> {
         say(&format!("  {} is up, as node {}", name(node.id), node.id));
     }
     say("Spreading the shards over the nodes");
+    cluster.call(1, &["CONFIG", "SET", "leader-placement", "spread"]).await?;
     let started = Instant::now();
     let mut next_progress = started + PROGRESS_INTERVAL;
     while let Some(obstacle) = first_obstacle(cluster).await? {

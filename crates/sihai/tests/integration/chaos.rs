@@ -46,6 +46,11 @@ fn kill_9_amid_snapshots_loses_nothing() {
     kill_each("kill -9 amid snapshots", &TINY_LOGS);
 }
 
+#[test]
+fn kill_9_with_io_threads_loses_nothing() {
+    kill_each("kill -9 with I/O threads", &["--io-threads", "4"]);
+}
+
 fn kill_each(what: &str, flags: &[&str]) {
     let _exclusive = exclusive();
     let dir = Dir::new("kill-any");
@@ -68,6 +73,7 @@ fn a_paused_and_deposed_leader_serves_no_stale_reads() {
     let _exclusive = exclusive();
     let dir = Dir::new("pause");
     let nodes = cluster(&dir, 3);
+    common::spread_leaders(&nodes[0]);
     let load = Load::start(&nodes, EACH);
     for victim in [0, 2].into_iter().cycle().take(2 * rounds_wanted()) {
         load.next_round();

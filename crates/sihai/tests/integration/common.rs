@@ -339,6 +339,11 @@ pub fn wait_voters(node: &Node, wanted: usize) {
     });
 }
 
+/// Asks for leaders on every node.
+pub fn spread_leaders(node: &Node) {
+    eventually(node, &["CONFIG", "SET", "leader-placement", "spread"]);
+}
+
 /// Waits until this node leads a shard.
 pub fn wait_leading(node: &Node) {
     wait_for("it leads a shard", || {

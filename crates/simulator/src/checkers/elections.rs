@@ -19,6 +19,13 @@ pub struct Elections {
 }
 
 impl Elections {
+    /// The number of terms in which each group has had a leader.
+    pub fn leader_changes(&self) -> BTreeMap<GroupId, usize> {
+        let mut counts = BTreeMap::new();
+        self.leaders.keys().for_each(|(group, _)| *counts.entry(*group).or_default() += 1);
+        counts
+    }
+
     /// Checks one replica after a step.
     pub fn observe(&mut self, probe: &Probe) -> Option<Violation> {
         let Probe { group, replica, term, last, committed, .. } = *probe;

@@ -139,6 +139,11 @@ impl<P> Host<P> {
 }
 
 impl<P: Program> World<P> {
+    /// The number of terms in which each group has had a leader.
+    pub fn leader_changes(&self) -> BTreeMap<GroupId, usize> {
+        self.elections.leader_changes()
+    }
+
     /// Schedules the start of a process.
     pub(super) fn schedule_boot(&mut self, host: usize, at: u64) {
         let token = self.next_id();

@@ -318,6 +318,25 @@ fn job_restarted_by_a_split_is_detected() {
 }
 
 #[test]
+fn leaders_that_return_to_an_unfit_primary_are_detected() {
+    PRIMARY_HEALTH_IGNORED.assert_detected_as(|violation| violation.checker == "leaders");
+    for seed in 1..=3 {
+        assert_eq!(PRIMARY_HEALTH_IGNORED.run_without_bug(seed).violations, [], "seed {seed}");
+    }
+}
+
+#[test]
+fn one_phase_commit_at_a_leader_with_followers_is_detected() {
+    ONE_PHASE_AT_PRIMARY
+        .assert_detected_as(|violation| violation.checker != "invariant" && is_unsafe(violation));
+}
+
+#[test]
+fn read_that_overtakes_a_held_batch_is_detected() {
+    HELD_BATCH_OVERTAKEN.assert_detected();
+}
+
+#[test]
 fn balancer_that_never_stops_is_detected() {
     use simulator::run::{run_script, settings, with_balancer};
     let checkers = |margin: Option<f64>| {

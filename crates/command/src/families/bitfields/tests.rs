@@ -85,7 +85,7 @@ proptest! {
         let step = FieldOp { action: Action::Get, overflow: Overflow::Wrap, width: IntType { signed, bits }, at };
         let mut after = bytes.clone();
         put(&mut after, &step, number);
-        prop_assert_eq!(get(&after, &step), step.width.wrap(i128::from(number)));
+        prop_assert_eq!(get((&after).into(), &step), step.width.wrap(i128::from(number)));
         for bit in (0..160).filter(|bit| !(at..at + bits as usize).contains(bit)) {
             prop_assert_eq!(after[bit / 8] >> (7 - bit % 8) & 1, bytes[bit / 8] >> (7 - bit % 8) & 1);
         }

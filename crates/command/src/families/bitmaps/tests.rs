@@ -141,7 +141,7 @@ fn strings_are_combined_bit_by_bit() {
 }
 
 fn bits(value: &[u8]) -> Vec<bool> {
-    (0..value.len() * 8).map(|at| bit_at(value, at).0).collect()
+    (0..value.len() * 8).map(|at| bit_at(value.into(), at).0).collect()
 }
 
 #[test]
@@ -162,7 +162,7 @@ proptest! {
         let (first, last) = (first % all.len(), last % all.len());
         prop_assume!(first <= last);
         let part = &all[first..=last];
-        prop_assert_eq!(count_ones(&value, first, last), part.iter().filter(|bit| **bit).count() as u64);
-        prop_assert_eq!(find_bit(&value, first, last, on), part.iter().position(|bit| *bit == on).map(|at| first + at));
+        prop_assert_eq!(count_ones((&value).into(), first, last), part.iter().filter(|bit| **bit).count() as u64);
+        prop_assert_eq!(find_bit((&value).into(), first, last, on), part.iter().position(|bit| *bit == on).map(|at| first + at));
     }
 }

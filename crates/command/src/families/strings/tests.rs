@@ -315,13 +315,13 @@ proptest! {
                 model.request(Protocol::Resp2, &[b"SETRANGE", b"k", offset.to_string().as_bytes(), &part])
             };
             prop_assert_eq!(reply, format!(":{}\r\n", bytes.len()).into_bytes());
-            prop_assert_eq!(model.string(b"k").unwrap().unwrap_or_default(), bytes.as_slice());
+            prop_assert_eq!(model.string(b"k").unwrap().unwrap_or_default(), (&bytes).into());
         }
     }
 
     #[test]
     fn a_range_is_a_part_of_the_value(value in proptest::collection::vec(any::<u8>(), 0..20), start in -30i64..30, end in -30i64..30) {
-        let part = range(&value, start, end);
+        let part = &value[range(value.len(), start, end)];
         let place = |at: i64| if at < 0 { (at + value.len() as i64).max(0) } else { at };
         let expected: Vec<u8> = if start < 0 && end < 0 && start > end {
             Vec::new()

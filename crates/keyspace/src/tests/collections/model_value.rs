@@ -92,7 +92,7 @@ impl ModelValue {
 
     pub(super) fn compare(&self, view: &View<'_>, key: &[u8]) {
         match self {
-            ModelValue::String => assert_eq!(view.string(key), Ok(Some(&b"string"[..]))),
+            ModelValue::String => assert_eq!(view.string(key), Ok(Some(b"string".into()))),
             ModelValue::List(list) => compare_list(view, key, list),
             ModelValue::Set(set) => compare_set(view, key, set),
             ModelValue::Hash(hash) => compare_hash(view, key, hash),

@@ -2,6 +2,8 @@
 //! the test advances. Inputs are processed in the order of submission, so every run of a test is identical.
 #![allow(dead_code, reason = "every test binary uses a part of it")]
 
+pub mod allocations;
+
 use base::codec::{Decode, Decoder, Encode};
 use base::{Core, Duration, GroupId, Index, NodeId, Outbox, Rng, Time, UnixMillis};
 use bytes::Bytes;
@@ -148,6 +150,8 @@ pub struct World {
     pub peer_bytes: usize,
     /// Whether the replies to forwarded requests are lost.
     pub drops_replies: bool,
+    /// Whether the nodes' invariants go unchecked. Checking reads all data after every step.
+    pub skips_checks: bool,
     /// The monotonic clock, shared by all nodes.
     pub now: Time,
     pub members: BTreeMap<NodeId, Member>,
@@ -204,7 +208,9 @@ pub fn request_of(args: &[&[u8]]) -> Vec<u8> {
 
 /// A small configuration.
 pub fn config() -> Config {
-    Config { shards: 4, seed: 7, ..Config::default() }
+    // Spread leaders make commands travel, which most tests are about.
+    let seeds = catalog::seeds::Seeds { leader_placement: Some("spread"), ..Default::default() };
+    Config { shards: 4, seed: 7, seeds, ..Config::default() }
 }
 
 impl ChunkTap {
@@ -251,6 +257,7 @@ impl World {
             second_links: 0,
             peer_bytes: 0,
             drops_replies: false,
+            skips_checks: false,
             now: Time::from_millis(1_000),
             members: BTreeMap::new(),
             links: BTreeSet::new(),
@@ -646,12 +653,13 @@ impl World {
             return false;
         }
         let mut out = Outbox::new();
+        let check = |node: &Node| (!self.skips_checks).then(|| node.check());
         for input in member.inbox.drain(..) {
             node.step(now, input, &mut out);
-            node.check();
+            check(node);
         }
         node.flush(now, &mut out);
-        node.check();
+        check(node);
         let mut relink = false;
         if let Some((watched, group, samples)) = &mut self.watch
             && *watched == id

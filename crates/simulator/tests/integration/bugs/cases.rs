@@ -11,7 +11,8 @@ use simulator::workload::WorkloadSet;
 use simulator::world::{SECOND, Settings, World};
 
 /// The checkers of safety properties. Other violations, such as a late reply, don't prove a bug.
-const SAFETY_CHECKERS: [&str; 32] = [
+const SAFETY_CHECKERS: [&str; 33] = [
+    "leaders",
     "limiter",
     "sessions",
     "cart",
@@ -169,6 +170,34 @@ pub const UNLIMITED_ADMISSION: Case = Case {
 pub const DISK_STALL_OVERLOOKED: Case = Case {
     faults: Scripted(|world| scripts::outlast_detection(world, Fault::HungDisk(0))),
     bug: |settings| (settings.inspects, settings.config.bugs.overlooks_disk_stall) = (true, true),
+    workloads: BASE_ONLY,
+};
+
+pub const PRIMARY_HEALTH_IGNORED: Case = Case {
+    faults: Scripted(scripts::trouble_the_primary),
+    bug: |settings| {
+        settings.config.seeds.leader_placement = None;
+        settings.config.bugs.primary_ignores_health = true;
+    },
+    workloads: BASE_ONLY,
+};
+
+pub const ONE_PHASE_AT_PRIMARY: Case = Case {
+    faults: Scripted(scripts::isolate_the_primary_for_an_election_timeout),
+    bug: |settings| {
+        settings.config.seeds.leader_placement = None;
+        settings.config.shards = 5;
+        settings.config.bugs.one_phase_at_any_leader = true;
+    },
+    workloads: WorkloadSet { batches: true, list_append: true, ..BASE_ONLY },
+};
+
+pub const HELD_BATCH_OVERTAKEN: Case = Case {
+    faults: Random(Style::FallingLeaders),
+    bug: |settings| {
+        settings.config.pipeline_order = node::api::PipelineOrder::Shard;
+        settings.config.bugs.read_overtakes_held_batch = true;
+    },
     workloads: BASE_ONLY,
 };
 
@@ -561,6 +590,9 @@ pub const ALL: &[(&str, Case)] = &[
     ("unlimited-admission", UNLIMITED_ADMISSION),
     ("disk-stall-overlooked", DISK_STALL_OVERLOOKED),
     ("one-way-link-overlooked", ONE_WAY_LINK_OVERLOOKED),
+    ("primary-health-ignored", PRIMARY_HEALTH_IGNORED),
+    ("one-phase-at-primary", ONE_PHASE_AT_PRIMARY),
+    ("held-batch-overtaken", HELD_BATCH_OVERTAKEN),
     ("copy-accepted", COPY_ACCEPTED),
     ("divergence-overlooked", DIVERGENCE_OVERLOOKED),
     ("step-back-without-jump", STEP_BACK_WITHOUT_JUMP),

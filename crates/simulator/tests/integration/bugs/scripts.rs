@@ -273,3 +273,26 @@ fn wait_for<T>(world: &mut Cluster, find: impl Fn(&Cluster) -> Option<T>) -> Opt
         find(world)
     })
 }
+
+/// The leaders must leave a primary that has one lasting fault, and then stay away.
+pub fn trouble_the_primary(world: &mut Cluster) {
+    let fault = match world.settings().seed % 3 {
+        0 => Fault::FullDisk(0, 0),
+        1 => Fault::WallClock(0, 5_000),
+        _ => Fault::PartitionPair(0, 1),
+    };
+    world.start_fault(fault, UNTIL_ENDED);
+    run_for(world, 2_000);
+    simulator::run::check_leaders_rest(world);
+}
+
+/// Some groups elect another leader, and drop the primary's last entries. The others keep both.
+pub fn isolate_the_primary_for_an_election_timeout(world: &mut Cluster) {
+    let timeout = world.settings().config.election_timeout.as_nanos() as u64;
+    for _ in 0..6 {
+        let Some((leader, _)) = wait_for(world, |world| world.leader_of(SHARD)) else { return };
+        world
+            .start_fault(Fault::Partition { side: vec![leader], both: true, breaks: false }, timeout * 4 / 3);
+        run_for(world, 3_000);
+    }
+}

@@ -1,0 +1,117 @@
+//! The clients of one thread, and the buffers that they share.
+
+use super::Client;
+use bytes::{Bytes, BytesMut};
+use node::api::ClientId;
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
+use std::rc::Rc;
+
+/// The size of the shared read chunk.
+const CHUNK_BYTES: usize = 64 * 1024;
+/// A chunk with less free space than this is replaced.
+const CHUNK_ROOM_MIN: usize = 16 * 1024;
+
+/// A map by connection id.
+pub(crate) type ById<T> = HashMap<u64, T, BuildHasherDefault<IdHasher>>;
+
+/// What the node asks of a client's connection.
+#[derive(Debug)]
+pub enum Output {
+    /// Send these bytes.
+    Send(Bytes),
+    /// Close it after its output.
+    Close,
+    /// Pause or resume reading.
+    SetReading(bool),
+}
+
+/// The clients of one thread.
+#[derive(Default)]
+pub(crate) struct Sockets {
+    clients: RefCell<ById<Rc<Client>>>,
+    /// Clients with output queued in this round.
+    dirty: RefCell<Vec<Rc<Client>>>,
+    chunk: RefCell<BytesMut>,
+    scratch: RefCell<Vec<u8>>,
+}
+
+impl Sockets {
+    /// Runs `read` on the shared chunk, which has at least `CHUNK_ROOM_MIN` free bytes.
+    pub(crate) fn with_chunk<T>(&self, read: impl FnOnce(&mut BytesMut) -> T) -> T {
+        let mut chunk = self.chunk.borrow_mut();
+        if chunk.len() < CHUNK_ROOM_MIN {
+            // The old allocation is reused unless a slice of it is still referenced.
+            chunk.clear();
+            if chunk.try_reclaim(CHUNK_BYTES) {
+                chunk.resize(CHUNK_BYTES, 0);
+            } else {
+                *chunk = BytesMut::zeroed(CHUNK_BYTES);
+            }
+        }
+        read(&mut chunk)
+    }
+
+    /// Runs `write` with the shared buffer in which small writes are coalesced.
+    pub(crate) fn with_scratch<T>(&self, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+        write(&mut self.scratch.borrow_mut())
+    }
+
+    /// Registers a client.
+    pub(crate) fn insert(&self, client: Rc<Client>) {
+        self.clients.borrow_mut().insert(client.id.0, client);
+    }
+
+    /// Unregisters a client whose socket is closed.
+    pub(crate) fn remove(&self, client: ClientId) {
+        self.clients.borrow_mut().remove(&client.0);
+    }
+
+    /// A client, unless it has disconnected meanwhile.
+    pub(crate) fn get(&self, id: ClientId) -> Option<Rc<Client>> {
+        self.clients.borrow().get(&id.0).cloned()
+    }
+
+    /// Does nothing if the client has disconnected meanwhile. Bytes wait for [`Sockets::write`].
+    pub(crate) fn apply(&self, id: ClientId, output: Output) {
+        let Some(client) = self.get(id) else { return };
+        match output {
+            Output::Send(bytes) => client.send(bytes),
+            Output::Close => client.close(),
+            Output::SetReading(on) => client.set_reading(on),
+        }
+        if !client.dirty.replace(true) {
+            self.dirty.borrow_mut().push(client);
+        }
+    }
+
+    /// Gives each socket the output of this round in one write, and then passes its client to `report`.
+    pub(crate) fn write(&self, mut report: impl FnMut(&Client)) {
+        let mut dirty = self.dirty.take();
+        for client in dirty.drain(..) {
+            client.dirty.set(false);
+            self.with_scratch(|scratch| client.write_now(scratch));
+            report(&client);
+        }
+        self.dirty.replace(dirty);
+    }
+}
+
+/// Hashes connection ids. They are sequential and assigned by the server, so one multiplication is enough.
+#[derive(Default)]
+pub(crate) struct IdHasher(u64);
+
+impl Hasher for IdHasher {
+    fn finish(&self) -> u64 {
+        self.0
+    }
+
+    fn write(&mut self, _: &[u8]) {
+        unreachable!("only numbers of connections are hashed");
+    }
+
+    fn write_u64(&mut self, number: u64) {
+        self.0 = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    }
+}

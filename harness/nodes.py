@@ -111,7 +111,9 @@ def sum_of_terms(node: Node) -> int:
 
 
 def wait_until_balanced(nodes: Sequence[Node]) -> None:
-    """Waits until each of three nodes leads at least a quarter of the slots, and all know it."""
+    """Spreads the leaders. Waits until each of three nodes leads at least a quarter of the slots, and all know it."""
+    if nodes[0].ask("CONFIG", "GET", "leader-placement"):
+        nodes[0].ask("CONFIG", "SET", "leader-placement", "spread")
 
     def is_balanced() -> bool:
         first, *others = map(slots_by_leader, nodes)

@@ -13,10 +13,14 @@ HOST = "127.0.0.1"
 _unused = random.SystemRandom().sample(range(20000, 32000), 12000)
 
 
-def free_port() -> int:
+def free_port(count: int = 1) -> int:
+    """The first of `count` consecutive ones."""
     while _unused:
         port = _unused.pop()
-        with socket.socket() as probe, contextlib.suppress(OSError):
-            probe.bind((HOST, port))
+        with contextlib.ExitStack() as probes, contextlib.suppress(OSError, ValueError):
+            for following in range(port + 1, port + count):
+                _unused.remove(following)
+            for wanted in range(port, port + count):
+                probes.enter_context(socket.socket()).bind((HOST, wanted))
             return port
     raise Failure("no free port is left")

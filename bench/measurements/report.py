@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import TypeVar
 
 from harness.checks import expect
-from harness.nodes import Node, slots_by_leader, start_cluster, wait_until_replicated
+from harness.nodes import Node, slots_by_leader, start_cluster, wait_until_replicated, wait_until_settled
 from harness.peers import replicate, start_peer
 
 from . import etcd, recovery
 from .bullmq import BullMq
 from .load import Result, TimedLoad, in_turns
-from .servers import DURABLE, Peer, balanced_cluster
+from .servers import DURABLE, Peer
 from .sides import GET, LOADS, SET, Side, key_count, load_keys
 from .tables import median_cell, say
 
@@ -81,8 +81,10 @@ class Report:
         valkeys = [start_peer(stack, self._folder / f"valkey-{n}", self.valkey.path, *flags) for n in (1, 2, 3)]
         for replica in valkeys[1:]:
             replicate(replica, valkeys[0])
+        sharded = start_cluster(stack, self._folder / "sharded", 3, binary=self._binary)
+        wait_until_settled(sharded)
         return [
-            Side(SHARDED, balanced_cluster(stack, self._binary, self._folder / "sharded")),
+            Side(SHARDED, sharded, partial(_node_that_leads, sharded, True)),
             Side(self.replicated, valkeys),
             Side(AT_LEADER, unsharded, partial(_node_that_leads, unsharded, True)),
             Side(AT_FOLLOWER, unsharded, partial(_node_that_leads, unsharded, False)),
@@ -138,5 +140,5 @@ class Report:
 
 
 def _node_that_leads(nodes: Sequence[Node], leads: bool) -> Node:
-    ((_, leader),) = slots_by_leader(nodes[0])
+    (leader,) = {port for _, port in slots_by_leader(nodes[0])}
     return next(node for node in nodes if (node.port == leader) == leads)

@@ -227,6 +227,20 @@ fn script_is_blamed_for_a_timeout_only_if_it_has_had_the_time() {
 }
 
 #[test]
+fn remote_copy_of_a_large_value_can_move_to_another_shard() {
+    let mut world = five_nodes(config());
+    let (node, source) =
+        (1..=5).find_map(|node| Some((node, far_key(&world, node, "far")?))).expect("a node lacks a shard");
+    let (client, copy) = (world.connect(node), format!("{{{source}}}copy"));
+    let mut others = (0..).map(|nth| format!("other{nth}"));
+    let target = others.find(|key| has_replica(&world, node, key)).expect("it has a shard");
+    assert_eq!(world.call(client, &format!("SETRANGE {source} 70000 x")), ":70001\r\n");
+    let script = "redis.call('COPY', ARGV[1], ARGV[2]) return redis.call('RENAME', ARGV[2], ARGV[3])";
+    assert_eq!(eval(&mut world, client, script, &["0", &source, &copy, &target]), "+OK\r\n");
+    assert_eq!(world.call(client, &format!("GETRANGE {target} 70000 -1")), "$1\r\nx\r\n");
+}
+
+#[test]
 fn older_cluster_runs_scripts_at_their_gateway() {
     let mut world =
         five_nodes(Config { cluster_version_max: RECEIPTS_VERSION - 1, round_trip_bytes: 1, ..config() });

@@ -232,8 +232,10 @@ impl Place {
                 }
                 continue;
             }
-            let can_guess =
-                !needs.keys.is_empty() && needs.questions.is_empty() && missing.keys.len() < MISSING_MAX;
+            // If a guess has left the command lacking the same keys, another wouldn't help.
+            let can_guess = needs.has_keys_beyond(missing)
+                && needs.questions.is_empty()
+                && missing.keys.len() < MISSING_MAX;
             // An evaluation that builds on a guess would be asked for in vain.
             if workspace.is_spoiled() && needs.has_evaluations() {
                 needs.questions.clear();

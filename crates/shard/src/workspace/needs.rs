@@ -60,6 +60,11 @@ impl Needs {
         self.questions.iter().any(|question| matches!(question, Question::Shard(..)))
     }
 
+    /// Whether it has a key that `known` lacks, or more of one.
+    pub fn has_keys_beyond(&self, known: &Needs) -> bool {
+        self.keys.iter().any(|(key, level)| known.keys.get(key).is_none_or(|known| known < level))
+    }
+
     /// Adds a key, or raises its level.
     pub fn add_key(&mut self, key: DatabaseKey, level: FetchLevel) {
         let known = self.keys.entry(key).or_insert(level);
@@ -68,6 +73,9 @@ impl Needs {
 
     /// Adds other needs.
     pub fn merge(&mut self, other: Needs) {
+        if self.is_empty() {
+            return *self = other;
+        }
         other.keys.into_iter().for_each(|(key, level)| self.add_key(key, level));
         self.questions.extend(other.questions);
     }

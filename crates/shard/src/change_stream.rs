@@ -9,9 +9,8 @@ use crate::lock_set::DatabaseKey;
 use crate::op::upload::UploadOp;
 use crate::op::{BatchReader, Invocation, Op, Transaction, decode_op};
 use crate::state_machine::{ApplyResult, StateMachine};
-use crate::workspace::write_set::{Action, Mutation};
-use base::database::filters::FilterEdit;
-use base::database::{Database, Expiry, SortedSets};
+use crate::workspace::write_set::Mutation;
+use base::database::{Database, SortedSets};
 use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
@@ -23,6 +22,7 @@ use std::collections::BTreeSet;
 pub mod applied;
 mod documents;
 pub mod fields;
+mod mutations;
 mod streams;
 
 /// The name and arguments of one command.
@@ -266,14 +266,16 @@ fn propagate(
     for mutation in mutations {
         keys.extend(mutation.written_keys());
         can_rewrite &= !mutation.written_keys().any(|key| sent_as_state.contains(&key));
-        match rewrite_action(&keyspace.database(mutation.database, now), mutation.key, &mutation.action) {
-            Some(command) => output.extend(command.map(|command| (mutation.database, command))),
-            None => can_rewrite = false,
-        }
     }
-    match can_rewrite {
-        true => Propagation::Commands { flushed, commands: output },
-        false => by_value(keyspace, flushed, keys, now),
+    let Some(rewritten) = can_rewrite.then(|| mutations::rewrite(keyspace, mutations, now)).flatten() else {
+        return by_value(keyspace, flushed, keys, now);
+    };
+    match by_value(keyspace, flushed, rewritten.by_value, now) {
+        Propagation::Commands { flushed, commands: restored } => {
+            output.extend(rewritten.commands.into_iter().chain(restored));
+            Propagation::Commands { flushed, commands: output }
+        }
+        lost => lost,
     }
 }
 
@@ -477,43 +479,4 @@ fn rewrite_pop(name: &str, args: &[&[u8]], reply: &Frame) -> Option<Argv> {
         _ => return None,
     };
     Some(argv(&[command, key, count.as_bytes()]))
-}
-
-/// Rewrites one mutation of a write set. `Some(None)` if it needs no command; `None` if no command has the
-/// same effect.
-fn rewrite_action(view: &View<'_>, key: &[u8], action: &Action<'_>) -> Option<Option<Argv>> {
-    let command = match action {
-        Action::Notify { .. } | Action::SetUsage { .. } => return Some(None),
-        Action::PutString { value, expiry: Expiry::Clear } => argv(&[b"SET", key, value]),
-        Action::PutString { value, expiry: Expiry::Keep } | Action::AddToString { sum: value } => {
-            argv(&[b"SET", key, value, b"KEEPTTL"])
-        }
-        Action::PutString { value, expiry: Expiry::At(at) } => {
-            argv(&[b"SET", key, value, b"PXAT", at.0.to_string().as_bytes()])
-        }
-        Action::Remove => argv(&[b"DEL", key]),
-        Action::SetExpiry { at: Some(at) } => argv(&[b"PEXPIREAT", key, at.0.to_string().as_bytes()]),
-        Action::SetExpiry { at: None } => argv(&[b"PERSIST", key]),
-        Action::Rename { to } => argv(&[b"RENAME", key, to]),
-        Action::SetAdd { members } => argv(&[&[b"SADD", key], &members[..]].concat()),
-        Action::SetRemove { members } => argv(&[&[b"SREM", key], &members[..]].concat()),
-        Action::HashSet { fields, expiry: Expiry::Clear } => {
-            let pairs = fields.iter().flat_map(|(field, value)| argv(&[field, value]));
-            argv(&[b"HSET", key]).into_iter().chain(pairs).collect()
-        }
-        Action::SortedSetPut { members } => {
-            let pairs =
-                members.iter().flat_map(|(member, score)| argv(&[format!("{score:?}").as_bytes(), member]));
-            argv(&[b"ZADD", key]).into_iter().chain(pairs).collect()
-        }
-        Action::SortedSetAdd { member, sum } => argv(&[b"ZADD", key, format!("{sum:?}").as_bytes(), member]),
-        // The last live field takes the expired ones with it.
-        Action::HashRemove { fields } if view.expires_at(key).is_some() => {
-            argv(&[&[b"HDEL", key], &fields[..]].concat())
-        }
-        Action::FilterEdit { edit: FilterEdit::Add(item) } => argv(&[b"BF.ADD", key, item]),
-        Action::SortedSetRemove { members } => argv(&[&[b"ZREM", key], &members[..]].concat()),
-        _ => return None,
-    };
-    Some(Some(command))
 }

@@ -169,7 +169,7 @@ fn arguments_of_xreadgroup<'a>(args: &'a [&'a [u8]]) -> Option<Arguments<'a>> {
     }
 }
 
-fn format_id(id: StreamId) -> String {
+pub(super) fn format_id(id: StreamId) -> String {
     format!("{}-{}", id.ms, id.sequence)
 }
 

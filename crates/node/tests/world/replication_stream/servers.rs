@@ -268,3 +268,31 @@ fn flush_is_streamed_atomically_or_drops_the_link() {
     world.until_closed(link);
     assert!(has_logged(&mut world, "a database was emptied"));
 }
+
+#[test]
+fn small_changes_of_a_script_are_streamed_as_small_commands() {
+    let mut world = World::single();
+    let client = world.connect(1);
+    for command in ["SET s abc", "RPUSH l a b c", "HSET h n 1", "XADD x 1 f 1", "RPUSH {l}other a b c"] {
+        world.call(client, command);
+    }
+    let link = attach(&mut world, REDIS_7).link;
+    for (calls, expected) in [
+        ("'APPEND','s','d'", &["SETRANGE s 3 d"][..]),
+        ("'LPUSH','l',1,2", &["LPUSH l 1 2"]),
+        ("'RPOP','l'),redis.call('RPUSH','l',3", &["MULTI", "LTRIM l 0 3", "RPUSH l 3", "EXEC"]),
+        ("'LPOP','l',2", &["LTRIM l 2 -1"]),
+        ("'HINCRBY','h','n',1", &["HSET h n 2"]),
+        ("'XADD','x','MAXLEN',1,2,'f',2", &["MULTI", "XADD x 2-0 f 2", "XTRIM x MAXLEN = 1", "EXEC"]),
+    ] {
+        world.call(client, &format!("EVAL return{{redis.call({calls})}} 0"));
+        let mut commands = streamed_commands(&mut world, link);
+        commands.retain(|command| !command.starts_with("SELECT") && command != "PING");
+        assert_eq!(commands, expected);
+    }
+    // Only the key whose change has no command is sent by value.
+    world.call(client, "EVAL return{redis.call('LREM','{l}other',1,'b'),redis.call('RPUSH','l',4)} 0");
+    world.run_for(Duration::from_millis(100));
+    let stream = String::from_utf8_lossy(&world.client(link).bytes).into_owned();
+    assert_eq!([stream.matches("RESTORE").count(), stream.matches("RPUSH").count()], [1, 1]);
+}

@@ -546,7 +546,7 @@ pub mod setting {
     pub const WEIGHTED: &str = "weighted-placement";
     /// Set while the leaders are spread because the primary was saturated. CONFIG doesn't show it.
     pub const SPREAD_FOR_LOAD: &str = "leaders-spread-for-load";
-    /// The shards that an operator has taken from the primary, separated by commas. CONFIG doesn't show it.
+    /// An operator's choices of leaders other than the primary, as `shard:node,…`. CONFIG doesn't show it.
     pub const LED_ELSEWHERE: &str = "led-elsewhere";
     /// The running or the last comparison of replicas.
     pub const COMPARISON: &str = "comparison";

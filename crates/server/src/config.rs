@@ -377,8 +377,8 @@ fn node_config(
              of leader",
         );
     }
-    if config.script_timeout < base::Duration::from_millis(100) {
-        return error("--script-timeout must be at least 100ms");
+    if !(100..=86_400_000).contains(&config.script_timeout.as_millis()) {
+        return error("--script-timeout must be between 100ms and 24h");
     }
     if config.clock_drift_permille >= 500 {
         return error("--clock-drift-permille must be below 500, or leases are over before they begin");

@@ -8,7 +8,7 @@ use super::{Decision, Measurements, Reason};
 use crate::settings::balance::{self, LeaderPlacement};
 use crate::state::Catalog;
 use crate::state::moves::Move;
-use base::NodeId;
+use base::{GroupId, NodeId};
 
 pub(super) fn by_load(catalog: &Catalog, measured: &Measurements) -> Option<Decision> {
     if balance::from_catalog(catalog).leaders != LeaderPlacement::Auto {
@@ -23,11 +23,9 @@ pub(super) fn by_load(catalog: &Catalog, measured: &Measurements) -> Option<Deci
 
 /// Brings back the leaderships that an operator has moved, after their rest.
 pub(super) fn back_to_primary(catalog: &Catalog, measured: &Measurements, to: NodeId) -> Vec<Decision> {
-    let rested = catalog.leaders().elsewhere.into_iter().filter(|it| !measured.resting_leaders.contains(it));
-    let moves = rested.filter_map(|shard| {
-        let placement = catalog.placement_of(shard)?;
-        let from = placement.preferred_leader()?;
-        let votes = placement.replicas.iter().any(|voter| voter.node == to);
+    let is_due = |(shard, node): &(GroupId, NodeId)| *node != to && !measured.resting_leaders.contains(shard);
+    let moves = catalog.leaders().elsewhere.into_iter().filter(is_due).filter_map(|(shard, from)| {
+        let votes = catalog.placement_of(shard)?.replicas.iter().any(|voter| voter.node == to);
         votes.then_some(Decision::MoveLeader(Move { shard, from, to }, Reason::LeaderPlacement))
     });
     moves.collect()

@@ -9,23 +9,26 @@ use super::{Catalog, LEADER_PLACEMENT_VERSION, setting};
 use crate::settings::balance::{self, LeaderPlacement};
 use crate::settings::failover::{self, ClusterEmulation};
 use base::{GroupId, NodeId, ReplicaId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The outcome of `leader-placement` for one state of the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leaders {
     /// The node on which the shards' leaders stay together, unless they are spread.
     pub together_on: Option<NodeId>,
-    /// The shards for which an operator has chosen another node.
-    pub elsewhere: BTreeSet<GroupId>,
+    /// The other nodes that an operator has chosen for shards.
+    pub elsewhere: BTreeMap<GroupId, NodeId>,
+    /// The nodes outside `leader-zone`. They are the primary only while no other can be.
+    pub outside_zone: BTreeSet<NodeId>,
 }
 
 impl Leaders {
     /// The voter that should lead a group.
     pub fn of(&self, group: GroupId, placement: &Placement) -> Option<ReplicaId> {
-        let node = self.together_on.filter(|_| !group.is_meta() && !self.elsewhere.contains(&group));
-        let mut voters = placement.replicas.iter().copied();
-        voters.clone().find(|voter| Some(voter.node) == node).or_else(|| voters.next())
+        let primary = self.together_on.filter(|_| !group.is_meta());
+        let chosen = primary.and(self.elsewhere.get(&group).copied());
+        let voter_on = |node| placement.replicas.iter().find(|voter| Some(voter.node) == node);
+        voter_on(chosen).or(voter_on(primary)).or(placement.replicas.first()).copied()
     }
 }
 
@@ -38,12 +41,18 @@ impl Catalog {
             LeaderPlacement::Primary => true,
             LeaderPlacement::Spread => false,
         };
-        let may_lead =
-            |node: &NodeId| self.active_member(*node).is_some() && Constraints::of(self).may_lead(*node);
-        let shards = self.setting(setting::LED_ELSEWHERE).unwrap_or_default().split(',');
+        let constraints = Constraints::of(self);
+        let may_lead = |node: &NodeId| self.active_member(*node).is_some() && constraints.may_lead(*node);
+        let choices = self.setting(setting::LED_ELSEWHERE).unwrap_or_default().split(',');
+        let parse = |choice: &str| {
+            let (shard, node) = choice.split_once(':')?;
+            Some((GroupId(shard.parse().ok()?), NodeId(node.parse().ok()?)))
+        };
+        let nodes = self.active().map(|(node, _)| node).filter(|_| self.version >= LEADER_PLACEMENT_VERSION);
         Leaders {
             together_on: Some(self.primary()).filter(|node| is_together && may_lead(node)),
-            elsewhere: shards.filter_map(|shard| shard.parse().ok()).map(GroupId).collect(),
+            elsewhere: choices.filter_map(parse).collect(),
+            outside_zone: nodes.filter(|node| !may_lead(node)).collect(),
         }
     }
 
@@ -62,13 +71,14 @@ impl Catalog {
 
     /// Makes the choice of `node` for a shard hold while the leaders are together on another.
     pub(super) fn record_leader_choice(&mut self, group: GroupId, node: NodeId) -> Result<(), String> {
-        let Leaders { together_on, mut elsewhere } = self.leaders();
+        let Leaders { together_on, mut elsewhere, .. } = self.leaders();
         if together_on.is_some_and(|primary| primary != node) && !group.is_meta() {
-            elsewhere.insert(group);
-        } else if !elsewhere.remove(&group) {
+            elsewhere.insert(group, node);
+        } else if elsewhere.remove(&group).is_none() {
             return Ok(());
         }
-        let shards: Vec<String> = elsewhere.iter().map(|shard| shard.0.to_string()).collect();
+        let shards: Vec<String> =
+            elsewhere.iter().map(|(shard, node)| format!("{}:{}", shard.0, node.0)).collect();
         let recorded = self.set(setting::LED_ELSEWHERE.into(), shards.join(","));
         recorded
             .map(drop)

@@ -61,7 +61,7 @@ impl Frontend<'_> {
         }
         self.state.idle_check.next = now + IDLE_CHECK_INTERVAL;
         let idle = self.connections.iter().filter(|client| {
-            now.since(client.last_command_at) > timeout
+            now.since(client.last_command_at.max(client.arrived)) > timeout
                 && client.pending() == 0
                 && !client.subscribed
                 && !client.is_suspended()

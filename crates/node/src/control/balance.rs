@@ -57,7 +57,7 @@ struct History {
     moved_replicas: BTreeMap<(GroupId, NodeId), Time>,
     moved_leaders: BTreeMap<GroupId, Time>,
     /// The shards that an operator has taken from the primary.
-    led_elsewhere: BTreeSet<GroupId>,
+    led_elsewhere: BTreeMap<GroupId, NodeId>,
 }
 
 impl Node {
@@ -198,7 +198,8 @@ impl History {
             }
         }
         let before = std::mem::replace(&mut self.led_elsewhere, view.leaders.elsewhere.clone());
-        self.moved_leaders.extend(self.led_elsewhere.difference(&before).map(|shard| (*shard, now)));
+        let chosen = self.led_elsewhere.iter().filter(|(shard, node)| before.get(shard) != Some(node));
+        self.moved_leaders.extend(chosen.map(|(shard, _)| (*shard, now)));
         self.moved_replicas.retain(|_, at| now.since(*at) < rest);
         self.moved_leaders.retain(|_, at| now.since(*at) < rest);
     }

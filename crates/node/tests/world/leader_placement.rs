@@ -83,6 +83,19 @@ fn an_operators_choice_holds_for_its_rest() {
 }
 
 #[test]
+fn an_operators_choice_outlasts_a_new_placement() {
+    let (mut world, client) = cluster_with(config());
+    world.run_for(Duration::from_secs(5));
+    for shard in 1..=2 {
+        assert_replies(&mut world, client, &[(&format!("SIHAI LEADER {shard} 3"), "+OK")]);
+    }
+    for factor in [5, 3] {
+        assert_replies(&mut world, client, &[(&format!("CONFIG SET replication-factor {factor}"), "+OK")]);
+    }
+    assert_eq!(leaders(&mut world, 2), [1, 3]);
+}
+
+#[test]
 fn saturation_spreads_the_leaders_until_the_load_has_halved() {
     let mut config = config();
     (config.balance.saturation_time, config.balance.rest) =

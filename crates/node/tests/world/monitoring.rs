@@ -347,3 +347,16 @@ fn maxmemory_clients_evicts_the_largest_clients() {
     let rejected = world.call(admin, "CONFIG SET maxmemory-clients 200%");
     assert!(rejected.ends_with("percentage argument must be less or equal to 100\r\n"), "{rejected}");
 }
+
+#[test]
+fn client_that_is_sending_a_command_is_not_idle() {
+    let mut world = World::single();
+    let client = world.connect(1);
+    assert_replies(&mut world, client, &[("CONFIG SET timeout 2", "+OK")]);
+    for byte in b"PING\r\n" {
+        world.run_for(Duration::from_secs(1));
+        world.send(client, &[*byte]);
+    }
+    world.run_until_idle();
+    assert_eq!(world.take(client), "+PONG\r\n");
+}

@@ -107,6 +107,22 @@ fn the_leader_zone_leads_every_shard() {
 }
 
 #[test]
+fn the_primary_and_its_leaders_are_in_the_leader_zone() {
+    let mut world = cluster("abc");
+    let client = world.connect(1);
+    let master = |world: &mut World, client| world.call(client, "SENTINEL GET-MASTER-ADDR-BY-NAME sihai");
+    let first = master(&mut world, client);
+    assert_replies(&mut world, client, &[("CONFIG SET leader-placement auto leader-zone b", "+OK")]);
+    world.run_for(Duration::from_secs(5));
+    let second = master(&mut world, client);
+    assert_ne!(first, second);
+    assert_replies(&mut world, client, &[("CONFIG SET leader-zone c", "+OK")]);
+    world.run_for(Duration::from_secs(5));
+    assert!(![first, second].contains(&master(&mut world, client)));
+    assert!(world.status(1).groups.iter().all(|group| group.leader.is_some_and(|leader| leader.0 == 3)));
+}
+
+#[test]
 fn a_factor_that_does_not_fit_is_refused() {
     let mut world = cluster("abc");
     set_factor(&mut world, 1, 1);

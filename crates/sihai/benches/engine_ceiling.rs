@@ -16,7 +16,8 @@ const KEYS: u64 = 1_000_000;
 
 fn main() -> Result<(), String> {
     let matches = Options::augment_args(clap::Command::new("engine_ceiling")).get_matches();
-    let mut settings = Options::from_arg_matches(&matches).map_err(|error| error.to_string())?.resolve()?;
+    let options = Options::from_arg_matches(&matches).map_err(|error| error.to_string())?;
+    let mut settings = options.resolve().map_err(|error| error.to_string())?;
     (settings.node.io_threads, settings.io_thread) = (1, feed);
     server::host::run(&settings)
 }

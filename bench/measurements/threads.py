@@ -4,7 +4,7 @@ import json
 import os
 import time
 from argparse import Namespace
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
@@ -17,7 +17,7 @@ from harness.ports import HOST, free_port
 from harness.processes import run
 from harness.servers import Server
 
-from .load import CLIENTS, TimedLoad, TlsPort, in_turns
+from .load import CLIENTS, TlsPort, benchmark, in_turns
 from .provenance import ROOT
 from .sides import GET, SET, Side, key_count, load_keys
 from .tables import Ratio, median_cell, say, table
@@ -27,6 +27,8 @@ HEAD = ["", "engine, µs", "÷ default", "all threads, µs", "÷ default", "comm
 # The name, command, pipeline and use of TLS of each load.
 LOADS = [("GET", GET, 1, False), ("GET with TLS", GET, 1, True), ("GET, pipelines of 16", GET, 16, False)]
 LOADS += [("SET", SET, 1, False)]
+# All sides get equally many requests, and enough to outweigh the handshakes.
+REQUESTS_PER_SECOND = 40_000
 BUILD_TIMEOUT_S = 3600
 
 
@@ -58,8 +60,10 @@ def of_threads(binary: Path, folder: Path, options: Namespace) -> list[str]:
         with _on_cores(cores[1:]):
             for title, command, pipeline, tls in LOADS:
                 ports = [TlsPort(node.port, ca) if tls else node.port for node in nodes.values()]
-                loads = [TimedLoad(options.seconds, pipeline, command, [port], keys=keys) for port in ports]
-                runs = in_turns(options.pairs, [partial(_cost, *it) for it in zip(nodes.values(), loads, strict=True)])
+                requests = int(REQUESTS_PER_SECOND * options.seconds) * min(pipeline, 8)
+                loads = [partial(benchmark, [port], requests, CLIENTS, pipeline, command, keys=keys) for port in ports]
+                sides = zip(nodes.values(), loads, strict=True)
+                runs = in_turns(options.pairs, [partial(_cost, node, load, requests) for node, load in sides])
                 rows += [_row(f"{title}: {name}", costs, runs[0]) for name, costs in zip(nodes, runs, strict=True)]
                 say(f"  {title}")
     rates = _ceiling(nodes[PLAIN], cores, options)
@@ -111,11 +115,11 @@ def _usage(node: Node) -> Usage:
     return Usage(sum(ns for ns, is_engine in times if is_engine), sum(ns for ns, _ in times), flushes)
 
 
-def _cost(node: Node, load: TimedLoad) -> Cost:
+def _cost(node: Node, load: Callable[[], object], requests: int) -> Cost:
     before = _usage(node)
     load()
     engine_ns, total_ns, flushes = (after - earlier for after, earlier in zip(_usage(node), before, strict=True))
-    return Cost(engine_ns / 1000 / load.requests, total_ns / 1000 / load.requests, load.requests / flushes)
+    return Cost(engine_ns / 1000 / requests, total_ns / 1000 / requests, requests / flushes)
 
 
 def _row(name: str, costs: Sequence[Cost], plain: Sequence[Cost]) -> list[str]:

@@ -76,7 +76,7 @@ def _start(stack: ExitStack, binary: Path, folder: Path) -> tuple[dict[str, Node
     run(binary, "certs", "--out", folder, "--host", HOST)
     ca = str(folder / "ca.crt")
     tls = [f"--tls-cert-file={folder / 'node.crt'}", f"--tls-key-file={folder / 'node.key'}", f"--tls-ca-file={ca}"]
-    nodes = {}
+    nodes: dict[str, Node] = {}
     for name, flags in {PLAIN: [], THREADS: ["--io-threads=1"], ENGINES: ["--engines=2"]}.items():
         # The second engine takes the next ports.
         ports = [free_port(2) for _ in range(3)]

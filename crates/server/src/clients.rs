@@ -1,5 +1,5 @@
 //! Client connections: reading into a thread's shared chunk, and writing output that the socket didn't take
-//! at once. They are served by the engine or by an I/O thread, each a [`ClientHost`].
+//! at once. They are served by the engine or by an I/O thread, each a `ClientHost`.
 //!
 //! Each client is one task and owns no read buffer, so ten thousand idle clients are cheap. Its host writes
 //! the replies at the end of a round; the task takes over only when the socket is full.

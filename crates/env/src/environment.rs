@@ -14,7 +14,6 @@ use crate::trace::Tracer;
 use crate::wal::sync_policy::SyncPolicy;
 use crate::wal::{DiskQueue, DiskRead, DiskWrite};
 use base::{Duration, GroupId, NodeId, Outbox, ReplicaId, Rng, SessionId, Time, UnixMillis};
-
 use shard::state_machine::WallClock;
 use std::collections::{BTreeMap, BTreeSet};
 use storage::{Op as DiskOp, Token};

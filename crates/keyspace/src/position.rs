@@ -81,7 +81,7 @@ pub(crate) struct Placement {
     last: RefCell<(Vec<u8>, Option<Position>)>,
 }
 
-/// What the upper bits of a position hold.
+/// The content of a position's upper bits.
 #[derive(Clone, Copy, Debug)]
 enum Slots {
     OfKeys,

@@ -22,7 +22,7 @@ pub(crate) enum Repr {
     Collection(Collection),
 }
 
-/// What a transaction learns of a key in one lookup.
+/// A key's metadata and value, from one lookup.
 #[derive(Debug)]
 pub struct SharedEntry {
     /// Its type.

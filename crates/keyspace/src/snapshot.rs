@@ -292,7 +292,6 @@ fn write(
             chunk.collection(database, record, collection);
             None
         }
-
         None => {
             chunk.string(database, record);
             None

@@ -114,7 +114,7 @@ impl Client {
         (self.backlog.replace(bytes) != bytes && !self.closing.get()).then_some(bytes)
     }
 
-    /// The number of bytes that the socket has taken so far, and whether others wait for it.
+    /// The number of bytes that the socket has taken, and whether more output waits for it.
     pub(crate) fn written(&self) -> (u64, bool) {
         let outgoing = self.outgoing.borrow();
         (outgoing.written(), !outgoing.is_empty())

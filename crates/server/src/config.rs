@@ -58,7 +58,7 @@ pub struct Settings {
     pub http_access: HttpAccess,
     /// The number of engines, if given.
     pub engines: Option<u16>,
-    /// What each I/O thread runs. Only a benchmark replaces it.
+    /// The main function of each I/O thread. Only a benchmark replaces it.
     pub io_thread: fn(crate::io_threads::Endpoint),
     /// Peer addresses of members to join through.
     pub join: Vec<String>,

@@ -97,7 +97,6 @@ pub struct Engine<C> {
     last_client: Cell<u64>,
     /// Inputs produced while applying effects, stepped after the flush.
     deferred: RefCell<Vec<Input>>,
-
     links: Rc<Links>,
     pending_joins: Rc<PendingJoins>,
     disk: Box<dyn Fn(DiskRequest)>,
@@ -132,7 +131,6 @@ impl<C: NodeCore> Engine<C> {
             io_threads: RefCell::default(),
             last_client: Cell::new(0),
             deferred: RefCell::default(),
-
             links,
             pending_joins: Rc::default(),
             disk,

@@ -1,7 +1,8 @@
 //! Where each shard should be led (`docs/decisions/0050-leaders-together.md`).
 //!
-//! The order is `leader-zone`, `leader-placement`, and then the first voter of the shard's placement, which
-//! the balancer chooses by load. Health comes before all these: a leader checks it before it hands over.
+//! The order is an operator's choice, `leader-zone`, `leader-placement`, and then the first voter of the
+//! shard's placement, which the balancer chooses by load. Health comes before all these: a leader checks it
+//! before it hands over.
 
 use super::moves::Constraints;
 use super::placement::Placement;

@@ -16,7 +16,7 @@ const CHUNK_ROOM_MIN: usize = 16 * 1024;
 /// A map by connection id.
 pub(crate) type ById<T> = HashMap<u64, T, BuildHasherDefault<IdHasher>>;
 
-/// What the node asks of a client's connection.
+/// The node's effect on a client's connection.
 #[derive(Debug)]
 pub enum Output {
     /// Send these bytes.

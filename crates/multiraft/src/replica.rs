@@ -316,7 +316,7 @@ impl Replica {
         if waiter != Waiter::None {
             self.requests += 1;
             cx.env.disk_mut().group_commit_mut().count_op();
-            if !matches!(waiter, Waiter::Participant(_)) {
+            if !matches!(waiter, Waiter::Participant(_)) && self.raft.progress().count() > 1 {
                 cx.env.disk_mut().quorum_commit.count_op();
             }
         }

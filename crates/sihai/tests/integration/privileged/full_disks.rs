@@ -1,7 +1,9 @@
 //! A full disk is reported and rejects new data, but stops neither the node nor its cluster.
 
 use crate::common::small_disk::SmallDisk;
-use crate::common::{Dir, Ports, bulk, cluster, eventually, exclusive, fill, ok, run, wait_for, wait_voters};
+use crate::common::{
+    Dir, Ports, bulk, cluster, eventually, exclusive, fill, ok, run, spread_leaders, wait_for, wait_voters,
+};
 use resp::Frame;
 
 #[test]
@@ -71,6 +73,7 @@ fn a_node_with_a_full_disk_leads_nothing_and_is_named() {
     let mut full = disk.node(Ports::free(), &["--join", &format!("127.0.0.1:{}", nodes[0].ports.peer)]);
     full.wait_ready();
     wait_voters(&nodes[0], 3);
+    spread_leaders(&nodes[0]);
     wait_for("it leads", || nodes[0].status().filter(|status| status["nodes"][2]["leads"] != 0));
     let value = "v".repeat(50_000);
     for number in 0..200 {

@@ -77,9 +77,9 @@ def settled(measure: Callable[[], T], wait: Callable[[], None]) -> Callable[[], 
     return run
 
 
-def wait_until_idle(processes: Sequence[Process]) -> None:
-    """Until they use at most one clock tick in 60 ms, or for three seconds."""
-    deadline, used = time.monotonic() + 3, sum(process.cpu_seconds() for process in processes)
+def wait_until_idle(processes: Sequence[Process], timeout_s: float = 3) -> None:
+    """Until they use at most one clock tick in 60 ms, or for `timeout_s`."""
+    deadline, used = time.monotonic() + timeout_s, sum(process.cpu_seconds() for process in processes)
     while time.monotonic() < deadline:
         time.sleep(0.06)
         before, used = used, sum(process.cpu_seconds() for process in processes)

@@ -22,7 +22,7 @@ macro_rules! script {
 }
 
 const STYLES: &str =
-    styles!("base", "map", "cluster", "terminal", "trace", "keys", "databases", "jobs", "demo");
+    styles!("base", "map", "cluster", "terminal", "trace", "keys", "search", "databases", "jobs", "demo");
 
 /// Name, media type and content.
 const FILES: &[(&str, &str, &str)] = &[
@@ -40,6 +40,7 @@ const FILES: &[(&str, &str, &str)] = &[
     script!("completion.js"),
     script!("demo.js"),
     script!("keys.js"),
+    script!("search.js"),
 ];
 
 static VERSION: LazyLock<String> = LazyLock::new(|| {

@@ -120,6 +120,22 @@ pub(crate) fn visible(text: &str) -> String {
     text.chars().map(show).collect()
 }
 
+/// `path` with a query of percent-encoded parameters.
+pub(crate) fn url(path: &str, parameters: impl IntoIterator<Item = (&'static str, String)>) -> String {
+    let mut url = path.to_string();
+    for (index, (name, value)) in parameters.into_iter().enumerate() {
+        _ = write!(url, "{}{name}=", if index == 0 { '?' } else { '&' });
+        for byte in value.bytes() {
+            match byte {
+                b'-' | b'_' | b'.' | b':' | b'*' => url.push(byte.into()),
+                _ if byte.is_ascii_alphanumeric() => url.push(byte.into()),
+                _ => _ = write!(url, "%{byte:02X}"),
+            }
+        }
+    }
+    url
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -18,11 +18,13 @@ mod forms;
 mod list;
 mod placement;
 mod scan;
-mod session;
+pub(crate) mod session;
 mod summary;
 mod table;
-mod text;
+pub(crate) mod text;
 mod value;
+
+pub(crate) use list::database_select;
 
 use crate::error::{Error, Handled};
 use crate::layout::{self, Tab, Tone};

@@ -15,13 +15,14 @@ pub(crate) enum Tab {
     Cluster,
     Terminal,
     Keys,
+    Search,
     Databases,
     Jobs,
 }
 
 impl Tab {
-    const ALL: [Self; 6] =
-        [Self::Demo, Self::Cluster, Self::Terminal, Self::Keys, Self::Databases, Self::Jobs];
+    const ALL: [Self; 7] =
+        [Self::Demo, Self::Cluster, Self::Terminal, Self::Keys, Self::Search, Self::Databases, Self::Jobs];
 
     fn path(self) -> &'static str {
         match self {
@@ -29,6 +30,7 @@ impl Tab {
             Self::Cluster => "/",
             Self::Terminal => "/terminal",
             Self::Keys => "/keys",
+            Self::Search => "/search",
             Self::Databases => "/databases",
             Self::Jobs => "/jobs",
         }
@@ -40,6 +42,7 @@ impl Tab {
             Self::Cluster => language.pick("Cluster", "集群"),
             Self::Terminal => language.pick("Command line", "命令行"),
             Self::Keys => language.pick("Keys", "键"),
+            Self::Search => language.pick("Search", "搜索"),
             Self::Databases => language.pick("Databases", "数据库"),
             Self::Jobs => language.pick("Jobs", "任务"),
         }
@@ -141,7 +144,7 @@ fn top_bar(viewer: &Viewer, current: Option<Tab>) -> Markup {
                 }
             }
             div.tools {
-                @if matches!(current, Some(Tab::Terminal | Tab::Keys)) { (demo::gateway_picker(viewer)) }
+                @if matches!(current, Some(Tab::Terminal | Tab::Keys | Tab::Search)) { (demo::gateway_picker(viewer)) }
                 @if let Some(user) = viewer.user().filter(|_| current.is_some()) {
                     form.account method="post" action="/logout" {
                         span.muted { (user) }

@@ -10,7 +10,7 @@
 //! 1. `routes`: the [`Console`] and its router.
 //! 2. `access`: the checks of Host and Origin, and the login.
 //! 3. `viewer`: the user behind a request; `connection` talks to a node for that user.
-//! 4. The views: `cluster`, `terminal` with `trace`, `keys`, `databases`, `jobs`, and [`demo`].
+//! 4. The views: `cluster`, `terminal` with `trace`, `keys`, `search`, `databases`, `jobs`, and [`demo`].
 //! 5. `layout`, `format` and `language` are what the views render with; `live` keeps them up to date.
 #![forbid(unsafe_code)]
 
@@ -30,6 +30,7 @@ mod keys;
 mod layout;
 mod live;
 mod routes;
+mod search;
 mod terminal;
 mod trace;
 mod viewer;

@@ -4,7 +4,7 @@ use crate::access::{self, Access};
 use crate::connection::Connector;
 use crate::demo::{self, Demo, Supervisor};
 use crate::terminal::{self, Terminals};
-use crate::{assets, cluster, databases, jobs, keys};
+use crate::{assets, cluster, databases, jobs, keys, search};
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::{StatusCode, header};
@@ -77,6 +77,7 @@ impl Console {
             .merge(cluster::routes())
             .merge(terminal::routes())
             .merge(keys::routes())
+            .merge(search::routes())
             .merge(databases::routes())
             .merge(jobs::routes());
         if self.0.demo.is_some() {

@@ -64,8 +64,8 @@ test("pages forbid framing, foreign files and reading by other origins", async (
 
 test("with a password, nothing is shown or executed before the login", async (t) => {
   await node.call(["CONFIG", "SET", "requirepass", ADMIN[1]]);
-  for (const path of ["/", "/terminal", "/keys", "/databases"]) assert.match((await http(path)).body, /action="\/login"/, path);
-  for (const path of ["/cluster/live", "/terminal/live"]) assert.match((await http(path)).body, /^event: login/, path);
+  for (const path of ["/", "/terminal", "/keys", "/search", "/databases"]) assert.match((await http(path)).body, /action="\/login"/, path);
+  for (const path of ["/cluster/live", "/terminal/live", "/search/live"]) assert.match((await http(path)).body, /^event: login/, path);
   assert.equal((await http("/terminal/run", { origin: node.url }, { line: "DEL forged" })).status, 401);
 
   const page = await open(t, browser, `${node.url}/terminal`);

@@ -49,7 +49,7 @@ test("any node shows the whole cluster, with its history", async (t) => {
 test("every view is small, fits a phone, and speaks Chinese", async (t) => {
   const page = await open(t, browser, nodes[0].url, { locale: "zh-CN", viewport: { width: 375, height: 700 } });
   const loaded = () => page.evaluate(() => performance.getEntries().reduce((sum, entry) => sum + (entry.decodedBodySize ?? 0), 0));
-  for (const [path, title] of [["/", "集群"], ["/terminal", "命令行"], ["/keys", "键"], ["/databases", "数据库"]]) {
+  for (const [path, title] of [["/", "集群"], ["/terminal", "命令行"], ["/keys", "键"], ["/search", "搜索"], ["/databases", "数据库"]]) {
     await visit(page, path);
     assert.equal(await page.textContent("nav [aria-current]"), title);
     assert.equal(await page.locator(".failure").count(), 0, path);

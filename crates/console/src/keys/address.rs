@@ -1,7 +1,6 @@
 //! The view's state, which is the query of its URL.
 
 use serde::Deserialize;
-use std::fmt::Write;
 
 /// The page's state. Names are in the form of `format::escaped`, which URLs and forms leave intact.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -62,18 +61,7 @@ impl Address {
 
     /// `path` with this state as its query.
     pub(super) fn url(&self, path: &str) -> String {
-        let mut url = path.to_string();
-        for (index, (name, value)) in self.parameters().enumerate() {
-            _ = write!(url, "{}{name}=", if index == 0 { '?' } else { '&' });
-            for byte in value.bytes() {
-                match byte {
-                    b'-' | b'_' | b'.' | b':' | b'*' => url.push(byte.into()),
-                    _ if byte.is_ascii_alphanumeric() => url.push(byte.into()),
-                    _ => _ = write!(url, "%{byte:02X}"),
-                }
-            }
-        }
-        url
+        crate::format::url(path, self.parameters())
     }
 
     /// The parameters that differ from their defaults.

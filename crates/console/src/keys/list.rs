@@ -39,22 +39,11 @@ pub(super) struct Progress {
 /// The form that chooses the database, the pattern and the type.
 pub(super) async fn filter(session: &mut Session<'_>, address: &Address) -> Result<Markup, Error> {
     let language = session.language;
-    let databases = databases(session).await?;
+    let databases = database_select(session, &address.db).await?;
     let pattern_hint = language.pick("Name, or a pattern such as user:*", "键名，或 user:* 这样的模式");
     Ok(html! {
         form #key-filter role="search" action="/keys" {
-            select name="db" aria-label=(language.pick("Database", "数据库")) {
-                @for (index, (name, mode)) in &databases {
-                    option value=(index) data-name=(name) selected[session.uses(*index, name)] {
-                        @if name.is_empty() { (tr!(language, "Database {index}", "数据库 {index}")) }
-                        @else { (name) " (" (index) ")" }
-                        @if !mode.is_empty() { " · " (mode) }
-                    }
-                }
-                @if !databases.iter().any(|(index, (name, _))| session.uses(*index, name)) {
-                    option value=(address.db) selected { (address.db) }
-                }
-            }
+            (databases)
             select name="type" aria-label=(language.pick("Type", "类型")) {
                 option value="" { (language.pick("All types", "全部类型")) }
                 @for kind in KINDS {
@@ -68,6 +57,26 @@ pub(super) async fn filter(session: &mut Session<'_>, address: &Address) -> Resu
                 spellcheck="false";
             button { (language.pick("Search", "搜索")) }
             button.primary #new-key type="button" { (language.pick("New key", "新建键")) }
+        }
+    })
+}
+
+/// The form field `db`, with `db` selected.
+pub(crate) async fn database_select(session: &mut Session<'_>, db: &str) -> Result<Markup, Error> {
+    let language = session.language;
+    let databases = databases(session).await?;
+    Ok(html! {
+        select name="db" aria-label=(language.pick("Database", "数据库")) {
+            @for (index, (name, mode)) in &databases {
+                option value=(index) data-name=(name) selected[session.uses(*index, name)] {
+                    @if name.is_empty() { (tr!(language, "Database {index}", "数据库 {index}")) }
+                    @else { (name) " (" (index) ")" }
+                    @if !mode.is_empty() { " · " (mode) }
+                }
+            }
+            @if !databases.iter().any(|(index, (name, _))| session.uses(*index, name)) {
+                option value=(db) selected { (db) }
+            }
         }
     })
 }

@@ -7,18 +7,18 @@ use crate::viewer::Viewer;
 use resp::Frame;
 
 /// A command's name and arguments.
-pub(super) type Command = Vec<Vec<u8>>;
+pub(crate) type Command = Vec<Vec<u8>>;
 
 /// Builds a [`Command`] from strings and byte strings.
 macro_rules! command {
     ($($word:expr),* $(,)?) => { vec![$(AsRef::<[u8]>::as_ref(&$word).to_vec()),*] };
 }
-pub(super) use command;
+pub(crate) use command;
 
 /// The user's connection to a database.
-pub(super) struct Session<'a> {
+pub(crate) struct Session<'a> {
     pub(super) viewer: &'a Viewer,
-    pub(super) language: Language,
+    pub(crate) language: Language,
     db: &'a str,
     /// `None` after a failed or cancelled command. The next command connects again.
     connection: Option<Connection>,
@@ -28,23 +28,23 @@ pub(super) struct Session<'a> {
 impl<'a> Session<'a> {
     /// Connects. The database is selected by the first command that needs it, so that the page can offer
     /// other databases if this one is refused.
-    pub(super) async fn open(viewer: &'a Viewer, db: &'a str) -> Result<Self, Error> {
+    pub(crate) async fn open(viewer: &'a Viewer, db: &'a str) -> Result<Self, Error> {
         let connection = Some(viewer.connect().await?);
         Ok(Self { viewer, language: viewer.language, db, connection, is_selected: false })
     }
 
     /// Whether this session's database has this number or name.
-    pub(super) fn uses(&self, index: u32, name: &str) -> bool {
+    pub(crate) fn uses(&self, index: u32, name: &str) -> bool {
         if self.db.is_empty() { index == 0 } else { self.db == name || self.db.parse() == Ok(index) }
     }
 
     /// Executes a command. An error reply is an [`Error::Reply`].
-    pub(super) async fn call(&mut self, command: Command) -> Result<Frame, Error> {
+    pub(crate) async fn call(&mut self, command: Command) -> Result<Frame, Error> {
         checked(self.call_all(&[command]).await?.remove(0))
     }
 
     /// Executes a pipeline. Error replies are among the results.
-    pub(super) async fn call_all(&mut self, commands: &[Command]) -> Result<Vec<Frame>, Error> {
+    pub(crate) async fn call_all(&mut self, commands: &[Command]) -> Result<Vec<Frame>, Error> {
         if !self.is_selected || self.connection.is_none() {
             // A user may read database 0 without the right to SELECT.
             if !self.uses(0, "") {
@@ -91,7 +91,7 @@ pub(super) fn explain(language: Language, error: Error) -> Error {
 }
 
 /// Accessors for replies of a known shape.
-pub(super) trait Reply {
+pub(crate) trait Reply {
     /// A string's bytes; empty for anything else.
     fn bytes(&self) -> &[u8];
     /// A string as text.

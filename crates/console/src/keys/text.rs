@@ -10,14 +10,14 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// The longest name that goes into a URL. Escaped and percent-encoded it may be six times as long, and a URL
 /// has at most 64 KiB.
-pub(super) const NAME_BYTES_MAX: usize = 4 << 10;
+pub(crate) const NAME_BYTES_MAX: usize = 4 << 10;
 /// How much of a name or a value a row shows.
 const PREVIEW_BYTES: usize = 200;
 /// Deeper JSON isn't indented further, which bounds its growth.
 const INDENT_DEPTH_MAX: usize = 16;
 
 /// The inverse of `format::escaped`, or `None` if an escape is invalid.
-pub(super) fn unescape(text: &str) -> Option<Vec<u8>> {
+pub(crate) fn unescape(text: &str) -> Option<Vec<u8>> {
     let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
     while let Some(&first) = rest.first() {
         let (byte, length) = if first == b'\\' { escape_at(rest)? } else { (first, 1) };
@@ -69,7 +69,7 @@ pub(super) fn plain(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes).ok().filter(|text| !text.contains(is_hidden))
 }
 
-pub(super) fn is_binary(bytes: &[u8]) -> bool {
+pub(crate) fn is_binary(bytes: &[u8]) -> bool {
     bytes.contains(&0) || str::from_utf8(bytes).is_err()
 }
 
@@ -85,7 +85,7 @@ pub(super) fn boundary(bytes: &[u8], offset: usize) -> usize {
 }
 
 /// The start of a name or a value, on one line.
-pub(super) fn preview(language: Language, bytes: &[u8]) -> Markup {
+pub(crate) fn preview(language: Language, bytes: &[u8]) -> Markup {
     let end = boundary(bytes, PREVIEW_BYTES);
     html! {
         @if bytes.is_empty() { i.muted { (language.pick("(empty)", "（空）")) } }

@@ -6,6 +6,7 @@ use crate::backup::BackupChange;
 use crate::jobs::JobChange;
 use crate::member::{Addresses, JoinRequest};
 use crate::state::databases::{Holder, Mode, OptionChange};
+use crate::state::indexes::IndexChange;
 use crate::state::moves::Move;
 use crate::state::scripts::{LibraryRecord, RestorePolicy};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
@@ -219,6 +220,8 @@ pub enum CatalogCommand {
     },
     /// Moves a shard's replica to another member.
     MoveReplica(Move),
+    /// Creates, changes or drops a search index or an alias.
+    Index(IndexChange),
 }
 
 /// A change to one setting.
@@ -314,6 +317,7 @@ impl CatalogCommand {
             CatalogCommand::MoveReplica(_) => 34,
             CatalogCommand::AddLocalDatabase { .. } => 35,
             CatalogCommand::SetDatabaseOptions { .. } => 36,
+            CatalogCommand::Index(_) => 37,
         }
     }
 }
@@ -363,6 +367,7 @@ impl Encode for CatalogCommand {
             | CatalogCommand::Fenced { .. } => self.encode_database_change(to),
             CatalogCommand::RaiseVersion { version } => to.u32(*version),
             CatalogCommand::Job(change) => change.encode(to),
+            CatalogCommand::Index(change) => change.encode(to),
             CatalogCommand::SetZone { node, zone } => {
                 node.encode(to);
                 to.str(zone);
@@ -500,6 +505,7 @@ impl Decode for CatalogCommand {
                 index: from.option::<u64>()?.map(|index| DatabaseIndex(index as u32)),
             },
             36 => CatalogCommand::SetDatabaseOptions { id: DatabaseId(from.u64()?), changes: from.list()? },
+            37 => CatalogCommand::Index(IndexChange::decode(from)?),
             _ => return Err(DecodeError::Invalid("a catalog command's kind")),
         })
     }

@@ -36,6 +36,8 @@ pub(crate) enum Reason {
     Document,
     /// Bloom filters.
     Filter,
+    /// Search indexes.
+    Search,
     /// SPOP and similar commands, which must hand an element to only one client.
     Pop,
     /// Blocking commands.
@@ -64,6 +66,9 @@ impl Reason {
             }
             Reason::Filter => {
                 "partitioned nodes could both call an item new, and their filters would scale differently"
+            }
+            Reason::Search => {
+                "a search promises every acknowledged write, and another node may have some that this one lacks"
             }
             Reason::Pop => "partitioned nodes could return the same element twice",
             Reason::MoveInScript => "a script can't know whether the key is incremented concurrently",
@@ -137,6 +142,7 @@ pub(crate) fn reason(spec: &Spec, args: &[&[u8]]) -> Option<Reason> {
         _ if spec.group == Group::Stream => Some(Reason::Stream),
         _ if spec.group == Group::Json => Some(Reason::Document),
         _ if spec.group == Group::Bloom => Some(Reason::Filter),
+        _ if spec.group == Group::Search => Some(Reason::Search),
         _ => None,
     }
 }

@@ -1,5 +1,5 @@
 //! The catalog: the state of the meta group. It holds the members and their addresses, the placement of
-//! replicas, the databases, users, scripts, jobs and cluster-wide settings. Every node has a replica, so even
+//! replicas, the databases, users, scripts, jobs, indexes and settings. Every node has a replica, so even
 //! an isolated node knows them.
 //!
 //! `Catalog::apply` is a pure function of the state and the command, so all replicas reach the same state.
@@ -31,6 +31,7 @@ mod backup;
 pub(crate) mod codec;
 pub mod databases;
 mod drains;
+pub mod indexes;
 pub mod jobs;
 pub mod leaders;
 pub mod moves;
@@ -43,7 +44,10 @@ mod tests;
 pub mod topology;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = LEADER_PLACEMENT_VERSION;
+pub const CLUSTER_VERSION: u32 = SEARCH_VERSION;
+
+/// From this cluster version on, there are search indexes.
+pub const SEARCH_VERSION: u32 = 25;
 
 /// From this cluster version on, the shards' leaders may stay together on the primary.
 pub const LEADER_PLACEMENT_VERSION: u32 = 24;
@@ -166,6 +170,7 @@ pub struct Catalog {
     /// The nodes that were allowed to stop and aren't back, each with the incarnation that has asked.
     drains: BTreeMap<NodeId, u64>,
     splits: Option<splits::Splits>,
+    indexes: indexes::IndexTable,
 }
 
 /// A current or former member.
@@ -268,6 +273,7 @@ impl Catalog {
             stopped_backup: None,
             drains: BTreeMap::new(),
             splits: None,
+            indexes: Default::default(),
         };
         catalog.place();
         catalog

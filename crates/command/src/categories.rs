@@ -4,7 +4,7 @@
 use crate::spec::{Categories, Flags, Group, Spec};
 
 /// All category names, in Redis's order.
-pub const NAMES: [&str; 23] = [
+pub const NAMES: [&str; 24] = [
     "keyspace",
     "read",
     "write",
@@ -28,6 +28,7 @@ pub const NAMES: [&str; 23] = [
     "scripting",
     "json",
     "bloom",
+    "search",
 ];
 
 /// One of [`NAMES`].
@@ -78,6 +79,7 @@ impl Category {
             "scripting" => in_group(Group::Scripting),
             "json" => in_group(Group::Json),
             "bloom" => in_group(Group::Bloom),
+            "search" => in_group(Group::Search),
             _ => false,
         }
     }

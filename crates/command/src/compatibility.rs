@@ -73,6 +73,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "With `ALLSHARDS` in place of the key count, it runs on every shard: see [functions](jobs.md#functions-over-all-shards).",
     ),
     ("flushall", "Empties all databases that have the selected database's mode."),
+    ("ft.create", "For all `FT` commands: see [search](search.md#differences-from-redis)."),
     (
         "function",
         "Libraries are cluster-wide and persistent. A library is loaded for each call, so its variables are \
@@ -105,10 +106,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
         "A key that changes during the transfer isn't deleted, and the reply says so. At most 256 MiB per \
          call.",
     ),
-    (
-        "module",
-        "Loading is rejected. `LIST` names `ReJSON` and `bf`, whose JSON and Bloom filters are built in.",
-    ),
+    ("module", "Loading is rejected. `LIST` names `ReJSON`, `bf` and `search`, which are built in."),
     (
         "monitor",
         "Shows the commands of this node's clients, and those of their scripts once they have committed.",

@@ -53,6 +53,8 @@ pub(crate) mod sampling;
 pub(crate) mod scans;
 /// Scripts and functions.
 pub mod scripting;
+/// Search.
+pub mod search;
 /// SENTINEL.
 pub mod sentinel;
 /// Node and cluster commands.
@@ -110,6 +112,7 @@ pub(crate) const FAMILIES: &[&[Spec]] = &[
     hyperloglog::SPECS,
     documents::SPECS,
     filters::SPECS,
+    search::SPECS,
     admin::SPECS,
     acl::SPECS,
     scripting::SPECS,

@@ -51,6 +51,8 @@ pub enum Group {
     Json,
     /// Bloom filters.
     Bloom,
+    /// Search.
+    Search,
     /// HyperLogLog.
     HyperLogLog,
     /// Geospatial indexes.
@@ -84,6 +86,7 @@ impl Group {
             Group::Stream => "stream",
             Group::Json => "json",
             Group::Bloom => "bf",
+            Group::Search => "search",
             Group::HyperLogLog => "hyperloglog",
             Group::Geo => "geo",
             Group::PubSub => "pubsub",

@@ -43,8 +43,27 @@ pub struct LongOperation {
     pub group: GroupId,
     /// The recipient of its result.
     pub kind: LongOperationKind,
-    /// The operation and its keys.
-    pub fork: Box<Fork>,
+    /// The operation and its data.
+    pub work: LongWork,
+}
+
+/// What a [`LongOperation`] computes.
+#[derive(Debug)]
+pub enum LongWork {
+    /// An operation on a fork of its keys.
+    Fork(Box<Fork>),
+    /// A part of a search. No shard waits for it.
+    Search(Box<search::task::Task>),
+}
+
+impl LongOperation {
+    /// Does the work.
+    pub fn run(&mut self) {
+        match &mut self.work {
+            LongWork::Fork(fork) => fork.run(),
+            LongWork::Search(task) => task.run(),
+        }
+    }
 }
 
 /// The recipient of a [`LongOperation`]'s result.

@@ -7,6 +7,7 @@ use base::{DatabaseId, DatabaseIndex, GroupId, Index, Time};
 use bytes::Bytes;
 use catalog::balance::{Decision, Reason};
 use catalog::command::{CatalogCommand, CatalogOutcome, outcome_of};
+use catalog::state::indexes::INDEX_EXISTS;
 use command::{Spec, id};
 use env::request::{ConnectionId, ReplyTicket, Waiter};
 use shard::errors::RequestError;
@@ -91,9 +92,13 @@ impl Frontend<'_> {
 
     /// Handles the result of a client's catalog change.
     pub fn handle_catalog_result(&mut self, ticket: ReplyTicket, reply: Result<Bytes, RequestError>) {
+        let follows_deletion = self.state.searches.take_deletion(ticket);
         let custom = self.state.catalog_changes.replies.iter().position(|(waiting, _)| *waiting == ticket);
         let custom = custom.map(|at| self.state.catalog_changes.replies.swap_remove(at).1);
         let reply = match reply.map(outcome_of) {
+            Ok(Ok((CatalogOutcome::Rejected(reason), _))) if reason == INDEX_EXISTS => {
+                Bytes::from(format!("-{reason}\r\n"))
+            }
             Ok(Ok((CatalogOutcome::Rejected(reason), _))) => Bytes::from(format!("-ERR {reason}\r\n")),
             Ok(Ok((outcome @ CatalogOutcome::Database { .. }, as_of))) => {
                 if let Some(reply) = self.database_change_reply(ticket, as_of, &outcome) {
@@ -123,6 +128,8 @@ impl Frontend<'_> {
                 return;
             }
             Ok(Err(_)) => RequestError::UnknownReply.to_resp(),
+            // A flush and FT.DROPINDEX DD have deleted their keys by now.
+            Err(_) if follows_deletion => Bytes::from_static(crate::search::INDEXES_REMAIN),
             Err(error) => error.to_resp(),
         };
         self.reply_to_catalog_change(ticket, &reply);

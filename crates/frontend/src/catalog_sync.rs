@@ -1,13 +1,14 @@
 //! The catalog read barrier.
 //!
-//! A script, function or database that this node doesn't know may just have been created through another
-//! node. Before a client is told that it doesn't exist, this node reads the catalog's index from the meta
+//! A script, function, index or database that this node doesn't know may just have been created through
+//! another node. Before a client is told that it doesn't exist, this node reads the catalog's index from the meta
 //! group's leader, and waits until it has applied that index.
 
 use crate::frontend::Frontend;
 use base::{DatabaseIndex, GroupId, Index, Time};
 use bytes::Bytes;
 use catalog::Catalog;
+use command::spec::Group;
 use command::{Scope, Spec, id};
 use env::api::ClientId;
 use env::request::{ConnectionId, Waiter};
@@ -53,8 +54,8 @@ impl Frontend<'_> {
         self.read(GroupId::META, Waiter::CatalogSync(id), &Op::Catalog(b""));
     }
 
-    /// True if a command names a job, or an unknown script or database, and must wait for a catalog read
-    /// barrier. It is then parsed again. An error is the command's reply.
+    /// True if a command names a job, or an unknown script, index or database, and must wait for a catalog
+    /// read barrier. It is then parsed again. An error is the command's reply.
     pub(crate) fn must_sync_catalog(
         &mut self,
         connection: ConnectionId,
@@ -65,13 +66,21 @@ impl Frontend<'_> {
         let id = client.id;
         let knows = if spec.id == id::SELECT {
             self.knows_database(args[1])
+        } else if spec.group == Group::Search {
+            let index = client.database;
+            self.knows_index(index, spec, args)
         } else if spec.scope == Scope::Script {
             self.knows_script(spec, args[1])
-        } else if spec.id == id::EXEC && client.transaction.contains(|spec| spec.scope == Scope::Script) {
-            let queued = client.transaction.commands().iter();
-            let named = queued.filter(|(spec, _)| spec.scope == Scope::Script);
-            let named: Vec<(&Spec, Bytes)> = named.map(|(spec, args)| (*spec, args[1].clone())).collect();
-            named.iter().all(|(spec, name)| self.knows_script(spec, name))
+        } else if spec.id == id::EXEC && client.transaction.contains(names_catalog_entry) {
+            let (index, queued) = (client.database, client.transaction.commands().iter());
+            let named: Vec<_> = queued
+                .filter(|(spec, _)| names_catalog_entry(spec))
+                .map(|(spec, args)| (*spec, args[1].clone()))
+                .collect();
+            named.iter().all(|(spec, name)| match spec.scope {
+                Scope::Script => self.knows_script(spec, name),
+                _ => self.knows_index(index, spec, &[b"", name]),
+            })
         } else {
             // A job's state changes by itself, so only the meta group's leader knows it.
             spec.container() != id::JOB || matches!(spec.id, id::JOB | id::JOB_START | id::JOB_HELP)
@@ -152,4 +161,9 @@ impl Frontend<'_> {
 pub(crate) fn index_in(meta: &Catalog, arg: &[u8]) -> Option<DatabaseIndex> {
     let by_number = command::args::database_index(arg).ok();
     by_number.or_else(|| meta.database_by_name(arg).map(|(index, _)| index))
+}
+
+/// Whether a command's first argument names a script, a function or an index that it uses.
+fn names_catalog_entry(spec: &Spec) -> bool {
+    spec.scope == Scope::Script || (spec.group, spec.scope) == (Group::Search, Scope::Cluster)
 }

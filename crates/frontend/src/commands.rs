@@ -42,6 +42,7 @@ impl Frontend<'_> {
         let container = spec.name.split_once('|').map_or(spec.name, |(container, _)| container);
         let result = match container {
             _ if spec.group == command::spec::Group::PubSub => self.pubsub_command(connection, spec, args),
+            _ if spec.group == command::spec::Group::Search => self.search_command(connection, spec, args),
             "acl" => self.acl_command(connection, spec, args),
             "client" => self.client_command(connection, spec, args),
             "cluster" => self.cluster_command(connection, spec, args),

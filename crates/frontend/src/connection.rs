@@ -30,7 +30,7 @@ mod failure;
 pub(crate) mod info;
 mod input;
 mod libraries;
-mod multipart;
+pub(crate) mod multipart;
 mod outage;
 mod output;
 pub(crate) mod pause;

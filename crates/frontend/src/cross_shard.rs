@@ -98,7 +98,7 @@ impl Frontend<'_> {
                     groups.iter().map(|group| (*group, replies.next(*group))).collect();
                 let (mut reply, seed) = (Vec::new(), self.env.rng().next_u64());
                 merge(&strategy, spec, protocol, &replies, seed, &mut reply);
-                self.connections.reply(ticket, &reply);
+                self.reply_after_flush(ticket, spec, &reply);
             }
             // A single command has no version checks that could fail.
             (CommitOwner::Command { ticket, .. }, Ok(None)) => {

@@ -159,7 +159,8 @@ impl Frontend<'_> {
             self.skip_command_stats(connection);
             return true;
         }
-        let may_need_sync = matches!(spec.group, Group::Scripting | Group::Transactions | Group::Connection);
+        let may_need_sync =
+            matches!(spec.group, Group::Scripting | Group::Transactions | Group::Connection | Group::Search);
         match if may_need_sync { self.must_sync_catalog(connection, spec, args) } else { Ok(false) } {
             Ok(false) => {}
             Ok(true) => {
@@ -191,6 +192,7 @@ impl Frontend<'_> {
             _ if spec.group == Group::Transactions => self.transaction_command(connection, spec, args),
             Scope::Keys => unreachable!("it has a route"),
             Scope::Script => self.dispatch_script(connection, spec, args),
+            Scope::Cluster if spec.group == Group::Search => self.run_node_command(connection, spec, args),
             Scope::Cluster => self.scatter(connection, spec, args),
             Scope::Connection | Scope::Node => self.run_node_command(connection, spec, args),
         }

@@ -54,6 +54,7 @@ pub struct FrontendState {
     pub(crate) catalog_changes: CatalogChanges,
     pub(crate) pipeline: Pipeline,
     pub(crate) scatter: Scatters,
+    pub(crate) searches: crate::search::Searches,
     pub(crate) script_loads: ScriptLoads,
     pub(crate) blocked: BlockedClients,
     pub(crate) waits: Waits,
@@ -74,7 +75,7 @@ pub struct FrontendState {
     pub(crate) gathers: Gathers,
     pub(crate) sentinel: Sentinel,
     pub(crate) readiness: Readiness,
-    /// The last id of a scatter, a migration, an export or a gather.
+    /// The last id of a scatter, a search, a migration, an export or a gather.
     last_operation_id: u64,
 }
 
@@ -104,6 +105,7 @@ impl FrontendState {
             catalog_changes: CatalogChanges::default(),
             pipeline: Pipeline::default(),
             scatter: Scatters::default(),
+            searches: Default::default(),
             script_loads: ScriptLoads::default(),
             blocked: BlockedClients::default(),
             waits: Waits::default(),
@@ -143,7 +145,7 @@ impl FrontendState {
         self.startup.is_loading()
     }
 
-    /// A new id for a scatter, a migration, an export or a gather.
+    /// A new id for a scatter, a search, a migration, an export or a gather.
     pub(crate) fn next_operation_id(&mut self) -> u64 {
         self.last_operation_id += 1;
         self.last_operation_id
@@ -171,6 +173,7 @@ impl<'a> Frontend<'a> {
         self.evict_clients();
         self.tick_sync_waits();
         self.tick_job_waiters();
+        self.tick_searches();
         self.tick_tracking();
         self.tick_blocked();
         self.tick_outage();

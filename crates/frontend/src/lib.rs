@@ -28,6 +28,7 @@
 //!    - `multi`: MULTI, EXEC and WATCH.
 //!    - `scripts`: loading scripts, and their side effects.
 //!    - `blocking`: BLPOP and the like.
+//!    - `search`: the `FT` commands.
 //! 5. `commands`: handlers of the commands that run on no shard. They use:
 //!    - `catalog_change` and `config`: changes of the catalog, and the parameters of CONFIG.
 //!    - `wait`: WAIT and WAITAOF.
@@ -59,6 +60,7 @@ mod migrate;
 mod multi;
 mod pubsub;
 mod scripts;
+mod search;
 mod sentinel;
 mod split;
 mod startup;

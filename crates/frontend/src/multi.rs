@@ -76,6 +76,8 @@ struct PendingExec {
 enum ReplyPart {
     /// A command answered by these shards, with one reply from each, and the rule that merges them.
     Shard(&'static Spec, SmallVec<[GroupId; 2]>, Merge),
+    /// A search, with the shards that it has pinned.
+    Search(Box<crate::search::Prepared>, Vec<GroupId>),
     /// A command that runs on this node.
     Node(&'static Spec, Vec<Bytes>),
     /// A command that the ACL has denied since it was queued.

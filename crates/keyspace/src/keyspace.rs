@@ -11,6 +11,7 @@ use crate::rdb::Value;
 use crate::record::{REVISION_MAX, Record, RecordMeta};
 use crate::shared::SharedValue;
 use crate::snapshot::Snapshot;
+use crate::touched::{Touched, TouchedKeys};
 use crate::types::Typed;
 use crate::types::hashes::HashValue;
 use crate::types::strings::{CONTIGUOUS_BYTES_MAX, LongString};
@@ -55,6 +56,7 @@ pub struct Keyspace {
     pub(crate) encodings: Encodings,
     pub(crate) events: Vec<Event>,
     pub(crate) changed: ChangedKeys,
+    pub(crate) touched: TouchedKeys,
     /// Whether anything has changed since the last `take_dirty`.
     pub(crate) dirty: bool,
     /// Lists of which only some parts are loaded.
@@ -118,6 +120,7 @@ impl Keyspace {
             encodings: Encodings::default(),
             events: Vec::new(),
             changed: ChangedKeys::default(),
+            touched: TouchedKeys::default(),
             dirty: false,
             partial_lists: BTreeMap::new(),
         }
@@ -592,6 +595,7 @@ impl Keyspace {
             snapshot: self.snapshot.as_mut(),
             lazy_free: &mut self.lazy_free,
             changed: &mut self.changed,
+            touched: &mut self.touched,
             usage: &mut self.usage,
             order: self.placement.members(),
             revision: self.revision,
@@ -601,6 +605,7 @@ impl Keyspace {
 
     /// Deletes all keys of a database. A running snapshot that still needs the table takes it over.
     pub(crate) fn clear(&mut self, store: usize) {
+        self.touched.record_all(self.stores[store].id, Touched::Flushed);
         if self.undo_scope.is_some() {
             return self.flush_undoable(store);
         }

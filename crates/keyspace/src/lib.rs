@@ -80,8 +80,10 @@ mod split;
 mod split_values;
 /// The entries of one database, in order.
 mod table;
+/// The keys that search indexes must read again.
+mod touched;
 /// The persistent B+tree behind large collections.
-mod tree;
+pub mod tree;
 /// Undo logs for prepared transactions.
 mod undo;
 
@@ -93,6 +95,7 @@ pub use crate::encodings::{Compact, Encodings};
 pub use crate::keyspace::{Event, Keyspace};
 pub use crate::shared::{SharedEntry, SharedValue};
 pub use crate::split_values::{Completeness, SplitValues};
+pub use crate::touched::Touched;
 pub use crate::undo::UndoLog;
 pub use crate::view::View;
 

@@ -12,6 +12,7 @@ use crate::record::{Record, RecordMeta};
 use crate::slot::Entry;
 use crate::snapshot::Snapshot;
 use crate::table::{Table, page_of};
+use crate::touched::TouchedKeys;
 use crate::types::strings::{CONTIGUOUS_BYTES_MAX, LongString};
 use crate::types::{Collection, Typed};
 use crate::usage::{FREQUENCY_INITIAL, Usage, access_second};
@@ -62,6 +63,7 @@ pub(crate) struct Change<'a> {
     pub(crate) snapshot: Option<&'a mut Snapshot>,
     pub(crate) lazy_free: &'a mut LazyFree,
     pub(crate) changed: &'a mut ChangedKeys,
+    pub(crate) touched: &'a mut TouchedKeys,
     pub(crate) usage: &'a mut Usage,
     pub(crate) order: MemberOrder,
     pub(crate) revision: u64,
@@ -278,6 +280,7 @@ impl Change<'_> {
     /// Records a changed key, and emits the expiry events if its old value had expired.
     #[inline]
     fn record_change(&mut self, key: &[u8], before: Prior) {
+        self.touched.record(self.store.id, key);
         match before {
             Prior::Live | Prior::Absent => self.changed.record(key),
             Prior::Expired { by_key_ttl } => {
@@ -471,7 +474,7 @@ impl Change<'_> {
         if !changed {
             return Some(result);
         }
-        self.changed.record(key);
+        self.record_change(key, Prior::Live);
         let record = &mut self.store.table.get_mut(position, key).expect("it is still there").record;
         let unwritten = before.map(|before| (record.clone(), before));
         record.set_revision(self.revision);
@@ -527,7 +530,7 @@ impl Change<'_> {
     /// Moves the value and TTL of the existing key `from` to a different key `to`.
     pub(crate) fn rename(&mut self, old: Position, from: &[u8], new: Position, to: &[u8]) {
         let Entry { record, .. } = self.store.table.remove(old, from).expect("the caller has seen the key");
-        self.changed.record(from);
+        self.record_change(from, Prior::Live);
         self.store.memory_bytes.change(page_of(old), record.cost(), 0);
         self.store.unindex(&record, old);
         let meta = self.new_meta(record.kind(), record.expires_at());
@@ -565,6 +568,7 @@ impl Change<'_> {
         key: &[u8],
         before: Option<(Record, Option<Collection>)>,
     ) {
+        self.touched.record(self.store.id, key);
         if let Some(Entry { record, .. }) = self.store.table.remove(position, key) {
             self.store.memory_bytes.change(page_of(position), record.cost(), 0);
             self.store.unindex(&record, position);
@@ -633,6 +637,7 @@ impl Change<'_> {
             return true;
         }
         self.changed.record(key);
+        self.touched.record(self.store.id, key);
         if before.0.is_some() != at.is_some() || self.is_unwritten(position, &entry.record) {
             let mut record = entry.record.with_expiry(at);
             record.set_revision(self.revision);

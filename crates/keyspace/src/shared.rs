@@ -8,7 +8,7 @@ use crate::packed;
 use crate::rdb;
 use crate::types::Collection;
 use crate::types::form::Form;
-use base::database::Kind;
+use base::database::{Document, Hash, Kind};
 use base::{DatabaseId, UnixMillis};
 use bytes::Bytes;
 
@@ -40,6 +40,19 @@ pub struct SharedEntry {
 }
 
 impl Keyspace {
+    /// A stored hash or JSON document with its expiry time, expired or not. This doesn't count as an access.
+    pub fn share_stored(
+        &self,
+        database: DatabaseId,
+        key: &[u8],
+    ) -> Option<(SharedValue, Option<UnixMillis>)> {
+        let table = &self.stores[self.store(database)?].table;
+        let record = &table.get(self.placement.of(key), key)?.record;
+        let collection =
+            table.collection(record).filter(|_| matches!(record.kind(), Kind::Hash | Kind::Json))?;
+        Some((SharedValue(Repr::Collection(collection.clone())), record.expires_at()))
+    }
+
     /// The earliest deadline of a hash's stored fields, expired or not.
     pub fn first_field_expiry(&self, database: DatabaseId, key: &[u8]) -> Option<UnixMillis> {
         let store = &self.stores[self.store(database)?];
@@ -49,6 +62,32 @@ impl Keyspace {
 }
 
 impl SharedValue {
+    /// The value, if it is a hash.
+    pub fn as_hash(&self) -> Option<&dyn Hash> {
+        if let Repr::Collection(Collection::Hash(hash)) = &self.0 { Some(hash) } else { None }
+    }
+
+    /// The value, if it is a JSON document.
+    pub fn as_document(&self) -> Option<&dyn Document> {
+        if let Repr::Collection(Collection::Json(document)) = &self.0 { Some(&**document) } else { None }
+    }
+
+    /// Whether it is a small hash, whose clones are copies.
+    pub fn is_packed(&self) -> bool {
+        matches!(self.0, Repr::Collection(Collection::Hash(Form::Packed(_))))
+    }
+
+    /// The earliest deadline of a hash's fields.
+    pub fn first_field_expiry(&self) -> Option<UnixMillis> {
+        if let Repr::Collection(collection) = &self.0 { collection.field_expiry().first } else { None }
+    }
+
+    /// The value without the fields that have expired at `now`, unless nothing is left.
+    pub fn at(&self, now: UnixMillis) -> Option<Self> {
+        let Repr::Collection(collection) = &self.0 else { return Some(self.clone()) };
+        (!collection.is_empty_at(now)).then(|| Self(Repr::Collection(collection.clone_at(now))))
+    }
+
     /// The value as `rdb::write_typed` encodes it.
     pub fn to_rdb(&self) -> Vec<u8> {
         let mut typed = Vec::new();

@@ -1,4 +1,4 @@
-//! A persistent counted B+tree, used for lists, sets, hashes, sorted sets and streams.
+//! A persistent counted B+tree, used for lists, sets, hashes, sorted sets, streams and search indexes.
 //!
 //! Elements are found by rank or by a monotone predicate. Inner nodes store the number of elements and bytes
 //! below each child. Cloning takes constant time: clones share their nodes, and a write copies the shared
@@ -21,7 +21,7 @@ pub(crate) use node::visited;
 pub(crate) const BULK_MIN: usize = if cfg!(test) { 4 } else { 64 };
 
 /// An element of a tree.
-pub(crate) trait Element: Clone + Debug {
+pub trait Element: Clone + Debug {
     /// A prefix of the sort order, cached for every child so that a search rarely descends to compare. Keys
     /// never decrease within a tree; elements with equal keys may be ordered by further data.
     type Key: Copy + Ord + Debug + Send + Sync;
@@ -34,14 +34,14 @@ pub(crate) trait Element: Clone + Debug {
 
 /// The memory charged for an element's slot, including its share of node overhead. Independent of how full
 /// the nodes are.
-pub(crate) const fn slot_bytes<T>() -> u64 {
+pub const fn slot_bytes<T>() -> u64 {
     let size = size_of::<T>() as u64;
     size + size / 4 + 2
 }
 
 /// An ordered sequence of elements.
 #[derive(Clone, Debug)]
-pub(crate) struct Tree<T: Element> {
+pub struct Tree<T: Element> {
     root: Option<Child<T>>,
 }
 
@@ -53,51 +53,51 @@ impl<T: Element> Default for Tree<T> {
 
 impl<T: Element> Tree<T> {
     /// A tree of these elements in their order, built in linear time.
-    pub(crate) fn from_ordered(elements: impl ExactSizeIterator<Item = T>) -> Self {
+    pub fn from_ordered(elements: impl ExactSizeIterator<Item = T>) -> Self {
         Self { root: Child::root_of(elements) }
     }
 
     /// The number of elements.
     #[inline]
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.root.as_ref().map_or(0, Child::len)
     }
 
     /// Whether the tree is empty.
     #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.root.is_none()
     }
 
     /// The total memory of the elements.
     #[inline]
-    pub(crate) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.root.as_ref().map_or(0, Child::bytes)
     }
 
     /// The element at `rank`.
-    pub(crate) fn get(&self, rank: usize) -> Option<&T> {
+    pub fn get(&self, rank: usize) -> Option<&T> {
         self.slice_from(rank).first()
     }
 
     /// The first element.
-    pub(crate) fn first(&self) -> Option<&T> {
+    pub fn first(&self) -> Option<&T> {
         self.get(0)
     }
 
     /// The last element.
-    pub(crate) fn last(&self) -> Option<&T> {
+    pub fn last(&self) -> Option<&T> {
         self.get(self.len().checked_sub(1)?)
     }
 
     /// The number of leading elements for which `is_before` is true. It must be true for all keys below
     /// `key`, false for all above, and monotone among elements with that key.
-    pub(crate) fn search(&self, key: T::Key, is_before: impl Fn(&T) -> bool) -> usize {
+    pub fn search(&self, key: T::Key, is_before: impl Fn(&T) -> bool) -> usize {
         self.search_last(key, is_before).0
     }
 
     /// Like `search`, and also returns the last of those elements.
-    pub(crate) fn search_last(&self, key: T::Key, is_before: impl Fn(&T) -> bool) -> (usize, Option<&T>) {
+    pub fn search_last(&self, key: T::Key, is_before: impl Fn(&T) -> bool) -> (usize, Option<&T>) {
         self.root.as_ref().map_or((0, None), |root| root.search(key, &is_before))
     }
 
@@ -131,7 +131,7 @@ impl<T: Element> Tree<T> {
     }
 
     /// The elements from `rank` on, in order.
-    pub(crate) fn iter_from(&self, mut rank: usize) -> impl Iterator<Item = &T> {
+    pub fn iter_from(&self, mut rank: usize) -> impl Iterator<Item = &T> {
         std::iter::from_fn(move || {
             let slice = self.slice_from(rank);
             rank += slice.len();
@@ -153,7 +153,7 @@ impl<T: Element> Tree<T> {
     }
 
     /// All elements, in order.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.iter_from(0)
     }
 
@@ -161,7 +161,7 @@ impl<T: Element> Tree<T> {
     ///
     /// # Panics
     /// If `rank` is greater than the length.
-    pub(crate) fn insert(&mut self, rank: usize, element: T) {
+    pub fn insert(&mut self, rank: usize, element: T) {
         assert!(rank <= self.len(), "the insertion rank is within the tree");
         let Some(root) = &mut self.root else {
             self.root = Some(Child::leaf(vec![element]));
@@ -173,7 +173,7 @@ impl<T: Element> Tree<T> {
     }
 
     /// Appends an element.
-    pub(crate) fn push(&mut self, element: T) {
+    pub fn push(&mut self, element: T) {
         self.insert(self.len(), element);
     }
 
@@ -181,7 +181,7 @@ impl<T: Element> Tree<T> {
     ///
     /// # Panics
     /// If there is none.
-    pub(crate) fn remove(&mut self, rank: usize) -> T {
+    pub fn remove(&mut self, rank: usize) -> T {
         let root = self.root.as_mut().filter(|root| rank < root.len()).expect("an element is at its rank");
         let removed = root.remove(rank);
         self.shrink();
@@ -192,7 +192,7 @@ impl<T: Element> Tree<T> {
     ///
     /// # Panics
     /// If there is none.
-    pub(crate) fn update<R>(&mut self, rank: usize, change: impl FnOnce(&mut T) -> R) -> R {
+    pub fn update<R>(&mut self, rank: usize, change: impl FnOnce(&mut T) -> R) -> R {
         let root = self.root.as_mut().filter(|root| rank < root.len()).expect("an element is at its rank");
         root.update(rank, change)
     }

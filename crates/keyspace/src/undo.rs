@@ -10,6 +10,7 @@ use crate::keyspace::{Event, Keyspace};
 use crate::mutators::Store;
 use crate::rdb::{self, Value};
 use crate::record::{Record, RecordMeta};
+use crate::touched::Touched;
 use crate::types::Collection;
 use crate::types::Typed;
 use crate::types::strings::{CONTIGUOUS_BYTES_MAX, LongString};
@@ -165,6 +166,7 @@ impl Keyspace {
     pub fn rollback(&mut self, undo: UndoLog) -> Vec<(DatabaseId, Box<[u8]>)> {
         let mut changed = Vec::new();
         for store in undo.flushed.into_iter().rev() {
+            self.touched.record_all(store.id, Touched::Restored);
             let index = self.store_or_new(store.id);
             let filled = std::mem::replace(&mut self.stores[index], store);
             self.free_store(filled);

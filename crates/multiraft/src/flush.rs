@@ -15,6 +15,7 @@ impl MultiRaft {
         let now = io.env.now();
         self.shared.dirty.extend(io.env.disk_mut().group_commit_mut().take_due(now));
         self.shared.dirty.extend(io.env.disk_mut().quorum_commit.take_due(now));
+        self.build_indexes(io.env);
         self.measure_memory(io.env);
         self.free_memory(io);
         self.busy_forwarders.retain(|group| {
@@ -85,6 +86,7 @@ impl MultiRaft {
         backoffs
             .chain(env.disk().group_commit().deadline())
             .chain(env.disk().quorum_commit.deadline())
+            .chain(self.indexing.deadline())
             .fold(self.next_timer(env), Time::min)
     }
 }

@@ -102,6 +102,7 @@ pub struct MultiRaft {
     /// The groups whose replica a leader has contradicted.
     pub(crate) quarantined: BTreeSet<GroupId>,
     pub(crate) detector: FaultDetector,
+    pub(crate) indexing: crate::indexes::Indexing,
 }
 
 /// This node's replica of one Raft group, if it has one.
@@ -161,6 +162,7 @@ impl MultiRaft {
             service: ServiceState::default(),
             quarantined: BTreeSet::new(),
             detector: FaultDetector::default(),
+            indexing: Default::default(),
         };
         raft.view.addresses = peers;
         raft.begin_loading(io, identity, groups);

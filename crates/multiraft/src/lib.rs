@@ -38,6 +38,7 @@
 //! | module | role |
 //! |---|---|
 //! | [`groups`] | the table of replicas and their life cycle, the catalog view and the local group |
+//! | `indexes` | defines, builds and forks the replicas' search indexes |
 //! | `local_state` | reads of a local replica that need no leader |
 //! | `shared` | the settings and result queues that all replicas share |
 //! | [`bootstrap`], `startup` | a node's first WAL records, and recovery from them |
@@ -56,6 +57,7 @@ mod faults;
 mod flush;
 mod forward;
 pub mod groups;
+mod indexes;
 pub mod key_changes;
 mod load;
 mod local_state;

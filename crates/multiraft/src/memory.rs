@@ -106,7 +106,7 @@ impl MultiRaft {
             let replica = self.replicas.get(group.0 as usize).and_then(ReplicaState::active);
             let pending = replica.into_iter().flat_map(Replica::pending_memory);
             let (growth, freed) = pending.fold((0, 0), |sum, it| (sum.0 + it.growth, sum.1 + it.freed));
-            let parts = [replica.map_or(0, |replica| replica.machine.memory_bytes()), growth, freed];
+            let parts = [replica.map_or(0, |replica| replica.machine.resident_bytes()), growth, freed];
             counted.iter_mut().zip(parts).for_each(|(totals, part)| totals.set(group, part));
             budgets.count(group, replica);
             // An open batch grows without a flush.
@@ -120,7 +120,7 @@ impl MultiRaft {
     pub(crate) fn check_memory(&self) {
         let Memory { counted: [used, ..], uncounted, .. } = &self.shared.memory;
         for (group, state) in (0..).map(GroupId).zip(&self.replicas) {
-            let bytes = state.active().map_or(0, |replica| replica.machine.memory_bytes());
+            let bytes = state.active().map_or(0, |replica| replica.machine.resident_bytes());
             let is_known =
                 uncounted.contains(group) || self.shared.dirty.contains(&group) || used.of(group) == bytes;
             base::invariant!("the memory total follows every replica", is_known, "{group}");

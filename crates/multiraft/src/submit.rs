@@ -147,7 +147,7 @@ impl MultiRaft {
 
 /// The local replica of `group` if it is the serving leader, unless earlier requests still wait in the
 /// group's forwarding session.
-fn local_leader<'a>(
+pub(crate) fn local_leader<'a>(
     replicas: &'a mut [ReplicaState],
     forwarders: &[Forwarder],
     group: GroupId,

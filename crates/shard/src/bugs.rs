@@ -76,6 +76,14 @@ pub struct Bugs {
     pub pages_miss_undecided_keys: bool,
     /// PAUSE and CANCEL are answered without waiting for the shards' fences.
     pub job_stop_skips_fences: bool,
+    /// A node that leads all shards searches them although a transaction is prepared on some.
+    pub search_ignores_prepared: bool,
+    /// A search pins each shard by itself, and not all in one cut.
+    pub search_skips_cut: bool,
+    /// Indexes keep the writes of an aborted transaction.
+    pub index_misses_aborts: bool,
+    /// After a split, both halves answer with all documents of the old index.
+    pub split_index_unfiltered: bool,
     /// Bugs in two-phase commit.
     pub twophase: twophase::bugs::Bugs,
     /// Bugs in the CRDTs of available databases.

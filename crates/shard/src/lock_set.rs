@@ -82,6 +82,7 @@ pub fn visit_locks<'a>(
         | Op::Digest(_)
         | Op::Time(_)
         | Op::Split(_)
+        | Op::Search(_)
         | Op::Settle(_) => true,
     }
 }

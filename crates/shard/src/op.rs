@@ -104,6 +104,8 @@ pub enum Op<'a> {
     Time(TimeChange),
     /// Detaches the upper slots as a new shard. It is the first operation of its entry.
     Split(Box<Split>),
+    /// An encoded `search::wire::Question`. A query, never logged.
+    Search(&'a [u8]),
 }
 
 /// The split of a shard.

@@ -8,7 +8,8 @@
 //! [`StateMachine::apply`] passes each operation through `sessions` (deduplication), [`fences`] and the locks
 //! of `participant` (two-phase commit), and then to `execute`. Available databases go through `crdt`. `read`
 //! serves queries, [`fork`] moves long operations to another thread, and `snapshot` writes and loads the
-//! state. [`split`] divides a shard. `replay`, `recovery` and [`revisions`] serve restores and recoveries.
+//! state. [`split`] divides a shard. `replay`, `recovery` and [`revisions`] serve restores and recoveries, and
+//! [`indexes`] searches.
 
 #[cfg(feature = "bugs")]
 use crate::bugs::Bugs;
@@ -34,6 +35,7 @@ pub mod crdt;
 mod execute;
 pub mod fences;
 pub mod fork;
+pub mod indexes;
 pub mod jobs;
 mod participant;
 mod read;
@@ -111,6 +113,8 @@ pub struct StateMachine {
     fork: Option<Box<fork::Fork>>,
     /// The last request for digests, until it is taken. Not part of the replicated state.
     digest_request: Option<DigestRequest>,
+    /// The search indexes. Not part of the replicated state.
+    indexes: search::Indexes,
     /// Whether a read is being served between two operations of one entry.
     in_entry: bool,
     /// The first chunk of the snapshot in progress, until it is taken.
@@ -176,6 +180,7 @@ impl StateMachine {
             reply: Vec::new(),
             fork: None,
             digest_request: None,
+            indexes: search::Indexes::default(),
             in_entry: false,
             snapshot_header: None,
             #[cfg(feature = "bugs")]
@@ -263,6 +268,7 @@ impl StateMachine {
             available.end_batch();
         }
         self.end_uploads();
+        self.indexes_mut().into_iter().for_each(|(indexes, keyspace)| indexes.follow(keyspace));
         Ok(())
     }
 

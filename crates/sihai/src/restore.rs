@@ -13,6 +13,8 @@ mod choice;
 mod cluster;
 /// The databases that are restored, and where.
 mod databases;
+/// The definitions of search indexes.
+mod indexes;
 /// Sends keys.
 mod keys;
 /// Functions, jobs, settings and users.
@@ -68,6 +70,7 @@ pub fn run(arguments: &Arguments) -> Result<Exit, String> {
             }
         };
         archive.progress.borrow_mut().end();
+        let has_indexes = indexes::restore(&catalog, &destinations, arguments.dry_run, &mut cluster);
         let remarks = metadata::restore(arguments, &catalog, is_own, &mut cluster)
             .map_err(|why| format!("{why}. {}", writer::RESUME))?;
         if !arguments.dry_run {
@@ -81,7 +84,7 @@ pub fn run(arguments: &Arguments) -> Result<Exit, String> {
                 "Database {index} has keys, and isn't consistent, so it is left as it is. --db restores it."
             );
         }
-        Ok(Exit::complete_if(remarks.print() & has_keys))
+        Ok(Exit::complete_if(remarks.print() & has_keys & has_indexes))
     });
     archive.progress.borrow_mut().end();
     restored

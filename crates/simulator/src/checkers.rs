@@ -47,6 +47,8 @@ pub mod recovery;
 pub mod replicas;
 /// SCAN, KEYS and DBSIZE miss no key.
 pub mod scan;
+/// A search sees every acknowledged write, and never half of a transaction.
+pub mod searches;
 /// Multi-key transactions are strictly serializable.
 pub mod serializability;
 /// A split leaves each slot with one owner, and with its copies.
@@ -101,6 +103,7 @@ pub fn check_history(history: &History) -> Vec<Violation> {
         pipelines::check,
         keyspace_jobs::check,
         backups::check,
+        searches::check,
     ];
     all.iter().flat_map(|check| check(history)).collect()
 }

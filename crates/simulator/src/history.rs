@@ -20,6 +20,8 @@ pub mod keyspace_jobs;
 pub mod patterns;
 /// Pipelines across shards.
 pub mod pipelines;
+/// Searches, and the transactions on their documents.
+pub mod searches;
 
 /// The number of keys in a family.
 pub const FAMILY_KEYS: usize = 3;
@@ -478,6 +480,8 @@ pub struct History {
     pub keyspace_jobs: keyspace_jobs::KeyspaceJobs,
     /// The pipelines across shards.
     pub pipelines: pipelines::Pipelines,
+    /// The searches, and their documents' transactions.
+    pub searches: searches::Searches,
     /// The continuous backup.
     pub backups: backups::Backups,
     /// The time in which all clocks were wrong, if there was one.

@@ -109,6 +109,8 @@ enum Only {
     Jobs,
     /// Backups, with transfers across shards.
     Backups,
+    /// Searches, beside transactions across shards.
+    Searches,
 }
 
 impl Cli {
@@ -124,6 +126,7 @@ impl Cli {
             Some(Only::Transactions) => {
                 WorkloadSet { list_append: true, cross_shard_accounts: true, ..WorkloadSet::default() }
             }
+            Some(Only::Searches) => WorkloadSet { searches: true, ..WorkloadSet::default() },
             Some(Only::Gathers) => WorkloadSet { gathers: true, ..WorkloadSet::default() },
             Some(Only::Subscribers) => WorkloadSet { subscribers: true, ..WorkloadSet::default() },
             Some(Only::Jobs) => WorkloadSet { keyspace_jobs: true, ..WorkloadSet::default() },

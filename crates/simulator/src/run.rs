@@ -259,6 +259,7 @@ fn workloads(seed: u64, order: PipelineOrder) -> WorkloadSet {
         keyspace_jobs: rng.chance(1, 3),
         backups: rng.chance(1, 3),
         patterns: rng.chance(1, 2),
+        searches: rng.chance(1, 3),
     }
 }
 

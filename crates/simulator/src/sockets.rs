@@ -35,7 +35,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Clients of transactions, queues and jobs, for an empty cluster.
+    /// Clients of transactions, queues, jobs and searches, for an empty cluster.
     pub fn new(seed: u64, addresses: Vec<SocketAddr>) -> Self {
         let set = WorkloadSet {
             queues: true,
@@ -47,6 +47,7 @@ impl Clients {
             jobs: true,
             pipelines: true,
             keyspace_jobs: true,
+            searches: true,
             ..WorkloadSet::default()
         };
         let (mut workload, mut effects) =

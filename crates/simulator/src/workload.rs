@@ -38,6 +38,8 @@ pub mod pipelines;
 pub mod pool;
 /// Queues with blocking pops.
 pub mod queues;
+/// Searches, beside transactions on their documents.
+pub mod searches;
 /// The selection of optional workloads.
 mod set;
 /// Pub/sub and client-side caching.
@@ -552,6 +554,7 @@ impl Workload {
                         + 2 * pairs
                         + history.lists
                         + if history.pipelines.sent.is_empty() { 0 } else { pipelines::KEYS.len() }
+                        + history.searches.keys_max
                         + 3 * history.locks
                         + if history.jobs.calls.is_empty() { 0 } else { jobs::QUEUES };
                     let keys_max = (others + FAMILY_KEYS * history.families.len() + 4 + QUEUES) as i64;

@@ -3,7 +3,7 @@
 use crate::model::{GroupStatus, NodeStatus, Status};
 use base::{Index, NodeId};
 use catalog::settings::failover::ClusterEmulation;
-use catalog::state::TYPES_VERSION;
+use catalog::state::{SEARCH_VERSION, TYPES_VERSION};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The Redis version that is reported. Clients choose their commands by it, so it rises only when the cluster
@@ -15,7 +15,11 @@ pub fn redis_version(cluster_version: u32) -> &'static str {
 /// The names and versions of the Redis modules whose types are built in. Tools look for them before they use
 /// those types.
 pub fn modules(cluster_version: u32) -> &'static [(&'static str, u64)] {
-    if cluster_version >= TYPES_VERSION { &[("ReJSON", 80800), ("bf", 80800)] } else { &[] }
+    match cluster_version {
+        SEARCH_VERSION.. => &[("ReJSON", 80800), ("bf", 80800), ("search", 80800)],
+        TYPES_VERSION.. => &[("ReJSON", 80800), ("bf", 80800)],
+        _ => &[],
+    }
 }
 
 /// Writes the reply of MODULE LIST, which is also part of HELLO's.

@@ -187,6 +187,21 @@ impl Access {
         })
     }
 
+    /// Whether one selector allows a command together with reading, and perhaps deleting, every key that
+    /// begins with one of `prefixes`.
+    pub fn covers_prefixes(&self, spec: &Spec, args: &[&[u8]], prefixes: &[Vec<u8>], deletes: bool) -> bool {
+        // A pattern that ends with a wildcard matches whatever is appended to a match.
+        let covers = |keys: &KeyPattern, prefix: &[u8]| {
+            let is_open =
+                keys.pattern.ends_with(b"*") && glob::matches(&keys.pattern, &[prefix, b"\0"].concat());
+            keys.read && (keys.write || !deletes) && is_open && glob::matches(&keys.pattern, prefix)
+        };
+        self.selectors.iter().filter(|selector| selector.check(spec, args, &[]).is_ok()).any(|selector| {
+            selector.all_keys
+                || prefixes.iter().all(|prefix| selector.keys.iter().any(|keys| covers(keys, prefix)))
+        })
+    }
+
     /// Whether the user may subscribe to this channel or pattern.
     pub fn may_subscribe(&self, name: &[u8], is_pattern: bool) -> bool {
         self.selectors.iter().any(|selector| selector.allows_channel(name, is_pattern))

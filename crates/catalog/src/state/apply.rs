@@ -74,6 +74,7 @@ impl Catalog {
                 Ok(CatalogOutcome::Done)
             }
             CatalogCommand::Job(change) => self.change_jobs(change),
+            CatalogCommand::Index(change) => self.change_indexes(change),
             CatalogCommand::Backup(change) => self.change_backup(change),
             CatalogCommand::SetZone { node, zone } => self.set_zone(node, zone),
             CatalogCommand::RebuildReplica { group, dead, on } => self.rebuild_replica(group, dead, on),
@@ -91,6 +92,7 @@ impl Catalog {
         }
         self.finish_closings();
         self.settle_jobs();
+        self.settle_indexes();
         outcome.unwrap_or_else(CatalogOutcome::Rejected)
     }
 

@@ -21,7 +21,9 @@ use routing::SlotMap;
 use std::collections::BTreeMap;
 
 /// The newest version.
-const FORMAT: u8 = 9;
+const FORMAT: u8 = 10;
+/// The version without search indexes. It is written until there has been one.
+const WITHOUT_INDEXES: u8 = 9;
 /// The version without options of databases, and without a backup's coverage. It is written while there are
 /// none.
 const WITHOUT_OPTIONS: u8 = 8;
@@ -55,7 +57,10 @@ impl Encode for Catalog {
             self.databases.iter().filter(|(_, record)| record.options != DatabaseOptions::default());
         let options: BTreeMap<_, _> = options.map(|(index, record)| (*index, &record.options)).collect();
         let format = match (self.topology.is_empty(), self.jobs.revision()) {
-            _ if !options.is_empty() || coverage.is_some_and(|coverage| !coverage.is_empty()) => FORMAT,
+            _ if self.indexes.was_used() => FORMAT,
+            _ if !options.is_empty() || coverage.is_some_and(|coverage| !coverage.is_empty()) => {
+                WITHOUT_INDEXES
+            }
             _ if self.splits.is_some() => WITHOUT_OPTIONS,
             _ if !self.drains.is_empty() || self.stopped_backup.is_some() => WITHOUT_SPLITS,
             _ if findings.is_some_and(|findings| !findings.is_empty()) => WITHOUT_SPLITS,
@@ -123,6 +128,9 @@ impl Encode for Catalog {
             to.bool(self.splits.is_some());
         }
         self.splits.iter().for_each(|splits| splits.encode(to));
+        if format > WITHOUT_INDEXES {
+            self.indexes.encode(to);
+        }
     }
 }
 
@@ -159,6 +167,7 @@ impl Decode for Catalog {
             stopped_backup: None,
             drains: BTreeMap::new(),
             splits: None,
+            indexes: Default::default(),
         };
         if format > WITHOUT_USERS {
             catalog.users = decode_map(from, |from| Ok((from.bytes()?, User::decode(from)?)))?;
@@ -201,6 +210,9 @@ impl Decode for Catalog {
         }
         if format == WITHOUT_OPTIONS || format > WITHOUT_OPTIONS && from.bool()? {
             catalog.splits = Some(super::splits::Splits::decode(from)?);
+        }
+        if format > WITHOUT_INDEXES {
+            catalog.indexes = super::indexes::IndexTable::decode(from)?;
         }
         catalog.verify().map_err(DecodeError::Invalid)?;
         Ok(catalog)

@@ -507,6 +507,16 @@ fn command_ids_never_change() {
         (820, "hotkeys|get"),
         (821, "hotkeys|reset"),
         (822, "hotkeys|help"),
+        (830, "ft.create"),
+        (831, "ft.alter"),
+        (832, "ft.dropindex"),
+        (833, "ft.info"),
+        (834, "ft._list"),
+        (835, "ft.aliasadd"),
+        (836, "ft.aliasupdate"),
+        (837, "ft.aliasdel"),
+        (838, "ft.search"),
+        (839, "ft.aggregate"),
     ];
     let pinned: BTreeMap<u16, &str> = pinned.into_iter().collect();
     let table: BTreeMap<u16, &str> = all().map(|spec| (spec.id.0, spec.name)).collect();

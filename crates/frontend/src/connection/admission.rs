@@ -138,6 +138,15 @@ impl Connections {
         }
     }
 
+    /// Stops counting a client's commands, which wait for something else than this node's engine.
+    pub(crate) fn release_share(&mut self, ticket: env::request::ReplyTicket) {
+        let client = self.clients[ticket.connection().index()].as_deref_mut();
+        client
+            .filter(|client| client.id == ticket.client())
+            .into_iter()
+            .for_each(|it| self.admission.release_all(it));
+    }
+
     /// The state of admission control.
     pub fn admission_stats(&self, now: Time) -> AdmissionStats {
         let Admission { classes, limit, .. } = &self.admission;

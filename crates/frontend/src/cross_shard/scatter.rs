@@ -427,7 +427,9 @@ impl Frontend<'_> {
 
     /// Handles one shard's result. An error fails the whole command.
     pub fn handle_scatter_part(&mut self, id: u64, group: GroupId, part: Result<Bytes, RequestError>) {
-        let Some(scatter) = self.state.scatter.active.get_mut(&id) else { return };
+        let Some(scatter) = self.state.scatter.active.get_mut(&id) else {
+            return self.handle_search_part(id, group, part);
+        };
         scatter.waiting = scatter.waiting.saturating_sub(1);
         match part {
             Err(error) => {
@@ -453,7 +455,9 @@ impl Frontend<'_> {
         id: u64,
         parts: Result<BTreeMap<GroupId, Bytes>, RequestError>,
     ) {
-        let Some(scatter) = self.state.scatter.active.get_mut(&id) else { return };
+        let Some(scatter) = self.state.scatter.active.get_mut(&id) else {
+            return self.handle_search_cut(id, parts);
+        };
         let reply =
             |(group, replies): (GroupId, Bytes)| (group, Bytes::copy_from_slice(next_reply(&replies).0));
         match parts {
@@ -535,7 +539,7 @@ impl Frontend<'_> {
     /// Replies to the client. The slow log gets one entry for the command, however many pages it took.
     fn finish_scatter(&mut self, scatter: &Scatter, reply: &[u8]) {
         self.record_slow_reply(scatter.ticket, scatter.since(), scatter.spec, &args_of(&scatter.args));
-        self.connections.reply(scatter.ticket, reply);
+        self.reply_after_flush(scatter.ticket, scatter.spec, reply);
     }
 }
 

@@ -249,7 +249,8 @@ impl<'a> Inspector<'a> {
                 .map_or(0, |keyspace| keyspace.database_ids().into_iter().map(|id| keyspace.len(id)).sum()),
             evicted: own.evicted(),
             memory_bytes: own.machine().keyspace().map_or(0, |keyspace| keyspace.memory_bytes())
-                + own.machine().uploads().memory_bytes(),
+                + own.machine().uploads().memory_bytes()
+                + own.machine().indexes().memory_bytes(None),
             log_bytes: own.log_bytes(),
             requests: own.requests(),
         });

@@ -146,6 +146,14 @@ pub(super) fn is_pipeline_barrier(spec: &Spec) -> bool {
             | id::FUNCTION_LIST
             | id::FUNCTION_DUMP
             | id::FUNCTION_STATS
+            | id::FT_CREATE
+            | id::FT_ALTER
+            | id::FT_DROPINDEX
+            | id::FT_INFO
+            | id::FT__LIST
+            | id::FT_ALIASADD
+            | id::FT_ALIASUPDATE
+            | id::FT_ALIASDEL
             | id::SIHAI_REMOVE
             | id::DATABASE_CREATE
             | id::DATABASE_DROP

@@ -3,6 +3,7 @@
 use super::plan::OPTIMISTIC;
 use super::{PendingExec, QueuedCommands, ReplyPart, WatchedKey};
 use crate::auth::log::Context;
+use crate::connection::multipart::MultipartReply;
 use crate::frontend::Frontend;
 use base::{DatabaseIndex, GroupId};
 use bytes::Bytes;
@@ -50,10 +51,11 @@ impl Frontend<'_> {
         let commands = queued.commands.iter();
         let denied: Vec<Option<Denied>> =
             commands.map(|(spec, owned)| self.acl_denial(connection, spec, &args_of(owned))).collect();
-        let routes = match self.route_transaction(database, &queued, &denied) {
+        let mut routes = match self.route_transaction(database, &queued, &denied) {
             Ok(routes) => routes,
             Err(error) => return self.reply_error(connection, error),
         };
+        self.prepare_searches(connection, &queued, &denied, &mut routes);
         let plan = match self.plan_transaction(&queued, &denied, &routes, &watched, database, protocol) {
             Ok(plan) => plan,
             Err(error) => return self.reply_error(connection, error),
@@ -198,6 +200,25 @@ impl Frontend<'_> {
         }
     }
 
+    /// Adds the shards' reply to a command. That to a flush waits until its indexes are dropped.
+    #[inline]
+    fn add_shard_part(
+        &mut self,
+        parts: &MultipartReply,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        reply: &[u8],
+    ) {
+        if self.flushed_indexes(connection, spec).is_none() {
+            return self.connections.add_part(parts, spec, reply);
+        }
+        let from = self.connections.begin_part(parts, spec);
+        let ticket = self.connections.ticket(connection, None);
+        self.connections.suspend(connection);
+        self.reply_after_flush(ticket, spec, reply);
+        self.connections.end_part(parts, from);
+    }
+
     /// Executes a transaction that involves no shard.
     fn exec_without_shards(&mut self, connection: ConnectionId, executing: PendingExec) {
         let ticket = self.connections.ticket(connection, None);
@@ -222,13 +243,22 @@ impl Frontend<'_> {
                     let given: SmallVec<[(GroupId, &[u8]); 2]> =
                         groups.iter().map(|group| (*group, replies.next(*group))).collect();
                     match (&given[..], how) {
-                        ([(_, only)], Merge::Same) => self.connections.add_part(&parts, spec, only),
+                        ([(_, only)], Merge::Same) => self.add_shard_part(&parts, connection, spec, only),
                         _ => {
                             let (mut reply, seed) = (Vec::new(), self.env.rng().next_u64());
                             merge(how, spec, executing.protocol, &given, seed, &mut reply);
-                            self.connections.add_part(&parts, spec, &reply);
+                            self.add_shard_part(&parts, connection, spec, &reply);
                         }
                     }
+                }
+                ReplyPart::Search(search, groups) => {
+                    let pins = groups
+                        .iter()
+                        .map(|group| (*group, Bytes::copy_from_slice(replies.next(*group))))
+                        .collect();
+                    let from = self.connections.begin_part(&parts, search.spec());
+                    self.continue_pinned_search(connection, (**search).clone(), pins);
+                    self.connections.end_part(&parts, from);
                 }
                 ReplyPart::Denied(spec, owned, denied) => {
                     self.log_acl_denial(connection, spec, &args_of(owned), *denied, Context::Multi);

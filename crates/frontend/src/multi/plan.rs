@@ -6,6 +6,7 @@ use crate::cross_shard::scatter::{check_args, shard_of_scan};
 use crate::dispatch::route::Route;
 use crate::frontend::Frontend;
 use crate::scripts::map_reduce::{NOT_IN_MULTI, is_map_reduce};
+use crate::search::Prepared;
 use base::{DatabaseIndex, GroupId};
 use catalog::acl::permissions::Denied;
 use catalog::modes::CROSS_MODE;
@@ -13,6 +14,7 @@ use catalog::state::RECEIPTS_VERSION;
 use catalog::state::databases::have_same_mode;
 use command::{Scope, Spec, id};
 use coordinator::split::{Merge, Split};
+use env::request::ConnectionId;
 use resp::Protocol;
 use shard::lock_set::CommitCondition;
 use shard::op::{Args, Invocation, Transaction, Watched, args_of};
@@ -40,6 +42,8 @@ pub(super) enum ExecRoute<'a> {
     Split(Box<Split<'a>>),
     /// To these shards, all with the same arguments.
     All(Vec<GroupId>, Merge),
+    /// A search, whose pin with these arguments goes to all shards.
+    Search(Box<Prepared>, Vec<Vec<u8>>),
     /// To an optimistic transaction on this node, with all other commands of its transaction.
     Optimistic,
     /// To no shard: this node answers it, or it is denied.
@@ -63,6 +67,8 @@ impl Frontend<'_> {
             Scope::Connection | Scope::Node => Ok(ExecRoute::Node),
             Scope::Script if is_map_reduce(spec, args) => Err(NOT_IN_MULTI.into()),
             Scope::Script => Ok(ExecRoute::Optimistic),
+            // `prepare_searches` routes it, unless it fails. This node then replies with the error.
+            Scope::Cluster if spec.group == command::spec::Group::Search => Ok(ExecRoute::Node),
             Scope::Cluster if let Some(alone) = alone => Ok(ExecRoute::One(alone)),
             Scope::Cluster => check_args(spec, args)
                 .map(|()| self.route_over_all(spec, args))
@@ -77,6 +83,7 @@ impl Frontend<'_> {
                 Route::Optimistic => Ok(ExecRoute::Optimistic),
             },
         };
+        crate::search::check_transaction(&queued.commands).map_err(|error| exec_abort(&error))?;
         let mut routes = Vec::with_capacity(queued.commands.len());
         for ((spec, owned), denied) in queued.commands.iter().zip(denied) {
             routes.push(route_of(spec, &args_of(owned), denied).map_err(|error: String| exec_abort(&error))?);
@@ -100,6 +107,32 @@ impl Frontend<'_> {
             }
         }
         Ok(routes)
+    }
+
+    /// Routes the searches that can run.
+    pub(super) fn prepare_searches(
+        &mut self,
+        connection: ConnectionId,
+        queued: &QueuedCommands,
+        denied: &[Option<Denied>],
+        routes: &mut [ExecRoute<'_>],
+    ) {
+        let Some(mut index) = self.connections.get(connection).map(|client| client.database) else { return };
+        for (((spec, owned), _), route) in
+            queued.commands.iter().zip(denied).zip(routes).filter(|((_, denied), _)| denied.is_none())
+        {
+            if spec.id == id::SELECT {
+                index = self
+                    .database_index_of(&owned[1])
+                    .filter(|it| self.raft.database(*it).is_some())
+                    .unwrap_or(index);
+            } else if (spec.group, spec.scope) == (command::spec::Group::Search, Scope::Cluster)
+                && let Ok(prepared) = self.prepare_search(connection, index, spec, &args_of(owned))
+            {
+                let pin = prepared.pin_args();
+                *route = ExecRoute::Search(Box::new(prepared), pin);
+            }
+        }
     }
 
     fn route_over_all<'a>(&self, spec: &Spec, args: &[&[u8]]) -> ExecRoute<'a> {
@@ -158,6 +191,14 @@ impl Frontend<'_> {
                 plan.parts.push(ReplyPart::Node(spec, owned.clone()));
                 continue;
             }
+            if let ExecRoute::Search(search, pin) = route {
+                let (pin, groups) = (search.pin(pin), self.raft.view().groups_of(search.database()));
+                groups
+                    .iter()
+                    .for_each(|group| plan.shards.entry(*group).or_default().commands.push(pin.clone()));
+                plan.parts.push(ReplyPart::Search(search.clone(), groups));
+                continue;
+            }
             let invocation =
                 self.invocation_in(database, protocol, spec, &args).map_err(|error| exec_abort(&error))?;
             let mut databases = SmallVec::<[_; 1]>::from([invocation.database]);
@@ -175,7 +216,7 @@ impl Frontend<'_> {
                 }
             };
             let merge = match route {
-                ExecRoute::Node => continue,
+                ExecRoute::Node | ExecRoute::Search(..) => continue,
                 ExecRoute::One(group) => {
                     add(*group, &mut plan);
                     Merge::Same

@@ -137,6 +137,7 @@ impl MultiRaft {
             failover,
         };
         self.ensure_local_group(env);
+        self.refresh_indexes(env);
         self.refresh_budgets(env);
         self.measure_memory(env);
         self.update_timing(env, timing);

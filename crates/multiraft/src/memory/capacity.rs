@@ -63,7 +63,7 @@ impl MultiRaft {
     /// This node's memory use.
     pub(crate) fn usage(&self, env: &Env) -> Usage {
         let limit = self.capacity_bytes(env);
-        let sizes = self.replicas().map(|replica| (replica.group, replica.machine.memory_bytes()));
+        let sizes = self.replicas().map(|replica| (replica.group, replica.machine.resident_bytes()));
         let used = sizes.clone().map(|(_, bytes)| bytes).sum();
         Usage {
             free_bytes: if env.disk().lacks_space() { 0 } else { limit.saturating_sub(used) },

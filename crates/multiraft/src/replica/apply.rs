@@ -34,7 +34,8 @@ impl Replica {
         let leader_term = self.raft.is_leader().then(|| self.raft.term());
         let mut has_events = leader_term.is_some();
         let is_serving = self.is_serving();
-        if let Some(keyspace) = self.machine.keyspace_mut() {
+        if let Some((indexes, keyspace)) = self.machine.indexes_mut() {
+            indexes.ignore_pins(leader_term.is_none());
             keyspace.set_encodings(cx.shared.encodings);
             keyspace.watch_changes(cx.shared.is_tracking || cx.shared.is_streaming);
             keyspace.set_lfu(cx.shared.memory.limits.lfu);

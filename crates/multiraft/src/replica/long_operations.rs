@@ -11,16 +11,24 @@ use super::Replica;
 use super::linked::HEADROOM_BYTES;
 use crate::forward::without_attempt;
 use crate::groups::{MultiRaft, ReplicaState};
+use crate::indexes::inline_steps;
 use crate::shared::Context;
+use base::UnixMillis;
+use base::codec::{Decode, Encode};
 use base::{Duration, Entry, GroupId, Time};
+use bytes::Bytes;
 use catalog::state::FAULTS_VERSION;
 use env::Io;
+use env::api::LongWork;
 use env::api::{Effect, LongOperation, LongOperationKind};
 use env::request::{Outcome, Waiter};
 use env::wire::PeerMessage;
 use env::wire::digests::Digests;
+use search::task::Task;
+use search::wire::Question;
+use shard::StateMachine;
+use shard::errors::RequestError;
 use shard::op::{DigestRequest, Op, decode_op};
-use shard::state_machine::fork::Fork;
 
 /// A shorter pause fits into `request-timeout`.
 const HELD_UP_AFTER: Duration = Duration::from_secs(1);
@@ -65,7 +73,11 @@ impl Replica {
         base::mark!("long_write_forked");
         self.forked_at = cx.env.now();
         let kind = LongOperationKind::Write(entry.index);
-        cx.env.emit(Effect::LongOperation(Box::new(LongOperation { group: self.group, kind, fork })));
+        cx.env.emit(Effect::LongOperation(Box::new(LongOperation {
+            group: self.group,
+            kind,
+            work: LongWork::Fork(fork),
+        })));
         true
     }
 
@@ -74,14 +86,18 @@ impl Replica {
         // Without a leader, the log is being replayed.
         let Some(fork) = self.raft.leader().and_then(|_| self.machine.fork_digests(request)) else { return };
         let kind = LongOperationKind::Digests(request.asker, request.id);
-        cx.env.emit(Effect::LongOperation(Box::new(LongOperation { group: self.group, kind, fork })));
+        cx.env.emit(Effect::LongOperation(Box::new(LongOperation {
+            group: self.group,
+            kind,
+            work: LongWork::Fork(fork),
+        })));
         // Followers would otherwise apply the entry only with the next heartbeat.
         cx.env.peers().keys().for_each(|node| self.raft.announce_commit(*node));
     }
 }
 
 /// Starts a long read, unless it is running already: a gateway resends what takes long.
-pub(super) fn start_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, fork: Box<Fork>) {
+pub(super) fn start_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, work: LongWork) {
     if let Waiter::Forwarded { session, id } = waiter {
         if !cx.shared.long_reads.insert((group, session, without_attempt(id))) {
             return;
@@ -92,25 +108,57 @@ pub(super) fn start_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, 
     }
     base::mark!("long_read_forked");
     let kind = LongOperationKind::Read(waiter);
-    cx.env.emit(Effect::LongOperation(Box::new(LongOperation { group, kind, fork })));
+    cx.env.emit(Effect::LongOperation(Box::new(LongOperation { group, kind, work })));
+}
+
+/// Answers a search's question, on another thread if that takes long.
+pub(super) fn answer_search(
+    machine: &mut StateMachine,
+    cx: &mut Context,
+    group: GroupId,
+    waiter: Waiter,
+    question: Bytes,
+    time: UnixMillis,
+) {
+    // The first attempt has taken the pin.
+    if matches!(waiter, Waiter::Forwarded { session, id } if cx.shared.long_reads.contains(&(group, session, without_attempt(id))))
+    {
+        return;
+    }
+    let answer = match Question::from_bytes(question).map(|question| machine.answer_search(question, time)) {
+        Err(_) => return cx.complete(group, waiter, Outcome::Rejected(RequestError::UnknownReply)),
+        Ok(Ok(answer)) => answer.to_bytes(),
+        Ok(Err(work)) => match work.try_within(inline_steps(cx.env)) {
+            Some(answer) => answer.into(),
+            None => return start_long_read(cx, group, waiter, LongWork::Search(Box::new(Task::new(*work)))),
+        },
+    };
+    cx.complete(group, waiter, Outcome::Done(answer));
 }
 
 impl MultiRaft {
     /// Handles a long operation that has run.
-    pub fn handle_long_operation(&mut self, io: &mut Io, LongOperation { group, kind, fork }: LongOperation) {
+    pub fn handle_long_operation(&mut self, io: &mut Io, LongOperation { group, kind, work }: LongOperation) {
         let cx = &mut self.shared.context(io);
-        match kind {
-            LongOperationKind::Read(waiter) => {
+        match (kind, work) {
+            (LongOperationKind::Read(waiter), work) => {
                 if let Waiter::Forwarded { session, id } = waiter {
                     cx.shared.long_reads.remove(&(group, session, without_attempt(id)));
                 }
-                cx.complete(group, waiter, Outcome::Done(fork.into_reply()));
+                let reply = match work {
+                    LongWork::Fork(fork) => fork.into_reply(),
+                    LongWork::Search(task) => task.into_output(),
+                };
+                cx.complete(group, waiter, Outcome::Done(reply));
             }
-            LongOperationKind::Digests(asker, id) => match (Digests { id, page: fork.into_page() }) {
-                digests if asker == cx.env.me() => cx.shared.own_digests.push(digests),
-                digests => cx.env.send(asker, &PeerMessage::Digests(digests)),
-            },
-            LongOperationKind::Write(index) => {
+            (_, LongWork::Search(_)) => unreachable!("a search only reads"),
+            (LongOperationKind::Digests(asker, id), LongWork::Fork(fork)) => {
+                match (Digests { id, page: fork.into_page() }) {
+                    digests if asker == cx.env.me() => cx.shared.own_digests.push(digests),
+                    digests => cx.env.send(asker, &PeerMessage::Digests(digests)),
+                }
+            }
+            (LongOperationKind::Write(index), LongWork::Fork(fork)) => {
                 // A snapshot may have replaced the state meanwhile.
                 let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
                 let is_next = |entry: &Entry| entry.index == index;

@@ -265,6 +265,7 @@ impl Replica {
             return Some(ReplyBody::ReadRejected { read, rejection: Rejection::Busy });
         };
         self.machine.set_clock(cx.env.wall());
+        cx.shared.wake_if_indexed(self.group, &self.machine);
         let seed = cx.env.rng().next_u64();
         let result = self.machine.read_part(query, time, seed)?;
         cx.shared.collect_events(cx.env, &mut self.machine);

@@ -2,11 +2,12 @@
 //! one, or at a position in the log if it must follow its client's earlier commands.
 
 use super::Replica;
-use super::long_operations::start_long_read;
+use super::long_operations::{answer_search, start_long_read};
 use super::wakeup::ATTEMPT_REPLY;
 use crate::shared::{Context, DeferredRead};
 use base::{GroupId, NodeId, UnixMillis};
 use bytes::Bytes;
+use env::api::LongWork;
 use env::request::{Outcome, Request, Waiter};
 use env::trace::record::Kind;
 use raft::LeaseReadError;
@@ -274,12 +275,13 @@ pub(super) fn execute_read(
     }
     cx.shared.record_slow(cx.env, group, read.waiter, &read.query, &[(cx.env.now(), Kind::Read, 0)]);
     machine.set_clock(cx.env.wall());
+    cx.shared.wake_if_indexed(group, machine);
     match decode_op(&mut &read.query[..]) {
         Ok(op @ (Op::Command(_) | Op::Transaction(_))) => {
             let (mut reply, seed) = (Vec::new(), cx.env.rng().next_u64());
             let bytes_max = cx.env.config().inline_work_bytes_max;
             if let Some(fork) = machine.fork_read(&op, &read.query, time, seed, bytes_max) {
-                start_long_read(cx, group, read.waiter, fork);
+                start_long_read(cx, group, read.waiter, LongWork::Fork(fork));
             } else {
                 match &op {
                     Op::Transaction(transaction) => {
@@ -305,6 +307,9 @@ pub(super) fn execute_read(
             Some(page) => cx.complete_done(group, read.waiter, &page),
             None => cx.complete(group, read.waiter, Outcome::Rejected(RequestError::Other(too_large()))),
         },
+        Ok(Op::Search(question)) => {
+            answer_search(machine, cx, group, read.waiter, read.query.slice_ref(question), time)
+        }
         Ok(Op::Accumulator(job)) => {
             cx.complete_done(group, read.waiter, &machine.jobs().encode_accumulator(job))
         }

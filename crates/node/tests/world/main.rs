@@ -88,6 +88,8 @@ mod script_placement;
 /// `script-timeout`.
 mod script_timeout;
 mod scripts;
+/// Search indexes.
+mod search;
 /// Connection and server commands.
 mod server_commands;
 /// Wrong clocks on all nodes.

@@ -86,6 +86,7 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
         }
         Op::Time(change) => encode_time_change(to, *change),
         Op::Split(split) => put_opaque(to, 27, &split.to_bytes()),
+        Op::Search(question) => put_opaque(to, 28, question),
         Op::Settle(id) => {
             to.push(15);
             encode_request_id(to, *id);
@@ -305,6 +306,7 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
         25 => Ok(Op::Time(TimeChange::Jumped { skipped_ms: varint(rest)? })),
         26 => Ok(Op::Time(TimeChange::StepBack { to: UnixMillis(varint(rest)?) })),
         27 => Ok(Op::Split(Box::new(super::Split::from_bytes(Bytes::copy_from_slice(slice(rest)?))?))),
+        28 => Ok(Op::Search(slice(rest)?)),
         _ => Err(BadBatch("an operation's kind")),
     }
 }

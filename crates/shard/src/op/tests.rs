@@ -168,6 +168,7 @@ fn encodings_of_cluster_version_11_are_stable() {
     let command = format!("01 01 {:02x} 01 03 03736574 016b 0176", set(b"", b"").spec.id.0);
     for (op, golden) in [
         (Op::Settle(id), "0f 03 ac02 07 05".to_string()),
+        (Op::Search(b"q"), "1c 0171".into()),
         (
             Op::Fetch(vec![FetchKey {
                 database: DatabaseId(2),

@@ -156,6 +156,12 @@ impl ScriptHost {
 
     /// The error for a command that the script may not run. Records ACL denials.
     fn rejection(&mut self, spec: &'static Spec, args: &[&[u8]]) -> Option<String> {
+        if spec.group == command::spec::Group::Search {
+            let name = spec.name.to_ascii_uppercase();
+            return Some(format!(
+                "ERR This Redis command is not allowed from script: {name} needs all shards. Use MULTI"
+            ));
+        }
         if spec.flags.has(Flags::NOSCRIPT) {
             return Some("ERR This Redis command is not allowed from script".into());
         }

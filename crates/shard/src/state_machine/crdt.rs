@@ -377,11 +377,13 @@ impl StateMachine {
         self.keyspace().map_or(0, Keyspace::memory_bytes) + available + self.uploads.memory_bytes()
     }
 
-    /// The same for one database.
+    /// The same for one database, with its indexes.
     pub fn memory_bytes_of(&self, database: DatabaseId) -> u64 {
         let available =
             self.available.as_ref().map_or(0, |available| available.store.memory_bytes_of(database));
-        self.keyspace().map_or(0, |keyspace| keyspace.memory_bytes_of(database)) + available
+        self.keyspace().map_or(0, |keyspace| keyspace.memory_bytes_of(database))
+            + available
+            + self.indexes.memory_bytes(Some(database))
     }
 
     /// The earliest expiry time.

@@ -1,6 +1,7 @@
 //! Executes one operation that has passed deduplication, fences and locks.
 
 use super::fork::Fork;
+use super::indexes::{is_pin, run_pin};
 use super::{State, StateMachine};
 use crate::keyspace_events::record_lookups;
 use crate::op::{Evicted, Invocation, ListingCheck, Op, Transaction, seed_of};
@@ -17,6 +18,7 @@ use catalog::jobs::JobChange;
 use catalog::state::databases::is_available;
 use command::Error;
 use keyspace::Keyspace;
+use search::Indexes;
 
 impl StateMachine {
     /// Executes an operation, and appends its reply to `self.reply`. With a `fork`, it has already run there.
@@ -96,7 +98,7 @@ impl StateMachine {
             (State::Shard(_), Op::Split(split)) => self.split(split),
             (_, Op::Upload(upload)) => self.run_upload_op(upload),
             (_, Op::Reject(reply)) => self.reply.extend_from_slice(reply),
-            (_, Op::Fetch(_) | Op::Scan { .. } | Op::Evaluate(_) | Op::Accumulator(_)) => {}
+            (_, Op::Fetch(_) | Op::Scan { .. } | Op::Evaluate(_) | Op::Accumulator(_) | Op::Search(_)) => {}
             (_, Op::Tick | Op::Txn(_) | Op::Fence { .. } | Op::Crdt(_)) => {}
             // An operation for the other kind of group is a no-op on every replica.
             (State::Shard(_), Op::Catalog(_)) | (State::Catalog(_) | State::Blank, _) => {}
@@ -134,7 +136,15 @@ impl StateMachine {
         let available = self.available.as_deref_mut();
         let took_effect = match fork {
             Some(fork) => fork.join_transaction(keyspace, &mut self.reply),
-            None => run_transaction(keyspace, available, transaction, true, self.time, seed, &mut self.reply),
+            None => run_transaction(
+                keyspace,
+                (available, Some(&mut self.indexes)),
+                transaction,
+                true,
+                self.time,
+                seed,
+                &mut self.reply,
+            ),
         };
         if took_effect {
             self.receipts.commit(&transaction.receipts);
@@ -178,7 +188,7 @@ pub(super) fn run_command(
 /// partial result, to be merged.
 pub(super) fn run_transaction(
     keyspace: &mut Keyspace,
-    mut available: Option<&mut CrdtState>,
+    (mut available, mut indexes): (Option<&mut CrdtState>, Option<&mut Indexes>),
     transaction: &Transaction<'_>,
     alone: bool,
     now: UnixMillis,
@@ -200,7 +210,9 @@ pub(super) fn run_transaction(
         to.extend_from_slice(&[0; 4]);
         // Mixed differently from batch positions, so that no two commands of a batch share a seed.
         let seed = seed.rotate_left(32) ^ seed_of(0, position as u64 + 1);
-        if invocation.spec.scope == command::Scope::Cluster && !invocation.spec.is_write() {
+        if is_pin(invocation) {
+            run_pin(indexes.as_deref_mut(), keyspace, invocation, (now, seed), to);
+        } else if invocation.spec.scope == command::Scope::Cluster && !invocation.spec.is_write() {
             let database = keyspace.database(invocation.database, now);
             match alone {
                 true => run_alone(invocation, &database, seed, to),

@@ -49,7 +49,7 @@ impl Fork {
             }
             Ok(Op::Transaction(transaction)) => {
                 keyspace.hide_usage(*is_write);
-                run_transaction(keyspace, None, &transaction, true, *time, *seed, output);
+                run_transaction(keyspace, (None, None), &transaction, true, *time, *seed, output);
             }
             Ok(Op::Digest(_)) => page.keys = keyspace.key_digests(),
             _ => unreachable!("no other operation is forked"),

@@ -3,6 +3,7 @@
 
 use super::execute::run_transaction;
 use super::fork::Fork;
+use super::indexes::is_pin;
 use super::jobs::ShardJobs;
 use super::receipts::Receipts;
 use super::sessions::Session;
@@ -27,6 +28,7 @@ use twophase::{Mode, Operation, Shard, TxId, TxnStatus};
 /// A shard's data, borrowed while an entry is applied.
 struct ShardData<'a> {
     keyspace: &'a mut Keyspace,
+    indexes: &'a mut search::Indexes,
     sessions: &'a BTreeMap<NodeId, Session>,
     receipts: &'a mut Receipts,
     jobs: &'a mut ShardJobs,
@@ -58,6 +60,7 @@ impl StateMachine {
         let State::Shard(keyspace) = &mut self.state else { return Ok(None) };
         let mut data = ShardData {
             keyspace,
+            indexes: &mut self.indexes,
             sessions: &self.sessions,
             receipts: &mut self.receipts,
             jobs: &mut self.jobs,
@@ -80,6 +83,7 @@ impl StateMachine {
     pub fn is_locked(&self, op: &Op<'_>) -> bool {
         // Commands that only count or list keys needn't wait for changes of values.
         let only_counts = match op {
+            _ if op.commands().iter().any(is_pin) => false,
             Op::Command(invocation) => invocation.spec.scope == Scope::Cluster,
             Op::Transaction(transaction) => {
                 transaction.commands.iter().all(|command| command.spec.key_patterns(&command.args).is_empty())
@@ -113,7 +117,15 @@ impl StateMachine {
             return None;
         }
         let mut result = Vec::new();
-        if run_transaction(keyspace, None, &transaction, false, now, seed, &mut result) {
+        if run_transaction(
+            keyspace,
+            (None, Some(&mut self.indexes)),
+            &transaction,
+            false,
+            now,
+            seed,
+            &mut result,
+        ) {
             notify_misses(keyspace, &transaction.commands, now);
         }
         Some(result.into())
@@ -188,7 +200,8 @@ impl Shard for ShardData<'_> {
         let is_valid = match self.fork.take() {
             Some(fork) => fork.join_transaction(self.keyspace, &mut outcome),
             None => {
-                run_transaction(self.keyspace, None, &transaction, false, self.now, self.seed, &mut outcome)
+                let local = (None, Some(&mut *self.indexes));
+                run_transaction(self.keyspace, local, &transaction, false, self.now, self.seed, &mut outcome)
             }
         };
         self.keyspace.hide_usage(false);
@@ -228,6 +241,10 @@ impl Shard for ShardData<'_> {
         // Blocked clients may have found a key missing that the undo restores.
         self.flushed.extend(undo.flushed());
         let changed = self.keyspace.rollback(undo);
+        #[cfg(feature = "bugs")]
+        if self.bugs.index_misses_aborts {
+            self.keyspace.take_touched();
+        }
         self.mark_ready(changed);
     }
 }

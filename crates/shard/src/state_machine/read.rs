@@ -1,6 +1,7 @@
 //! Serves reads, which go through no log entry and change no replicated state.
 
 use super::execute::{run_command, run_transaction};
+use super::indexes::{is_pin, run_pin};
 use super::{State, StateMachine};
 use crate::keyspace_events::notify_misses;
 use crate::op::{FetchKey, Invocation, Op, Transaction};
@@ -40,6 +41,9 @@ impl StateMachine {
         }
         let after = self.position_after();
         match &mut self.state {
+            State::Shard(keyspace) if is_pin(invocation) => {
+                run_pin(Some(&mut self.indexes), keyspace, invocation, (now, seed), to);
+            }
             State::Shard(keyspace) if invocation.spec.scope == command::Scope::Cluster => {
                 run_part(invocation, &keyspace.database(invocation.database, now), seed, after, to);
             }
@@ -71,7 +75,15 @@ impl StateMachine {
     ) {
         match &mut self.state {
             State::Shard(keyspace) => {
-                if run_transaction(keyspace, None, transaction, true, now, seed, to) {
+                if run_transaction(
+                    keyspace,
+                    (None, Some(&mut self.indexes)),
+                    transaction,
+                    true,
+                    now,
+                    seed,
+                    to,
+                ) {
                     notify_misses(keyspace, &transaction.commands, now);
                 }
             }

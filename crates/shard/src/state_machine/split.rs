@@ -116,7 +116,12 @@ impl StateMachine {
         let jobs = self.jobs.split_off(split.at);
         #[cfg(feature = "bugs")]
         let jobs = if self.bugs.child_restarts_jobs { jobs.restarted() } else { jobs };
+        self.indexes.follow(keyspace);
+        let (mut upper_keyspace, halves) = (keyspace.split_off(split.at), [lower, upper]);
+        #[cfg(feature = "bugs")]
+        let halves = if self.bugs.split_index_unfiltered { [split.slots; 2] } else { halves };
         let machine = Self {
+            indexes: self.indexes.split_off(halves, &mut upper_keyspace),
             applied: self.applied,
             revision_base: self.revision_base,
             time: self.time,
@@ -125,7 +130,7 @@ impl StateMachine {
             fences: self.fences.clone(),
             jobs,
             ownership: Some(Ownership { slots: upper, origin: self.applied, last_child: None }),
-            ..Self::new(State::Shard(keyspace.split_off(split.at)))
+            ..Self::new(State::Shard(upper_keyspace))
         };
         let origin = self.ownership.map_or(Index::ZERO, |own| own.origin);
         self.ownership = Some(Ownership { slots: lower, origin, last_child: Some(split.child) });

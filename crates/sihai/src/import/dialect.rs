@@ -5,6 +5,7 @@
 //! stand before `FIELDS`. A write to a type that Sihai lacks is dropped and its key is named.
 
 use super::remap::number;
+use super::report::CREATE_INDEXES;
 use crate::load::plan::{Command, to_command};
 use base::UnixMillis;
 use client::human::quoted;
@@ -41,7 +42,7 @@ pub struct Dialect {
 pub struct Translated {
     /// The commands to execute.
     pub commands: Vec<Command>,
-    /// A line that names a key which is skipped from now on.
+    /// A line that names a key which is skipped from now on, or a change of a search index.
     pub skipped: Option<String>,
 }
 
@@ -60,6 +61,14 @@ impl Dialect {
     ) -> Result<Translated, String> {
         command[0].make_ascii_uppercase();
         let commands = match (&command[0][..], &command[1..]) {
+            (name, [index, ..]) if name.starts_with(b"FT.") || name.starts_with(b"_FT.") => {
+                let line = format!(
+                    "NOT taken: {} {}, a change of a search index. {CREATE_INDEXES}",
+                    quoted(name),
+                    quoted(index)
+                );
+                return Ok(Translated { commands: Vec::new(), skipped: Some(line) });
+            }
             (name, [key, ..]) if FOREIGN_WRITES.contains(&name) || is_of_other_module(name) => {
                 let reason = format!("written by {}, a command that Sihai lacks", quoted(name));
                 return Ok(Translated { commands: Vec::new(), skipped: self.skip(database, key, &reason) });

@@ -5,9 +5,18 @@ use client::human::quoted;
 use keyspace::rdb::BadValue;
 use keyspace::rdb::file::Skipped;
 
+/// The type under which Redis stores the definitions of its search indexes.
+const INDEX_MODULE: &str = "ft_index0";
+
+/// What to do about an index that wasn't imported.
+pub const CREATE_INDEXES: &str = "Send FT.CREATE and FT.ALIASADD again: Sihai indexes the imported keys";
+
 /// The line that names a skipped item of a file.
 pub fn skipped_line(skipped: &Skipped) -> String {
     let what = match skipped {
+        Skipped::ModuleData { module } if module == INDEX_MODULE => {
+            format!("the definitions of search indexes. {CREATE_INDEXES}")
+        }
         Skipped::ModuleData { module } => format!("data of the module {module} that belong to no key"),
         Skipped::ModuleValue { module, .. } => format!("a value of the module {module}"),
         Skipped::Array { .. } => "an array of Redis 8.8".into(),

@@ -86,7 +86,7 @@ pub enum KeyKind {
     CrossShard(usize),
     /// A key of this lock, or its count.
     Lock(usize),
-    /// The counter, the fragments key, a lease key or a queue.
+    /// The counter, the fragments key, a lease key, a queue or a document.
     Shared,
     /// A key that no workload writes.
     Unexpected,
@@ -99,6 +99,7 @@ pub fn classify(key: &[u8]) -> KeyKind {
         || key == FRAGMENTS
         || key.starts_with(b"lease.")
         || key.starts_with(b"order.")
+        || key.starts_with(super::searches::KEY_PREFIX.as_bytes())
         || is_queue
     {
         return KeyKind::Shared;

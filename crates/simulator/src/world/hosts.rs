@@ -434,7 +434,7 @@ impl<P: Program> World<P> {
         let rng = &mut self.rngs.driver;
         let takes_max = if rng.chance(1, 2_000) { 400 * MILLI } else { MILLI / 2 };
         let (done, incarnation) = (self.now + rng.below(takes_max), process.incarnation);
-        operation.fork.run();
+        operation.run();
         self.queue.schedule(done, Event::LongOperationDone { host, incarnation, operation });
     }
 

@@ -193,6 +193,26 @@ fn events_dropped_by_a_former_leader_are_detected() {
 }
 
 #[test]
+fn search_without_a_cut_is_detected() {
+    SEARCH_WITHOUT_CUT.assert_detected_as(|violation| violation.checker == "searches");
+}
+
+#[test]
+fn search_of_prepared_writes_is_detected() {
+    SEARCH_OF_PREPARED_WRITES.assert_detected_as(|violation| violation.checker == "searches");
+}
+
+#[test]
+fn aborted_write_in_an_index_is_detected() {
+    ABORTED_WRITE_INDEXED.assert_detected_as(|violation| violation.checker == "searches");
+}
+
+#[test]
+fn unfiltered_index_after_a_split_is_detected() {
+    SPLIT_INDEX_UNFILTERED.assert_detected_as(|violation| violation.checker == "searches");
+}
+
+#[test]
 fn old_report_passed_off_as_fresh_is_detected() {
     STALE_REPORT.assert_detected();
 }

@@ -28,6 +28,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     // Only its tests use commands and a keyspace: the crate itself is `no_std`.
     ("crdt", &["base", "resp", "command", "keyspace"]),
     ("script", &["base", "resp"]),
+    // Only its tests use commands.
+    ("search", &["base", "resp", "json", "command", "keyspace", "routing"]),
     ("coroutine", &[]),
     ("catalog", &[CORES]),
     ("shard", &[CORES, "catalog"]),

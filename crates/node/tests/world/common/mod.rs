@@ -781,7 +781,7 @@ impl World {
                     .push(Input::ScriptTaskDone(work));
             }
             Effect::LongOperation(mut operation) => {
-                operation.fork.run();
+                operation.run();
                 let done = Input::LongOperationDone(operation);
                 member.held_operations.as_mut().unwrap_or(&mut member.inbox).push(done);
             }

@@ -51,3 +51,13 @@ fn a_skipped_key_is_named_once_and_replaces_the_key_it_is_renamed_to() {
     assert_eq!(translate(&mut dialect, "RENAME d e"), Ok(("RENAME d e".into(), None)));
     assert!(matches!(translate(&mut dialect, "ts.add t 1 1"), Ok((_, Some(_)))));
 }
+
+#[test]
+fn a_search_index_is_reported_and_is_no_key() {
+    let mut dialect = Dialect::default();
+    let (commands, line) = translate(&mut dialect, "_FT._CREATEIFNX a SCHEMA b TEXT").expect("it is valid");
+    assert!(
+        commands.is_empty() && line.is_some_and(|line| line.contains("\"a\", a change of a search index"))
+    );
+    assert_eq!(translate(&mut dialect, "RENAME a b"), Ok(("RENAME a b".into(), None)));
+}

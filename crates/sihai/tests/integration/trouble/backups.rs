@@ -194,3 +194,26 @@ fn recorded_backups_of_version_1_are_restored() {
         assert_eq!(contents(&target), contents(&source));
     }
 }
+
+#[test]
+fn search_indexes_are_restored_with_their_databases() {
+    let dir = Dir::new("backup-indexes");
+    let (source, target, url) = (single(&dir, "source", 2), single(&dir, "target", 3), dir.at("backups"));
+    ask(
+        &mut source.client(),
+        "HSET a body red; FT.CREATE docs SCHEMA size NUMERIC; FT.ALTER docs SCHEMA ADD body TEXT; FT.ALIASADD all docs;
+         DATABASE CREATE cache MODE local; SELECT cache; HSET b body red; FT.CREATE docs SCHEMA body TEXT",
+    );
+    expect(0, &format!("backup create {url} {}", addr(&source)));
+    let restore = format!("restore {url} {}", addr(&target));
+    assert_says(
+        &expect(0, &format!("{restore} --dry-run")),
+        "search index \"docs\" of database 0 would be restored",
+    );
+    assert_says(&expect(0, &restore), "search alias \"all\" of database 0 is restored");
+    expect(0, &format!("{restore} --db 0 --into 5"));
+    let searches = "FT.SEARCH all red; SELECT cache; FT.SEARCH docs red";
+    assert_eq!(ask(&mut target.client(), searches), ask(&mut source.client(), searches));
+    assert_says(&ask(&mut target.client(), "SELECT 5; FT.SEARCH all red; DEL a"), "body");
+    assert_says(&expect(0, &format!("{restore} --db 0 --into 5")), "exists, and stays as it is");
+}

@@ -11,7 +11,8 @@ use simulator::workload::WorkloadSet;
 use simulator::world::{SECOND, Settings, World};
 
 /// The checkers of safety properties. Other violations, such as a late reply, don't prove a bug.
-const SAFETY_CHECKERS: [&str; 33] = [
+const SAFETY_CHECKERS: [&str; 34] = [
+    "searches",
     "leaders",
     "limiter",
     "sessions",
@@ -69,6 +70,7 @@ pub const BASE_ONLY: WorkloadSet = WorkloadSet {
     pipelines: false,
     keyspace_jobs: false,
     backups: false,
+    searches: false,
 };
 
 /// With cross-shard account transfers.
@@ -135,6 +137,7 @@ impl Case {
             || self.workloads.list_append
             || self.workloads.cross_shard_queues
             || self.workloads.pipelines
+            || self.workloads.searches
             || self.workloads.keyspace_jobs;
         if self.workloads.pipelines {
             settings.config.pipeline_order = node::api::PipelineOrder::Connection;
@@ -451,6 +454,24 @@ pub const PIPELINE_REORDERED: Case = Case {
 
 pub const PIPELINE_CONTINUED: Case =
     Case { bug: |settings| settings.config.bugs.pipelines_ignore_failures = true, ..PIPELINE_REORDERED };
+
+pub const SEARCH_WITHOUT_CUT: Case = Case {
+    faults: Random(Style::Mixed),
+    bug: |settings| settings.config.bugs.search_skips_cut = true,
+    workloads: WorkloadSet { searches: true, ..BASE_ONLY },
+};
+
+pub const SEARCH_OF_PREPARED_WRITES: Case =
+    Case { bug: |settings| settings.config.bugs.search_ignores_prepared = true, ..SEARCH_WITHOUT_CUT };
+
+pub const ABORTED_WRITE_INDEXED: Case =
+    Case { bug: |settings| settings.config.bugs.index_misses_aborts = true, ..SEARCH_WITHOUT_CUT };
+
+pub const SPLIT_INDEX_UNFILTERED: Case = Case {
+    faults: Random(Style::Splits),
+    bug: |settings| settings.config.bugs.split_index_unfiltered = true,
+    ..SEARCH_WITHOUT_CUT
+};
 
 pub const TTL_FORGOTTEN_AT_EXPIRY: Case = Case {
     faults: Scripted(scripts::isolate_each_host_for_long),

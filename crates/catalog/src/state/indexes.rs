@@ -1,0 +1,266 @@
+//! The definitions of search indexes, and their aliases. A definition is the arguments of `FT.CREATE`, which
+//! the gateway has checked. So what the catalog does with them doesn't depend on the parser of a release.
+
+use super::Catalog;
+use super::codec::{decode_map, encode_map};
+use crate::command::CatalogOutcome;
+use base::DatabaseId;
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The limits on all indexes and aliases of a cluster, on a name, and on one definition.
+const INDEXES_MAX: usize = 4096;
+const NAME_BYTES_MAX: usize = 1024;
+const DEFINITION_BYTES_MAX: usize = 128 << 10;
+
+/// Redis's error, which programs compare literally.
+pub const INDEX_EXISTS: &str = "Index already exists";
+
+/// All indexes.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct IndexTable {
+    records: BTreeMap<(DatabaseId, Bytes), IndexRecord>,
+    /// The name of the index that each alias stands for.
+    aliases: BTreeMap<(DatabaseId, Bytes), Bytes>,
+    last_id: u64,
+}
+
+/// The definition of one index.
+#[derive(Clone, Debug, PartialEq)]
+pub struct IndexRecord {
+    /// Never reused. It changes with the definition.
+    pub id: u64,
+    /// What follows the name in `FT.CREATE`, and then the fields that `FT.ALTER` has added.
+    pub arguments: Vec<Bytes>,
+}
+
+/// A change of the indexes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum IndexChange {
+    /// Creates an index with this name and these arguments.
+    Create(DatabaseId, Bytes, Vec<Bytes>),
+    /// Gives the index with this id new arguments.
+    Alter(u64, Vec<Bytes>),
+    /// Deletes the index with this id, and its aliases.
+    Drop(u64),
+    /// Deletes all indexes of these databases.
+    Clear(Vec<u64>),
+    /// Makes a name an alias of the index with this id. If the flag is set, it may be one already.
+    SetAlias(u64, Bytes, bool),
+    /// Deletes an alias.
+    DeleteAlias(DatabaseId, Bytes),
+}
+
+/// The error for a name that is neither an index nor an alias. Libraries look for either of Redis's wordings.
+pub fn unknown_index(name: &str) -> String {
+    format!("Unknown index name '{name}' (no such index)")
+}
+
+impl IndexTable {
+    /// All indexes, with their databases and names.
+    pub fn all(&self) -> impl Iterator<Item = (DatabaseId, &Bytes, &IndexRecord)> {
+        self.records.iter().map(|((database, name), record)| (*database, name, record))
+    }
+
+    /// All aliases, with their databases and the names of their indexes.
+    pub fn aliases(&self) -> impl Iterator<Item = (DatabaseId, &Bytes, &Bytes)> {
+        self.aliases.iter().map(|((database, alias), name)| (*database, alias, name))
+    }
+
+    /// The index with this name or alias, and its own name.
+    pub fn find(&self, database: DatabaseId, name: &[u8]) -> Option<(&Bytes, &IndexRecord)> {
+        let key = (database, Bytes::copy_from_slice(name.get(..=NAME_BYTES_MAX).unwrap_or(name)));
+        let key = self.aliases.get(&key).map_or(key, |name| (database, name.clone()));
+        self.records.get_key_value(&key).map(|((_, name), record)| (name, record))
+    }
+
+    /// Whether there has ever been an index.
+    pub(super) fn was_used(&self) -> bool {
+        self.last_id > 0
+    }
+
+    fn key_of(&self, id: u64) -> Result<(DatabaseId, Bytes), String> {
+        let found = self.records.iter().find(|(_, record)| record.id == id).map(|(key, _)| key.clone());
+        found.ok_or_else(|| "Unknown index name (no such index): it was dropped or altered meanwhile".into())
+    }
+
+    fn put(&mut self, key: (DatabaseId, Bytes), arguments: &[Bytes]) -> Result<(), String> {
+        if arguments.iter().map(|argument| 4 + argument.len()).sum::<usize>() > DEFINITION_BYTES_MAX {
+            return Err(format!(
+                "an index's definition takes at most {DEFINITION_BYTES_MAX} bytes (search-definition-bytes-max)"
+            ));
+        }
+        self.last_id += 1;
+        self.records.insert(
+            key,
+            IndexRecord { id: self.last_id, arguments: arguments.iter().map(|it| owned(it)).collect() },
+        );
+        Ok(())
+    }
+
+    fn check_new_name(&self, name: &[u8]) -> Result<(), String> {
+        if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+            return Err(format!("the name of an index or an alias has 1 to {NAME_BYTES_MAX} bytes"));
+        }
+        match self.records.len() + self.aliases.len() < INDEXES_MAX {
+            true => Ok(()),
+            false => {
+                Err(format!("there are {INDEXES_MAX} indexes and aliases (search-indexes-max): drop some"))
+            }
+        }
+    }
+
+    fn retain(&mut self, is_kept: impl Fn(DatabaseId, &IndexRecord) -> bool) {
+        self.records.retain(|(database, _), record| is_kept(*database, record));
+        self.aliases.retain(|(database, _), name| self.records.contains_key(&(*database, name.clone())));
+    }
+}
+
+impl Catalog {
+    /// The search indexes.
+    pub fn indexes(&self) -> &IndexTable {
+        &self.indexes
+    }
+
+    pub(super) fn change_indexes(&mut self, change: IndexChange) -> Result<CatalogOutcome, String> {
+        match change {
+            IndexChange::Create(database, ..) if self.database_by_id(database).is_none() => {
+                return Err("the selected database is gone".into());
+            }
+            IndexChange::Create(database, name, arguments) => {
+                if self.indexes.find(database, &name).is_some() {
+                    return Err(INDEX_EXISTS.into());
+                }
+                self.indexes.check_new_name(&name)?;
+                self.indexes.put((database, owned(&name)), &arguments)?;
+            }
+            IndexChange::Alter(id, arguments) => self.indexes.put(self.indexes.key_of(id)?, &arguments)?,
+            IndexChange::Drop(id) => {
+                self.indexes.key_of(id).map(|_| self.indexes.retain(|_, it| it.id != id))?
+            }
+            IndexChange::Clear(databases) => {
+                self.indexes.retain(|database, _| !databases.contains(&database.0))
+            }
+            IndexChange::SetAlias(id, alias, may_exist) => {
+                let (database, name) = self.indexes.key_of(id)?;
+                match self.indexes.find(database, &alias) {
+                    Some((name, _)) if *name == alias => {
+                        return Err("Alias conflicts with an existing index name".into());
+                    }
+                    Some(_) if !may_exist => return Err("Alias already exists".into()),
+                    Some(_) => {}
+                    None => self.indexes.check_new_name(&alias)?,
+                }
+                self.indexes.aliases.insert((database, owned(&alias)), name);
+            }
+            IndexChange::DeleteAlias(database, alias) => {
+                self.indexes.aliases.remove(&(database, alias)).ok_or("Alias does not exist")?;
+            }
+        }
+        Ok(CatalogOutcome::Done)
+    }
+
+    /// Deletes the indexes of databases that were dropped.
+    pub(super) fn settle_indexes(&mut self) {
+        if !self.indexes.records.is_empty() {
+            let databases: BTreeSet<DatabaseId> = self.databases.values().map(|record| record.id).collect();
+            self.indexes.retain(|database, _| databases.contains(&database));
+        }
+    }
+}
+
+/// A copy that doesn't keep a large buffer alive.
+fn owned(bytes: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(bytes)
+}
+
+fn encode_key(to: &mut Encoder<'_>, database: DatabaseId, name: &[u8]) {
+    to.u64(database.0);
+    to.bytes(name);
+}
+
+fn decode_key(from: &mut Decoder) -> Result<(DatabaseId, Bytes), DecodeError> {
+    Ok((DatabaseId(from.u64()?), owned(&from.bytes()?)))
+}
+
+impl Encode for IndexTable {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        encode_map(to, &self.records, |to, (database, name), record| {
+            encode_key(to, *database, name);
+            to.u64(record.id);
+            to.list(record.arguments.iter());
+        });
+        encode_map(to, &self.aliases, |to, (database, alias), name| {
+            encode_key(to, *database, alias);
+            to.bytes(name);
+        });
+        to.u64(self.last_id);
+    }
+}
+
+impl Decode for IndexTable {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let records = decode_map(from, |from| {
+            let (key, id, arguments) = (decode_key(from)?, from.u64()?, from.list::<Bytes>()?);
+            Ok((key, IndexRecord { id, arguments: arguments.iter().map(|it| owned(it)).collect() }))
+        })?;
+        let aliases = decode_map(from, |from| Ok((decode_key(from)?, owned(&from.bytes()?))))?;
+        let table = Self { records, aliases, last_id: from.u64()? };
+        let is_valid =
+            (1..u64::MAX / 2).contains(&table.last_id) && table.all().all(|(.., it)| it.id <= table.last_id);
+        if is_valid { Ok(table) } else { Err(DecodeError::Invalid("the id of an index")) }
+    }
+}
+
+impl Encode for IndexChange {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        match self {
+            IndexChange::Create(database, name, arguments) => {
+                to.u8(1);
+                encode_key(to, *database, name);
+                to.list(arguments.iter());
+            }
+            IndexChange::Alter(id, arguments) => {
+                to.u8(2);
+                to.u64(*id);
+                to.list(arguments.iter());
+            }
+            IndexChange::Drop(id) => {
+                to.u8(3);
+                to.u64(*id);
+            }
+            IndexChange::Clear(databases) => {
+                to.u8(4);
+                to.list(databases.iter());
+            }
+            IndexChange::SetAlias(id, alias, may_exist) => {
+                to.u8(5);
+                to.u64(*id);
+                to.bytes(alias);
+                to.bool(*may_exist);
+            }
+            IndexChange::DeleteAlias(database, alias) => {
+                to.u8(6);
+                encode_key(to, *database, alias);
+            }
+        }
+    }
+}
+
+impl Decode for IndexChange {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(match from.u8()? {
+            1 => IndexChange::Create(DatabaseId(from.u64()?), from.bytes()?, from.list()?),
+            2 => IndexChange::Alter(from.u64()?, from.list()?),
+            3 => IndexChange::Drop(from.u64()?),
+            4 => IndexChange::Clear(from.list()?),
+            5 => IndexChange::SetAlias(from.u64()?, from.bytes()?, from.bool()?),
+            6 => IndexChange::DeleteAlias(DatabaseId(from.u64()?), from.bytes()?),
+            _ => return Err(DecodeError::Invalid("a change of indexes")),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

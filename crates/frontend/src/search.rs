@@ -1,0 +1,217 @@
+//! The `FT` commands at their gateway (`docs/decisions/0053-search.md`).
+//!
+//! `definitions` changes the catalog, and `rounds` runs the commands that ask the shards. This file finds a
+//! command's index, and checks its user.
+
+use crate::connection::reply::CommandResult;
+use crate::frontend::Frontend;
+use base::{DatabaseId, DatabaseIndex};
+use bytes::Bytes;
+use catalog::state::indexes::unknown_index;
+use command::spec::Group;
+use command::{Dialect, Flags, Scope, Spec, id};
+use env::request::ConnectionId;
+use resp::Protocol;
+use search::{Definition, Request, shown};
+use shard::op::{Invocation, args_of};
+use shard::state_machine::indexes::pin_args;
+use std::borrow::Cow;
+use std::sync::Arc;
+
+mod definitions;
+mod rounds;
+
+pub(crate) use definitions::INDEXES_REMAIN;
+pub(crate) use rounds::Searches;
+
+type Rejection = Cow<'static, str>;
+
+/// A command on an existing index, whose arguments and user are checked.
+#[derive(Clone, Debug)]
+pub(crate) struct Prepared {
+    spec: &'static Spec,
+    args: Vec<Bytes>,
+    /// The selected database.
+    index: DatabaseIndex,
+    /// The index's own name, also if the command has an alias.
+    name: Bytes,
+    definition: Definition,
+    /// That of `FT.SEARCH` or `FT.AGGREGATE`.
+    request: Option<Arc<Request>>,
+    /// Names its pins.
+    token: u64,
+}
+
+impl Prepared {
+    pub(crate) fn spec(&self) -> &'static Spec {
+        self.spec
+    }
+
+    pub(crate) fn database(&self) -> DatabaseId {
+        self.definition.database
+    }
+
+    pub(crate) fn pin_args(&self) -> Vec<Vec<u8>> {
+        pin_args(self.definition.id, self.token)
+    }
+
+    /// The pin with the arguments from `pin_args`.
+    pub(crate) fn pin<'a>(&self, args: &'a [Vec<u8>]) -> Invocation<'a> {
+        self.invocation(id::FT_SEARCH, args)
+    }
+
+    /// A command that the gateway makes up, in the index's database.
+    fn invocation<'a>(&self, id: command::CommandId, args: &'a [impl AsRef<[u8]>]) -> Invocation<'a> {
+        let (spec, database) = (command::by_id(id).expect("it is in the table"), self.database());
+        Invocation {
+            spec,
+            database,
+            target: None,
+            protocol: Protocol::Resp2,
+            dialect: Dialect::Redis7,
+            args: args_of(args),
+        }
+    }
+}
+
+impl Frontend<'_> {
+    /// Runs an `FT` command.
+    pub(crate) fn search_command(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
+        let Some(index) = self.connections.get(connection).map(|client| client.database) else {
+            return Ok(());
+        };
+        if spec.scope == Scope::Node && spec.id != id::FT_INFO {
+            return self.definition_command(connection, index, spec, args);
+        }
+        let prepared = self.prepare_search(connection, index, spec, args)?;
+        // EXEC has pinned nothing for it, because the index is newer than the transaction.
+        if prepared.request.is_some()
+            && self.connections.get(connection).is_some_and(|client| client.is_assembling())
+        {
+            return Err(unknown_index(&shown(args[1])).into());
+        }
+        self.begin_search(connection, prepared);
+        Ok(())
+    }
+
+    /// Finds a command's index, checks its user, and parses its query if it has one.
+    pub(crate) fn prepare_search(
+        &mut self,
+        connection: ConnectionId,
+        index: DatabaseIndex,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> Result<Prepared, Rejection> {
+        let (database, written) =
+            (self.searchable_database(index, spec, args)?, index_name(spec, args).unwrap_or_default());
+        let found = self.raft.catalog().and_then(|catalog| catalog.indexes().find(database, written));
+        let (name, record) = found.ok_or_else(|| unknown_index(&shown(written)))?;
+        let definition = self.raft.index_definition(record.id).cloned();
+        let (name, definition) = (
+            name.clone(),
+            definition
+                .ok_or("TRYAGAIN not executed: this node hasn't loaded the index's definition; retry")?,
+        );
+        self.check_key_permissions(connection, spec, args, &definition.schema)?;
+        let request = (spec.scope == Scope::Cluster).then(|| Request::parse(&definition.schema, args));
+        let request = request.transpose().map_err(|error| error.to_string())?.map(Arc::new);
+        let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
+        Ok(Prepared { spec, args, index, name, definition, request, token: self.env.rng().next_u64() })
+    }
+
+    /// Whether the local catalog can answer a command. It can't know that its list of indexes is complete.
+    pub(crate) fn knows_index(&self, index: DatabaseIndex, spec: &Spec, args: &[&[u8]]) -> bool {
+        let (Ok(database), Some(catalog)) =
+            (self.searchable_database(index, spec, args), self.raft.catalog())
+        else {
+            return true;
+        };
+        spec.id == id::FT_CREATE
+            || index_name(spec, args).is_some_and(|name| catalog.indexes().find(database, name).is_some())
+    }
+
+    fn searchable_database(
+        &self,
+        index: DatabaseIndex,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> Result<DatabaseId, Rejection> {
+        let database = self.raft.database(index).ok_or_else(|| self.raft.missing_database_error(index))?;
+        catalog::modes::rejection(database, spec, args).map_or(Ok(database), |error| Err(error.into()))
+    }
+
+    /// As in Redis, a user needs every key that the index could have: totals and scores tell of them all.
+    fn may_use_index(
+        &self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+        schema: &search::Schema,
+    ) -> bool {
+        let deletes = spec.id == id::FT_DROPINDEX && args.len() > 2;
+        let client = self.connections.at(connection);
+        client.is_some_and(|it| {
+            it.unrestricted || it.user.covers_prefixes(spec, args, schema.prefixes(), deletes)
+        })
+    }
+
+    fn check_key_permissions(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+        schema: &search::Schema,
+    ) -> CommandResult {
+        if self.may_use_index(connection, spec, args, schema) {
+            return Ok(());
+        }
+        self.log_acl_denial(
+            connection,
+            spec,
+            args,
+            catalog::acl::permissions::Denied::Key(1),
+            crate::auth::log::Context::Toplevel,
+        );
+        let prefixes: Vec<String> =
+            schema.prefixes().iter().take(8).map(|prefix| shown(prefix) + "*").collect();
+        Err(format!(
+            "NOPERM this user has no permissions to access all keys of the index: {}",
+            prefixes.join(" ")
+        )
+        .into())
+    }
+}
+
+/// Rejects a transaction whose order couldn't be kept: definitions change after the shards have executed it.
+pub(crate) fn check_transaction(commands: &[(&'static Spec, Vec<Bytes>)]) -> Result<(), String> {
+    let mut change = None;
+    for (spec, args) in commands.iter().filter(|(spec, _)| spec.group == Group::Search) {
+        match (spec.scope, change) {
+            _ if spec.id == id::FT_DROPINDEX && args.len() > 2 => {
+                return Err(
+                    "FT.DROPINDEX DD deletes in steps, and can't be part of a transaction. Send it by itself"
+                        .into(),
+                );
+            }
+            (Scope::Cluster, Some(change)) => {
+                return Err(format!(
+                    "'{}' can't follow '{change}' in a transaction. Change the index before MULTI",
+                    spec.name
+                ));
+            }
+            _ if spec.flags.has(Flags::WRITE) => change = Some(spec.name),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// The argument that names an existing index or alias.
+fn index_name<'a>(spec: &Spec, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+    args.get(if matches!(spec.id, id::FT_ALIASADD | id::FT_ALIASUPDATE) { 2 } else { 1 }).copied()
+}

@@ -1,0 +1,171 @@
+//! The commands that create, change, list and drop indexes and aliases.
+
+use crate::connection::reply::CommandResult;
+use crate::frontend::Frontend;
+use base::DatabaseIndex;
+use bytes::Bytes;
+use catalog::command::CatalogCommand;
+use catalog::state::SEARCH_VERSION;
+use catalog::state::indexes::IndexChange;
+use command::args::is;
+use command::{Spec, id};
+use env::request::{ConnectionId, ReplyTicket};
+use search::{Schema, shown};
+use shard::errors::OUT_OF_MEMORY;
+use shard::op::args_of;
+
+/// The error of a command that deletes keys and then indexes, if it fails in between.
+pub(crate) const INDEXES_REMAIN: &[u8] =
+    b"-UNKNOWN keys were deleted, but others and their index may remain, since a shard didn't answer; send the command again\r\n";
+
+impl Frontend<'_> {
+    pub(super) fn definition_command(
+        &mut self,
+        connection: ConnectionId,
+        index: DatabaseIndex,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
+        if spec.flags.has(command::Flags::DENYOOM) && self.raft.memory().is_full() {
+            return Err(OUT_OF_MEMORY.into());
+        }
+        let change =
+            match spec.id {
+                id::FT__LIST => return self.list_indexes(connection, index, spec, args),
+                id::FT_CREATE => self.creation(connection, index, spec, args)?,
+                id::FT_ALTER => self.alteration(connection, index, spec, args)?,
+                id::FT_DROPINDEX => {
+                    let prepared = self.prepare_search(connection, index, spec, args)?;
+                    match args[2..] {
+                        [] => IndexChange::Drop(prepared.definition.id),
+                        [option] if is(option, "DD") => {
+                            self.begin_search(connection, prepared);
+                            return Ok(());
+                        }
+                        _ => return Err(
+                            "ERR Unknown argument: FT.DROPINDEX takes only DD, which also deletes the keys"
+                                .into(),
+                        ),
+                    }
+                }
+                id::FT_ALIASDEL if !self.knows_index(index, spec, args) => {
+                    return Err("ERR Alias does not exist".into());
+                }
+                id::FT_ALIASDEL => {
+                    let database = self.prepare_search(connection, index, spec, args)?.database();
+                    IndexChange::DeleteAlias(database, Bytes::copy_from_slice(args[1]))
+                }
+                _ => {
+                    let id = self.prepare_search(connection, index, spec, args)?.definition.id;
+                    IndexChange::SetAlias(id, Bytes::copy_from_slice(args[1]), spec.id == id::FT_ALIASUPDATE)
+                }
+            };
+        self.change_catalog(connection, args, &CatalogCommand::Index(change));
+        Ok(())
+    }
+
+    fn creation(
+        &mut self,
+        connection: ConnectionId,
+        index: DatabaseIndex,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> Result<IndexChange, super::Rejection> {
+        let (database, version) = (self.searchable_database(index, spec, args)?, self.env.cluster_version());
+        if version < SEARCH_VERSION {
+            return Err(format!(
+                "ERR search needs cluster version {SEARCH_VERSION}, and the cluster is at {version}: upgrade all nodes, and \
+                 lift cluster-version-hold"
+            )
+            .into());
+        }
+        self.check_key_permissions(connection, spec, args, &parse(&args[2..])?)?;
+        Ok(IndexChange::Create(database, Bytes::copy_from_slice(args[1]), owned(&args[2..]).collect()))
+    }
+
+    fn alteration(
+        &mut self,
+        connection: ConnectionId,
+        index: DatabaseIndex,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> Result<IndexChange, super::Rejection> {
+        let prepared = self.prepare_search(connection, index, spec, args)?;
+        if !is(args[2], "SCHEMA") || !is(args[3], "ADD") {
+            let option = shown(args[if is(args[2], "SCHEMA") { 3 } else { 2 }]);
+            return Err(format!(
+                "ERR {option} is not supported: the form is FT.ALTER index SCHEMA ADD field type"
+            )
+            .into());
+        }
+        let found = self
+            .raft
+            .catalog()
+            .and_then(|catalog| catalog.indexes().find(prepared.database(), &prepared.name));
+        let before = found.map_or(&[][..], |(_, record)| &record.arguments);
+        let arguments: Vec<Bytes> = before.iter().cloned().chain(owned(&args[4..])).collect();
+        if parse(&args_of(&arguments))?.field_count() == prepared.definition.schema.field_count() {
+            return Err("ERR Fields arguments are missing".into());
+        }
+        Ok(IndexChange::Alter(prepared.definition.id, arguments))
+    }
+
+    fn list_indexes(
+        &mut self,
+        connection: ConnectionId,
+        index: DatabaseIndex,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> CommandResult {
+        let database = self.searchable_database(index, spec, args)?;
+        let is_permitted = |id| {
+            self.raft
+                .index_definition(id)
+                .is_some_and(|it| self.may_use_index(connection, spec, args, &it.schema))
+        };
+        let all = self.raft.catalog().into_iter().flat_map(|catalog| catalog.indexes().all());
+        let listed = all.filter(|(of, _, record)| *of == database && is_permitted(record.id));
+        let names: Vec<Bytes> = listed.map(|(_, name, _)| name.clone()).collect();
+        self.reply(connection, |reply| {
+            reply.set(names.len());
+            names.iter().for_each(|name| reply.bulk(name));
+        });
+        Ok(())
+    }
+
+    /// The change that must follow a command, if that is a flush of databases with indexes.
+    #[inline]
+    pub(crate) fn flushed_indexes(&self, connection: ConnectionId, spec: &Spec) -> Option<IndexChange> {
+        let client =
+            self.connections.at(connection).filter(|_| matches!(spec.id, id::FLUSHDB | id::FLUSHALL))?;
+        let (selected, indexes) = (self.raft.database(client.database)?, self.raft.catalog()?.indexes());
+        let flushed =
+            self.raft.view().databases_like(selected).filter(|it| *it == selected || spec.id == id::FLUSHALL);
+        let indexed: Vec<u64> =
+            flushed.filter(|it| indexes.all().any(|(of, ..)| of == *it)).map(|it| it.0).collect();
+        (!indexed.is_empty()).then_some(IndexChange::Clear(indexed))
+    }
+
+    /// Sends a reply. As in Redis, a flush first drops its databases' indexes: programs create them again.
+    #[inline]
+    pub(crate) fn reply_after_flush(&mut self, ticket: ReplyTicket, spec: &Spec, reply: &[u8]) {
+        let change = self.flushed_indexes(ticket.connection(), spec);
+        match change.filter(|_| reply.starts_with(b"+") && self.connections.of(ticket).is_some()) {
+            Some(change) => self.drop_after_deletion(ticket, change),
+            None => self.connections.reply(ticket, reply),
+        }
+    }
+
+    pub(super) fn drop_after_deletion(&mut self, ticket: ReplyTicket, change: IndexChange) {
+        self.state.searches.record_deletion(ticket);
+        self.change_catalog_for(ticket, &CatalogCommand::Index(change), None);
+    }
+}
+
+fn parse(args: &[&[u8]]) -> Result<Schema, String> {
+    Schema::parse(args).map_err(|error| error.to_string())
+}
+
+fn owned(args: &[&[u8]]) -> impl Iterator<Item = Bytes> {
+    args.iter().map(|arg| Bytes::copy_from_slice(arg))
+}

@@ -1,0 +1,434 @@
+//! The commands that ask all shards of an index, in rounds.
+//!
+//! | command | rounds |
+//! |---|---|
+//! | a search, at the leader of all shards | none: it forks them in one step |
+//! | any other search | the cut, which pins them; their statistics, if it has scores; their rows |
+//! | `FT.INFO` | their status |
+//! | `FT.DROPINDEX DD` | some keys of each, and their deletion, until none is left |
+//!
+//! A round ends when all shards have answered, so no answer can be taken for a later round's. A command that
+//! meets a new leader, a split or an incomplete index starts again, until `request-timeout`.
+
+use super::{INDEXES_REMAIN, Prepared};
+use crate::frontend::Frontend;
+use base::codec::{Decode, Encode};
+use base::{Duration, GroupId, Slot, Time};
+use bytes::Bytes;
+use catalog::state::databases::is_consistent;
+use catalog::state::indexes::IndexChange;
+use command::id;
+use coordinator::commit::CommitOwner;
+use coordinator::split::next_reply;
+use env::request::{ConnectionId, ReplyTicket, Waiter};
+use env::{Io, ReplySink};
+use resp::{Protocol, Writer};
+use search::info::Status;
+use search::replica::Pin;
+use search::task::{Cancellation, Work};
+use search::wire::{Answer, KEYS_PER_ANSWER, Question, Statistics, Subject};
+use search::{Request, shown};
+use shard::errors::RequestError;
+use shard::lock_set::CommitCondition;
+use shard::op::{Op, Transaction, args_of, expect_ranges};
+use shard::state_machine::indexes::pin_of;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A command that has taken this long no longer counts as load on the engine.
+const LONG_AFTER: Duration = Duration::from_millis(10);
+const TIMED_OUT: &[u8] = b"-ERR Timeout limit was reached\r\n";
+
+/// The commands in progress.
+#[derive(Debug, Default)]
+pub(crate) struct Searches {
+    active: BTreeMap<u64, Search>,
+    /// Those that have deleted keys, and wait for the catalog to drop indexes.
+    deletions: Vec<ReplyTicket>,
+}
+
+#[derive(Debug)]
+struct Search {
+    id: u64,
+    ticket: ReplyTicket,
+    protocol: Protocol,
+    prepared: Prepared,
+    /// When its timeout began.
+    since: Time,
+    /// A search in a transaction can't start again: its moment has passed.
+    is_in_transaction: bool,
+    has_deleted: bool,
+    round: Round,
+    pins: BTreeMap<GroupId, Pin>,
+    waiting: usize,
+    replies: BTreeMap<GroupId, Bytes>,
+    failure: Option<RequestError>,
+}
+
+#[derive(Debug)]
+enum Round {
+    /// The next tick starts it again. While its index is built, it only asks for the status, which locks nothing.
+    Paused {
+        is_building: bool,
+    },
+    Cut,
+    /// A question was sent to each shard.
+    Questions,
+    Deletions {
+        has_more: bool,
+    },
+    /// The reply is computed on another thread.
+    Running(Cancellation),
+}
+
+/// What a search does next.
+enum Next {
+    Wait,
+    Reply(Bytes),
+    /// Another module replies.
+    End,
+}
+
+impl Searches {
+    pub(super) fn record_deletion(&mut self, ticket: ReplyTicket) {
+        self.deletions.push(ticket);
+    }
+
+    /// Whether the catalog change with this ticket follows a deletion of keys.
+    pub(crate) fn take_deletion(&mut self, ticket: ReplyTicket) -> bool {
+        self.deletions.extract_if(.., |waiting| *waiting == ticket).count() > 0
+    }
+}
+
+impl Search {
+    fn waiter(&self, group: GroupId, since: Time) -> Waiter {
+        Waiter::Scatter { id: self.id, group, since }
+    }
+
+    fn begin_round(&mut self, round: Round, shards: usize) {
+        (self.round, self.waiting, self.failure) = (round, shards, None);
+    }
+}
+
+impl Frontend<'_> {
+    pub(super) fn begin_search(&mut self, connection: ConnectionId, prepared: Prepared) {
+        let Some(mut search) = self.new_search(connection, prepared) else { return };
+        let next = self.start(&mut search);
+        self.proceed(search, next);
+    }
+
+    /// Continues a search whose cut is its place in a transaction, given each shard's reply to its pin.
+    pub(crate) fn continue_pinned_search(
+        &mut self,
+        connection: ConnectionId,
+        prepared: Prepared,
+        replies: BTreeMap<GroupId, Bytes>,
+    ) {
+        let Some(search) = self.new_search(connection, prepared) else { return };
+        self.end_round(Search { is_in_transaction: true, replies, ..search });
+    }
+
+    /// Handles the result of a cut over several shards.
+    pub(crate) fn handle_search_cut(
+        &mut self,
+        id: u64,
+        parts: Result<BTreeMap<GroupId, Bytes>, RequestError>,
+    ) {
+        let Some(mut search) = self.state.searches.active.remove(&id) else { return };
+        match parts {
+            Ok(parts) => {
+                search.replies =
+                    parts.iter().map(|(group, it)| (*group, it.slice_ref(next_reply(it).0))).collect()
+            }
+            Err(error) => search.failure = Some(error),
+        }
+        self.end_round(search);
+    }
+
+    /// Handles one shard's reply, or the output of a task.
+    pub(crate) fn handle_search_part(&mut self, id: u64, group: GroupId, reply: Result<Bytes, RequestError>) {
+        let Some(search) = self.state.searches.active.get_mut(&id) else { return };
+        match reply {
+            Ok(reply) => _ = search.replies.insert(group, reply),
+            Err(error) => _ = search.failure.get_or_insert(error),
+        }
+        search.waiting = search.waiting.saturating_sub(1);
+        if search.waiting == 0
+            && let Some(search) = self.state.searches.active.remove(&id)
+        {
+            self.end_round(search);
+        }
+    }
+
+    /// Restarts the paused commands, and ends the searches that have lost their client or reached their TIMEOUT.
+    pub(crate) fn tick_searches(&mut self) {
+        for id in self.state.searches.active.keys().copied().collect::<Vec<_>>() {
+            let Some(mut search) = self.state.searches.active.remove(&id) else { continue };
+            let (age, request) =
+                (self.env.now().since(search.ticket.since()), search.prepared.request.as_ref());
+            if age >= LONG_AFTER {
+                self.connections.release_share(search.ticket);
+            }
+            let is_late = request.and_then(|request| request.timeout()).is_some_and(|timeout| age > timeout);
+            let next = match search.round {
+                _ if is_late || request.is_some() && !self.connections.is_connected(search.ticket) => {
+                    Next::Reply(Bytes::from_static(TIMED_OUT))
+                }
+                Round::Paused { is_building: true } => self.ask_all(&mut search, Subject::Status),
+                Round::Paused { .. } => self.restart(&mut search),
+                _ => Next::Wait,
+            };
+            self.proceed(search, next);
+        }
+    }
+
+    fn new_search(&mut self, connection: ConnectionId, prepared: Prepared) -> Option<Search> {
+        let protocol = self.connections.get(connection)?.protocol;
+        let ticket = self.connections.ticket(connection, None);
+        self.connections.suspend(connection);
+        Some(Search {
+            id: self.state.next_operation_id(),
+            ticket,
+            protocol,
+            prepared,
+            since: ticket.since(),
+            is_in_transaction: false,
+            has_deleted: false,
+            round: Round::Cut,
+            pins: BTreeMap::new(),
+            waiting: 0,
+            replies: BTreeMap::new(),
+            failure: None,
+        })
+    }
+
+    fn proceed(&mut self, search: Search, next: Next) {
+        match next {
+            Next::Wait => _ = self.state.searches.active.insert(search.id, search),
+            Next::End => {}
+            Next::Reply(reply) => {
+                let Search { ticket, prepared, round, has_deleted, .. } = search;
+                if let Round::Running(task) = round {
+                    task.cancel();
+                }
+                self.record_slow_reply(ticket, ticket.since(), prepared.spec, &args_of(&prepared.args));
+                self.connections.reply(ticket, if has_deleted { INDEXES_REMAIN } else { &reply });
+            }
+        }
+    }
+
+    fn start(&mut self, search: &mut Search) -> Next {
+        let Some(request) = search.prepared.request.clone() else {
+            let is_info = search.prepared.spec.id == id::FT_INFO;
+            return self.ask_all(search, if is_info { Subject::Status } else { Subject::Keys });
+        };
+        match self.raft.fork_index(&mut Io::new(self.env, self.connections), &search.prepared.definition) {
+            Some(forks) => {
+                base::mark!("search_forks_under_leases");
+                self.compute(search, Work::Whole(request, search.protocol, forks))
+            }
+            None => self.take_cut(search),
+        }
+    }
+
+    /// Starts again, by the present definition.
+    fn restart(&mut self, search: &mut Search) -> Next {
+        let Prepared { spec, index, token, .. } = search.prepared;
+        let args = search.prepared.args.clone();
+        if self.connections.is_connected(search.ticket) {
+            match self.prepare_search(search.ticket.connection(), index, spec, &args_of(&args)) {
+                Ok(prepared) => search.prepared = Prepared { token, ..prepared },
+                Err(error) => return Next::Reply(error_reply(error)),
+            }
+        }
+        self.start(search)
+    }
+
+    fn take_cut(&mut self, search: &mut Search) -> Next {
+        let (database, args) = (search.prepared.database(), search.prepared.pin_args());
+        let (groups, pin) = (self.raft.view().groups_of(database), search.prepared.pin(&args));
+        search.begin_round(Round::Cut, groups.len());
+        let is_atomic = groups.len() > 1 || is_consistent(database) && self.raft.view().slots.has_splits();
+        #[cfg(feature = "bugs")]
+        let is_atomic = is_atomic && !self.env.config().bugs.search_skips_cut;
+        if !is_atomic {
+            groups.into_iter().for_each(|group| {
+                self.read(group, search.waiter(group, search.since), &Op::Command(pin.clone()))
+            });
+            return Next::Wait;
+        }
+        base::mark!("search_takes_a_cut");
+        let part = Transaction { commands: vec![pin], ..Transaction::default() };
+        let mut parts = groups.into_iter().map(|group| (group, part.clone())).collect();
+        expect_ranges(&mut parts, &self.raft.view().slots);
+        let (io, owner) = (
+            &mut Io::new(self.env, self.connections),
+            CommitOwner::Scatter { id: search.id, is_costly: false },
+        );
+        self.coordinator.commit_two_phase(io, self.raft, owner, search.since, CommitCondition::Always, parts);
+        Next::Wait
+    }
+
+    /// Asks every shard, and tells it where this node takes it to end.
+    fn ask_all(&mut self, search: &mut Search, subject: fn(Slot) -> Subject) -> Next {
+        let slots = self.raft.view().slots_of(search.prepared.database());
+        let subjects = slots.ranges().map(|(slots, group)| (group, subject(slots.last))).collect();
+        self.ask(search, subjects)
+    }
+
+    /// Asks every pinned shard for its rows, or for its statistics if those are still needed.
+    fn ask_pinned(&mut self, search: &mut Search, statistics: Option<Statistics>) -> Next {
+        let subject =
+            |(group, pin): (&GroupId, &Pin)| match (search.prepared.args.clone(), statistics.clone()) {
+                (args, Some(statistics)) => (*group, Subject::Rows(*pin, args, statistics)),
+                (args, None) => (*group, Subject::Statistics(*pin, args)),
+            };
+        let subjects = search.pins.iter().map(subject).collect();
+        self.ask(search, subjects)
+    }
+
+    fn ask(&mut self, search: &mut Search, subjects: Vec<(GroupId, Subject)>) -> Next {
+        search.begin_round(Round::Questions, subjects.len());
+        for (group, subject) in subjects {
+            let question = Question { index: search.prepared.definition.id, subject }.to_bytes();
+            self.read(group, search.waiter(group, self.env.now()), &Op::Search(&question));
+        }
+        Next::Wait
+    }
+
+    fn compute(&mut self, search: &mut Search, work: Work) -> Next {
+        match self.raft.run_search(self.env, work, search.waiter(GroupId::META, search.since)) {
+            Ok(reply) => Next::Reply(reply),
+            Err(task) => {
+                base::mark!("search_runs_on_another_thread");
+                search.begin_round(Round::Running(task), 1);
+                Next::Wait
+            }
+        }
+    }
+
+    fn end_round(&mut self, mut search: Search) {
+        let mut replies = std::mem::take(&mut search.replies);
+        let next = match (search.failure.take(), &search.round) {
+            (Some(error), _) if error.is_retryable() || error.is_unknown() => {
+                self.pause(&mut search, false, error.to_resp())
+            }
+            (Some(error), _) => Next::Reply(error.to_resp()),
+            (None, Round::Running(_)) => {
+                Next::Reply(replies.pop_first().map(|(_, reply)| reply).unwrap_or_default())
+            }
+            (None, Round::Cut) => {
+                let pin = |(group, reply): (&GroupId, &Bytes)| {
+                    pin_of(search.prepared.token, reply).map(|pin| (*group, pin)).ok_or(reply.clone())
+                };
+                match replies.iter().map(pin).collect() {
+                    Ok(pins) => {
+                        search.pins = pins;
+                        let needs_statistics =
+                            search.prepared.request.as_deref().is_some_and(Request::needs_statistics);
+                        self.ask_pinned(&mut search, (!needs_statistics).then(Statistics::default))
+                    }
+                    Err(error) if error.starts_with(b"-") => Next::Reply(error),
+                    Err(_) => Next::Reply(RequestError::UnknownReply.to_resp()),
+                }
+            }
+            (None, Round::Deletions { .. })
+                if let Some(error) = replies.values().find(|reply| reply.starts_with(b"-")) =>
+            {
+                self.pause(&mut search, false, error.clone())
+            }
+            (None, Round::Deletions { has_more: true }) => {
+                search.since = self.env.now();
+                self.ask_all(&mut search, Subject::Keys)
+            }
+            (None, Round::Deletions { .. }) => self.drop_index(&search),
+            (None, Round::Questions | Round::Paused { .. }) => self.handle_answers(&mut search, replies),
+        };
+        self.proceed(search, next);
+    }
+
+    fn handle_answers(&mut self, search: &mut Search, replies: BTreeMap<GroupId, Bytes>) -> Next {
+        let (mut status, mut statistics, mut rows, mut keys) = (None, None, Vec::new(), Vec::new());
+        let is_whole = |status: &Option<(Status, usize)>| {
+            status.as_ref().is_some_and(|(_, count)| *count == replies.len())
+        };
+        for (group, reply) in &replies {
+            match Answer::from_bytes(reply.clone()) {
+                Ok(Answer::Status(more)) => {
+                    let (sum, count) = status.get_or_insert_with(|| (Status::default(), 0));
+                    sum.add(more);
+                    *count += 1;
+                }
+                Ok(Answer::Statistics(more)) => statistics.get_or_insert_with(Statistics::default).add(&more),
+                Ok(Answer::Rows(more)) => rows.push(more),
+                Ok(Answer::Keys(more)) => keys.push((*group, more)),
+                Ok(Answer::Retry) => return self.pause(search, false, RequestError::LeaderChanged.to_resp()),
+                Ok(Answer::Failed(error)) => return Next::Reply(error_reply(error)),
+                Err(_) => return Next::Reply(RequestError::UnknownReply.to_resp()),
+            }
+        }
+        let Prepared { spec, name, definition, request, .. } = &search.prepared;
+        match (is_whole(&status), status, request) {
+            (true, Some((status, _)), _) if spec.id == id::FT_INFO => {
+                let mut reply = Vec::new();
+                status.write(name, &definition.schema, &mut Writer::new(&mut reply, search.protocol));
+                Next::Reply(reply.into())
+            }
+            (_, Some((status, _)), _) if !status.is_building() => self.restart(search),
+            (is_whole, Some((status, _)), _) => {
+                base::mark!("search_waits_for_its_index");
+                let progress =
+                    is_whole.then(|| format!(" ({:.0} % done)", (status.progress() * 100.0).floor()));
+                let (name, progress) = (shown(name), progress.unwrap_or_default());
+                let error = format!(
+                    "TRYAGAIN not executed: index '{name}' is being built{progress}; FT.INFO shows its progress"
+                );
+                self.pause(search, true, error_reply(error))
+            }
+            (_, None, Some(_)) if statistics.is_some() => self.ask_pinned(search, statistics),
+            (_, None, Some(request)) => {
+                self.compute(search, Work::Merge(Arc::clone(request), search.protocol, rows))
+            }
+            (_, None, None) => self.delete(search, keys),
+        }
+    }
+
+    /// Has a tick start it again, or ends it with `error` if it is too late for that.
+    fn pause(&mut self, search: &mut Search, is_building: bool, error: Bytes) -> Next {
+        // Another attempt would be likely to end in a timeout, whose error says less.
+        let timeout = self.env.config().request_timeout;
+        if search.is_in_transaction || self.env.now().since(search.since) >= timeout - timeout / 10 {
+            return Next::Reply(error);
+        }
+        search.begin_round(Round::Paused { is_building }, 0);
+        Next::Wait
+    }
+
+    /// The keys go first, so that an interrupted command can be repeated.
+    fn delete(&mut self, search: &mut Search, mut keys: Vec<(GroupId, Vec<Bytes>)>) -> Next {
+        keys.retain(|(_, keys)| !keys.is_empty());
+        if keys.is_empty() {
+            return self.drop_index(search);
+        }
+        let has_more = keys.iter().any(|(_, keys)| keys.len() >= KEYS_PER_ANSWER);
+        search.begin_round(Round::Deletions { has_more }, keys.len());
+        search.has_deleted = true;
+        for (group, mut args) in keys {
+            args.insert(0, Bytes::from_static(b"unlink"));
+            let unlink = Op::Command(search.prepared.invocation(id::UNLINK, &args));
+            self.write(group, search.waiter(group, self.env.now()), &unlink);
+        }
+        Next::Wait
+    }
+
+    fn drop_index(&mut self, search: &Search) -> Next {
+        self.drop_after_deletion(search.ticket, IndexChange::Drop(search.prepared.definition.id));
+        Next::End
+    }
+}
+
+fn error_reply(error: impl std::fmt::Display) -> Bytes {
+    let mut reply = Vec::new();
+    Writer::new(&mut reply, Protocol::Resp2).error(error);
+    reply.into()
+}

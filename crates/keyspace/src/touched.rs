@@ -1,0 +1,51 @@
+//! Records the keys whose stored values have changed, for search indexes. Unlike `changed`, it includes
+//! uncommitted writes and their rollbacks, and covers only the watched prefixes.
+
+use crate::keyspace::Keyspace;
+use base::DatabaseId;
+
+/// A change of stored data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Touched {
+    /// The value, TTL or existence of this key may have changed.
+    Key(Box<[u8]>),
+    /// The database was emptied.
+    Flushed,
+    /// A flush was rolled back.
+    Restored,
+}
+
+/// The changes since the last `take_touched`.
+#[derive(Debug, Default)]
+pub(crate) struct TouchedKeys {
+    prefixes: Vec<(DatabaseId, Vec<u8>)>,
+    changes: Vec<(DatabaseId, Touched)>,
+}
+
+impl TouchedKeys {
+    #[inline]
+    pub(crate) fn record(&mut self, database: DatabaseId, key: &[u8]) {
+        if self.prefixes.iter().any(|(watched, prefix)| *watched == database && key.starts_with(prefix)) {
+            self.changes.push((database, Touched::Key(key.into())));
+        }
+    }
+
+    pub(crate) fn record_all(&mut self, database: DatabaseId, change: Touched) {
+        if self.prefixes.iter().any(|(watched, _)| *watched == database) {
+            self.changes.push((database, change));
+        }
+    }
+}
+
+impl Keyspace {
+    /// Records the changes of keys with these prefixes, and no others, for `take_touched`.
+    pub fn watch_prefixes(&mut self, prefixes: Vec<(DatabaseId, Vec<u8>)>) {
+        self.touched.prefixes = prefixes;
+    }
+
+    /// The changes since the last call, in order.
+    #[inline]
+    pub fn take_touched(&mut self) -> Vec<(DatabaseId, Touched)> {
+        std::mem::take(&mut self.touched.changes)
+    }
+}

@@ -1,0 +1,173 @@
+//! Gives every local replica the search indexes that the catalog defines, and builds them in slices between
+//! the node's other work. Followers build theirs too, so that a new leader can search at once.
+
+use crate::groups::{MultiRaft, ReplicaState};
+use crate::shared::Shared;
+use crate::submit::local_leader;
+use base::{Duration, GroupId, Time};
+use bytes::Bytes;
+use catalog::state::databases::is_consistent;
+use env::api::{Effect, LongOperation, LongOperationKind, LongWork};
+use env::request::Waiter;
+use env::{Env, Io};
+use search::task::{Cancellation, Task, Work};
+use search::{Definition, Fork, Schema};
+use shard::StateMachine;
+use shard::op::args_of;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The bytes of `inline_work_bytes_max` that take about as long as one step of a search.
+const BYTES_PER_STEP: u64 = 20;
+/// The time from one slice, of about a millisecond, to the next, while the node has other work.
+const BUSY_INTERVAL: Duration = Duration::from_millis(3);
+
+/// The definitions, and the progress of the builds.
+#[derive(Debug, Default)]
+pub(crate) struct Indexing {
+    /// By id. `None` if this release can't parse it.
+    definitions: BTreeMap<u64, Option<Definition>>,
+    of_shards: Arc<[Definition]>,
+    of_local_group: Arc<[Definition]>,
+    /// The groups whose indexes have work.
+    unfinished: BTreeSet<GroupId>,
+    next_slice_at: Time,
+    /// The node's commands at the last slice.
+    commands: u64,
+}
+
+impl Indexing {
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        (!self.unfinished.is_empty()).then_some(self.next_slice_at)
+    }
+}
+
+/// The steps that a search may take on the engine's thread.
+pub(crate) fn inline_steps(env: &Env) -> u64 {
+    env.config().inline_work_bytes_max / BYTES_PER_STEP
+}
+
+impl Shared {
+    /// A read may pin an index, which takes memory and must expire.
+    #[inline]
+    pub(crate) fn wake_if_indexed(&mut self, group: GroupId, machine: &StateMachine) {
+        if !machine.indexes().is_empty() {
+            self.wake(group);
+        }
+    }
+}
+
+impl MultiRaft {
+    /// The parsed definition with this id.
+    pub fn index_definition(&self, id: u64) -> Option<&Definition> {
+        self.indexing.definitions.get(&id)?.as_ref()
+    }
+
+    /// Forks an index on all its shards in one step, if this node leads them under leases and none has a
+    /// prepared write. As for a split lease read, the forks then show each transaction whole or not at all.
+    pub fn fork_index(&mut self, io: &mut Io, definition: &Definition) -> Option<Vec<Fork>> {
+        let ranges: Vec<_> = self.view.slots_of(definition.database).ranges().collect();
+        let fork = |(slots, group): (routing::SlotRange, GroupId)| {
+            let replica = local_leader(&mut self.replicas, &self.forwarders, group)?;
+            let time = replica.read_time(&mut self.shared.context(io))?;
+            replica.machine.fork_index(definition.database, definition.id, slots.last, time)
+        };
+        ranges.into_iter().map(fork).collect()
+    }
+
+    /// Does a gateway's part of a search. If that takes long, it runs on another thread, its output goes to
+    /// `waiter`, and the error can cancel it.
+    pub fn run_search(&self, env: &mut Env, work: Work, waiter: Waiter) -> Result<Bytes, Cancellation> {
+        work.try_within(inline_steps(env)).map(Bytes::from).ok_or_else(|| start_task(env, work, waiter))
+    }
+
+    /// Takes the definitions from the catalog.
+    pub(crate) fn refresh_indexes(&mut self, env: &mut Env) {
+        let Some(catalog) = self.catalog() else { return };
+        let (table, known) = (catalog.indexes(), &self.indexing.definitions);
+        let is_usable = |database| is_consistent(database) || self.view.databases.contains(&Some(database));
+        let all = || table.all().filter(|(database, ..)| is_usable(*database));
+        if all().count() == known.len() && all().all(|(.., record)| known.contains_key(&record.id)) {
+            return;
+        }
+        let definitions: BTreeMap<_, _> = all()
+            .map(|(database, _, record)| {
+                let schema = || Schema::parse(&args_of(&record.arguments)).ok().map(Arc::new);
+                let parse = || schema().map(|schema| Definition { id: record.id, database, schema });
+                (record.id, known.get(&record.id).map_or_else(parse, Clone::clone))
+            })
+            .collect();
+        let (of_shards, of_local_group): (Vec<_>, Vec<_>) = definitions
+            .values()
+            .flatten()
+            .cloned()
+            .partition(|definition| is_consistent(definition.database));
+        let indexing = &mut self.indexing;
+        (indexing.definitions, indexing.of_shards, indexing.of_local_group) =
+            (definitions, of_shards.into(), of_local_group.into());
+        (0..self.replicas.len() as u32).for_each(|group| self.tick_indexes(env, GroupId(group)));
+    }
+
+    /// Brings a replica's indexes up to date with the definitions, and finds out whether they have work.
+    pub(crate) fn tick_indexes(&mut self, env: &mut Env, group: GroupId) {
+        let replica = self.replicas[group.0 as usize].active_mut();
+        let Some((indexes, keyspace)) = replica.and_then(|replica| replica.machine.indexes_mut()) else {
+            return;
+        };
+        let indexing = &mut self.indexing;
+        let definitions =
+            if group == self.view.local_group { &indexing.of_local_group } else { &indexing.of_shards };
+        if indexes.define(definitions, keyspace) | indexes.expire_pins(env.now()) {
+            self.shared.wake(group);
+        }
+        if let Some(discarded) = indexes.take_discarded() {
+            start_task(env, Work::Free(discarded), Waiter::None);
+        }
+        if indexes.has_work() {
+            indexing.unfinished.insert(group);
+        }
+    }
+
+    /// Runs one slice of the builds, if that is due. The indexes that searches wait for come first.
+    #[inline]
+    pub(crate) fn build_indexes(&mut self, env: &Env) {
+        if self.indexing.deadline().is_none_or(|at| at > env.now()) {
+            return;
+        }
+        let commands = std::mem::replace(&mut self.indexing.commands, env.counters().commands);
+        let is_busy = commands != env.counters().commands || !self.shared.dirty.is_empty();
+        self.indexing.next_slice_at = env.now() + if is_busy { BUSY_INTERVAL } else { Duration::ZERO };
+        let mut groups: Vec<GroupId> = self.indexing.unfinished.iter().copied().collect();
+        groups.sort_by_cached_key(|group| {
+            self.replica(*group).map(|it| (!it.machine.indexes().is_building(), !it.is_serving()))
+        });
+        let mut steps = (2 * inline_steps(env)).max(1) as usize;
+        for group in groups {
+            let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
+            let has_work = replica.and_then(|replica| replica.machine.indexes_mut()).is_some_and(
+                |(indexes, keyspace)| {
+                    steps = steps.saturating_sub(indexes.work(keyspace, steps));
+                    indexes.has_work()
+                },
+            );
+            self.shared.wake(group);
+            if !has_work {
+                self.indexing.unfinished.remove(&group);
+            }
+            if steps == 0 {
+                break;
+            }
+        }
+    }
+}
+
+fn start_task(env: &mut Env, work: Work, waiter: Waiter) -> Cancellation {
+    let task = Box::new(Task::new(work));
+    let (cancellation, kind) = (task.cancellation(), LongOperationKind::Read(waiter));
+    env.emit(Effect::LongOperation(Box::new(LongOperation {
+        group: GroupId::META,
+        kind,
+        work: LongWork::Search(task),
+    })));
+    cancellation
+}

@@ -1,0 +1,208 @@
+//! The functions of expressions. Except for `exists`, `case` and `format`, a missing argument gives no value.
+
+use crate::args::is;
+use crate::budget::Budget;
+use crate::error::{Result, rejected, shown, unsupported};
+use crate::geo::Point;
+use crate::row::check_bytes;
+use crate::text::lower;
+use crate::value::Value;
+use bytes::Bytes;
+use std::ops::RangeInclusive;
+
+const DAY_S: f64 = 86_400.0;
+
+/// A function, whose number of arguments is checked.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Function {
+    Numeric(fn(f64) -> f64),
+    Other(&'static str),
+}
+
+type Numeric = (&'static str, fn(f64) -> f64);
+
+/// The functions of one number. Those of dates take seconds since 1970, and count from 0 as Redis does.
+const NUMERIC: [Numeric; 17] = [
+    ("abs", f64::abs),
+    ("ceil", f64::ceil),
+    ("floor", f64::floor),
+    ("sqrt", f64::sqrt),
+    ("exp", libm::exp),
+    ("log", libm::log),
+    ("log2", libm::log2),
+    ("to_number", |number| number),
+    ("minute", |time| (time / 60.0).floor() * 60.0),
+    ("hour", |time| (time / 3600.0).floor() * 3600.0),
+    ("day", |time| (time / DAY_S).floor() * DAY_S),
+    ("month", |time| ((time / DAY_S).floor() - Date::of(time).day_of_month) * DAY_S),
+    ("year", |time| Date::of(time).year),
+    ("monthofyear", |time| Date::of(time).month),
+    ("dayofyear", |time| Date::of(time).day_of_year),
+    ("dayofmonth", |time| Date::of(time).day_of_month + 1.0),
+    ("dayofweek", |time| ((time / DAY_S).floor() + 4.0).rem_euclid(7.0)),
+];
+
+const OTHERS: [(&str, RangeInclusive<usize>); 12] = [
+    ("exists", 1..=1),
+    ("case", 3..=3),
+    ("format", 1..=usize::MAX),
+    ("upper", 1..=1),
+    ("lower", 1..=1),
+    ("strlen", 1..=1),
+    ("to_str", 1..=1),
+    ("startswith", 2..=2),
+    ("contains", 2..=2),
+    ("substr", 3..=3),
+    ("split", 1..=3),
+    ("geodistance", 2..=4),
+];
+
+impl Function {
+    pub(super) fn named(name: &[u8], args: usize) -> Result<Self> {
+        let numeric = NUMERIC.into_iter().map(|(name, function)| (name, 1..=1, Function::Numeric(function)));
+        let mut all =
+            numeric.chain(OTHERS.into_iter().map(|(name, arity)| (name, arity, Function::Other(name))));
+        match all.find(|(known, ..)| is(name, known)) {
+            Some((_, arity, function)) if arity.contains(&args) => Ok(function),
+            Some((name, ..)) => {
+                Err(rejected(format_args!("Function '{name}' doesn't take {args} arguments")))
+            }
+            None => Err(unsupported(format_args!("the function '{}'", shown(name)))),
+        }
+    }
+
+    /// Whether it is `case`, which evaluates only the argument that it chooses.
+    pub(super) fn is_choice(self) -> bool {
+        matches!(self, Function::Other("case"))
+    }
+
+    pub(super) fn call(self, args: &[Value], budget: &mut Budget<'_>) -> Result<Value> {
+        let bytes = args.iter().map(Value::bytes).sum();
+        check_bytes(bytes)?;
+        budget.spend(bytes / 8)?;
+        let text =
+            |at: usize| args[at].to_text().ok_or_else(|| rejected("a function of text can't take a list"));
+        let count = |count: usize| Value::Number(count as f64);
+        Ok(match self {
+            Function::Other("exists") => Value::of_bool(!args[0].is_absent()),
+            Function::Other("format") => Value::Text(format(&text(0)?, &args[1..])?.into()),
+            _ if args.iter().any(Value::is_absent) => Value::Missing,
+            Function::Numeric(function) => Value::Number(function(number(&args[0])?)),
+            Function::Other("upper") => Value::Text(String::from_utf8_lossy(&text(0)?).to_uppercase().into()),
+            Function::Other("lower") => Value::text(&lower(&text(0)?)),
+            Function::Other("strlen") => count(text(0)?.len()),
+            Function::Other("to_str") => Value::Text(text(0)?),
+            Function::Other("startswith") => Value::of_bool(text(0)?.starts_with(&text(1)?)),
+            Function::Other("contains") => {
+                let (whole, part) = (text(0)?, text(1)?);
+                budget.spend(whole.len() * (1 + part.len() / 64) / 2)?;
+                count(if part.is_empty() {
+                    whole.len() + 1
+                } else {
+                    whole.windows(part.len()).filter(|it| **it == *part).count()
+                })
+            }
+            Function::Other("substr") => {
+                Value::Text(substring(&text(0)?, number(&args[1])?, number(&args[2])?))
+            }
+            Function::Other("split") => {
+                let or = |at: usize, default| {
+                    if at < args.len() { text(at) } else { Ok(Bytes::from_static(default)) }
+                };
+                let (whole, separators, stripped) = (text(0)?, or(1, b",")?, or(2, b" ")?);
+                budget.spend(whole.len() * (1 + (separators.len() + stripped.len()) / 64))?;
+                check_bytes(whole.len() / 2 * size_of::<Value>())?;
+                Value::List(
+                    whole
+                        .split(|byte| separators.contains(byte))
+                        .filter_map(|part| strip(part, &stripped))
+                        .collect(),
+                )
+            }
+            Function::Other(_) => distance(args)
+                .map_or(Value::Missing, |meters| Value::Number((meters * 100.0).round() / 100.0)),
+        })
+    }
+}
+
+pub(super) fn number(value: &Value) -> Result<f64> {
+    let error = || {
+        rejected(format_args!(
+            "Could not convert '{}' to a number",
+            shown(&value.to_text().unwrap_or_default())
+        ))
+    };
+    value.to_number().ok_or_else(error)
+}
+
+fn format(template: &[u8], args: &[Value]) -> Result<Vec<u8>> {
+    let (mut text, mut bytes, mut args) = (Vec::new(), template.iter(), args.iter());
+    while let Some(byte) = bytes.next() {
+        match (*byte == b'%').then(|| bytes.next()) {
+            None | Some(Some(b'%')) => text.push(*byte),
+            Some(Some(b's')) => {
+                let arg = args.next().ok_or_else(|| rejected("Not enough arguments for format"))?;
+                text.extend_from_slice(arg.to_text().as_deref().unwrap_or(b"(null)"));
+            }
+            Some(_) => return Err(rejected("Unknown format specifier: format() has only %s and %%")),
+        }
+    }
+    Ok(text)
+}
+
+/// A negative offset counts from the end, and so does a negative length, where -1 takes all the rest.
+fn substring(text: &Bytes, offset: f64, length: f64) -> Bytes {
+    let all = text.len() as f64;
+    let start = (if offset < 0.0 { all + offset } else { offset }).clamp(0.0, all) as usize;
+    let end =
+        (if length < 0.0 { all + length + 1.0 } else { start as f64 + length }).clamp(0.0, all) as usize;
+    text.slice(start..end.max(start))
+}
+
+fn strip(text: &[u8], stripped: &[u8]) -> Option<Value> {
+    let is_kept = |byte: &u8| !stripped.contains(byte);
+    Some(Value::text(&text[text.iter().position(is_kept)?..=text.iter().rposition(is_kept)?]))
+}
+
+/// Each of two points is a text, or two numbers.
+fn distance(args: &[Value]) -> Option<f64> {
+    let mut args = args.iter();
+    let mut point = || {
+        let first = args.next()?;
+        first
+            .to_text()
+            .and_then(|text| Point::parse(&text))
+            .or_else(|| Point::new(first.to_number()?, args.next()?.to_number()?))
+    };
+    Some(point()?.distance_m(point()?))
+}
+
+/// A day of the Gregorian calendar in UTC. All but the year count from 0.
+struct Date {
+    year: f64,
+    month: f64,
+    day_of_month: f64,
+    day_of_year: f64,
+}
+
+impl Date {
+    fn of(time: f64) -> Self {
+        let days = (time / DAY_S).floor();
+        let start = |year: f64| {
+            let leap_days =
+                |before: f64| (before / 4.0).floor() - (before / 100.0).floor() + (before / 400.0).floor();
+            365.0 * (year - 1970.0) + leap_days(year - 1.0) - leap_days(1969.0)
+        };
+        let guess = 1970.0 + (days / 365.2425).floor();
+        let year = [guess + 1.0, guess].into_iter().find(|year| start(*year) <= days).unwrap_or(guess - 1.0);
+        let (day_of_year, february) = (days - start(year), start(year + 1.0) - start(year) - 337.0);
+        let (mut month, mut day_of_month) = (0.0, day_of_year);
+        for length in [31.0, february, 31.0, 30.0, 31.0, 30.0, 31.0, 31.0, 30.0, 31.0, 30.0] {
+            if day_of_month < length {
+                break;
+            }
+            (month, day_of_month) = (month + 1.0, day_of_month - length);
+        }
+        Self { year, month, day_of_month, day_of_year }
+    }
+}

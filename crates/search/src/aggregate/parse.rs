@@ -1,0 +1,238 @@
+//! Parses the steps of `FT.AGGREGATE`, and resolves their names to columns.
+//!
+//! That takes two passes, because the query and PARAMS, which may come last, define names too.
+
+use super::expression::Expression;
+use super::group::{Grouping, Reducer, ReducerKind};
+use super::{Arrangement, Pipeline, Step};
+use crate::args::{Args, bad_value, is};
+use crate::error::{Result, check_limit, rejected, shown, unsupported};
+use crate::limits::FIELDS_MAX;
+use crate::query::Query;
+use crate::query::parse::Context;
+use crate::request::{limit, named};
+use crate::row::{Projection, Source};
+use bytes::Bytes;
+
+type List<'a> = &'a [&'a [u8]];
+
+/// The steps as they were written.
+#[derive(Default)]
+pub(crate) struct PipelineParser<'a> {
+    steps: Vec<Written<'a>>,
+    loads_all: bool,
+    adds_scores: bool,
+}
+
+enum Written<'a> {
+    Load(List<'a>),
+    Apply(&'a [u8], &'a [u8]),
+    Filter(&'a [u8]),
+    /// The keys, and each reducer's function, arguments and name.
+    Group(List<'a>, Vec<(String, List<'a>, Option<&'a [u8]>)>),
+    Sort(List<'a>, Option<usize>),
+    Limit(usize, usize),
+}
+
+/// The columns of the rows at one step.
+struct Columns<'a> {
+    query: &'a Query,
+    context: &'a Context<'a>,
+    names: Vec<Bytes>,
+    /// Those of the rows before the first GROUPBY.
+    sources: Vec<Source>,
+    is_grouped: bool,
+    loads_all: bool,
+}
+
+impl<'a> PipelineParser<'a> {
+    /// Takes a step, unless `option` is another option.
+    pub(crate) fn parse_step(&mut self, option: &str, args: &mut Args<'a>) -> Result<bool> {
+        match option {
+            "ADDSCORES" => self.adds_scores = true,
+            "LOAD" if args.eat("*") => self.loads_all = true,
+            "LOAD" => self.steps.push(Written::Load(args.list(option)?)),
+            "APPLY" => {
+                let expression = args.value(option)?;
+                self.steps.push(Written::Apply(expression, args.alias()?.unwrap_or(expression)));
+            }
+            "FILTER" => self.steps.push(Written::Filter(args.value(option)?)),
+            "GROUPBY" => {
+                let (keys, mut reducers) = (args.list(option)?, Vec::new());
+                while args.eat("REDUCE") {
+                    reducers.push((args.keyword().unwrap_or_default(), args.list("REDUCE")?, args.alias()?));
+                }
+                self.steps.push(Written::Group(keys, reducers));
+            }
+            "SORTBY" => {
+                let (keys, max) =
+                    (args.list(option)?, args.eat("MAX").then(|| args.count("MAX")).transpose()?);
+                self.steps.push(Written::Sort(keys, max));
+            }
+            "LIMIT" => self.steps.push(limit(args).map(|(offset, count)| Written::Limit(offset, count))?),
+            _ => return Ok(false),
+        }
+        check_limit(self.steps.len(), FIELDS_MAX, "steps", "search-fields-max").map(|()| true)
+    }
+
+    /// The pipeline, the columns that its rows start with, and the content that it returns.
+    pub(crate) fn finish(
+        self,
+        query: &Query,
+        context: &Context<'_>,
+    ) -> Result<(Pipeline, Vec<Source>, Option<Projection>)> {
+        let (names, sources, mut steps) = (Vec::new(), Vec::new(), Vec::new());
+        let mut columns =
+            Columns { query, context, names, sources, is_grouped: false, loads_all: self.loads_all };
+        for alias in query.vectors.iter().filter_map(|vector| vector.alias.as_ref()) {
+            columns.find(alias)?;
+        }
+        if self.adds_scores {
+            columns.add(b"__score", Source::Score)?;
+        }
+        for step in self.steps {
+            match step {
+                Written::Load(list) => {
+                    named(list)?.into_iter().try_for_each(|(from, name)| columns.load(from, name))?
+                }
+                Written::Apply(text, name) => {
+                    let expression = columns.expression(text)?;
+                    let column =
+                        columns.position(name).map_or_else(|| columns.add(name, Source::Computed), Ok)?;
+                    steps.push(Step::Apply(column, expression));
+                }
+                Written::Filter(text) => steps.push(Step::Filter(columns.expression(text)?)),
+                Written::Group(keys, reducers) => steps.push(Step::Group(columns.group(keys, reducers)?)),
+                Written::Sort(keys, max) => {
+                    // A sort must follow the steps that compute its keys, and a LIMIT before it is its own.
+                    let earlier =
+                        last_arrangement(&steps).filter(|(_, it)| it.keys.is_empty()).map(|(at, _)| at);
+                    let mut arrangement = match earlier.map(|at| steps.remove(at)) {
+                        Some(Step::Arrange(limit)) => limit,
+                        _ => Arrangement::ALL,
+                    };
+                    arrangement.keys = columns.sort_keys(keys)?;
+                    arrangement.count = max.filter(|max| *max > 0).unwrap_or(arrangement.count);
+                    steps.push(Step::Arrange(arrangement));
+                }
+                Written::Limit(offset, count) => match steps.last_mut() {
+                    Some(Step::Arrange(sort)) => (sort.offset, sort.count) = (offset, count),
+                    _ => steps.push(Step::Arrange(Arrangement { keys: Vec::new(), offset, count })),
+                },
+            }
+        }
+        let projection = (self.loads_all && !columns.is_grouped).then_some(Projection::Whole);
+        Ok((
+            Pipeline { steps, shown: columns.names.into_iter().zip(0..).collect() },
+            columns.sources,
+            projection,
+        ))
+    }
+}
+
+/// The last arrangement since the last grouping, and its position.
+fn last_arrangement(steps: &[Step]) -> Option<(usize, &Arrangement)> {
+    let mut ungrouped =
+        steps.iter().enumerate().rev().take_while(|(_, step)| !matches!(step, Step::Group(_)));
+    ungrouped.find_map(|(at, step)| if let Step::Arrange(found) = step { Some((at, found)) } else { None })
+}
+
+impl Columns<'_> {
+    fn position(&self, name: &[u8]) -> Option<usize> {
+        self.names.iter().position(|known| known == name)
+    }
+
+    fn add(&mut self, name: &[u8], source: Source) -> Result<usize> {
+        check_limit(self.names.len() + 1, FIELDS_MAX, "properties", "search-fields-max")?;
+        self.names.push(Bytes::copy_from_slice(name));
+        self.sources.extend((!self.is_grouped).then_some(source));
+        Ok(self.names.len() - 1)
+    }
+
+    /// The column of a property. A field of the schema is loaded when it is first named.
+    fn find(&mut self, name: &[u8]) -> Result<usize> {
+        let name = name.strip_prefix(b"@").unwrap_or(name);
+        let resolve = if self.loads_all { Source::in_content } else { Source::named };
+        match (self.position(name), resolve(name, self.context.schema, self.query)) {
+            (Some(column), _) => Ok(column),
+            (None, Some(source)) if !self.is_grouped => self.add(name, source),
+            _ => Err(rejected(format_args!("Property `{}` not loaded nor in pipeline", shown(name)))),
+        }
+    }
+
+    fn load(&mut self, identifier: &[u8], name: &[u8]) -> Result<()> {
+        if self.is_grouped {
+            return Err(rejected("LOAD cannot be applied after projectors or reducers"));
+        }
+        if self.position(name).is_none() {
+            self.add(
+                name,
+                Source::in_content(identifier, self.context.schema, self.query).unwrap_or(Source::Computed),
+            )?;
+        }
+        Ok(())
+    }
+
+    fn expression(&mut self, text: &[u8]) -> Result<Expression> {
+        let context = self.context;
+        Expression::parse(text, context, &mut |name| self.find(name))
+    }
+
+    fn sort_keys(&mut self, list: List<'_>) -> Result<Vec<(usize, bool)>> {
+        let (mut args, mut keys) = (Args(list), Vec::new());
+        while let Some(name) = args.next() {
+            keys.push((self.find(name)?, !args.eat("ASC") && args.eat("DESC")));
+        }
+        check_limit(keys.len(), FIELDS_MAX, "keys of SORTBY", "search-fields-max").map(|()| keys)
+    }
+
+    fn group(&mut self, keys: List<'_>, written: Vec<(String, List<'_>, Option<&[u8]>)>) -> Result<Grouping> {
+        check_limit(keys.len() + written.len(), FIELDS_MAX, "properties", "search-fields-max")?;
+        let keys: Vec<usize> = keys.iter().map(|key| self.find(key)).collect::<Result<_>>()?;
+        let (mut names, mut reducers): (Vec<_>, _) =
+            (keys.iter().map(|key| self.names[*key].clone()).collect(), Vec::new());
+        for (function, args, alias) in written {
+            reducers.push(self.reducer(&function, args)?);
+            let stripped: Vec<_> = args.iter().map(|arg| arg.strip_prefix(b"@").unwrap_or(arg)).collect();
+            let generated = [b"__generated_alias", function.as_bytes(), &stripped.join(&b',')].concat();
+            let name = alias.map_or_else(|| generated.to_ascii_lowercase().into(), Bytes::copy_from_slice);
+            if names.contains(&name) {
+                return Err(rejected(format_args!("Property `{}` specified more than once", shown(&name))));
+            }
+            names.push(name);
+        }
+        (self.names, self.is_grouped) = (names, true);
+        Ok(Grouping { keys, reducers })
+    }
+
+    fn reducer(&mut self, function: &str, args: List<'_>) -> Result<Reducer> {
+        let kind = match (function, args) {
+            ("COUNT", []) => return Ok(Reducer { kind: ReducerKind::Count, column: 0 }),
+            ("COUNT_DISTINCT" | "COUNT_DISTINCTISH", [_]) => ReducerKind::CountDistinct,
+            ("SUM", [_]) => ReducerKind::Sum,
+            ("MIN", [_]) => ReducerKind::Extreme { is_max: false },
+            ("MAX", [_]) => ReducerKind::Extreme { is_max: true },
+            ("AVG", [_]) => ReducerKind::Average,
+            ("STDDEV", [_]) => ReducerKind::Deviation,
+            ("TOLIST", [_]) => ReducerKind::List,
+            ("QUANTILE", [_, text]) => {
+                let quantile = crate::args::number(text).filter(|quantile| (0.0..=1.0).contains(quantile));
+                ReducerKind::Quantile(quantile.ok_or_else(|| bad_value(function, text, "between 0 and 1"))?)
+            }
+            ("FIRST_VALUE", [_]) => ReducerKind::First { by: None },
+            ("FIRST_VALUE", [_, by, key @ ..]) if is(by, "BY") && matches!(key.len(), 1 | 2) => {
+                ReducerKind::First { by: self.sort_keys(key)?.first().copied() }
+            }
+            ("RANDOM_SAMPLE" | "COLLECT" | "HLL" | "HLL_SUM", _) => {
+                return Err(unsupported(format_args!("REDUCE {function}")));
+            }
+            _ => {
+                return Err(rejected(format_args!(
+                    "No such reducer: {function} with {} arguments",
+                    args.len()
+                )));
+            }
+        };
+        Ok(Reducer { kind, column: self.find(args[0])? })
+    }
+}

@@ -1,0 +1,28 @@
+//! Bounds work without a clock. A step is roughly the visit of one posting.
+
+use crate::error::{Error, Result};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The steps of a lookup in a tree or a document.
+pub(crate) const LOOKUP_STEPS: usize = 20;
+
+/// The steps that a computation may still take.
+#[derive(Debug)]
+pub(crate) struct Budget<'a> {
+    left: u64,
+    cancelled: Option<&'a AtomicBool>,
+}
+
+impl<'a> Budget<'a> {
+    pub(crate) fn new(steps: u64, cancelled: Option<&'a AtomicBool>) -> Self {
+        Self { left: steps, cancelled }
+    }
+
+    /// Pays for work, preferably before it is done.
+    #[inline]
+    pub(crate) fn spend(&mut self, steps: usize) -> Result<()> {
+        let is_cancelled = self.cancelled.is_some_and(|flag| flag.load(Ordering::Relaxed));
+        self.left = self.left.checked_sub(steps as u64).filter(|_| !is_cancelled).ok_or(Error::OverBudget)?;
+        Ok(())
+    }
+}

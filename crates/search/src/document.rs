@@ -1,0 +1,215 @@
+//! An indexed key, and the values that a schema selects from it.
+//!
+//! A document shares its content with the keyspace, copy-on-write. So a fork has the contents of its moment,
+//! and an index needs neither word positions nor a second copy of its fields.
+
+use crate::args::number;
+use crate::error::shown;
+use crate::geo::Point;
+use crate::schema::{Field, FieldKind, Flag, Locator, Schema};
+use crate::text::{Token, lower};
+use base::database::documents::{Content, Node};
+use base::{Slot, UnixMillis};
+use keyspace::SharedValue;
+use smallvec::{SmallVec, smallvec};
+use std::borrow::Cow;
+
+/// The time at which stored values are read: before any deadline. A fork removes what has expired.
+pub(crate) const AS_STORED: UnixMillis = UnixMillis(0);
+
+/// An indexed key.
+#[derive(Debug)]
+pub(crate) struct Document {
+    pub(crate) key: Box<[u8]>,
+    pub(crate) slot: Slot,
+    pub(crate) content: SharedValue,
+    pub(crate) expires_at: Option<UnixMillis>,
+    pub(crate) size: TextSize,
+}
+
+/// The measures by which scores are normalized. A word counts as often as its field's weight says.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct TextSize {
+    pub(crate) words: u32,
+    /// The occurrences of the most frequent term.
+    pub(crate) frequency_max: u32,
+}
+
+/// The values of one field.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Values<'a> {
+    Missing,
+    Texts(Vec<&'a [u8]>),
+    Numbers(SmallVec<[f64; 2]>),
+    Points(SmallVec<[Point; 1]>),
+    Vector(Vec<f32>),
+}
+
+/// A term's occurrences in the TEXT fields of a document.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Occurrences<'a> {
+    pub(crate) term: Cow<'a, [u8]>,
+    pub(crate) frequency: u32,
+    pub(crate) fields: u64,
+}
+
+impl Document {
+    /// When it, or one of its fields, expires next.
+    pub(crate) fn deadline(&self) -> Option<UnixMillis> {
+        self.expires_at.into_iter().chain(self.content.first_field_expiry()).min()
+    }
+
+    /// Its memory, without what it shares with the keyspace.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        let copied = if self.content.is_packed() { self.content.memory_bytes() } else { 0 };
+        (size_of::<Self>() + 48 + self.key.len()) as u64 + copied
+    }
+
+    /// The values of a field, which were valid when the document was indexed.
+    pub(crate) fn values(&self, field: &Field) -> Values<'_> {
+        Values::of(field, &self.content).unwrap_or(Values::Missing)
+    }
+}
+
+impl Locator {
+    /// The value in a hash.
+    pub(crate) fn in_hash<'a>(&self, content: &'a SharedValue) -> Option<&'a [u8]> {
+        content.as_hash()?.get(&self.text, AS_STORED)
+    }
+
+    /// The matches in a JSON document.
+    pub(crate) fn in_document<'a>(&self, content: &'a SharedValue) -> Result<Vec<&'a dyn Node>, String> {
+        let (Some(path), Some(root)) = (&self.path, content.as_document()) else { return Ok(Vec::new()) };
+        Ok(path
+            .select(root)
+            .map_err(|error| error.to_string())?
+            .into_iter()
+            .map(|found| found.node)
+            .collect())
+    }
+}
+
+impl<'a> Values<'a> {
+    /// Reads a field. An error keeps the whole key out of the index, as in Redis.
+    pub(crate) fn of(field: &Field, content: &'a SharedValue) -> Result<Self, String> {
+        let values = match field.locator.in_hash(content) {
+            Some(value) => Self::of_bytes(field.kind, value),
+            None => Self::of_nodes(field.kind, &field.locator.in_document(content)?),
+        };
+        let is_valid = |values: &Self| match (values, field.kind) {
+            (Values::Vector(vector), FieldKind::Vector(options)) => {
+                vector.len() == options.dimensions && vector.iter().all(|element| element.is_finite())
+            }
+            _ => true,
+        };
+        values.filter(is_valid).ok_or_else(|| {
+            let expected = match field.kind {
+                FieldKind::Vector(options) => format!("a vector of {} FLOAT32 numbers", options.dimensions),
+                kind => format!("a valid {} value", kind.name()),
+            };
+            format!("field `{}` is not {expected}", shown(&field.name))
+        })
+    }
+
+    fn of_bytes(kind: FieldKind, value: &'a [u8]) -> Option<Self> {
+        Some(match kind {
+            FieldKind::Text { .. } | FieldKind::Tag { .. } => Values::Texts(vec![value]),
+            FieldKind::Numeric => Values::Numbers(smallvec![number(value)?]),
+            FieldKind::Geo => Values::Points(smallvec![Point::parse(value)?]),
+            FieldKind::Vector(_) => Values::Vector(floats(value)?),
+        })
+    }
+
+    fn of_nodes(kind: FieldKind, nodes: &[&'a dyn Node]) -> Option<Self> {
+        let mut scalars: SmallVec<[Content<'a>; 2]> = SmallVec::new();
+        for node in nodes {
+            match node.content() {
+                Content::Array => scalars.extend(node.children().map(|(_, element)| element.content())),
+                scalar => scalars.push(scalar),
+            }
+        }
+        let present = scalars.iter().filter(|scalar| **scalar != Content::Null);
+        let number =
+            |scalar: &Content<'_>| if let Content::Number(it) = scalar { Some(it.to_f64()) } else { None };
+        let text = |scalar: &Content<'a>| match (*scalar, kind) {
+            (Content::String(text), _) => Some(text),
+            (Content::Bool(value), FieldKind::Tag { .. }) => {
+                Some(if value { &b"true"[..] } else { b"false" })
+            }
+            _ => None,
+        };
+        Some(match kind {
+            _ if present.clone().next().is_none() => Values::Missing,
+            FieldKind::Text { .. } | FieldKind::Tag { .. } => {
+                Values::Texts(present.map(text).collect::<Option<_>>()?)
+            }
+            FieldKind::Numeric => Values::Numbers(present.map(number).collect::<Option<_>>()?),
+            FieldKind::Geo => {
+                Values::Points(present.map(|it| Point::parse(text(it)?)).collect::<Option<_>>()?)
+            }
+            FieldKind::Vector(_) => {
+                Values::Vector(scalars.iter().map(|it| Some(number(it)? as f32)).collect::<Option<_>>()?)
+            }
+        })
+    }
+
+    pub(crate) fn texts(&self) -> &[&'a [u8]] {
+        if let Values::Texts(texts) = self { texts } else { &[] }
+    }
+
+    /// The numbers under which it is ordered. Those of points are their latitudes.
+    pub(crate) fn numbers(&self) -> SmallVec<[f64; 2]> {
+        match self {
+            Values::Numbers(numbers) => numbers.clone(),
+            Values::Points(points) => points.iter().map(|point| point.latitude).collect(),
+            _ => SmallVec::new(),
+        }
+    }
+
+    /// Visits the tags of a TAG field.
+    pub(crate) fn tags(&self, field: &Field, mut visit: impl FnMut(&[u8])) {
+        let FieldKind::Tag { separator } = field.kind else { return };
+        for tag in self.texts().iter().flat_map(|text| text.split(|byte| Some(*byte) == separator)) {
+            let tag = if separator.is_some() { tag.trim_ascii() } else { tag };
+            if !tag.is_empty() || field.has(Flag::IndexEmpty) {
+                visit(&if field.has(Flag::CaseSensitive) { tag.into() } else { lower(tag) });
+            }
+        }
+    }
+}
+
+/// Decodes little-endian `FLOAT32` numbers.
+pub(crate) fn floats(bytes: &[u8]) -> Option<Vec<f32>> {
+    let (elements, rest) = bytes.as_chunks();
+    rest.is_empty().then(|| elements.iter().map(|element| f32::from_le_bytes(*element)).collect())
+}
+
+/// The terms of all TEXT fields, in order. `values` has an entry for each field of the schema, or none.
+pub(crate) fn terms<'a>(schema: &Schema, values: &[Values<'a>]) -> (Vec<Occurrences<'a>>, TextSize) {
+    let (mut terms, mut words) = (Vec::with_capacity(16), 0u32);
+    for (field, values) in schema.fields.iter().zip(values).filter(|(field, _)| !field.has(Flag::NoIndex)) {
+        let FieldKind::Text { weight, bit: fields } = field.kind else { continue };
+        let frequency = (weight as u32).max(1);
+        for text in values.texts() {
+            if text.is_empty() && field.has(Flag::IndexEmpty) {
+                terms.push(Occurrences { term: Cow::Borrowed(&[]), frequency, fields });
+            }
+            schema.stop_words.tokenize(text, |token| {
+                words = words.saturating_add(if matches!(token, Token::Word(_)) { frequency } else { 0 });
+                let (Token::Word(term) | Token::Pair(term)) = token;
+                terms.push(Occurrences { term, frequency, fields });
+            });
+        }
+    }
+    terms.sort_unstable_by(|one, other| one.term.cmp(&other.term));
+    terms.dedup_by(|later, first| {
+        let is_same = later.term == first.term;
+        if is_same {
+            first.frequency = first.frequency.saturating_add(later.frequency);
+            first.fields |= later.fields;
+        }
+        is_same
+    });
+    let frequency_max = terms.iter().map(|term| term.frequency).max().unwrap_or(0);
+    (terms, TextSize { words, frequency_max })
+}

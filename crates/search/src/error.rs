@@ -1,0 +1,48 @@
+//! The errors of definitions and searches.
+
+use std::fmt::{self, Display};
+
+/// Why a command has no result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Error {
+    /// It is malformed, unsupported or beyond a limit. The text is the reply, without `ERR`.
+    Rejected(String),
+    /// It needs more steps than its budget has, or was cancelled.
+    OverBudget,
+}
+
+pub(crate) type Result<T> = std::result::Result<T, Error>;
+
+impl Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::Rejected(text) => write!(f, "ERR {text}"),
+            Error::OverBudget => {
+                write!(f, "ERR the search takes too much work (search-steps-max): narrow it")
+            }
+        }
+    }
+}
+
+pub(crate) fn rejected(text: impl Display) -> Error {
+    Error::Rejected(text.to_string())
+}
+
+/// The error for a feature of Redis that Sihai lacks.
+pub(crate) fn unsupported(feature: impl Display) -> Error {
+    rejected(format_args!("{feature} is not supported"))
+}
+
+/// Fails if `count` of `what` exceed the limit of this name.
+pub(crate) fn check_limit(count: usize, max: usize, what: &str, name: &str) -> Result<()> {
+    if count <= max {
+        Ok(())
+    } else {
+        Err(rejected(format_args!("at most {max} {what} are allowed ({name})")))
+    }
+}
+
+/// The start of a client's argument, for an error message.
+pub fn shown(arg: &[u8]) -> String {
+    String::from_utf8_lossy(&arg[..arg.len().min(128)]).replace(char::is_control, " ")
+}

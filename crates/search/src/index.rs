@@ -1,0 +1,305 @@
+//! One index of one shard. Cloning takes time in proportion to its fields, not to its documents.
+//!
+//! A document keeps its id while it changes, and only the fields that differ are indexed again.
+
+use crate::budget::{Budget, LOOKUP_STEPS};
+use crate::document::{Document, TextSize, Values, terms};
+use crate::error::Result;
+use crate::schema::{FieldKind, Flag, Schema};
+use crate::text::STEMMED_BYTES_MIN;
+use array::{Id, Slab};
+use base::UnixMillis;
+use dictionary::{Dictionary, Posting, Term};
+use keyspace::SharedValue;
+use numbers::{Numbers, ordered};
+use siphasher::sip::SipHasher13;
+use std::sync::Arc;
+use vectors::Vectors;
+
+pub(crate) mod array;
+pub(crate) mod dictionary;
+pub(crate) mod distance;
+mod graph;
+pub(crate) mod numbers;
+pub(crate) mod vectors;
+
+/// The cost of indexing or removing a document, without its size.
+pub(crate) const DOCUMENT_STEPS: usize = 20 * LOOKUP_STEPS;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Index {
+    pub(crate) schema: Arc<Schema>,
+    /// Keyed, so that clients can't make keys collide.
+    hasher: SipHasher13,
+    documents: Slab<Arc<Document>>,
+    by_key_hash: Numbers,
+    by_deadline: Numbers,
+    /// The terms of all TEXT fields.
+    words: Dictionary,
+    /// For each word that differs from its stem: the stem, a zero byte, and the word. So a word is stemmed
+    /// once, and not in every document.
+    stems: Dictionary,
+    /// In the order of the schema's fields.
+    fields: Vec<FieldIndex>,
+    /// The sum of the documents' words.
+    length: u64,
+    document_bytes: u64,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum FieldIndex {
+    /// A TEXT field, or one with NOINDEX.
+    None,
+    Tags(Dictionary),
+    Numbers(Numbers),
+    Vectors(Box<Vectors>),
+}
+
+impl Index {
+    pub(crate) fn new(schema: Arc<Schema>, [first, second]: [u64; 2]) -> Self {
+        let fields = schema.fields.iter().map(|field| match field.kind {
+            _ if field.has(Flag::NoIndex) => FieldIndex::None,
+            FieldKind::Text { .. } => FieldIndex::None,
+            FieldKind::Tag { .. } => FieldIndex::Tags(Dictionary::default()),
+            FieldKind::Numeric | FieldKind::Geo => FieldIndex::Numbers(Numbers::default()),
+            FieldKind::Vector(options) => FieldIndex::Vectors(Box::new(Vectors::new(options))),
+        });
+        Self {
+            fields: fields.collect(),
+            schema,
+            hasher: SipHasher13::new_with_keys(first, second),
+            documents: Slab::default(),
+            by_key_hash: Numbers::default(),
+            by_deadline: Numbers::default(),
+            words: Dictionary::default(),
+            stems: Dictionary::default(),
+            length: 0,
+            document_bytes: 0,
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.documents.values.len()
+    }
+
+    pub(crate) fn length(&self) -> u64 {
+        self.length
+    }
+
+    /// A bound above all ids.
+    pub(crate) fn end(&self) -> Id {
+        self.documents.end()
+    }
+
+    pub(crate) fn get(&self, id: Id) -> Option<&Arc<Document>> {
+        self.documents.values.get(id)
+    }
+
+    /// The document that a posting or another part of the index names.
+    pub(crate) fn document(&self, id: Id) -> &Arc<Document> {
+        self.get(id).expect("an index names only its documents")
+    }
+
+    /// The documents, in the order of their ids.
+    pub(crate) fn documents(&self) -> impl Iterator<Item = (Id, &Arc<Document>)> {
+        self.documents.values.iter()
+    }
+
+    /// The same in no useful order, but without a pass over free ids.
+    pub(crate) fn any_documents(&self) -> impl Iterator<Item = &Arc<Document>> {
+        self.by_key_hash.range(0, u64::MAX).map(|id| self.document(id))
+    }
+
+    pub(crate) fn find(&self, key: &[u8]) -> Option<Id> {
+        let hash = self.hasher.hash(key);
+        self.by_key_hash.range(hash, hash).find(|id| *self.document(*id).key == *key)
+    }
+
+    pub(crate) fn words(&self) -> &Dictionary {
+        &self.words
+    }
+
+    /// The other words with this stem.
+    pub(crate) fn variants(&self, stem: &[u8]) -> Vec<&Term> {
+        let prefix = [stem, &[0]].concat();
+        self.stems
+            .with_prefix(&prefix)
+            .filter_map(|entry| self.words.get(&entry.text[prefix.len()..]))
+            .collect()
+    }
+
+    pub(crate) fn field(&self, field: usize) -> &FieldIndex {
+        &self.fields[field]
+    }
+
+    pub(crate) fn vectors(&self, field: usize) -> Option<&Vectors> {
+        if let FieldIndex::Vectors(vectors) = &self.fields[field] { Some(vectors) } else { None }
+    }
+
+    pub(crate) fn all_vectors(&self) -> impl Iterator<Item = &Vectors> {
+        (0..self.fields.len()).filter_map(|field| self.vectors(field))
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        let of_field = |field: &FieldIndex| match field {
+            FieldIndex::None => 0,
+            FieldIndex::Tags(tags) => tags.memory_bytes(),
+            FieldIndex::Numbers(numbers) => numbers.memory_bytes(),
+            FieldIndex::Vectors(vectors) => vectors.memory_bytes(),
+        };
+        let terms = self.words.memory_bytes() + self.stems.memory_bytes();
+        let documents =
+            self.document_bytes + self.by_key_hash.memory_bytes() + self.by_deadline.memory_bytes();
+        documents + terms + self.fields.iter().map(of_field).sum::<u64>()
+    }
+
+    /// Takes a step of the construction of a graph, and returns its cost; `None` if all are complete.
+    pub(crate) fn build_graph(&mut self) -> Option<usize> {
+        self.fields.iter_mut().find_map(|field| match field {
+            FieldIndex::Vectors(vectors) if vectors.has_work() => Some(vectors.work()),
+            _ => None,
+        })
+    }
+
+    /// Indexes a key's value in place of its old one. Without a value of the schema's type, the key is
+    /// removed; so it is with an invalid one, and the error says why.
+    pub(crate) fn put(
+        &mut self,
+        key: &[u8],
+        stored: Option<(SharedValue, Option<UnixMillis>)>,
+    ) -> std::result::Result<(), String> {
+        let (schema, found) = (Arc::clone(&self.schema), self.find(key));
+        let Some((content, expires_at)) =
+            stored.filter(|(it, _)| it.as_document().is_some() == schema.is_json)
+        else {
+            found.into_iter().for_each(|id| self.remove(id));
+            return Ok(());
+        };
+        let values: std::result::Result<Vec<_>, _> =
+            schema.fields.iter().map(|it| Values::of(it, &content)).collect();
+        let values = values.inspect_err(|_| found.into_iter().for_each(|id| self.remove(id)))?;
+        let id = found.unwrap_or_else(|| self.documents.allocate());
+        if found.is_none() {
+            self.by_key_hash.insert(self.hasher.hash(key), id);
+        }
+        let old = self.replace_document(id, None);
+        let size = self.change_fields(id, old.as_deref(), &values);
+        drop(values);
+        let document = Document { key: key.into(), slot: base::slot_of(key), content, expires_at, size };
+        self.replace_document(id, Some(document));
+        Ok(())
+    }
+
+    pub(crate) fn remove(&mut self, id: Id) {
+        let document = Arc::clone(self.document(id));
+        self.change_fields(id, Some(&document), &[]);
+        self.by_key_hash.remove(self.hasher.hash(&document.key), id);
+        self.count(id, &document, false);
+        self.documents.remove(id);
+    }
+
+    /// The number of documents that have expired at `now`, or have expired fields.
+    pub(crate) fn count_due(&self, now: UnixMillis) -> usize {
+        self.by_deadline.count(0, now.0)
+    }
+
+    /// The number of documents whose own TTL has ended at `now`.
+    pub(crate) fn count_expired(&self, now: UnixMillis) -> usize {
+        self.by_deadline
+            .range(0, now.0)
+            .filter(|id| self.document(*id).expires_at.is_some_and(|at| at <= now))
+            .count()
+    }
+
+    /// Removes what has expired at `now`. Only for a fork: the keyspace keeps it until that is logged.
+    pub(crate) fn expire(&mut self, now: UnixMillis, budget: &mut Budget<'_>) -> Result<()> {
+        budget.spend(self.count_due(now) * DOCUMENT_STEPS)?;
+        for id in self.by_deadline.range(0, now.0).collect::<Vec<_>>() {
+            let document = Arc::clone(self.document(id));
+            budget.spend(document.size.words as usize * LOOKUP_STEPS)?;
+            let rest = document.content.at(now).filter(|_| document.expires_at.is_none_or(|at| at > now));
+            // The fields that remain are valid.
+            _ = self.put(&document.key, rest.map(|content| (content, document.expires_at)));
+        }
+        Ok(())
+    }
+
+    fn replace_document(&mut self, id: Id, document: Option<Document>) -> Option<Arc<Document>> {
+        document.iter().for_each(|new| self.count(id, new, true));
+        self.documents.values.set(id, document.map(Arc::new)).inspect(|old| self.count(id, old, false))
+    }
+
+    /// Adds a document to the totals and the deadlines, or takes it out.
+    fn count(&mut self, id: Id, document: &Document, is_added: bool) {
+        let change = if is_added { u64::strict_add } else { u64::strict_sub };
+        self.length = change(self.length, document.size.words.into());
+        self.document_bytes = change(self.document_bytes, document.memory_bytes());
+        match document.deadline() {
+            Some(at) if is_added => self.by_deadline.insert(at.0, id),
+            Some(at) => self.by_deadline.remove(at.0, id),
+            None => {}
+        }
+    }
+
+    /// Indexes the differences between a document's old fields and the `new` ones, of which there may be none.
+    fn change_fields<'a>(&mut self, id: Id, before: Option<&'a Document>, new: &[Values<'a>]) -> TextSize {
+        let schema = Arc::clone(&self.schema);
+        let old: Vec<_> =
+            before.map_or(Vec::new(), |it| schema.fields.iter().map(|field| it.values(field)).collect());
+        let mut has_new_text = false;
+        for (at, (field, index)) in schema.fields.iter().zip(&mut self.fields).enumerate() {
+            let (old, new) =
+                (old.get(at).unwrap_or(&Values::Missing), new.get(at).unwrap_or(&Values::Missing));
+            match index {
+                _ if old == new => {}
+                FieldIndex::None => has_new_text = true,
+                FieldIndex::Tags(tags) => {
+                    old.tags(field, |tag| _ = tags.remove(tag, id));
+                    new.tags(field, |tag| {
+                        _ = tags.insert(tag, Posting { id, frequency: 1, fields: u64::MAX })
+                    });
+                }
+                FieldIndex::Numbers(numbers) => {
+                    old.numbers().into_iter().for_each(|number| numbers.remove(ordered(number), id));
+                    new.numbers().into_iter().for_each(|number| numbers.insert(ordered(number), id));
+                }
+                FieldIndex::Vectors(vectors) => {
+                    vectors.set(id, if let Values::Vector(vector) = new { Some(vector) } else { None });
+                }
+            }
+        }
+        if has_new_text {
+            self.change_text(id, &old, new)
+        } else {
+            before.map(|it| it.size).unwrap_or_default()
+        }
+    }
+
+    fn change_text<'a>(&mut self, id: Id, old: &[Values<'a>], new: &[Values<'a>]) -> TextSize {
+        let ((old, _), (new, size)) = (terms(&self.schema, old), terms(&self.schema, new));
+        for gone in old.iter().filter(|old| new.binary_search_by(|new| new.term.cmp(&old.term)).is_err()) {
+            if self.words.remove(&gone.term, id)
+                && let Some(entry) = self.stem_entry(&gone.term)
+            {
+                self.stems.remove(&entry, Id(0));
+            }
+        }
+        for added in &new {
+            let is_same =
+                old.binary_search_by(|old| old.term.cmp(&added.term)).is_ok_and(|at| old[at] == *added);
+            let posting = Posting { id, frequency: added.frequency, fields: added.fields };
+            if !is_same
+                && self.words.insert(&added.term, posting)
+                && let Some(entry) = self.stem_entry(&added.term)
+            {
+                self.stems.insert(&entry, Posting { id: Id(0), ..posting });
+            }
+        }
+        size
+    }
+
+    fn stem_entry(&self, word: &[u8]) -> Option<Vec<u8>> {
+        let stem = (word.len() >= STEMMED_BYTES_MIN).then(|| self.schema.language.stem(word))??;
+        (stem != word).then(|| [&stem[..], &[0], word].concat())
+    }
+}

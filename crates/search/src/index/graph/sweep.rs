@@ -1,0 +1,90 @@
+//! Frees a graph's tombstones in small steps, after the consolidation of FreshDiskANN (Singh and others,
+//! 2021): each link to one is replaced by a link to one of its neighbors.
+//!
+//! A sweep covers the tombstones from before it began. Nothing is inserted until it has ended.
+
+use super::{Graph, Node, State};
+use crate::budget::LOOKUP_STEPS;
+use crate::index::array::{Id, IdSet};
+use crate::index::distance::steps;
+
+/// A sweep begins when one node in this many is a tombstone.
+const NODES_PER_TOMBSTONE: usize = 5;
+
+/// A sweep in progress.
+#[derive(Clone, Debug)]
+pub(super) struct Sweep {
+    /// The next node whose links are repaired.
+    next: Id,
+    /// The tombstones that are freed after that.
+    doomed: IdSet,
+    /// The highest node so far that stays.
+    highest: Option<Id>,
+}
+
+impl Graph {
+    pub(super) fn needs_sweep(&self) -> bool {
+        self.sweep.is_some() || self.tombstones.len() * NODES_PER_TOMBSTONE > self.nodes.values.len()
+    }
+
+    /// Repairs or frees one node, and returns the cost.
+    pub(super) fn sweep_step(&mut self) -> usize {
+        let mut sweep = self.sweep.take().unwrap_or_else(|| {
+            self.sweeps += 1;
+            Sweep { next: Id(0), doomed: std::mem::take(&mut self.tombstones), highest: None }
+        });
+        let mut cost = 10 * LOOKUP_STEPS;
+        if sweep.next < self.nodes.end() {
+            let id = sweep.next;
+            sweep.next.0 += 1;
+            if let Some(level) =
+                self.nodes.values.get(id).filter(|it| !self.is_doomed(it)).map(|it| it.upper.len())
+            {
+                cost += self.repair(id);
+                sweep.highest = sweep.highest.filter(|it| self.node(*it).upper.len() >= level).or(Some(id));
+            }
+        } else if let Some(id) = sweep.doomed.first() {
+            self.entry = sweep.highest;
+            sweep.doomed.remove(id);
+            for link in self.nodes.remove(id).expect("only a sweep frees nodes").base.iter() {
+                if self.nodes.values.get(*link).is_some() {
+                    self.count_incoming(*link, -1);
+                }
+            }
+        }
+        self.sweep = Some(sweep).filter(|sweep| sweep.doomed.len() > 0);
+        cost
+    }
+
+    fn is_doomed(&self, node: &Node) -> bool {
+        matches!(node.state, State::Tombstone { sweeps } if sweeps < self.sweeps)
+    }
+
+    /// Replaces a node's links to doomed ones, and returns the cost.
+    fn repair(&mut self, id: Id) -> usize {
+        let (node, mut distances) = (self.node(id).clone(), 0);
+        for layer in 0..=node.upper.len() {
+            let (lost, mut links): (Vec<Id>, Vec<Id>) =
+                node.links(layer).iter().partition(|link| self.is_doomed(self.node(**link)));
+            let is_isolated = layer == 0 && lost.len() > 3 * links.len();
+            for tombstone in &lost {
+                let is_free = |link: &&Id| {
+                    **link != id && !links.contains(link) && self.node(**link).document().is_some()
+                };
+                let candidates =
+                    self.node(*tombstone).links(layer).iter().filter(is_free).inspect(|_| distances += 1);
+                let nearest = candidates.map(|link| self.neighbor(&node.vector, *link)).min();
+                links.extend(nearest.map(|neighbor| neighbor.id));
+            }
+            if !lost.is_empty() {
+                self.set_links(id, layer, links);
+            }
+            // After a mass deletion, too little of a neighborhood is left to repair it from.
+            if let Some(document) = node.document().filter(|_| is_isolated) {
+                self.remove(document);
+                self.enqueue(document);
+            }
+        }
+        distances * steps(&node.vector)
+    }
+}

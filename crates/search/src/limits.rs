@@ -1,0 +1,21 @@
+//! The limits of definitions and queries. `docs/limits.md` lists them by the names in their errors.
+
+/// The fields of an index (`search-fields-max`).
+pub const FIELDS_MAX: usize = 1024;
+/// Its TEXT fields (`search-text-fields-max`): a posting has a bit for each.
+pub const TEXT_FIELDS_MAX: usize = 64;
+/// The dimensions of a vector (`search-dimensions-max`).
+pub const DIMENSIONS_MAX: usize = 32_768;
+/// The bytes of a query or an expression (`search-query-bytes-max`).
+pub const QUERY_BYTES_MAX: usize = 1 << 20;
+/// Their nesting (`search-depth-max`).
+pub const DEPTH_MAX: usize = 256;
+/// The terms of a query, and the arguments of a list (`search-terms-max`).
+pub const TERMS_MAX: usize = 65_536;
+/// The results of a search including its offset, and the rows or groups of an aggregation
+/// (`search-results-max`).
+pub const RESULTS_MAX: usize = 1_000_000;
+/// The bytes of those results (`search-results-bytes-max`).
+pub const RESULTS_BYTES_MAX: usize = 512 << 20;
+/// The work of a search on one thread, in steps of roughly ten nanoseconds (`search-steps-max`).
+pub const STEPS_MAX: u64 = 6_000_000_000;

@@ -1,0 +1,95 @@
+//! A parsed query, whose fields and parameters are resolved.
+
+use crate::geo::Circle;
+use std::sync::Arc;
+
+pub(crate) mod parse;
+mod pattern;
+
+pub(crate) use pattern::Pattern;
+
+/// The documents that a search selects.
+#[derive(Debug)]
+pub(crate) struct Query {
+    pub(crate) clause: Clause,
+    /// The vectors that KNN and VECTOR_RANGE compare with.
+    pub(crate) vectors: Vec<VectorQuery>,
+    pub(crate) knn: Option<Knn>,
+}
+
+/// A condition on a document. `fields` has the bits of TEXT fields, and `field` a position in the schema.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Clause {
+    All,
+    And(Vec<Clause>),
+    /// Without parts, it matches nothing.
+    Or(Vec<Clause>),
+    Not(Box<Clause>),
+    /// Matches everything, and adds to the score where its part matches.
+    Optional(Box<Clause>),
+    Weighted(f64, Box<Clause>),
+    Text {
+        pattern: Pattern,
+        fields: u64,
+    },
+    /// Consecutive words. A document that has them also has all `terms`.
+    Phrase {
+        words: Vec<Vec<u8>>,
+        terms: Vec<Vec<u8>>,
+        fields: u64,
+    },
+    Tag {
+        field: usize,
+        pattern: Pattern,
+    },
+    /// Both bounds are included.
+    Range {
+        field: usize,
+        min: f64,
+        max: f64,
+    },
+    Near {
+        field: usize,
+        circle: Circle,
+    },
+    /// Within the radius of one of the query's vectors.
+    Within {
+        vector: usize,
+    },
+    Missing {
+        field: usize,
+    },
+    Keys(Vec<Vec<u8>>),
+}
+
+#[derive(Debug)]
+pub(crate) struct VectorQuery {
+    pub(crate) field: usize,
+    pub(crate) vector: Arc<[f32]>,
+    /// Infinite for KNN.
+    pub(crate) radius: f32,
+    /// The name under which results have their distance.
+    pub(crate) alias: Option<Vec<u8>>,
+}
+
+/// Keeps the `k` matches that are nearest to one of the query's vectors.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Knn {
+    pub(crate) vector: usize,
+    pub(crate) k: usize,
+    /// The width of a graph search, unless it is the index's.
+    pub(crate) ef: Option<usize>,
+}
+
+impl Clause {
+    pub(crate) const NOTHING: Self = Clause::Or(Vec::new());
+
+    /// Whether words contribute to its score.
+    pub(crate) fn has_text(&self) -> bool {
+        match self {
+            Clause::And(parts) | Clause::Or(parts) => parts.iter().any(Self::has_text),
+            Clause::Optional(part) | Clause::Weighted(_, part) => part.has_text(),
+            clause => matches!(clause, Clause::Text { .. } | Clause::Phrase { .. }),
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The operands that search TEXT fields: words, phrases, affixes, wildcards and fuzzy words.
+
+use super::{Operand, Parser, join};
+use crate::error::{Error, Result, rejected};
+use crate::query::{Clause, Pattern};
+use crate::schema::Flag;
+use crate::text::{Token, has_ideographs, is_separator, lower, unescape};
+use std::borrow::Cow;
+
+/// The most `%` around a fuzzy word.
+const DISTANCE_MAX: usize = 3;
+
+impl<'a> Parser<'a> {
+    pub(super) fn text_clause(&mut self) -> Operand {
+        self.count_term()?;
+        if self.peek() == Some(b'%') {
+            return self.fuzzy();
+        }
+        if self.eat_adjacent(b"w'") {
+            let pattern = self.enclosed(b'\'')?;
+            let pattern = if pattern.starts_with(b"$") { self.resolve(pattern)? } else { pattern.into() };
+            return Ok(Some(self.text(Pattern::wildcard(&lower(&pattern)))));
+        }
+        let has_start = self.eat_adjacent(b"*");
+        let quoted = match self.rest() {
+            [quote @ (b'"' | b'\''), ..] => {
+                self.eat_adjacent(&[*quote]).then(|| self.enclosed(*quote)).transpose()?
+            }
+            _ => None,
+        };
+        let word = match quoted {
+            Some(text) => unescape(text),
+            None if has_start
+                && self.rest().first().is_none_or(|next| *next != b'$' && is_separator(*next)) =>
+            {
+                return Ok(Some(Clause::All));
+            }
+            None => self.word()?,
+        };
+        let (word, has_end) = (lower(&word), self.eat_adjacent(b"*"));
+        // Ideographs are found anywhere in a text anyway.
+        if (has_start || has_end) && !has_ideographs(&word) {
+            return Ok(Some(self.text(Pattern::affix(has_start, &word, has_end))));
+        }
+        if word.is_empty() {
+            let fields = self.context.schema.text_bits(|field| field.has(Flag::IndexEmpty));
+            let empty = self.text(Pattern::Exact(Vec::new()));
+            return if fields & self.fields == 0 { Err(empty_not_indexed()) } else { Ok(Some(empty)) };
+        }
+        let mut tokens = Vec::new();
+        match quoted {
+            Some(text) => self.context.stop_words.tokenize(text, |token| tokens.push(token)),
+            None => {
+                self.context.stop_words.tokenize_word(Cow::Borrowed(&word), &mut |token| tokens.push(token))
+            }
+        }
+        tokens.iter().skip(1).try_for_each(|_| self.count_term())?;
+        Ok(match &tokens[..] {
+            [] => None,
+            [Token::Word(word)] if quoted.is_none() => self.stemmed(word),
+            [Token::Word(term)] | [Token::Word(_), Token::Word(_), Token::Pair(term)] => {
+                Some(self.text(Pattern::Exact(term.to_vec())))
+            }
+            _ => Some(self.phrase(tokens)),
+        })
+    }
+
+    /// A word, or the value of a parameter.
+    fn word(&mut self) -> Result<Cow<'a, [u8]>> {
+        let start = self.at;
+        self.eat_adjacent(b"$");
+        if self.take_until(is_separator).is_empty() {
+            return Err(self.syntax_error());
+        }
+        self.resolve(&self.text[start..self.at])
+    }
+
+    fn text(&self, pattern: Pattern) -> Clause {
+        Clause::Text { pattern, fields: self.fields & self.context.fields }
+    }
+
+    /// A word, its stem, and the stem's other words. A document with the word itself matches twice, and so
+    /// scores higher.
+    fn stemmed(&self, word: &[u8]) -> Option<Clause> {
+        let mut parts = vec![self.text(Pattern::Exact(word.to_vec()))];
+        let stemmed = self.context.schema.text_bits(|field| !field.has(Flag::NoStem));
+        let fields = stemmed & self.fields & self.context.fields;
+        if let Some(stem) = self.context.language.as_ref().and_then(|language| language.stem(word)) {
+            parts.extend(
+                (stem != word).then(|| Clause::Text { pattern: Pattern::Exact(stem.clone()), fields }),
+            );
+            parts.push(Clause::Text { pattern: Pattern::Variants(stem), fields });
+        }
+        join(parts, Clause::Or)
+    }
+
+    fn phrase(&self, tokens: Vec<Token<'_>>) -> Clause {
+        let (mut words, mut terms) = (Vec::new(), Vec::new());
+        for token in tokens {
+            match token {
+                Token::Word(word) => words.push(word.into_owned()),
+                Token::Pair(pair) => terms.push(pair.into_owned()),
+            }
+        }
+        // Pairs are far rarer than their characters.
+        let has_pairs = !terms.is_empty();
+        terms.extend(words.iter().filter(|word| !(has_pairs && has_ideographs(word))).cloned());
+        Clause::Phrase { words, terms, fields: self.fields & self.context.fields }
+    }
+
+    fn fuzzy(&mut self) -> Operand {
+        let distance = (0..DISTANCE_MAX).take_while(|_| self.eat(b'%')).count();
+        self.peek();
+        let word = String::from_utf8_lossy(&lower(&self.word()?)).chars().collect();
+        (0..distance).try_for_each(|_| self.expect(b'%'))?;
+        Ok(Some(self.text(Pattern::Fuzzy(word, distance))))
+    }
+}
+
+pub(super) fn empty_not_indexed() -> Error {
+    rejected("Use `INDEXEMPTY` in field creation in order to index and query for empty strings")
+}

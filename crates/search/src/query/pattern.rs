@@ -1,0 +1,116 @@
+//! The terms that one word of a query stands for.
+
+use crate::budget::Budget;
+use crate::error::Result;
+use crate::index::Index;
+use crate::index::dictionary::{Dictionary, Term};
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Pattern {
+    Exact(Vec<u8>),
+    /// The other words with this stem.
+    Variants(Vec<u8>),
+    Wildcard(Vec<Symbol>),
+    /// The words within this Levenshtein distance.
+    Fuzzy(Vec<char>, usize),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Symbol {
+    Byte(u8),
+    /// `?`
+    Character,
+    /// `*`
+    Any,
+}
+
+impl Pattern {
+    /// A literal, with anything before it, after it, or both.
+    pub(crate) fn affix(has_start: bool, literal: &[u8], has_end: bool) -> Self {
+        let literal = literal.iter().copied().map(Symbol::Byte);
+        let any = |is_open: bool| is_open.then_some(Symbol::Any).into_iter();
+        Pattern::Wildcard(any(has_start).chain(literal).chain(any(has_end)).collect())
+    }
+
+    /// Parses the content of `w'…'`.
+    pub(crate) fn wildcard(text: &[u8]) -> Self {
+        let mut bytes = text.iter().copied();
+        let next = || match bytes.next()? {
+            b'*' => Some(Symbol::Any),
+            b'?' => Some(Symbol::Character),
+            b'\\' => bytes.next().map(Symbol::Byte),
+            byte => Some(Symbol::Byte(byte)),
+        };
+        Pattern::Wildcard(std::iter::from_fn(next).collect())
+    }
+
+    /// All its terms in one of an index's dictionaries. Unlike in Redis, no limit cuts them short.
+    pub(crate) fn expand<'a>(
+        &self,
+        index: &'a Index,
+        dictionary: &'a Dictionary,
+        budget: &mut Budget<'_>,
+    ) -> Result<Vec<&'a Term>> {
+        let (prefix, cost): (Vec<u8>, _) = match self {
+            Pattern::Exact(text) => return Ok(dictionary.get(text).into_iter().collect()),
+            Pattern::Variants(stem) => return Ok(index.variants(stem)),
+            Pattern::Wildcard(symbols) => {
+                let literal = symbols
+                    .iter()
+                    .map_while(|it| if let Symbol::Byte(byte) = it { Some(*byte) } else { None });
+                (literal.collect(), symbols.len())
+            }
+            Pattern::Fuzzy(word, _) => (Vec::new(), 4 * word.len()),
+        };
+        let mut terms = Vec::new();
+        for term in dictionary.with_prefix(&prefix) {
+            budget.spend(4 + term.text.len() * cost / 16)?;
+            terms.extend(self.matches(&term.text).then_some(term));
+        }
+        Ok(terms)
+    }
+
+    fn matches(&self, text: &[u8]) -> bool {
+        match self {
+            Pattern::Wildcard(symbols) => matches_wildcard(symbols, text),
+            Pattern::Fuzzy(word, distance_max) => {
+                let text = String::from_utf8_lossy(text);
+                text.chars().count().abs_diff(word.len()) <= *distance_max
+                    && edit_distance(word, &text) <= *distance_max
+            }
+            Pattern::Exact(_) | Pattern::Variants(_) => unreachable!("these are looked up"),
+        }
+    }
+}
+
+/// After a mismatch, only the last `*` takes more, so the time is at most the product of the lengths.
+fn matches_wildcard(mut symbols: &[Symbol], mut text: &[u8]) -> bool {
+    let mut retry: Option<(&[Symbol], &[u8])> = None;
+    loop {
+        (symbols, text) = match (symbols, text, retry) {
+            ([], [], _) | ([Symbol::Any], _, _) => return true,
+            ([Symbol::Any, rest @ ..], _, _) => *retry.insert((rest, text)),
+            ([Symbol::Byte(byte), rest @ ..], [first, after @ ..], _) if byte == first => (rest, after),
+            ([Symbol::Character, rest @ ..], [_, ..], _) => (rest, after_character(text)),
+            (_, _, Some((rest, from @ [_, ..]))) => *retry.insert((rest, after_character(from))),
+            _ => return false,
+        };
+    }
+}
+
+fn after_character(text: &[u8]) -> &[u8] {
+    &text[1 + text[1..].iter().take_while(|byte| **byte & 0xc0 == 0x80).count()..]
+}
+
+fn edit_distance(word: &[char], other: &str) -> usize {
+    let mut row: Vec<usize> = (0..=word.len()).collect();
+    for character in other.chars() {
+        let mut diagonal = row[0];
+        row[0] += 1;
+        for (at, own) in word.iter().enumerate() {
+            let best = (diagonal + usize::from(*own != character)).min(row[at] + 1).min(row[at + 1] + 1);
+            diagonal = std::mem::replace(&mut row[at + 1], best);
+        }
+    }
+    row[word.len()]
+}

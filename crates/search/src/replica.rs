@@ -1,0 +1,289 @@
+//! The indexes of one replica. They are local state: nothing in the log, a snapshot or a digest depends on
+//! them.
+//!
+//! They mirror the keyspace as it is stored, with the writes of prepared transactions and with keys whose
+//! expiry isn't logged yet. So the caller may fork one only while no transaction holds a write lock in its
+//! database, and a fork hides what has expired.
+
+use crate::index::Index;
+use crate::index::array::Id;
+use crate::request::Request;
+use crate::schema::Schema;
+use crate::task::Work;
+use crate::wire::{Answer, Question, Subject};
+use base::{DatabaseId, Duration, Slot, Time, UnixMillis};
+use keyspace::{Keyspace, Touched};
+use local::LocalIndex;
+use routing::SlotRange;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+mod local;
+
+/// A pin first spends this much on an incomplete index, so that a small one is never seen incomplete.
+const PIN_BUILD_STEPS: usize = 200_000;
+/// A pin is dropped after this long: its gateway has given up.
+const PIN_LIFETIME: Duration = Duration::from_secs(20);
+/// A smaller index is freed at once, and a larger one on another thread.
+const FREED_AT_ONCE_MAX: usize = 256;
+
+/// An index as the catalog defines it.
+#[derive(Clone, Debug)]
+pub struct Definition {
+    /// Never reused, and new after `FT.ALTER`.
+    pub id: u64,
+    /// The database whose keys it covers.
+    pub database: DatabaseId,
+    /// Its fields.
+    pub schema: Arc<Schema>,
+}
+
+/// All indexes of a replica.
+#[derive(Debug, Default)]
+pub struct Indexes {
+    definitions: Arc<[Definition]>,
+    /// One for each definition.
+    locals: Vec<LocalIndex>,
+    /// The forks that wait for their gateways, by token.
+    pins: BTreeMap<u64, Pinned>,
+    ignores_pins: bool,
+    discarded: Discarded,
+}
+
+/// An index at one moment.
+#[derive(Clone, Debug)]
+pub struct Fork {
+    pub(crate) index: Index,
+    /// The shard's time.
+    pub(crate) now: UnixMillis,
+    /// The shard's slots, while the index has documents of others.
+    pub(crate) slots: Option<SlotRange>,
+}
+
+/// Names a fork that a shard keeps for a search.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pin {
+    /// Chosen by the gateway. A further attempt with the same token replaces the fork.
+    pub token: u64,
+    /// Chosen by the shard, for this attempt alone.
+    pub stamp: u64,
+}
+
+/// Indexes that are no longer used, and take long to free.
+#[derive(Debug, Default)]
+pub struct Discarded(Vec<Index>);
+
+#[derive(Debug)]
+struct Pinned {
+    index: u64,
+    stamp: u64,
+    fork: Fork,
+    /// When a tick first saw it.
+    since: Option<Time>,
+}
+
+impl Indexes {
+    /// Sets the definitions. Returns whether they have changed.
+    pub fn define(&mut self, definitions: &Arc<[Definition]>, keyspace: &mut Keyspace) -> bool {
+        if Arc::ptr_eq(&self.definitions, definitions) || self.locals.len() + definitions.len() == 0 {
+            return false;
+        }
+        self.follow(keyspace);
+        let mut old: BTreeMap<u64, _> = self.locals.drain(..).map(|local| (local.id, local)).collect();
+        let local = |it: &Definition| old.remove(&it.id).unwrap_or_else(|| LocalIndex::new(it, keyspace));
+        self.locals = definitions.iter().map(local).collect();
+        old.into_values().for_each(|local| self.discarded.push(local.index));
+        self.definitions = Arc::clone(definitions);
+        self.watch(keyspace);
+        true
+    }
+
+    /// Indexes the keys that have changed since the last call.
+    #[inline]
+    pub fn follow(&mut self, keyspace: &mut Keyspace) {
+        let mut changes = keyspace.take_touched();
+        changes.dedup();
+        for (database, change) in changes {
+            let locals = self.locals.iter_mut().zip(self.definitions.iter());
+            for (local, definition) in locals.filter(|(local, _)| local.database == database) {
+                match &change {
+                    Touched::Key(key) if definition.schema.covers(key) => _ = local.read_key(keyspace, key),
+                    Touched::Key(_) => {}
+                    Touched::Flushed | Touched::Restored => {
+                        let old = std::mem::replace(local, LocalIndex::new(definition, keyspace));
+                        if change == Touched::Flushed {
+                            local.skip_build();
+                        }
+                        self.discarded.push(old.index);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Whether there are none.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.locals.is_empty()
+    }
+
+    /// Whether [`Indexes::work`] has anything to do.
+    pub fn has_work(&self) -> bool {
+        self.locals
+            .iter()
+            .any(|local| !local.is_complete() || local.slots().is_some() || local.has_graph_work())
+    }
+
+    /// Spends about `steps` on building, and returns how many it has. Searches wait for an incomplete index,
+    /// so those come first.
+    pub fn work(&mut self, keyspace: &mut Keyspace, steps: usize) -> usize {
+        self.follow(keyspace);
+        let (mut spent, is_building) = (0, self.is_building());
+        let mut spend = |step: &mut dyn FnMut(&mut LocalIndex) -> Option<usize>| {
+            for local in &mut self.locals {
+                while let Some(cost) = (spent < steps).then(|| step(local)).flatten() {
+                    spent += cost;
+                }
+            }
+        };
+        spend(&mut |local| local.scan_step(keyspace));
+        if !is_building {
+            spend(&mut LocalIndex::purge_step);
+            spend(&mut |local| local.index.build_graph());
+        }
+        spent
+    }
+
+    /// Whether an index lacks existing keys.
+    pub fn is_building(&self) -> bool {
+        !self.locals.iter().all(LocalIndex::is_complete)
+    }
+
+    /// Gives both halves of a split shard the whole indexes, each filtered by its slots. Returns those of the
+    /// upper half. All earlier changes must have been followed.
+    #[must_use]
+    pub fn split_off(&mut self, [lower, upper]: [SlotRange; 2], upper_keyspace: &mut Keyspace) -> Self {
+        let (definitions, locals) = (Arc::clone(&self.definitions), self.locals.clone());
+        let mut other = Self { definitions, locals, ..Self::default() };
+        self.locals.iter_mut().for_each(|local| local.restrict(lower));
+        other.locals.iter_mut().for_each(|local| local.restrict(upper));
+        other.watch(upper_keyspace);
+        other
+    }
+
+    /// The memory of the indexes of one database, or of all.
+    pub fn memory_bytes(&self, database: Option<DatabaseId>) -> u64 {
+        let locals = self.locals.iter().filter(|local| database.is_none_or(|it| it == local.database));
+        locals.map(LocalIndex::memory_bytes).sum()
+    }
+
+    /// Forks an index at shard time `now`, if it is complete.
+    pub fn fork(&mut self, id: u64, keyspace: &mut Keyspace, now: UnixMillis) -> Option<Fork> {
+        self.follow(keyspace);
+        let local = self.local(id).filter(|local| local.is_complete())?;
+        Some(Fork { index: local.index.clone(), now, slots: local.slots() })
+    }
+
+    /// Sets whether pins keep no forks. Only a leader is asked for them.
+    #[inline]
+    pub fn ignore_pins(&mut self, ignores_pins: bool) {
+        self.ignores_pins = ignores_pins;
+    }
+
+    /// Keeps a fork for [`Indexes::answer`], if the index is complete.
+    pub fn pin(&mut self, id: u64, pin: Pin, keyspace: &mut Keyspace, now: UnixMillis) {
+        if self.ignores_pins {
+            return;
+        }
+        self.follow(keyspace);
+        let mut spent = 0;
+        if let Some(local) = self.locals.iter_mut().find(|local| local.id == id) {
+            while let Some(cost) = (spent < PIN_BUILD_STEPS).then(|| local.scan_step(keyspace)).flatten() {
+                spent += cost;
+            }
+        }
+        if let Some(fork) = self.fork(id, keyspace, now) {
+            self.pins.insert(pin.token, Pinned { index: id, stamp: pin.stamp, fork, since: None });
+        }
+    }
+
+    /// Answers a gateway's question, or returns the work that does. `last` is the shard's last slot, if a
+    /// split has changed it.
+    pub fn answer(
+        &mut self,
+        question: Question,
+        last: Option<Slot>,
+        keyspace: &mut Keyspace,
+        now: UnixMillis,
+    ) -> Result<Answer, Box<Work>> {
+        self.follow(keyspace);
+        let Some(local) = self.locals.iter().find(|local| local.id == question.index) else {
+            return Ok(Answer::Retry);
+        };
+        let (pin, args, statistics) = match question.subject {
+            Subject::Status(expected) | Subject::Keys(expected)
+                if last.is_some_and(|last| last != expected) =>
+            {
+                return Ok(Answer::Retry);
+            }
+            Subject::Status(_) => return Ok(Answer::Status(local.status(keyspace, now))),
+            _ if !local.is_complete() => return Ok(Answer::Status(local.status(keyspace, now))),
+            Subject::Keys(_) => return Ok(Answer::Keys(local.some_keys())),
+            Subject::Statistics(pin, args) => (pin, args, None),
+            Subject::Rows(pin, args, statistics) => (pin, args, Some(statistics)),
+        };
+        let pinned = self.pins.get(&pin.token).filter(|it| it.stamp == pin.stamp && it.index == local.id);
+        let Some(fork) = pinned.map(|pinned| pinned.fork.clone()) else { return Ok(Answer::Retry) };
+        let request =
+            match Request::parse(&local.index.schema, &args.iter().map(|arg| &arg[..]).collect::<Vec<_>>()) {
+                Ok(request) => Arc::new(request),
+                Err(error) => return Ok(Answer::Failed(error.to_string())),
+            };
+        Err(Box::new(match statistics {
+            None => Work::Statistics(request, fork),
+            Some(statistics) => {
+                self.pins.remove(&pin.token);
+                Work::Rows(request, fork, statistics)
+            }
+        }))
+    }
+
+    /// Drops the pins that were abandoned. Returns whether any are left.
+    pub fn expire_pins(&mut self, now: Time) -> bool {
+        let is_old =
+            |_: &u64, pinned: &mut Pinned| now.since(*pinned.since.get_or_insert(now)) > PIN_LIFETIME;
+        self.pins.extract_if(.., is_old).for_each(|(_, pinned)| self.discarded.push(pinned.fork.index));
+        !self.pins.is_empty()
+    }
+
+    /// Takes the indexes that should be freed on another thread.
+    pub fn take_discarded(&mut self) -> Option<Discarded> {
+        (!self.discarded.0.is_empty()).then(|| std::mem::take(&mut self.discarded))
+    }
+
+    fn local(&self, id: u64) -> Option<&LocalIndex> {
+        self.locals.iter().find(|local| local.id == id)
+    }
+
+    fn watch(&self, keyspace: &mut Keyspace) {
+        let of = |it: &Definition| {
+            it.schema.prefixes().iter().map(|prefix| (it.database, prefix.clone())).collect::<Vec<_>>()
+        };
+        keyspace.watch_prefixes(self.definitions.iter().flat_map(of).collect());
+    }
+}
+
+impl Fork {
+    /// Whether a document is in the shard's slots.
+    pub(crate) fn owns(&self, id: Id) -> bool {
+        self.slots.is_none_or(|slots| slots.contains(self.index.document(id).slot))
+    }
+}
+
+impl Discarded {
+    fn push(&mut self, index: Index) {
+        if index.end().0 as usize > FREED_AT_ONCE_MAX {
+            self.0.push(index);
+        }
+    }
+}

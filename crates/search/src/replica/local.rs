@@ -1,0 +1,150 @@
+//! One index of a replica: its build from existing keys, and its share of a split.
+
+use super::Definition;
+use crate::budget::LOOKUP_STEPS;
+use crate::document::{AS_STORED, Document};
+use crate::index::array::Id;
+use crate::index::vectors::Vectors;
+use crate::index::{DOCUMENT_STEPS, Index};
+use crate::info::{Failures, Status};
+use crate::wire::KEYS_PER_ANSWER;
+use base::database::{Database, ScanPosition};
+use base::{DatabaseId, UnixMillis};
+use bytes::Bytes;
+use keyspace::Keyspace;
+use routing::SlotRange;
+use std::sync::Arc;
+
+/// The keys that a build lists at once.
+const SCANNED_KEYS: usize = 32;
+
+/// An index, and the progress of its build.
+#[derive(Clone, Debug)]
+pub(super) struct LocalIndex {
+    pub(super) id: u64,
+    pub(super) database: DatabaseId,
+    pub(super) index: Index,
+    /// Where the build continues, until the index is complete.
+    scan: Option<ScanPosition>,
+    scanned: u64,
+    purge: Option<Purge>,
+    failures: Failures,
+}
+
+/// The removal of the documents that a split has given to the other half.
+#[derive(Clone, Copy, Debug)]
+struct Purge {
+    slots: SlotRange,
+    next: Id,
+    /// About the memory of those documents, which both halves share and must not count twice.
+    foreign_bytes: u64,
+}
+
+impl LocalIndex {
+    pub(super) fn new(definition: &Definition, keyspace: &Keyspace) -> Self {
+        let Definition { id, database, ref schema } = *definition;
+        let index = Index::new(Arc::clone(schema), keyspace.hash_key());
+        let scan = (keyspace.len(database) > 0).then(ScanPosition::default);
+        Self { id, database, index, scan, scanned: 0, purge: None, failures: Failures::default() }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.scan.is_none()
+    }
+
+    /// For a database that was just emptied: `follow` gets all keys that it has by now.
+    pub(super) fn skip_build(&mut self) {
+        self.scan = None;
+    }
+
+    /// The shard's slots, while the index has documents of others.
+    pub(super) fn slots(&self) -> Option<SlotRange> {
+        self.purge.map(|purge| purge.slots)
+    }
+
+    pub(super) fn has_graph_work(&self) -> bool {
+        self.index.all_vectors().any(Vectors::has_work)
+    }
+
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.index.memory_bytes().saturating_sub(self.purge.map_or(0, |purge| purge.foreign_bytes))
+    }
+
+    /// This shard's part of `FT.INFO`, at shard time `now`.
+    pub(super) fn status(&self, keyspace: &Keyspace, now: UnixMillis) -> Status {
+        let (index, keys) = (&self.index, keyspace.len(self.database));
+        let stored = match self.purge {
+            Some(purge) => index.documents().filter(|(_, it)| purge.slots.contains(it.slot)).count(),
+            None => index.len(),
+        };
+        Status {
+            documents: stored.saturating_sub(index.count_expired(now)) as u64,
+            terms: index.words().len() as u64,
+            memory_bytes: self.memory_bytes(),
+            vector_bytes: index.all_vectors().map(Vectors::memory_bytes).sum(),
+            pending_vectors: index.all_vectors().map(Vectors::pending).sum::<usize>() as u64,
+            keys,
+            scanned_keys: if self.is_complete() { keys } else { self.scanned.min(keys.saturating_sub(1)) },
+            is_building: !self.is_complete(),
+            failures: self.failures.clone(),
+        }
+    }
+
+    pub(super) fn some_keys(&self) -> Vec<Bytes> {
+        let is_own = |it: &&Arc<Document>| self.purge.is_none_or(|purge| purge.slots.contains(it.slot));
+        self.index
+            .any_documents()
+            .filter(is_own)
+            .take(KEYS_PER_ANSWER)
+            .map(|it| Bytes::copy_from_slice(&it.key))
+            .collect()
+    }
+
+    /// Indexes a key as it is stored, and returns the cost.
+    pub(super) fn read_key(&mut self, keyspace: &Keyspace, key: &[u8]) -> usize {
+        let stored = keyspace.share_stored(self.database, key);
+        let bytes = stored.as_ref().map_or(0, |(content, _)| content.memory_bytes());
+        if let Err(error) = self.index.put(key, stored) {
+            self.failures =
+                Failures { count: self.failures.count + 1, error, key: Bytes::copy_from_slice(key) };
+        }
+        DOCUMENT_STEPS + bytes as usize
+    }
+
+    /// Indexes a few existing keys, and returns the cost. A key that changes meanwhile is indexed by `follow`.
+    pub(super) fn scan_step(&mut self, keyspace: &mut Keyspace) -> Option<usize> {
+        let (from, mut keys) = (self.scan?, Vec::new());
+        if keyspace.len(self.database) == 0 {
+            self.scan = None;
+            return None;
+        }
+        self.scan = keyspace.database(self.database, AS_STORED).scan(from, SCANNED_KEYS, &mut |key, _| {
+            self.scanned += 1;
+            keys.extend(self.index.schema.covers(key).then(|| key.to_vec()));
+        });
+        Some(
+            SCANNED_KEYS * LOOKUP_STEPS / 2
+                + keys.iter().map(|key| self.read_key(keyspace, key)).sum::<usize>(),
+        )
+    }
+
+    pub(super) fn restrict(&mut self, slots: SlotRange) {
+        let foreign_bytes = self.index.memory_bytes() - self.memory_bytes() / 2;
+        self.purge = Some(Purge { slots, next: Id(0), foreign_bytes });
+    }
+
+    /// Removes the next document if it is foreign, and returns the cost.
+    pub(super) fn purge_step(&mut self) -> Option<usize> {
+        let mut purge = self.purge.take().filter(|purge| purge.next < self.index.end())?;
+        let foreign = self.index.get(purge.next).filter(|document| !purge.slots.contains(document.slot));
+        let cost = foreign.map(|document| DOCUMENT_STEPS + document.size.words as usize * LOOKUP_STEPS);
+        if cost.is_some() {
+            let before = self.index.memory_bytes();
+            self.index.remove(purge.next);
+            purge.foreign_bytes = (purge.foreign_bytes + self.index.memory_bytes()).saturating_sub(before);
+        }
+        purge.next.0 += 1;
+        self.purge = Some(purge);
+        cost.or(Some(LOOKUP_STEPS))
+    }
+}

@@ -1,0 +1,62 @@
+//! The replies of `FT.SEARCH` and `FT.AGGREGATE`, in RESP2 and RESP3.
+
+use crate::info::entry;
+use crate::request::{Output, Request};
+use crate::row::Row;
+use crate::select::Partial;
+use crate::value::Value;
+use bytes::Bytes;
+use resp::{Protocol, Writer};
+
+impl Request {
+    pub(crate) fn write_reply(&self, result: &Partial, to: &mut Writer<'_>) {
+        let (has_key, has_score, has_fields, shown) = match &self.output {
+            Output::Page(page) => (true, page.with_scores, self.projection.is_some(), &page.shown),
+            Output::Aggregate(pipeline) => (false, false, true, &pipeline.shown),
+        };
+        let parts = [has_key, has_score, has_fields].into_iter().filter(|has| *has).count();
+        let is_map = to.protocol() == Protocol::Resp3;
+        if is_map {
+            to.map(5);
+            entry(to, "attributes").array(0);
+            entry(to, "format").simple("STRING");
+            entry(to, "results").array(result.rows.len());
+        } else {
+            to.array(1 + parts * result.rows.len());
+            to.count(result.total);
+        }
+        let label = |to: &mut Writer<'_>, name| is_map.then(|| to.simple(name));
+        for row in &result.rows {
+            is_map.then(|| to.map(parts + 1));
+            if has_key {
+                label(to, "id");
+                to.bulk(row.key());
+            }
+            if has_score {
+                label(to, "score");
+                to.double(row.score);
+            }
+            if has_fields {
+                label(to, "extra_attributes");
+                write_fields(row, shown, to);
+            }
+            is_map.then(|| entry(to, "values").array(0));
+        }
+        if is_map {
+            entry(to, "total_results").count(result.total);
+            entry(to, "warning").array(0);
+        }
+    }
+}
+
+fn write_fields(row: &Row, shown: &[(Bytes, usize)], to: &mut Writer<'_>) {
+    let columns = shown.iter().map(|(name, column)| (name, row.value(*column)));
+    let content = row.content.iter().filter(|(name, _)| shown.iter().all(|(other, _)| other != name));
+    let fields = columns.chain(content.map(|(name, value)| (name, value)));
+    let fields = fields.filter(|(_, value)| !matches!(value, Value::Missing));
+    to.map(fields.clone().count());
+    for (name, value) in fields {
+        to.bulk(name);
+        value.write(to);
+    }
+}

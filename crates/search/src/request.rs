@@ -1,0 +1,362 @@
+//! The arguments of `FT.SEARCH` and `FT.AGGREGATE`. Every node that takes part in a search parses them.
+
+use crate::aggregate::{Pipeline, PipelineParser};
+use crate::args::{Args, is, unknown_option};
+use crate::error::{Result, check_limit, rejected, shown, unsupported};
+use crate::geo::Circle;
+use crate::limits::{FIELDS_MAX, RESULTS_MAX};
+use crate::plan::score::Scorer;
+use crate::query::parse::{Context, parse};
+use crate::query::{Clause, Query};
+use crate::row::{Projection, Source};
+use crate::schema::{Flag, Schema};
+use crate::text::{Language, StopWords};
+use base::Duration;
+use bytes::Bytes;
+use std::borrow::Cow;
+use std::sync::Arc;
+
+const UNSUPPORTED: &[&str] = &[
+    "HIGHLIGHT",
+    "SUMMARIZE",
+    "SLOP",
+    "INORDER",
+    "EXPANDER",
+    "EXPLAINSCORE",
+    "PAYLOAD",
+    "WITHPAYLOADS",
+    "WITHSORTKEYS",
+    "WITHCURSOR",
+    "FORMAT",
+];
+
+/// A parsed search.
+#[derive(Debug)]
+pub struct Request {
+    pub(crate) schema: Arc<Schema>,
+    pub(crate) query: Query,
+    /// `None` if no score is needed.
+    pub(crate) scorer: Option<Scorer>,
+    /// The values that each row has from the start.
+    pub(crate) columns: Vec<Source>,
+    /// `None` for no content at all.
+    pub(crate) projection: Option<Projection>,
+    /// Whether a JSON path returns all its matches, as in dialect 3.
+    pub(crate) as_arrays: bool,
+    pub(crate) output: Output,
+    timeout: Option<Duration>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Output {
+    Page(Page),
+    Aggregate(Pipeline),
+}
+
+/// The results of `FT.SEARCH`.
+#[derive(Debug, Default)]
+pub(crate) struct Page {
+    pub(crate) offset: usize,
+    pub(crate) count: usize,
+    /// The column to sort by, and whether in descending order.
+    pub(crate) sort: Option<(usize, bool)>,
+    pub(crate) with_scores: bool,
+    /// The columns that are returned before the content, with their names.
+    pub(crate) shown: Vec<(Bytes, usize)>,
+}
+
+/// The options of both commands.
+struct Options<'a> {
+    context: Context<'a>,
+    scorer: Scorer,
+    timeout: Option<Duration>,
+}
+
+/// Those of `FT.SEARCH` that can be resolved only with its query.
+#[derive(Default)]
+struct SearchOptions<'a> {
+    has_no_content: bool,
+    /// What RETURN names, each with its name in the reply.
+    returned: Option<Vec<(&'a [u8], &'a [u8])>>,
+    sort: Option<(&'a [u8], bool)>,
+    filters: Vec<Clause>,
+}
+
+impl Request {
+    /// Parses a whole command: its name, the index, the query and the options.
+    pub fn parse(schema: &Arc<Schema>, args: &[&[u8]]) -> Result<Self> {
+        let [command, _, query, options @ ..] = args else {
+            return Err(rejected("No query string provided"));
+        };
+        let context = Context {
+            schema,
+            dialect: 1,
+            parameters: Default::default(),
+            stop_words: Cow::Borrowed(&schema.stop_words),
+            language: Some(Cow::Borrowed(&schema.language)),
+            fields: schema.text_bits(|field| !field.has(Flag::NoIndex)),
+        };
+        let (common, args) = (Options { context, scorer: Scorer::Bm25, timeout: None }, Args(options));
+        match is(command, "FT.AGGREGATE") {
+            true => Self::aggregate(schema, query, common, args),
+            false => Self::search(schema, query, common, args),
+        }
+    }
+
+    /// Whether the shards must first report their statistics.
+    pub fn needs_statistics(&self) -> bool {
+        self.scorer.is_some_and(|scorer| scorer != Scorer::Document)
+    }
+
+    /// The value of TIMEOUT.
+    pub fn timeout(&self) -> Option<Duration> {
+        self.timeout
+    }
+
+    fn search<'a>(
+        schema: &Arc<Schema>,
+        text: &[u8],
+        mut common: Options<'a>,
+        mut args: Args<'a>,
+    ) -> Result<Self> {
+        let (mut page, mut options) = (Page { count: 10, ..Page::default() }, SearchOptions::default());
+        while let Some(option) = args.keyword() {
+            match &option[..] {
+                "WITHSCORES" => page.with_scores = true,
+                "LIMIT" => (page.offset, page.count) = limit(&mut args)?,
+                _ => options.parse(&option, &mut args, &mut common)?,
+            }
+        }
+        let mut query = parse(text, &common.context)?;
+        if !options.filters.is_empty() {
+            options.filters.push(query.clause);
+            query.clause = Clause::And(std::mem::take(&mut options.filters));
+        }
+        let mut columns = Vec::new();
+        let projection = options.resolve(schema, &query, &mut page, &mut columns)?;
+        let is_ranked = page.sort.is_none() && page.count > 0 && query.knn.is_none();
+        Ok(Self {
+            schema: Arc::clone(schema),
+            scorer: (page.with_scores || is_ranked).then(|| common.scorer_for(&query)),
+            query,
+            columns,
+            projection,
+            as_arrays: common.context.dialect > 2,
+            output: Output::Page(page),
+            timeout: common.timeout,
+        })
+    }
+
+    fn aggregate<'a>(
+        schema: &Arc<Schema>,
+        text: &[u8],
+        mut common: Options<'a>,
+        mut args: Args<'a>,
+    ) -> Result<Self> {
+        let mut parser = PipelineParser::default();
+        while let Some(option) = args.keyword() {
+            if !parser.parse_step(&option, &mut args)? {
+                common.parse(&option, &mut args)?;
+            }
+        }
+        let query = parse(text, &common.context)?;
+        let (pipeline, columns, projection) = parser.finish(&query, &common.context)?;
+        Ok(Self {
+            schema: Arc::clone(schema),
+            scorer: columns.iter().any(|it| matches!(it, Source::Score)).then(|| common.scorer_for(&query)),
+            query,
+            columns,
+            projection,
+            as_arrays: common.context.dialect > 2,
+            output: Output::Aggregate(pipeline),
+            timeout: common.timeout,
+        })
+    }
+}
+
+impl<'a> Options<'a> {
+    fn parse(&mut self, option: &str, args: &mut Args<'a>) -> Result<()> {
+        let context = &mut self.context;
+        match option {
+            "VERBATIM" => context.language = None,
+            "NOSTOPWORDS" => context.stop_words = Cow::Owned(StopWords::new([])),
+            "LANGUAGE" => {
+                let language = Language::named(args.value(option)?)?;
+                context.language = context.language.as_ref().map(|_| Cow::Owned(language));
+            }
+            "DIALECT" => match args.count(option)? {
+                // The fourth only changes how Redis searches.
+                dialect @ 1..=4 => context.dialect = dialect,
+                other => return Err(unsupported(format_args!("DIALECT {other}"))),
+            },
+            "TIMEOUT" => {
+                self.timeout =
+                    Some(Duration::from_millis(args.count(option)? as u64)).filter(|it| !it.is_zero())
+            }
+            "PARAMS" => {
+                let (pairs, []) = args.list(option)?.as_chunks() else {
+                    return Err(rejected("Parameters must be specified in PARAM VALUE pairs"));
+                };
+                if let Some([name, _]) =
+                    pairs.iter().find(|[name, value]| context.parameters.insert(name, value).is_some())
+                {
+                    return Err(rejected(format_args!("Duplicate parameter `{}`", shown(name))));
+                }
+            }
+            "SCORER" => {
+                self.scorer = match &shown(args.value(option)?).to_ascii_uppercase()[..] {
+                    "BM25STD" | "BM25" => Scorer::Bm25,
+                    "TFIDF" => Scorer::TfIdf,
+                    "TFIDF.DOCNORM" => Scorer::TfIdfByLength,
+                    "DOCSCORE" => Scorer::Document,
+                    other => return Err(unsupported(format_args!("SCORER {other}"))),
+                }
+            }
+            // The total is always exact.
+            "WITHCOUNT" | "WITHOUTCOUNT" => {}
+            _ => return Err(unknown_option(option, UNSUPPORTED)),
+        }
+        Ok(())
+    }
+
+    /// Without words, all matches are equally good.
+    fn scorer_for(&self, query: &Query) -> Scorer {
+        if query.clause.has_text() { self.scorer } else { Scorer::Document }
+    }
+}
+
+impl<'a> SearchOptions<'a> {
+    fn parse(&mut self, option: &str, args: &mut Args<'a>, common: &mut Options<'a>) -> Result<()> {
+        let (schema, context) = (common.context.schema, &mut common.context);
+        let mut field = |kind: &str| {
+            let name = args.value(option)?;
+            let found = schema.field(name).filter(|field| schema.fields[*field].kind.name() == kind);
+            found.ok_or_else(|| {
+                rejected(format_args!("{option}: the index has no {kind} field `{}`", shown(name)))
+            })
+        };
+        match option {
+            "NOCONTENT" => self.has_no_content = true,
+            "RETURN" => self.returned.get_or_insert_default().extend(named(args.list(option)?)?),
+            "SORTBY" => {
+                let name = args.value(option)?;
+                self.sort =
+                    Some((name.strip_prefix(b"@").unwrap_or(name), !args.eat("ASC") && args.eat("DESC")));
+            }
+            "INKEYS" => {
+                self.filters.push(Clause::Keys(args.list(option)?.iter().map(|key| key.to_vec()).collect()))
+            }
+            "INFIELDS" => {
+                let names = args.list(option)?;
+                context.fields &=
+                    schema.text_bits(|field| names.is_empty() || names.contains(&&field.name[..]));
+            }
+            "FILTER" => {
+                let field = field("NUMERIC")?;
+                let min = context.bound(args.value(option)?, f64::next_up)?;
+                self.filters.push(Clause::Range {
+                    field,
+                    min,
+                    max: context.bound(args.value(option)?, f64::next_down)?,
+                });
+            }
+            "GEOFILTER" => {
+                let field = field("GEO")?;
+                let [longitude, latitude, radius, unit] = [(); 4].map(|()| args.value(option));
+                self.filters.push(Clause::Near {
+                    field,
+                    circle: Circle::parse([longitude?, latitude?, radius?, unit?])?,
+                });
+            }
+            _ => common.parse(option, args)?,
+        }
+        Ok(())
+    }
+
+    /// Resolves the names of SORTBY and RETURN.
+    fn resolve(
+        &self,
+        schema: &Schema,
+        query: &Query,
+        page: &mut Page,
+        columns: &mut Vec<Source>,
+    ) -> Result<Option<Projection>> {
+        if let Some((name, is_descending)) = self.sort {
+            let unknown = || rejected(format_args!("Property `{}` not loaded nor in schema", shown(name)));
+            let folds = |field: usize| {
+                let has = |flag| schema.fields[field].has(flag);
+                has(Flag::Sortable) && !has(Flag::Unnormalized) && !has(Flag::CaseSensitive)
+            };
+            columns.push(match Source::named(name, schema, query).ok_or_else(unknown)? {
+                Source::Field(field, _) => Source::Field(field, folds(field)),
+                source => source,
+            });
+            page.sort = Some((0, is_descending));
+        }
+        if self.has_no_content || self.returned.as_ref().is_some_and(Vec::is_empty) {
+            return Ok(None);
+        }
+        let mut show = |name: &[u8], source| {
+            page.shown.push((Bytes::copy_from_slice(name), columns.len()));
+            columns.push(source);
+        };
+        let Some(returned) = &self.returned else {
+            for (vector, query) in query.vectors.iter().enumerate() {
+                query.alias.iter().for_each(|alias| show(alias, Source::Distance(vector)));
+            }
+            // As in Redis. A hash has the field anyway.
+            if let Some((name, field)) =
+                self.sort.filter(|_| schema.is_json).and_then(|(name, _)| Some((name, schema.field(name)?)))
+            {
+                show(name, Source::Field(field, false));
+            }
+            return Ok(Some(Projection::Whole));
+        };
+        let mut content = Vec::new();
+        for (at, (identifier, name)) in returned.iter().enumerate() {
+            match Source::in_content(identifier, schema, query) {
+                _ if returned[..at].iter().any(|(_, earlier)| earlier == name) => {}
+                Some(source @ Source::Distance(_)) => show(name, source),
+                source => content.extend(source.map(|source| (Bytes::copy_from_slice(name), source))),
+            }
+        }
+        Ok(Some(Projection::Named(content)))
+    }
+}
+
+impl Source {
+    /// The key, a distance, or a field of the schema.
+    pub(crate) fn named(name: &[u8], schema: &Schema, query: &Query) -> Option<Self> {
+        let distance = query
+            .vectors
+            .iter()
+            .position(|vector| vector.alias.as_deref() == Some(name))
+            .map(Source::Distance);
+        let field = || schema.field(name).map(|field| Source::Field(field, false));
+        distance.or_else(field).or((name == b"__key").then_some(Source::Key))
+    }
+
+    /// The same, or any field of a hash, or a JSON path.
+    pub(crate) fn in_content(name: &[u8], schema: &Schema, query: &Query) -> Option<Self> {
+        let other = || schema.locator(name).ok().filter(|_| !schema.is_json || name.starts_with(b"$"));
+        Self::named(name, schema, query).or_else(|| other().map(Source::Other))
+    }
+}
+
+/// Parses the offset and the count of LIMIT.
+pub(crate) fn limit(args: &mut Args<'_>) -> Result<(usize, usize)> {
+    let (offset, count) = (args.count("LIMIT")?, args.count("LIMIT")?);
+    check_limit(offset.max(count), RESULTS_MAX, "results in LIMIT", "search-results-max")?;
+    Ok((offset, count))
+}
+
+/// Parses the list of RETURN or LOAD: identifiers, each with its name, which AS may give.
+pub(crate) fn named<'a>(list: &'a [&'a [u8]]) -> Result<Vec<(&'a [u8], &'a [u8])>> {
+    let (mut args, mut all) = (Args(list), Vec::new());
+    while let Some(identifier) = args.next() {
+        let identifier = identifier.strip_prefix(b"@").unwrap_or(identifier);
+        all.push((identifier, args.alias()?.unwrap_or(identifier)));
+    }
+    check_limit(all.len(), FIELDS_MAX, "returned fields", "search-fields-max")?;
+    Ok(all)
+}

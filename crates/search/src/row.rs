@@ -1,0 +1,257 @@
+//! A match on its way to the reply, and the sources of its values.
+//!
+//! A row first has only the values that decide whether it is kept. The content is read when it is known to be
+//! needed, or must leave its node.
+
+use crate::budget::{Budget, LOOKUP_STEPS};
+use crate::document::{AS_STORED, Document, Values};
+use crate::error::{Result, check_limit, rejected};
+use crate::index::array::Id;
+use crate::limits::{RESULTS_BYTES_MAX, RESULTS_MAX};
+use crate::plan::Plan;
+use crate::schema::{FieldKind, Locator, Schema};
+use crate::text::lower;
+use crate::value::Value;
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::database::documents::{Content, Node};
+use bytes::Bytes;
+use smallvec::SmallVec;
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+#[derive(Debug, Default)]
+pub(crate) struct Row {
+    /// The document, on the node that has it.
+    document: Option<Arc<Document>>,
+    /// Its key, on another node.
+    key: Bytes,
+    pub(crate) score: f64,
+    /// From the vector of KNN.
+    pub(crate) distance: f32,
+    /// By column.
+    pub(crate) values: SmallVec<[Value; 2]>,
+    /// The returned parts of the content.
+    pub(crate) content: Vec<(Bytes, Value)>,
+}
+
+/// Where a column's value comes from.
+#[derive(Debug)]
+pub(crate) enum Source {
+    Key,
+    Score,
+    /// From one of the query's vectors.
+    Distance(usize),
+    /// A field of the schema, and whether it is folded to lower case.
+    Field(usize, bool),
+    Other(Locator),
+    /// APPLY sets it later.
+    Computed,
+}
+
+/// The parts of the content that a reply has.
+#[derive(Debug)]
+pub(crate) enum Projection {
+    Whole,
+    Named(Vec<(Bytes, Source)>),
+}
+
+/// Collects rows, and keeps the first in an order.
+pub(crate) struct Best<F> {
+    rows: Vec<Row>,
+    count_max: usize,
+    order: F,
+    /// Whether the last of the first `count_max` rows is known, so that later ones can be turned away.
+    has_threshold: bool,
+    bytes: usize,
+}
+
+impl Row {
+    pub(crate) fn new(document: &Arc<Document>, score: f64, distance: f32) -> Self {
+        Self { document: Some(Arc::clone(document)), score, distance, ..Self::default() }
+    }
+
+    pub(crate) fn key(&self) -> &[u8] {
+        self.document.as_ref().map_or(&self.key, |document| &document.key)
+    }
+
+    pub(crate) fn value(&self, column: usize) -> &Value {
+        self.values.get(column).unwrap_or(const { &Value::Missing })
+    }
+
+    /// The order without SORTBY, and among equals. The key makes it the same on every replica.
+    pub(crate) fn natural_order(&self, other: &Self) -> Ordering {
+        let by_distance = self.distance.total_cmp(&other.distance);
+        by_distance.then(other.score.total_cmp(&self.score)).then_with(|| self.key().cmp(other.key()))
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        let content = self.content.iter().map(|(name, value)| name.len() + value.bytes());
+        size_of::<Self>() + self.values.iter().map(Value::bytes).chain(content).sum::<usize>()
+    }
+
+    /// Reads the columns of the document with this id.
+    pub(crate) fn read_columns(&mut self, id: Id, columns: &[Source], plan: &Plan<'_>, schema: &Schema) {
+        let Some(document) = &self.document else { return };
+        self.values.extend(columns.iter().map(|source| match source {
+            Source::Key => Value::text(&document.key),
+            Source::Score => Value::Number(self.score),
+            Source::Distance(vector) => {
+                plan.distance(*vector, id).map_or(Value::Missing, |it| Value::Number(it.into()))
+            }
+            Source::Field(field, is_folded) => {
+                match (&schema.fields[*field], document.values(&schema.fields[*field])) {
+                    (_, Values::Numbers(numbers)) => Value::Number(numbers[0]),
+                    (_, Values::Texts(texts)) if *is_folded => Value::text(&lower(texts[0])),
+                    (field, _) if matches!(field.kind, FieldKind::Numeric) => Value::Missing,
+                    (field, _) => first_value(&field.locator, document),
+                }
+            }
+            Source::Other(locator) => first_value(locator, document),
+            Source::Computed => Value::Missing,
+        }));
+    }
+
+    /// Reads the content, unless another node has. `as_arrays` returns all matches of a JSON path.
+    pub(crate) fn read_content(&mut self, projection: &Projection, schema: &Schema, as_arrays: bool) {
+        let Some(document) = &self.document else { return };
+        let Projection::Named(named) = projection else {
+            if let Some(root) = document.content.as_document() {
+                let text = if as_arrays { array_of(&[root]) } else { json::to_text(root) };
+                self.content.push((Bytes::from_static(b"$"), Value::Text(text.into())));
+            }
+            document.content.as_hash().into_iter().for_each(|hash| {
+                hash.walk(AS_STORED, &mut |name, value| {
+                    self.content.push((Bytes::copy_from_slice(name), Value::text(value)));
+                    true
+                })
+            });
+            return;
+        };
+        for (name, source) in named {
+            let locator = match source {
+                Source::Field(field, _) => &schema.fields[*field].locator,
+                Source::Other(locator) => locator,
+                _ => {
+                    self.content.push((name.clone(), Value::text(&document.key)));
+                    continue;
+                }
+            };
+            let nodes = locator.in_document(&document.content).unwrap_or_default();
+            let value = match nodes.first().map(|first| (first, first.content())) {
+                Some(_) if as_arrays => Value::Text(array_of(&nodes).into()),
+                // All digits are kept.
+                Some((first, Content::Number(_))) => Value::Text(json::to_text(*first).into()),
+                Some((first, _)) => value_of(*first),
+                None => locator.in_hash(&document.content).map_or(Value::Missing, Value::text),
+            };
+            self.content.push((name.clone(), value));
+        }
+    }
+}
+
+/// Reads the content of rows, within the limit of a reply.
+pub(crate) fn read_contents(
+    rows: &mut [Row],
+    read: impl Fn(&mut Row),
+    budget: &mut Budget<'_>,
+) -> Result<()> {
+    let mut bytes = 0;
+    for row in rows {
+        let stored = row.document.as_ref().map_or(0, |document| document.content.memory_bytes());
+        budget.spend(2 * LOOKUP_STEPS + stored as usize / 16)?;
+        read(row);
+        bytes += row.bytes();
+        check_bytes(bytes)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn check_bytes(bytes: usize) -> Result<()> {
+    check_limit(bytes, RESULTS_BYTES_MAX, "bytes of results", "search-results-bytes-max")
+}
+
+fn first_value(locator: &Locator, document: &Document) -> Value {
+    let in_document = || Some(value_of(*locator.in_document(&document.content).ok()?.first()?));
+    locator.in_hash(&document.content).map(Value::text).or_else(in_document).unwrap_or_default()
+}
+
+fn value_of(node: &dyn Node) -> Value {
+    match node.content() {
+        Content::Null => Value::Null,
+        Content::Bool(value) => Value::of_bool(value),
+        Content::Number(number) => Value::Number(number.to_f64()),
+        Content::String(text) => Value::text(text),
+        Content::Array | Content::Object => Value::Text(json::to_text(node).into()),
+    }
+}
+
+fn array_of(nodes: &[&dyn Node]) -> Vec<u8> {
+    let elements: Vec<_> = nodes.iter().map(|node| json::to_text(*node)).collect();
+    [b"[", &elements.join(&b',')[..], b"]"].concat()
+}
+
+impl<F: Fn(&Row, &Row) -> Ordering> Best<F> {
+    pub(crate) fn new(count_max: usize, order: F) -> Self {
+        Self { rows: Vec::new(), count_max, order, has_threshold: false, bytes: 0 }
+    }
+
+    pub(crate) fn offer(&mut self, row: Row) -> Result<()> {
+        if self.count_max == 0
+            || self.has_threshold && (self.order)(&row, &self.rows[self.count_max - 1]).is_ge()
+        {
+            return Ok(());
+        }
+        self.bytes += row.bytes();
+        self.rows.push(row);
+        if self.rows.len() >= self.count_max.saturating_mul(2) {
+            self.rows.select_nth_unstable_by(self.count_max - 1, &self.order);
+            self.bytes -= self.rows.drain(self.count_max..).map(|row| row.bytes()).sum::<usize>();
+            self.has_threshold = true;
+        }
+        if self.rows.len().min(self.count_max) > RESULTS_MAX {
+            return Err(rejected(format_args!(
+                "more than {RESULTS_MAX} rows (search-results-max): add LIMIT or GROUPBY"
+            )));
+        }
+        check_bytes(self.bytes)
+    }
+
+    /// The rows, in order.
+    pub(crate) fn finish(mut self, budget: &mut Budget<'_>) -> Result<Vec<Row>> {
+        budget.spend(self.rows.len() * LOOKUP_STEPS)?;
+        self.rows.sort_by(&self.order);
+        self.rows.truncate(self.count_max);
+        Ok(self.rows)
+    }
+}
+
+impl Encode for Row {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.bytes(self.key());
+        to.u64(self.score.to_bits());
+        to.u32(self.distance.to_bits());
+        to.list(self.values.iter());
+        to.u32(self.content.len() as u32);
+        for (name, value) in &self.content {
+            to.bytes(name);
+            value.encode(to);
+        }
+    }
+}
+
+impl Decode for Row {
+    fn decode(from: &mut Decoder) -> std::result::Result<Self, DecodeError> {
+        let (key, score, distance) =
+            (from.bytes()?, f64::from_bits(from.u64()?), f32::from_bits(from.u32()?));
+        let values = from.list()?.into();
+        let content = (0..from.u32()?).map(|_| Ok((from.bytes()?, Value::decode(from)?)));
+        Ok(Self {
+            document: None,
+            key,
+            score,
+            distance,
+            values,
+            content: content.collect::<std::result::Result<_, _>>()?,
+        })
+    }
+}

@@ -1,0 +1,173 @@
+//! Parses the arguments of `FT.CREATE`.
+
+use super::{Field, FieldKind, Flag, GraphOptions, Locator, Metric, Schema, VectorOptions};
+use crate::args::{Args, bad_value, is, unknown_option};
+use crate::error::{Result, check_limit, rejected, shown, unsupported};
+use crate::limits::{DIMENSIONS_MAX, FIELDS_MAX, TEXT_FIELDS_MAX};
+use crate::text::{Language, StopWords};
+use json::path::Path;
+use std::ops::RangeInclusive;
+
+/// Larger parameters of a graph would make one insertion stall its node.
+const M_RANGE: RangeInclusive<usize> = 2..=256;
+const EF_CONSTRUCTION_RANGE: RangeInclusive<usize> = 1..=4096;
+
+const UNSUPPORTED: &[&str] =
+    &["FILTER", "LANGUAGE_FIELD", "SCORE_FIELD", "PAYLOAD_FIELD", "TEMPORARY", "SKIPINITIALSCAN", "INDEXALL"];
+
+impl Schema {
+    /// Parses the arguments that follow the index's name.
+    pub fn parse(args: &[&[u8]]) -> Result<Self> {
+        let mut args = Args(args);
+        let mut schema = Self {
+            is_json: false,
+            prefixes: Vec::new(),
+            language: Language::english(),
+            score: 1.0,
+            stop_words: StopWords::standard(),
+            has_own_stop_words: false,
+            hints: Vec::new(),
+            fields: Vec::new(),
+        };
+        while !args.eat("SCHEMA") {
+            let option =
+                args.keyword().ok_or_else(|| rejected("No schema found: the fields follow SCHEMA"))?;
+            schema.parse_option(option, &mut args)?;
+        }
+        while let Some(identifier) = args.next() {
+            check_limit(schema.fields.len() + 1, FIELDS_MAX, "fields", "search-fields-max")?;
+            let field = schema.parse_field(identifier, &mut args)?;
+            if schema.field(&field.name).is_some() {
+                return Err(rejected(format_args!("Duplicate field in schema - {}", shown(&field.name))));
+            }
+            schema.fields.push(field);
+        }
+        if schema.prefixes.is_empty() {
+            schema.prefixes.push(Vec::new());
+        }
+        if schema.fields.is_empty() { Err(rejected("Fields arguments are missing")) } else { Ok(schema) }
+    }
+
+    fn parse_option(&mut self, option: String, args: &mut Args<'_>) -> Result<()> {
+        match &option[..] {
+            "ON" => match args.value("ON")? {
+                kind if is(kind, "HASH") || is(kind, "JSON") => self.is_json = is(kind, "JSON"),
+                kind => return Err(bad_value("ON", kind, "HASH or JSON")),
+            },
+            "PREFIX" => self.prefixes.extend(args.list("PREFIX")?.iter().map(|prefix| prefix.to_vec())),
+            "LANGUAGE" => self.language = Language::named(args.value("LANGUAGE")?)?,
+            "SCORE" => match args.number("SCORE")? {
+                score @ 0.0..=1.0 => self.score = score,
+                _ => return Err(rejected("Invalid score: it is between 0 and 1")),
+            },
+            "STOPWORDS" => {
+                self.stop_words = StopWords::new(args.list("STOPWORDS")?.iter().copied());
+                self.has_own_stop_words = true;
+            }
+            "NOFREQS" | "NOFIELDS" | "NOOFFSETS" | "NOHL" | "MAXTEXTFIELDS" => self.hints.push(option),
+            _ => return Err(unknown_option(&option, UNSUPPORTED)),
+        }
+        Ok(())
+    }
+
+    fn parse_field(&self, identifier: &[u8], args: &mut Args<'_>) -> Result<Field> {
+        let name = args.alias()?.unwrap_or(identifier).to_vec();
+        let (locator, field) = (self.locator(identifier)?, shown(&name));
+        let mut kind = match args.keyword().as_deref() {
+            Some("TEXT") => {
+                let before = self.text_bits(|_| true).count_ones();
+                check_limit(before as usize + 1, TEXT_FIELDS_MAX, "TEXT fields", "search-text-fields-max")?;
+                FieldKind::Text { weight: 1.0, bit: 1 << before }
+            }
+            Some("TAG") => FieldKind::Tag { separator: (!self.is_json).then_some(b',') },
+            Some("NUMERIC") => FieldKind::Numeric,
+            Some("GEO") => FieldKind::Geo,
+            Some("VECTOR") if locator.path.as_ref().is_some_and(|path| !path.is_singular()) => {
+                return Err(unsupported(format_args!("a path to several vectors, as of field `{field}`,")));
+            }
+            Some("VECTOR") => FieldKind::Vector(parse_vector(args)?),
+            Some("GEOSHAPE") => return Err(unsupported("GEOSHAPE")),
+            Some(other) => {
+                return Err(rejected(format_args!(
+                    "Invalid field type for field `{field}`: '{other}' is not TEXT, TAG, NUMERIC, GEO or VECTOR"
+                )));
+            }
+            None => return Err(rejected(format_args!("Field `{field}` does not have a type"))),
+        };
+        let flags = parse_field_options(&mut kind, args)?;
+        Ok(Field { name, locator, kind, flags })
+    }
+
+    /// The place that a field of a hash or a JSON path names.
+    pub(crate) fn locator(&self, text: &[u8]) -> Result<Locator> {
+        let bad_path = |error| rejected(format_args!("'{}': {error}", shown(text)));
+        let path = self.is_json.then(|| Path::parse(text).map_err(bad_path)).transpose()?;
+        Ok(Locator { text: text.to_vec(), path })
+    }
+}
+
+fn parse_field_options(kind: &mut FieldKind, args: &mut Args<'_>) -> Result<Vec<Flag>> {
+    let mut flags = Vec::new();
+    loop {
+        if let Some((flag, _)) = Flag::NAMES.into_iter().find(|(_, name)| args.eat(name)) {
+            flags.push(flag);
+            continue;
+        }
+        match kind {
+            FieldKind::Text { weight, .. } if args.eat("WEIGHT") => *weight = args.number("WEIGHT")?,
+            FieldKind::Text { .. } if args.eat("PHONETIC") => return Err(unsupported("PHONETIC")),
+            FieldKind::Tag { separator } if args.eat("SEPARATOR") => match args.value("SEPARATOR")? {
+                [byte] => *separator = Some(*byte),
+                other => return Err(bad_value("SEPARATOR", other, "a single character")),
+            },
+            _ => break,
+        }
+    }
+    flags.sort_unstable();
+    flags.dedup();
+    Ok(flags)
+}
+
+fn parse_vector(args: &mut Args<'_>) -> Result<VectorOptions> {
+    let mut graph = match &args.keyword().unwrap_or_default()[..] {
+        "FLAT" => None,
+        "HNSW" => Some(GraphOptions { m: 16, ef_construction: 200, ef_runtime: 10 }),
+        other => return Err(unsupported(format_args!("the vector algorithm '{other}' (use FLAT or HNSW)"))),
+    };
+    let (mut args, mut dimensions, mut metric, mut has_type) =
+        (Args(args.list("VECTOR")?), None, None, false);
+    while let Some(option) = args.keyword() {
+        let mut count_in = |range: RangeInclusive<usize>, limit: &str| {
+            let (count, (first, last)) = (args.count(&option)?, range.clone().into_inner());
+            let error =
+                || rejected(format_args!("Bad arguments for {option}: it is from {first} to {last}{limit}"));
+            range.contains(&count).then_some(count).ok_or_else(error)
+        };
+        match (&option[..], &mut graph) {
+            ("DIM", _) => dimensions = Some(count_in(1..=DIMENSIONS_MAX, " (search-dimensions-max)")?),
+            ("M", Some(graph)) => graph.m = count_in(M_RANGE, "")?,
+            ("EF_CONSTRUCTION", Some(graph)) => graph.ef_construction = count_in(EF_CONSTRUCTION_RANGE, "")?,
+            ("EF_RUNTIME", Some(graph)) => graph.ef_runtime = count_in(1..=u32::MAX as usize, "")?,
+            ("TYPE", _) => match args.value("TYPE")? {
+                name if is(name, "FLOAT32") => has_type = true,
+                name => {
+                    return Err(unsupported(format_args!("the vector TYPE '{}' (use FLOAT32)", shown(name))));
+                }
+            },
+            ("DISTANCE_METRIC", _) => {
+                let name = args.value(&option)?;
+                let known = [Metric::Cosine, Metric::L2, Metric::InnerProduct]
+                    .into_iter()
+                    .find(|it| is(name, it.name()));
+                metric = Some(known.ok_or_else(|| bad_value(&option, name, "COSINE, L2 or IP"))?);
+            }
+            // Memory grows by the vector, and range queries are exact.
+            ("INITIAL_CAP" | "BLOCK_SIZE" | "EPSILON", _) => _ = args.number(&option)?,
+            _ => return Err(unknown_option(&option, &[])),
+        }
+    }
+    match (dimensions, metric, has_type) {
+        (Some(dimensions), Some(metric), true) => Ok(VectorOptions { dimensions, metric, graph }),
+        _ => Err(rejected("Missing mandatory parameter: a VECTOR field needs TYPE, DIM and DISTANCE_METRIC")),
+    }
+}

@@ -1,0 +1,181 @@
+//! A search's work on the forks of shards, and the merge of their results.
+//!
+//! A shard returns all that the reply could need of it: its first rows up to the end of the page, its `k`
+//! nearest for KNN, or its partial groups.
+
+use crate::aggregate::group::Groups;
+use crate::budget::{Budget, LOOKUP_STEPS};
+use crate::error::Result;
+use crate::index::array::Id;
+use crate::plan::Plan;
+use crate::plan::score::{Scorer, Statistics};
+use crate::replica::Fork;
+use crate::request::{Output, Page, Request};
+use crate::row::{Best, Row, read_contents};
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use std::cmp::Ordering;
+
+/// The result of one shard, or of the whole search.
+#[derive(Debug, Default)]
+pub(crate) struct Partial {
+    /// The number of rows before a limit.
+    pub(crate) total: u64,
+    pub(crate) rows: Vec<Row>,
+    pub(crate) groups: Groups,
+}
+
+/// The matches of one fork.
+pub(crate) struct Matches<'a> {
+    request: &'a Request,
+    fork: &'a Fork,
+    plan: &'a Plan<'a>,
+    ids: Vec<Id>,
+    /// Each is empty, or has an entry for every id.
+    scores: Vec<f64>,
+    distances: Vec<f32>,
+}
+
+impl Request {
+    /// Evaluates the search on one fork.
+    pub(crate) fn select(
+        &self,
+        fork: &Fork,
+        plan: &Plan<'_>,
+        statistics: &Statistics,
+        budget: &mut Budget<'_>,
+    ) -> Result<Partial> {
+        let is_count = matches!(self.output, Output::Page(Page { count: 0, .. })) && self.query.knn.is_none();
+        if is_count {
+            let total = if plan.matches_all() { fork.index.len() } else { plan.matches(budget)?.len() };
+            return Ok(Partial { total: total as u64, ..Partial::default() });
+        }
+        let matches = self.matches(fork, plan, statistics, budget)?;
+        match &self.output {
+            _ if self.query.knn.is_some() => matches.best(usize::MAX, Row::natural_order, budget),
+            Output::Page(page) => {
+                matches.best(page.offset + page.count, |one, other| page.order(one, other), budget)
+            }
+            Output::Aggregate(pipeline) => pipeline.run_on_shard(&matches, budget),
+        }
+    }
+
+    /// Merges the shards' results into the rows of the reply.
+    pub(crate) fn merge(&self, parts: Vec<Partial>, budget: &mut Budget<'_>) -> Result<Partial> {
+        let mut all = Partial::default();
+        for part in parts {
+            budget.spend(part.rows.len() * LOOKUP_STEPS)?;
+            all.total = all.total.saturating_add(part.total);
+            all.rows.extend(part.rows);
+            if let Output::Aggregate(pipeline) = &self.output {
+                pipeline.merge_groups(&mut all.groups, part.groups, budget)?;
+            }
+        }
+        if let Some(knn) = self.query.knn {
+            all.rows.sort_by(Row::natural_order);
+            all.rows.truncate(knn.k);
+            all.total = all.rows.len() as u64;
+        }
+        match &self.output {
+            Output::Page(page) => {
+                all.rows.sort_by(|one, other| page.order(one, other));
+                all.rows.truncate(page.offset + page.count);
+                all.rows.drain(..page.offset.min(all.rows.len()));
+            }
+            Output::Aggregate(pipeline) => {
+                all = pipeline.run_on_gateway(all, self.query.knn.is_some(), budget)?
+            }
+        }
+        self.read_contents(&mut all, budget)?;
+        Ok(all)
+    }
+
+    /// Reads the content of the rows whose documents are on this node.
+    pub(crate) fn read_contents(&self, part: &mut Partial, budget: &mut Budget<'_>) -> Result<()> {
+        let Some(projection) = &self.projection else { return Ok(()) };
+        read_contents(
+            &mut part.rows,
+            |row| row.read_content(projection, &self.schema, self.as_arrays),
+            budget,
+        )
+    }
+
+    fn matches<'a>(
+        &'a self,
+        fork: &'a Fork,
+        plan: &'a Plan<'a>,
+        statistics: &Statistics,
+        budget: &mut Budget<'_>,
+    ) -> Result<Matches<'a>> {
+        let (ids, distances) = match self.query.knn {
+            None => (plan.matches(budget)?, Vec::new()),
+            Some(knn) => {
+                let (query, among) =
+                    (&self.query.vectors[knn.vector], (!plan.matches_all()).then(|| plan.matches(budget)));
+                let vectors = fork.index.vectors(query.field).expect("the parser has checked the field");
+                let mut nearest =
+                    vectors.nearest(&query.vector, (knn.k, knn.ef), among.transpose()?.as_deref(), budget)?;
+                nearest.sort_unstable_by_key(|neighbor| neighbor.id);
+                nearest.into_iter().map(|neighbor| (neighbor.id, neighbor.distance)).unzip()
+            }
+        };
+        let scores = match self.scorer {
+            None | Some(Scorer::Document) => Vec::new(),
+            Some(scorer) => plan.scores(&ids, scorer, statistics, budget)?,
+        };
+        Ok(Matches { request: self, fork, plan, ids, scores, distances })
+    }
+}
+
+impl Matches<'_> {
+    /// Makes a row of each, and hands it to `visit`.
+    pub(crate) fn for_each(
+        &self,
+        budget: &mut Budget<'_>,
+        mut visit: impl FnMut(Row, &mut Budget<'_>) -> Result<()>,
+    ) -> Result<()> {
+        let Request { schema, columns, .. } = self.request;
+        budget.spend(self.ids.len() * LOOKUP_STEPS / 2 * (1 + 2 * columns.len()))?;
+        for (at, id) in self.ids.iter().enumerate() {
+            let (score, distance) =
+                (self.scores.get(at).unwrap_or(&schema.score), self.distances.get(at).unwrap_or(&0.0));
+            let mut row = Row::new(self.fork.index.document(*id), *score, *distance);
+            row.read_columns(*id, columns, self.plan, schema);
+            budget.spend(row.bytes() / 64)?;
+            visit(row, budget)?;
+        }
+        Ok(())
+    }
+
+    fn best(
+        &self,
+        count: usize,
+        order: impl Fn(&Row, &Row) -> Ordering,
+        budget: &mut Budget<'_>,
+    ) -> Result<Partial> {
+        let mut best = Best::new(count, order);
+        self.for_each(budget, |row, _| best.offer(row))?;
+        Ok(Partial { total: self.ids.len() as u64, rows: best.finish(budget)?, ..Partial::default() })
+    }
+}
+
+impl Page {
+    fn order(&self, one: &Row, other: &Row) -> Ordering {
+        let by_column =
+            |(column, is_descending)| one.value(column).sort_order(other.value(column), is_descending);
+        self.sort.map_or(Ordering::Equal, by_column).then_with(|| one.natural_order(other))
+    }
+}
+
+impl Encode for Partial {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u64(self.total);
+        to.list(self.rows.iter());
+        self.groups.encode(to);
+    }
+}
+
+impl Decode for Partial {
+    fn decode(from: &mut Decoder) -> std::result::Result<Self, DecodeError> {
+        Ok(Self { total: from.u64()?, rows: from.list()?, groups: Groups::decode(from)? })
+    }
+}

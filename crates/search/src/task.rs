@@ -1,0 +1,145 @@
+//! A piece of a search that needs nothing but its own data, and so can run on any thread.
+//!
+//! Its cost isn't known beforehand. So it is first tried on the engine's thread with a small budget, and
+//! starts again on another thread if that runs out.
+
+use crate::budget::Budget;
+use crate::error::{Result, rejected};
+use crate::limits::STEPS_MAX;
+use crate::plan::Plan;
+use crate::replica::{Discarded, Fork};
+use crate::request::Request;
+use crate::select::Partial;
+use crate::wire::{Answer, Statistics};
+use base::codec::{Decode, Encode};
+use bytes::Bytes;
+use resp::{Protocol, Writer};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The kinds of task.
+#[derive(Debug)]
+pub enum Work {
+    /// A whole search, on the forks of all shards. The output is the client's reply.
+    Whole(Arc<Request>, Protocol, Vec<Fork>),
+    /// A shard's statistics. The output is an encoded [`Answer`].
+    Statistics(Arc<Request>, Fork),
+    /// A shard's rows, as an encoded [`Answer`].
+    Rows(Arc<Request>, Fork, Statistics),
+    /// The client's reply from the rows of all shards.
+    Merge(Arc<Request>, Protocol, Vec<Bytes>),
+    /// Frees memory, and has no output.
+    Free(Discarded),
+}
+
+/// Work that runs on another thread.
+#[derive(Debug)]
+pub struct Task {
+    /// Until it has run.
+    work: Option<Work>,
+    cancellation: Cancellation,
+    output: Vec<u8>,
+}
+
+/// Ends a task early.
+#[derive(Clone, Debug, Default)]
+pub struct Cancellation(Arc<AtomicBool>);
+
+impl Cancellation {
+    /// Makes the task stop soon, with an output that is of no use.
+    pub fn cancel(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Task {
+    /// A task that hasn't run.
+    pub fn new(work: Work) -> Self {
+        Self { work: Some(work), cancellation: Cancellation::default(), output: Vec::new() }
+    }
+
+    /// The means to end it early.
+    pub fn cancellation(&self) -> Cancellation {
+        self.cancellation.clone()
+    }
+
+    /// Does the work, and frees its forks.
+    pub fn run(&mut self) {
+        let Some(work) = self.work.take() else { return };
+        let result = work.run(&mut Budget::new(STEPS_MAX, Some(&self.cancellation.0)));
+        self.output = result.unwrap_or_else(|error| work.failure(&error));
+    }
+
+    /// The output, once it has run.
+    pub fn into_output(self) -> Bytes {
+        self.output.into()
+    }
+}
+
+impl Work {
+    /// The output, unless it takes more than `steps`.
+    pub fn try_within(&self, steps: u64) -> Option<Vec<u8>> {
+        match self.run(&mut Budget::new(steps, None)) {
+            Err(crate::Error::OverBudget) => None,
+            result => Some(result.unwrap_or_else(|error| self.failure(&error))),
+        }
+    }
+
+    fn run(&self, budget: &mut Budget<'_>) -> Result<Vec<u8>> {
+        let (request, protocol, parts) = match self {
+            Work::Whole(request, protocol, forks) => (request, protocol, search_all(request, forks, budget)?),
+            Work::Merge(request, protocol, parts) => {
+                budget.spend(parts.iter().map(|part| part.len() / 8).sum())?;
+                let unknown = |_| rejected("a node of another release answered something unknown");
+                let parts = parts.iter().map(|part| Partial::from_bytes(part.clone()).map_err(unknown));
+                (request, protocol, parts.collect::<Result<_>>()?)
+            }
+            Work::Statistics(request, fork) => {
+                let fork = unexpired(fork, budget)?;
+                let statistics = Plan::new(&fork, &request.query, budget)?.statistics(budget)?;
+                return Ok(Answer::Statistics(statistics).to_bytes().into());
+            }
+            Work::Rows(request, fork, statistics) => {
+                let fork = unexpired(fork, budget)?;
+                let mut part =
+                    request.select(&fork, &Plan::new(&fork, &request.query, budget)?, statistics, budget)?;
+                request.read_contents(&mut part, budget)?;
+                return Ok(Answer::Rows(part.to_bytes()).to_bytes().into());
+            }
+            Work::Free(_) => return Ok(Vec::new()),
+        };
+        let mut reply = Vec::new();
+        request.write_reply(&request.merge(parts, budget)?, &mut Writer::new(&mut reply, *protocol));
+        Ok(reply)
+    }
+
+    fn failure(&self, error: &crate::Error) -> Vec<u8> {
+        if matches!(self, Work::Statistics(..) | Work::Rows(..)) {
+            return Answer::Failed(error.to_string()).to_bytes().into();
+        }
+        let mut reply = Vec::new();
+        Writer::new(&mut reply, Protocol::Resp2).error(error);
+        reply
+    }
+}
+
+fn search_all(request: &Request, forks: &[Fork], budget: &mut Budget<'_>) -> Result<Vec<Partial>> {
+    let forks = forks.iter().map(|fork| unexpired(fork, budget)).collect::<Result<Vec<_>>>()?;
+    let plans =
+        forks.iter().map(|fork| Plan::new(fork, &request.query, budget)).collect::<Result<Vec<_>>>()?;
+    let mut statistics = Statistics::default();
+    for plan in plans.iter().filter(|_| request.needs_statistics()) {
+        statistics.add(&plan.statistics(budget)?);
+    }
+    forks.iter().zip(&plans).map(|(fork, plan)| request.select(fork, plan, &statistics, budget)).collect()
+}
+
+/// A fork without what has expired at its time.
+fn unexpired<'a>(fork: &'a Fork, budget: &mut Budget<'_>) -> Result<std::borrow::Cow<'a, Fork>> {
+    let mut fork = std::borrow::Cow::Borrowed(fork);
+    if fork.index.count_due(fork.now) > 0 {
+        let Fork { index, now, .. } = fork.to_mut();
+        index.expire(*now, budget)?;
+    }
+    Ok(fork)
+}

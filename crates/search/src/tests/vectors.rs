@@ -1,0 +1,134 @@
+//! KNN and VECTOR_RANGE, and the recall of HNSW.
+
+use super::{Cluster, random_vector, text, words};
+use base::Rng;
+use resp::Protocol;
+
+const DIMENSIONS: usize = 12;
+
+fn cluster(shards: usize, algorithm: &str, dimensions: usize, metric: &str) -> Cluster {
+    let vector = format!("VECTOR {algorithm} 6 TYPE FLOAT32 DIM {dimensions} DISTANCE_METRIC {metric}");
+    Cluster::new(shards, &format!("SCHEMA group NUMERIC v {vector}"))
+}
+
+fn blob(vector: &[f32]) -> Vec<u8> {
+    vector.iter().flat_map(|element| element.to_le_bytes()).collect()
+}
+
+impl Cluster {
+    fn put(&mut self, number: usize, vector: &[f32]) {
+        let command = format!("HSET k{number} group {} v", number % 100);
+        self.run_args(&[&words(&command)[..], &[&blob(vector)]].concat());
+    }
+
+    fn near(&mut self, query: &str, vector: &[f32], options: &str) -> String {
+        let command = format!("FT.SEARCH index `{query}` {options} DIALECT 2 PARAMS 2 q");
+        text(&self.call(Protocol::Resp2, &[&words(&command)[..], &[&blob(vector)]].concat()))
+    }
+
+    /// The share of the true ten nearest that the graph finds among the documents that match `filter`.
+    fn recall(&mut self, filter: &str, rng: &mut Rng) -> f64 {
+        let found = (0..40).map(|_| {
+            let vector = random_vector(rng, DIMENSIONS);
+            let [graph, exact] = ["EF_RUNTIME 20", "HYBRID_POLICY ADHOC_BF"].map(|option| {
+                self.near(&format!("({filter})=>[KNN 10 @v $q {option}]"), &vector, "NOCONTENT")
+            });
+            let keys = |reply: &str| {
+                reply.split([' ', ']']).filter(|it| it.starts_with('k')).map(String::from).collect::<Vec<_>>()
+            };
+            assert_eq!(keys(&graph).len(), 10);
+            keys(&graph).iter().filter(|key| keys(&exact).contains(key)).count()
+        });
+        found.sum::<usize>() as f64 / 400.0
+    }
+}
+
+#[test]
+fn metrics_are_those_of_redis() {
+    for (metric, reply) in [
+        ("L2", "[3 k0 [d 1] k1 [d 2] k2 [d 9]]"),
+        ("IP", "[3 k0 [d -1] k1 [d 1] k2 [d 3]]"),
+        ("COSINE", "[3 k0 [d 0] k1 [d 1] k2 [d 2]]"),
+    ] {
+        let mut cluster = cluster(2, "FLAT", 2, metric);
+        [[2.0, 0.0], [0.0, 1.0], [-2.0, 0.0]]
+            .iter()
+            .enumerate()
+            .for_each(|(at, vector)| cluster.put(at, vector));
+        assert_eq!(cluster.near("*=>[KNN 5 @v $q AS d]", &[1.0, 0.0], "RETURN 1 d"), reply, "{metric}");
+    }
+}
+
+#[test]
+fn flat_agrees_with_a_scan() {
+    let (mut cluster, rng) = (cluster(3, "FLAT", DIMENSIONS, "L2"), &mut Rng::new(1));
+    let vectors: Vec<_> = (0..300).map(|_| random_vector(rng, DIMENSIONS)).collect();
+    vectors.iter().enumerate().for_each(|(at, vector)| cluster.put(at, vector));
+    for _ in 0..20 {
+        let query = random_vector(rng, DIMENSIONS);
+        let distance =
+            |at: &usize| vectors[*at].iter().zip(&query).map(|(x, y)| f64::from(x - y).powi(2)).sum::<f64>();
+        let mut nearest: Vec<usize> = (0..300).filter(|at| at % 100 < 30).collect();
+        nearest.sort_by(|one, other| distance(one).total_cmp(&distance(other)));
+        let expected =
+            format!("[5 {}]", nearest[..5].iter().map(|at| format!("k{at}")).collect::<Vec<_>>().join(" "));
+        assert_eq!(cluster.near("@group:[0 29]=>[KNN 5 @v $q]", &query, "NOCONTENT"), expected);
+        let radius = distance(&nearest[4]).midpoint(distance(&nearest[5]));
+        let range = format!("@group:[0 29] @v:[VECTOR_RANGE {radius} $q]=>{{$YIELD_DISTANCE_AS: d}}");
+        assert_eq!(cluster.near(&range, &query, "SORTBY d NOCONTENT"), expected);
+    }
+}
+
+#[test]
+fn hnsw_keeps_its_recall_under_filters_and_deletions() {
+    let (mut cluster, rng) = (cluster(1, "HNSW", DIMENSIONS, "L2"), &mut Rng::new(2));
+    (0..3000).for_each(|at| cluster.put(at, &random_vector(rng, DIMENSIONS)));
+    assert_eq!(cluster.status().pending_vectors, 3000);
+    assert_eq!(cluster.recall("*", rng), 1.0, "pending vectors are searched exactly");
+    cluster.finish_work();
+    for filter in ["*", "@group:[0 59]", "@group:[7 7]"] {
+        assert!(cluster.recall(filter, rng) > 0.95, "{filter}");
+    }
+    let bytes = cluster.status().vector_bytes;
+    for round in 0..3 {
+        (0..3000)
+            .filter(|at| at % 3 == round)
+            .for_each(|at| cluster.put(at, &random_vector(rng, DIMENSIONS)));
+        assert!(cluster.recall("*", rng) > 0.95, "with tombstones");
+        cluster.finish_work();
+        assert!(cluster.recall("*", rng) > 0.95, "after a sweep");
+    }
+    assert_eq!(cluster.status().vector_bytes, bytes);
+    (0..3000).filter(|at| at % 4 > 0).for_each(|at| cluster.run(&format!("DEL k{at}")));
+    cluster.finish_work();
+    assert!(cluster.recall("*", rng) > 0.95, "after a mass deletion");
+}
+
+#[test]
+fn a_vector_is_a_candidate_at_every_stage_of_the_graph() {
+    let (mut cluster, rng) = (cluster(1, "HNSW", 4, "L2"), &mut Rng::new(3));
+    let mut vectors = vec![None; 600];
+    for _ in 0..3000 {
+        let at = rng.below(600) as usize;
+        vectors[at] = rng.chance(5, 6).then(|| random_vector(rng, 4));
+        match &vectors[at] {
+            Some(vector) => cluster.put(at, vector),
+            None => cluster.run(&format!("DEL k{at}")),
+        }
+        cluster.work(rng.below(8000) as usize);
+        let at = rng.below(600) as usize;
+        if let Some(vector) = &vectors[at] {
+            assert_eq!(cluster.near("*=>[KNN 1 @v $q]", vector, "NOCONTENT"), format!("[1 k{at}]"));
+        }
+    }
+}
+
+#[test]
+fn wrong_vectors_are_reported() {
+    let mut cluster = cluster(1, "FLAT", 2, "L2");
+    cluster.put(0, &[1.0]);
+    cluster.put(1, &[1.0, f32::NAN]);
+    let status = cluster.status();
+    assert_eq!((status.documents, status.failures.count), (0, 2));
+    assert!(cluster.near("*=>[KNN 1 @v $q]", &[1.0], "").contains("blob size (4) does not match"));
+}

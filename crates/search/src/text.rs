@@ -1,0 +1,183 @@
+//! Splits text into terms, for documents and queries alike.
+//!
+//! Words end at white space and ASCII punctuation other than `_`, unless a backslash precedes it. Chinese,
+//! Japanese and Korean need no dictionary: each character is a word, and each adjacent pair is a further term.
+
+use crate::error::{Result, shown, unsupported};
+use frostem::Stemmer;
+use std::borrow::Cow;
+use std::fmt;
+
+/// The default stop words of Redis.
+const STOP_WORDS: &str = "a an and are as at be but by for if in into is it no not of on or such that the their \
+    then there these they this to was will with";
+
+/// As in Redis, a shorter word of a document isn't stemmed.
+pub(crate) const STEMMED_BYTES_MIN: usize = 4;
+
+/// A term of a text, in lower case.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Token<'a> {
+    Word(Cow<'a, [u8]>),
+    /// The last two words, which are adjacent ideographs. It has no position of its own.
+    Pair(Cow<'a, [u8]>),
+}
+
+/// Words that are neither indexed nor searched.
+#[derive(Clone, Debug)]
+pub(crate) struct StopWords(Vec<Vec<u8>>);
+
+/// A language, which chooses the stemmer.
+#[derive(Clone)]
+pub(crate) struct Language {
+    pub(crate) name: String,
+    stemmer: Option<Stemmer>,
+}
+
+impl StopWords {
+    pub(crate) fn new<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> Self {
+        let mut words: Vec<Vec<u8>> = words.into_iter().map(|word| lower(word).into_owned()).collect();
+        words.sort_unstable();
+        words.dedup();
+        Self(words)
+    }
+
+    pub(crate) fn standard() -> Self {
+        Self::new(STOP_WORDS.split(' ').map(str::as_bytes))
+    }
+
+    pub(crate) fn words(&self) -> &[Vec<u8>] {
+        &self.0
+    }
+
+    fn contains(&self, word: &[u8]) -> bool {
+        self.0.binary_search_by(|stop| stop.iter().cmp(word)).is_ok()
+    }
+
+    /// Visits the other terms of a text, in order.
+    pub(crate) fn tokenize<'a>(&self, text: &'a [u8], mut visit: impl FnMut(Token<'a>)) {
+        for word in split_unescaped(text, is_separator).filter(|word| !word.is_empty()) {
+            let word = match unescape(word) {
+                Cow::Borrowed(word) => lower(word),
+                Cow::Owned(word) => Cow::Owned(lower(&word).into_owned()),
+            };
+            self.tokenize_word(word, &mut visit);
+        }
+    }
+
+    /// Like `tokenize`, for one word that is unescaped and in lower case.
+    pub(crate) fn tokenize_word<'a>(&self, word: Cow<'a, [u8]>, visit: &mut impl FnMut(Token<'a>)) {
+        if !has_ideographs(&word) {
+            if !word.is_empty() && !self.contains(&word) {
+                visit(Token::Word(word));
+            }
+            return;
+        }
+        let (mut letters, mut previous) = (String::new(), None);
+        for character in String::from_utf8_lossy(&word).chars().chain(['。']) {
+            if !is_ideograph(character) && (character.is_ascii() || character.is_alphanumeric()) {
+                letters.push(character);
+                previous = None;
+                continue;
+            }
+            self.tokenize_word(std::mem::take(&mut letters).into_bytes().into(), visit);
+            let current = is_ideograph(character).then_some(character);
+            let bytes = |characters: &[char]| Cow::Owned(String::from_iter(characters).into_bytes());
+            current.into_iter().for_each(|current| visit(Token::Word(bytes(&[current]))));
+            previous
+                .zip(current)
+                .into_iter()
+                .for_each(|(first, second)| visit(Token::Pair(bytes(&[first, second]))));
+            previous = current;
+        }
+    }
+}
+
+impl Language {
+    pub(crate) fn named(name: &[u8]) -> Result<Self> {
+        let name = shown(name).to_ascii_lowercase();
+        let stemmer = match &name[..] {
+            "chinese" => None,
+            _ => Some(
+                Stemmer::try_from_name(&name).map_err(|_| unsupported(format_args!("LANGUAGE '{name}'")))?,
+            ),
+        };
+        Ok(Self { name, stemmer })
+    }
+
+    pub(crate) fn english() -> Self {
+        Self::named(b"english").expect("the English stemmer is built in")
+    }
+
+    /// The stem of a word in lower case, if the language has stems.
+    pub(crate) fn stem(&self, word: &[u8]) -> Option<Vec<u8>> {
+        Some(self.stemmer?.stem(str::from_utf8(word).ok()?).into_owned().into_bytes())
+    }
+}
+
+impl fmt::Debug for Language {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+/// Whether a byte ends a word, unless it is escaped.
+#[inline]
+pub(crate) fn is_separator(byte: u8) -> bool {
+    byte.is_ascii() && !byte.is_ascii_alphanumeric() && byte != b'_' && byte != b'\\'
+}
+
+/// The offset of the first byte that `is_end` accepts and no backslash precedes, or else the length.
+#[inline]
+pub(crate) fn find_unescaped(text: &[u8], is_end: impl Fn(u8) -> bool) -> usize {
+    let mut at = 0;
+    while at < text.len() && !is_end(text[at]) {
+        at += if text[at] == b'\\' { 2 } else { 1 };
+    }
+    at.min(text.len())
+}
+
+/// The parts between such bytes.
+pub(crate) fn split_unescaped(text: &[u8], is_end: impl Fn(u8) -> bool) -> impl Iterator<Item = &[u8]> {
+    let mut rest = Some(text);
+    std::iter::from_fn(move || {
+        let (part, after) = rest?.split_at(find_unescaped(rest?, &is_end));
+        rest = after.get(1..);
+        Some(part)
+    })
+}
+
+/// Removes the backslashes that escape other bytes.
+pub(crate) fn unescape(text: &[u8]) -> Cow<'_, [u8]> {
+    if !text.contains(&b'\\') {
+        return text.into();
+    }
+    let mut bytes = text.iter().copied();
+    std::iter::from_fn(|| bytes.next().and_then(|byte| if byte == b'\\' { bytes.next() } else { Some(byte) }))
+        .collect()
+}
+
+/// The text in lower case. Of invalid UTF-8, only ASCII letters change.
+pub(crate) fn lower(text: &[u8]) -> Cow<'_, [u8]> {
+    if text.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
+        return text.into();
+    }
+    match str::from_utf8(text) {
+        // By character, so that a prefix is folded like the whole word.
+        Ok(text) => String::from_iter(text.chars().flat_map(char::to_lowercase)).into_bytes().into(),
+        Err(_) => text.to_ascii_lowercase().into(),
+    }
+}
+
+pub(crate) fn has_ideographs(text: &[u8]) -> bool {
+    !text.is_ascii() && str::from_utf8(text).is_ok_and(|text| text.contains(is_ideograph))
+}
+
+/// Han, kana and Hangul, whose words aren't reliably set apart by spaces.
+fn is_ideograph(character: char) -> bool {
+    matches!(
+        u32::from(character),
+        0x3005 | 0x3007 | 0x3041..=0x30fa | 0x30fc..=0x30ff | 0x3400..=0x4dbf | 0x4e00..=0x9fff | 0xac00..=0xd7a3
+            | 0xf900..=0xfaff | 0x20000..=0x323af
+    )
+}

@@ -1,0 +1,113 @@
+//! What a gateway asks a shard's leader, and the answers. They are specified in `docs/formats/search.md`.
+
+use crate::info::Status;
+pub use crate::plan::score::Statistics;
+use crate::replica::Pin;
+use base::Slot;
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use bytes::Bytes;
+
+/// The most keys in an [`Answer::Keys`].
+pub const KEYS_PER_ANSWER: usize = 1000;
+
+/// A request about one index. It is a query, and never logged.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Question {
+    /// The id of the index's definition.
+    pub index: u64,
+    /// What is asked.
+    pub subject: Subject,
+}
+
+/// The kinds of question.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Subject {
+    /// The index's state, from a shard that ends at this slot.
+    Status(Slot),
+    /// Some of its keys, from such a shard.
+    Keys(Slot),
+    /// The statistics of a pinned fork, for the command with these arguments.
+    Statistics(Pin, Vec<Bytes>),
+    /// Its rows, scored by the statistics of all shards. This ends the pin.
+    Rows(Pin, Vec<Bytes>, Statistics),
+}
+
+/// A shard's answer.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Answer {
+    /// Also the answer to any question that needs a complete index, while it isn't.
+    Status(Status),
+    /// As many keys as one command should delete, or fewer if there are no more.
+    Keys(Vec<Bytes>),
+    /// See [`Subject::Statistics`].
+    Statistics(Statistics),
+    /// Encoded, for [`Work::Merge`](crate::task::Work::Merge).
+    Rows(Bytes),
+    /// The shard lacks the definition or the pin, or has other slots. The search must start again.
+    Retry,
+    /// The client's error, without its dash.
+    Failed(String),
+}
+
+impl Encode for Question {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u64(self.index);
+        match &self.subject {
+            Subject::Status(last) | Subject::Keys(last) => {
+                to.u8(if matches!(self.subject, Subject::Status(_)) { 1 } else { 2 });
+                last.encode(to);
+            }
+            Subject::Statistics(pin, args) | Subject::Rows(pin, args, _) => {
+                to.u8(if matches!(self.subject, Subject::Statistics(..)) { 3 } else { 4 });
+                to.u64(pin.token);
+                to.u64(pin.stamp);
+                to.list(args.iter());
+            }
+        }
+        if let Subject::Rows(.., statistics) = &self.subject {
+            statistics.encode(to);
+        }
+    }
+}
+
+impl Decode for Question {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let pin = |from: &mut Decoder| Ok(Pin { token: from.u64()?, stamp: from.u64()? });
+        let index = from.u64()?;
+        let subject = match from.u8()? {
+            1 => Subject::Status(Slot::decode(from)?),
+            2 => Subject::Keys(Slot::decode(from)?),
+            3 => Subject::Statistics(pin(from)?, from.list()?),
+            4 => Subject::Rows(pin(from)?, from.list()?, Statistics::decode(from)?),
+            _ => return Err(DecodeError::Invalid("the kind of a search's question")),
+        };
+        Ok(Self { index, subject })
+    }
+}
+
+impl Encode for Answer {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        match self {
+            Answer::Status(status) => (to.u8(1), status.encode(to)),
+            Answer::Keys(keys) => (to.u8(2), to.list(keys.iter())),
+            Answer::Statistics(statistics) => (to.u8(3), statistics.encode(to)),
+            Answer::Rows(rows) => (to.u8(4), to.bytes(rows)),
+            Answer::Retry => (to.u8(5), ()),
+            Answer::Failed(error) => (to.u8(6), to.str(error)),
+        };
+    }
+}
+
+impl Decode for Answer {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(match from.u8()? {
+            1 => Answer::Status(Status::decode(from)?),
+            2 => Answer::Keys(from.list()?),
+            3 => Answer::Statistics(Statistics::decode(from)?),
+            4 => Answer::Rows(from.bytes()?),
+            5 => Answer::Retry,
+            6 => Answer::Failed(from.string()?),
+            _ => return Err(DecodeError::Invalid("the kind of a search's answer")),
+        })
+    }
+}

@@ -1,0 +1,43 @@
+//! Restores the definitions of search indexes, and their aliases. The cluster builds them from the keys.
+
+use super::cluster::Cluster;
+use super::databases::Destination;
+use catalog::Catalog;
+use client::human::{printable, quoted};
+
+/// Creates the indexes of the restored databases, except in a dry run. Returns whether none was left out.
+pub(super) fn restore(
+    catalog: &Catalog,
+    destinations: &[Destination],
+    is_dry_run: bool,
+    cluster: &mut Cluster,
+) -> bool {
+    let table = catalog.indexes();
+    let indexes = table.all().map(|(database, name, record)| {
+        let definition = record.arguments.iter().map(|argument| &argument[..]);
+        (database, "index", [&b"FT.CREATE"[..], name].into_iter().chain(definition).collect())
+    });
+    let aliases = table
+        .aliases()
+        .map(|(database, alias, name)| (database, "alias", vec![&b"FT.ALIASADD"[..], alias, name]));
+    let mut is_complete = true;
+    for (database, kind, command) in indexes.chain(aliases) {
+        let Some(destination) = destinations.iter().find(|it| it.id == database) else { continue };
+        let what =
+            format!("search {kind} {} of database {}", quoted(command[1]), printable(&destination.name));
+        if is_dry_run {
+            println!("The {what} would be restored.");
+            continue;
+        }
+        match cluster.call_in(&destination.gateways, destination.number(), &[&command]) {
+            Ok(_) => println!("The {what} is restored."),
+            // An application may have created it at its start, or changed it for a reason.
+            Err(why) if why.contains("already exists") => println!("The {what} exists, and stays as it is."),
+            Err(why) => {
+                eprintln!("NOT restored: the {what}: {}", printable(&why));
+                is_complete = false;
+            }
+        }
+    }
+    is_complete
+}

@@ -1,0 +1,60 @@
+//! The history of searches, and of the transactions whose documents they find.
+
+/// The number of writers.
+pub const WRITERS: usize = 3;
+/// The documents of each.
+pub const DOCUMENTS: usize = 4;
+
+/// All transactions, and the searches that were answered.
+#[derive(Clone, Debug, Default)]
+pub struct Searches {
+    /// The transactions, by version. Each replaces all documents of its writer.
+    pub writes: Vec<Write>,
+    /// The searches.
+    pub reads: Vec<Search>,
+    /// The most keys that the workload has written.
+    pub keys_max: usize,
+}
+
+/// A transaction that gives some of a writer's documents a new version, and deletes the others.
+#[derive(Clone, Debug)]
+pub struct Write {
+    /// Its writer.
+    pub writer: usize,
+    /// The documents that it leaves, in order. There is at least one.
+    pub documents: Vec<usize>,
+    /// When it was sent.
+    pub called: u64,
+    /// When it was acknowledged.
+    pub acknowledged: Option<u64>,
+    /// True if it certainly has no effect.
+    pub is_rejected: bool,
+}
+
+/// A search for all documents.
+#[derive(Clone, Debug, Default)]
+pub struct Search {
+    /// When it was sent.
+    pub called: u64,
+    /// When its reply arrived.
+    pub returned: u64,
+    /// The version of the transaction that it was the last command of, if any.
+    pub follows: Option<usize>,
+    /// The total in its reply.
+    pub total: usize,
+    /// Its results.
+    pub found: Vec<Found>,
+}
+
+/// One result of a search.
+#[derive(Clone, Copy, Debug)]
+pub struct Found {
+    /// The document's writer.
+    pub writer: usize,
+    /// Its number.
+    pub document: usize,
+    /// The version in its content.
+    pub version: usize,
+    /// Its score for a word that every document has once, if the query has that word.
+    pub score: Option<f64>,
+}

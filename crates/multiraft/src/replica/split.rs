@@ -37,7 +37,7 @@ impl Replica {
         self.is_serving()
             && self.raft.accepts(0)
             && !self.raft.is_changing_members()
-            && !(self.is_applying() || self.is_split_proposed() || self.split.is_log_needed)
+            && !(self.is_split_proposed() || self.split.is_log_needed)
             && !(self.is_inherited() || self.has_snapshot_lease(env.now()) || env.disk().lacks_space())
     }
 
@@ -63,8 +63,8 @@ impl Replica {
         now < self.split.quiet_until || self.is_split_proposed()
     }
 
-    /// Proposes the split if no transaction or cross-shard read holds a lock, and returns whether it did.
-    /// Otherwise admits no new ones before `until`.
+    /// Proposes the split if all entries are applied and no transaction or cross-shard read holds a lock, and
+    /// returns whether it did. Otherwise admits no new ones before `until`.
     pub(crate) fn try_split(
         &mut self,
         cx: &mut Context,
@@ -76,7 +76,7 @@ impl Replica {
             !self.txns.participant.holds_no_locks() || self.machine.txns().all_prepared().next().is_some();
         #[cfg(feature = "bugs")]
         let is_locked = is_locked && !self.machine.bugs().split_ignores_prepared;
-        if is_locked {
+        if is_locked || self.is_applying() {
             self.split.quiet_until = until;
             return false;
         }

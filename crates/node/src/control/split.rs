@@ -113,7 +113,9 @@ impl Node {
             return;
         }
         let is_ready = parent.is_some_and(|parent| parent.can_split(&self.env));
-        if self.splitter.attempt.is_none() && is_ready && now >= self.splitter.next_attempt {
+        // Under load this is often so for a moment. It delays an attempt, but must not end one.
+        let is_applying = parent.is_some_and(|parent| parent.is_applying());
+        if self.splitter.attempt.is_none() && is_ready && !is_applying && now >= self.splitter.next_attempt {
             self.begin_attempt(open);
         }
         let is_last = self.splitter.failures >= FAILURES_MAX;

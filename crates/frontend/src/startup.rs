@@ -19,6 +19,9 @@ use std::collections::BTreeMap;
 /// How long a starting node holds a command that sets up a connection, before it closes that.
 pub const HOLD_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The error of a node that doesn't serve yet.
+pub(crate) const LOADING: &str = "LOADING Sihai is starting: its shards don't serve yet. Retry in a moment";
+
 /// The commands that change a connection's state, and INFO, by which libraries wait for the end of loading.
 const SETUP_COMMANDS: &str = "auth client hello info monitor multi psubscribe punsubscribe quit readonly readwrite reset \
                               select ssubscribe subscribe sunsubscribe unsubscribe watch";
@@ -86,10 +89,7 @@ impl Frontend<'_> {
             // After an error, some clients ask no other sentinel.
             self.reply(connection, |reply| reply.null_array());
         } else {
-            self.reply_error(
-                connection,
-                "LOADING Sihai is starting: its shards don't serve yet. Retry in a moment",
-            );
+            self.reply_error(connection, LOADING);
         }
         self.skip_command_stats(connection);
         if is_setup {

@@ -4,6 +4,7 @@
 use super::admission::Turn;
 use crate::auth::PROTECTED_MODE_ERROR;
 use crate::frontend::Frontend;
+use crate::startup::LOADING;
 use bytes::Bytes;
 use env::api::{ClientId, Effect};
 use env::request::ConnectionId;
@@ -171,9 +172,16 @@ impl Frontend<'_> {
                 }
                 Ok(Progress::Incomplete { .. }) => break,
                 Err(error) => {
-                    self.connections.reply_now(connection, |out| {
-                        Writer::new(out, resp::Protocol::Resp2).error(format_args!("ERR {error}"));
-                    });
+                    // The client may turn out to need no password, so it should try again.
+                    let is_early = !self.state.startup.knows_users()
+                        && matches!(
+                            error,
+                            ProtocolError::UnauthenticatedMultibulkLength
+                                | ProtocolError::UnauthenticatedBulkLength
+                        );
+                    let error = if is_early { LOADING.into() } else { format!("ERR {error}") };
+                    self.connections
+                        .reply_now(connection, |out| Writer::new(out, resp::Protocol::Resp2).error(error));
                     self.close_after_reply(connection);
                     at = data.len();
                     break;

@@ -101,8 +101,8 @@ impl<T: Element> Tree<T> {
         self.root.as_ref().map_or((0, None), |root| root.search(key, &is_before))
     }
 
-    /// Prefetches the search paths of these keys; see the `prefetch` module.
-    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = T::Key>) {
+    /// Prefetches the search paths of the first few of these keys, so that their cache misses overlap.
+    pub fn prefetch(&self, keys: impl Iterator<Item = T::Key>) {
         if let Some(root) = &self.root {
             root.prefetch(keys);
         }

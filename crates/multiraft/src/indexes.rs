@@ -48,6 +48,13 @@ pub(crate) fn inline_steps(env: &Env) -> u64 {
 }
 
 impl Shared {
+    /// Cancels the shards' parts of searches that have run out of time.
+    pub(crate) fn cancel_late_searches(&mut self, now: Time) {
+        self.search_deadlines
+            .extract_if(.., |(deadline, _)| *deadline <= now)
+            .for_each(|(_, task)| task.cancel());
+    }
+
     /// A read may pin an index, which takes memory and must expire.
     #[inline]
     pub(crate) fn wake_if_indexed(&mut self, group: GroupId, machine: &StateMachine) {

@@ -80,6 +80,8 @@ pub(crate) struct Shared {
     pub(crate) deferred_reads: Vec<(GroupId, DeferredRead)>,
     /// The forwarded reads that run on another thread, by group, session and request id.
     pub(crate) long_reads: BTreeSet<(GroupId, SessionId, u64)>,
+    /// The shards' parts of searches that run on another thread, and when each is cancelled.
+    pub(crate) search_deadlines: Vec<(base::Time, search::task::Cancellation)>,
     /// Two-phase commit messages waiting to be delivered.
     pub(crate) txn_messages: VecDeque<TxnMessage>,
     /// Changes applied by local replicas, collected while `is_streaming`.

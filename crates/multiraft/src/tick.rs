@@ -41,6 +41,7 @@ impl MultiRaft {
         self.tick_replicas(io);
         self.tick_shard_times(io);
         self.tick_reclaim(io.env.now());
+        self.shared.cancel_late_searches(io.env.now());
         self.due_groups().for_each(|group| self.tick_indexes(io.env, group));
         self.due_groups().for_each(|group| self.update_timer(io.env, group.0 as usize));
         self.tick_forwarders(io);

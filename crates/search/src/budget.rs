@@ -21,8 +21,10 @@ impl<'a> Budget<'a> {
     /// Pays for work, preferably before it is done.
     #[inline]
     pub(crate) fn spend(&mut self, steps: usize) -> Result<()> {
-        let is_cancelled = self.cancelled.is_some_and(|flag| flag.load(Ordering::Relaxed));
-        self.left = self.left.checked_sub(steps as u64).filter(|_| !is_cancelled).ok_or(Error::OverBudget)?;
+        if self.cancelled.is_some_and(|flag| flag.load(Ordering::Relaxed)) {
+            return Err(Error::Cancelled);
+        }
+        self.left = self.left.checked_sub(steps as u64).ok_or(Error::OverBudget)?;
         Ok(())
     }
 }

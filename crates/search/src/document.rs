@@ -6,6 +6,7 @@
 use crate::args::number;
 use crate::error::shown;
 use crate::geo::Point;
+use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::schema::{Field, FieldKind, Flag, Locator, Schema};
 use crate::text::{Token, lower};
 use base::database::documents::{Content, Node};
@@ -90,8 +91,19 @@ impl Locator {
 }
 
 impl<'a> Values<'a> {
-    /// Reads a field. An error keeps the whole key out of the index, as in Redis.
-    pub(crate) fn of(field: &Field, content: &'a SharedValue) -> Result<Self, String> {
+    /// Reads all fields. An error keeps the whole key out of the index, as in Redis.
+    pub(crate) fn all_of(schema: &Schema, content: &'a SharedValue) -> Result<Vec<Self>, String> {
+        let all =
+            schema.fields.iter().map(|field| Self::of(field, content)).collect::<Result<Vec<_>, _>>()?;
+        match all.iter().flat_map(Self::texts).map(|text| text.len()).sum() {
+            ..=DOCUMENT_BYTES_MAX => Ok(all),
+            _ => Err(format!(
+                "its text and tags exceed {DOCUMENT_BYTES_MAX} bytes (search-document-bytes-max)"
+            )),
+        }
+    }
+
+    fn of(field: &Field, content: &'a SharedValue) -> Result<Self, String> {
         let values = match field.locator.in_hash(content) {
             Some(value) => Self::of_bytes(field.kind, value),
             None => Self::of_nodes(field.kind, &field.locator.in_document(content)?),

@@ -7,8 +7,10 @@ use std::fmt::{self, Display};
 pub enum Error {
     /// It is malformed, unsupported or beyond a limit. The text is the reply, without `ERR`.
     Rejected(String),
-    /// It needs more steps than its budget has, or was cancelled.
+    /// It needs more steps than its budget has.
     OverBudget,
+    /// It was cancelled. Only a shard does that to a search that a client still waits for.
+    Cancelled,
 }
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
@@ -17,6 +19,10 @@ impl Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::Rejected(text) => write!(f, "ERR {text}"),
+            Error::Cancelled => write!(
+                f,
+                "ERR Timeout limit was reached: TIMEOUT, or request-timeout for a search over several nodes or in MULTI"
+            ),
             Error::OverBudget => {
                 write!(f, "ERR the search takes too much work (search-steps-max): narrow it")
             }

@@ -175,8 +175,7 @@ impl Index {
             found.into_iter().for_each(|id| self.remove(id));
             return Ok(());
         };
-        let values: std::result::Result<Vec<_>, _> =
-            schema.fields.iter().map(|it| Values::of(it, &content)).collect();
+        let values = Values::all_of(&schema, &content);
         let values = values.inspect_err(|_| found.into_iter().for_each(|id| self.remove(id)))?;
         let id = found.unwrap_or_else(|| self.documents.allocate());
         if found.is_none() {
@@ -277,6 +276,7 @@ impl Index {
 
     fn change_text<'a>(&mut self, id: Id, old: &[Values<'a>], new: &[Values<'a>]) -> TextSize {
         let ((old, _), (new, size)) = (terms(&self.schema, old), terms(&self.schema, new));
+        self.words.prefetch(old.iter().chain(&new).map(|it| &it.term[..]));
         for gone in old.iter().filter(|old| new.binary_search_by(|new| new.term.cmp(&old.term)).is_err()) {
             if self.words.remove(&gone.term, id)
                 && let Some(entry) = self.stem_entry(&gone.term)

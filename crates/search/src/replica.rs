@@ -177,6 +177,13 @@ impl Indexes {
         locals.map(LocalIndex::memory_bytes).sum()
     }
 
+    /// About the memory that the removal of a key frees in the indexes.
+    pub fn memory_bytes_of_key(&self, database: DatabaseId, key: &[u8]) -> u64 {
+        let locals =
+            self.locals.iter().filter(|local| local.database == database && local.index.find(key).is_some());
+        locals.map(|local| local.index.memory_bytes() / local.index.len() as u64).sum()
+    }
+
     /// Forks an index at shard time `now`, if it is complete.
     pub fn fork(&mut self, id: u64, keyspace: &mut Keyspace, now: UnixMillis) -> Option<Fork> {
         self.follow(keyspace);

@@ -46,7 +46,7 @@ pub struct Task {
 pub struct Cancellation(Arc<AtomicBool>);
 
 impl Cancellation {
-    /// Makes the task stop soon, with an output that is of no use.
+    /// Makes the task stop soon, with an error as its output.
     pub fn cancel(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -77,6 +77,17 @@ impl Task {
 }
 
 impl Work {
+    /// The TIMEOUT of its search.
+    pub fn timeout(&self) -> Option<base::Duration> {
+        match self {
+            Work::Whole(request, ..)
+            | Work::Statistics(request, _)
+            | Work::Rows(request, ..)
+            | Work::Merge(request, ..) => request.timeout(),
+            Work::Free(_) => None,
+        }
+    }
+
     /// The output, unless it takes more than `steps`.
     pub fn try_within(&self, steps: u64) -> Option<Vec<u8>> {
         match self.run(&mut Budget::new(steps, None)) {

@@ -1,6 +1,6 @@
 //! Splits text into terms, for documents and queries alike.
 //!
-//! Words end at white space and ASCII punctuation other than `_`, unless a backslash precedes it. Chinese,
+//! Words end at white space and punctuation other than `_`. A backslash escapes that of ASCII. Chinese,
 //! Japanese and Korean need no dictionary: each character is a word, and each adjacent pair is a further term.
 
 use crate::error::{Result, shown, unsupported};
@@ -37,7 +37,7 @@ pub(crate) struct Language {
 impl StopWords {
     pub(crate) fn new<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let mut words: Vec<Vec<u8>> = words.into_iter().map(|word| lower(word).into_owned()).collect();
-        words.sort_unstable();
+        words.sort_unstable_by(|one, other| by_length(one, other));
         words.dedup();
         Self(words)
     }
@@ -51,7 +51,7 @@ impl StopWords {
     }
 
     fn contains(&self, word: &[u8]) -> bool {
-        self.0.binary_search_by(|stop| stop.iter().cmp(word)).is_ok()
+        self.0.binary_search_by(|stop| by_length(stop, word)).is_ok()
     }
 
     /// Visits the other terms of a text, in order.
@@ -67,21 +67,27 @@ impl StopWords {
 
     /// Like `tokenize`, for one word that is unescaped and in lower case.
     pub(crate) fn tokenize_word<'a>(&self, word: Cow<'a, [u8]>, visit: &mut impl FnMut(Token<'a>)) {
-        if !has_ideographs(&word) {
+        if !has_any(&word, |it| is_ideograph(it) || is_wide_separator(it)) {
             if !word.is_empty() && !self.contains(&word) {
                 visit(Token::Word(word));
             }
             return;
         }
-        let (mut letters, mut previous) = (String::new(), None);
+        let (mut letters, mut previous, mut follows_ideograph) = (String::new(), None, false);
         for character in String::from_utf8_lossy(&word).chars().chain(['。']) {
-            if !is_ideograph(character) && (character.is_ascii() || character.is_alphanumeric()) {
+            if !is_ideograph(character) && !is_wide_separator(character) {
                 letters.push(character);
                 previous = None;
                 continue;
             }
-            self.tokenize_word(std::mem::take(&mut letters).into_bytes().into(), visit);
             let current = is_ideograph(character).then_some(character);
+            // Beside an ideograph, as in 维生素A, letters are no English word.
+            let is_attached = follows_ideograph || current.is_some();
+            if !letters.is_empty() && (is_attached || !self.contains(letters.as_bytes())) {
+                visit(Token::Word(letters.as_bytes().to_vec().into()));
+            }
+            letters.clear();
+            follows_ideograph = current.is_some();
             let bytes = |characters: &[char]| Cow::Owned(String::from_iter(characters).into_bytes());
             current.into_iter().for_each(|current| visit(Token::Word(bytes(&[current]))));
             previous
@@ -119,6 +125,11 @@ impl fmt::Debug for Language {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)
     }
+}
+
+/// The order of stop words, in which most comparisons read no text.
+fn by_length(one: &[u8], other: &[u8]) -> std::cmp::Ordering {
+    one.len().cmp(&other.len()).then_with(|| one.iter().cmp(other))
 }
 
 /// Whether a byte ends a word, unless it is escaped.
@@ -170,7 +181,19 @@ pub(crate) fn lower(text: &[u8]) -> Cow<'_, [u8]> {
 }
 
 pub(crate) fn has_ideographs(text: &[u8]) -> bool {
-    !text.is_ascii() && str::from_utf8(text).is_ok_and(|text| text.contains(is_ideograph))
+    has_any(text, is_ideograph)
+}
+
+/// Whether a text has a character beyond ASCII that `is_wanted` accepts.
+#[inline]
+fn has_any(text: &[u8], is_wanted: impl Fn(char) -> bool) -> bool {
+    !text.is_ascii() && str::from_utf8(text).is_ok_and(|text| text.contains(is_wanted))
+}
+
+/// Spaces and punctuation beyond ASCII: those of Latin-1, the general ones, and those of East Asia.
+fn is_wide_separator(character: char) -> bool {
+    let is_in_block = matches!(u32::from(character), 0xa0..=0xbf | 0x2000..=0x200b | 0x2010..=0x205f | 0x3000..=0x303f | 0x30fb | 0xff01..=0xff65);
+    is_in_block && !character.is_alphanumeric() && character != '\u{ad}'
 }
 
 /// Han, kana and Hangul, whose words aren't reliably set apart by spaces.
@@ -178,6 +201,6 @@ fn is_ideograph(character: char) -> bool {
     matches!(
         u32::from(character),
         0x3005 | 0x3007 | 0x3041..=0x30fa | 0x30fc..=0x30ff | 0x3400..=0x4dbf | 0x4e00..=0x9fff | 0xac00..=0xd7a3
-            | 0xf900..=0xfaff | 0x20000..=0x323af
+            | 0xf900..=0xfaff | 0xff66..=0xff9f | 0x20000..=0x323af
     )
 }

@@ -113,12 +113,13 @@ impl Value {
     }
 }
 
-/// As in Redis: an integer in full, and any other number with twelve significant digits.
+/// As in Redis: an integer in full, and any other number with twelve significant digits. One that
+/// has more before its point isn't rounded.
 fn format_number(number: f64) -> Vec<u8> {
     if number.fract() == 0.0 && number.abs() < i64::MAX as f64 {
         return (number as i64).to_string().into_bytes();
     }
-    let rounded: f64 = format!("{number:.11e}").parse().unwrap_or(number);
+    let rounded = format!("{number:.11e}").parse().ok().filter(|_| number.abs() < 1e11).unwrap_or(number);
     let mut text = Vec::new();
     resp::number::push_double(&mut text, rounded);
     text

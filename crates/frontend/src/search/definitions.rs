@@ -29,37 +29,42 @@ impl Frontend<'_> {
         if spec.flags.has(command::Flags::DENYOOM) && self.raft.memory().is_full() {
             return Err(OUT_OF_MEMORY.into());
         }
-        let change =
-            match spec.id {
-                id::FT__LIST => return self.list_indexes(connection, index, spec, args),
-                id::FT_CREATE => self.creation(connection, index, spec, args)?,
-                id::FT_ALTER => self.alteration(connection, index, spec, args)?,
-                id::FT_DROPINDEX => {
-                    let prepared = self.prepare_search(connection, index, spec, args)?;
-                    match args[2..] {
-                        [] => IndexChange::Drop(prepared.definition.id),
-                        [option] if is(option, "DD") => {
-                            self.begin_search(connection, prepared);
-                            return Ok(());
-                        }
-                        _ => return Err(
+        let change = match spec.id {
+            id::FT__LIST => return self.list_indexes(connection, index, spec, args),
+            id::FT_CREATE => self.creation(connection, index, spec, args)?,
+            id::FT_ALTER => self.alteration(connection, index, spec, args)?,
+            id::FT_DROPINDEX => {
+                let prepared = self.prepare_search(connection, index, spec, args)?;
+                match args[2..] {
+                    [] => IndexChange::Drop(prepared.definition.id),
+                    [option] if is(option, "DD") => {
+                        self.begin_search(connection, prepared);
+                        return Ok(());
+                    }
+                    _ => {
+                        return Err(
                             "ERR Unknown argument: FT.DROPINDEX takes only DD, which also deletes the keys"
                                 .into(),
-                        ),
+                        );
                     }
                 }
-                id::FT_ALIASDEL if !self.knows_index(index, spec, args) => {
-                    return Err("ERR Alias does not exist".into());
+            }
+            id::FT_ALIASDEL if !self.knows_index(index, spec, args) => {
+                return Err("ERR Alias does not exist".into());
+            }
+            id::FT_ALIASDEL => {
+                let database = self.prepare_search(connection, index, spec, args)?.database();
+                IndexChange::DeleteAlias(database, Bytes::copy_from_slice(args[1]))
+            }
+            _ => {
+                // The alias is taken from its present index, which the user must be allowed, too.
+                if spec.id == id::FT_ALIASUPDATE && self.knows_index(index, spec, &[args[0], b"", args[1]]) {
+                    self.prepare_search(connection, index, spec, &[args[0], args[1], args[1]])?;
                 }
-                id::FT_ALIASDEL => {
-                    let database = self.prepare_search(connection, index, spec, args)?.database();
-                    IndexChange::DeleteAlias(database, Bytes::copy_from_slice(args[1]))
-                }
-                _ => {
-                    let id = self.prepare_search(connection, index, spec, args)?.definition.id;
-                    IndexChange::SetAlias(id, Bytes::copy_from_slice(args[1]), spec.id == id::FT_ALIASUPDATE)
-                }
-            };
+                let id = self.prepare_search(connection, index, spec, args)?.definition.id;
+                IndexChange::SetAlias(id, Bytes::copy_from_slice(args[1]), spec.id == id::FT_ALIASUPDATE)
+            }
+        };
         self.change_catalog(connection, args, &CatalogCommand::Index(change));
         Ok(())
     }

@@ -37,6 +37,8 @@ use std::sync::Arc;
 
 /// A command that has taken this long no longer counts as load on the engine.
 const LONG_AFTER: Duration = Duration::from_millis(10);
+/// After this long, a client that has closed its input is taken to be gone, as a blocked one is.
+const ABANDONED_AFTER: Duration = Duration::from_secs(1);
 const TIMED_OUT: &[u8] = b"-ERR Timeout limit was reached\r\n";
 
 /// The commands in progress.
@@ -170,8 +172,12 @@ impl Frontend<'_> {
                 self.connections.release_share(search.ticket);
             }
             let is_late = request.and_then(|request| request.timeout()).is_some_and(|timeout| age > timeout);
+            let is_abandoned = self
+                .connections
+                .of(search.ticket)
+                .is_none_or(|client| client.is_input_closed() && age > ABANDONED_AFTER);
             let next = match search.round {
-                _ if is_late || request.is_some() && !self.connections.is_connected(search.ticket) => {
+                _ if is_late || request.is_some() && is_abandoned => {
                     Next::Reply(Bytes::from_static(TIMED_OUT))
                 }
                 Round::Paused { is_building: true } => self.ask_all(&mut search, Subject::Status),
@@ -397,7 +403,17 @@ impl Frontend<'_> {
     fn pause(&mut self, search: &mut Search, is_building: bool, error: Bytes) -> Next {
         // Another attempt would be likely to end in a timeout, whose error says less.
         let timeout = self.env.config().request_timeout;
-        if search.is_in_transaction || self.env.now().since(search.since) >= timeout - timeout / 10 {
+        if search.is_in_transaction {
+            // After TRYAGAIN, a client would send the whole transaction again.
+            let error = String::from_utf8_lossy(&error);
+            let reason = error
+                .split_once(' ')
+                .map_or("", |(_, reason)| reason.trim().trim_start_matches("not executed: "));
+            return Next::Reply(error_reply(format_args!(
+                "ERR the transaction was executed, except for this search: {reason}"
+            )));
+        }
+        if self.env.now().since(search.since) >= timeout - timeout / 10 {
             return Next::Reply(error);
         }
         search.begin_round(Round::Paused { is_building }, 0);

@@ -161,7 +161,10 @@ impl MultiRaft {
         };
         let mut taken = Chosen::default();
         while excess > 0 && count < KEYS_MAX && (count < keys_max || excess > OVERSHOOT_BYTES_MAX) {
-            let Some(victim) = search.next(strategy, &taken) else { break };
+            let Some(mut victim) = search.next(strategy, &taken) else { break };
+            let indexes = search.replica(victim.replica).map(|replica| replica.machine.indexes());
+            victim.memory_bytes +=
+                indexes.map_or(0, |it| it.memory_bytes_of_key(victim.database, &victim.key));
             (excess, count) = (excess.saturating_sub(victim.memory_bytes), count + 1);
             taken.0.entry((victim.replica, victim.database)).or_default().insert(victim.key.clone());
             chosen.entry(victim.replica).or_default().push(victim);

@@ -130,7 +130,14 @@ pub(super) fn answer_search(
         Ok(Ok(answer)) => answer.to_bytes(),
         Ok(Err(work)) => match work.try_within(inline_steps(cx.env)) {
             Some(answer) => answer.into(),
-            None => return start_long_read(cx, group, waiter, LongWork::Search(Box::new(Task::new(*work)))),
+            None => {
+                // Before its gateway gives up, so that the client learns the cause.
+                let limit = cx.env.config().request_timeout * 4 / 5;
+                let (deadline, task) =
+                    (cx.env.now() + work.timeout().map_or(limit, |it| it.min(limit)), Task::new(*work));
+                cx.shared.search_deadlines.push((deadline, task.cancellation()));
+                return start_long_read(cx, group, waiter, LongWork::Search(Box::new(task)));
+            }
         },
     };
     cx.complete(group, waiter, Outcome::Done(answer));

@@ -123,7 +123,8 @@ fn an_index_follows_eviction_and_counts_as_memory() {
     assert_replies(&mut world, client, &[(&limit, "+OK")]);
     world.run_for(Duration::from_secs(5));
     let keys: usize = world.call(client, "DBSIZE")[1..].trim().parse().expect("a number");
-    assert!((1..2000).contains(&keys), "{keys}");
+    let fit = 2000 * before.midpoint(after) / after;
+    assert!((keys as u64).abs_diff(fit) < 100, "{keys} keys, where {fit} fit");
     assert_count(&mut world, client, keys);
 }
 
@@ -214,6 +215,10 @@ fn a_long_search_stalls_nobody_and_keeps_its_cut() {
         pipeline(&mut world, other, &["FT.SEARCH docs common TIMEOUT 50"]),
         "-ERR Timeout limit was reached "
     );
+    let gone = world.connect(1);
+    pipeline(&mut world, gone, &["FT.SEARCH docs common"]);
+    world.half_close(gone);
+    world.until_closed(gone);
     let held = world.member(1).held_operations.take().unwrap_or_default();
     held.into_iter().for_each(|done| world.inject(1, done));
     assert_eq!(receive(&mut world, client), "*2\r\n:2000\r\n$5\r\ndoc:0\r\n");
@@ -243,6 +248,9 @@ fn a_user_needs_all_keys_of_the_index() {
         assert!(pipeline(&mut world, client, &["MULTI", COUNT, "EXEC"]).contains("NOPERM"));
     }
     assert_replies(&mut world, narrow, &[("FT._LIST", "*0")]);
+    assert_replies(&mut world, admin, &[("FT.ALIASADD all docs", "+OK")]);
+    assert_replies(&mut world, narrow, &[("FT.CREATE own PREFIX 1 doc:1 SCHEMA a TAG", "+OK")]);
+    assert_errors(&mut world, narrow, &[("FT.ALIASUPDATE all own", "NOPERM")]);
 }
 
 #[test]
@@ -258,4 +266,13 @@ fn local_databases_have_search_and_available_ones_refuse_it() {
     assert!(pipeline(&mut world, client, &["MULTI", "DEL doc:0", COUNT, "EXEC"]).ends_with("*2 :1 *1 :4 "));
     assert_replies(&mut world, client, &[("SELECT carts", "+OK")]);
     assert_errors(&mut world, client, &[(CREATE, "available"), (COUNT, "available")]);
+}
+
+#[test]
+fn a_joining_node_asks_for_a_long_command_again() {
+    let mut world = World::cluster(1);
+    let node = world.join();
+    let client = world.connect(node);
+    world.isolate(node);
+    assert!(pipeline(&mut world, client, &[&format!("{CREATE} more TAG")]).starts_with("-LOADING "));
 }

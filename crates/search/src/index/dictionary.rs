@@ -74,6 +74,11 @@ impl Dictionary {
         self.find(text).ok().map(|(_, term)| term)
     }
 
+    /// Starts loading some of the terms that are about to be used.
+    pub(crate) fn prefetch<'a>(&self, texts: impl Iterator<Item = &'a [u8]>) {
+        self.0.prefetch(texts.map(head));
+    }
+
     /// The terms that begin with `prefix`, in order.
     pub(crate) fn with_prefix<'a>(&'a self, prefix: &[u8]) -> impl Iterator<Item = &'a Term> {
         let first = self.0.search(head(prefix), |term| *term.text < *prefix);

@@ -219,7 +219,12 @@ impl Graph {
     fn insert(&mut self, document: Id, vector: &Arc<[f32]>) -> usize {
         let level =
             std::iter::repeat_with(|| self.rng.chance(1, self.options.m as u64)).take_while(|up| *up).count();
-        let top = self.entry.map(|entry| self.node(entry).upper.len());
+        let (layers, mut distances) = self.candidates(vector, level);
+        // Copies of one vector would link only to each other, and trap the searches that reach them. So a
+        // copy gets no links, and stays among the unreachable nodes.
+        let is_copy =
+            layers.last().is_some_and(|base| base.iter().any(|it| self.node(it.id).vector == *vector));
+        let (level, layers) = if is_copy { (0, Vec::new()) } else { (level, layers) };
         let (id, upper) = (self.nodes.allocate(), vec![Vec::new(); level].into());
         let state = State::Live { document };
         self.nodes
@@ -227,24 +232,34 @@ impl Graph {
             .set(id, Some(Node { vector: vector.clone(), state, incoming: 0, base: Arc::default(), upper }));
         self.node_of_document.set(document, Some(id));
         self.unreachable.insert(id);
-        let (mut start, mut distances) = (self.descend(vector, level), 1);
-        for layer in (0..=level.min(top.unwrap_or(0))).rev() {
-            let Some(from) = start else { break };
+        for (layer, found) in layers.iter().rev().enumerate() {
+            let links = self.select(found, self.options.m, &mut distances);
+            links.iter().for_each(|neighbor| self.link(*neighbor, id, layer, &mut distances));
+            self.set_links(id, layer, links);
+        }
+        if self.entry.is_none_or(|entry| level > self.node(entry).upper.len()) {
+            self.entry = Some(id);
+        }
+        distances
+    }
+
+    /// The nearest nodes on each layer from `level` down, and the number of distances.
+    fn candidates(&self, vector: &[f32], level: usize) -> (Vec<Vec<Neighbor>>, usize) {
+        let (Some(mut start), mut layers, mut distances) = (self.descend(vector, level), Vec::new(), 1)
+        else {
+            return (Vec::new(), 1);
+        };
+        let (top, ef) = (self.node(start.id).upper.len(), self.options.ef_construction.max(self.options.m));
+        for layer in (0..=level.min(top)).rev() {
             let count = |count| {
                 distances += count;
                 Ok::<_, Infallible>(())
             };
-            let ef = self.options.ef_construction.max(self.options.m);
-            let Ok(found) = self.search_layer(vector, from, (layer, ef), |_| true, count);
-            start = found.first().copied().or(start);
-            let links = self.select(&found, self.options.m, &mut distances);
-            links.iter().for_each(|neighbor| self.link(*neighbor, id, layer, &mut distances));
-            self.set_links(id, layer, links);
+            let Ok(found) = self.search_layer(vector, start, (layer, ef), |_| true, count);
+            start = found.first().copied().unwrap_or(start);
+            layers.push(found);
         }
-        if top.is_none_or(|top| level > top) {
-            self.entry = Some(id);
-        }
-        distances
+        (layers, distances)
     }
 
     /// The paper's algorithm 4. Of candidates in order, it keeps those that no kept one is nearer to.

@@ -114,11 +114,18 @@ fn parse_field_options(kind: &mut FieldKind, args: &mut Args<'_>) -> Result<Vec<
             continue;
         }
         match kind {
-            FieldKind::Text { weight, .. } if args.eat("WEIGHT") => *weight = args.number("WEIGHT")?,
+            FieldKind::Text { weight, .. } if args.eat("WEIGHT") => match args.number("WEIGHT")? {
+                given @ 0.0..=f64::MAX => *weight = given,
+                _ => {
+                    return Err(rejected(
+                        "Bad arguments for WEIGHT: it is a finite number that isn't negative",
+                    ));
+                }
+            },
             FieldKind::Text { .. } if args.eat("PHONETIC") => return Err(unsupported("PHONETIC")),
             FieldKind::Tag { separator } if args.eat("SEPARATOR") => match args.value("SEPARATOR")? {
                 [byte] => *separator = Some(*byte),
-                other => return Err(bad_value("SEPARATOR", other, "a single character")),
+                other => return Err(bad_value("SEPARATOR", other, "a single ASCII character")),
             },
             _ => break,
         }

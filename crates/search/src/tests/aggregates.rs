@@ -42,6 +42,7 @@ fn steps_run_in_order() {
     for (steps, reply) in [
         ("LOAD 1 @note LIMIT 0 2", "[6 [note x] []]"),
         ("FILTER @price==1 APPLY 2^62 AS x", "[1 [price 1 x 4611686018427387904]]"),
+        ("FILTER @price==1 APPLY 2^40+0.5 AS x", "[1 [price 1 x 1099511627776.5]]"),
         ("LOAD * LIMIT 5 1", "[6 [price 1]]"),
         ("APPLY `@price * 2 + 1` AS x FILTER `@x > 21 && @city == 'Oslo'`", "[1 [price 30 x 61 city Oslo]]"),
         ("SORTBY 4 @price DESC @city ASC MAX 2", "[6 [price 30 city Oslo] [price 20 city Rome]]"),

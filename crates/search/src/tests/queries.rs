@@ -68,6 +68,14 @@ fn chinese_is_found_without_a_dictionary() {
 }
 
 #[test]
+fn wide_punctuation_ends_words_and_attached_letters_are_no_stop_words() {
+    let mut cluster = Cluster::new(1, "SCHEMA text TEXT");
+    cluster.run("HSET a text 支持Redis、MySQL等; HSET b text `“Redis” the\u{3000}ｶﾀｶﾅ`; HSET c text 维生素C; HSET d text 维生素A");
+    let cases = [("redis", "a b"), ("Redis、MySQL", "a"), ("ｶﾀ", "b"), ("维生素A", "d"), ("维生素", "c d")];
+    assert_keys(&mut cluster, "", &cases);
+}
+
+#[test]
 fn tags_numbers_and_places_match() {
     let cases = [
         (r"@tags:{sci\-fi}", "b1 b2"),
@@ -190,6 +198,7 @@ fn errors_name_their_cause() {
         ("PREFIX 1 a", "No schema found"),
         ("SCHEMA a TEXT a TAG", "Duplicate field"),
         ("SCHEMA a TXT", "'TXT' is not TEXT"),
+        ("SCHEMA a TEXT WEIGHT -1", "WEIGHT"),
         ("SCHEMA a GEOSHAPE", "GEOSHAPE is not supported"),
         ("FILTER @a>1 SCHEMA a TEXT", "FILTER is not supported"),
         ("SCHEMA v VECTOR FLAT 6 TYPE FLOAT64 DIM 2 DISTANCE_METRIC L2", "'FLOAT64'"),

@@ -69,6 +69,14 @@ fn a_pin_serves_only_its_own_attempt_and_expires() {
 }
 
 #[test]
+fn an_oversized_document_is_reported() {
+    let mut cluster = numbered(1);
+    cluster.run_args(&[b"HSET", b"k0", b"body", &vec![b'x'; crate::limits::DOCUMENT_BYTES_MAX]]);
+    let status = cluster.status();
+    assert!(status.documents == 0 && status.failures.error.contains("search-document-bytes-max"));
+}
+
+#[test]
 fn memory_is_counted_and_returned() {
     let mut cluster = numbered(500);
     let bytes = |cluster: &mut Cluster| cluster.status().memory_bytes;
@@ -100,7 +108,7 @@ fn a_long_search_leaves_its_budget_and_can_be_cancelled() {
     let mut task = Task::new(search);
     task.cancellation().cancel();
     task.run();
-    assert!(task.into_output().starts_with(b"-"));
+    assert!(task.into_output().starts_with(b"-ERR Timeout"));
 }
 
 #[test]

@@ -124,6 +124,23 @@ fn a_vector_is_a_candidate_at_every_stage_of_the_graph() {
 }
 
 #[test]
+fn copies_of_one_vector_trap_no_search() {
+    let (mut cluster, rng) = (cluster(1, "HNSW", DIMENSIONS, "L2"), &mut Rng::new(4));
+    (0..500).for_each(|at| cluster.put(at, &random_vector(rng, DIMENSIONS)));
+    (500..1000).for_each(|at| cluster.put(at, &[0.0; DIMENSIONS]));
+    cluster.finish_work();
+    let rng = &mut Rng::new(4);
+    let found = (0..500).filter(|at| {
+        cluster.near("*=>[KNN 1 @v $q]", &random_vector(rng, DIMENSIONS), "NOCONTENT") == format!("[1 k{at}]")
+    });
+    assert!(found.count() > 490);
+    assert_eq!(
+        cluster.near("@group:[99 99]=>[KNN 5 @v $q]", &[0.0; DIMENSIONS], "NOCONTENT"),
+        "[5 k599 k699 k799 k899 k999]"
+    );
+}
+
+#[test]
 fn wrong_vectors_are_reported() {
     let mut cluster = cluster(1, "FLAT", 2, "L2");
     cluster.put(0, &[1.0]);

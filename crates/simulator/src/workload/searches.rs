@@ -140,7 +140,9 @@ impl PoolWorkload for Searches {
             }
             (Purpose::Exec(version, query), Frame::Array(mut replies)) => {
                 history.searches.writes[version].acknowledged = Some(now);
-                if let Some((query, reply)) = query.zip(replies.pop()) {
+                let has_failed =
+                    |reply: &Frame| reply.error().is_some_and(|it| it.contains("except for this search"));
+                if let Some((query, reply)) = query.zip(replies.pop().filter(|reply| !has_failed(reply))) {
                     record(Search { follows: Some(version), ..empty }, query, reply, history)?;
                 }
                 Ok(true)
@@ -188,7 +190,9 @@ fn failure(frame: Frame) -> Result<Outcome, String> {
 /// Records a search with the results in its reply.
 fn record(search: Search, query: usize, reply: Frame, history: &mut History) -> Handled {
     let Some([Frame::Integer(total), rows @ ..]) = reply.elements() else {
-        return failure(reply).map(|_| false);
+        // A stalled worker or a jump of the clock.
+        let is_late = reply.error().is_some_and(|error| error.starts_with("ERR Timeout"));
+        return if is_late { Ok(false) } else { failure(reply).map(|_| false) };
     };
     let found = rows.chunks(3).map(|row| {
         let [key, score, fields] = row else { return None };

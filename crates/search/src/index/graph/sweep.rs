@@ -37,11 +37,10 @@ impl Graph {
         if sweep.next < self.nodes.end() {
             let id = sweep.next;
             sweep.next.0 += 1;
-            if let Some(level) =
-                self.nodes.values.get(id).filter(|it| !self.is_doomed(it)).map(|it| it.upper.len())
-            {
+            if self.nodes.values.get(id).is_some_and(|node| !self.is_doomed(node)) {
                 cost += self.repair(id);
-                sweep.highest = sweep.highest.filter(|it| self.node(*it).upper.len() >= level).or(Some(id));
+                let height = |id: Id| (self.node(id).upper.len(), !self.node(id).base.is_empty());
+                sweep.highest = sweep.highest.filter(|it| height(*it) >= height(id)).or(Some(id));
             }
         } else if let Some(id) = sweep.doomed.first() {
             self.entry = sweep.highest;

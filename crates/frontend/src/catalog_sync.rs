@@ -1,8 +1,8 @@
 //! The catalog read barrier.
 //!
 //! A script, function, index or database that this node doesn't know may just have been created through
-//! another node. Before a client is told that it doesn't exist, this node reads the catalog's index from the meta
-//! group's leader, and waits until it has applied that index.
+//! another node. Before a client is told that it doesn't exist, this node reads the catalog's index from the
+//! meta group's leader, and waits until it has applied that index.
 
 use crate::frontend::Frontend;
 use base::{DatabaseIndex, GroupId, Index, Time};

@@ -240,7 +240,8 @@ impl Index {
         }
     }
 
-    /// Indexes the differences between a document's old fields and the `new` ones, of which there may be none.
+    /// Indexes the differences between a document's old fields and the `new` ones, of which there may be
+    /// none.
     fn change_fields<'a>(&mut self, id: Id, before: Option<&'a Document>, new: &[Values<'a>]) -> TextSize {
         let schema = Arc::clone(&self.schema);
         let old: Vec<_> =

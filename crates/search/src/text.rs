@@ -1,7 +1,8 @@
 //! Splits text into terms, for documents and queries alike.
 //!
 //! Words end at white space and punctuation other than `_`. A backslash escapes that of ASCII. Chinese,
-//! Japanese and Korean need no dictionary: each character is a word, and each adjacent pair is a further term.
+//! Japanese and Korean need no dictionary: each character is a word, and each adjacent pair is a further
+//! term.
 
 use crate::error::{Result, shown, unsupported};
 use frostem::Stemmer;

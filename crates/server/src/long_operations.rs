@@ -1,5 +1,5 @@
-//! The threads for the shards' long operations, and for long searches. They are apart from the script workers,
-//! because a shard must not wait behind an endless script.
+//! The threads for the shards' long operations, and for long searches. They are apart from the script
+//! workers, because a shard must not wait behind an endless script.
 
 use node::api::{LongOperation, LongWork};
 use std::sync::LazyLock;

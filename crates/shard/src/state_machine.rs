@@ -8,8 +8,8 @@
 //! [`StateMachine::apply`] passes each operation through `sessions` (deduplication), [`fences`] and the locks
 //! of `participant` (two-phase commit), and then to `execute`. Available databases go through `crdt`. `read`
 //! serves queries, [`fork`] moves long operations to another thread, and `snapshot` writes and loads the
-//! state. [`split`] divides a shard. `replay`, `recovery` and [`revisions`] serve restores and recoveries, and
-//! [`indexes`] searches.
+//! state. [`split`] divides a shard. `replay`, `recovery` and [`revisions`] serve restores and recoveries,
+//! and [`indexes`] searches.
 
 #[cfg(feature = "bugs")]
 use crate::bugs::Bugs;

@@ -391,7 +391,7 @@ fn unreachable_states_fail_to_decode() {
         assert!(Catalog::from_bytes(bytes.slice(..end)).is_err());
     }
     let mut newer = bytes.to_vec();
-    newer[0] = 10;
+    newer[0] = 11;
     let error = Catalog::from_bytes(Bytes::from(newer)).unwrap_err();
     assert_eq!(error, DecodeError::Invalid("the version of meta's state"));
     let mut rng = Rng::new(1);

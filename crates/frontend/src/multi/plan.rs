@@ -50,6 +50,13 @@ pub(super) enum ExecRoute<'a> {
     Node,
 }
 
+impl<'a> ExecPlan<'a> {
+    fn add_search(&mut self, search: &Prepared, pin: &'a [Vec<u8>], groups: Vec<GroupId>) {
+        groups.iter().for_each(|group| self.shards.entry(*group).or_default().commands.push(search.pin(pin)));
+        self.parts.push(ReplyPart::Search(Box::new(search.clone()), groups));
+    }
+}
+
 impl Frontend<'_> {
     /// Routes each queued command. The error is the client's reply.
     pub(super) fn route_transaction<'a>(
@@ -192,11 +199,7 @@ impl Frontend<'_> {
                 continue;
             }
             if let ExecRoute::Search(search, pin) = route {
-                let (pin, groups) = (search.pin(pin), self.raft.view().groups_of(search.database()));
-                groups
-                    .iter()
-                    .for_each(|group| plan.shards.entry(*group).or_default().commands.push(pin.clone()));
-                plan.parts.push(ReplyPart::Search(search.clone(), groups));
+                plan.add_search(search, pin, self.raft.view().groups_of(search.database()));
                 continue;
             }
             let invocation =

@@ -69,7 +69,8 @@ struct Search {
 
 #[derive(Debug)]
 enum Round {
-    /// The next tick starts it again. While its index is built, it only asks for the status, which locks nothing.
+    /// The next tick starts it again. While its index is built, it only asks for the status, which locks
+    /// nothing.
     Paused {
         is_building: bool,
     },
@@ -162,7 +163,8 @@ impl Frontend<'_> {
         }
     }
 
-    /// Restarts the paused commands, and ends the searches that have lost their client or reached their TIMEOUT.
+    /// Restarts the paused commands, and ends the searches that have lost their client or reached their
+    /// TIMEOUT.
     pub(crate) fn tick_searches(&mut self) {
         for id in self.state.searches.active.keys().copied().collect::<Vec<_>>() {
             let Some(mut search) = self.state.searches.active.remove(&id) else { continue };

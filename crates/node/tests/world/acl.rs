@@ -127,7 +127,7 @@ fn acl_replies_match_redis() {
     );
     assert_eq!(world.call(admin, "ACL GENPASS 5").len(), "$2\r\nxx\r\n".len());
     assert!(world.call(admin, "ACL CAT transaction").contains("multi"));
-    assert!(world.call(admin, "ACL CAT").starts_with("*23\r\n$8\r\nkeyspace\r\n"));
+    assert!(world.call(admin, "ACL CAT").starts_with("*24\r\n$8\r\nkeyspace\r\n"));
 }
 
 #[test]

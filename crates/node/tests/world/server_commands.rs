@@ -50,14 +50,21 @@ fn hello_negotiates_the_protocol() {
     let mut world = World::single();
     let client = world.connect(1);
     let fields = "$6\r\nserver\r\n$5\r\nredis\r\n$7\r\nversion\r\n$5\r\n8.8.0\r\n$5\r\nproto\r\n:N\r\n$2\r\nid\r\n:1\r\n\
-        $4\r\nmode\r\n$10\r\nstandalone\r\n$4\r\nrole\r\n$6\r\nmaster\r\n$7\r\nmodules\r\n*2";
+        $4\r\nmode\r\n$10\r\nstandalone\r\n$4\r\nrole\r\n$6\r\nmaster\r\n$7\r\nmodules\r\n*3";
     let hello = |head: &str, protocol: &str, map: &str| {
         let module = |name: &str| {
             format!(
                 "{map}\r\n$4\r\nname\r\n{name}\r\n$3\r\nver\r\n:80800\r\n$4\r\npath\r\n$0\r\n\r\n$4\r\nargs\r\n*0"
             )
         };
-        [head, &fields.replace(":N", protocol), &module("$6\r\nReJSON"), &module("$2\r\nbf")].join("\r\n")
+        [
+            head,
+            &fields.replace(":N", protocol),
+            &module("$6\r\nReJSON"),
+            &module("$2\r\nbf"),
+            &module("$6\r\nsearch"),
+        ]
+        .join("\r\n")
     };
     assert_replies(
         &mut world,

@@ -1,13 +1,14 @@
 //! Distances between vectors.
 //!
-//! Invariant: every processor computes the same bits. Each of `LANES` partial sums takes its elements in
-//! order, without fused multiplication, and the compiler may only choose how many lanes an instruction holds.
+//! Invariant: every processor computes the same bits. Each of `SUMS` partial sums takes its elements in
+//! order, without fused multiplication, and the compiler may only choose how many of them an instruction
+//! holds.
 
 use crate::schema::Metric;
 use std::sync::Arc;
 
 /// Enough independent sums to hide the latency of an addition.
-const LANES: usize = 32;
+const SUMS: usize = 32;
 
 impl Metric {
     /// The form in which vectors are stored and compared: for the cosine, of unit length.
@@ -50,7 +51,7 @@ impl Metric {
 
 /// The cost of one distance.
 pub(crate) fn steps(vector: &[f32]) -> usize {
-    3 + vector.len() / LANES
+    3 + vector.len() / SUMS
 }
 
 /// Starts loading a vector into the cache.
@@ -61,20 +62,20 @@ pub(crate) fn prefetch(vector: &[f32]) {
 
 #[inline(always)]
 fn sum(one: &[f32], other: &[f32], term: impl Fn(f32, f32) -> f32) -> f32 {
-    let ((one, one_rest), (other, other_rest)) = (one.as_chunks::<LANES>(), other.as_chunks::<LANES>());
-    let mut sums = [0.0; LANES];
+    let ((one, one_rest), (other, other_rest)) = (one.as_chunks::<SUMS>(), other.as_chunks::<SUMS>());
+    let mut sums = [0.0; SUMS];
     for (one, other) in one.iter().zip(other) {
-        for lane in 0..LANES {
-            sums[lane] += term(one[lane], other[lane]);
+        for at in 0..SUMS {
+            sums[at] += term(one[at], other[at]);
         }
     }
     let rest: f32 = one_rest.iter().zip(other_rest).map(|(x, y)| term(*x, *y)).sum();
     fold(&sums) + rest
 }
 
-/// Adds the lanes. Inlined, it would keep the compiler from holding them in vector registers.
+/// Adds the partial sums. Inlined, it would keep the compiler from holding them in vector registers.
 #[inline(never)]
-fn fold(sums: &[f32; LANES]) -> f32 {
+fn fold(sums: &[f32; SUMS]) -> f32 {
     let eight: [f32; 8] =
         std::array::from_fn(|at| (sums[at] + sums[at + 8]) + (sums[at + 16] + sums[at + 24]));
     ((eight[0] + eight[4]) + (eight[2] + eight[6])) + ((eight[1] + eight[5]) + (eight[3] + eight[7]))

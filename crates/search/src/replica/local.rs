@@ -111,7 +111,8 @@ impl LocalIndex {
         DOCUMENT_STEPS + bytes as usize
     }
 
-    /// Indexes a few existing keys, and returns the cost. A key that changes meanwhile is indexed by `follow`.
+    /// Indexes a few existing keys, and returns the cost. A key that changes meanwhile is indexed by
+    /// `follow`.
     pub(super) fn scan_step(&mut self, keyspace: &mut Keyspace) -> Option<usize> {
         let (from, mut keys) = (self.scan?, Vec::new());
         if keyspace.len(self.database) == 0 {

@@ -1,7 +1,8 @@
 //! A shard's side of search (`docs/decisions/0053-search.md`).
 //!
 //! A search over several nodes takes its cut with a *pin*: a command that locks its database for reading, as
-//! `KEYS` does, and has the leader keep a fork of an index. It may be part of a transaction, and so be logged.
+//! `KEYS` does, and has the leader keep a fork of an index. It may be part of a transaction, and so be
+//! logged.
 //!
 //! Invariant: a pin's reply is its seed, whatever the indexes are. So they never affect the replicated state.
 

@@ -1,5 +1,5 @@
-//! A search through any node sees every acknowledged write, and never half of a transaction. Its total and its
-//! scores come from the same cut as its results.
+//! A search through any node sees every acknowledged write, and never half of a transaction. Its total and
+//! its scores come from the same cut as its results.
 //!
 //! Each transaction replaces all documents of its writer. So a search must find, for each writer, exactly the
 //! documents of one version, which wasn't aborted and wasn't known to be replaced when the search began.

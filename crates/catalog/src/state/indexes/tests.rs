@@ -79,7 +79,10 @@ fn commands_and_state_keep_their_bytes() {
         (IndexChange::SetAlias(1, "x".into(), true), format!("05 {one} 0100000078 01")),
         (IndexChange::DeleteAlias(FIRST, "x".into()), format!("06 {one} 0100000078")),
     ] {
-        assert_eq!(hex(&CatalogCommand::Index(change).to_bytes()), format!("25{golden}").replace(' ', ""));
+        assert_eq!(
+            hex(&CatalogCommand::Index(change).to_bytes()),
+            format!("01 25 {golden}").replace(' ', "")
+        );
     }
     let state = with_index().to_bytes();
     let end = format!(

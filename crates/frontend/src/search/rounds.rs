@@ -299,7 +299,7 @@ impl Frontend<'_> {
         search.begin_round(Round::Questions, subjects.len());
         for (group, subject) in subjects {
             let question = Question { index: search.prepared.definition.id, subject }.to_bytes();
-            self.read(group, search.waiter(group, self.env.now()), &Op::Search(&question));
+            self.read(group, search.waiter(group, search.since), &Op::Search(&question));
         }
         Next::Wait
     }

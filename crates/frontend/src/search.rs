@@ -89,11 +89,13 @@ impl Frontend<'_> {
             return self.definition_command(connection, index, spec, args);
         }
         let prepared = self.prepare_search(connection, index, spec, args)?;
-        // EXEC has pinned nothing for it, because the index is newer than the transaction.
+        // EXEC has pinned nothing for it, because this node hadn't loaded the index yet.
         if prepared.request.is_some()
             && self.connections.get(connection).is_some_and(|client| client.is_assembling())
         {
-            return Err(unknown_index(&shown(args[1])).into());
+            return Err(
+                "ERR the transaction was executed, except for this search: its index was too new".into()
+            );
         }
         self.begin_search(connection, prepared);
         Ok(())

@@ -47,7 +47,7 @@ pub struct LongOperation {
     pub work: LongWork,
 }
 
-/// What a [`LongOperation`] computes.
+/// The computation of a [`LongOperation`].
 #[derive(Debug)]
 pub enum LongWork {
     /// An operation on a fork of its keys.

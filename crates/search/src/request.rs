@@ -76,7 +76,7 @@ struct Options<'a> {
 #[derive(Default)]
 struct SearchOptions<'a> {
     has_no_content: bool,
-    /// What RETURN names, each with its name in the reply.
+    /// The fields of RETURN, each with its name in the reply.
     returned: Option<Vec<(&'a [u8], &'a [u8])>>,
     sort: Option<(&'a [u8], bool)>,
     filters: Vec<Clause>,

@@ -1,4 +1,4 @@
-//! What a gateway asks a shard's leader, and the answers. They are specified in `docs/formats/search.md`.
+//! A gateway's questions to a shard's leader, and the answers (`docs/formats/search.md`).
 
 use crate::info::Status;
 pub use crate::plan::score::Statistics;
@@ -15,7 +15,7 @@ pub const KEYS_PER_ANSWER: usize = 1000;
 pub struct Question {
     /// The id of the index's definition.
     pub index: u64,
-    /// What is asked.
+    /// Its kind and arguments.
     pub subject: Subject,
 }
 

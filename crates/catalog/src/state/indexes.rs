@@ -31,7 +31,7 @@ pub struct IndexTable {
 pub struct IndexRecord {
     /// Never reused. It changes with the definition.
     pub id: u64,
-    /// What follows the name in `FT.CREATE`, and then the fields that `FT.ALTER` has added.
+    /// The arguments of `FT.CREATE` after the name, and then the fields that `FT.ALTER` has added.
     pub arguments: Vec<Bytes>,
 }
 

@@ -84,7 +84,7 @@ enum Round {
     Running(Cancellation),
 }
 
-/// What a search does next.
+/// A search's next step.
 enum Next {
     Wait,
     Reply(Bytes),

@@ -25,7 +25,7 @@ pub(crate) enum Scorer {
     Document,
 }
 
-/// What scores need to know about the documents of one shard, or of all.
+/// The collection statistics of one shard, or of all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {
     documents: u64,
@@ -128,7 +128,7 @@ struct Scoring<'a> {
     statistics: &'a Statistics,
 }
 
-/// What one word of the query adds to one document's score.
+/// One query term's part of one document's score.
 struct Contribution {
     id: Id,
     term: u32,

@@ -8,7 +8,7 @@ use keyspace::rdb::file::Skipped;
 /// The type under which Redis stores the definitions of its search indexes.
 const INDEX_MODULE: &str = "ft_index0";
 
-/// What to do about an index that wasn't imported.
+/// The advice for an index that wasn't imported.
 pub const CREATE_INDEXES: &str = "Send FT.CREATE and FT.ALIASADD again: Sihai indexes the imported keys";
 
 /// The line that names a skipped item of a file.

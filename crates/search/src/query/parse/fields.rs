@@ -123,7 +123,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// What follows `@field:[`.
+    /// A numeric range, a circle or a vector range, after `@field:[`.
     fn bracketed(&mut self, name: &[u8]) -> Result<Clause> {
         let start = self.at;
         let text = self.enclosed(b']')?;

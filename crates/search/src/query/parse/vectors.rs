@@ -15,7 +15,7 @@ use std::borrow::Cow;
 type Attribute<'a> = (String, Cow<'a, [u8]>);
 
 impl<'a> Parser<'a> {
-    /// What follows `=>[`.
+    /// A KNN clause, after `=>[`.
     pub(super) fn knn(&mut self) -> Result<Knn> {
         let parts = words(self.enclosed(b']')?);
         let malformed =

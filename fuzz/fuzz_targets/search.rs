@@ -37,7 +37,7 @@ fuzz_target!(|bytes: &[u8]| {
     let Ok(request) = Request::parse(&schema, &args) else { return };
 
     let (mut keyspace, mut indexes) = (Keyspace::new([1, 2]), Indexes::default());
-    indexes.define(&[Definition { id: 1, database: DATABASE, schema }].into(), &mut keyspace);
+    indexes.define(&[Definition { id: 1, database: DATABASE, schema }].into(), &mut keyspace, 16);
     for args in WRITES.map(words) {
         let (mut db, mut reply) = (keyspace.database(DATABASE, NOW), Vec::new());
         let context = &mut command::Context::new(&mut db, DATABASE, &args, Writer::new(&mut reply, Protocol::Resp2));

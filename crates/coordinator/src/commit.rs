@@ -92,6 +92,11 @@ pub enum CommitOwner {
         /// Whether it walks over all keys.
         is_costly: bool,
     },
+    /// The cut of a search.
+    Search {
+        /// The search.
+        id: u64,
+    },
     /// An export, which needs all shards frozen at one point in time.
     Export {
         /// The export's id.
@@ -339,7 +344,7 @@ impl Coordinator {
 
     fn client_of_owner(&self, owner: &CommitOwner) -> Option<ClientId> {
         match owner {
-            CommitOwner::Batch { .. } | CommitOwner::Scatter { .. } => None,
+            CommitOwner::Batch { .. } | CommitOwner::Scatter { .. } | CommitOwner::Search { .. } => None,
             CommitOwner::Exec(ticket) | CommitOwner::Command { ticket, .. } => Some(ticket.client()),
             CommitOwner::Occ(txn, _) | CommitOwner::KeyLocks(txn) => self.occ.client_of(*txn),
             CommitOwner::Export { client, .. } => Some(*client),
@@ -400,6 +405,10 @@ impl Coordinator {
             CommitOwner::KeyLocks(txn) => return self.handle_occ_locked(io, raft, txn, id),
             CommitOwner::Scatter { id: scatter_id, .. } => Event::ShardsRead {
                 scatter_id,
+                result: result.and_then(|parts| parts.ok_or(RequestError::ShardsBusy)),
+            },
+            CommitOwner::Search { id: search_id } => Event::SearchCut {
+                search_id,
                 result: result.and_then(|parts| parts.ok_or(RequestError::ShardsBusy)),
             },
             CommitOwner::Export { export_id, .. } => Event::Frozen {

@@ -27,6 +27,13 @@ pub enum Event {
         /// Each shard's length-prefixed replies, or an error.
         result: Result<BTreeMap<GroupId, Bytes>, RequestError>,
     },
+    /// The cut of a search has ended.
+    SearchCut {
+        /// The search.
+        search_id: u64,
+        /// Each shard's length-prefixed reply to its pin, or an error.
+        result: Result<BTreeMap<GroupId, Bytes>, RequestError>,
+    },
     /// The request to freeze all shards has ended.
     Frozen {
         /// The export.

@@ -41,40 +41,38 @@ impl Default for SizeLogLimits {
 pub struct LongOperation {
     /// The shard.
     pub group: GroupId,
-    /// The recipient of its result.
-    pub kind: LongOperationKind,
-    /// The operation and its data.
+    /// The operation, its data, and the recipient of its result.
     pub work: LongWork,
 }
 
-/// The computation of a [`LongOperation`].
+/// The kinds of [`LongOperation`].
 #[derive(Debug)]
 pub enum LongWork {
-    /// An operation on a fork of its keys.
-    Fork(Box<Fork>),
+    /// A read on a fork of its keys.
+    Read(Waiter, Box<Fork>),
+    /// The first operation of the entry with this index.
+    Write(Index, Box<Fork>),
+    /// The digests that a node has asked for, under this id.
+    Digests(NodeId, u64, Box<Fork>),
     /// A part of a search. No shard waits for it.
-    Search(Box<search::task::Task>),
+    Search(Waiter, Box<search::task::Task>),
 }
 
 impl LongOperation {
     /// Does the work.
     pub fn run(&mut self) {
         match &mut self.work {
-            LongWork::Fork(fork) => fork.run(),
-            LongWork::Search(task) => task.run(),
+            LongWork::Read(_, fork) | LongWork::Write(_, fork) | LongWork::Digests(.., fork) => fork.run(),
+            LongWork::Search(_, task) => task.run(),
         }
     }
 }
 
-/// The recipient of a [`LongOperation`]'s result.
-#[derive(Clone, Copy, Debug)]
-pub enum LongOperationKind {
-    /// A read, with the recipient of its reply.
-    Read(Waiter),
-    /// The first operation of the entry with this index.
-    Write(Index),
-    /// The digests that a node has asked for, under this id.
-    Digests(NodeId, u64),
+impl LongWork {
+    /// The effect that starts it.
+    pub fn into_effect(self, group: GroupId) -> Effect {
+        Effect::LongOperation(Box::new(LongOperation { group, work: self }))
+    }
 }
 
 /// An event that the driver feeds to a node.

@@ -164,6 +164,15 @@ pub enum Waiter {
         /// The number of the closing that requested the fence.
         number: u64,
     },
+    /// One shard's part of a search, or the output of its task.
+    Search {
+        /// The search.
+        id: u64,
+        /// The shard of this part.
+        group: GroupId,
+        /// When the request began.
+        since: Time,
+    },
     /// The jobs on this node, which continue once the entry is applied.
     Jobs,
     /// The computation of a job's result, which needs the shard's partial results.
@@ -232,6 +241,7 @@ impl Waiter {
             | Waiter::Watch(ticket)
             | Waiter::Exec(ticket) => Some(ticket.since()),
             Waiter::Scatter { since, .. }
+            | Waiter::Search { since, .. }
             | Waiter::Blocked { since, .. }
             | Waiter::Migrate { since, .. }
             | Waiter::Page { since, .. }

@@ -63,6 +63,7 @@ impl TraceKey {
             Waiter::Join(_)
             | Waiter::Migrate { .. }
             | Waiter::Page { .. }
+            | Waiter::Search { .. }
             | Waiter::Settle { .. }
             | Waiter::CatalogSync(_)
             | Waiter::StartupBarrier

@@ -21,6 +21,8 @@ use std::collections::BTreeMap;
 const CATALOG_LAGS: &str =
     "TRYAGAIN not executed: this node's catalog lags behind its cluster's; use another node";
 
+const INDEX_UNCONFIRMED: &str = "TRYAGAIN not executed: this node knows no index of that name, but can't confirm that its catalog is current";
+
 /// The clients whose command waits for a catalog read barrier.
 #[derive(Debug, Default)]
 pub(crate) struct CatalogSyncs {
@@ -39,10 +41,12 @@ impl CatalogSyncs {
 enum CatalogSync {
     /// Asking the meta group's leader for its index.
     Querying,
-    /// Waiting until the local catalog has applied this index, at most until this time.
-    Applying(Index, Time),
+    /// Waiting until the local catalog has applied the leader's index, if it gave one, at most until this time.
+    Applying(Option<Index>, Time),
     /// The local catalog doesn't advance, as on a stalled disk.
     TimedOut,
+    /// The leader didn't answer.
+    Failed,
     /// The catalog is current: the client's command is parsed again and answered.
     Done,
 }
@@ -91,11 +95,17 @@ impl Frontend<'_> {
             return Ok(false);
         }
         match self.state.catalog_syncs.clients.get(&id).copied() {
-            Some(ended @ (CatalogSync::Done | CatalogSync::TimedOut)) => {
+            Some(ended @ (CatalogSync::Done | CatalogSync::TimedOut | CatalogSync::Failed)) => {
                 self.state.catalog_syncs.forget(id);
-                // A name that isn't known is an error anyway, but an old state of a job would pass for true.
-                let is_stale = ended == CatalogSync::TimedOut && spec.container() == id::JOB;
-                return if is_stale { Err(CATALOG_LAGS) } else { Ok(false) };
+                // An unknown script or database is an error anyway. But an old state of a job would pass for
+                // true, and programs create an index that they are told is missing.
+                return match ended {
+                    CatalogSync::TimedOut if spec.container() == id::JOB => Err(CATALOG_LAGS),
+                    CatalogSync::TimedOut | CatalogSync::Failed if spec.group == Group::Search => {
+                        Err(INDEX_UNCONFIRMED)
+                    }
+                    _ => Ok(false),
+                };
             }
             Some(_) => {}
             // DEBUG JOURNEY has already begun its reply, so the command can't be parsed again.
@@ -128,12 +138,12 @@ impl Frontend<'_> {
         }
     }
 
-    /// Handles the leader's index. On an error the barrier passes at once.
+    /// Handles the leader's index.  On an error the barrier ends at once.
     pub fn handle_catalog_index(&mut self, client: ClientId, reply: Result<Bytes, RequestError>) {
         let Some(sync) = self.state.catalog_syncs.clients.get_mut(&client) else { return };
         let index = reply.ok().and_then(|reply| reply[..].try_into().ok()).map(u64::from_le_bytes);
         let until = self.env.now() + self.env.config().request_timeout / 2;
-        *sync = CatalogSync::Applying(Index(index.unwrap_or_default()), until);
+        *sync = CatalogSync::Applying(index.map(Index), until);
     }
 
     /// Resumes the clients whose barrier the local catalog has reached.
@@ -141,7 +151,8 @@ impl Frontend<'_> {
         let known = self.raft.replica(GroupId::META).map_or(Index::ZERO, |meta| meta.machine().applied());
         for (client, sync) in &mut self.state.catalog_syncs.clients {
             *sync = match *sync {
-                CatalogSync::Applying(index, _) if index <= known => CatalogSync::Done,
+                CatalogSync::Applying(None, _) => CatalogSync::Failed,
+                CatalogSync::Applying(Some(index), _) if index <= known => CatalogSync::Done,
                 CatalogSync::Applying(_, until) if until <= self.env.now() => CatalogSync::TimedOut,
                 _ => continue,
             };

@@ -18,6 +18,7 @@ pub enum Touched {
 /// The changes since the last `take_touched`.
 #[derive(Debug, Default)]
 pub(crate) struct TouchedKeys {
+    /// In order, and none begins with another. So only the last one up to a key can match it.
     prefixes: Vec<(DatabaseId, Vec<u8>)>,
     changes: Vec<(DatabaseId, Touched)>,
 }
@@ -25,7 +26,12 @@ pub(crate) struct TouchedKeys {
 impl TouchedKeys {
     #[inline]
     pub(crate) fn record(&mut self, database: DatabaseId, key: &[u8]) {
-        if self.prefixes.iter().any(|(watched, prefix)| *watched == database && key.starts_with(prefix)) {
+        let count =
+            self.prefixes.partition_point(|(watched, prefix)| (*watched, &prefix[..]) <= (database, key));
+        if self.prefixes[..count]
+            .last()
+            .is_some_and(|(watched, prefix)| *watched == database && key.starts_with(prefix))
+        {
             self.changes.push((database, Touched::Key(key.into())));
         }
     }
@@ -39,7 +45,9 @@ impl TouchedKeys {
 
 impl Keyspace {
     /// Records the changes of keys with these prefixes, and no others, for `take_touched`.
-    pub fn watch_prefixes(&mut self, prefixes: Vec<(DatabaseId, Vec<u8>)>) {
+    pub fn watch_prefixes(&mut self, mut prefixes: Vec<(DatabaseId, Vec<u8>)>) {
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|later, first| later.0 == first.0 && later.1.starts_with(&first.1));
         self.touched.prefixes = prefixes;
     }
 

@@ -102,7 +102,7 @@ impl<T: Element> Tree<T> {
     }
 
     /// Prefetches the search paths of the first few of these keys, so that their cache misses overlap.
-    pub fn prefetch(&self, keys: impl Iterator<Item = T::Key>) {
+    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = T::Key>) {
         if let Some(root) = &self.root {
             root.prefetch(keys);
         }

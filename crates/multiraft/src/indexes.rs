@@ -7,7 +7,7 @@ use crate::submit::local_leader;
 use base::{Duration, GroupId, Time};
 use bytes::Bytes;
 use catalog::state::databases::is_consistent;
-use env::api::{Effect, LongOperation, LongOperationKind, LongWork};
+use env::api::LongWork;
 use env::request::Waiter;
 use env::{Env, Io};
 use search::task::{Cancellation, Task, Work};
@@ -19,6 +19,9 @@ use std::sync::Arc;
 
 /// The bytes of `inline_work_bytes_max` that take about as long as one step of a search.
 const BYTES_PER_STEP: u64 = 20;
+/// A write indexes only this fraction of those bytes at once, since each word takes a lookup.
+const BYTES_PER_INDEXED_BYTE: u64 = 8;
+
 /// The time from one slice, of about a millisecond, to the next, while the node has other work.
 const BUSY_INTERVAL: Duration = Duration::from_millis(3);
 
@@ -84,7 +87,7 @@ impl MultiRaft {
 
     /// Does a gateway's part of a search. If that takes long, it runs on another thread, its output goes to
     /// `waiter`, and the error can cancel it.
-    pub fn run_search(&self, env: &mut Env, work: Work, waiter: Waiter) -> Result<Bytes, Cancellation> {
+    pub fn run_search(&self, env: &mut Env, mut work: Work, waiter: Waiter) -> Result<Bytes, Cancellation> {
         work.try_within(inline_steps(env)).map(Bytes::from).ok_or_else(|| start_task(env, work, waiter))
     }
 
@@ -124,7 +127,8 @@ impl MultiRaft {
         let indexing = &mut self.indexing;
         let definitions =
             if group == self.view.local_group { &indexing.of_local_group } else { &indexing.of_shards };
-        if indexes.define(definitions, keyspace) | indexes.expire_pins(env.now()) {
+        let inline_bytes_max = (env.config().inline_work_bytes_max / BYTES_PER_INDEXED_BYTE) as usize;
+        if indexes.define(definitions, keyspace, inline_bytes_max) | indexes.expire_pins(env.now()) {
             self.shared.wake(group);
         }
         if let Some(discarded) = indexes.take_discarded() {
@@ -170,11 +174,7 @@ impl MultiRaft {
 
 fn start_task(env: &mut Env, work: Work, waiter: Waiter) -> Cancellation {
     let task = Box::new(Task::new(work));
-    let (cancellation, kind) = (task.cancellation(), LongOperationKind::Read(waiter));
-    env.emit(Effect::LongOperation(Box::new(LongOperation {
-        group: GroupId::META,
-        kind,
-        work: LongWork::Search(task),
-    })));
+    let cancellation = task.cancellation();
+    env.emit(LongWork::Search(waiter, task).into_effect(GroupId::META));
     cancellation
 }

@@ -43,6 +43,7 @@ impl Node {
                 self.connections.reply(ticket, &reply);
             }
             Waiter::Scatter { id, group: part, .. } => self.frontend().handle_scatter_part(id, part, reply),
+            Waiter::Search { id, group: part, .. } => self.frontend().handle_search_part(id, part, reply),
             Waiter::Join(ticket) => self.handle_join_result(ticket, reply.ok()),
             Waiter::Catalog(ticket) => self.frontend().handle_catalog_result(ticket, reply),
             Waiter::Blocked { id, .. } => self.frontend().handle_attempt_result(id, reply),

@@ -18,6 +18,11 @@ impl<'a> Budget<'a> {
         Self { left: steps, cancelled }
     }
 
+    /// Fails unless that many steps are left, so that long work moves to another thread before it begins.
+    pub(crate) fn require(&self, steps: usize) -> Result<()> {
+        if steps as u64 <= self.left { Ok(()) } else { Err(Error::OverBudget) }
+    }
+
     /// Pays for work, preferably before it is done.
     #[inline]
     pub(crate) fn spend(&mut self, steps: usize) -> Result<()> {

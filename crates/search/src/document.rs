@@ -8,7 +8,7 @@ use crate::error::shown;
 use crate::geo::Point;
 use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::schema::{Field, FieldKind, Flag, Locator, Schema};
-use crate::text::{Token, lower};
+use crate::text::{Token, compare, head, lower, pieces};
 use base::database::documents::{Content, Node};
 use base::{Slot, UnixMillis};
 use keyspace::SharedValue;
@@ -18,8 +18,11 @@ use std::borrow::Cow;
 /// The time at which stored values are read: before any deadline. A fork removes what has expired.
 pub(crate) const AS_STORED: UnixMillis = UnixMillis(0);
 
+/// The bytes of text that take as long to index as a number.
+pub(crate) const NUMBER_BYTES: usize = 8;
+
 /// An indexed key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Document {
     pub(crate) key: Box<[u8]>,
     pub(crate) slot: Slot,
@@ -47,8 +50,9 @@ pub(crate) enum Values<'a> {
 }
 
 /// A term's occurrences in the TEXT fields of a document.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Occurrences<'a> {
+    head: u64,
     pub(crate) term: Cow<'a, [u8]>,
     pub(crate) frequency: u32,
     pub(crate) fields: u64,
@@ -69,6 +73,14 @@ impl Document {
     /// The values of a field, which were valid when the document was indexed.
     pub(crate) fn values(&self, field: &Field) -> Values<'_> {
         Values::of(field, &self.content).unwrap_or(Values::Missing)
+    }
+}
+
+impl TextSize {
+    /// Adds that of a further piece of the text, whose `frequency_max` includes the earlier pieces.
+    pub(crate) fn add(&mut self, piece: Self) {
+        self.words = self.words.saturating_add(piece.words);
+        self.frequency_max = self.frequency_max.max(piece.frequency_max);
     }
 }
 
@@ -169,6 +181,16 @@ impl<'a> Values<'a> {
         if let Values::Texts(texts) = self { texts } else { &[] }
     }
 
+    /// The measure of the work of indexing them. A vector is only copied.
+    pub(crate) fn indexed_bytes(&self) -> usize {
+        match self {
+            Values::Missing | Values::Vector(_) => 0,
+            Values::Texts(texts) => texts.iter().map(|text| 1 + text.len()).sum(),
+            Values::Numbers(numbers) => NUMBER_BYTES * numbers.len(),
+            Values::Points(points) => NUMBER_BYTES * points.len(),
+        }
+    }
+
     /// The numbers under which it is ordered. Those of points are their latitudes.
     pub(crate) fn numbers(&self) -> SmallVec<[f64; 2]> {
         match self {
@@ -196,26 +218,30 @@ pub(crate) fn floats(bytes: &[u8]) -> Option<Vec<f32>> {
     rest.is_empty().then(|| elements.iter().map(|element| f32::from_le_bytes(*element)).collect())
 }
 
-/// The terms of all TEXT fields, in order. `values` has an entry for each field of the schema, or none.
-pub(crate) fn terms<'a>(schema: &Schema, values: &[Values<'a>]) -> (Vec<Occurrences<'a>>, TextSize) {
+/// The terms of those values that are TEXT, in order. Each comes with the position of its field.
+pub(crate) fn terms<'a>(
+    schema: &Schema,
+    values: impl Iterator<Item = (usize, &'a Values<'a>)>,
+) -> (Vec<Occurrences<'a>>, TextSize) {
     let (mut terms, mut words) = (Vec::with_capacity(16), 0u32);
-    for (field, values) in schema.fields.iter().zip(values).filter(|(field, _)| !field.has(Flag::NoIndex)) {
+    for (field, values) in values.map(|(field, values)| (&schema.fields[field], values)) {
         let FieldKind::Text { weight, bit: fields } = field.kind else { continue };
         let frequency = (weight as u32).max(1);
-        for text in values.texts() {
+        // Always in pieces, so that a text has the same terms in one step and in several.
+        for text in values.texts().iter().flat_map(|text| pieces(text)) {
             if text.is_empty() && field.has(Flag::IndexEmpty) {
-                terms.push(Occurrences { term: Cow::Borrowed(&[]), frequency, fields });
+                terms.push(Occurrences { head: 0, term: Cow::Borrowed(&[]), frequency, fields });
             }
             schema.stop_words.tokenize(text, |token| {
                 words = words.saturating_add(if matches!(token, Token::Word(_)) { frequency } else { 0 });
                 let (Token::Word(term) | Token::Pair(term)) = token;
-                terms.push(Occurrences { term, frequency, fields });
+                terms.push(Occurrences { head: head(&term), term, frequency, fields });
             });
         }
     }
-    terms.sort_unstable_by(|one, other| one.term.cmp(&other.term));
+    terms.sort_unstable_by(|one, other| compare((one.head, &one.term), (other.head, &other.term)));
     terms.dedup_by(|later, first| {
-        let is_same = later.term == first.term;
+        let is_same = later.head == first.head && later.term == first.term;
         if is_same {
             first.frequency = first.frequency.saturating_add(later.frequency);
             first.fields |= later.fields;

@@ -3,22 +3,24 @@
 //! A document keeps its id while it changes, and only the fields that differ are indexed again.
 
 use crate::budget::{Budget, LOOKUP_STEPS};
-use crate::document::{Document, TextSize, Values, terms};
+use crate::document::{Document, Values};
 use crate::error::Result;
 use crate::schema::{FieldKind, Flag, Schema};
-use crate::text::STEMMED_BYTES_MIN;
 use array::{Id, Slab};
+use backlog::Backlog;
 use base::UnixMillis;
-use dictionary::{Dictionary, Posting, Term};
+use dictionary::{Dictionary, Term};
 use keyspace::SharedValue;
-use numbers::{Numbers, ordered};
+use numbers::Numbers;
 use siphasher::sip::SipHasher13;
 use std::sync::Arc;
 use vectors::Vectors;
 
 pub(crate) mod array;
+mod backlog;
 pub(crate) mod dictionary;
 pub(crate) mod distance;
+mod entries;
 mod graph;
 pub(crate) mod numbers;
 pub(crate) mod vectors;
@@ -44,6 +46,9 @@ pub(crate) struct Index {
     /// The sum of the documents' words.
     length: u64,
     document_bytes: u64,
+    backlog: Backlog,
+    /// A larger change of a document goes into the backlog.
+    inline_bytes_max: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -56,7 +61,7 @@ pub(crate) enum FieldIndex {
 }
 
 impl Index {
-    pub(crate) fn new(schema: Arc<Schema>, [first, second]: [u64; 2]) -> Self {
+    pub(crate) fn new(schema: Arc<Schema>, [first, second]: [u64; 2], inline_bytes_max: usize) -> Self {
         let fields = schema.fields.iter().map(|field| match field.kind {
             _ if field.has(Flag::NoIndex) => FieldIndex::None,
             FieldKind::Text { .. } => FieldIndex::None,
@@ -75,6 +80,8 @@ impl Index {
             stems: Dictionary::default(),
             length: 0,
             document_bytes: 0,
+            backlog: Backlog::default(),
+            inline_bytes_max,
         }
     }
 
@@ -84,6 +91,16 @@ impl Index {
 
     pub(crate) fn length(&self) -> u64 {
         self.length
+    }
+
+    /// The number of documents whose entries aren't up to date.
+    pub(crate) fn backlog_len(&self) -> usize {
+        self.backlog.len()
+    }
+
+    /// The bytes of their values that are still to be indexed.
+    pub(crate) fn backlog_bytes(&self) -> usize {
+        self.backlog.bytes()
     }
 
     /// A bound above all ids.
@@ -181,20 +198,23 @@ impl Index {
         if found.is_none() {
             self.by_key_hash.insert(self.hasher.hash(key), id);
         }
-        let old = self.replace_document(id, None);
-        let size = self.change_fields(id, old.as_deref(), &values);
+        let before = self.get(id).cloned();
+        let size_before = before.as_ref().map(|it| it.size).unwrap_or_default();
+        let size = self.update_entries(id, before, &values).unwrap_or(size_before);
         drop(values);
-        let document = Document { key: key.into(), slot: base::slot_of(key), content, expires_at, size };
-        self.replace_document(id, Some(document));
+        self.set_document(
+            id,
+            Some(Document { key: key.into(), slot: base::slot_of(key), content, expires_at, size }),
+        );
         Ok(())
     }
 
     pub(crate) fn remove(&mut self, id: Id) {
         let document = Arc::clone(self.document(id));
-        self.change_fields(id, Some(&document), &[]);
         self.by_key_hash.remove(self.hasher.hash(&document.key), id);
-        self.count(id, &document, false);
-        self.documents.remove(id);
+        self.update_entries(id, Some(document), &[]);
+        self.set_document(id, None);
+        self.release_if_unused(id);
     }
 
     /// The number of documents that have expired at `now`, or have expired fields.
@@ -223,9 +243,12 @@ impl Index {
         Ok(())
     }
 
-    fn replace_document(&mut self, id: Id, document: Option<Document>) -> Option<Arc<Document>> {
-        document.iter().for_each(|new| self.count(id, new, true));
-        self.documents.values.set(id, document.map(Arc::new)).inspect(|old| self.count(id, old, false))
+    fn set_document(&mut self, id: Id, document: Option<Document>) {
+        let document = document.map(Arc::new);
+        if let Some(old) = self.documents.values.set(id, document.clone()) {
+            self.count(id, &old, false);
+        }
+        document.into_iter().for_each(|new| self.count(id, &new, true));
     }
 
     /// Adds a document to the totals and the deadlines, or takes it out.
@@ -238,69 +261,5 @@ impl Index {
             Some(at) => self.by_deadline.remove(at.0, id),
             None => {}
         }
-    }
-
-    /// Indexes the differences between a document's old fields and the `new` ones, of which there may be
-    /// none.
-    fn change_fields<'a>(&mut self, id: Id, before: Option<&'a Document>, new: &[Values<'a>]) -> TextSize {
-        let schema = Arc::clone(&self.schema);
-        let old: Vec<_> =
-            before.map_or(Vec::new(), |it| schema.fields.iter().map(|field| it.values(field)).collect());
-        let mut has_new_text = false;
-        for (at, (field, index)) in schema.fields.iter().zip(&mut self.fields).enumerate() {
-            let (old, new) =
-                (old.get(at).unwrap_or(&Values::Missing), new.get(at).unwrap_or(&Values::Missing));
-            match index {
-                _ if old == new => {}
-                FieldIndex::None => has_new_text = true,
-                FieldIndex::Tags(tags) => {
-                    old.tags(field, |tag| _ = tags.remove(tag, id));
-                    new.tags(field, |tag| {
-                        _ = tags.insert(tag, Posting { id, frequency: 1, fields: u64::MAX })
-                    });
-                }
-                FieldIndex::Numbers(numbers) => {
-                    old.numbers().into_iter().for_each(|number| numbers.remove(ordered(number), id));
-                    new.numbers().into_iter().for_each(|number| numbers.insert(ordered(number), id));
-                }
-                FieldIndex::Vectors(vectors) => {
-                    vectors.set(id, if let Values::Vector(vector) = new { Some(vector) } else { None });
-                }
-            }
-        }
-        if has_new_text {
-            self.change_text(id, &old, new)
-        } else {
-            before.map(|it| it.size).unwrap_or_default()
-        }
-    }
-
-    fn change_text<'a>(&mut self, id: Id, old: &[Values<'a>], new: &[Values<'a>]) -> TextSize {
-        let ((old, _), (new, size)) = (terms(&self.schema, old), terms(&self.schema, new));
-        self.words.prefetch(old.iter().chain(&new).map(|it| &it.term[..]));
-        for gone in old.iter().filter(|old| new.binary_search_by(|new| new.term.cmp(&old.term)).is_err()) {
-            if self.words.remove(&gone.term, id)
-                && let Some(entry) = self.stem_entry(&gone.term)
-            {
-                self.stems.remove(&entry, Id(0));
-            }
-        }
-        for added in &new {
-            let is_same =
-                old.binary_search_by(|old| old.term.cmp(&added.term)).is_ok_and(|at| old[at] == *added);
-            let posting = Posting { id, frequency: added.frequency, fields: added.fields };
-            if !is_same
-                && self.words.insert(&added.term, posting)
-                && let Some(entry) = self.stem_entry(&added.term)
-            {
-                self.stems.insert(&entry, Posting { id: Id(0), ..posting });
-            }
-        }
-        size
-    }
-
-    fn stem_entry(&self, word: &[u8]) -> Option<Vec<u8>> {
-        let stem = (word.len() >= STEMMED_BYTES_MIN).then(|| self.schema.language.stem(word))??;
-        (stem != word).then(|| [&stem[..], &[0], word].concat())
     }
 }

@@ -75,7 +75,7 @@ impl Status {
         entry(to, "percent_indexed").double(self.progress());
         entry(to, "vectors_not_in_graph").count(self.pending_vectors);
         if schema.has_own_stop_words {
-            write_list(schema.stop_words.words(), entry(to, "stopwords_list"));
+            write_list(&schema.stop_words.in_order(), entry(to, "stopwords_list"));
         }
         let Failures { count, error, key } = &self.failures;
         entry(to, "Index Errors").map(3);

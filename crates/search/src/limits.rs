@@ -4,7 +4,7 @@
 pub const FIELDS_MAX: usize = 1024;
 /// Its TEXT fields (`search-text-fields-max`): a posting has a bit for each.
 pub const TEXT_FIELDS_MAX: usize = 64;
-/// The text and the tags of one document (`search-document-bytes-max`), which are indexed in one step.
+/// The text and the tags of one document (`search-document-bytes-max`).
 pub const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 /// The dimensions of a vector (`search-dimensions-max`).
 pub const DIMENSIONS_MAX: usize = 32_768;

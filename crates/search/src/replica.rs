@@ -25,7 +25,7 @@ const PIN_BUILD_STEPS: usize = 200_000;
 /// A pin is dropped after this long: its gateway has given up.
 const PIN_LIFETIME: Duration = Duration::from_secs(20);
 /// A smaller index is freed at once, and a larger one on another thread.
-const FREED_AT_ONCE_MAX: usize = 256;
+const FREED_AT_ONCE_BYTES_MAX: u64 = 256 << 10;
 
 /// An index as the catalog defines it.
 #[derive(Clone, Debug)]
@@ -47,6 +47,7 @@ pub struct Indexes {
     /// The forks that wait for their gateways, by token.
     pins: BTreeMap<u64, Pinned>,
     ignores_pins: bool,
+    inline_bytes_max: usize,
     discarded: Discarded,
 }
 
@@ -83,17 +84,25 @@ struct Pinned {
 }
 
 impl Indexes {
-    /// Sets the definitions. Returns whether they have changed.
-    pub fn define(&mut self, definitions: &Arc<[Definition]>, keyspace: &mut Keyspace) -> bool {
+    /// Sets the definitions. Returns whether they have changed. In new indexes, a write that changes more than
+    /// `inline_bytes_max` of a document is indexed by [`Indexes::work`].
+    pub fn define(
+        &mut self,
+        definitions: &Arc<[Definition]>,
+        keyspace: &mut Keyspace,
+        inline_bytes_max: usize,
+    ) -> bool {
         if Arc::ptr_eq(&self.definitions, definitions) || self.locals.len() + definitions.len() == 0 {
             return false;
         }
         self.follow(keyspace);
         let mut old: BTreeMap<u64, _> = self.locals.drain(..).map(|local| (local.id, local)).collect();
-        let local = |it: &Definition| old.remove(&it.id).unwrap_or_else(|| LocalIndex::new(it, keyspace));
+        let local = |it: &Definition| {
+            old.remove(&it.id).unwrap_or_else(|| LocalIndex::new(it, keyspace, inline_bytes_max))
+        };
         self.locals = definitions.iter().map(local).collect();
         old.into_values().for_each(|local| self.discarded.push(local.index));
-        self.definitions = Arc::clone(definitions);
+        (self.definitions, self.inline_bytes_max) = (Arc::clone(definitions), inline_bytes_max);
         self.watch(keyspace);
         true
     }
@@ -110,7 +119,10 @@ impl Indexes {
                     Touched::Key(key) if definition.schema.covers(key) => _ = local.read_key(keyspace, key),
                     Touched::Key(_) => {}
                     Touched::Flushed | Touched::Restored => {
-                        let old = std::mem::replace(local, LocalIndex::new(definition, keyspace));
+                        let old = std::mem::replace(
+                            local,
+                            LocalIndex::new(definition, keyspace, self.inline_bytes_max),
+                        );
                         if change == Touched::Flushed {
                             local.skip_build();
                         }
@@ -129,9 +141,7 @@ impl Indexes {
 
     /// Whether [`Indexes::work`] has anything to do.
     pub fn has_work(&self) -> bool {
-        self.locals
-            .iter()
-            .any(|local| !local.is_complete() || local.slots().is_some() || local.has_graph_work())
+        self.locals.iter().any(LocalIndex::has_work)
     }
 
     /// Spends about `steps` on building, and returns how many it has. Searches wait for an incomplete index,
@@ -147,6 +157,7 @@ impl Indexes {
             }
         };
         spend(&mut |local| local.scan_step(keyspace));
+        spend(&mut |local| local.index.backlog_step());
         if !is_building {
             spend(&mut LocalIndex::purge_step);
             spend(&mut |local| local.index.build_graph());
@@ -154,7 +165,7 @@ impl Indexes {
         spent
     }
 
-    /// Whether an index lacks existing keys.
+    /// Whether searches must wait for an index.
     pub fn is_building(&self) -> bool {
         !self.locals.iter().all(LocalIndex::is_complete)
     }
@@ -164,7 +175,8 @@ impl Indexes {
     #[must_use]
     pub fn split_off(&mut self, [lower, upper]: [SlotRange; 2], upper_keyspace: &mut Keyspace) -> Self {
         let (definitions, locals) = (Arc::clone(&self.definitions), self.locals.clone());
-        let mut other = Self { definitions, locals, ..Self::default() };
+        let mut other =
+            Self { definitions, locals, inline_bytes_max: self.inline_bytes_max, ..Self::default() };
         self.locals.iter_mut().for_each(|local| local.restrict(lower));
         other.locals.iter_mut().for_each(|local| local.restrict(upper));
         other.watch(upper_keyspace);
@@ -234,13 +246,19 @@ impl Indexes {
                 return Ok(Answer::Retry);
             }
             Subject::Status(_) => return Ok(Answer::Status(local.status(keyspace, now))),
-            _ if !local.is_complete() => return Ok(Answer::Status(local.status(keyspace, now))),
-            Subject::Keys(_) => return Ok(Answer::Keys(local.some_keys())),
+            Subject::Keys(_) if local.has_all_keys() => return Ok(Answer::Keys(local.some_keys())),
+            Subject::Keys(_) => return Ok(Answer::Status(local.status(keyspace, now))),
             Subject::Statistics(pin, args) => (pin, args, None),
             Subject::Rows(pin, args, statistics) => (pin, args, Some(statistics)),
         };
         let pinned = self.pins.get(&pin.token).filter(|it| it.stamp == pin.stamp && it.index == local.id);
-        let Some(fork) = pinned.map(|pinned| pinned.fork.clone()) else { return Ok(Answer::Retry) };
+        let Some(fork) = pinned.map(|pinned| pinned.fork.clone()) else {
+            return Ok(if local.is_complete() {
+                Answer::Retry
+            } else {
+                Answer::Status(local.status(keyspace, now))
+            });
+        };
         let request =
             match Request::parse(&local.index.schema, &args.iter().map(|arg| &arg[..]).collect::<Vec<_>>()) {
                 Ok(request) => Arc::new(request),
@@ -289,7 +307,7 @@ impl Fork {
 
 impl Discarded {
     fn push(&mut self, index: Index) {
-        if index.end().0 as usize > FREED_AT_ONCE_MAX {
+        if index.memory_bytes() > FREED_AT_ONCE_BYTES_MAX {
             self.0.push(index);
         }
     }

@@ -1,7 +1,7 @@
 //! A piece of a search that needs nothing but its own data, and so can run on any thread.
 //!
 //! Its cost isn't known beforehand. So it is first tried on the engine's thread with a small budget, and
-//! starts again on another thread if that runs out.
+//! moves to another thread if that runs out. There it starts again, except for the shards that it has finished.
 
 use crate::budget::Budget;
 use crate::error::{Result, rejected};
@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 #[derive(Debug)]
 pub enum Work {
     /// A whole search, on the forks of all shards. The output is the client's reply.
-    Whole(Arc<Request>, Protocol, Vec<Fork>),
+    Whole(Arc<Request>, Protocol, Forks),
     /// A shard's statistics. The output is an encoded [`Answer`].
     Statistics(Arc<Request>, Fork),
     /// A shard's rows, as an encoded [`Answer`].
@@ -30,6 +30,13 @@ pub enum Work {
     Merge(Arc<Request>, Protocol, Vec<Bytes>),
     /// Frees memory, and has no output.
     Free(Discarded),
+}
+
+/// The forks of all shards, and the results of the first of them.
+#[derive(Debug)]
+pub struct Forks {
+    forks: Vec<Fork>,
+    results: Vec<Partial>,
 }
 
 /// Work that runs on another thread.
@@ -44,6 +51,12 @@ pub struct Task {
 /// Ends a task early.
 #[derive(Clone, Debug, Default)]
 pub struct Cancellation(Arc<AtomicBool>);
+
+impl From<Vec<Fork>> for Forks {
+    fn from(forks: Vec<Fork>) -> Self {
+        Self { forks, results: Vec::new() }
+    }
+}
 
 impl Cancellation {
     /// Makes the task stop soon, with an error as its output.
@@ -65,7 +78,7 @@ impl Task {
 
     /// Does the work, and frees its forks.
     pub fn run(&mut self) {
-        let Some(work) = self.work.take() else { return };
+        let Some(mut work) = self.work.take() else { return };
         let result = work.run(&mut Budget::new(STEPS_MAX, Some(&self.cancellation.0)));
         self.output = result.unwrap_or_else(|error| work.failure(&error));
     }
@@ -89,16 +102,19 @@ impl Work {
     }
 
     /// The output, unless it takes more than `steps`.
-    pub fn try_within(&self, steps: u64) -> Option<Vec<u8>> {
+    pub fn try_within(&mut self, steps: u64) -> Option<Vec<u8>> {
         match self.run(&mut Budget::new(steps, None)) {
             Err(crate::Error::OverBudget) => None,
             result => Some(result.unwrap_or_else(|error| self.failure(&error))),
         }
     }
 
-    fn run(&self, budget: &mut Budget<'_>) -> Result<Vec<u8>> {
+    fn run(&mut self, budget: &mut Budget<'_>) -> Result<Vec<u8>> {
         let (request, protocol, parts) = match self {
-            Work::Whole(request, protocol, forks) => (request, protocol, search_all(request, forks, budget)?),
+            Work::Whole(request, protocol, forks) => {
+                let parts = forks.search(request, budget)?;
+                (request, protocol, parts)
+            }
             Work::Merge(request, protocol, parts) => {
                 budget.spend(parts.iter().map(|part| part.len() / 8).sum())?;
                 let unknown = |_| rejected("a node of another release answered something unknown");
@@ -106,12 +122,12 @@ impl Work {
                 (request, protocol, parts.collect::<Result<_>>()?)
             }
             Work::Statistics(request, fork) => {
-                let fork = unexpired(fork, budget)?;
+                let fork = settled(fork, budget)?;
                 let statistics = Plan::new(&fork, &request.query, budget)?.statistics(budget)?;
                 return Ok(Answer::Statistics(statistics).to_bytes().into());
             }
             Work::Rows(request, fork, statistics) => {
-                let fork = unexpired(fork, budget)?;
+                let fork = settled(fork, budget)?;
                 let mut part =
                     request.select(&fork, &Plan::new(&fork, &request.query, budget)?, statistics, budget)?;
                 request.read_contents(&mut part, budget)?;
@@ -134,23 +150,29 @@ impl Work {
     }
 }
 
-fn search_all(request: &Request, forks: &[Fork], budget: &mut Budget<'_>) -> Result<Vec<Partial>> {
-    let forks = forks.iter().map(|fork| unexpired(fork, budget)).collect::<Result<Vec<_>>>()?;
-    let plans =
-        forks.iter().map(|fork| Plan::new(fork, &request.query, budget)).collect::<Result<Vec<_>>>()?;
-    let mut statistics = Statistics::default();
-    for plan in plans.iter().filter(|_| request.needs_statistics()) {
-        statistics.add(&plan.statistics(budget)?);
+impl Forks {
+    fn search(&mut self, request: &Request, budget: &mut Budget<'_>) -> Result<Vec<Partial>> {
+        let forks = self.forks.iter().map(|fork| settled(fork, budget)).collect::<Result<Vec<_>>>()?;
+        let plans =
+            forks.iter().map(|fork| Plan::new(fork, &request.query, budget)).collect::<Result<Vec<_>>>()?;
+        let mut statistics = Statistics::default();
+        for plan in plans.iter().filter(|_| request.needs_statistics()) {
+            statistics.add(&plan.statistics(budget)?);
+        }
+        for (fork, plan) in forks.iter().zip(&plans).skip(self.results.len()) {
+            self.results.push(request.select(fork, plan, &statistics, budget)?);
+        }
+        Ok(std::mem::take(&mut self.results))
     }
-    forks.iter().zip(&plans).map(|(fork, plan)| request.select(fork, plan, &statistics, budget)).collect()
 }
 
-/// A fork without what has expired at its time.
-fn unexpired<'a>(fork: &'a Fork, budget: &mut Budget<'_>) -> Result<std::borrow::Cow<'a, Fork>> {
+/// A fork without a backlog, and without what has expired at its time.
+fn settled<'a>(fork: &'a Fork, budget: &mut Budget<'_>) -> Result<std::borrow::Cow<'a, Fork>> {
     let mut fork = std::borrow::Cow::Borrowed(fork);
-    if fork.index.count_due(fork.now) > 0 {
+    if fork.index.backlog_len() > 0 || fork.index.count_due(fork.now) > 0 {
         let Fork { index, now, .. } = fork.to_mut();
         index.expire(*now, budget)?;
+        index.catch_up(budget)?;
     }
     Ok(fork)
 }

@@ -13,6 +13,7 @@ use routing::SlotRange;
 use std::sync::Arc;
 
 mod aggregates;
+mod large_documents;
 mod properties;
 mod queries;
 mod replicas;
@@ -32,14 +33,20 @@ struct Cluster {
     shards: Vec<Shard>,
     schema: Arc<Schema>,
     now: UnixMillis,
+    inline_bytes_max: usize,
 }
 
 impl Cluster {
     /// Shards with an index. `definition` is what follows its name in `FT.CREATE`.
     fn new(shards: usize, definition: &str) -> Self {
+        Self::with_inline_bytes_max(shards, definition, 128 << 10)
+    }
+
+    fn with_inline_bytes_max(shards: usize, definition: &str, inline_bytes_max: usize) -> Self {
         let slots = SlotRange { first: slot(0), last: slot(Slot::COUNT - 1) };
         let shard = Shard { slots, keyspace: Keyspace::new([1, 2]), indexes: Indexes::default() };
-        let mut cluster = Self { shards: vec![shard], schema: schema(definition), now: UnixMillis(1000) };
+        let mut cluster =
+            Self { shards: vec![shard], schema: schema(definition), now: UnixMillis(1000), inline_bytes_max };
         cluster.define(INDEX);
         (1..shards).for_each(|shard| cluster.split(shard / 2));
         cluster.finish_work();
@@ -49,7 +56,9 @@ impl Cluster {
     /// Replaces the index by one with this id.
     fn define(&mut self, id: u64) {
         let definitions = [Definition { id, database: DATABASE, schema: Arc::clone(&self.schema) }].into();
-        self.shards.iter_mut().for_each(|shard| _ = shard.indexes.define(&definitions, &mut shard.keyspace));
+        for Shard { indexes, keyspace, .. } in &mut self.shards {
+            indexes.define(&definitions, keyspace, self.inline_bytes_max);
+        }
     }
 
     /// Has the index built again from the keys.
@@ -121,7 +130,13 @@ impl Cluster {
             Err(error) => return Frame::Error(error.to_string().into()),
         };
         let fork = |shard: &mut Shard| shard.indexes.fork(INDEX, &mut shard.keyspace, self.now);
-        let forks = self.shards.iter_mut().map(fork).collect::<Option<_>>().expect("the index is complete");
+        let forks = self
+            .shards
+            .iter_mut()
+            .map(fork)
+            .collect::<Option<Vec<_>>>()
+            .expect("the index is complete")
+            .into();
         let local = parse(&output(Work::Whole(Arc::clone(&request), protocol, forks)));
         assert_eq!(self.call_in_rounds(request, protocol, args), local);
         local

@@ -7,6 +7,7 @@
 use crate::error::{Result, shown, unsupported};
 use frostem::Stemmer;
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::fmt;
 
 /// The default stop words of Redis.
@@ -15,6 +16,9 @@ const STOP_WORDS: &str = "a an and are as at be but by for if in into is it no n
 
 /// As in Redis, a shorter word of a document isn't stemmed.
 pub(crate) const STEMMED_BYTES_MIN: usize = 4;
+
+/// The text that is indexed in about a millisecond.
+pub(crate) const PIECE_BYTES: usize = 4096;
 
 /// A term of a text, in lower case.
 #[derive(Debug, PartialEq)]
@@ -47,8 +51,10 @@ impl StopWords {
         Self::new(STOP_WORDS.split(' ').map(str::as_bytes))
     }
 
-    pub(crate) fn words(&self) -> &[Vec<u8>] {
-        &self.0
+    pub(crate) fn in_order(&self) -> Vec<Vec<u8>> {
+        let mut words = self.0.clone();
+        words.sort_unstable();
+        words
     }
 
     fn contains(&self, word: &[u8]) -> bool {
@@ -128,8 +134,26 @@ impl fmt::Debug for Language {
     }
 }
 
+/// The first bytes of a term, as a number of the same order.
+#[inline]
+pub(crate) fn head(term: &[u8]) -> u64 {
+    match term.first_chunk() {
+        Some(bytes) => u64::from_be_bytes(*bytes),
+        None => term.iter().rev().fold(0, |head, byte| head >> 8 | u64::from(*byte) << 56),
+    }
+}
+
+/// Orders two terms that come with their heads. Most comparisons read no text, and so miss no cache.
+#[inline]
+pub(crate) fn compare((one_head, one): (u64, &[u8]), (other_head, other): (u64, &[u8])) -> Ordering {
+    let is_short = one.len().min(other.len()) <= size_of::<u64>();
+    one_head
+        .cmp(&other_head)
+        .then_with(|| if is_short { one.len().cmp(&other.len()) } else { one.cmp(other) })
+}
+
 /// The order of stop words, in which most comparisons read no text.
-fn by_length(one: &[u8], other: &[u8]) -> std::cmp::Ordering {
+fn by_length(one: &[u8], other: &[u8]) -> Ordering {
     one.len().cmp(&other.len()).then_with(|| one.iter().cmp(other))
 }
 
@@ -156,6 +180,29 @@ pub(crate) fn split_unescaped(text: &[u8], is_end: impl Fn(u8) -> bool) -> impl 
         let (part, after) = rest?.split_at(find_unescaped(rest?, &is_end));
         rest = after.get(1..);
         Some(part)
+    })
+}
+
+/// Cuts a text between words, into pieces of about `PIECE_BYTES`. Only an empty text has an empty piece.
+///
+/// A cut between two ideographs leaves the first in both pieces, so that their pair isn't lost.
+pub(crate) fn pieces(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = Some(text);
+    std::iter::from_fn(move || {
+        let text = rest.take()?;
+        let character =
+            |at: usize| text[at..text.len().min(at + 4)].utf8_chunks().next()?.valid().chars().next();
+        let cut = |at: usize| {
+            let first = character(at).filter(|_| text[at - 1] != b'\\')?;
+            let end = Some(at + first.len_utf8()).filter(|end| *end < text.len())?;
+            match is_separator(text[at]) || is_wide_separator(first) {
+                true => Some((end, end)),
+                false => (is_ideograph(first) && is_ideograph(character(end)?)).then_some((end, at)),
+            }
+        };
+        let Some((end, next)) = (PIECE_BYTES..text.len()).find_map(cut) else { return Some(text) };
+        rest = Some(&text[next..]);
+        Some(&text[..end])
     })
 }
 

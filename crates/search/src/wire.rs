@@ -35,7 +35,7 @@ pub enum Subject {
 /// A shard's answer.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
-    /// Also the answer to any question that needs a complete index, while it isn't.
+    /// Also the answer to any question that must wait for the index.
     Status(Status),
     /// As many keys as one command should delete, or fewer if there are no more.
     Keys(Vec<Bytes>),

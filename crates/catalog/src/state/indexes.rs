@@ -17,6 +17,9 @@ const DEFINITION_BYTES_MAX: usize = 128 << 10;
 /// Redis's error, which programs compare literally.
 pub const INDEX_EXISTS: &str = "Index already exists";
 
+/// The error for an id that no index has any more.
+pub const INDEX_CHANGED: &str = "Unknown index name (no such index): it was dropped or altered meanwhile";
+
 /// All indexes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct IndexTable {
@@ -82,7 +85,7 @@ impl IndexTable {
 
     fn key_of(&self, id: u64) -> Result<(DatabaseId, Bytes), String> {
         let found = self.records.iter().find(|(_, record)| record.id == id).map(|(key, _)| key.clone());
-        found.ok_or_else(|| "Unknown index name (no such index): it was dropped or altered meanwhile".into())
+        found.ok_or_else(|| INDEX_CHANGED.into())
     }
 
     fn put(&mut self, key: (DatabaseId, Bytes), arguments: &[Bytes]) -> Result<(), String> {

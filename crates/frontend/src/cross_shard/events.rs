@@ -22,6 +22,7 @@ impl Frontend<'_> {
                 committed.for_each(|owner, replies| self.reply_to_commit(owner, replies))
             }
             Event::ShardsRead { scatter_id, result } => self.handle_scatter_parts(scatter_id, result),
+            Event::SearchCut { search_id, result } => self.handle_search_cut(search_id, result),
             Event::Frozen { export_id, result: Ok(ticket) } => self.handle_barrier_held(export_id, ticket),
             Event::Frozen { export_id, result: Err(error) } => {
                 self.handle_barrier_failed(export_id, &error.to_resp())

@@ -427,9 +427,7 @@ impl Frontend<'_> {
 
     /// Handles one shard's result. An error fails the whole command.
     pub fn handle_scatter_part(&mut self, id: u64, group: GroupId, part: Result<Bytes, RequestError>) {
-        let Some(scatter) = self.state.scatter.active.get_mut(&id) else {
-            return self.handle_search_part(id, group, part);
-        };
+        let Some(scatter) = self.state.scatter.active.get_mut(&id) else { return };
         scatter.waiting = scatter.waiting.saturating_sub(1);
         match part {
             Err(error) => {
@@ -455,9 +453,7 @@ impl Frontend<'_> {
         id: u64,
         parts: Result<BTreeMap<GroupId, Bytes>, RequestError>,
     ) {
-        let Some(scatter) = self.state.scatter.active.get_mut(&id) else {
-            return self.handle_search_cut(id, parts);
-        };
+        let Some(scatter) = self.state.scatter.active.get_mut(&id) else { return };
         let reply =
             |(group, replies): (GroupId, Bytes)| (group, Bytes::copy_from_slice(next_reply(&replies).0));
         match parts {

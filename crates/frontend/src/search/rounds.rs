@@ -105,7 +105,7 @@ impl Searches {
 
 impl Search {
     fn waiter(&self, group: GroupId, since: Time) -> Waiter {
-        Waiter::Scatter { id: self.id, group, since }
+        Waiter::Search { id: self.id, group, since }
     }
 
     fn begin_round(&mut self, round: Round, shards: usize) {
@@ -149,7 +149,7 @@ impl Frontend<'_> {
     }
 
     /// Handles one shard's reply, or the output of a task.
-    pub(crate) fn handle_search_part(&mut self, id: u64, group: GroupId, reply: Result<Bytes, RequestError>) {
+    pub fn handle_search_part(&mut self, id: u64, group: GroupId, reply: Result<Bytes, RequestError>) {
         let Some(search) = self.state.searches.active.get_mut(&id) else { return };
         match reply {
             Ok(reply) => _ = search.replies.insert(group, reply),
@@ -233,7 +233,7 @@ impl Frontend<'_> {
         match self.raft.fork_index(&mut Io::new(self.env, self.connections), &search.prepared.definition) {
             Some(forks) => {
                 base::mark!("search_forks_under_leases");
-                self.compute(search, Work::Whole(request, search.protocol, forks))
+                self.compute(search, Work::Whole(request, search.protocol, forks.into()))
             }
             None => self.take_cut(search),
         }
@@ -269,10 +269,7 @@ impl Frontend<'_> {
         let part = Transaction { commands: vec![pin], ..Transaction::default() };
         let mut parts = groups.into_iter().map(|group| (group, part.clone())).collect();
         expect_ranges(&mut parts, &self.raft.view().slots);
-        let (io, owner) = (
-            &mut Io::new(self.env, self.connections),
-            CommitOwner::Scatter { id: search.id, is_costly: false },
-        );
+        let (io, owner) = (&mut Io::new(self.env, self.connections), CommitOwner::Search { id: search.id });
         self.coordinator.commit_two_phase(io, self.raft, owner, search.since, CommitCondition::Always, parts);
         Next::Wait
     }

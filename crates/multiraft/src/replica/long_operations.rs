@@ -19,8 +19,7 @@ use base::{Duration, Entry, GroupId, Time};
 use bytes::Bytes;
 use catalog::state::FAULTS_VERSION;
 use env::Io;
-use env::api::LongWork;
-use env::api::{Effect, LongOperation, LongOperationKind};
+use env::api::{LongOperation, LongWork};
 use env::request::{Outcome, Waiter};
 use env::wire::PeerMessage;
 use env::wire::digests::Digests;
@@ -72,12 +71,7 @@ impl Replica {
         };
         base::mark!("long_write_forked");
         self.forked_at = cx.env.now();
-        let kind = LongOperationKind::Write(entry.index);
-        cx.env.emit(Effect::LongOperation(Box::new(LongOperation {
-            group: self.group,
-            kind,
-            work: LongWork::Fork(fork),
-        })));
+        cx.env.emit(LongWork::Write(entry.index, fork).into_effect(self.group));
         true
     }
 
@@ -85,12 +79,7 @@ impl Replica {
     pub(super) fn start_digests(&mut self, cx: &mut Context, request: DigestRequest) {
         // Without a leader, the log is being replayed.
         let Some(fork) = self.raft.leader().and_then(|_| self.machine.fork_digests(request)) else { return };
-        let kind = LongOperationKind::Digests(request.asker, request.id);
-        cx.env.emit(Effect::LongOperation(Box::new(LongOperation {
-            group: self.group,
-            kind,
-            work: LongWork::Fork(fork),
-        })));
+        cx.env.emit(LongWork::Digests(request.asker, request.id, fork).into_effect(self.group));
         // Followers would otherwise apply the entry only with the next heartbeat.
         cx.env.peers().keys().for_each(|node| self.raft.announce_commit(*node));
     }
@@ -107,8 +96,14 @@ pub(super) fn start_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, 
         }
     }
     base::mark!("long_read_forked");
-    let kind = LongOperationKind::Read(waiter);
-    cx.env.emit(Effect::LongOperation(Box::new(LongOperation { group, kind, work })));
+    cx.env.emit(work.into_effect(group));
+}
+
+fn end_long_read(cx: &mut Context, group: GroupId, waiter: Waiter, reply: Bytes) {
+    if let Waiter::Forwarded { session, id } = waiter {
+        cx.shared.long_reads.remove(&(group, session, without_attempt(id)));
+    }
+    cx.complete(group, waiter, Outcome::Done(reply));
 }
 
 /// Answers a search's question, on another thread if that takes long.
@@ -128,7 +123,7 @@ pub(super) fn answer_search(
     let answer = match Question::from_bytes(question).map(|question| machine.answer_search(question, time)) {
         Err(_) => return cx.complete(group, waiter, Outcome::Rejected(RequestError::UnknownReply)),
         Ok(Ok(answer)) => answer.to_bytes(),
-        Ok(Err(work)) => match work.try_within(inline_steps(cx.env)) {
+        Ok(Err(mut work)) => match work.try_within(inline_steps(cx.env)) {
             Some(answer) => answer.into(),
             None => {
                 // Before its gateway gives up, so that the client learns the cause.
@@ -136,7 +131,7 @@ pub(super) fn answer_search(
                 let (deadline, task) =
                     (cx.env.now() + work.timeout().map_or(limit, |it| it.min(limit)), Task::new(*work));
                 cx.shared.search_deadlines.push((deadline, task.cancellation()));
-                return start_long_read(cx, group, waiter, LongWork::Search(Box::new(task)));
+                return start_long_read(cx, group, waiter, LongWork::Search(waiter, Box::new(task)));
             }
         },
     };
@@ -145,27 +140,16 @@ pub(super) fn answer_search(
 
 impl MultiRaft {
     /// Handles a long operation that has run.
-    pub fn handle_long_operation(&mut self, io: &mut Io, LongOperation { group, kind, work }: LongOperation) {
+    pub fn handle_long_operation(&mut self, io: &mut Io, LongOperation { group, work }: LongOperation) {
         let cx = &mut self.shared.context(io);
-        match (kind, work) {
-            (LongOperationKind::Read(waiter), work) => {
-                if let Waiter::Forwarded { session, id } = waiter {
-                    cx.shared.long_reads.remove(&(group, session, without_attempt(id)));
-                }
-                let reply = match work {
-                    LongWork::Fork(fork) => fork.into_reply(),
-                    LongWork::Search(task) => task.into_output(),
-                };
-                cx.complete(group, waiter, Outcome::Done(reply));
-            }
-            (_, LongWork::Search(_)) => unreachable!("a search only reads"),
-            (LongOperationKind::Digests(asker, id), LongWork::Fork(fork)) => {
-                match (Digests { id, page: fork.into_page() }) {
-                    digests if asker == cx.env.me() => cx.shared.own_digests.push(digests),
-                    digests => cx.env.send(asker, &PeerMessage::Digests(digests)),
-                }
-            }
-            (LongOperationKind::Write(index), LongWork::Fork(fork)) => {
+        match work {
+            LongWork::Read(waiter, fork) => end_long_read(cx, group, waiter, fork.into_reply()),
+            LongWork::Search(waiter, task) => end_long_read(cx, group, waiter, task.into_output()),
+            LongWork::Digests(asker, id, fork) => match (Digests { id, page: fork.into_page() }) {
+                digests if asker == cx.env.me() => cx.shared.own_digests.push(digests),
+                digests => cx.env.send(asker, &PeerMessage::Digests(digests)),
+            },
+            LongWork::Write(index, fork) => {
                 // A snapshot may have replaced the state meanwhile.
                 let replica = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut);
                 let is_next = |entry: &Entry| entry.index == index;

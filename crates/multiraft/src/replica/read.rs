@@ -281,7 +281,7 @@ pub(super) fn execute_read(
             let (mut reply, seed) = (Vec::new(), cx.env.rng().next_u64());
             let bytes_max = cx.env.config().inline_work_bytes_max;
             if let Some(fork) = machine.fork_read(&op, &read.query, time, seed, bytes_max) {
-                start_long_read(cx, group, read.waiter, LongWork::Fork(fork));
+                start_long_read(cx, group, read.waiter, LongWork::Read(read.waiter, fork));
             } else {
                 match &op {
                     Op::Transaction(transaction) => {

@@ -276,3 +276,42 @@ fn a_joining_node_asks_for_a_long_command_again() {
     world.isolate(node);
     assert!(pipeline(&mut world, client, &[&format!("{CREATE} more TAG")]).starts_with("-LOADING "));
 }
+
+#[test]
+fn a_node_that_is_cut_off_calls_no_index_unknown() {
+    let mut world = World::cluster(3);
+    let (client, cut_off) = (world.connect(1), world.connect(3));
+    world.isolate(3);
+    world.run_for(Duration::from_secs(3));
+    assert_replies(&mut world, client, &[(CREATE, "+OK")]);
+    for command in ["FT.INFO docs", "FT._LIST", COUNT] {
+        let reply = world.call(cut_off, command);
+        assert!(reply.starts_with("-TRYAGAIN not executed"), "{command}: {reply}");
+    }
+}
+
+#[test]
+fn the_loser_of_two_alterations_may_try_again() {
+    let (mut world, one) = indexed(3, config(), 2);
+    let other = world.connect(2);
+    world.send(one, &request(&["FT.ALTER", "docs", "SCHEMA", "ADD", "a", "TAG"]));
+    world.send(other, &request(&["FT.ALTER", "docs", "SCHEMA", "ADD", "b", "TAG"]));
+    let mut replies = [one, other].map(|client| receive(&mut world, client));
+    replies.sort();
+    assert!(replies[0] == "+OK\r\n" && replies[1].starts_with("-TRYAGAIN not executed"), "{replies:?}");
+}
+
+#[test]
+fn a_long_text_is_found_at_once_and_indexed_later() {
+    for nodes in [1, 3] {
+        let _passed = base::marks::expect("search_indexes_a_document_later");
+        let (mut world, client) = indexed(nodes, Config { inline_work_bytes_max: 10_000, ..config() }, 2);
+        let body: String = (0..3000).map(|n| format!("w{n},")).collect();
+        let commands =
+            ["MULTI", &format!("HSET doc:0 body {body}"), "FT.SEARCH docs w2999 NOCONTENT", "EXEC"];
+        assert!(pipeline(&mut world, client, &commands).ends_with("*2 :0 *2 :1 $5 doc:0 "));
+        assert_count(&mut world, client, 1);
+        world.run_for(Duration::from_secs(1));
+        assert!(pipeline(&mut world, client, &["FT.INFO docs"]).contains("+num_terms :3001 "));
+    }
+}

@@ -25,6 +25,7 @@ pub(crate) struct Array<T> {
 pub(crate) struct Slab<T> {
     pub(crate) values: Array<T>,
     free: Tree<Id>,
+    end: Id,
 }
 
 /// An ordered set of ids.
@@ -96,26 +97,32 @@ impl<T: Clone> Array<T> {
 
 impl<T> Default for Slab<T> {
     fn default() -> Self {
-        Self { values: Array::default(), free: Tree::default() }
+        Self { values: Array::default(), free: Tree::default(), end: Id(0) }
     }
 }
 
 impl<T: Clone> Slab<T> {
     /// A bound above all ids.
     pub(crate) fn end(&self) -> Id {
-        Id(u32::try_from(self.values.len() + self.free.len()).expect("a shard has far fewer than 4 Gi keys"))
+        self.end
     }
 
-    /// An unused id, whose value the caller must set at once.
+    /// An unused id.
     pub(crate) fn allocate(&mut self) -> Id {
-        match self.free.len() {
-            0 => self.end(),
-            count => self.free.remove(count - 1),
+        if let Some(last) = self.free.len().checked_sub(1) {
+            return self.free.remove(last);
         }
+        let end = self.end.0.checked_add(1).expect("a shard has far fewer than 4 Gi keys");
+        std::mem::replace(&mut self.end, Id(end))
+    }
+
+    /// Lets an id without a value be allocated again.
+    pub(crate) fn release(&mut self, id: Id) {
+        self.free.push(id);
     }
 
     pub(crate) fn remove(&mut self, id: Id) -> Option<T> {
-        self.values.set(id, None).inspect(|_| self.free.push(id))
+        self.values.set(id, None).inspect(|_| self.release(id))
     }
 }
 

@@ -1,6 +1,7 @@
 //! An inverted index: terms in order, each with the documents that have it.
 
 use super::array::Id;
+use crate::text::{compare, head};
 use keyspace::tree::{Element, Tree, slot_bytes};
 use std::sync::Arc;
 
@@ -23,7 +24,8 @@ pub(crate) struct Term {
 #[derive(Clone, Debug)]
 enum Postings {
     One(Posting),
-    Many(Tree<Posting>),
+    /// With a bound on their ids, so that a new document is appended without a search.
+    Many(Tree<Posting>, Id),
 }
 
 /// A term's occurrences in one document.
@@ -56,7 +58,7 @@ impl Element for Term {
 
     fn bytes(&self) -> u64 {
         let postings =
-            if let Postings::Many(all) = &self.postings { 2 * ALLOCATION_BYTES + all.bytes() } else { 0 };
+            if let Postings::Many(all, _) = &self.postings { 2 * ALLOCATION_BYTES + all.bytes() } else { 0 };
         slot_bytes::<Self>() + ALLOCATION_BYTES + self.text.len() as u64 + postings
     }
 }
@@ -74,27 +76,25 @@ impl Dictionary {
         self.find(text).ok().map(|(_, term)| term)
     }
 
-    /// Starts loading some of the terms that are about to be used.
-    pub(crate) fn prefetch<'a>(&self, texts: impl Iterator<Item = &'a [u8]>) {
-        self.0.prefetch(texts.map(head));
-    }
-
     /// The terms that begin with `prefix`, in order.
     pub(crate) fn with_prefix<'a>(&'a self, prefix: &[u8]) -> impl Iterator<Item = &'a Term> {
         let first = self.0.search(head(prefix), |term| *term.text < *prefix);
         self.0.iter_from(first).take_while(move |term| term.text.starts_with(prefix))
     }
 
-    /// Adds or replaces a posting. Returns whether the term is new.
-    pub(crate) fn insert(&mut self, text: &[u8], posting: Posting) -> bool {
-        let found = self.find(text).map(|(rank, _)| rank);
-        match found {
-            Ok(rank) => self.0.update(rank, |term| term.insert(posting)),
-            Err(rank) => self
-                .0
-                .insert(rank, Term { head: head(text), text: text.into(), postings: Postings::One(posting) }),
+    /// Adds a posting, or adds to the one that its document has. Returns the frequency then, and whether the
+    /// term is new.
+    pub(crate) fn add(&mut self, text: &[u8], posting: Posting) -> (u32, bool) {
+        match self.find(text) {
+            Ok((rank, _)) => (self.0.update(rank, |term| term.add(posting)), false),
+            Err(rank) => {
+                self.0.insert(
+                    rank,
+                    Term { head: head(text), text: text.into(), postings: Postings::One(posting) },
+                );
+                (posting.frequency, true)
+            }
         }
-        found.is_err()
     }
 
     /// Removes a document's posting, if it has one. Returns whether the term is gone with it.
@@ -110,10 +110,9 @@ impl Dictionary {
     /// A term with its rank, or else the rank at which it belongs.
     fn find(&self, text: &[u8]) -> Result<(usize, &Term), usize> {
         let head = head(text);
-        let (count, last) = self.0.search_last(head, |term| *term.text <= *text);
-        last.filter(|term| term.head == head && *term.text == *text)
-            .map(|term| (count - 1, term))
-            .ok_or(count)
+        let order = |term: &Term| compare((term.head, &term.text), (head, text));
+        let (count, last) = self.0.search_last(head, |term| order(term).is_le());
+        last.filter(|term| order(term).is_eq()).map(|term| (count - 1, term)).ok_or(count)
     }
 }
 
@@ -122,14 +121,14 @@ impl Term {
     pub(crate) fn len(&self) -> usize {
         match &self.postings {
             Postings::One(_) => 1,
-            Postings::Many(all) => all.len(),
+            Postings::Many(all, _) => all.len(),
         }
     }
 
     pub(crate) fn get(&self, id: Id) -> Option<&Posting> {
         let candidate = match &self.postings {
             Postings::One(only) => only,
-            Postings::Many(all) => all.search_last(id, |_| true).1?,
+            Postings::Many(all, _) => all.search_last(id, |_| true).1?,
         };
         (candidate.id == id).then_some(candidate)
     }
@@ -138,27 +137,37 @@ impl Term {
     pub(crate) fn for_each(&self, mut visit: impl FnMut(&Posting)) {
         match &self.postings {
             Postings::One(only) => visit(only),
-            Postings::Many(all) => all.iter().for_each(visit),
+            Postings::Many(all, _) => all.iter().for_each(visit),
         }
     }
 
-    fn insert(&mut self, posting: Posting) {
+    fn add(&mut self, posting: Posting) -> u32 {
+        let merge = |old: &mut Posting| {
+            (old.frequency, old.fields) =
+                (old.frequency.saturating_add(posting.frequency), old.fields | posting.fields);
+            old.frequency
+        };
         match &mut self.postings {
-            Postings::One(only) if only.id == posting.id => *only = posting,
+            Postings::One(only) if only.id == posting.id => return merge(only),
             Postings::One(only) => {
                 let both = if only.id < posting.id { [*only, posting] } else { [posting, *only] };
-                self.postings = Postings::Many(Tree::from_ordered(both.into_iter()));
+                self.postings = Postings::Many(Tree::from_ordered(both.into_iter()), both[1].id);
             }
-            Postings::Many(all) => match all.search_last(posting.id, |_| true) {
-                (count, Some(last)) if last.id == posting.id => all.update(count - 1, |old| *old = posting),
+            Postings::Many(all, id_max) if *id_max < posting.id => {
+                all.push(posting);
+                *id_max = posting.id;
+            }
+            Postings::Many(all, _) => match all.search_last(posting.id, |_| true) {
+                (count, Some(last)) if last.id == posting.id => return all.update(count - 1, merge),
                 (count, _) => all.insert(count, posting),
             },
         }
+        posting.frequency
     }
 
     /// Returns whether that was its only posting, which then stays.
     fn remove(&mut self, id: Id) -> bool {
-        let Postings::Many(all) = &mut self.postings else { return self.get(id).is_some() };
+        let Postings::Many(all, _) = &mut self.postings else { return self.get(id).is_some() };
         let (count, last) = all.search_last(id, |_| true);
         if last.is_some_and(|last| last.id == id) {
             all.remove(count - 1);
@@ -168,10 +177,4 @@ impl Term {
         }
         false
     }
-}
-
-fn head(text: &[u8]) -> u64 {
-    let (mut bytes, length) = ([0; 8], text.len().min(8));
-    bytes[..length].copy_from_slice(&text[..length]);
-    u64::from_be_bytes(bytes)
 }

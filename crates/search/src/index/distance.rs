@@ -5,10 +5,14 @@
 //! holds.
 
 use crate::schema::Metric;
+use prefetch_index::prefetch_index;
 use std::sync::Arc;
 
 /// Enough independent sums to hide the latency of an addition.
 const SUMS: usize = 32;
+
+/// The elements in a cache line of most processors.
+const ELEMENTS_PER_LINE: usize = 16;
 
 impl Metric {
     /// The form in which vectors are stored and compared: for the cosine, of unit length.
@@ -29,6 +33,24 @@ impl Metric {
             return unsafe { self.with_avx2(one, other) };
         }
         self.portable(one, other)
+    }
+
+    /// Visits each of a few vectors with its distance from `query`. Their first lines are loaded together, which
+    /// overlaps the misses of the TLB, and the rest of each while the one before it is compared.
+    #[inline]
+    pub(crate) fn for_each_distance<T>(
+        self,
+        query: &[f32],
+        batch: &[(T, &[f32])],
+        mut visit: impl FnMut(&T, f32),
+    ) {
+        batch.iter().for_each(|(_, vector)| prefetch_index(vector, 0));
+        for (at, (item, vector)) in batch.iter().enumerate() {
+            if let Some((_, next)) = batch.get(at + 1) {
+                (0..next.len()).step_by(ELEMENTS_PER_LINE).for_each(|at| prefetch_index(next, at));
+            }
+            visit(item, self.distance(query, vector));
+        }
     }
 
     #[cfg(target_arch = "x86_64")]
@@ -52,12 +74,6 @@ impl Metric {
 /// The cost of one distance.
 pub(crate) fn steps(vector: &[f32]) -> usize {
     3 + vector.len() / SUMS
-}
-
-/// Starts loading a vector into the cache.
-#[inline]
-pub(crate) fn prefetch(vector: &[f32]) {
-    (0..vector.len()).step_by(16).for_each(|at| prefetch_index::prefetch_index(vector, at));
 }
 
 #[inline(always)]

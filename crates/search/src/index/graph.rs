@@ -7,12 +7,13 @@
 //! node; a node without an incoming link on the base layer is listed as unreachable.
 
 use super::array::{Array, BitSet, Id, IdSet, Slab};
-use super::distance::{prefetch, steps};
+use super::distance::steps;
 use super::vectors::{Nearest, Neighbor};
 use crate::budget::Budget;
 use crate::error::Result;
 use crate::schema::{GraphOptions, Metric};
 use base::Rng;
+use prefetch_index::prefetch_index;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::convert::Infallible;
@@ -168,12 +169,19 @@ impl Graph {
     /// Walks greedily through the layers above `layer`, and returns the nearest node.
     fn descend(&self, query: &[f32], layer: usize) -> Option<Neighbor> {
         let mut best = self.neighbor(query, self.entry?);
+        let mut batch = Vec::new();
         for layer in (layer + 1..=self.node(best.id).upper.len()).rev() {
-            while let Some(nearer) =
-                self.node(best.id).links(layer).iter().map(|id| self.neighbor(query, *id)).min()
-                && nearer.distance < best.distance
-            {
-                best = nearer;
+            let mut from = None;
+            while from.replace(best.id) != Some(best.id) {
+                batch.clear();
+                batch.extend(
+                    self.node(best.id).links(layer).iter().map(|id| (*id, &self.node(*id).vector[..])),
+                );
+                self.metric.for_each_distance(query, &batch, |id, distance| {
+                    if distance < best.distance {
+                        best = Neighbor { distance, id: *id };
+                    }
+                });
             }
         }
         Some(best)
@@ -198,19 +206,19 @@ impl Graph {
         while let Some(Reverse(current)) = frontier.pop().filter(|next| !nearest.is_beyond(next.0.distance)) {
             let links = self.node(current.id).links(layer).iter();
             unseen.clear();
-            unseen.extend(links.filter(|id| visited.insert(**id)).map(|id| (*id, self.node(*id))));
+            let nodes = links.filter(|id| visited.insert(**id)).map(|id| (*id, self.node(*id)));
+            unseen.extend(nodes.map(|(id, node)| ((id, node), &node.vector[..])));
             pay(unseen.len())?;
-            unseen.iter().for_each(|(_, node)| prefetch(&node.vector[..1]));
-            for (at, (id, node)) in unseen.iter().enumerate() {
-                unseen.get(at + 1).into_iter().for_each(|(_, next)| prefetch(&next.vector));
-                let found = Neighbor { distance: self.metric.distance(query, &node.vector), id: *id };
-                if nearest.admits(found.distance) {
+            self.metric.for_each_distance(query, &unseen, |(id, node), distance| {
+                if nearest.admits(distance) {
+                    let found = Neighbor { distance, id: *id };
+                    prefetch_index(&node.base, 0);
                     frontier.push(Reverse(found));
                     if node.document().is_some_and(&accepts) {
                         nearest.offer(found);
                     }
                 }
-            }
+            });
         }
         Ok(nearest.into_vec())
     }

@@ -3,7 +3,7 @@
 //! Invariant: every vector is a candidate. Those that a graph can't reach are compared one by one.
 
 use super::array::{Array, BitSet, Id};
-use super::distance::{prefetch, steps};
+use super::distance::steps;
 use super::graph::Graph;
 use crate::budget::Budget;
 use crate::error::Result;
@@ -14,6 +14,9 @@ use std::sync::Arc;
 
 /// A graph search compares about this many vectors for each that it keeps.
 const VISITS_PER_RESULT: usize = 25;
+
+/// The vectors that a scan compares at once.
+const BATCH: usize = 16;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Vectors {
@@ -106,8 +109,7 @@ impl Vectors {
                 return Ok(nearest.into_vec());
             }
         }
-        // Paid in advance, so that a long scan moves to another thread before it begins.
-        budget.spend(count * steps(query))?;
+        budget.require(count * steps(query))?;
         match among {
             Some(ids) => self.scan(query, self.of(ids.iter().copied()), &mut nearest, budget)?,
             None => self.scan(query, self.by_document.iter(), &mut nearest, budget)?,
@@ -126,13 +128,18 @@ impl Vectors {
         nearest: &mut Nearest,
         budget: &mut Budget<'_>,
     ) -> Result<()> {
-        let mut vectors = vectors.peekable();
-        while let Some((id, vector)) = vectors.next() {
-            vectors.peek().into_iter().for_each(|(_, next)| prefetch(next));
-            budget.spend(steps(query))?;
-            nearest.offer(Neighbor { distance: self.options.metric.distance(query, vector), id });
+        let (mut vectors, mut batch) = (vectors.map(|(id, vector)| (id, &vector[..])), Vec::new());
+        loop {
+            batch.clear();
+            batch.extend(vectors.by_ref().take(BATCH));
+            budget.spend(batch.len() * steps(query))?;
+            self.options.metric.for_each_distance(query, &batch, |id, distance| {
+                nearest.offer(Neighbor { distance, id: *id })
+            });
+            if batch.len() < BATCH {
+                return Ok(());
+            }
         }
-        Ok(())
     }
 }
 

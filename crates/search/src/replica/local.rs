@@ -18,6 +18,10 @@ use std::sync::Arc;
 /// The keys that a build lists at once.
 const SCANNED_KEYS: usize = 32;
 
+/// A search indexes up to this much of a backlog in its own fork, which takes under a second. For a larger
+/// one it waits, as for a build.
+const FORKED_BACKLOG_BYTES_MAX: usize = 2 << 20;
+
 /// An index, and the progress of its build.
 #[derive(Clone, Debug)]
 pub(super) struct LocalIndex {
@@ -41,15 +45,20 @@ struct Purge {
 }
 
 impl LocalIndex {
-    pub(super) fn new(definition: &Definition, keyspace: &Keyspace) -> Self {
+    pub(super) fn new(definition: &Definition, keyspace: &Keyspace, inline_bytes_max: usize) -> Self {
         let Definition { id, database, ref schema } = *definition;
-        let index = Index::new(Arc::clone(schema), keyspace.hash_key());
+        let index = Index::new(Arc::clone(schema), keyspace.hash_key(), inline_bytes_max);
         let scan = (keyspace.len(database) > 0).then(ScanPosition::default);
         Self { id, database, index, scan, scanned: 0, purge: None, failures: Failures::default() }
     }
 
-    pub(super) fn is_complete(&self) -> bool {
+    pub(super) fn has_all_keys(&self) -> bool {
         self.scan.is_none()
+    }
+
+    /// Whether it can be forked for a search.
+    pub(super) fn is_complete(&self) -> bool {
+        self.has_all_keys() && self.index.backlog_bytes() <= FORKED_BACKLOG_BYTES_MAX
     }
 
     /// For a database that was just emptied: `follow` gets all keys that it has by now.
@@ -62,8 +71,9 @@ impl LocalIndex {
         self.purge.map(|purge| purge.slots)
     }
 
-    pub(super) fn has_graph_work(&self) -> bool {
-        self.index.all_vectors().any(Vectors::has_work)
+    pub(super) fn has_work(&self) -> bool {
+        let has_graph_work = self.index.all_vectors().any(Vectors::has_work);
+        self.scan.is_some() || self.purge.is_some() || self.index.backlog_len() > 0 || has_graph_work
     }
 
     pub(super) fn memory_bytes(&self) -> u64 {
@@ -77,6 +87,8 @@ impl LocalIndex {
             Some(purge) => index.documents().filter(|(_, it)| purge.slots.contains(it.slot)).count(),
             None => index.len(),
         };
+        let scanned = if self.has_all_keys() { keys } else { self.scanned.min(keys.saturating_sub(1)) };
+        let waiting = if self.is_complete() { 0 } else { index.backlog_len() as u64 };
         Status {
             documents: stored.saturating_sub(index.count_expired(now)) as u64,
             terms: index.words().len() as u64,
@@ -84,7 +96,7 @@ impl LocalIndex {
             vector_bytes: index.all_vectors().map(Vectors::memory_bytes).sum(),
             pending_vectors: index.all_vectors().map(Vectors::pending).sum::<usize>() as u64,
             keys,
-            scanned_keys: if self.is_complete() { keys } else { self.scanned.min(keys.saturating_sub(1)) },
+            scanned_keys: scanned.saturating_sub(waiting),
             is_building: !self.is_complete(),
             failures: self.failures.clone(),
         }

@@ -125,7 +125,7 @@ fn steps() -> impl Strategy<Value = Step> {
         1 => Just(Step::Flush),
         5 => (1..15u64).prop_map(Step::Wait),
         2 => (0..9usize).prop_map(Step::Split),
-        3 => (0..5000usize).prop_map(Step::Work),
+        3 => (0..5000usize).prop_map(Step::Work), 10 => (0..500usize).prop_map(Step::Work),
         1 => Just(Step::Restart),
     ]
 }
@@ -188,8 +188,9 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
     #[test]
-    fn searches_agree_with_a_scan(rounds in prop::collection::vec((prop::collection::vec(steps(), 0..40), queries()), 1..6)) {
-        let (mut cluster, mut alone) = (Cluster::new(1, DEFINITION), Cluster::new(1, DEFINITION));
+    fn searches_agree_with_a_scan(rounds in prop::collection::vec((prop::collection::vec(steps(), 0..40), queries()), 1..6), inline_bytes_max in prop::sample::select(&[0, 30, 1000][..])) {
+        let mut cluster = Cluster::with_inline_bytes_max(1, DEFINITION, inline_bytes_max);
+        let mut alone = Cluster::new(1, DEFINITION);
         for (steps, query) in rounds {
             steps.iter().for_each(|step| cluster.take(step));
             steps.iter().filter(|step| !matches!(step, Step::Split(_))).for_each(|step| alone.take(step));

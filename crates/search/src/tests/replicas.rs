@@ -22,7 +22,7 @@ fn begin(cluster: &mut Cluster, command: &str) -> Work {
     let request = Request::parse(&cluster.schema, &words(command)).expect("it is valid");
     let forks =
         cluster.shards.iter_mut().filter_map(|it| it.indexes.fork(INDEX, &mut it.keyspace, cluster.now));
-    Work::Whole(Arc::new(request), Protocol::Resp2, forks.collect())
+    Work::Whole(Arc::new(request), Protocol::Resp2, forks.collect::<Vec<_>>().into())
 }
 
 #[test]
@@ -77,6 +77,15 @@ fn an_oversized_document_is_reported() {
 }
 
 #[test]
+fn prefixes_may_contain_each_other() {
+    let mut cluster = Cluster::new(1, "PREFIX 4 ab c a abd SCHEMA n NUMERIC");
+    for key in ["0", "a", "abc", "ac", "b", "c", "d"] {
+        cluster.run(&format!("HSET {key} n 1"));
+    }
+    assert_eq!(cluster.keys("*", ""), "a abc ac c");
+}
+
+#[test]
 fn memory_is_counted_and_returned() {
     let mut cluster = numbered(500);
     let bytes = |cluster: &mut Cluster| cluster.status().memory_bytes;
@@ -94,21 +103,34 @@ fn memory_is_counted_and_returned() {
 #[test]
 fn a_selective_search_takes_the_same_steps_in_a_large_index() {
     let steps = |count| {
-        let search =
-            begin(&mut numbered(count), "FT.SEARCH index `common @n:[0 inf] -word8 @id:{7|8|9}` DIALECT 2");
-        (1..).map(|tens| 10 * tens).find(|steps| search.try_within(*steps).is_some())
+        let mut cluster = numbered(count);
+        let query = "FT.SEARCH index `common @n:[0 inf] -word8 @id:{7|8|9}` DIALECT 2";
+        (1..).map(|tens| 10 * tens).find(|steps| begin(&mut cluster, query).try_within(*steps).is_some())
     };
     assert_eq!(steps(200), steps(10_000));
 }
 
 #[test]
 fn a_long_search_leaves_its_budget_and_can_be_cancelled() {
-    let search = begin(&mut numbered(2000), "FT.SEARCH index word*");
+    let mut search = begin(&mut numbered(2000), "FT.SEARCH index word*");
     assert_eq!(search.try_within(10_000), None);
     let mut task = Task::new(search);
     task.cancellation().cancel();
     task.run();
     assert!(task.into_output().starts_with(b"-ERR Timeout"));
+}
+
+#[test]
+fn a_search_that_leaves_its_budget_keeps_the_shards_that_it_has_finished() {
+    let mut cluster = numbered(400);
+    (0..3).for_each(|shard| cluster.split(shard / 2));
+    cluster.finish_work();
+    let command = "FT.SEARCH index common WITHSCORES NOCONTENT";
+    let is_enough = |steps: &u64| begin(&mut cluster, command).try_within(*steps).is_some();
+    let steps = (1..).map(|hundreds| 100 * hundreds).find(is_enough).expect("it ends");
+    let mut search = begin(&mut cluster, command);
+    assert_eq!(search.try_within(steps * 4 / 5), None);
+    assert_eq!(search.try_within(steps * 4 / 5), begin(&mut cluster, command).try_within(steps));
 }
 
 #[test]

@@ -135,10 +135,7 @@ impl PoolWorkload for Searches {
                 self.is_defined = true;
                 Ok(true)
             }
-            // Another FT.ALTER came first.
-            (Purpose::Define, frame) if frame.error().is_some_and(|it| it.ends_with("altered meanwhile")) => {
-                Ok(false)
-            }
+
             (Purpose::Multi, Frame::Simple(_)) => {
                 self.has_begun[worker] = true;
                 Ok(false)

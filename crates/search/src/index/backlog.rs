@@ -1,0 +1,229 @@
+//! Changes of documents that are too large for one step of the engine.
+//!
+//! The document is replaced at once, and its entries follow in pieces: those of the old values are removed,
+//! and then those of the new ones are added. Further writes meanwhile merge into one change.
+//!
+//! Invariants: only an index without a backlog is searched, so a fork first catches up by itself. The id of a
+//! removed document is reused only when its entries are gone.
+
+use super::array::Id;
+use super::entries::FieldChange;
+use super::{DOCUMENT_STEPS, FieldIndex, Index};
+use crate::budget::Budget;
+use crate::document::{Document, NUMBER_BYTES, TextSize, Values};
+use crate::error::Result;
+use crate::schema::{Field, FieldKind};
+use crate::text::{PIECE_BYTES, pieces};
+use keyspace::tree::{Element, Tree};
+use std::sync::Arc;
+
+/// The cost of indexing a byte of text.
+const STEPS_PER_BYTE: usize = 16;
+
+/// The changes whose entries are still to be made.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Backlog {
+    waiting: Tree<Waiting>,
+    current: Option<Change>,
+    /// The documents take turns from this id on, so that one that is written often holds up no other.
+    next: Id,
+}
+
+/// A document whose entries are those of an earlier version, or will be after the current change.
+#[derive(Clone, Debug)]
+struct Waiting {
+    id: Id,
+    indexed: Option<Arc<Document>>,
+    bytes: usize,
+}
+
+/// A change in progress.
+#[derive(Clone, Debug)]
+struct Change {
+    id: Id,
+    /// The version that it leads to.
+    target: Option<Arc<Document>>,
+    pieces: Arc<[Piece]>,
+    done: usize,
+    bytes_left: usize,
+    /// That of the new text so far, if the text changes.
+    size: Option<TextSize>,
+}
+
+/// About `PIECE_BYTES` of the values of one field.
+#[derive(Debug)]
+struct Piece {
+    field: usize,
+    is_new: bool,
+    content: Content,
+}
+
+#[derive(Debug)]
+enum Content {
+    /// Texts one after the other, and their lengths.
+    Texts(Vec<u8>, Vec<usize>),
+    Numbers(Vec<f64>),
+}
+
+impl Element for Waiting {
+    type Key = Id;
+
+    fn key(&self) -> Id {
+        self.id
+    }
+
+    // The tree then sums up the work.
+    fn bytes(&self) -> u64 {
+        self.bytes as u64
+    }
+}
+
+impl Backlog {
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len() + usize::from(self.current.is_some())
+    }
+
+    /// The bytes of the values whose entries must still be added or removed.
+    pub(super) fn bytes(&self) -> usize {
+        self.waiting.bytes() as usize + self.current.as_ref().map_or(0, |change| change.bytes_left)
+    }
+
+    fn rank_of(&self, id: Id) -> Option<usize> {
+        let (count, last) = self.waiting.search_last(id, |_| true);
+        last.filter(|last| last.id == id).map(|_| count - 1)
+    }
+}
+
+impl Index {
+    /// Brings a document's entries from its version `before` to the `new` values, now or later. Returns the
+    /// size of its text if that has changed now.
+    pub(super) fn update_entries(
+        &mut self,
+        id: Id,
+        before: Option<Arc<Document>>,
+        new: &[Values<'_>],
+    ) -> Option<TextSize> {
+        let Backlog { waiting, .. } = &self.backlog;
+        let (rank, place) = (self.backlog.rank_of(id), waiting.search(id, |_| false));
+        let current = self.backlog.current.as_ref().filter(|change| change.id == id);
+        let is_changing = current.is_some();
+        let indexed = match (rank, current) {
+            (Some(rank), _) => self.backlog.waiting.remove(rank).indexed,
+            (None, Some(change)) => change.target.clone(),
+            (None, None) => before,
+        };
+        let old = self.values_of(indexed.as_deref());
+        let changes = FieldChange::all(&self.schema, &old, new);
+        let bytes = changes.iter().map(FieldChange::bytes).sum();
+        if bytes <= self.inline_bytes_max && !is_changing {
+            return self.change_entries(id, &changes);
+        }
+        base::mark!("search_indexes_a_document_later");
+        self.backlog.waiting.insert(place, Waiting { id, indexed: indexed.clone(), bytes });
+        None
+    }
+
+    /// Frees an id, unless it has a document or entries.
+    pub(super) fn release_if_unused(&mut self, id: Id) {
+        let is_changing = self.backlog.current.as_ref().is_some_and(|change| change.id == id);
+        if self.get(id).is_none() && !is_changing && self.backlog.rank_of(id).is_none() {
+            self.documents.release(id);
+        }
+    }
+
+    /// Works off the whole backlog.
+    pub(crate) fn catch_up(&mut self, budget: &mut Budget<'_>) -> Result<()> {
+        budget.require(self.backlog.bytes() * STEPS_PER_BYTE)?;
+        while let Some(cost) = self.backlog_step() {
+            budget.spend(cost)?;
+        }
+        Ok(())
+    }
+
+    /// Indexes the next piece of the backlog, and returns the cost; `None` if there is none.
+    pub(crate) fn backlog_step(&mut self) -> Option<usize> {
+        let mut change = self.backlog.current.take().or_else(|| self.begin_change())?;
+        let Some(piece) = change.pieces.get(change.done) else {
+            self.end_change(&change);
+            return Some(DOCUMENT_STEPS);
+        };
+        let (values, missing) = (piece.content.values(), Values::Missing);
+        let (old, new) = if piece.is_new { (&missing, &values) } else { (&values, &missing) };
+        if let Some(more) = self.change_entries(change.id, &[FieldChange { field: piece.field, old, new }]) {
+            change.size.get_or_insert_default().add(more);
+        }
+        let bytes = values.indexed_bytes();
+        (change.done, change.bytes_left) = (change.done + 1, change.bytes_left.saturating_sub(bytes));
+        self.backlog.current = Some(change);
+        Some(bytes * STEPS_PER_BYTE)
+    }
+
+    fn begin_change(&mut self) -> Option<Change> {
+        let Backlog { waiting, next, .. } = &mut self.backlog;
+        let rank = waiting.search(*next, |_| false).checked_rem(waiting.len())?;
+        let Waiting { id, indexed, bytes } = waiting.remove(rank);
+        *next = Id(id.0 + 1);
+        let (target, mut pieces) = (self.get(id).cloned(), Vec::new());
+        {
+            let (old, new) = (self.values_of(indexed.as_deref()), self.values_of(target.as_deref()));
+            let (vectors, others): (Vec<_>, Vec<_>) = FieldChange::all(&self.schema, &old, &new)
+                .into_iter()
+                .partition(|change| matches!(self.fields[change.field], FieldIndex::Vectors(_)));
+            self.change_entries(id, &vectors);
+            for is_new in [false, true] {
+                for FieldChange { field, old, new } in others.iter().copied() {
+                    let contents = Content::all(&self.schema.fields[field], if is_new { new } else { old });
+                    pieces.extend(contents.into_iter().map(|content| Piece { field, is_new, content }));
+                }
+            }
+        }
+        Some(Change { id, target, pieces: pieces.into(), done: 0, bytes_left: bytes, size: None })
+    }
+
+    fn end_change(&mut self, Change { id, size, .. }: &Change) {
+        if let Some((document, size)) = self.get(*id).zip(*size) {
+            let document = Document { size, ..Document::clone(document) };
+            self.set_document(*id, Some(document));
+        }
+        self.release_if_unused(*id);
+    }
+
+    fn values_of<'a>(&self, document: Option<&'a Document>) -> Vec<Values<'a>> {
+        document.map_or(Vec::new(), |it| self.schema.fields.iter().map(|field| it.values(field)).collect())
+    }
+}
+
+impl Content {
+    /// Copies a field's values into pieces, which together have the same entries.
+    fn all(field: &Field, values: &Values<'_>) -> Vec<Self> {
+        let numbers = values.numbers();
+        let mut all: Vec<_> =
+            numbers.chunks(PIECE_BYTES / NUMBER_BYTES).map(|some| Content::Numbers(some.to_vec())).collect();
+        let mut push = |text: &[u8]| match all.last_mut() {
+            Some(Content::Texts(bytes, lengths)) if bytes.len() + lengths.len() < PIECE_BYTES => {
+                bytes.extend_from_slice(text);
+                lengths.push(text.len());
+            }
+            _ => all.push(Content::Texts(text.to_vec(), vec![text.len()])),
+        };
+        for text in values.texts() {
+            match field.kind {
+                FieldKind::Tag { separator } => {
+                    text.split(|byte| Some(*byte) == separator).for_each(&mut push)
+                }
+                _ => pieces(text).for_each(&mut push),
+            }
+        }
+        all
+    }
+
+    fn values(&self) -> Values<'_> {
+        match self {
+            Content::Numbers(numbers) => Values::Numbers(numbers[..].into()),
+            Content::Texts(bytes, lengths) => {
+                let mut rest = &bytes[..];
+                Values::Texts(lengths.iter().filter_map(|length| rest.split_off(..*length)).collect())
+            }
+        }
+    }
+}

@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 const CATALOG_LAGS: &str =
     "TRYAGAIN not executed: this node's catalog lags behind its cluster's; use another node";
 
-const INDEX_UNCONFIRMED: &str = "TRYAGAIN not executed: this node knows no index of that name, but can't confirm that its catalog is current";
+const INDEX_UNCONFIRMED: &str =
+    "TRYAGAIN not executed: this node can't confirm that its list of indexes is current; use another node";
 
 /// The clients whose command waits for a catalog read barrier.
 #[derive(Debug, Default)]

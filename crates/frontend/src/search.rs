@@ -191,24 +191,25 @@ impl Frontend<'_> {
 
 /// Rejects a transaction whose order couldn't be kept: definitions change after the shards have executed it.
 pub(crate) fn check_transaction(commands: &[(&'static Spec, Vec<Bytes>)]) -> Result<(), String> {
-    let mut change = None;
+    let mut changes: Vec<(&str, &[u8])> = Vec::new();
     for (spec, args) in commands.iter().filter(|(spec, _)| spec.group == Group::Search) {
-        match (spec.scope, change) {
-            _ if spec.id == id::FT_DROPINDEX && args.len() > 2 => {
-                return Err(
-                    "FT.DROPINDEX DD deletes in steps, and can't be part of a transaction. Send it by itself"
-                        .into(),
-                );
-            }
-            (Scope::Cluster, Some(change)) => {
-                return Err(format!(
-                    "'{}' can't follow '{change}' in a transaction. Change the index before MULTI",
-                    spec.name
-                ));
-            }
-            _ if spec.flags.has(Flags::WRITE) => change = Some(spec.name),
-            _ => {}
+        if spec.id == id::FT_DROPINDEX && args.len() > 2 {
+            return Err(
+                "FT.DROPINDEX DD deletes in steps, and can't be part of a transaction. Send it by itself"
+                    .into(),
+            );
         }
+        // The gateway looks an index up before the earlier changes have reached its catalog.
+        let used = index_name(spec, &args_of(args)).filter(|_| spec.scope != Scope::Cluster);
+        let earlier = changes.iter().find(|(_, name)| used.is_none_or(|used| used == *name));
+        if let Some((change, _)) = earlier.filter(|_| spec.id != id::FT_CREATE) {
+            return Err(format!(
+                "'{}' can't follow '{change}' in a transaction. Change the index before MULTI",
+                spec.name
+            ));
+        }
+        changes
+            .extend(args.get(1).filter(|_| spec.flags.has(Flags::WRITE)).map(|name| (spec.name, &name[..])));
     }
     Ok(())
 }

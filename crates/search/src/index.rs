@@ -6,8 +6,9 @@ use crate::budget::{Budget, LOOKUP_STEPS};
 use crate::document::{Document, Values};
 use crate::error::Result;
 use crate::schema::{FieldKind, Flag, Schema};
+use crate::text::PIECE_BYTES;
 use array::{Id, Slab};
-use backlog::Backlog;
+use backlog::{Allowance, Backlog};
 use base::UnixMillis;
 use dictionary::{Dictionary, Term};
 use keyspace::SharedValue;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use vectors::Vectors;
 
 pub(crate) mod array;
-mod backlog;
+pub(crate) mod backlog;
 pub(crate) mod dictionary;
 pub(crate) mod distance;
 mod entries;
@@ -47,8 +48,6 @@ pub(crate) struct Index {
     length: u64,
     document_bytes: u64,
     backlog: Backlog,
-    /// A larger change of a document goes into the backlog.
-    inline_bytes_max: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -61,7 +60,7 @@ pub(crate) enum FieldIndex {
 }
 
 impl Index {
-    pub(crate) fn new(schema: Arc<Schema>, [first, second]: [u64; 2], inline_bytes_max: usize) -> Self {
+    pub(crate) fn new(schema: Arc<Schema>, [first, second]: [u64; 2]) -> Self {
         let fields = schema.fields.iter().map(|field| match field.kind {
             _ if field.has(Flag::NoIndex) => FieldIndex::None,
             FieldKind::Text { .. } => FieldIndex::None,
@@ -81,7 +80,6 @@ impl Index {
             length: 0,
             document_bytes: 0,
             backlog: Backlog::default(),
-            inline_bytes_max,
         }
     }
 
@@ -158,16 +156,33 @@ impl Index {
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
+        let documents =
+            self.document_bytes + self.by_key_hash.memory_bytes() + self.by_deadline.memory_bytes();
+        documents + self.entry_bytes().saturating_sub(self.backlog.doomed_bytes())
+    }
+
+    /// About the memory that the removal of a document frees.
+    pub(crate) fn memory_bytes_of(&self, document: &Document) -> u64 {
+        document.memory_bytes()
+            + self.by_key_hash.memory_bytes() / self.len() as u64
+            + self.entry_bytes_of(document)
+    }
+
+    /// A document's share of the entries, by its words.
+    fn entry_bytes_of(&self, document: &Document) -> u64 {
+        let all = self.entry_bytes().saturating_sub(self.backlog.doomed_bytes());
+        let share = u128::from(all) * (1 + u128::from(document.size.words));
+        (share / u128::from(self.length + self.len() as u64)) as u64
+    }
+
+    fn entry_bytes(&self) -> u64 {
         let of_field = |field: &FieldIndex| match field {
             FieldIndex::None => 0,
             FieldIndex::Tags(tags) => tags.memory_bytes(),
             FieldIndex::Numbers(numbers) => numbers.memory_bytes(),
             FieldIndex::Vectors(vectors) => vectors.memory_bytes(),
         };
-        let terms = self.words.memory_bytes() + self.stems.memory_bytes();
-        let documents =
-            self.document_bytes + self.by_key_hash.memory_bytes() + self.by_deadline.memory_bytes();
-        documents + terms + self.fields.iter().map(of_field).sum::<u64>()
+        self.words.memory_bytes() + self.stems.memory_bytes() + self.fields.iter().map(of_field).sum::<u64>()
     }
 
     /// Takes a step of the construction of a graph, and returns its cost; `None` if all are complete.
@@ -184,23 +199,24 @@ impl Index {
         &mut self,
         key: &[u8],
         stored: Option<(SharedValue, Option<UnixMillis>)>,
+        allowance: &mut Allowance,
     ) -> std::result::Result<(), String> {
         let (schema, found) = (Arc::clone(&self.schema), self.find(key));
         let Some((content, expires_at)) =
             stored.filter(|(it, _)| it.as_document().is_some() == schema.is_json)
         else {
-            found.into_iter().for_each(|id| self.remove(id));
+            found.into_iter().for_each(|id| self.remove(id, allowance));
             return Ok(());
         };
         let values = Values::all_of(&schema, &content);
-        let values = values.inspect_err(|_| found.into_iter().for_each(|id| self.remove(id)))?;
+        let values = values.inspect_err(|_| found.into_iter().for_each(|id| self.remove(id, allowance)))?;
         let id = found.unwrap_or_else(|| self.documents.allocate());
         if found.is_none() {
             self.by_key_hash.insert(self.hasher.hash(key), id);
         }
         let before = self.get(id).cloned();
         let size_before = before.as_ref().map(|it| it.size).unwrap_or_default();
-        let size = self.update_entries(id, before, &values).unwrap_or(size_before);
+        let size = self.update_entries(id, before, &values, allowance).unwrap_or(size_before);
         drop(values);
         self.set_document(
             id,
@@ -209,12 +225,13 @@ impl Index {
         Ok(())
     }
 
-    pub(crate) fn remove(&mut self, id: Id) {
+    pub(crate) fn remove(&mut self, id: Id, allowance: &mut Allowance) {
         let document = Arc::clone(self.document(id));
+        let bytes = self.entry_bytes_of(&document);
         self.by_key_hash.remove(self.hasher.hash(&document.key), id);
-        self.update_entries(id, Some(document), &[]);
+        self.update_entries(id, Some(document), &[], allowance);
         self.set_document(id, None);
-        self.release_if_unused(id);
+        self.release(id, bytes);
     }
 
     /// The number of documents that have expired at `now`, or have expired fields.
@@ -238,7 +255,8 @@ impl Index {
             budget.spend(document.size.words as usize * LOOKUP_STEPS)?;
             let rest = document.content.at(now).filter(|_| document.expires_at.is_none_or(|at| at > now));
             // The fields that remain are valid.
-            _ = self.put(&document.key, rest.map(|content| (content, document.expires_at)));
+            let stored = rest.map(|content| (content, document.expires_at));
+            _ = self.put(&document.key, stored, &mut Allowance::for_slice(PIECE_BYTES));
         }
         Ok(())
     }

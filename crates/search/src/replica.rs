@@ -7,6 +7,7 @@
 
 use crate::index::Index;
 use crate::index::array::Id;
+use crate::index::backlog::Allowance;
 use crate::request::Request;
 use crate::schema::Schema;
 use crate::task::Work;
@@ -84,7 +85,7 @@ struct Pinned {
 }
 
 impl Indexes {
-    /// Sets the definitions. Returns whether they have changed. In new indexes, a write that changes more than
+    /// Sets the definitions. Returns whether they have changed. A write that changes more than
     /// `inline_bytes_max` of a document is indexed by [`Indexes::work`].
     pub fn define(
         &mut self,
@@ -97,9 +98,7 @@ impl Indexes {
         }
         self.follow(keyspace);
         let mut old: BTreeMap<u64, _> = self.locals.drain(..).map(|local| (local.id, local)).collect();
-        let local = |it: &Definition| {
-            old.remove(&it.id).unwrap_or_else(|| LocalIndex::new(it, keyspace, inline_bytes_max))
-        };
+        let local = |it: &Definition| old.remove(&it.id).unwrap_or_else(|| LocalIndex::new(it, keyspace));
         self.locals = definitions.iter().map(local).collect();
         old.into_values().for_each(|local| self.discarded.push(local.index));
         (self.definitions, self.inline_bytes_max) = (Arc::clone(definitions), inline_bytes_max);
@@ -112,17 +111,17 @@ impl Indexes {
     pub fn follow(&mut self, keyspace: &mut Keyspace) {
         let mut changes = keyspace.take_touched();
         changes.dedup();
+        let allowance = &mut Allowance::for_entry(self.inline_bytes_max);
         for (database, change) in changes {
             let locals = self.locals.iter_mut().zip(self.definitions.iter());
             for (local, definition) in locals.filter(|(local, _)| local.database == database) {
                 match &change {
-                    Touched::Key(key) if definition.schema.covers(key) => _ = local.read_key(keyspace, key),
+                    Touched::Key(key) if definition.schema.covers(key) => {
+                        _ = local.read_key(keyspace, key, allowance)
+                    }
                     Touched::Key(_) => {}
                     Touched::Flushed | Touched::Restored => {
-                        let old = std::mem::replace(
-                            local,
-                            LocalIndex::new(definition, keyspace, self.inline_bytes_max),
-                        );
+                        let old = std::mem::replace(local, LocalIndex::new(definition, keyspace));
                         if change == Touched::Flushed {
                             local.skip_build();
                         }
@@ -191,9 +190,8 @@ impl Indexes {
 
     /// About the memory that the removal of a key frees in the indexes.
     pub fn memory_bytes_of_key(&self, database: DatabaseId, key: &[u8]) -> u64 {
-        let locals =
-            self.locals.iter().filter(|local| local.database == database && local.index.find(key).is_some());
-        locals.map(|local| local.index.memory_bytes() / local.index.len() as u64).sum()
+        let indexes = self.locals.iter().filter(|local| local.database == database).map(|local| &local.index);
+        indexes.filter_map(|index| Some(index.memory_bytes_of(index.document(index.find(key)?)))).sum()
     }
 
     /// Forks an index at shard time `now`, if it is complete.

@@ -17,6 +17,9 @@ const STOP_WORDS: &str = "a an and are as at be but by for if in into is it no n
 /// As in Redis, a shorter word of a document isn't stemmed.
 pub(crate) const STEMMED_BYTES_MIN: usize = 4;
 
+/// No longer word is stemmed: it is of no language, and some stemmers take quadratic time.
+const STEMMED_BYTES_MAX: usize = 128;
+
 /// The text that is indexed in about a millisecond.
 pub(crate) const PIECE_BYTES: usize = 4096;
 
@@ -124,7 +127,8 @@ impl Language {
 
     /// The stem of a word in lower case, if the language has stems.
     pub(crate) fn stem(&self, word: &[u8]) -> Option<Vec<u8>> {
-        Some(self.stemmer?.stem(str::from_utf8(word).ok()?).into_owned().into_bytes())
+        let word = str::from_utf8(word).ok().filter(|word| word.len() <= STEMMED_BYTES_MAX)?;
+        Some(self.stemmer?.stem(word).into_owned().into_bytes())
     }
 }
 
@@ -200,7 +204,11 @@ pub(crate) fn pieces(text: &[u8]) -> impl Iterator<Item = &[u8]> {
                 false => (is_ideograph(first) && is_ideograph(character(end)?)).then_some((end, at)),
             }
         };
-        let Some((end, next)) = (PIECE_BYTES..text.len()).find_map(cut) else { return Some(text) };
+        let Some((end, next)) =
+            (PIECE_BYTES..text.len()).filter(|at| !text[*at].is_ascii_alphanumeric()).find_map(cut)
+        else {
+            return Some(text);
+        };
         rest = Some(&text[next..]);
         Some(&text[..end])
     })

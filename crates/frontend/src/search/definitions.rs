@@ -6,6 +6,7 @@ use base::DatabaseIndex;
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::state::SEARCH_VERSION;
+use catalog::state::databases::is_consistent;
 use catalog::state::indexes::IndexChange;
 use command::args::is;
 use command::{Spec, id};
@@ -138,14 +139,18 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// The change that must follow a command, if that is a flush of databases with indexes.
+    /// The change that must follow a command, if that is a flush of databases with indexes. Those of a local
+    /// database stay, since the other nodes keep their keys.
     #[inline]
     pub(crate) fn flushed_indexes(&self, connection: ConnectionId, spec: &Spec) -> Option<IndexChange> {
         let client =
             self.connections.at(connection).filter(|_| matches!(spec.id, id::FLUSHDB | id::FLUSHALL))?;
         let (selected, indexes) = (self.raft.database(client.database)?, self.raft.catalog()?.indexes());
-        let flushed =
-            self.raft.view().databases_like(selected).filter(|it| *it == selected || spec.id == id::FLUSHALL);
+        let flushed = self
+            .raft
+            .view()
+            .databases_like(selected)
+            .filter(|it| is_consistent(*it) && (*it == selected || spec.id == id::FLUSHALL));
         let indexed: Vec<u64> =
             flushed.filter(|it| indexes.all().any(|(of, ..)| of == *it)).map(|it| it.0).collect();
         (!indexed.is_empty()).then_some(IndexChange::Clear(indexed))

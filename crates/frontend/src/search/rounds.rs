@@ -16,7 +16,7 @@ use base::codec::{Decode, Encode};
 use base::{Duration, GroupId, Slot, Time};
 use bytes::Bytes;
 use catalog::state::databases::is_consistent;
-use catalog::state::indexes::IndexChange;
+use catalog::state::indexes::{INDEX_CHANGED, IndexChange};
 use command::id;
 use coordinator::commit::CommitOwner;
 use coordinator::split::next_reply;
@@ -239,11 +239,20 @@ impl Frontend<'_> {
         }
     }
 
-    /// Starts again, by the present definition.
+    /// Starts again, by the present definition. A drop keeps its own: the name may be that of other keys by now.
     fn restart(&mut self, search: &mut Search) -> Next {
         let Prepared { spec, index, token, .. } = search.prepared;
         let args = search.prepared.args.clone();
-        if self.connections.is_connected(search.ticket) {
+        if spec.id == id::FT_DROPINDEX {
+            if self.raft.index_definition(search.prepared.definition.id).is_none() {
+                let rest = if std::mem::take(&mut search.has_deleted) {
+                    ", after some of its keys were deleted"
+                } else {
+                    ""
+                };
+                return Next::Reply(error_reply(format_args!("ERR {INDEX_CHANGED}{rest}")));
+            }
+        } else if self.connections.is_connected(search.ticket) {
             match self.prepare_search(search.ticket.connection(), index, spec, &args_of(&args)) {
                 Ok(prepared) => search.prepared = Prepared { token, ..prepared },
                 Err(error) => return Next::Reply(error_reply(error)),

@@ -79,9 +79,17 @@ fn a_search_has_its_place_in_pipelines_and_transactions() {
         assert!(reply.ends_with("+QUEUED *4 *1 :6 :2 *1 :4 :1 "), "{reply}");
         let reply = pipeline(&mut world, client, &["MULTI", "FT.SEARCH docs (", "DEL doc:5", "EXEC"]);
         assert!(reply.contains("*2 -ERR Syntax error") && reply.ends_with(" :1 "), "{reply}");
-        for commands in
-            [["FT.DROPINDEX docs DD", "HSET doc:9 n 1"], ["FT.ALTER docs SCHEMA ADD x TAG", COUNT]]
-        {
+        let swap =
+            ["MULTI", "FT.ALIASADD all docs", "FT.CREATE a SCHEMA n TAG", "FT.CREATE b SCHEMA n TAG", "EXEC"];
+        assert!(pipeline(&mut world, client, &swap).ends_with("*3 +OK +OK +OK "));
+        let swap = ["MULTI", "FT.ALIASUPDATE all b", "FT.DROPINDEX a", "FT.CREATE a SCHEMA x TAG", "EXEC"];
+        assert!(pipeline(&mut world, client, &swap).ends_with("*3 +OK +OK +OK "));
+        for commands in [
+            ["FT.DROPINDEX docs DD", "HSET doc:9 n 1"],
+            ["FT.ALTER docs SCHEMA ADD x TAG", COUNT],
+            ["FT.CREATE new SCHEMA n TAG", "FT.ALIASUPDATE all new"],
+            ["FT.DROPINDEX a", "FT._LIST"],
+        ] {
             let reply = pipeline(&mut world, client, &["MULTI", commands[0], commands[1], "EXEC"]);
             assert!(reply.contains("-EXECABORT") && reply.contains("a transaction. "), "{reply}");
         }
@@ -264,6 +272,9 @@ fn local_databases_have_search_and_available_ones_refuse_it() {
     fill(&mut world, client, 5);
     assert_count(&mut world, client, 5);
     assert!(pipeline(&mut world, client, &["MULTI", "DEL doc:0", COUNT, "EXEC"]).ends_with("*2 :1 *1 :4 "));
+    let other = world.connect(1);
+    assert_replies(&mut world, other, &[databases[0], ("SELECT cache", "+OK"), ("FLUSHDB", "+OK")]);
+    assert_count(&mut world, client, 4);
     assert_replies(&mut world, client, &[("SELECT carts", "+OK")]);
     assert_errors(&mut world, client, &[(CREATE, "available"), (COUNT, "available")]);
 }
@@ -314,4 +325,17 @@ fn a_long_text_is_found_at_once_and_indexed_later() {
         world.run_for(Duration::from_secs(1));
         assert!(pipeline(&mut world, client, &["FT.INFO docs"]).contains("+num_terms :3001 "));
     }
+}
+
+#[test]
+fn a_drop_leaves_a_new_index_of_its_name_alone() {
+    let (mut world, client) = indexed(3, Config { shards: 1, ..config() }, 9000);
+    let other = world.connect(1);
+    assert_replies(&mut world, other, &[("HSET new:1 n 1", ":1")]);
+    world.send(client, &request(&["FT.DROPINDEX", "docs", "DD"]));
+    let again = "FT.CREATE docs PREFIX 1 new: SCHEMA n NUMERIC";
+    assert_replies(&mut world, other, &[("FT.DROPINDEX docs", "+OK"), (again, "+OK")]);
+    let reply = receive(&mut world, client);
+    assert!(reply.contains("meanwhile, after some of its keys were deleted"), "{reply}");
+    assert_replies(&mut world, other, &[("FT.SEARCH docs * LIMIT 0 0", "*1\r\n:1")]);
 }

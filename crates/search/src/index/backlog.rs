@@ -1,4 +1,4 @@
-//! Changes of documents that are too large for one step of the engine.
+//! Changes of documents that are too large or too many for one step of the engine.
 //!
 //! The document is replaced at once, and its entries follow in pieces: those of the old values are removed,
 //! and then those of the new ones are added. Further writes meanwhile merge into one change.
@@ -20,6 +20,18 @@ use std::sync::Arc;
 /// The cost of indexing a byte of text.
 const STEPS_PER_BYTE: usize = 16;
 
+/// The changes of one log entry may together be this many times as large as one. That covers an entry full of
+/// new values, whose writers should be slowed down to the rate of indexing, or else the backlog would grow.
+const DOCUMENTS_PER_ENTRY: usize = 16;
+
+/// Decides which changes of a batch are made at once.
+#[derive(Debug)]
+pub(crate) struct Allowance {
+    document_bytes_max: usize,
+    total_bytes_max: usize,
+    spent: usize,
+}
+
 /// The changes whose entries are still to be made.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Backlog {
@@ -27,6 +39,9 @@ pub(super) struct Backlog {
     current: Option<Change>,
     /// The documents take turns from this id on, so that one that is written often holds up no other.
     next: Id,
+    /// About the memory that the entries of removed documents still take. It isn't reported, or eviction would
+    /// go on until they are gone.
+    doomed_bytes: u64,
 }
 
 /// A document whose entries are those of an earlier version, or will be after the current change.
@@ -78,6 +93,26 @@ impl Element for Waiting {
     }
 }
 
+impl Allowance {
+    /// For the writes of a log entry, each of which may change this many bytes.
+    pub(crate) fn for_entry(bytes_max: usize) -> Self {
+        Self { total_bytes_max: bytes_max.saturating_mul(DOCUMENTS_PER_ENTRY), ..Self::for_slice(bytes_max) }
+    }
+
+    /// For changes of this many bytes in all.
+    pub(crate) fn for_slice(bytes_max: usize) -> Self {
+        Self { document_bytes_max: bytes_max, total_bytes_max: bytes_max, spent: 0 }
+    }
+
+    /// Removals get less: a short command can cause any number, but they can't outrun the additions.
+    fn take(&mut self, bytes: usize, is_removal: bool) -> bool {
+        let total_max = if is_removal { self.document_bytes_max } else { self.total_bytes_max };
+        let is_allowed = bytes == 0 || bytes <= self.document_bytes_max && self.spent + bytes <= total_max;
+        self.spent += if is_allowed { bytes } else { 0 };
+        is_allowed
+    }
+}
+
 impl Backlog {
     pub(super) fn len(&self) -> usize {
         self.waiting.len() + usize::from(self.current.is_some())
@@ -86,6 +121,10 @@ impl Backlog {
     /// The bytes of the values whose entries must still be added or removed.
     pub(super) fn bytes(&self) -> usize {
         self.waiting.bytes() as usize + self.current.as_ref().map_or(0, |change| change.bytes_left)
+    }
+
+    pub(super) fn doomed_bytes(&self) -> u64 {
+        self.doomed_bytes
     }
 
     fn rank_of(&self, id: Id) -> Option<usize> {
@@ -102,6 +141,7 @@ impl Index {
         id: Id,
         before: Option<Arc<Document>>,
         new: &[Values<'_>],
+        allowance: &mut Allowance,
     ) -> Option<TextSize> {
         let Backlog { waiting, .. } = &self.backlog;
         let (rank, place) = (self.backlog.rank_of(id), waiting.search(id, |_| false));
@@ -115,7 +155,7 @@ impl Index {
         let old = self.values_of(indexed.as_deref());
         let changes = FieldChange::all(&self.schema, &old, new);
         let bytes = changes.iter().map(FieldChange::bytes).sum();
-        if bytes <= self.inline_bytes_max && !is_changing {
+        if !is_changing && allowance.take(bytes, new.is_empty()) {
             return self.change_entries(id, &changes);
         }
         base::mark!("search_indexes_a_document_later");
@@ -123,11 +163,11 @@ impl Index {
         None
     }
 
-    /// Frees an id, unless it has a document or entries.
-    pub(super) fn release_if_unused(&mut self, id: Id) {
-        let is_changing = self.backlog.current.as_ref().is_some_and(|change| change.id == id);
-        if self.get(id).is_none() && !is_changing && self.backlog.rank_of(id).is_none() {
-            self.documents.release(id);
+    /// Frees the id of a removed document, unless it still has entries. Those take about `bytes`.
+    pub(super) fn release(&mut self, id: Id, bytes: u64) {
+        match self.backlog.rank_of(id) {
+            Some(_) => self.backlog.doomed_bytes += bytes,
+            None => self.documents.release(id),
         }
     }
 
@@ -149,8 +189,13 @@ impl Index {
         };
         let (values, missing) = (piece.content.values(), Values::Missing);
         let (old, new) = if piece.is_new { (&missing, &values) } else { (&values, &missing) };
+        let before = self.entry_bytes();
         if let Some(more) = self.change_entries(change.id, &[FieldChange { field: piece.field, old, new }]) {
             change.size.get_or_insert_default().add(more);
+        }
+        if change.target.is_none() {
+            let freed = before.saturating_sub(self.entry_bytes());
+            self.backlog.doomed_bytes = self.backlog.doomed_bytes.saturating_sub(freed);
         }
         let bytes = values.indexed_bytes();
         (change.done, change.bytes_left) = (change.done + 1, change.bytes_left.saturating_sub(bytes));
@@ -185,7 +230,12 @@ impl Index {
             let document = Document { size, ..Document::clone(document) };
             self.set_document(*id, Some(document));
         }
-        self.release_if_unused(*id);
+        if self.get(*id).is_none() && self.backlog.rank_of(*id).is_none() {
+            self.documents.release(*id);
+        }
+        if self.backlog.len() == 0 {
+            self.backlog.doomed_bytes = 0;
+        }
     }
 
     fn values_of<'a>(&self, document: Option<&'a Document>) -> Vec<Values<'a>> {

@@ -4,9 +4,11 @@ use super::Definition;
 use crate::budget::LOOKUP_STEPS;
 use crate::document::{AS_STORED, Document};
 use crate::index::array::Id;
+use crate::index::backlog::Allowance;
 use crate::index::vectors::Vectors;
 use crate::index::{DOCUMENT_STEPS, Index};
 use crate::info::{Failures, Status};
+use crate::text::PIECE_BYTES;
 use crate::wire::KEYS_PER_ANSWER;
 use base::database::{Database, ScanPosition};
 use base::{DatabaseId, UnixMillis};
@@ -18,9 +20,12 @@ use std::sync::Arc;
 /// The keys that a build lists at once.
 const SCANNED_KEYS: usize = 32;
 
-/// A search indexes up to this much of a backlog in its own fork, which takes under a second. For a larger
+/// The bytes of their values that it indexes at once. The rest goes through the backlog.
+const SCANNED_BYTES_MAX: usize = 16 * PIECE_BYTES;
+
+/// A search indexes up to this much of a backlog in its own fork, which takes about a second. For a larger
 /// one it waits, as for a build.
-const FORKED_BACKLOG_BYTES_MAX: usize = 2 << 20;
+const FORKED_BACKLOG_BYTES_MAX: usize = 1 << 20;
 
 /// An index, and the progress of its build.
 #[derive(Clone, Debug)]
@@ -45,9 +50,9 @@ struct Purge {
 }
 
 impl LocalIndex {
-    pub(super) fn new(definition: &Definition, keyspace: &Keyspace, inline_bytes_max: usize) -> Self {
+    pub(super) fn new(definition: &Definition, keyspace: &Keyspace) -> Self {
         let Definition { id, database, ref schema } = *definition;
-        let index = Index::new(Arc::clone(schema), keyspace.hash_key(), inline_bytes_max);
+        let index = Index::new(Arc::clone(schema), keyspace.hash_key());
         let scan = (keyspace.len(database) > 0).then(ScanPosition::default);
         Self { id, database, index, scan, scanned: 0, purge: None, failures: Failures::default() }
     }
@@ -113,10 +118,10 @@ impl LocalIndex {
     }
 
     /// Indexes a key as it is stored, and returns the cost.
-    pub(super) fn read_key(&mut self, keyspace: &Keyspace, key: &[u8]) -> usize {
+    pub(super) fn read_key(&mut self, keyspace: &Keyspace, key: &[u8], allowance: &mut Allowance) -> usize {
         let stored = keyspace.share_stored(self.database, key);
         let bytes = stored.as_ref().map_or(0, |(content, _)| content.memory_bytes());
-        if let Err(error) = self.index.put(key, stored) {
+        if let Err(error) = self.index.put(key, stored, allowance) {
             self.failures =
                 Failures { count: self.failures.count + 1, error, key: Bytes::copy_from_slice(key) };
         }
@@ -135,9 +140,10 @@ impl LocalIndex {
             self.scanned += 1;
             keys.extend(self.index.schema.covers(key).then(|| key.to_vec()));
         });
+        let allowance = &mut Allowance::for_slice(SCANNED_BYTES_MAX);
         Some(
             SCANNED_KEYS * LOOKUP_STEPS / 2
-                + keys.iter().map(|key| self.read_key(keyspace, key)).sum::<usize>(),
+                + keys.iter().map(|key| self.read_key(keyspace, key, allowance)).sum::<usize>(),
         )
     }
 
@@ -153,7 +159,7 @@ impl LocalIndex {
         let cost = foreign.map(|document| DOCUMENT_STEPS + document.size.words as usize * LOOKUP_STEPS);
         if cost.is_some() {
             let before = self.index.memory_bytes();
-            self.index.remove(purge.next);
+            self.index.remove(purge.next, &mut Allowance::for_slice(PIECE_BYTES));
             purge.foreign_bytes = (purge.foreign_bytes + self.index.memory_bytes()).saturating_sub(before);
         }
         purge.next.0 += 1;

@@ -71,6 +71,28 @@ fn a_write_leaves_a_long_text_to_the_slices() {
 }
 
 #[test]
+fn one_step_indexes_only_some_of_many_texts() {
+    let mut cluster = Cluster::with_inline_bytes_max(1, "SCHEMA body TEXT NOSTEM", 10_000);
+    for key in 0..40 {
+        let body: String = (0..1000).map(|n| format!("k{key:02}w{n:03} ")).collect();
+        cluster.run_args(&[b"HSET", format!("k{key}").as_bytes(), b"body", body.as_bytes()]);
+    }
+    assert_eq!(cluster.status().terms, 19_000);
+    cluster.restart();
+    cluster.work(1);
+    assert!((1..=8000).contains(&cluster.status().terms));
+    cluster.finish_work();
+    let whole = cluster.status().memory_bytes;
+    (0..39).for_each(|key| cluster.run(&format!("DEL k{key}")));
+    assert_eq!(cluster.status().terms, 39_000);
+    assert!(
+        cluster.status().memory_bytes.abs_diff(whole / 40) < whole / 400,
+        "eviction sees the memory as freed"
+    );
+    assert_eq!(cluster.keys("k00w000 | k38w000 | k39w000", ""), "k39");
+}
+
+#[test]
 fn searches_wait_for_a_large_backlog() {
     let mut cluster = Cluster::new(1, "SCHEMA body TEXT");
     cluster.run_args(&[b"HSET", b"k", b"body", "something ".repeat(250_000).as_bytes()]);
@@ -92,4 +114,12 @@ fn a_cut_loses_no_word_and_no_pair() {
     let mut cluster = Cluster::new(1, "SCHEMA body TEXT");
     cluster.run_args(&[b"HSET", b"k", b"body", ideographs.as_bytes()]);
     assert_eq!(cluster.status().terms, 2 * 0x1200 - 1);
+}
+
+#[test]
+fn a_very_long_word_is_not_stemmed() {
+    let (mut cluster, long) = (Cluster::new(1, "SCHEMA body TEXT"), "ay".repeat(70));
+    cluster.run(&format!("HSET k body {long}books,notebooks"));
+    assert_eq!(cluster.keys(&format!("{long}books notebook"), ""), "k");
+    assert_eq!(cluster.keys(&format!("{long}book"), ""), "");
 }

@@ -46,7 +46,7 @@ fuzz_target!(|bytes: &[u8]| {
     indexes.work(&mut keyspace, usize::MAX);
     let fork = indexes.fork(1, &mut keyspace, NOW).expect("the index is complete");
     let protocol = if kind % 2 == 0 { Protocol::Resp2 } else { Protocol::Resp3 };
-    if let Some(reply) = Work::Whole(Arc::new(request), protocol, vec![fork]).try_within(STEPS) {
+    if let Some(reply) = Work::Whole(Arc::new(request), protocol, vec![fork].into()).try_within(STEPS) {
         assert!(matches!(Frame::parse(&reply), Ok(Some((_, length))) if length == reply.len()));
     }
 });

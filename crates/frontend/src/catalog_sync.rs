@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 const CATALOG_LAGS: &str =
     "TRYAGAIN not executed: this node's catalog lags behind its cluster's; use another node";
 
-const INDEX_UNCONFIRMED: &str =
+/// The error of a node that can't tell whether an index exists.
+pub(crate) const INDEX_UNCONFIRMED: &str =
     "TRYAGAIN not executed: this node can't confirm that its list of indexes is current; use another node";
 
 /// The clients whose command waits for a catalog read barrier.
@@ -42,7 +43,7 @@ impl CatalogSyncs {
 enum CatalogSync {
     /// Asking the meta group's leader for its index.
     Querying,
-    /// Waiting until the local catalog has applied the leader's index, if it gave one, at most until this time.
+    /// Waiting until the local catalog has applied the leader's index, if any, at most until this time.
     Applying(Option<Index>, Time),
     /// The local catalog doesn't advance, as on a stalled disk.
     TimedOut,
@@ -68,7 +69,7 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> Result<bool, &'static str> {
         let Some(client) = self.connections.get(connection) else { return Ok(false) };
-        let id = client.id;
+        let (id, mut lacks_index) = (client.id, spec.group == Group::Search);
         let knows = if spec.id == id::SELECT {
             self.knows_database(args[1])
         } else if spec.group == Group::Search {
@@ -82,10 +83,10 @@ impl Frontend<'_> {
                 .filter(|(spec, _)| names_catalog_entry(spec))
                 .map(|(spec, args)| (*spec, args[1].clone()))
                 .collect();
-            named.iter().all(|(spec, name)| match spec.scope {
-                Scope::Script => self.knows_script(spec, name),
-                _ => self.knows_index(index, spec, &[b"", name]),
-            })
+            let (scripts, searches): (Vec<_>, Vec<_>) =
+                named.into_iter().partition(|(spec, _)| spec.scope == Scope::Script);
+            lacks_index = !searches.iter().all(|(spec, name)| self.knows_index(index, spec, &[b"", name]));
+            !lacks_index && scripts.iter().all(|(spec, name)| self.knows_script(spec, name))
         } else {
             // A job's state changes by itself, so only the meta group's leader knows it.
             spec.container() != id::JOB || matches!(spec.id, id::JOB | id::JOB_START | id::JOB_HELP)
@@ -102,7 +103,11 @@ impl Frontend<'_> {
                 // true, and programs create an index that they are told is missing.
                 return match ended {
                     CatalogSync::TimedOut if spec.container() == id::JOB => Err(CATALOG_LAGS),
-                    CatalogSync::TimedOut | CatalogSync::Failed if spec.group == Group::Search => {
+                    CatalogSync::TimedOut | CatalogSync::Failed if lacks_index => {
+                        if let Some(client) = self.connections.get(connection).filter(|_| spec.id == id::EXEC)
+                        {
+                            client.transaction.discard();
+                        }
                         Err(INDEX_UNCONFIRMED)
                     }
                     _ => Ok(false),

@@ -3,11 +3,12 @@
 //! `definitions` changes the catalog, and `rounds` runs the commands that ask the shards. This file finds a
 //! command's index, and checks its user.
 
+use crate::catalog_sync::INDEX_UNCONFIRMED;
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
-use base::{DatabaseId, DatabaseIndex};
+use base::{DatabaseId, DatabaseIndex, GroupId};
 use bytes::Bytes;
-use catalog::state::indexes::unknown_index;
+use catalog::state::indexes::{IndexTable, unknown_index};
 use command::spec::Group;
 use command::{Dialect, Flags, Scope, Spec, id};
 use env::request::ConnectionId;
@@ -111,7 +112,7 @@ impl Frontend<'_> {
     ) -> Result<Prepared, Rejection> {
         let (database, written) =
             (self.searchable_database(index, spec, args)?, index_name(spec, args).unwrap_or_default());
-        let found = self.raft.catalog().and_then(|catalog| catalog.indexes().find(database, written));
+        let found = self.index_table()?.find(database, written);
         let (name, record) = found.ok_or_else(|| unknown_index(&shown(written)))?;
         let definition = self.raft.index_definition(record.id).cloned();
         let (name, definition) = (
@@ -128,13 +129,19 @@ impl Frontend<'_> {
 
     /// Whether the local catalog can answer a command. It can't know that its list of indexes is complete.
     pub(crate) fn knows_index(&self, index: DatabaseIndex, spec: &Spec, args: &[&[u8]]) -> bool {
-        let (Ok(database), Some(catalog)) =
-            (self.searchable_database(index, spec, args), self.raft.catalog())
-        else {
-            return true;
-        };
-        spec.id == id::FT_CREATE
-            || index_name(spec, args).is_some_and(|name| catalog.indexes().find(database, name).is_some())
+        let Ok(database) = self.searchable_database(index, spec, args) else { return true };
+        let found = || self.index_table().ok()?.find(database, index_name(spec, args)?);
+        spec.id == id::FT_CREATE || found().is_some()
+    }
+
+    /// The definitions, unless this node has lost its replica of the catalog and is still catching up.
+    fn index_table(&self) -> Result<&IndexTable, &'static str> {
+        let machine = self.raft.replica(GroupId::META).map(|meta| meta.machine());
+        let current = machine.filter(|machine| machine.applied() >= self.raft.view_as_of());
+        current
+            .and_then(|machine| machine.catalog())
+            .map(|catalog| catalog.indexes())
+            .ok_or(INDEX_UNCONFIRMED)
     }
 
     fn searchable_database(

@@ -8,7 +8,7 @@
 //!
 //! 1. [`replica`]: a replica's indexes, which follow its keyspace.
 //! 2. `document`: the values that a [`schema`] selects from a key. `text` splits them into terms.
-//! 3. `index`: one index, made of dictionaries, ordered numbers and vectors. Large changes wait in its backlog.
+//! 3. `index`: one index, made of dictionaries, ordered numbers and vectors. Large changes take slices.
 //!
 //! A search travels through:
 //!

@@ -1,7 +1,7 @@
 //! A piece of a search that needs nothing but its own data, and so can run on any thread.
 //!
 //! Its cost isn't known beforehand. So it is first tried on the engine's thread with a small budget, and
-//! moves to another thread if that runs out. There it starts again, except for the shards that it has finished.
+//! moves to another thread if that runs out. There it starts again, except for the finished shards.
 
 use crate::budget::Budget;
 use crate::error::{Result, rejected};

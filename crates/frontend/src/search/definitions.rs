@@ -104,10 +104,7 @@ impl Frontend<'_> {
             )
             .into());
         }
-        let found = self
-            .raft
-            .catalog()
-            .and_then(|catalog| catalog.indexes().find(prepared.database(), &prepared.name));
+        let found = self.index_table()?.find(prepared.database(), &prepared.name);
         let before = found.map_or(&[][..], |(_, record)| &record.arguments);
         let arguments: Vec<Bytes> = before.iter().cloned().chain(owned(&args[4..])).collect();
         if parse(&args_of(&arguments))?.field_count() == prepared.definition.schema.field_count() {
@@ -129,7 +126,7 @@ impl Frontend<'_> {
                 .index_definition(id)
                 .is_some_and(|it| self.may_use_index(connection, spec, args, &it.schema))
         };
-        let all = self.raft.catalog().into_iter().flat_map(|catalog| catalog.indexes().all());
+        let all = self.index_table()?.all();
         let listed = all.filter(|(of, _, record)| *of == database && is_permitted(record.id));
         let names: Vec<Bytes> = listed.map(|(_, name, _)| name.clone()).collect();
         self.reply(connection, |reply| {

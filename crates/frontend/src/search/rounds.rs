@@ -239,7 +239,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Starts again, by the present definition. A drop keeps its own: the name may be that of other keys by now.
+    /// Starts again, by the present definition. A drop keeps its own: the name may cover other keys by now.
     fn restart(&mut self, search: &mut Search) -> Next {
         let Prepared { spec, index, token, .. } = search.prepared;
         let args = search.prepared.args.clone();

@@ -299,6 +299,8 @@ fn a_node_that_is_cut_off_calls_no_index_unknown() {
         let reply = world.call(cut_off, command);
         assert!(reply.starts_with("-TRYAGAIN not executed"), "{command}: {reply}");
     }
+    assert_replies(&mut world, cut_off, &[("MULTI", "+OK"), (COUNT, "+QUEUED")]);
+    assert_errors(&mut world, cut_off, &[("EXEC", "TRYAGAIN not executed"), ("EXEC", "without MULTI")]);
 }
 
 #[test]

@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// The cost of indexing a byte of text.
 const STEPS_PER_BYTE: usize = 16;
 
-/// The changes of one log entry may together be this many times as large as one. That covers an entry full of
+/// The changes of a log entry may together be this many times as large as one. That covers an entry full of
 /// new values, whose writers should be slowed down to the rate of indexing, or else the backlog would grow.
 const DOCUMENTS_PER_ENTRY: usize = 16;
 

@@ -35,8 +35,8 @@ impl Metric {
         self.portable(one, other)
     }
 
-    /// Visits each of a few vectors with its distance from `query`. Their first lines are loaded together, which
-    /// overlaps the misses of the TLB, and the rest of each while the one before it is compared.
+    /// Visits each of a few vectors with its distance from `query`. Their first lines are loaded together,
+    /// which overlaps the misses of the TLB, and the rest of each while the one before it is compared.
     #[inline]
     pub(crate) fn for_each_distance<T>(
         self,

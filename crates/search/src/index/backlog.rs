@@ -20,8 +20,8 @@ use std::sync::Arc;
 /// The cost of indexing a byte of text.
 const STEPS_PER_BYTE: usize = 16;
 
-/// The changes of a log entry may together be this many times as large as one. That covers an entry full of
-/// new values, whose writers should be slowed down to the rate of indexing, or else the backlog would grow.
+/// A log entry's changes may together be this many times as large as one. That covers an entry full of new
+/// values, whose writers should be slowed down to the rate of indexing, or else the backlog would grow.
 const DOCUMENTS_PER_ENTRY: usize = 16;
 
 /// Decides which changes of a batch are made at once.
@@ -39,8 +39,8 @@ pub(super) struct Backlog {
     current: Option<Change>,
     /// The documents take turns from this id on, so that one that is written often holds up no other.
     next: Id,
-    /// About the memory that the entries of removed documents still take. It isn't reported, or eviction would
-    /// go on until they are gone.
+    /// About the memory that the entries of removed documents still take. It isn't reported, or eviction
+    /// would go on until they are gone.
     doomed_bytes: u64,
 }
 

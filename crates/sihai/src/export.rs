@@ -181,8 +181,8 @@ fn report(contents: &Contents, destination: &str, wanted_version: Option<u16>, t
     let version: u16 = header.trim_start_matches(char::is_alphabetic).parse().unwrap_or_default();
     let mut report = format!(
         "{} {} in {destination} ({}, RDB version {version}), all as of one moment after the export began; that took {}\n\
-         Functions are in it, too. Users (ACL LIST), search indexes (FT._LIST), and names and modes of databases \
-         (DATABASE LIST), are NOT: such a file has no place for them",
+         Functions are in it, too. Users (ACL LIST), and names and modes of databases (DATABASE LIST), are NOT: such a file has no place \
+         for them, nor for search indexes",
         keys(contents.keys),
         if contents.keys == 1 { "is" } else { "are" },
         bytes(contents.bytes),

@@ -37,7 +37,7 @@ pub(super) fn export(arguments: &Export, mut destination: Destination) -> Result
         .map_err(|why| format!("{why}. {}", destination.after_failure()))?;
     let summary = format!(
         "{} {} in {} ({}, RDB version {version}), as of each shard's last entry on disk\n\
-         Functions are in it, too. Users, search indexes, and names and modes of databases, are NOT: such a file has no place for them",
+         Functions are in it, too. Users, and names and modes of databases, are NOT: such a file has no place for them, nor for search indexes",
         keys(count),
         if count == 1 { "is" } else { "are" },
         destination.name(),

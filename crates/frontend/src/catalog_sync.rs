@@ -144,7 +144,7 @@ impl Frontend<'_> {
         }
     }
 
-    /// Handles the leader's index.  On an error the barrier ends at once.
+    /// Handles the leader's index. On an error the barrier ends at once.
     pub fn handle_catalog_index(&mut self, client: ClientId, reply: Result<Bytes, RequestError>) {
         let Some(sync) = self.state.catalog_syncs.clients.get_mut(&client) else { return };
         let index = reply.ok().and_then(|reply| reply[..].try_into().ok()).map(u64::from_le_bytes);

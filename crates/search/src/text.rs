@@ -17,7 +17,7 @@ const STOP_WORDS: &str = "a an and are as at be but by for if in into is it no n
 /// As in Redis, a shorter word of a document isn't stemmed.
 pub(crate) const STEMMED_BYTES_MIN: usize = 4;
 
-/// No longer word is stemmed: it is of no language, and some stemmers take quadratic time.
+/// The longest word that is stemmed. Some stemmers take quadratic time.
 const STEMMED_BYTES_MAX: usize = 128;
 
 /// The text that is indexed in about a millisecond.

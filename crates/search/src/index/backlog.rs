@@ -61,7 +61,7 @@ struct Change {
     pieces: Arc<[Piece]>,
     done: usize,
     bytes_left: usize,
-    /// That of the new text so far, if the text changes.
+    /// The size of the new text's finished pieces, if the text changes.
     size: Option<TextSize>,
 }
 

@@ -125,7 +125,8 @@ fn steps() -> impl Strategy<Value = Step> {
         1 => Just(Step::Flush),
         5 => (1..15u64).prop_map(Step::Wait),
         2 => (0..9usize).prop_map(Step::Split),
-        3 => (0..5000usize).prop_map(Step::Work), 10 => (0..500usize).prop_map(Step::Work),
+        3 => (0..5000usize).prop_map(Step::Work),
+        10 => (0..500usize).prop_map(Step::Work),
         1 => Just(Step::Restart),
     ]
 }

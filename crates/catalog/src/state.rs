@@ -44,7 +44,10 @@ mod tests;
 pub mod topology;
 
 /// The cluster version at which this release bootstraps a cluster; see [`Catalog::version`].
-pub const CLUSTER_VERSION: u32 = SEARCH_VERSION;
+pub const CLUSTER_VERSION: u32 = RELEASE_0_4_VERSION;
+
+/// The cluster version of everything that release 0.4.0 adds.
+pub const RELEASE_0_4_VERSION: u32 = 26;
 
 /// From this cluster version on, there are search indexes.
 pub const SEARCH_VERSION: u32 = 25;

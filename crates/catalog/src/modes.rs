@@ -36,6 +36,8 @@ pub(crate) enum Reason {
     Document,
     /// Bloom filters.
     Filter,
+    /// A dump of a document or a filter.
+    ModuleValue,
     /// Search indexes.
     Search,
     /// SPOP and similar commands, which must hand an element to only one client.
@@ -67,6 +69,7 @@ impl Reason {
             Reason::Filter => {
                 "partitioned nodes could both call an item new, and their filters would scale differently"
             }
+            Reason::ModuleValue => "concurrent changes of a JSON document or a Bloom filter can't be merged",
             Reason::Search => {
                 "a search promises every acknowledged write, and another node may have some that this one lacks"
             }
@@ -134,6 +137,7 @@ pub(crate) fn reason(spec: &Spec, args: &[&[u8]]) -> Option<Reason> {
         id::INCREX if has(&["lbound", "ubound"]) => Some(Reason::Bound),
         id::WATCH => Some(Reason::Watch),
         id::OBJECT_REVISION => Some(Reason::Revision),
+        id::RESTORE => args.get(3).and_then(|dump| dump_reason(dump)),
         // SORT stores a list.
         id::SORT if has(&["store"]) => Some(Reason::List),
         id::SPOP | id::ZPOPMIN | id::ZPOPMAX | id::ZMPOP | id::GETDEL | id::HGETDEL => Some(Reason::Pop),
@@ -143,6 +147,16 @@ pub(crate) fn reason(spec: &Spec, args: &[&[u8]]) -> Option<Reason> {
         _ if spec.group == Group::Json => Some(Reason::Document),
         _ if spec.group == Group::Bloom => Some(Reason::Filter),
         _ if spec.group == Group::Search => Some(Reason::Search),
+        _ => None,
+    }
+}
+
+/// The reason against a payload of DUMP, whose first byte is its RDB type.
+fn dump_reason(dump: &[u8]) -> Option<Reason> {
+    match dump.first()? {
+        1 | 10 | 14 | 18 => Some(Reason::List),
+        15 | 19 | 21 | 26 | 27 => Some(Reason::Stream),
+        7 => Some(Reason::ModuleValue),
         _ => None,
     }
 }

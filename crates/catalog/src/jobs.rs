@@ -198,6 +198,17 @@ pub enum JobChange {
         /// The library of its functions, if that isn't a loaded one.
         library: Option<Box<LibraryRecord>>,
     },
+    /// JOB START with LOAD: FUNCTION LOAD REPLACE and the start, both or neither.
+    LoadAndStart {
+        /// The job's name.
+        name: String,
+        /// Its arguments.
+        spec: Box<JobSpec>,
+        /// The client's node.
+        gateway: NodeId,
+        /// The library to load.
+        library: Box<LibraryRecord>,
+    },
     /// A client's command about a job.
     Control(JobId, Control),
     /// The progress on the shards that one node leads.

@@ -51,6 +51,8 @@ pub(crate) enum Purpose {
     },
     /// It is the library of this job alone.
     Job { name: String, spec: Box<JobSpec> },
+    /// It replaces the library of its name, if this job starts.
+    LoadForJob { name: String, spec: Box<JobSpec> },
 }
 
 impl Frontend<'_> {
@@ -146,6 +148,11 @@ impl Frontend<'_> {
                     Purpose::Job { name, spec } => {
                         let (gateway, library) = (self.env.me(), libraries.pop().map(Box::new));
                         (CatalogCommand::Job(JobChange::Start { name, spec, gateway, library }), None)
+                    }
+                    Purpose::LoadForJob { name, spec } => {
+                        let (gateway, library) =
+                            (self.env.me(), Box::new(libraries.pop().expect("one source was submitted")));
+                        (CatalogCommand::Job(JobChange::LoadAndStart { name, spec, gateway, library }), None)
                     }
                     Purpose::Script => return,
                 };

@@ -188,6 +188,13 @@ impl Encode for JobChange {
                 gateway.encode(to);
                 library.iter().for_each(|library| library.encode(to));
             }
+            JobChange::LoadAndStart { name, spec, gateway, library } => {
+                to.u8(6);
+                to.str(name);
+                spec.encode(to);
+                gateway.encode(to);
+                library.encode(to);
+            }
             JobChange::Control(job, control) => {
                 to.u8(2);
                 to.u64(job.0);
@@ -231,6 +238,12 @@ impl Decode for JobChange {
                 job: JobId(from.u64()?),
                 epoch: from.u64()?,
                 verdict: Verdict::decode(from)?,
+            },
+            6 => JobChange::LoadAndStart {
+                name: from.string()?,
+                spec: Box::new(JobSpec::decode(from)?),
+                gateway: NodeId::decode(from)?,
+                library: Box::new(LibraryRecord::decode(from)?),
             },
             _ => return Err(DecodeError::Invalid("the kind of a job's change")),
         })

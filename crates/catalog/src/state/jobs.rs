@@ -186,6 +186,12 @@ impl Catalog {
                 own.put(vec![*library], RestorePolicy::Add)?;
                 self.start_job(name, define_job(&own, *spec)?, gateway)?
             }
+            JobChange::LoadAndStart { name, spec, gateway, library } => {
+                let mut scripts = self.scripts.clone();
+                scripts.put(vec![*library], RestorePolicy::Replace)?;
+                self.start_job(name, define_job(&scripts, *spec)?, gateway)?;
+                self.scripts = scripts;
+            }
             JobChange::Control(id, control) => return self.jobs.control(id, control),
             JobChange::Reports(reports) => {
                 reports.into_iter().for_each(|(id, group, report)| self.jobs.record_report(id, group, report))

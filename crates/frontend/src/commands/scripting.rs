@@ -166,7 +166,7 @@ impl Frontend<'_> {
     }
 
     /// Fails with OOM if memory is full after eviction: libraries take memory too.
-    fn check_library_memory(&mut self) -> Result<(), std::borrow::Cow<'static, str>> {
+    pub(crate) fn check_library_memory(&mut self) -> Result<(), std::borrow::Cow<'static, str>> {
         self.raft.free_memory(&mut Io::new(self.env, self.connections));
         if self.raft.memory().is_full() { Err(OUT_OF_MEMORY.into()) } else { Ok(()) }
     }

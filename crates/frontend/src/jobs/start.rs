@@ -7,12 +7,21 @@ use base::database::Kind;
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::jobs::{ARGUMENTS_BYTES_MAX, JobChange, JobSpec, NAME_BYTES_MAX};
-use catalog::state::{JOB_LIBRARY_VERSION, JOBS_VERSION};
+use catalog::state::databases::is_available;
+use catalog::state::{JOB_LIBRARY_VERSION, JOBS_VERSION, RELEASE_0_4_VERSION};
 use command::args::is;
 use env::request::ConnectionId;
 
 /// No function has a longer name, so a longer argument needn't be logged to be rejected.
 const FUNCTION_BYTES_MAX: usize = 4096;
+
+/// The source of a library that comes with the command.
+enum Library {
+    /// LIBRARY: it is the job's alone.
+    Own(Bytes),
+    /// LOAD: it is loaded too.
+    Loaded(Bytes),
+}
 
 impl Frontend<'_> {
     pub(super) fn start_job(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
@@ -25,8 +34,15 @@ impl Frontend<'_> {
             .into());
         }
         let (name, (mut spec, library)) = (name(args[2])?, parse(args[3], &args[4..])?);
-        if library.is_some() && self.env.cluster_version() < JOB_LIBRARY_VERSION {
-            return Err(format!("ERR LIBRARY needs cluster version {JOB_LIBRARY_VERSION}").into());
+        match (&library, self.env.cluster_version()) {
+            (Some(Library::Own(_)), ..JOB_LIBRARY_VERSION) => {
+                return Err(format!("ERR LIBRARY needs cluster version {JOB_LIBRARY_VERSION}").into());
+            }
+            (Some(Library::Loaded(_)), ..RELEASE_0_4_VERSION) => {
+                return Err(format!("ERR LOAD needs cluster version {RELEASE_0_4_VERSION}").into());
+            }
+            (Some(Library::Loaded(_)), _) => self.check_library_memory()?,
+            _ => {}
         }
         let Some(client) = self.connections.get(connection) else { return Ok(()) };
         // A job shows its function the names of all keys, and runs it: that is what the first two allow.
@@ -43,14 +59,36 @@ impl Frontend<'_> {
         if let Some(error) = self.available.initial_sync_error(self.env, spec.database) {
             return Err(error.into());
         }
+        self.check_same_copy(&name, &spec)?;
         let spec = Box::new(spec);
-        if let Some(code) = library {
-            self.load_libraries(connection, vec![code], Purpose::Job { name, spec });
-            return Ok(());
+        match library {
+            Some(Library::Own(code)) => {
+                self.load_libraries(connection, vec![code], Purpose::Job { name, spec })
+            }
+            Some(Library::Loaded(code)) => {
+                self.load_libraries(connection, vec![code], Purpose::LoadForJob { name, spec })
+            }
+            None => {
+                let start = JobChange::Start { name, spec, gateway: self.env.me(), library: None };
+                self.change_catalog(connection, args, &CatalogCommand::Job(start));
+            }
         }
-        let start = JobChange::Start { name, spec, gateway: self.env.me(), library: None };
-        self.change_catalog(connection, args, &CatalogCommand::Job(start));
         Ok(())
+    }
+
+    /// The copies of a local database share an id, so the catalog would take a job on one for a repetition of
+    /// that on another.
+    fn check_same_copy(&self, name: &str, spec: &JobSpec) -> Result<(), String> {
+        let known = self.raft.catalog().and_then(|catalog| catalog.jobs().named(name.as_bytes()));
+        let known =
+            known.filter(|job| job.definition.spec.database == spec.database && !is_available(spec.database));
+        match known.and_then(|job| job.node) {
+            Some(node) if node != self.env.me() => Err(format!(
+                "ERR job '{name}' exists for node {node}'s copy of this local database: choose another name, or \
+                 remove it with JOB DELETE"
+            )),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -62,8 +100,8 @@ fn name(arg: &[u8]) -> Result<String, String> {
     })
 }
 
-/// Returns the job, and the source of its own library.
-fn parse(function: &[u8], mut options: &[&[u8]]) -> Result<(JobSpec, Option<Bytes>), String> {
+/// Returns the job, and the library that comes with it.
+fn parse(function: &[u8], mut options: &[&[u8]]) -> Result<(JobSpec, Option<Library>), String> {
     let text = |arg: &[u8]| String::from_utf8_lossy(&arg[..arg.len().min(FUNCTION_BYTES_MAX)]).into_owned();
     let mut spec = JobSpec { function: text(function), ..JobSpec::default() };
     let mut library = None;
@@ -85,7 +123,8 @@ fn parse(function: &[u8], mut options: &[&[u8]]) -> Result<(JobSpec, Option<Byte
                 let kind = Kind::named(value()?);
                 spec.kind = Some(kind.ok_or("ERR TYPE is one of string, list, set, hash, zset and stream")?);
             }
-            b"library" => library = Some(Bytes::copy_from_slice(value()?)),
+            b"library" => library = Some(Library::Own(Bytes::copy_from_slice(value()?))),
+            b"load" => library = Some(Library::Loaded(Bytes::copy_from_slice(value()?))),
             b"combine" => spec.combine = Some(text(value()?)),
             b"merge" => spec.merge = Some(text(value()?)),
             b"rate" => spec.rate = count(value()?, "RATE")?,

@@ -25,6 +25,13 @@ fn start() -> JobChange {
     JobChange::Start { name: "j".into(), spec: Box::new(spec), gateway: NodeId(1), library: None }
 }
 
+/// Its library has no function, so it is refused.
+fn load_and_start() -> JobChange {
+    let JobChange::Start { name, spec, gateway, .. } = start() else { unreachable!() };
+    let library = Box::new(LibraryRecord { name: "l".into(), code: "d".into(), functions: Vec::new() });
+    JobChange::LoadAndStart { name, spec, gateway, library }
+}
+
 /// A cluster of two shards with one job.
 fn started() -> Catalog {
     let mut catalog = Catalog::bootstrap(&InitialCluster::with_shards(2), 1, [1, 2]);
@@ -102,6 +109,7 @@ fn job_encodings_are_stable() {
     let mut catalog = started();
     for (change, golden) in [
         (start(), format!("01 010000006a {spec} 01000000")),
+        (load_and_start(), format!("06 010000006a {spec} 01000000 010000006c 0100000064 00000000")),
         (JobChange::Control(JOB, Control::Rate(1)), format!("02 {one} 05 {one}")),
         (fenced(1, 1), format!("03 01000000 {one} 01000000 {report}")),
         (failed(1), format!("04 {one} {one} 01 {failure}")),

@@ -95,7 +95,7 @@ impl Plan {
     }
 
     /// The first surviving node of a local database.
-    fn kept_home(&self, record: &DatabaseRecord) -> Option<NodeId> {
+    pub fn kept_home(&self, record: &DatabaseRecord) -> Option<NodeId> {
         record.homes().find(|home| self.local_groups.iter().any(|own| own.node == *home))
     }
 
@@ -105,7 +105,7 @@ impl Plan {
     }
 
     /// Whether a node's keys of a database belong to a copy that isn't taken.
-    pub(crate) fn is_other_copy(&self, id: DatabaseId, node: NodeId) -> bool {
+    pub fn is_other_copy(&self, id: DatabaseId, node: NodeId) -> bool {
         self.catalog
             .database_by_id(id)
             .is_some_and(|(_, it)| it.is_local_to(node) && self.kept_home(it) != Some(node))

@@ -30,6 +30,7 @@ fn render(reply: &Frame, name: &str) -> String {
             let rows = rows.iter().map(fields_of).map(|fields| {
                 let field = |name: &str| fields.get(name).cloned().unwrap_or_default();
                 let mode = match fields.get("nodes").or(fields.get("node")) {
+                    Some(nodes) if nodes.is_empty() => format!("{} (on no member)", field("mode")),
                     Some(nodes) if nodes.contains(' ') => format!("{} (nodes {nodes})", field("mode")),
                     Some(node) => format!("{} (node {node})", field("mode")),
                     None => field("mode"),

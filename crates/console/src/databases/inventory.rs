@@ -71,7 +71,14 @@ pub(super) fn list(cluster: &Cluster) -> Vec<Database> {
             Some("available") => (Mode::Available, range(counts)),
             Some("local") => {
                 let reports = cluster.fresh().filter(|report| homes.contains(&report.node));
-                (Mode::Local, range(reports.map(|report| keys_on(report, index))))
+                // Each node has keys of its own, so they add up.
+                let counts: Vec<u64> = reports.map(|report| keys_on(report, index)).collect();
+                let keys = match counts.len() {
+                    0 => KeyCount::Unknown,
+                    reported if reported < homes.len() => KeyCount::About(counts.iter().sum()),
+                    _ => KeyCount::Exact(counts.iter().sum()),
+                };
+                (Mode::Local, keys)
             }
             _ => (Mode::Consistent, replicas.count(counts.sum())),
         };

@@ -27,8 +27,8 @@ fn card(viewer: &Viewer, mode: Mode, databases: &[Database]) -> Markup {
             "即使网络分区，每个节点也都能读写；各节点收敛之前，可能读到旧值。",
         )),
         Mode::Local => ("local", "cache", language.pick("Local", "本地模式"), language.pick(
-            "The data is on one node and its disk, without replicas; it is served as long as that node runs.",
-            "数据只保存在一个节点及其磁盘上，没有副本；只要该节点在运行，就能读写。",
+            "Each node named has its own keys, without replicas; they are served as long as that node runs.",
+            "所列的每个节点各有自己的键，没有副本；只要该节点在运行，就能读写。",
         )),
     };
     let databases: Vec<&Database> = databases.iter().filter(|database| database.mode == mode).collect();

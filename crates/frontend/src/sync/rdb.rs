@@ -454,10 +454,15 @@ impl Frontend<'_> {
     /// Describes the local databases of other nodes, which this node can't read.
     fn omitted_databases(&self) -> Vec<String> {
         let Some(meta) = self.raft.catalog() else { return Vec::new() };
-        let copies = meta
-            .databases()
-            .iter()
-            .flat_map(|(index, record)| record.homes().map(move |it| (index, record, it)));
+        let is_member = |home: &NodeId| meta.active_member(*home).is_some();
+        let copies = meta.databases().iter().flat_map(|(index, record)| {
+            // A removed node has left a database that others still have.
+            let has_member = record.homes().any(|home| is_member(&home));
+            record
+                .homes()
+                .filter(move |home| is_member(home) || !has_member)
+                .map(move |it| (index, record, it))
+        });
         let omitted = copies.filter(|(.., home)| *home != self.env.me()).map(|(index, record, home)| {
             let name = record.name.as_deref().unwrap_or_default();
             let address = meta.nodes().get(&home).map_or("gone", |member| &member.addresses.client);

@@ -101,7 +101,13 @@ pub fn losses(plan: &Plan) -> Vec<String> {
         lost.extend(damage(plan, &format!("The available and local databases of node {}", own.node), own));
     }
     for (id, home) in plan.lost_local_databases() {
-        lost.push(format!("The keys of {} are lost: it was local to node {home}.", database(plan, id)));
+        let name = database(plan, id);
+        lost.push(match plan.catalog.database_by_id(id).and_then(|(_, record)| plan.kept_home(record)) {
+            Some(kept) => {
+                format!("The keys that node {home} had in {name} are lost: only node {kept}'s copy is taken.")
+            }
+            None => format!("The keys of {name} are lost: it was local to node {home}."),
+        });
     }
     for adopted in &plan.adopted {
         lost.push(match &adopted.declared {
@@ -274,7 +280,7 @@ fn changes(plan: &Plan) -> Vec<String> {
     }
     for own in &plan.local_groups {
         for (id, count) in own.keys.iter().filter(|(id, _)| !is_available(**id)) {
-            if plan.catalog.database_by_id(*id).is_some() {
+            if plan.catalog.database_by_id(*id).is_some() && !plan.is_other_copy(*id, own.node) {
                 let (name, count) = (database(plan, *id), keys(*count));
                 lines.push(format!(
                     "The new node takes {name}, which was local to node {} ({count}).",

@@ -67,9 +67,11 @@ def test_a_local_database_is_one_partition(cluster):
 
 
 def test_a_password_reaches_every_node_and_no_repr(cluster, users):
-    cluster.client(0).execute_command("ACL", "SETUSER", "reader", "on", ">p@ss", "~*", "+@read", "+cluster|slots")
+    rights = ["+@read", "+cluster|slots", "+cluster|myid", "+database|info"]
+    cluster.client(0).execute_command("ACL", "SETUSER", "reader", "on", ">p@ss", "~*", *rights)
     url = users.replace("//", "//reader:p%40ss@")
     assert len(rows(url, QUERY)) == USERS
+    assert any(partition.others for partition in sihai.partitions(url))
     assert "p%40ss" not in repr(sihai.partitions(url))
     with pytest.raises(redis.AuthenticationError):
         sihai.partitions(users.replace("//", "//reader:wrong@"))

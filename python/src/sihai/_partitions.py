@@ -1,7 +1,9 @@
 """Divides a database into ranges of hash slots."""
 
 import json
+import logging
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import pairwise
 from typing import Any, NamedTuple
 from urllib.parse import unquote, urlsplit
@@ -10,6 +12,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.connection import parse_url
 from redis.retry import Retry
+
+from ._identity import CLUSTER_DIGITS, ask_name, handshake, name_of
 
 SLOTS = 16384
 CONNECT_SECONDS = 2
@@ -31,13 +35,15 @@ class Partition:
     first_slot: int
     last_slot: int
     leader: Address
-    """The node that had the data when the partitions were listed."""
+    """The node that had the data when the partitions were listed, or else the URL's."""
     others: tuple[Address, ...]
     """The nodes to ask if the leader fails. Any node serves any slot."""
     url: str = field(repr=False)
+    names: tuple[tuple[Address, str], ...] = field(default=(), repr=False)
+    """For each address, how the name of the node that answers there must begin."""
 
 
-def connect(url: str, address: Address | None = None) -> Any:
+def connect(url: str, address: Address | None = None, expected_name: str | None = None) -> Any:
     """A client with the URL's credentials and database. It doesn't retry by itself."""
     options: dict[str, Any] = {"socket_connect_timeout": CONNECT_SECONDS, "socket_timeout": REPLY_SECONDS}
     options |= parse_url(url)  # type: ignore[no-untyped-call, unused-ignore]
@@ -46,6 +52,8 @@ def connect(url: str, address: Address | None = None) -> Any:
     if parts.scheme != "unix" and (database := unquote(parts.path).strip("/")):
         options.setdefault("db", database)
     options |= {"protocol": 2, "decode_responses": False, "retry": Retry(NoBackoff(), 0)}
+    if expected_name:
+        options["redis_connect_func"] = partial(handshake, expected_name, address != _address_in(options))
     if address:
         options |= address._asdict()
     return redis.Redis.from_pool(redis.ConnectionPool(**options))
@@ -57,19 +65,35 @@ def partitions(url: str, splits: int = 1) -> list[Partition]:
         raise ValueError(f"splits must be at least 1, not {splits}")
     with connect(url) as client:
         options = client.connection_pool.connection_kwargs
-        entry = Address(options.get("host", "localhost"), options.get("port", 6379))
-        if not _is_sharded(client, options.get("db", 0)):
-            return [Partition(0, SLOTS - 1, entry, (), url)]
+        entry, name = _address_in(options), ask_name(client.execute_command)
+        mode = _mode(client, options.get("db", 0))
+        names = {entry: name} if name else {}
+        if mode not in (b"consistent", None):
+            return [Partition(0, SLOTS - 1, entry, (), url, tuple(names.items()))]
         ranges = sorted(_slot_ranges(client), key=lambda slots: slots[0])
+    if name and mode:
+        # The URL may be a load balancer's, and any node of the cluster has the same keys.
+        names[entry] = name[:CLUSTER_DIGITS]
+    else:
+        # Only the URL's node is sure to have the right keys, in every mode.
+        ranges = [slots[:2] for slots in ranges]
+        right = "CLUSTER MYID or SIHAI STATUS" if mode else "DATABASE INFO"
+        logging.getLogger("sihai").warning("all is read through %s:%d, since the user may not call %s", *entry, right)
     found = []
     for first, last, *nodes in ranges:
+        advertised = {Address(node[0].decode(), node[1]): node[2].decode() for node in nodes}
         # The URL's node comes last: it is reachable even where the advertised addresses aren't.
-        leader, *others = dict.fromkeys([*(Address(node[0].decode(), node[1]) for node in nodes), entry])
+        leader, *others = dict.fromkeys([*advertised, entry])
+        expected = tuple((advertised | names).items())
         bounds = sorted({first + (last + 1 - first) * part // splits for part in range(splits + 1)})
-        found += [Partition(start, end - 1, leader, tuple(others), url) for start, end in pairwise(bounds)]
+        found += [Partition(start, end - 1, leader, tuple(others), url, expected) for start, end in pairwise(bounds)]
     if sum(partition.last_slot + 1 - partition.first_slot for partition in found) != SLOTS:
         raise redis.ConnectionError(f"the node at {entry.host}:{entry.port} knows no leader for some slots; retry")
     return found
+
+
+def _address_in(options: dict[str, Any]) -> Address:
+    return Address(options.get("host", "localhost"), options.get("port", 6379))
 
 
 def _slot_ranges(client: Any) -> Any:
@@ -80,8 +104,10 @@ def _slot_ranges(client: Any) -> Any:
         if "cluster support disabled" not in str(error):
             raise
     status = json.loads(client.execute_command("SIHAI", "STATUS"))
-    addresses = {node["id"]: node["client"].rpartition(":") for node in status["nodes"]}
-    nodes = {node: (host.strip("[]").encode(), int(port)) for node, (host, _, port) in addresses.items()}
+    nodes = {}
+    for node in status["nodes"]:
+        host, _, port = node["client"].rpartition(":")
+        nodes[node["id"]] = (host.strip("[]").encode(), int(port), name_of(status["cluster"], node["id"]).encode())
     ranges = []
     for group in status["groups"]:
         holders = [group["leader"], *(replica["node"] for replica in group["copies"])]
@@ -89,10 +115,10 @@ def _slot_ranges(client: Any) -> Any:
     return ranges
 
 
-def _is_sharded(client: Any, database: int | str) -> bool:
+def _mode(client: Any, database: int | str) -> bytes | None:
+    """`None` if the user may not ask."""
     try:
         info = client.execute_command("DATABASE", "INFO", database)
     except redis.exceptions.NoPermissionError:
-        # Partitions of any other database would still be correct, only slower.
-        return True
-    return bool(dict(zip(info[::2], info[1::2]))[b"mode"] == b"consistent")
+        return None
+    return bytes(dict(zip(info[::2], info[1::2]))[b"mode"])

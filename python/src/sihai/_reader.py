@@ -41,9 +41,9 @@ class _Failover:
     """A connection that moves to the next node when its own fails."""
 
     def __init__(self, partition: Partition) -> None:
-        self._url = partition.url
+        self._url, self._names = partition.url, dict(partition.names)
         self._addresses = itertools.cycle([partition.leader, *partition.others])
-        self._client = connect(self._url, next(self._addresses))
+        self._client = self._connect_next()
 
     def close(self) -> None:
         self._client.close()
@@ -62,7 +62,11 @@ class _Failover:
                     raise
             time.sleep(RETRY_SECONDS)
             self._client.close()
-            self._client = connect(self._url, next(self._addresses))
+            self._client = self._connect_next()
+
+    def _connect_next(self) -> Any:
+        address = next(self._addresses)
+        return connect(self._url, address, self._names.get(address))
 
 
 def _checked(reply: Any) -> Any:

@@ -11,10 +11,10 @@ mod offline;
 use self::arguments::Export;
 use self::destination::Destination;
 use crate::Exit;
+use crate::endpoint::Endpoint;
 use crate::gateways::Gateways;
 use crate::origin::{FullSync, Origin};
 use crate::progress::Progress;
-use crate::query::fetch_report;
 use crate::restart::with_restarts;
 use client::connection::Connection;
 use client::human::{bytes, duration, keys, printable};
@@ -62,11 +62,16 @@ pub fn run(arguments: &Export) -> Result<Exit, String> {
         version: arguments.rdb_version,
     };
     let mut progress = Progress::new(0, None);
+    let gateways = Gateways::of_cluster(&Endpoint::unchecked(&origin.address), &origin.credentials);
+    let connect = |endpoint: &Endpoint| {
+        let mut connection = gateways.connect(endpoint, &origin.credentials, TIMEOUT)?;
+        connection.execute(&[b"PING"]).map(|_| connection)
+    };
     // A wrong address or password doesn't pass.
-    let mut first = Some(connect(&origin)?);
-    let copied = with_restarts(&Gateways::of_cluster(&origin.address, &origin.credentials), |address| {
-        let origin = Origin { address: address.into(), ..origin.clone() };
-        let mut source = request_file(&origin, first.take().map_or_else(|| connect(&origin), Ok)?)?;
+    let mut first = Some(connect(gateways.current())?);
+    let copied = with_restarts(&gateways, |endpoint| {
+        let origin = Origin { address: endpoint.address.clone(), ..origin.clone() };
+        let mut source = request_file(&origin, first.take().map_or_else(|| connect(endpoint), Ok)?)?;
         let copied = copy(&mut source, &mut destination, &mut progress);
         progress.end();
         match copied {
@@ -87,7 +92,7 @@ pub fn run(arguments: &Export) -> Result<Exit, String> {
         eprintln!("NOT in it: {database}. Export through that node to get it");
     }
     // A user who may export needn't be allowed to read the status.
-    let comparison = fetch_report(&origin.address, &origin.credentials).ok().and_then(|it| it.comparison);
+    let comparison = gateways.current().report(&origin.credentials).ok().and_then(|it| it.comparison);
     let differences = comparison.map(|it| it.differences).unwrap_or_default();
     for difference in &differences {
         eprintln!("The file may have the WRONG replica's data: {}", printable(difference));
@@ -117,13 +122,6 @@ fn request_file(origin: &Origin, connection: Connection) -> Result<FullSync, Fai
         drop(waiting);
         sync
     })
-}
-
-/// Like [`Origin::connect`], but its errors don't name the flags of `import`.
-fn connect(origin: &Origin) -> Result<Connection, Failure> {
-    let connection = Connection::to_node(&origin.address, &origin.credentials, TIMEOUT);
-    let mut connection = connection.map_err(Failure::Transient)?;
-    connection.execute(&[b"PING"]).map(|_| connection)
 }
 
 /// Copies a file, and parses it on the way.

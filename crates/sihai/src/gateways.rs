@@ -1,49 +1,66 @@
 //! The nodes that a long subcommand may go through: the one that was named and, if that fails, the others.
 
-use crate::query::{fetch_peer_reports, fetch_report};
-use client::connection::Credentials;
+use crate::endpoint::Endpoint;
+use crate::query::fetch_peer_reports;
+use client::connection::{Connection, Credentials};
+use client::retry::Failure;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
-/// Client addresses, one of which is in use. Clones switch together.
+/// Endpoints, one of which is in use. Clones switch together.
 #[derive(Clone, Debug)]
 pub struct Gateways {
-    addresses: Arc<[String]>,
+    endpoints: Arc<[Endpoint]>,
     current: Arc<AtomicUsize>,
 }
 
 impl Gateways {
     /// One node, without an alternative.
-    pub fn only(address: &str) -> Self {
-        Self { addresses: [address.into()].into(), current: Arc::default() }
+    pub fn only(endpoint: Endpoint) -> Self {
+        Self { endpoints: [endpoint].into(), current: Arc::default() }
     }
 
-    /// A node, and the members that answer at their advertised addresses now. From this machine, such an
-    /// address may lead to nothing, or to another cluster.
-    pub(crate) fn of_cluster(address: &str, credentials: &Credentials) -> Self {
-        let mut addresses = vec![address.to_string()];
-        if let Ok(report) = fetch_report(address, credentials) {
-            let peers = fetch_peer_reports(&report, credentials).reports;
-            let answers = |id| peers.iter().any(|peer| peer.node == id && peer.cluster == report.cluster);
-            addresses
-                .extend(report.nodes.iter().filter(|node| answers(node.id)).map(|node| node.client.clone()));
-        }
-        Self { addresses: addresses.into(), current: Arc::default() }
+    /// The node that was named, and the members that answer at their advertised addresses now.
+    pub(crate) fn of_cluster(named: &Endpoint, credentials: &Credentials) -> Self {
+        let Ok(report) = named.report(credentials) else { return Self::only(named.clone()) };
+        let peers = fetch_peer_reports(&report, credentials).reports;
+        let answers = |id| peers.iter().any(|peer| peer.node == id && peer.cluster == report.cluster);
+        let others = report.nodes.iter().filter(|node| answers(node.id));
+        let mut endpoints = vec![Endpoint::named(&named.address, &report)];
+        endpoints.extend(others.map(|node| Endpoint::member(&named.address, &report, node)));
+        Self { endpoints: endpoints.into(), current: Arc::default() }
     }
 
-    /// The address to use.
-    pub(crate) fn current(&self) -> &str {
-        &self.addresses[self.current.load(Ordering::Relaxed) % self.addresses.len()]
+    /// The endpoint to use.
+    pub(crate) fn current(&self) -> &Endpoint {
+        &self.endpoints[self.current.load(Ordering::Relaxed) % self.endpoints.len()]
     }
 
-    /// Whether there has been a failure at every address.
+    pub(crate) fn has_alternatives(&self) -> bool {
+        self.endpoints.len() > 1
+    }
+
+    /// Connects to one of them. Where there are others, a wrong node counts like one that is down.
+    pub(crate) fn connect(
+        &self,
+        endpoint: &Endpoint,
+        credentials: &Credentials,
+        timeout: Duration,
+    ) -> Result<Connection, Failure> {
+        endpoint.connect(credentials, timeout).map_err(|failure| {
+            if self.has_alternatives() { Failure::Transient(failure.into()) } else { failure }
+        })
+    }
+
+    /// Whether there has been a failure at every endpoint.
     pub(crate) fn have_all_failed(&self) -> bool {
-        self.current.load(Ordering::Relaxed) >= self.addresses.len()
+        self.current.load(Ordering::Relaxed) >= self.endpoints.len()
     }
 
-    /// Switches to the next address after a failure at `failed`, unless a clone has done so already.
+    /// Switches to the next endpoint after a failure at `failed`, unless a clone has done so already.
     pub(crate) fn pass_over(&self, failed: &str) {
-        let is_failed = |current: usize| self.addresses[current % self.addresses.len()] == failed;
+        let is_failed = |current: usize| self.endpoints[current % self.endpoints.len()].address == failed;
         let _ = self
             .current
             .try_update(Ordering::Relaxed, Ordering::Relaxed, |it| is_failed(it).then_some(it + 1));

@@ -28,6 +28,8 @@ mod input;
 mod limit;
 /// Copies running servers.
 mod live;
+/// Keys that available databases can't hold.
+mod modes;
 /// Rewrites commands for `--db` and `--into`.
 mod remap;
 /// Messages about items that can't be taken.
@@ -39,9 +41,12 @@ mod state;
 
 use self::arguments::Import;
 use crate::Exit;
+use crate::endpoint::Endpoint;
+use crate::gateways::Gateways;
 use crate::load::sender::{Existing, Target};
 use crate::progress::Progress;
 use input::Input;
+use modes::AvailableTargets;
 use run::Run;
 use serde::{Deserialize, Serialize};
 use state::State;
@@ -72,10 +77,17 @@ impl DbMapping {
 
 /// Runs the import.
 pub fn run(arguments: &Import) -> Result<Exit, String> {
+    let (address, credentials) = (arguments.asked.addr.clone(), arguments.asked.credentials()?);
+    // A dry run needs no target.
+    let endpoint = if arguments.dry_run {
+        Endpoint::unchecked(&address)
+    } else {
+        Endpoint::discover(&address, &credentials)
+    };
     let target = Target {
-        address: arguments.asked.addr.clone(),
-        gateways: None,
-        credentials: arguments.asked.credentials()?,
+        address,
+        gateways: Gateways::only(endpoint),
+        credentials,
         existing: match (arguments.replace, arguments.skip_existing) {
             (true, _) => Existing::Replace,
             (false, true) => Existing::Keep,
@@ -96,11 +108,16 @@ fn import_file(arguments: &Import, mut target: Target, path: &Path) -> Result<Ex
     }
     let began = Instant::now();
     let mapping = DbMapping { only: arguments.db, into: arguments.into };
-    if !arguments.dry_run {
-        // Fail early: replaying an append-only file takes long.
-        target.connect()?;
-    }
+    // This fails early without a target: replaying an append-only file takes long.
+    let available = if arguments.dry_run { None } else { AvailableTargets::of(&target, mapping)? };
     let mut input = Input::open(path, arguments.state.as_deref(), mapping)?;
+    match available {
+        Some(available) if input.is_stored_rdb => {
+            available.check(&mut Input::open(path, None, mapping)?.bytes, input.total_bytes)?;
+        }
+        Some(available) if available.are_likely() => input.preview(|bytes| available.check(bytes, None))?,
+        _ => {}
+    }
     let state_path = input.state_path.clone().filter(|_| !arguments.dry_run);
     let earlier = match &state_path {
         Some(path) if !arguments.restart => earlier_import(path, &target, mapping)?,

@@ -1,10 +1,12 @@
 //! `sihai job`: loads, starts and follows a job, and sends the other JOB commands.
 
 pub mod arguments;
+mod library;
 mod render;
 
 use crate::Exit;
 use crate::cli::NodeArgs;
+use crate::endpoint::Endpoint;
 use crate::gateways::Gateways;
 use arguments::{Job, Named, Run};
 use client::connection::{Connection, Credentials};
@@ -53,21 +55,10 @@ fn start(run: &Run) -> Result<Exit, String> {
     let mut session = Session::open(&run.asked)?;
     session.database = Some(run.db.clone());
     session.connection = None;
-    if !run.is_dry_run() {
-        session.retry(&[b"FUNCTION", b"LOAD", b"REPLACE", library.as_bytes()])?;
-    }
     let known = session.status(&name).ok();
-    let start = |session: &mut Session, library| {
-        session.retry(&run.start_command(library).iter().map(String::as_bytes).collect::<Vec<_>>())
-    };
-    match start(&mut session, Some(&library[..]).filter(|_| run.is_dry_run())) {
-        // Before cluster version 17, a job can only use a loaded library.
-        Err(error) if run.is_dry_run() && error.contains("LIBRARY") => {
-            session.load_unless_other(&library)?;
-            start(&mut session, None)
-        }
-        started => started,
-    }?;
+    let is_complete = library::start_with(&mut session, run, &library)?;
+    // Other gateways may lack a local database.
+    session.database = None;
     match known {
         Some(known) => eprintln!(
             "Job '{name}' exists already and is {}, so nothing new was started. To run it again, use --name, or \
@@ -77,7 +68,8 @@ fn start(run: &Run) -> Result<Exit, String> {
         None if run.detach => eprintln!("Job '{name}' has started."),
         None => eprintln!("Job '{name}' has started. Ctrl-C detaches from it; `sihai job cancel` ends it."),
     }
-    if run.detach { Ok(Exit::Success) } else { session.follow(&name) }
+    let exit = if run.detach { Exit::Success } else { session.follow(&name)? };
+    Ok(if is_complete { exit } else { Exit::WithExceptions })
 }
 
 /// Reads a library as editors save it: with a byte order mark, in UTF-16, or with CRLF.
@@ -104,9 +96,10 @@ struct Session {
 
 impl Session {
     fn open(asked: &NodeArgs) -> Result<Self, String> {
+        let credentials = asked.credentials()?;
         let mut session = Self {
-            gateways: Gateways::only(&asked.addr),
-            credentials: asked.credentials()?,
+            gateways: Gateways::only(Endpoint::discover(&asked.addr, &credentials)),
+            credentials,
             database: None,
             connection: None,
         };
@@ -115,8 +108,7 @@ impl Session {
     }
 
     fn connect(&self) -> Result<Connection, Failure> {
-        let mut connection = Connection::to_node(self.gateways.current(), &self.credentials, TIMEOUT)
-            .map_err(Failure::Transient)?;
+        let mut connection = self.gateways.connect(self.gateways.current(), &self.credentials, TIMEOUT)?;
         connection.execute(&[b"HELLO", b"3"])?;
         if let Some(database) = self.database.as_ref().filter(|database| *database != "0") {
             connection.execute(&[b"SELECT", database.as_bytes()])?;
@@ -137,7 +129,7 @@ impl Session {
     fn retry(&mut self, args: &[&[u8]]) -> Result<Frame, String> {
         let mut has_warned = false;
         retry(|_| {
-            let (address, reply) = (self.gateways.current().to_string(), self.call(args));
+            let (address, reply) = (self.gateways.current().address.clone(), self.call(args));
             if matches!(reply, Err(Failure::Transient(_))) {
                 self.gateways.pass_over(&address);
             }
@@ -148,20 +140,6 @@ impl Session {
                 eprintln!("\n{}. Retrying for up to {seconds} s", human::printable(message));
             }
             reply
-        })
-    }
-
-    /// Loads a library, and fails if another of its name is loaded.
-    fn load_unless_other(&mut self, library: &str) -> Result<(), String> {
-        let loaded = self.retry(&[b"FUNCTION", b"LIST", b"WITHCODE"])?;
-        let has_code = |loaded: &Frame| matches!(loaded, Frame::Map(fields) if fields.iter().any(|(_, it)| it.as_bytes() == Some(library.as_bytes())));
-        if loaded.elements().unwrap_or_default().iter().any(has_code) {
-            return Ok(());
-        }
-        self.retry(&[b"FUNCTION", b"LOAD", library.as_bytes()]).map(drop).map_err(|error| {
-            format!(
-                "{error}. A dry run replaces no library: rename this one, or finish the cluster's upgrade"
-            )
         })
     }
 

@@ -18,6 +18,8 @@ mod database;
 mod demo;
 /// Chooses the subcommand, and reports its end.
 mod dispatch;
+/// Addresses, with the nodes that must answer there.
+pub mod endpoint;
 /// Exit statuses.
 mod exit;
 /// `sihai export`: writes a cluster's data as an RDB file.
@@ -50,6 +52,8 @@ mod restore;
 mod shards;
 /// `sihai status`: reports cluster health.
 mod status;
+/// Temporary files.
+mod temporary;
 /// `sihai verify`: compares the replicas of a running cluster.
 mod verify;
 

@@ -1,7 +1,10 @@
 //! `sihai node`: lists, drains and removes members, and shows what each of those waits for.
 
+mod remove;
+
 use crate::cli::NodeArgs;
-use crate::query::{call, fetch_leaders_view, fetch_peer_reports, fetch_report, leaders_view};
+use crate::endpoint::Endpoint;
+use crate::query::{fetch_leaders_view, fetch_peer_reports, fetch_report, leaders_view};
 use clap::{Args, Subcommand};
 use client::connection::{Connection, Credentials};
 use client::human::{duration, printable};
@@ -61,7 +64,7 @@ pub fn run(command: &Members) -> Result<(), String> {
     match command {
         Members::List(asked) => list(&asked.addr, &asked.credentials()?)?,
         Members::Drain { id, force, wait } => drain(*id, *force, wait, &wait.asked.credentials()?)?,
-        Members::Remove { id, force, wait } => remove(*id, *force, wait, &wait.asked.credentials()?)?,
+        Members::Remove { id, force, wait } => remove::run(*id, *force, wait, &wait.asked.credentials()?)?,
     }
     Ok(())
 }
@@ -86,14 +89,11 @@ fn list(address: &str, credentials: &Credentials) -> Result<(), String> {
 fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -> Result<(), String> {
     let report = fetch_leaders_view(&wait.asked.addr, credentials)?;
     let node = member(&report, id.unwrap_or(report.node))?;
-    let (id, address) = (node.id, if node.me { &wait.asked.addr } else { &node.client });
-    let there = fetch_report(address, credentials).map_err(|why| match node.linked {
+    let (id, endpoint) = (node.id, Endpoint::member(&wait.asked.addr, &report, node));
+    let there = endpoint.report(credentials).map_err(|why| match node.linked {
         true => format!("node {id} can't be asked to stop: {why}"),
         false => format!("node {id} is down, or cut off from its cluster: {why}"),
     })?;
-    if (&there.cluster, there.node) != (&report.cluster, id) {
-        return Err(format!("another node answers at {address}: give the address of node {id} with --addr"));
-    }
     if let Some(group) = report.groups.iter().find(|group| !force && depends_on(&report, group, node.host)) {
         let unfit = report.nodes.iter().filter(|other| other.host != node.host && !is_fit(other));
         let causes: String =
@@ -103,8 +103,17 @@ fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -
             group.name
         ));
     }
-    request_stop(address, credentials, force)?;
-    let progress = |id: u32, address: &str| match fetch_report(address, credentials) {
+    request_stop(&endpoint, credentials, force)?;
+    let mut has_left_service = false;
+    let mut progress = |id: u32, address: &str| match fetch_report(address, credentials) {
+        Ok(other) if other.cluster != report.cluster => None,
+        // A load balancer has turned away from it, which it does before the node stops.
+        Ok(other) if other.node != id => {
+            let node = member(&other, id).ok().filter(|node| node.linked)?;
+            let is_back = has_left_service && is_fit(node);
+            has_left_service |= !is_fit(node);
+            (!is_back).then(|| format!("node {id} is draining"))
+        }
         // A supervisor has restarted it already.
         Ok(report) if !report.draining && report.uptime_ms < there.uptime_ms => None,
         Ok(report) => Some(match member(&report, id).map_or(0, |node| node.leads) {
@@ -112,13 +121,13 @@ fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -
             0 => format!("node {id} leads nothing, and waits for its clients to move"),
             leads => format!("node {id} hands over {leads} leaderships"),
         }),
-        Err(_) => Connection::open(address, None, CONNECT_TIMEOUT)
-            .is_ok()
-            .then(|| format!("node {id} answers its last commands")),
+        Err(_) => is_listening(address).then(|| format!("node {id} answers its last commands")),
     };
     // The engines of a process stop together.
     let siblings = || report.nodes.iter().filter(|other| other.host == node.host && other.id != id);
-    wait.follow(|| progress(id, address).or_else(|| siblings().find_map(|it| progress(it.id, &it.client))))?;
+    wait.follow(|| {
+        progress(id, &endpoint.address).or_else(|| siblings().find_map(|it| progress(it.id, &it.client)))
+    })?;
     println!("Node {id} is drained and has stopped. It is still a member.");
     siblings().for_each(|other| println!("So has node {}, another engine of its process.", other.id));
     Ok(())
@@ -126,8 +135,8 @@ fn drain(id: Option<u32>, force: bool, wait: &Wait, credentials: &Credentials) -
 
 /// Tells a node to stop. The check before it can't see another drain that begins at the same time, so the
 /// node also asks the catalog, unless forced.
-fn request_stop(address: &str, credentials: &Credentials, force: bool) -> Result<(), String> {
-    let mut connection = Connection::to_node(address, credentials, STOP_TIMEOUT)?;
+fn request_stop(endpoint: &Endpoint, credentials: &Credentials, force: bool) -> Result<(), String> {
+    let (address, mut connection) = (&endpoint.address, endpoint.connect(credentials, STOP_TIMEOUT)?);
     // SHUTDOWN replies only if it fails.
     let request = if force { "SHUTDOWN\r\nPING\r\n" } else { "SHUTDOWN SAFE\r\nPING\r\n" };
     connection.send(request.as_bytes()).map_err(|error| Failure::broken(address, &error))?;
@@ -140,38 +149,8 @@ fn request_stop(address: &str, credentials: &Credentials, force: bool) -> Result
     }
 }
 
-fn remove(id: u32, force: bool, wait: &Wait, credentials: &Credentials) -> Result<(), String> {
-    let report = fetch_report(&wait.asked.addr, credentials)?;
-    let (leaving, staying): (Vec<&Node>, Vec<&Node>) =
-        report.nodes.iter().partition(|node| node.id == id || node.host == id);
-    let mut local =
-        report.databases.iter().filter(|database| leaving.iter().any(|node| database.node == Some(node.id)));
-    if let Some(database) = local.next().filter(|_| !force) {
-        return Err(format!(
-            "node {id} has the only copy of the local database '{}': export and drop that first, or add --force",
-            database.name
-        ));
-    }
-    let number = id.to_string();
-    let mut args: Vec<&[u8]> = vec![b"SIHAI", b"REMOVE", b"NODE", number.as_bytes()];
-    args.extend(force.then_some(&b"FORCE"[..]));
-    call(&wait.asked.addr, credentials, &args)?;
-    eprintln!("node {id} is no longer a member; its replicas move even if this command is interrupted");
-    let own = staying.iter().any(|node| node.me).then_some(&wait.asked.addr);
-    let addresses: Vec<&String> = own.into_iter().chain(staying.iter().map(|node| &node.client)).collect();
-    wait.follow(|| {
-        match addresses.iter().find_map(|address| fetch_leaders_view(address, credentials).ok()) {
-            Some(report) if member(&report, id).is_ok() => {
-                Some(format!("node {} hasn't learned of the removal yet", report.node))
-            }
-            Some(report) => moves(&report, |group| group.own.is_none() || has_removed_voter(&report, group)),
-            None => Some("none of the remaining nodes answers".into()),
-        }
-    })?;
-    println!(
-        "Node {id} is removed, and its replicas are on other nodes. If it is running, it exits by itself."
-    );
-    Ok(())
+fn is_listening(address: &str) -> bool {
+    Connection::open(address, None, CONNECT_TIMEOUT).is_ok()
 }
 
 impl Wait {
@@ -199,7 +178,9 @@ pub(crate) fn moves(report: &Report, is_moving: impl Fn(&Group) -> bool) -> Opti
     let moving: Vec<&Group> = report.groups.iter().filter(|group| is_moving(group)).collect();
     let mut causes = BTreeSet::new();
     for group in &moving {
-        if group.leader.is_none() || group.own.is_none() {
+        if let Some(leader) = group.leader.filter(|leader| member(report, *leader).is_err()) {
+            causes.insert(format!("; node {leader} must keep running"));
+        } else if group.leader.is_none() || !group.knows_replicas() {
             causes.insert(format!("; {} has no leader that answers", group.name));
         }
         for node in group.copies.iter().filter_map(|replica| member(report, replica.node).ok()) {
@@ -213,7 +194,9 @@ pub(crate) fn moves(report: &Report, is_moving: impl Fn(&Group) -> bool) -> Opti
 }
 
 fn has_removed_voter(report: &Report, group: &Group) -> bool {
-    group.copies.iter().any(|replica| replica.voter && member(report, replica.node).is_err())
+    let voters = group.copies.iter().filter(|replica| replica.voter).map(|replica| replica.node);
+    // A node that awaits its snapshot knows the leader, but not the voters.
+    voters.chain(group.leader).any(|node| member(report, node).is_err())
 }
 
 /// Whether a group has a majority only with `host`. A cluster of one host has no alternative to wait for.

@@ -3,12 +3,13 @@
 use client::connection::{Connection, Credentials};
 use client::retry::Failure;
 use resp::Frame;
+use status::gather::Gathered;
 use status::health::{PeerReports, STARTING};
 use status::json::{Node, Report};
 use std::time::Duration;
 
 /// The timeout for the node named on the command line.
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the other nodes. Values that they don't report are shown as unknown.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -26,17 +27,15 @@ pub(crate) fn fetch_json(address: &str, credentials: &Credentials) -> Result<Str
 /// knows only the desired placement.
 pub(crate) fn fetch_leaders_view(address: &str, credentials: &Credentials) -> Result<Report, String> {
     let report = fetch_report(address, credentials)?;
-    let peers = fetch_peer_reports(&report, credentials);
+    let peers = gather_peer_reports(address, &report, credentials);
     Ok(leaders_view(report, &peers))
 }
 
-/// Replaces each group of `report` by its leader's account of it.
+/// Replaces each group of `report` by the account of its newest leader.
 pub(crate) fn leaders_view(mut report: Report, peers: &PeerReports) -> Report {
-    for led in peers.reports.iter().flat_map(|peer| &peer.groups) {
-        if let Some(group) = report
-            .groups
-            .iter_mut()
-            .find(|group| group.group == led.group && led.own.as_ref().is_some_and(|own| own.leads))
+    for led in peers.reports.iter().flat_map(|peer| &peer.groups).filter(|group| group.is_led_here()) {
+        if let Some(group) =
+            report.groups.iter_mut().find(|group| group.group == led.group && group.term <= led.term)
         {
             *group = led.clone();
         }
@@ -74,6 +73,26 @@ pub(crate) fn fetch_peer_reports(report: &Report, credentials: &Credentials) -> 
     })
 }
 
+/// Like [`fetch_peer_reports`], but the node at `address` relays the reports of those that this machine
+/// doesn't reach, if its release and the user's rights allow that.
+pub(crate) fn gather_peer_reports(address: &str, report: &Report, credentials: &Credentials) -> PeerReports {
+    let mut peers = fetch_peer_reports(report, credentials);
+    if peers.failed.is_empty() {
+        return peers;
+    }
+    let reply = call(address, credentials, &[b"SIHAI", b"GATHER", b"STATUS"]).ok();
+    let gathered = reply.and_then(|reply| serde_json::from_slice::<Gathered<Report>>(reply.as_bytes()?).ok());
+    for relayed in gathered.into_iter().flat_map(|gathered| gathered.reports) {
+        let position = peers.failed.iter().position(|(node, _)| *node == relayed.node);
+        if let Some(at) = position.filter(|_| relayed.age_ms == 0 && relayed.report.cluster == report.cluster)
+        {
+            peers.failed.remove(at);
+            peers.reports.push(relayed.report);
+        }
+    }
+    peers
+}
+
 fn fetch_status(address: &str, credentials: &Credentials, timeout: Duration) -> Result<String, String> {
     let reply = call_within(timeout, address, credentials, &[b"SIHAI", b"STATUS"])?;
     let bytes = reply.as_bytes().ok_or_else(|| format!("{address} doesn't seem to be Sihai"))?;
@@ -102,4 +121,10 @@ pub(crate) fn call_on(connection: &mut Connection, address: &str, args: &[&[u8]]
         Some(("LOADING", why)) => format!("the node at {address} {STARTING}: {why}"),
         _ => Failure::answered(address, &error).into(),
     })
+}
+
+/// A value of a map, which RESP2 sends as a flat list of names and values.
+pub(crate) fn field<'a>(map: &'a Frame, name: &str) -> Option<&'a Frame> {
+    let (pairs, _) = map.elements()?.as_chunks::<2>();
+    pairs.iter().find(|[key, _]| key.as_bytes() == Some(name.as_bytes())).map(|[_, value]| value)
 }

@@ -1,7 +1,8 @@
 //! `sihai rebuild`: replaces one replica by a copy of another, after setting its files aside.
 
+use crate::endpoint::Endpoint;
 use crate::members::{Wait, member};
-use crate::query::{call, fetch_leaders_view, fetch_report};
+use crate::query::fetch_leaders_view;
 use clap::Args;
 use client::connection::Credentials;
 use client::human::printable;
@@ -36,10 +37,10 @@ pub(crate) fn run(Rebuild { shard, node, from, wait }: &Rebuild) -> Result<(), S
         return Err("--node and --from name the same node".into());
     }
     let (target, source) =
-        (address(&report, *node, asked, credentials)?, address(&report, *from, asked, credentials)?);
+        (reach(&report, *node, asked, credentials)?, reach(&report, *from, asked, credentials)?);
     let old = replica_on(group, *node).ok_or(format!("node {node} has no replica of {name}"))?.generation;
-    let own_view = fetch_report(&source, credentials)?;
-    if group_of(&own_view, *shard)?.own.is_none() {
+    let own_view = source.report(credentials)?;
+    if !group_of(&own_view, *shard)?.knows_replicas() {
         return Err(format!(
             "node {from} has no replica of {name} in service. To keep a contradicted one, stop all nodes, and make a \
              new cluster of it with 'sihai recover'"
@@ -49,20 +50,21 @@ pub(crate) fn run(Rebuild { shard, node, from, wait }: &Rebuild) -> Result<(), S
         return Err(format!("{name} has no leader, so nothing can be copied: see 'sihai status'"));
     }
     // Only a leader sends snapshots.
-    call(asked, credentials, &[b"SIHAI", b"LEADER", number.as_bytes(), from.to_string().as_bytes()])?;
-    let view = |address: &str| group_of(&fetch_report(address, credentials)?, *shard).cloned();
+    source.call(credentials, &[b"SIHAI", b"LEADER", number.as_bytes(), from.to_string().as_bytes()])?;
+    let view = |endpoint: &Endpoint| group_of(&endpoint.report(credentials)?, *shard).cloned();
     wait.follow(|| match view(&target) {
         Ok(group) => (group.leader != Some(*from)).then(|| format!("node {from} takes over {name}")),
         Err(why) => Some(why),
     })?;
-    let Frame::Bulk(path) = call(&target, credentials, &[b"SIHAI", b"REBUILD", number.as_bytes()])? else {
-        return Err(format!("{target} sent an unexpected reply"));
+    let Frame::Bulk(path) = target.call(credentials, &[b"SIHAI", b"REBUILD", number.as_bytes()])? else {
+        return Err(format!("node {node} sent an unexpected reply"));
     };
     let path = printable(&String::from_utf8_lossy(&path)).to_string();
     eprintln!(
         "the files are in {path} on node {node}; the rebuild goes on even if this command is interrupted"
     );
     wait.follow(|| match view(&source) {
+        Ok(now) if !now.knows_replicas() => Some(format!("node {from} has no replica of {name} in service")),
         Ok(now) => match replica_on(&now, *node).filter(|new| new.generation != old) {
             Some(new) if new.voter || (!was_voter(group, *node) && new.lag == Some(0)) => None,
             Some(_) => Some(format!("node {node} copies {name}")),
@@ -89,14 +91,9 @@ fn was_voter(group: &Group, node: u32) -> bool {
     replica_on(group, node).is_some_and(|replica| replica.voter)
 }
 
-/// The address at which this very node answers.
-fn address(report: &Report, id: u32, asked: &str, credentials: &Credentials) -> Result<String, String> {
-    let node = member(report, id)?;
-    let address = if node.me { asked } else { &node.client };
-    let there =
-        fetch_report(address, credentials).map_err(|why| format!("node {id} doesn't answer: {why}"))?;
-    match (&there.cluster, there.node) == (&report.cluster, id) {
-        true => Ok(address.into()),
-        false => Err(format!("another node answers at {address}: give the address of node {id} with --addr")),
-    }
+/// The endpoint of a node that answers.
+fn reach(report: &Report, id: u32, asked: &str, credentials: &Credentials) -> Result<Endpoint, String> {
+    let endpoint = Endpoint::member(asked, report, member(report, id)?);
+    endpoint.report(credentials).map_err(|why| format!("node {id} doesn't answer: {why}"))?;
+    Ok(endpoint)
 }

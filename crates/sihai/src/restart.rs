@@ -1,6 +1,7 @@
 //! Starts a copy of a whole cluster again if a node fails or replicas move under it. A copy is of one moment,
 //! so it can't be resumed.
 
+use crate::endpoint::Endpoint;
 use crate::gateways::Gateways;
 use client::human::printable;
 use client::retry::{Failure, retry};
@@ -11,19 +12,19 @@ const LONG_ATTEMPT: Duration = Duration::from_secs(20);
 /// How often that happens.
 const LONG_ATTEMPTS_MAX: u32 = 3;
 
-/// Calls `copy` with one node's address after the other, for as long as its failure may pass.
+/// Calls `copy` with one node after the other, for as long as its failure may pass.
 pub(crate) fn with_restarts<T>(
     gateways: &Gateways,
-    mut copy: impl FnMut(&str) -> Result<T, Failure>,
+    mut copy: impl FnMut(&Endpoint) -> Result<T, Failure>,
 ) -> Result<T, String> {
     let (mut long_attempts, mut shown) = (0, Vec::new());
     retry(|deadline| {
-        let (address, began) = (gateways.current(), Instant::now());
-        let why = match copy(address) {
+        let (endpoint, began) = (gateways.current(), Instant::now());
+        let why = match copy(endpoint) {
             Err(Failure::Transient(why)) => why,
             result => return result,
         };
-        gateways.pass_over(address);
+        gateways.pass_over(&endpoint.address);
         // The cluster itself hasn't survived that.
         if why.contains("NOQUORUM") && gateways.have_all_failed() {
             return Err(Failure::Permanent(why));

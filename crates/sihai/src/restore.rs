@@ -61,6 +61,7 @@ pub fn run(arguments: &Arguments) -> Result<Exit, String> {
         let mut destinations = databases::plan(arguments, &catalog, &cluster)?;
         destinations.retain(|destination| destination.index.is_none_or(|index| !spared.contains(&index)));
         let mut writer = Writer::new(&restore, &archive, source, &contents);
+        writer.check_types(&destinations, &cluster)?;
         let totals = match arguments.dry_run {
             true => writer.read(&destinations, &cluster)?,
             false => {
@@ -156,7 +157,7 @@ fn report_databases(
                 }
             }
             if matches!(destination.mode, Mode::Local(_)) {
-                println!("{name} is on the node at {}.", destination.gateways.current());
+                println!("{name} is on the node at {}.", destination.gateways.current().address);
             }
             continue;
         };

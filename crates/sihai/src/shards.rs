@@ -1,8 +1,9 @@
 //! `sihai shard`: lists the shards, and splits them.
 
 use crate::cli::NodeArgs;
+use crate::endpoint::Endpoint;
 use crate::members::Wait;
-use crate::query::{call, fetch_leaders_view, fetch_peer_reports, fetch_report, leaders_view};
+use crate::query::{fetch_leaders_view, gather_peer_reports, leaders_view};
 use catalog::state::SPLIT_VERSION;
 use catalog::state::splits::SHARDS_MAX;
 use clap::Subcommand;
@@ -83,15 +84,15 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
         ));
     }
     let mut refusal = None;
+    let others = report.nodes.iter().filter(|node| !node.me);
+    let mut endpoints = vec![Endpoint::named(&wait.asked.addr, &report)];
+    endpoints.extend(others.map(|node| Endpoint::member(&wait.asked.addr, &report, node)));
     wait.follow(|| {
-        let others = report.nodes.iter().map(|node| &node.client);
-        let answer = std::iter::once(&wait.asked.addr).chain(others).find_map(|address| {
-            let found = fetch_report(address, credentials).ok()?;
-            (found.cluster == report.cluster
-                && found.groups.first().is_some_and(|meta| meta.leader.is_some()))
-            .then(|| (address.clone(), found))
+        let answer = endpoints.iter().find_map(|endpoint| {
+            let found = endpoint.report(credentials).ok()?;
+            found.groups.first().is_some_and(|meta| meta.leader.is_some()).then_some((endpoint, found))
         });
-        let Some((address, found)) = answer else {
+        let Some((endpoint, found)) = answer else {
             return Some("no node reaches the catalog's leader".into());
         };
         let ranges: Vec<_> = by_slots(&found).iter().map(|it| (it.group, it.slots[0])).collect();
@@ -101,7 +102,7 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
             return Some(format!("{done} of {count} shards; shard {parent} is being split, after any running export or full backup"));
         }
         let Some((shard, at)) = next_cut(&ranges, count) else {
-            let peers = fetch_peer_reports(&found, credentials);
+            let peers = gather_peer_reports(&endpoint.address, &found, credentials);
             let is_balancing = found.balancing || peers.reports.iter().any(|peer| peer.balancing);
             report = leaders_view(found, &peers);
             return unsettled(&report)
@@ -110,7 +111,7 @@ fn grow(count: usize, wait: &Wait, credentials: &Credentials) -> Result<(), Stri
         report = found;
         let (number, slot) = (shard.to_string(), at.to_string());
         let line = format!("{} of {count} shards", ranges.len());
-        match call(&address, credentials, &[b"SIHAI", b"SPLIT", number.as_bytes(), b"AT", slot.as_bytes()]) {
+        match endpoint.call(credentials, &[b"SIHAI", b"SPLIT", number.as_bytes(), b"AT", slot.as_bytes()]) {
             Err(why) if why.contains("NOPERM") => {
                 refusal = Some(why);
                 None

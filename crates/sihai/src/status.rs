@@ -40,9 +40,9 @@ fn merge_lags(report: &mut Report, peers: &[Report]) {
         let elsewhere = || peers.iter().flat_map(|other| &other.groups).filter(|it| it.group == id);
         // A node without a replica knows only where the catalog wants them.
         let best = elsewhere()
-            .filter(|it| knows_replicas(it))
+            .filter(|it| it.knows_replicas())
             .max_by_key(|it| it.own.as_ref().map(|own| own.applied));
-        if let Some(best) = best.filter(|_| !knows_replicas(group)) {
+        if let Some(best) = best.filter(|_| !group.knows_replicas()) {
             *group = Group { leader: group.leader, ..best.clone() };
         }
         for replica in &mut group.copies {
@@ -51,10 +51,6 @@ fn merge_lags(report: &mut Report, peers: &[Report]) {
             replica.lag = replica.lag.or_else(|| known.filter_map(|known| known.lag).max());
         }
     }
-}
-
-fn knows_replicas(group: &Group) -> bool {
-    group.own.as_ref().is_some_and(|own| own.applied > 0)
 }
 
 fn render(mut report: Report, peers: &PeerReports) -> String {
@@ -184,7 +180,7 @@ fn shards(report: &Report) -> String {
         let on = |voter| {
             group.copies.iter().filter(|replica| replica.voter == voter).map(|replica| replica.node).collect()
         };
-        let is_planned = group.leader.is_none() && !knows_replicas(group);
+        let is_planned = group.leader.is_none() && !group.knows_replicas();
         by_placement.entry((group.leader, on(true), on(false), is_planned)).or_default().push(group.group);
     }
     let list = |nodes: &[u32]| match nodes {

@@ -2,6 +2,7 @@
 
 use crate::Exit;
 use crate::cli::NodeArgs;
+use crate::endpoint::Endpoint;
 use crate::gateways::Gateways;
 use crate::progress::Progress;
 use crate::query;
@@ -24,7 +25,7 @@ const ADVICE: &str = "The majority may be the wrong side, so choose the right re
 pub(crate) fn run(node: &NodeArgs) -> Result<Exit, String> {
     let credentials = node.credentials()?;
     let mut connection = Connection::to_node(&node.addr, &credentials, REPLY_TIMEOUT)?;
-    let gateways = Gateways::of_cluster(&node.addr, &credentials);
+    let gateways = Gateways::of_cluster(&Endpoint::unchecked(&node.addr), &credentials);
     let Frame::Integer(request) = query::call_on(&mut connection, &node.addr, &[b"SIHAI", b"VERIFY"])? else {
         return Err(format!("{} sent an unexpected reply", node.addr));
     };
@@ -64,9 +65,10 @@ pub(crate) fn run(node: &NodeArgs) -> Result<Exit, String> {
 /// The report of any node that answers.
 fn fetch(gateways: &Gateways, credentials: &Credentials) -> Result<Report, String> {
     retry(|_| {
-        let address = gateways.current();
-        query::fetch_report(address, credentials)
+        let endpoint = gateways.current();
+        endpoint
+            .report(credentials)
             .map_err(Failure::Transient)
-            .inspect_err(|_| gateways.pass_over(address))
+            .inspect_err(|_| gateways.pass_over(&endpoint.address))
     })
 }

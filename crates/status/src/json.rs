@@ -482,6 +482,16 @@ impl Node {
 }
 
 impl Group {
+    /// Whether the reporting node leads it.
+    pub fn is_led_here(&self) -> bool {
+        self.own.as_ref().is_some_and(|own| own.leads)
+    }
+
+    /// Whether `copies` are its actual replicas. Otherwise they are those that the catalog wants.
+    pub fn knows_replicas(&self) -> bool {
+        self.own.as_ref().is_some_and(|own| own.applied > 0)
+    }
+
     fn of(group: &GroupStatus) -> Self {
         let last = group.local.map(|local| local.last);
         let replicas = group.replicas.iter().map(|replica| Replica {

@@ -4,6 +4,7 @@
 use super::{TIMEOUT, encryption, moment};
 use crate::Exit;
 use crate::cli::NodeArgs;
+use crate::endpoint::Endpoint;
 use crate::gateways::Gateways;
 use crate::progress::Progress;
 use crate::restart::with_restarts;
@@ -31,15 +32,16 @@ pub(super) fn run(location: &Location, node: &NodeArgs) -> Result<Exit, String> 
     let credentials = node.credentials()?;
     // A wrong address or password doesn't pass.
     let mut first = Some(Connection::to_node(&node.addr, &credentials, TIMEOUT)?);
+    let gateways = Gateways::of_cluster(&Endpoint::unchecked(&node.addr), &credentials);
     let store = Store::create(location)?;
     let (mut progress, mut last) = (Progress::new(0, None), None);
-    let copied = with_restarts(&Gateways::of_cluster(&node.addr, &credentials), |address| {
-        let connection = first.take().map_or_else(|| Connection::to_node(address, &credentials, TIMEOUT), Ok);
-        let mut connection = connection.map_err(Failure::Transient)?;
+    let copied = with_restarts(&gateways, |endpoint| {
+        let mut connection =
+            first.take().map_or_else(|| gateways.connect(endpoint, &credentials, TIMEOUT), Ok)?;
         connection.execute(&[b"SIHAI", b"BACKUP", b"OPEN"])?;
         let mut names = Vec::new();
         let copied = copy(&store, &mut || {
-            read_object(&mut connection, address, &mut progress)
+            read_object(&mut connection, &endpoint.address, &mut progress)
                 .inspect(|object| names.push(object.name.clone()))
         });
         progress.end();

@@ -6,11 +6,12 @@
 use super::DbMapping;
 use super::aof::{self, Part, manifest};
 use super::state::State;
+use crate::temporary;
 use client::uninterrupted::Uninterrupted;
 use flate2::bufread::MultiGzDecoder;
 use keyspace::rdb::file::Reader;
 use std::fs::File;
-use std::io::{self, BufReader, Cursor, Read};
+use std::io::{self, BufReader, Cursor, Read, Seek};
 use std::path::{Path, PathBuf};
 
 /// The format is recognized within this many bytes.
@@ -25,6 +26,8 @@ pub struct Input {
     pub total_bytes: Option<u64>,
     /// The size on disk, by which a state file recognizes its input; 0 for a pipe.
     pub stored_bytes: u64,
+    /// Whether it is an RDB file on disk, which is cheap to open again.
+    pub is_stored_rdb: bool,
     /// Where progress is saved; nowhere for a pipe, unless `--state` names a place.
     pub state_path: Option<PathBuf>,
     /// One message for each item that was skipped.
@@ -54,12 +57,30 @@ impl Input {
         if manifest.is_none()
             && let Some(file) = files.pop_if(|file| !aof::is_aof(&file.head))
         {
-            let bytes = file.part.bytes;
-            return Ok(Self { bytes, total_bytes, stored_bytes, state_path, skipped: Vec::new() });
+            let (bytes, is_stored_rdb) = (file.part.bytes, file.stored_bytes.is_some());
+            return Ok(Self {
+                bytes,
+                total_bytes,
+                stored_bytes,
+                is_stored_rdb,
+                state_path,
+                skipped: Vec::new(),
+            });
         }
         let parts = files.into_iter().map(|file| file.part).collect();
         let (bytes, skipped) = aof::replay(parts, manifest.is_some(), total_bytes, mapping)?;
-        Ok(Self { bytes, total_bytes: None, stored_bytes, state_path, skipped })
+        Ok(Self { bytes, total_bytes: None, stored_bytes, is_stored_rdb: false, state_path, skipped })
+    }
+
+    /// Lets `read` have the bytes first. They are kept in a temporary file for that.
+    pub fn preview(&mut self, read: impl FnOnce(&mut dyn Read) -> Result<(), String>) -> Result<(), String> {
+        let failed = |error| temporary::failed("a copy of the input", &error);
+        let mut copy = temporary::file().map_err(failed)?;
+        io::copy(&mut self.bytes, &mut copy).and_then(|_| copy.rewind()).map_err(failed)?;
+        read(&mut copy)?;
+        copy.rewind().map_err(failed)?;
+        self.bytes = Box::new(copy);
+        Ok(())
     }
 
     /// A reader that starts at the beginning, or resumes at `state` once the bytes before that are checked to

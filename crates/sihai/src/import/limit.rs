@@ -2,6 +2,7 @@
 //! fit into one command.
 
 use crate::load::sender::Target;
+use crate::query::field;
 use resp::Frame;
 use shard::limits::{SPLIT_WRITE_BYTES_MAX, WRITE_BYTES_MAX};
 
@@ -23,21 +24,15 @@ pub fn element_bytes_max(target: Option<&Target>, database: u64) -> Result<usize
 
 /// A user who may not ask gets the limit that always holds.
 fn limit_of(config: &Frame, info: &Frame) -> usize {
-    let is_split = field(info, "mode").is_some_and(|mode| mode != "available");
-    let write_bytes_max = field(config, "write-bytes-max").and_then(|bytes| bytes.parse::<usize>().ok());
+    let is_split = text(info, "mode").is_some_and(|mode| mode != "available");
+    let write_bytes_max = text(config, "write-bytes-max").and_then(|bytes| bytes.parse::<usize>().ok());
     write_bytes_max
         .filter(|_| is_split)
         .map_or(ELEMENT_BYTES_SAFE, |bytes| bytes.saturating_sub(MARGIN_BYTES))
 }
 
-/// A value in a flat array of names and values.
-fn field<'a>(reply: &'a Frame, name: &str) -> Option<&'a str> {
-    let Frame::Array(items) = reply else { return None };
-    let text = |frame: &'a Frame| match frame {
-        Frame::Bulk(bytes) | Frame::Simple(bytes) => std::str::from_utf8(bytes).ok(),
-        _ => None,
-    };
-    text(items.chunks(2).find(|pair| text(&pair[0]) == Some(name))?.get(1)?)
+fn text<'a>(reply: &'a Frame, name: &str) -> Option<&'a str> {
+    str::from_utf8(field(reply, name)?.as_bytes()?).ok()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use super::apply::{Applier, Tracking};
 use super::arguments::Import;
 use super::cluster::{self, Master};
 use super::follow::{self, Acknowledger};
+use super::modes::AvailableTargets;
 use super::run::Run;
 use crate::Exit;
 use crate::load::Counts;
@@ -103,14 +104,22 @@ impl Shared {
 pub fn import(arguments: &Import, target: &Target, url: &str) -> Result<Exit, String> {
     let origin = origin_of(arguments, url)?;
     let mapping = DbMapping { only: arguments.db.or(origin.database), into: arguments.into };
-    if !arguments.dry_run {
-        // Fail before an origin is made to fork.
-        target.connect()?;
-    }
+    // Without a target, this fails before an origin is made to fork.
+    let available = if arguments.dry_run { None } else { AvailableTargets::of(target, mapping)? };
     let mut connection = origin.connect()?;
     let masters = cluster::masters(&origin, &mut connection)?;
     if masters.is_none() {
         super::report::warn_of_cluster_detection((!arguments.dry_run).then_some(target));
+    }
+    if let Some(available) = available.filter(AvailableTargets::are_likely) {
+        let origins = masters.iter().flatten().map(|master| &master.origin);
+        for origin in origins.chain(masters.is_none().then_some(&origin)) {
+            let mut sync = origin.sync(origin.connect()?, false)?;
+            let total_bytes = sync.total_bytes();
+            available.check(&mut sync, total_bytes)?;
+        }
+        // The origin may have closed the idle one.
+        connection = origin.connect()?;
     }
     let shared = Shared::new(masters.as_ref().map_or(1, Vec::len));
     let import = LiveImport { arguments, target, mapping, shared: &shared };

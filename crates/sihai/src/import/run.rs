@@ -403,6 +403,8 @@ impl<'a> Run<'a> {
         let more = if beyond > 0 { format!(" (and {} after a gap)", grouped(beyond)) } else { String::new() };
         let advice = match (&self.pool, &self.state_file, self.shared) {
             (None, ..) => "",
+            // Another attempt would end at the same key.
+            _ if message.contains("in an available database") => "",
             (_, Some(_), _) => " Run the same command again to resume.",
             (_, None, None) => " Progress isn't saved for a pipe without --state: start over with --replace.",
             (_, None, Some(_)) => " A copy of a running Redis can't be resumed: start over with --replace.",

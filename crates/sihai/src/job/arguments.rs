@@ -20,8 +20,8 @@ const OPTIONS: [&str; 8] = ["dryrun", "match", "type", "combine", "merge", "rate
 pub enum Job {
     /// Loads a library, starts a job in the cluster, and follows it to its result. Ctrl-C detaches.
     ///
-    /// The library replaces one of the same name, except in a dry run. Repeating the command starts nothing
-    /// new.
+    /// The library replaces one of the same name, unless the job is refused or a dry run. Repeating the
+    /// command starts nothing new.
     #[command(after_help = RUN_EXAMPLES)]
     Run(Box<Run>),
     /// Follows a job to its result.
@@ -131,8 +131,8 @@ impl Run {
         self.name.clone().unwrap_or_else(|| format!("{}{suffix}", self.function))
     }
 
-    /// The JOB START command, for a library of the job's own or a loaded one.
-    pub(super) fn start_command(&self, library: Option<&str>) -> Vec<String> {
+    /// The JOB START command. `library` is the option LIBRARY or LOAD, with the source.
+    pub(super) fn start_command(&self, library: Option<[&str; 2]>) -> Vec<String> {
         let options = [
             ("MATCH", self.pattern.clone()),
             ("TYPE", self.kind.clone()),
@@ -140,12 +140,12 @@ impl Run {
             ("MERGE", self.merge.clone()),
             ("RATE", self.rate.map(|rate| rate.to_string())),
             ("SKIP", self.skip.map(|skip| skip.to_string())),
-            ("LIBRARY", library.map(String::from)),
         ];
         let mut args = vec!["JOB".into(), "START".into(), self.name(), self.function.clone()];
         args.extend(
             options.into_iter().filter_map(|(option, value)| Some([option.into(), value?])).flatten(),
         );
+        args.extend(library.into_iter().flatten().map(String::from));
         args.extend(self.dry_run.then(|| "DRYRUN".into()));
         args.extend(self.words.iter().cloned());
         args

@@ -10,11 +10,11 @@ const BAR_WIDTH: usize = 24;
 /// How often the progress is printed where no terminal can redraw it.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A RESP3 map that describes a job, a shard or a failed key.
+/// A RESP3 map that describes a job, a shard, a failed key or a library.
 pub(super) struct Status(pub(super) Frame);
 
 impl Status {
-    fn get(&self, name: &str) -> Option<&Frame> {
+    pub(super) fn get(&self, name: &str) -> Option<&Frame> {
         let Frame::Map(fields) = &self.0 else { return None };
         fields.iter().find(|(key, _)| key.as_bytes() == Some(name.as_bytes())).map(|(_, value)| value)
     }

@@ -40,10 +40,10 @@ pub enum Existing {
 /// The node to import into, and the import's policy.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// HOST:PORT.
+    /// HOST:PORT of the gateway in use, for messages.
     pub address: String,
-    /// The nodes to switch between, in place of `address`, if any will do.
-    pub gateways: Option<Gateways>,
+    /// The nodes to write through.
+    pub gateways: Gateways,
     /// The credentials for that node.
     pub credentials: Credentials,
     /// The policy for existing keys.
@@ -55,7 +55,7 @@ pub struct Target {
 impl Target {
     /// Opens an authenticated connection.
     pub fn connect(&self) -> Result<Connection, String> {
-        Connection::to_node(&self.address, &self.credentials, TIMEOUT)
+        Ok(self.gateways.current().connect(&self.credentials, TIMEOUT)?)
     }
 
     /// The error message for a broken connection.
@@ -243,8 +243,8 @@ impl Worker {
     ) -> Result<T, String> {
         retry(|deadline| match attempt(self, deadline) {
             Err(failure) if self.stop.load(Ordering::Relaxed) => Err(Failure::Permanent(failure.into())),
-            Err(failure @ Failure::Transient(_)) if let Some(gateways) = &self.target.gateways => {
-                gateways.pass_over(&self.target.address);
+            Err(failure @ Failure::Transient(_)) if self.target.gateways.has_alternatives() => {
+                self.target.gateways.pass_over(&self.target.address);
                 self.connection = None;
                 Err(failure)
             }
@@ -327,10 +327,10 @@ impl Worker {
     fn prepare(&mut self, database: u64) -> Result<(), Failure> {
         if self.connection.is_none() {
             self.database = None;
-            if let Some(gateways) = &self.target.gateways {
-                self.target.address = gateways.current().into();
-            }
-            self.connection = Some(self.target.connect().map_err(Failure::Transient)?);
+            let Target { address, gateways, credentials, .. } = &mut self.target;
+            let endpoint = gateways.current();
+            address.clone_from(&endpoint.address);
+            self.connection = Some(gateways.connect(endpoint, credentials, TIMEOUT)?);
         }
         if self.database == Some(database) {
             return Ok(());

@@ -3,13 +3,14 @@
 
 use super::databases::Destination;
 use crate::cli::NodeArgs;
+use crate::endpoint::Endpoint;
 use crate::gateways::Gateways;
 use crate::query;
 use base::UnixMillis;
 use base::codec::Encode;
 use catalog::backup::BackupChange;
 use client::connection::{Connection, Credentials};
-use client::retry::{Failure, retry};
+use client::retry::retry;
 use resp::Frame;
 use status::json::{Database, Report};
 use std::collections::BTreeMap;
@@ -29,18 +30,20 @@ pub(super) struct Cluster {
     reported_at: Instant,
     /// The keys that each node had evicted by then.
     evictions: BTreeMap<u32, u64>,
-    /// By address. They stay logged in when the users are restored.
-    connections: BTreeMap<String, Connection>,
+    /// They stay logged in when the users are restored.
+    connections: BTreeMap<Endpoint, Connection>,
 }
 
 impl Cluster {
     pub(super) fn connect(node: &NodeArgs) -> Result<Self, String> {
         let credentials = node.credentials()?;
+        let report = query::fetch_report(&node.addr, &credentials)?;
+        let named = Endpoint::named(&node.addr, &report);
         let mut cluster = Self {
-            report: query::fetch_report(&node.addr, &credentials)?,
+            report,
             reported_at: Instant::now(),
             address: node.addr.clone(),
-            gateways: Gateways::only(&node.addr),
+            gateways: Gateways::only(named.clone()),
             credentials,
             evictions: BTreeMap::new(),
             connections: BTreeMap::new(),
@@ -48,9 +51,10 @@ impl Cluster {
         // This waits for a node that is starting, which gives a report but doesn't know its databases yet. It
         // also fails early for a user who may not restore.
         cluster.call(&[b"SIHAI", b"RESTORE", b"NOTE"])?;
-        cluster.report = query::fetch_report(&node.addr, &cluster.credentials)?;
+        cluster.report = named.report(&cluster.credentials)?;
         cluster.reported_at = Instant::now();
-        cluster.gateways = Gateways::of_cluster(&node.addr, &cluster.credentials);
+        cluster.gateways =
+            Gateways::of_cluster(&Endpoint::named(&node.addr, &cluster.report), &cluster.credentials);
         cluster.evictions = cluster.count_evictions();
         Ok(cluster)
     }
@@ -80,12 +84,15 @@ impl Cluster {
     /// The nodes through which a database is written. Unless it is consistent, only one sees all writes at
     /// once: its `home`, or the node that was named.
     pub(super) fn gateways_of(&self, is_consistent: bool, home: Option<u32>) -> Gateways {
-        let home = self.report.nodes.iter().find(|node| Some(node.id) == home && !node.me);
         if is_consistent {
-            self.gateways.clone()
-        } else {
-            Gateways::only(home.map_or(&self.address, |node| &node.client))
+            return self.gateways.clone();
         }
+        let Self { address, report, .. } = self;
+        let member = |id| report.nodes.iter().find(|node| node.id == id);
+        Gateways::only(match home.and_then(member).or_else(|| member(report.node)) {
+            Some(node) => Endpoint::member(address, report, node),
+            None => Endpoint::named(address, report),
+        })
     }
 
     /// The number of keys in a database.
@@ -101,7 +108,7 @@ impl Cluster {
         let reply = self.call_in(gateways, index, count)?;
         match reply.elements().and_then(<[Frame]>::first).unwrap_or(&reply) {
             Frame::Integer(keys) => Ok(*keys as u64),
-            _ => Err(format!("{} didn't count the keys of database {index}", gateways.current())),
+            _ => Err(format!("{} didn't count the keys of database {index}", gateways.current().address)),
         }
     }
 
@@ -151,18 +158,17 @@ impl Cluster {
     /// Sends commands one after the other, and returns the last reply.
     pub(super) fn call_via(&mut self, gateways: &Gateways, commands: &[&[&[u8]]]) -> Result<Frame, String> {
         retry(|_| {
-            let address = gateways.current();
+            let endpoint = gateways.current();
             let mut attempt = || {
-                let mut connection = match self.connections.remove(address) {
+                let mut connection = match self.connections.remove(endpoint) {
                     Some(connection) => connection,
-                    None => Connection::to_node(address, &self.credentials, TIMEOUT)
-                        .map_err(Failure::Transient)?,
+                    None => gateways.connect(endpoint, &self.credentials, TIMEOUT)?,
                 };
                 let reply = commands.iter().try_fold(Frame::Null, |_, args| connection.execute(args))?;
-                self.connections.insert(address.into(), connection);
+                self.connections.insert(endpoint.clone(), connection);
                 Ok(reply)
             };
-            attempt().inspect_err(|_| gateways.pass_over(address))
+            attempt().inspect_err(|_| gateways.pass_over(&endpoint.address))
         })
     }
 
@@ -179,7 +185,7 @@ impl Cluster {
 
     /// The reports of the nodes that answer.
     fn reports(&self) -> Vec<Report> {
-        let Ok(report) = query::fetch_report(self.gateways.current(), &self.credentials) else {
+        let Ok(report) = self.gateways.current().report(&self.credentials) else {
             return Vec::new();
         };
         let mut reports = query::fetch_peer_reports(&report, &self.credentials).reports;

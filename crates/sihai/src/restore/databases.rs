@@ -28,6 +28,10 @@ pub(super) struct Destination {
     pub(super) index: Option<u32>,
     /// Whether it is consistent there.
     pub(super) is_consistent: bool,
+    /// Whether it is available there.
+    pub(super) is_available: bool,
+    /// The node whose copy gets the keys, if it is a local database that exists there.
+    pub(super) home: Option<u32>,
     /// The nodes through which it is reached.
     pub(super) gateways: Gateways,
     is_new: bool,
@@ -116,7 +120,7 @@ pub(super) fn check_empty(
                 let place = if database.is_consistent {
                     String::new()
                 } else {
-                    format!(" at {}", database.gateways.current())
+                    format!(" at {}", database.gateways.current().address)
                 };
                 format!(
                     "the database isn't empty (database {index} has {keys}{place}): name an empty or a new one with --into"
@@ -290,8 +294,9 @@ fn destination(
     index: Option<u32>,
 ) -> Destination {
     let existing = index.and_then(|index| declared(cluster, index));
-    let is_consistent =
-        existing.map_or(record.mode.name(), |existing| &existing.mode) == Mode::Consistent.name();
+    let mode = existing.map_or(record.mode.name(), |existing| &existing.mode);
+    let (is_consistent, home) =
+        (mode == Mode::Consistent.name(), existing.and_then(|existing| existing.node));
     let known_name = existing.map(|existing| existing.name.as_str()).or(name);
     Destination {
         id: record.id,
@@ -299,7 +304,9 @@ fn destination(
         name: known_name.map_or_else(|| index.unwrap_or_default().to_string(), String::from),
         index,
         is_consistent,
-        gateways: cluster.gateways_of(is_consistent, existing.and_then(|existing| existing.node)),
+        is_available: mode == Mode::Available.name(),
+        home,
+        gateways: cluster.gateways_of(is_consistent, home),
         is_new: existing.is_none() && name.is_some(),
     }
 }

@@ -25,6 +25,11 @@ pub(super) fn restore(
         let Some(destination) = destinations.iter().find(|it| it.id == database) else { continue };
         let what =
             format!("search {kind} {} of database {}", quoted(command[1]), printable(&destination.name));
+        if destination.is_available {
+            eprintln!("NOT restored: the {what}: an available database has no search");
+            is_complete = false;
+            continue;
+        }
         if is_dry_run {
             println!("The {what} would be restored.");
             continue;

@@ -2,6 +2,7 @@
 //! a batch or a whole part may be sent again.
 
 use super::databases::Destination;
+use crate::endpoint::Endpoint;
 use crate::load::plan::approximate_bytes;
 use crate::load::sender::{Batch, Existing, SenderPool, Target};
 use backup::AssembledKey;
@@ -19,7 +20,7 @@ const BATCH_BYTES: usize = 256 << 10;
 pub(super) struct KeySender<'a> {
     credentials: Credentials,
     /// By the one node that they must use, if there is one.
-    pools: BTreeMap<Option<&'a str>, SenderPool>,
+    pools: BTreeMap<Option<&'a Endpoint>, SenderPool>,
     /// The keys that wait, by database and by whether MSET can write them.
     batches: BTreeMap<(u32, bool), Pending<'a>>,
 }
@@ -77,8 +78,8 @@ impl<'a> KeySender<'a> {
             Entry::Occupied(pool) => pool.into_mut(),
             Entry::Vacant(vacant) => {
                 let target = Target {
-                    address: gateways.current().into(),
-                    gateways: Some(gateways.clone()),
+                    address: gateways.current().address.clone(),
+                    gateways: gateways.clone(),
                     credentials: self.credentials.clone(),
                     existing: Existing::Replace,
                     resumed: false,

@@ -6,6 +6,7 @@
 use super::arguments::Arguments;
 use super::cluster::Cluster;
 use super::databases::Destination;
+use crate::query::field;
 use base::DatabaseIndex;
 use bytes::Bytes;
 use catalog::Catalog;
@@ -42,34 +43,36 @@ impl Remarks {
 /// Ends the jobs on the databases that are replaced, whose cursors would skip or repeat keys.
 pub(super) fn fail_jobs(destinations: &[Destination], cluster: &mut Cluster) -> Result<(), String> {
     let jobs = cluster.call(&[b"JOB", b"LIST"])?;
-    for job in jobs.elements().unwrap_or_default() {
-        let fields = job.elements().unwrap_or_default().chunks_exact(2);
-        let field =
-            |name: &str| Some(&fields.clone().find(|pair| pair[0].as_bytes() == Some(name.as_bytes()))?[1]);
-        let is_active =
-            matches!(field("state").and_then(Frame::as_bytes), Some(b"running" | b"paused" | b"cancelling"));
-        let is_its = |destination: &&Destination| {
-            field("database") == Some(&Frame::Integer(destination.number().into()))
+    for destination in destinations {
+        let is_affected = |job: &&Frame| {
+            matches!(
+                field(job, "state").and_then(Frame::as_bytes),
+                Some(b"running" | b"paused" | b"cancelling")
+            ) && field(job, "database") == Some(&Frame::Integer(destination.number().into()))
         };
-        let (Some(name), Some(destination), true) =
-            (field("name").and_then(Frame::as_bytes), destinations.iter().find(is_its), is_active)
-        else {
-            continue;
-        };
-        match cluster.version() >= RELAY_VERSION {
-            true => cluster.change(&BackupChange::FailJobs(DatabaseIndex(destination.number())))?,
-            false => _ = cluster.call(&[b"JOB", b"CANCEL", name])?,
+        let (mut names, mut spares_some) = (Vec::new(), false);
+        for job in jobs.elements().unwrap_or_default().iter().filter(is_affected) {
+            let name = field(job, "name").and_then(Frame::as_bytes).unwrap_or_default();
+            match is_on_other_copy(name, destination, cluster)? {
+                true => spares_some = true,
+                false => names.push(name),
+            }
         }
-        let shown = printable(&String::from_utf8_lossy(name)).into_owned();
-        if matches!(
-            cluster.call(&[b"JOB", b"WAIT", name, JOB_STOP_SECONDS])?.as_bytes(),
-            Some(b"running" | b"cancelling")
-        ) {
-            return Err(format!(
-                "job '{shown}' doesn't stop, so no key was restored: see `sihai job status`"
-            ));
+        for name in names {
+            // `FailJobs` ends those on all copies of a local database.
+            match cluster.version() >= RELAY_VERSION && !spares_some {
+                true => cluster.change(&BackupChange::FailJobs(DatabaseIndex(destination.number())))?,
+                false => _ = cluster.call(&[b"JOB", b"CANCEL", name])?,
+            }
+            let shown = printable(&String::from_utf8_lossy(name)).into_owned();
+            let state = cluster.call(&[b"JOB", b"WAIT", name, JOB_STOP_SECONDS])?;
+            if matches!(state.as_bytes(), Some(b"running" | b"cancelling")) {
+                return Err(format!(
+                    "job '{shown}' doesn't stop, so no key was restored: see `sihai job status`"
+                ));
+            }
+            println!("Job '{shown}' has ended, since the keys of its database are replaced.");
         }
-        println!("Job '{shown}' has ended, since the keys of its database are replaced.");
     }
     Ok(())
 }
@@ -144,6 +147,14 @@ pub(super) fn restore(
         false => cluster.change(&BackupChange::RestoreNote(None))?,
     }
     Ok(remarks)
+}
+
+/// Whether a job runs on another node's copy of a local database than the one that is restored.
+fn is_on_other_copy(job: &[u8], destination: &Destination, cluster: &mut Cluster) -> Result<bool, String> {
+    let Some(home) = destination.home else { return Ok(false) };
+    let status = cluster.call(&[b"JOB", b"STATUS", job])?;
+    let node = field(&status, "shards").and_then(|shards| field(shards.elements()?.first()?, "node"));
+    Ok(node.is_some_and(|node| *node != Frame::Integer(home.into())))
 }
 
 fn restore_programs(catalog: &Catalog, cluster: &mut Cluster) -> Result<(), String> {

@@ -15,6 +15,7 @@ pub(super) struct Metered<'a> {
     pub(super) progress: RefCell<Progress>,
     read_bytes: Cell<u64>,
     keys: Cell<u64>,
+    activity: Cell<&'static str>,
 }
 
 impl<'a> Metered<'a> {
@@ -22,7 +23,25 @@ impl<'a> Metered<'a> {
         let objects = point.full.objects.iter().chain(point.segments.iter().map(|segment| &segment.object));
         let sizes: HashMap<_, _> = objects.map(|object| (object.name.as_str(), object.bytes)).collect();
         let progress = RefCell::new(Progress::new(0, Some(sizes.values().sum())));
-        Self { store, sizes, progress, read_bytes: Cell::new(0), keys: Cell::new(0) }
+        Self {
+            store,
+            sizes,
+            progress,
+            read_bytes: Cell::new(0),
+            keys: Cell::new(0),
+            activity: Cell::new("restoring"),
+        }
+    }
+
+    /// Runs a pass over objects that will be read again.
+    pub(super) fn checking<T>(&self, pass: impl FnOnce() -> T) -> T {
+        let (activity, read_bytes, keys) =
+            (self.activity.replace("checking"), self.read_bytes.get(), self.keys.get());
+        let result = pass();
+        self.activity.set(activity);
+        self.read_bytes.set(read_bytes);
+        self.keys.set(keys);
+        result
     }
 
     /// Counts an object as read.
@@ -39,7 +58,7 @@ impl<'a> Metered<'a> {
     }
 
     fn show(&self) {
-        self.progress.borrow_mut().show("restoring", self.keys.get(), self.read_bytes.get());
+        self.progress.borrow_mut().show(self.activity.get(), self.keys.get(), self.read_bytes.get());
     }
 }
 

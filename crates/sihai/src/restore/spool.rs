@@ -1,14 +1,13 @@
-//! The log of a restore, sorted by group, in one temporary file. The file has no name, so it goes with the
-//! process.
+//! The log of a restore, sorted by group, in one temporary file.
 
+use crate::temporary;
 use backup::restore::{Spool, Visit};
 use base::GroupId;
 use bytes::Bytes;
-use server::random;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 
 /// A spool in the directory for temporary files.
 pub(super) struct FileSpool {
@@ -20,16 +19,7 @@ pub(super) struct FileSpool {
 
 impl FileSpool {
     pub(super) fn create() -> Result<Self, String> {
-        let path = std::env::temp_dir().join(format!("sihai-restore-{:016x}", random::u64()));
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&path)
-            .map_err(failed)?;
-        std::fs::remove_file(path).map_err(failed)?;
-        Ok(Self { file, length: 0, pieces: BTreeMap::new() })
+        Ok(Self { file: temporary::file().map_err(failed)?, length: 0, pieces: BTreeMap::new() })
     }
 }
 
@@ -51,8 +41,5 @@ impl Spool for FileSpool {
 }
 
 fn failed(error: io::Error) -> String {
-    format!(
-        "the log can't be kept in {}: {error}. TMPDIR chooses another directory",
-        std::env::temp_dir().display()
-    )
+    temporary::failed("the log", &error)
 }

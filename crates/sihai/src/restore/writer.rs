@@ -6,11 +6,13 @@ use super::keys::KeySender;
 use super::metered::Metered;
 use super::record::{Record, Source, Tally};
 use crate::gateways::Gateways;
+use crate::load::available;
 use backup::AssembledKey;
 use backup::format::Part;
 use backup::restore::Restore;
 use base::{DatabaseId, UnixMillis};
 use catalog::backup::RESTORE_KEY;
+use catalog::state::databases::Mode;
 use client::human::{self, grouped};
 use keyspace::rdb::Value;
 use resp::Frame;
@@ -69,6 +71,29 @@ impl<'a> Writer<'a> {
             totals: Totals::default(),
             has_lost_record: false,
         }
+    }
+
+    /// Fails if an available database would get a value that it can't hold. That takes a pass over the keys
+    /// that come from a database of another mode.
+    pub(super) fn check_types(
+        &mut self,
+        destinations: &[Destination],
+        cluster: &Cluster,
+    ) -> Result<(), String> {
+        let (restore, archive) = (self.restore, self.archive);
+        for destination in destinations.iter().filter(|it| it.is_available && it.mode != Mode::Available) {
+            let mut parts =
+                restore.manifest().parts.iter().filter(|part| restore.holds(part, destination.mode));
+            archive.checking(|| {
+                parts.try_for_each(|part| {
+                    self.read_part(part, vec![destination], cluster.now(), &mut |_, _, key| {
+                        available::check(&destination.name, &key.key, &key.value)
+                    })
+                })
+            })?;
+        }
+        self.totals = Totals::default();
+        Ok(())
     }
 
     /// Reads and counts all keys, without writing any.

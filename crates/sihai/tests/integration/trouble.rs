@@ -1,5 +1,7 @@
 //! A cluster in trouble, on the real binary.
 
+/// Addresses that lead to another node or cluster.
+mod addresses;
 /// Single backups, their damage, and what a restore refuses.
 mod backups;
 /// Buckets that are slow, strict or shared.
@@ -10,12 +12,18 @@ mod capacity;
 mod continuous;
 /// Deleted and copied directories, and nodes that are starting or whose log nobody reads.
 mod grey_failures;
+/// Local databases that several nodes have.
+mod local_copies;
 /// Locations that are emptied, shared or mistyped, and their keys and retention.
 mod locations;
+/// Values that an available database can't hold.
+mod modes;
 /// Lost majorities and corrupt disks.
 mod recovery;
 /// Lost directories and new addresses.
 mod rejoining;
+/// Nodes that are switched off once they are removed.
+mod removals;
 /// Restores that are interrupted, too large, or into their own cluster.
 mod restores;
 /// The runbooks of the manual.

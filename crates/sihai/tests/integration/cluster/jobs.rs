@@ -89,6 +89,40 @@ fn a_dry_run_changes_neither_keys_nor_the_loaded_library() {
 }
 
 #[test]
+fn a_refused_run_changes_neither_libraries_nor_jobs() {
+    let dir = Dir::new("refused-run");
+    let mut node = Timing::NoElections.start(Ports::free(), &["--dir", &dir.at("data"), "--shards", "1"]);
+    node.wait_ready();
+    let library = |name, value| {
+        format!("#!lua name={name}\nredis.register_function('version', function() return '{value}' end)")
+    };
+    let (mut client, file) = (node.client(), dir.at("lib.lua"));
+    assert_eq!(client.call(&["FUNCTION", "LOAD", &library("lib", "live")]), bulk("lib"));
+    assert_eq!(client.call(&["JOB", "START", "taken", "version"]), ok());
+    assert_eq!(client.call(&["ACL", "SETUSER", "loader", "on", "nopass", "+@all", "-scan"]), ok());
+    client.call(&["DATABASE", "CREATE", "carts", "MODE", "available"]);
+    for (name, words, phrase) in [
+        ("lib", "verison", "not found"),
+        ("lib", "version --merge none", "not found"),
+        ("lib", "version --type tree", "TYPE is one of"),
+        ("lib", "version QUICKLY", "has no option"),
+        ("lib", "version --name taken", "another definition"),
+        ("lib", "version --db carts", "can't write in an available database"),
+        ("lib", "version --user loader", "NOPERM"),
+        ("other", "version", "already exists"),
+    ] {
+        std::fs::write(&file, library(name, "draft")).expect("it can be written");
+        let output = job(&node, Some(&file), words);
+        assert!(output.code == Some(1) && output.err.contains(phrase), "{words}: {}", output.err);
+        assert_eq!(client.call(&["FCALL", "version", "0"]), bulk("live"), "{words}");
+        assert_eq!(client.call(&["JOB", "LIST"]).elements().map(<[Frame]>::len), Some(1), "{words}");
+    }
+    std::fs::write(&file, library("lib", "draft")).expect("it can be written");
+    assert_eq!(job(&node, Some(&file), "version").code, Some(0));
+    assert_eq!(client.call(&["FCALL", "version", "0"]), bulk("draft"));
+}
+
+#[test]
 fn the_migration_converts_each_user_once_under_traffic_and_a_kill() {
     const USERS: usize = 600;
     let dir = Dir::new("migration");

@@ -8,7 +8,8 @@
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
 
 /// A second loopback address. Linux has all of 127.0.0.0/8.
 pub const HOST: &str = "127.0.0.2";
@@ -25,6 +26,7 @@ pub struct Network(Arc<Switch>);
 struct Switch {
     partitions: Mutex<Partitions>,
     changed: Condvar,
+    bytes_per_second: OnceLock<u32>,
 }
 
 /// The current partitions.
@@ -79,6 +81,11 @@ impl Network {
         self.0.partitions.lock().unwrap_or_else(PoisonError::into_inner).muted.insert(node);
     }
 
+    /// Limits the bandwidth of each connection from now on.
+    pub fn throttle(&self, bytes_per_second: u32) {
+        self.0.bytes_per_second.set(bytes_per_second).expect("it is set once");
+    }
+
     /// Removes all partitions.
     pub fn heal(&self) {
         *self.0.partitions.lock().unwrap_or_else(PoisonError::into_inner) = Partitions::default();
@@ -121,6 +128,9 @@ impl Switch {
         let mut chunk = [0; 64 * 1024];
         loop {
             let count = from_stream.read(&mut chunk).unwrap_or(0);
+            if let Some(rate) = self.bytes_per_second.get() {
+                std::thread::sleep(Duration::from_secs(count as u64) / *rate);
+            }
             self.wait(from, to);
             if count == 0 || to_stream.write_all(&chunk[..count]).is_err() {
                 let _ = to_stream.shutdown(Shutdown::Both);

@@ -8,6 +8,8 @@ use base::database::streams::{Fields, GroupInfo, PendingEntry, StreamId, StreamI
 use keyspace::rdb::file::Key;
 use keyspace::rdb::{ConsumerValue, GroupValue, StreamValue, Value};
 use rustix::process::{Pid, Signal, kill_process};
+use sihai::endpoint::Endpoint;
+use sihai::gateways::Gateways;
 use sihai::load::Counts;
 use sihai::load::sender::{Batch, Existing, SenderPool, Target, normalize};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -63,9 +65,8 @@ fn mock_node(handler: impl Fn(&[String]) -> String + Send + Sync + 'static) -> S
 
 /// Sends one key to a node.
 fn send(address: &str, key: &Key, resumed: bool) -> Result<Counts, String> {
-    let credentials = Default::default();
-    let target =
-        Target { address: address.into(), gateways: None, credentials, existing: Existing::Fail, resumed };
+    let (gateways, credentials) = (Gateways::only(Endpoint::unchecked(address)), Default::default());
+    let target = Target { address: address.into(), gateways, credentials, existing: Existing::Fail, resumed };
     let mut pool = SenderPool::new(&target, 1).expect("a thread begins");
     assert!(pool.send(Batch { number: 0, database: 0, keys: vec![key.clone()], as_mset: false }));
     pool.finish();

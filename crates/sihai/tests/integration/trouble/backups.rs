@@ -31,6 +31,14 @@ pub fn single(dir: &Dir, name: &str, shards: u32) -> Node {
     node
 }
 
+/// A further node of the cluster of `first`.
+pub fn join(dir: &Dir, name: &str, first: &Node, flags: &[&str]) -> Node {
+    let own = ["--dir", &dir.at(name), "--join", &format!("127.0.0.1:{}", first.ports.peer)];
+    let mut node = Timing::SlowElections.start(Ports::free(), &[&own, flags].concat());
+    node.wait_ready();
+    node
+}
+
 /// The replies to commands that semicolons separate, as `redis-cli` prints them. None may be an error.
 pub fn ask(client: &mut Client, commands: &str) -> String {
     let replies = commands.split(';').flat_map(|command| {

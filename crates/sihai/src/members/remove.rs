@@ -1,0 +1,104 @@
+//! `sihai node remove`. Its success means that the node's machine may be switched off, so it believes only the
+//! groups' own accounts of their replicas, and never the placement that the catalog wants.
+
+use super::{Wait, has_removed_voter, is_listening, member, moves};
+use crate::endpoint::Endpoint;
+use crate::query::{fetch_report, gather_peer_reports, leaders_view};
+use catalog::state::databases::Mode;
+use client::connection::Credentials;
+use client::human::printable;
+use status::json::{Group, Node, Report};
+
+pub(super) fn run(id: u32, force: bool, wait: &Wait, credentials: &Credentials) -> Result<(), String> {
+    let asked = &wait.asked.addr;
+    let before = fetch_report(asked, credentials)?;
+    let (leaving, staying): (Vec<&Node>, Vec<&Node>) =
+        before.nodes.iter().partition(|node| node.id == id || node.host == id);
+    let lost = local_keys(&before, &leaving);
+    if !lost.is_empty() && !force {
+        return Err(format!(
+            "{} would be lost: export them through that node, and add --force",
+            lost.join(", and ")
+        ));
+    }
+    let has_available = before.databases.iter().any(|database| database.mode == Mode::Available.name());
+    let endpoint = |node: &Node| Endpoint::member(asked, &before, node);
+    let own = member(&before, id).ok().filter(|node| has_available && node.linked).map(endpoint);
+    let own = own.filter(|own| own.report(credentials).is_ok());
+
+    let (named, number) = (Endpoint::named(asked, &before), id.to_string());
+    let mut args: Vec<&[u8]> = vec![b"SIHAI", b"REMOVE", b"NODE", number.as_bytes()];
+    args.extend(force.then_some(&b"FORCE"[..]));
+    named.call(credentials, &args)?;
+    eprintln!("node {id} is no longer a member; its replicas move even if this command is interrupted");
+    lost.iter().for_each(|keys| eprintln!("NOT moved: {keys}"));
+
+    let mut observers = vec![named];
+    observers.extend(staying.into_iter().filter(|node| !node.me).map(endpoint));
+    wait.follow(|| {
+        let Some(report) = observers.iter().find_map(|observer| observe(observer, credentials)) else {
+            return Some("none of the remaining nodes answers".into());
+        };
+        if report.epoch < before.epoch || member(&report, id).is_ok() {
+            return Some(format!("node {} hasn't learned of the removal yet", report.node));
+        }
+        moves(&report, |group| may_need_removed_node(&report, group)).or_else(|| {
+            // A running node exits once another has its writes. It stays in the meta group until it is silent.
+            let is_running = || {
+                let is_heard =
+                    report.groups.first().is_some_and(|meta| meta.copies.iter().any(|it| it.node == id));
+                own.as_ref().map_or(is_heard, |own| {
+                    own.report(credentials).is_ok() || is_heard && is_listening(&own.address)
+                })
+            };
+            (has_available && is_running())
+                .then(|| format!("node {id} hands over its writes to available databases"))
+        })
+    })?;
+    println!(
+        "Node {id} is removed, and its replicas are on other nodes. If it is running, it exits by itself."
+    );
+    if has_available && leaving.iter().any(|node| !node.linked) {
+        eprintln!(
+            "node {id} is down or cut off, so its last writes to available databases may be nowhere else: to hand \
+             them over, let it reach a member within a day"
+        );
+    }
+    Ok(())
+}
+
+/// Names each copy of a local database on these nodes.
+fn local_keys(report: &Report, leaving: &[&Node]) -> Vec<String> {
+    let mut copies = Vec::new();
+    for Node { id, .. } in leaving {
+        // Release 0.2.0 reports only `node`.
+        for database in report.databases.iter().filter(|it| it.nodes.contains(id) || it.node == Some(*id)) {
+            let name = printable(&database.name);
+            copies.push(format!("the keys that node {id} has in the local database '{name}'"));
+        }
+    }
+    copies
+}
+
+/// The leaders' view, through a member that has started.
+fn observe(observer: &Endpoint, credentials: &Credentials) -> Option<Report> {
+    let report = observer.report(credentials).ok().filter(|it| !it.loading && member(it, it.node).is_ok())?;
+    let peers = gather_peer_reports(&observer.address, &report, credentials);
+    Some(leaders_view(report, &peers))
+}
+
+/// False only if the group is known to do without all removed nodes.
+fn may_need_removed_node(report: &Report, group: &Group) -> bool {
+    // A new replica may be replaying old configurations, even one in which an earlier replica voted here.
+    let votes_here = !group.arriving.contains(&report.node)
+        && group.copies.iter().any(|replica| replica.voter && replica.node == report.node);
+    let is_known = group.knows_replicas() && group.leader.is_some() && (group.is_led_here() || votes_here);
+    // A shard keeps its old majority as learners while a new voter could still need their votes.
+    let holders = group.copies.iter().filter(|_| group.group > 0).map(|replica| replica.node);
+    let mut involved = holders.chain(group.arriving.iter().copied());
+    !is_known
+        || has_removed_voter(report, group)
+        || involved.any(|node| member(report, node).is_err())
+        // The new shard begins on the nodes that this one had, and isn't listed yet.
+        || group.splits_into.is_some()
+}

@@ -1,0 +1,66 @@
+//! Once `sihai node remove` has succeeded, the node may be switched off.
+
+use super::backups::{addr, ask, assert_says, expect, join, single};
+use crate::common::network::{HOST, Network};
+use crate::common::timing::Timing;
+use crate::common::{Dir, Node, cluster_with, eventually, wait_for};
+
+/// Leaves the only replica of the only shard on node 2.
+pub fn move_shard(first: &Node, second: &Node) {
+    // Without that timeout, a node needn't have been up for long to get a replica.
+    ask(&mut first.client(), "CONFIG SET dead-node-timeout 0");
+    ask(&mut first.client(), "CONFIG SET auto-balance no auto-split no; CONFIG SET replication-factor 1");
+    eventually(first, &["SIHAI", "MOVE", "1", "1", "2"]);
+    wait_for("the shard has moved", || {
+        (second.status()?["groups"][1]["settled"] == true && first.status()?["groups"][1]["own"].is_null())
+            .then_some(())
+    });
+}
+
+#[test]
+fn a_removal_waits_for_the_snapshot_that_the_asked_node_receives() {
+    remove_only_holder(1 << 20);
+}
+
+#[test]
+fn a_removal_waits_for_the_log_that_the_asked_node_receives() {
+    remove_only_holder(64 << 20);
+}
+
+fn remove_only_holder(log_bytes_max: u64) {
+    let compaction = format!("--log-bytes-max={log_bytes_max}");
+    let (dir, network) = (Dir::in_memory("remove-holder"), Network::default());
+    let flags =
+        [&["--shards=1", &compaction, "--advertise-peer", HOST][..], &Timing::SlowElections.flags()].concat();
+    let mut nodes = cluster_with(&dir, 2, &flags, |ports| network.serve(ports.peer));
+    let [first, second] = &mut nodes[..] else { unreachable!() };
+    move_shard(first, second);
+    let fill = "for key = 1, 1500 do redis.call('SET', key, string.rep('v', 1000)) end";
+    assert_eq!(second.client().call(&["EVAL", fill, "0"]).error(), None);
+    wait_for("a long log is compacted", || {
+        (second.status()?["groups"][1]["own"]["log_bytes"].as_u64()? < log_bytes_max).then_some(())
+    });
+    network.throttle(1 << 20);
+    expect(0, &format!("node remove 2 --force {}", addr(first)));
+    second.kill();
+    let shard = &first.status().expect("it runs")["groups"][1];
+    assert_eq!(shard["own"]["leads"], true, "{shard}");
+    assert_eq!(ask(&mut first.client(), "DBSIZE"), "(integer) 1500");
+}
+
+#[test]
+fn a_removal_waits_for_writes_to_available_databases_or_warns_of_them() {
+    let dir = Dir::in_memory("remove-available");
+    let first = single(&dir, "1", 1);
+    ask(&mut first.client(), "DATABASE CREATE carts MODE available");
+    let mut second = join(&dir, "2", &first, &[]);
+    ask(&mut second.client(), "SELECT carts; SET key value");
+    expect(0, &format!("node remove 2 --force {}", addr(&first)));
+    second.kill();
+    second.wait_log("has handed everything over");
+    assert_eq!(ask(&mut first.client(), "SELECT carts; GET key"), "OK\n\"value\"");
+
+    join(&dir, "3", &first, &[]).kill();
+    wait_for("the link is down", || (first.status()?["nodes"][1]["linked"] == false).then_some(()));
+    assert_says(&expect(0, &format!("node remove 3 --force {}", addr(&first))), "may be nowhere else");
+}

@@ -25,10 +25,10 @@ def values(url: str) -> list[str]:
 
 @pytest.mark.parametrize("emulation", ["auto", "no"])
 def test_an_address_of_another_cluster_is_passed_over(stack: ExitStack, tmp_path: Path, emulation: str) -> None:
-    stranger = Node(stack, tmp_path / "stranger", FLAGS)
-    own = Node(stack, tmp_path / "own", [*FLAGS, f"--advertise=127.0.0.1:{stranger.port}"])
-    wait_until_ready([stranger, own])
-    for node, value in [(stranger, "foreign"), (own, "own")]:
+    foreign = Node(stack, tmp_path / "foreign", FLAGS)
+    own = Node(stack, tmp_path / "own", [*FLAGS, f"--advertise=127.0.0.1:{foreign.port}"])
+    wait_until_ready([foreign, own])
+    for node, value in [(foreign, "foreign"), (own, "own")]:
         node.ask("SET", "key", value)
         node.ask("ACL", "SETUSER", "plain", "on", ">secret", "~*", "+@read", "+cluster|slots", "+database|info")
     assert values(f"redis://plain:secret@127.0.0.1:{own.port}") == ["own"]
@@ -45,7 +45,7 @@ def test_a_reconnect_is_checked(stack: ExitStack, tmp_path: Path, monkeypatch: p
     batches = sihai.read(sihai.partitions(f"redis://127.0.0.1:{own.port}")[0], sihai.Query(batch_keys=5))
     next(batches)
     own.kill()
-    wait_until_ready([Node(stack, tmp_path / "stranger", FLAGS, ports=own.ports)])
+    wait_until_ready([Node(stack, tmp_path / "foreign", FLAGS, ports=own.ports)])
     monkeypatch.setattr("sihai._reader.OUTAGE_SECONDS_MAX", 1)
     with pytest.raises(redis.ConnectionError, match="another node or cluster"):
         list(batches)

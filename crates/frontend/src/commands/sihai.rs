@@ -102,7 +102,7 @@ impl Frontend<'_> {
         Ok(())
     }
 
-    /// Fails if a node, or another engine of its process, serves a local database. Those of a node that is down
+    /// Fails if a node, or an engine of its process, serves a local database. Those of a node that is down
     /// are out of reach already, and programs replace such nodes without FORCE.
     fn check_local_databases(&self, node: NodeId) -> Result<(), String> {
         let Some(catalog) = self.raft.catalog() else { return Ok(()) };

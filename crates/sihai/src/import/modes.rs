@@ -39,7 +39,7 @@ impl AvailableTargets {
         Ok((!names.is_empty()).then_some(Self { mapping, names }))
     }
 
-    /// Whether one was named, or has a number that a Redis has by default. Only then is the pass worth a second
+    /// Whether one was named, or has a number that Redis has by default. Only then is the pass worth a second
     /// full sync, or a copy of a pipe.
     pub(super) fn are_likely(&self) -> bool {
         self.mapping != DbMapping::default() || self.names.keys().any(|index| *index < DATABASES.into())

@@ -1,4 +1,4 @@
-//! `sihai node remove`. Its success means that the node's machine may be switched off, so it believes only the
+//! `sihai node remove`. Its success means that the node may be switched off, so it believes only the
 //! groups' own accounts of their replicas, and never the placement that the catalog wants.
 
 use super::{Wait, has_removed_voter, is_listening, member, moves};
@@ -43,12 +43,12 @@ pub(super) fn run(id: u32, force: bool, wait: &Wait, credentials: &Credentials) 
             return Some(format!("node {} hasn't learned of the removal yet", report.node));
         }
         moves(&report, |group| may_need_removed_node(&report, group)).or_else(|| {
-            // A running node exits once another has its writes. It stays in the meta group until it is silent.
+            // The node exits once another has its writes. It stays in the meta group until it is silent.
             let is_running = || {
-                let is_heard =
+                let is_in_meta =
                     report.groups.first().is_some_and(|meta| meta.copies.iter().any(|it| it.node == id));
-                own.as_ref().map_or(is_heard, |own| {
-                    own.report(credentials).is_ok() || is_heard && is_listening(&own.address)
+                own.as_ref().map_or(is_in_meta, |own| {
+                    own.report(credentials).is_ok() || is_in_meta && is_listening(&own.address)
                 })
             };
             (has_available && is_running())

@@ -1,4 +1,4 @@
-//! Garbage collection of expired keys, of TTLs without data, and of the changes of bitmaps.
+//! Garbage collection of expired keys and fields, of TTLs without data, and of the changes of bitmaps.
 //!
 //! A *round* finds out what is causally stable. It notes this replica's context and the time, and waits until
 //! the members report that context, and then until this replica has all that they have reported. After that,

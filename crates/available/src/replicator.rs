@@ -13,7 +13,9 @@ use crate::initial_sync::InitialSync;
 use crate::local::{local_machine, local_store, try_propose_crdt_op};
 use crate::retirement::RetirementPhase;
 use base::{Duration, NodeId, Outbox, Term, Time};
-use catalog::state::{ANNOTATIONS_VERSION, DEFERRING_VERSION, GENERATIONS_VERSION, STAGING_VERSION};
+use catalog::state::{
+    ANNOTATIONS_VERSION, DEFERRING_VERSION, GENERATIONS_VERSION, RELEASE_0_4_VERSION, STAGING_VERSION,
+};
 use crdt::{MergeError, Rule};
 use env::api::Level;
 use env::environment::should_warn;
@@ -296,6 +298,7 @@ impl Replicator {
             (STAGING_VERSION, Rule::Standalone(raft.view().gossip_members == [io.env.me()])),
             (DEFERRING_VERSION, Rule::DeferFlushes),
             (GENERATIONS_VERSION, Rule::Generations),
+            (RELEASE_0_4_VERSION, Rule::FieldTtls),
         ];
         let due = rules.map(|(since, rule)| (version >= since && !store.is_enabled(rule)).then_some(rule));
         if self.rule_retry_at <= now && due.iter().any(Option::is_some) {

@@ -186,7 +186,7 @@ impl Store {
         if older.clone().count() < 2 {
             return;
         }
-        let value = self.value(entry.string(), Part::String).map(|value| value.bytes).unwrap_or_default();
+        let value = self.value(entry.string(), Part::String).unwrap_or_default();
         let bytes = block(entry, &value, loc.part.name(), older.clone());
         let applied = older.clone().filter(|element| base.is_none() || Change::of(element).1.base == base);
         let ttl = applied.map(Element::ttl).reduce(Ttl::max);

@@ -28,7 +28,9 @@ pub struct Bugs {
     pub ttl_changes_keep_dots: bool,
     /// EXPIRE and PERSIST rewrite the key's data.
     pub ttl_changes_rewrite_data: bool,
-    /// An expired key is deleted at once, with its TTL.
+    /// HEXPIRE and HPERSIST rewrite the field's data.
+    pub field_ttls_rewrite_data: bool,
+    /// An expired key or field is deleted at once, with its TTL.
     pub expiry_deletes_at_once: bool,
     /// A write after the deadline, by a node that didn't know of it, ends with the key.
     pub late_writes_expire: bool,

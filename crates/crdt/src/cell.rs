@@ -21,10 +21,32 @@ use base::{Dot, Origin};
 use smallvec::SmallVec;
 
 /// The visible value of a part.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Value<'a> {
-    pub(crate) bytes: Cow<'a, [u8]>,
+pub(crate) type Value<'a> = Cow<'a, [u8]>;
+
+/// The identity of a value or a chain, which outlasts the dots of its elements.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Value(Stamp),
+    Chain(Dot),
+}
+
+/// A value or chain that isn't deleted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LiveSource {
+    pub(crate) source: Source,
     pub(crate) ttl: Ttl,
+    /// Whether it is a part of the visible value.
+    pub(crate) contributes: bool,
+}
+
+impl Source {
+    pub(crate) fn of(element: &Element) -> Option<Self> {
+        match element.decode().content {
+            Content::Register(register) => Some(Self::Value(register.stamp)),
+            Content::Counter(counter) => Some(Self::Chain(counter.chain)),
+            Content::Member | Content::Expiry(_) => None,
+        }
+    }
 }
 
 /// A chain, combined from all elements that refer to it.
@@ -103,6 +125,26 @@ pub(crate) fn newest(elements: &[Element]) -> Option<(Register<'_>, Ttl)> {
     newest
 }
 
+/// The values and chains that aren't deleted.
+pub(crate) fn sources(elements: &[Element]) -> SmallVec<[LiveSource; 2]> {
+    let base = newest(elements).map(|(register, _)| register.stamp);
+    let values = elements.iter().filter_map(|element| {
+        let stamp = element.register()?.stamp;
+        Some(LiveSource {
+            source: Source::Value(stamp),
+            ttl: element.ttl(),
+            contributes: Some(stamp) == base,
+        })
+    });
+    let chains =
+        chains(elements).into_iter().filter(|chain| chain.counter.is_live()).map(|chain| LiveSource {
+            source: Source::Chain(chain.counter.chain),
+            ttl: chain.ttl,
+            contributes: chain.contributes(base),
+        });
+    values.chain(chains).collect()
+}
+
 /// The number of concurrent values (siblings).
 pub(crate) fn sibling_count(elements: &[Element]) -> usize {
     let mut stamps: SmallVec<[Stamp; 2]> = SmallVec::new();
@@ -158,22 +200,20 @@ pub(crate) fn value<'a>(elements: &'a [Element], unit: Unit, hll_merge: HllMerge
     if let [one] = elements
         && let Some(register) = one.register()
     {
-        return Some(Value { bytes: Cow::Borrowed(register.value), ttl: one.ttl() });
+        return Some(Cow::Borrowed(register.value));
     }
     let chains = chains(elements);
     let newest = newest(elements);
-    let ttl = effective_ttl(elements);
     let counting =
         chains.iter().filter(|chain| chain.contributes(newest.map(|(register, _)| register.stamp)));
     let added = counting.map(Chain::amount).reduce(I256::plus);
     let Some((register, _)) = newest else {
-        return added.map(|sum| Value { bytes: Cow::Owned(unit.write(sum)), ttl });
+        return added.map(|sum| Cow::Owned(unit.write(sum)));
     };
-    let bytes = match added.and_then(|added| Some(unit.read(register.value)?.plus(added))) {
+    Some(match added.and_then(|added| Some(unit.read(register.value)?.plus(added))) {
         Some(sum) => Cow::Owned(unit.write(sum)),
         None => merge_hlls(elements, register, hll_merge),
-    };
-    Some(Value { bytes, ttl })
+    })
 }
 
 /// The newest value or, if it is a HyperLogLog, its union with all siblings that are HyperLogLogs too.

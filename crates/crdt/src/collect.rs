@@ -1,14 +1,18 @@
-//! Garbage collection of what is *causally stable*: expired keys, TTLs without data, and the changes of
-//! bitmaps. The caller establishes a [`Stable`] point with the other replicas, picks the work with
+//! Garbage collection of what is *causally stable*: expired keys and fields, TTLs without data, and the
+//! changes of bitmaps. The caller establishes a [`Stable`] point with the other replicas, picks the work with
 //! `Store::find_garbage`, and logs it for `Store::collect`.
 
 use crate::cell::Edit;
 use crate::data::{DatabaseState, Location};
+use crate::element::{Element, dots};
 use crate::encoding::Part;
 use crate::entry::Entry;
+use crate::field_ttl;
 use crate::generation::{self, Generation};
 use crate::materialize::MaterializedView;
 use crate::store::Store;
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::annotations::Annotated;
@@ -33,7 +37,7 @@ pub struct Garbage {
     pub database: DatabaseId,
     /// The key.
     pub key: Bytes,
-    /// The name of the block to compact; empty for the key's generations.
+    /// The name of the block to compact; empty for the key's generations and fields.
     pub block: Bytes,
 }
 
@@ -56,12 +60,44 @@ impl Stable {
         stable.map(|(dot, _)| dot)
     }
 
+    /// The expired fields that no replica can extend any more.
+    fn ended_fields<'a>(&self, entry: &'a Entry) -> impl Iterator<Item = &'a [u8]> {
+        let has_ended = |elements: &[Element]| {
+            self.may_forget(birth_of_field(elements)) && dots(elements).all(|dot| self.seen.contains(dot))
+        };
+        entry.expired_fields(self.time).filter(move |(_, elements)| has_ended(elements)).map(|(name, _)| name)
+    }
+
+    /// The fields whose leftovers are final: neither the data of a TTL nor an extension can still arrive.
+    fn settled_fields<'a>(&self, entry: &'a Entry) -> impl Iterator<Item = &'a [u8]> {
+        let is_stable = |it: &Element| self.seen.contains(it.dot) && it.time_ms() <= self.time.0;
+        let all = entry.fields_with_leftovers().take_while(|_| self.absent_since.is_none());
+        all.filter(move |(_, elements)| elements.iter().all(is_stable)).map(|(name, _)| name)
+    }
+
     /// The hashes of the keys that may have something to collect, with deadlines from `from` on.
     fn candidates(&self, data: &DatabaseState, from: UnixMillis) -> impl Iterator<Item = u64> {
         let indexes = data.indexes();
         let orphans = indexes.orphans.range(self.absent_since.map_or(0, |since| since.0 + 2)..=u64::MAX);
-        indexes.keys.range(from.0..=self.time.0).chain(orphans).map(|(_, hash)| hash)
+        let expired = [&indexes.keys, &indexes.fields].map(|index| index.range(from.0..=self.time.0));
+        let mut listed = BTreeSet::new();
+        expired
+            .into_iter()
+            .flatten()
+            .chain(orphans)
+            .map(|(_, hash)| hash)
+            .filter(move |hash| listed.insert(*hash))
     }
+}
+
+/// A generation that is no younger than a field. A chain has only the time of its latest increment, so a field
+/// without a value counts as old as its key.
+fn birth_of_field(elements: &[Element]) -> Generation {
+    let values = elements.iter().filter(|element| element.register().is_some());
+    let written = values.map(|value| Generation::born_at(value.label().unwrap_or_default().written_ms)).min();
+    written
+        .or_else(|| elements.iter().filter(|it| it.is_data()).map(Generation::of).min())
+        .unwrap_or_default()
 }
 
 impl Store {
@@ -69,6 +105,7 @@ impl Store {
     pub fn may_have_garbage(&self, time: UnixMillis) -> bool {
         self.databases.values().map(DatabaseState::indexes).any(|indexes| {
             indexes.keys.first().is_some_and(|first| first <= time.0)
+                || indexes.fields.first().is_some_and(|first| first <= time.0)
                 || indexes.orphans.first().is_some()
                 || !indexes.blocks.is_empty()
         })
@@ -95,7 +132,12 @@ impl Store {
             let found = parts.map(|(_, key, part, _)| garbage(database, key, part.name()));
             blocks.extend(found.take(limit - blocks.len()));
             let entries = stable.candidates(data, from).flat_map(|hash| data.keys(hash, hash));
-            let is_due = |entry| stable.has_ended(entry) || stable.orphans(entry).next().is_some();
+            let fields = |entry| stable.ended_fields(entry).chain(stable.settled_fields(entry));
+            let is_due = |entry| {
+                stable.has_ended(entry)
+                    || stable.orphans(entry).next().is_some()
+                    || self.rules.has_field_ttls && fields(entry).next().is_some()
+            };
             let due = entries.filter(|(_, key, entry)| is_own(key) && is_due(entry));
             keys.extend(due.map(|(_, key, _)| garbage(database, key, &[])).take(limit - keys.len()));
         }
@@ -118,6 +160,7 @@ impl Store {
     }
 
     fn collect_key(&mut self, loc: Location<'_>, stable: &Stable, keyspace: &mut dyn Annotated) {
+        self.collect_fields(loc, stable, keyspace);
         let has_changed = self.separate_ended(loc, None, keyspace.now());
         let Some(entry) = self.entry_of(loc) else { return };
         let has_ended = stable.has_ended(entry);
@@ -130,6 +173,23 @@ impl Store {
         match has_changed || has_ended {
             true => self.rematerialize(loc, keyspace),
             false => self.materialize_deadline(loc, keyspace),
+        }
+    }
+
+    fn collect_fields(&mut self, key: Location<'_>, stable: &Stable, keyspace: &mut dyn Annotated) {
+        let Some(entry) = self.entry_of(key).filter(|_| self.rules.has_field_ttls) else { return };
+        let ended: BTreeSet<Box<[u8]>> = stable.ended_fields(entry).map(Box::from).collect();
+        let settled: BTreeSet<Box<[u8]>> = stable.settled_fields(entry).map(Box::from).collect();
+        for field in ended.union(&settled) {
+            let loc = self.locate(key.database, key.key, Part::Field(field));
+            if ended.contains(field) {
+                self.remove(loc.database, loc.key, loc.part);
+            }
+            if settled.contains(field) {
+                self.remove_ended_of_field(loc);
+                self.write(loc, &Edit { removed: field_ttl::orphans(self.elements(loc)), ..Edit::default() });
+            }
+            self.materialize(loc, keyspace);
         }
     }
 

@@ -7,6 +7,7 @@ use crate::bitmap::COMPACTED_FROM;
 use crate::element::{Element, Elements, dots};
 use crate::encoding::Part;
 use crate::entry::Entry;
+use crate::field_ttl::FieldDue;
 use crate::indexes::{Due, Indexes};
 use crate::name_map::{Hasher, Lookup, NameMap, prefetch_ref};
 use alloc::vec::Vec;
@@ -223,10 +224,13 @@ impl DatabaseState {
             totals.memory_bytes += key_bytes;
         }
         let before = Due::of(entry);
+        let mut field = None;
         let growth = entry.edit(at.part(), part, |elements| {
             totals.update(*id, at, part, elements, false);
+            let before = matches!(part, Part::Field(_)).then(|| FieldDue::of(elements));
             edit(elements);
             sort_by_dot(elements);
+            field = before.map(|before| (before, FieldDue::of(elements)));
             if matches!(part, Part::Bits(_)) {
                 if elements.capacity() > 2 * elements.len() {
                     elements.shrink_to_fit();
@@ -236,6 +240,10 @@ impl DatabaseState {
             totals.update(*id, at, part, elements, true);
         });
         totals.memory_bytes = totals.memory_bytes.saturating_add_signed(growth);
+        if let Some((before, after)) = field {
+            entry.index_field(at.part(), before, after);
+            indexes.fields.replace(hash, before.at, after.at);
+        }
         indexes.update(hash, before, Due::of(entry));
         if entry.is_empty() {
             keys.remove(hash, key);

@@ -49,7 +49,8 @@ pub(crate) enum Content<'a> {
     Register(Register<'a>),
     /// Increments of a string, field or score.
     Counter(Counter),
-    /// The TTL of a generation. It is stored with the key's string, whatever the key's type.
+    /// The TTL of a generation. It is stored with the key's string, whatever the key's type. That of a hash
+    /// field is stored with the field.
     Expiry(ExpiryContent<'a>),
 }
 
@@ -58,7 +59,8 @@ pub(crate) enum Content<'a> {
 pub(crate) struct ExpiryContent<'a> {
     /// The latest deadline that it has replaced. An element that carries a later one knows of an extension.
     pub(crate) replaced: Deadline,
-    /// For `Generation::UNLABELLED`, its writer's encoded causal context; otherwise empty.
+    /// For `Generation::UNLABELLED`, its writer's encoded causal context. For a field, the encoded sources
+    /// that it applies to. Otherwise empty.
     pub(crate) seen: &'a [u8],
 }
 
@@ -381,10 +383,16 @@ impl Element {
         if self.head() & HAS_LABEL == 0 { None } else { self.ttl().label }
     }
 
-    /// Whether it is the TTL of a generation.
+    /// Whether it is the TTL of a generation or of a field.
     #[inline]
     pub(crate) fn is_expiry(&self) -> bool {
         self.head() & KIND == EXPIRY
+    }
+
+    /// Whether it is the TTL of a field.
+    #[inline]
+    pub(crate) fn is_field_ttl(&self) -> bool {
+        self.is_expiry() && self.head() & HAS_FIELD_TTL != 0
     }
 
     /// Whether it adds to a value: it is neither a TTL nor only a baseline.

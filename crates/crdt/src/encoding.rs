@@ -1,7 +1,7 @@
 //! The item encoding shared by deltas, ranges and snapshots, specified in docs/formats/available.md. Only
 //! deltas contain removals, flushes and retirements.
 
-use crate::element::{Content, Element, Elements, Payload};
+use crate::element::{Content, Deadline, Element, Elements, Payload};
 use alloc::vec::Vec;
 use base::codec::{Decode, DecodeError, Encode, Encoder};
 use base::compact::{byte, put_slice, put_varint, slice, take, varint};
@@ -58,6 +58,9 @@ impl<'a> Part<'a> {
     /// Whether this payload is valid for this type of part.
     pub(crate) fn accepts(self, payload: &Payload<'_>) -> bool {
         match (&payload.content, self) {
+            (Content::Expiry(expiry), _) if payload.ttl.field != Deadline::UNSET => {
+                matches!(self, Part::Field(_)) && crate::field_ttl::decode_sources(expiry.seen).is_ok()
+            }
             (Content::Expiry(expiry), _) => self == Part::String && expiry.context().is_ok(),
             (Content::Register(register), Part::Bits(name)) => crate::bitmap::is_valid(name, register.value),
             (_, Part::Bits(_)) => false,

@@ -3,10 +3,14 @@
 use crate::cell;
 use crate::element::{Deadline, Element, Elements};
 use crate::encoding::{BITS, Part};
+use crate::field_ttl::{self, FieldDue};
 use crate::generation::Generation;
+use crate::indexes::TimeIndex;
 use crate::name_map::NameMap;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use base::UnixMillis;
 use base::database::Kind;
 use smallvec::SmallVec;
 
@@ -33,8 +37,10 @@ struct Collection {
     live: usize,
     /// The parts' generations with the key deadlines that they carry, as a multiset.
     key_deadlines: BTreeMap<(Generation, Deadline), u32>,
-    /// The deadlines of visible hash fields, as a multiset.
-    field_deadlines: BTreeMap<Deadline, u32>,
+    /// The deadlines of hash fields, with the hashes of their names.
+    field_deadlines: TimeIndex,
+    /// The hashes of the fields with `FieldDue::has_leftovers`, as a multiset.
+    leftovers: BTreeMap<u64, u32>,
 }
 
 /// Adds a member to a multiset, or removes one.
@@ -68,10 +74,50 @@ impl Entry {
         self.kind() == Some(COLLECTIONS[index_of(part)].0)
     }
 
-    /// The earliest deadline of a visible field.
-    pub(crate) fn first_field_deadline(&self) -> Deadline {
-        let fields = self.collection(Kind::Hash).filter(|_| self.kind() == Some(Kind::Hash));
-        fields.and_then(|fields| fields.field_deadlines.keys().next().copied()).unwrap_or_default()
+    /// The fields that have expired by `now`, in hash order.
+    pub(crate) fn expired_fields(&self, now: UnixMillis) -> impl Iterator<Item = (&[u8], &[Element])> {
+        let due = self.collection(Kind::Hash).into_iter().flat_map(|it| it.field_deadlines.range(0..=now.0));
+        let mut hashes: Vec<u64> = due.map(|(_, hash)| hash).collect();
+        hashes.sort_unstable();
+        hashes.dedup();
+        let fields = hashes.into_iter().flat_map(|hash| self.fields_at(hash));
+        fields.filter(move |(_, elements)| field_ttl::deadline(elements).time().is_some_and(|at| at <= now))
+    }
+
+    /// The fields with `FieldDue::has_leftovers`.
+    pub(crate) fn fields_with_leftovers(&self) -> impl Iterator<Item = (&[u8], &[Element])> {
+        let hashes = self.collection(Kind::Hash).into_iter().flat_map(|fields| fields.leftovers.keys());
+        hashes.flat_map(|hash| self.fields_at(*hash))
+    }
+
+    fn fields_at(&self, hash: u64) -> impl Iterator<Item = (&[u8], &[Element])> {
+        let found = self.collection(Kind::Hash).into_iter().flat_map(move |it| it.parts.range(hash..=hash));
+        found.map(|(_, name, elements)| (name, &elements[..]))
+    }
+
+    /// Whether it is a hash whose fields have all expired by `now`.
+    pub(crate) fn has_only_expired_fields(&self, now: UnixMillis) -> bool {
+        self.collection(Kind::Hash).is_some_and(|Collection { live, field_deadlines, .. }| {
+            field_deadlines.len() == *live && field_deadlines.last().is_some_and(|last| last <= now.0)
+        }) && self.kind() == Some(Kind::Hash)
+    }
+
+    /// Whether it has members of a set or sorted set, visible or not.
+    pub(crate) fn has_members(&self) -> bool {
+        [Kind::Set, Kind::SortedSet]
+            .into_iter()
+            .filter_map(|kind| self.collection(kind))
+            .any(|it| it.live > 0)
+    }
+
+    /// Updates the indexes of the fields after `Entry::edit` has changed one.
+    pub(crate) fn index_field(&mut self, hash: u64, before: FieldDue, after: FieldDue) {
+        let Some(all) = &mut self.collections else { return };
+        let fields = &mut all[index_of(Part::Field(&[]))];
+        fields.field_deadlines.replace(hash, before.at, after.at);
+        if before.has_leftovers != after.has_leftovers {
+            count(&mut fields.leftovers, hash, after.has_leftovers);
+        }
     }
 
     /// The generations of a type's named parts, each with the latest key deadline that they carry.
@@ -163,17 +209,12 @@ impl Entry {
 impl Collection {
     /// Changes a part. Returns the change of the number of parts.
     fn edit(&mut self, hash: u64, part: Part<'_>, edit: impl FnOnce(&mut Elements)) -> i64 {
-        let Self { parts, live, key_deadlines, field_deadlines } = self;
+        let Self { parts, live, key_deadlines, .. } = self;
         let before = parts.len();
         let elements = parts.get_or_default(hash, part.name());
         let mut count_all = |elements: &Elements, is_added| {
             for carried in cell::carried_deadlines(elements) {
                 count(key_deadlines, carried, is_added);
-            }
-            if matches!(part, Part::Field(_))
-                && let until @ Deadline(1..) = cell::effective_ttl(elements).field
-            {
-                count(field_deadlines, until, is_added);
             }
         };
         count_all(elements, false);

@@ -156,6 +156,10 @@ impl Store {
         changed: Option<&[Location<'_>]>,
         now: UnixMillis,
     ) -> bool {
+        if self.uncover_other_type(loc, now) {
+            self.separate_ended(loc, None, now);
+            return true;
+        }
         let Some(entry) = self.entry_of(loc) else { return false };
         let lifetimes = entry.lifetimes();
         let ended = lifetimes.iter().filter(|it| it.deadline.time().is_some_and(|at| at <= now));

@@ -58,6 +58,11 @@ impl Generation {
         Self(now.0 << 16 | 0x8000 | mixed & 0x7fff)
     }
 
+    /// A generation of a hash field. Only its time matters.
+    pub(crate) fn born_at(born_ms: u64) -> Self {
+        Self(born_ms << 16)
+    }
+
     pub(crate) fn born_ms(self) -> u64 {
         self.0 >> 16
     }

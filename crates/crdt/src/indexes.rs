@@ -11,13 +11,14 @@ use core::ops::RangeInclusive;
 pub(crate) struct Due {
     /// When the whole key expires.
     pub(crate) key: u64,
-    /// When a field or one of several generations expires, if that is earlier.
+    /// When one of several generations expires, if that is earlier.
     pub(crate) part: u64,
-    /// Just after the birth of its newest generation that has a TTL and no data.
+    /// Just after the birth of its newest generation that has a TTL and no data, or else 1 if a field has
+    /// leftovers.
     pub(crate) orphan: u64,
 }
 
-/// A multiset of times, each with a key's hash.
+/// A multiset of times, each with the hash of a key or field.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TimeIndex(BTreeMap<(u64, u64), u32>);
 
@@ -28,6 +29,8 @@ pub(crate) struct Indexes {
     pub(crate) keys: TimeIndex,
     pub(crate) parts: TimeIndex,
     pub(crate) orphans: TimeIndex,
+    /// The deadlines of all hash fields, with the hashes of their keys.
+    pub(crate) fields: TimeIndex,
     /// The blocks of bitmaps that have enough changes to be compacted.
     pub(crate) blocks: BTreeSet<Position>,
 }
@@ -36,15 +39,16 @@ impl Due {
     pub(crate) fn of(entry: &Entry) -> Self {
         let lifetimes = entry.lifetimes();
         let key = generation::key_deadline(&lifetimes).time();
-        let deadlines = lifetimes.iter().map(|it| it.deadline).chain([entry.first_field_deadline()]);
+        let deadlines = lifetimes.iter().map(|it| it.deadline);
         let part = deadlines.filter_map(|it| it.time()).filter(|at| key.is_none_or(|key| *at < key)).min();
         let orphan = entry.orphans().map(|(_, generation)| generation.born_ms() + 1).max();
+        let orphan = orphan.or_else(|| entry.fields_with_leftovers().next().map(|_| 1));
         Self { key: key.map_or(0, |at| at.0), part: part.map_or(0, |at| at.0), orphan: orphan.unwrap_or(0) }
     }
 }
 
 impl TimeIndex {
-    /// The times in a range, in order, each with a key's hash.
+    /// The times in a range, in order, each with its hash.
     pub(crate) fn range(&self, times: RangeInclusive<u64>) -> impl Iterator<Item = (u64, u64)> {
         let all = self.0.range((*times.start(), 0)..).map(|(found, _)| *found);
         all.take_while(move |(time, _)| time <= times.end())
@@ -54,7 +58,17 @@ impl TimeIndex {
         self.0.first_key_value().map(|((time, _), _)| *time)
     }
 
-    fn replace(&mut self, hash: u64, before: u64, after: u64) {
+    pub(crate) fn last(&self) -> Option<u64> {
+        self.0.last_key_value().map(|((time, _), _)| *time)
+    }
+
+    /// The number of distinct members.
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Moves a hash to another time; 0 stands for none.
+    pub(crate) fn replace(&mut self, hash: u64, before: u64, after: u64) {
         for (time, is_added) in [(before, false), (after, true)] {
             if time != 0 && before != after {
                 count(&mut self.0, (time, hash), is_added);

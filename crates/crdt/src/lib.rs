@@ -32,7 +32,7 @@
 //!   that exactly the concurrent increments survive (for the anomaly, see Baquero, Almeida and Lerche, "The
 //!   Problem with Embedded CRDT Counters and a Solution", 2016). The owner folds the baseline into its total.
 //! - A TTL is an element of its own, and belongs to a *generation* of its key. An expired key is hidden, and
-//!   deleted only when no extension can arrive any more.
+//!   deleted only when no extension can arrive any more. The same holds for a hash field.
 //! - Batches stay atomic under anti-entropy: fetched ranges are staged and committed together.
 //! - Origins that have ended are retired, which keeps the context bounded.
 //!
@@ -49,7 +49,7 @@
 //! |---|---|
 //! | `element`, `cell` | elements, and the value that they add up to |
 //! | `entry`, `data`, `indexes`, `store`, `view` | the state, and local writes |
-//! | `generation`, `expiry`, `bitmap` | TTLs, and changes of single bits |
+//! | `generation`, `expiry`, `field_ttl`, `field_expiry`, `bitmap` | TTLs, and changes of single bits |
 //! | `batch`, `encoding`, `merge`, `materialize` | producing and merging deltas |
 //! | `repair`, `range_contexts`, `staged`, `deferred` | anti-entropy |
 //! | `collect`, `inherit`, `retire`, `rewind` | garbage collection, and clock correction |
@@ -92,6 +92,10 @@ mod encoding;
 mod entry;
 /// Local writes that concern generations.
 mod expiry;
+/// Local writes that concern the TTLs of hash fields.
+mod field_expiry;
+/// The deadlines of hash fields.
+mod field_ttl;
 /// The lives of a key, and their deadlines.
 mod generation;
 /// 256-bit integers.

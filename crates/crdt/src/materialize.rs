@@ -7,6 +7,7 @@ use crate::data::Location;
 use crate::element::{Deadline, Element};
 use crate::encoding::Part;
 use crate::entry::Entry;
+use crate::field_ttl;
 use crate::store::{Store, unit_of};
 use alloc::vec::Vec;
 use base::database::annotations::{Annotated, Annotations};
@@ -27,13 +28,8 @@ pub(crate) fn to_expiry(until: Option<UnixMillis>) -> Expiry {
     until.map_or(Expiry::Clear, Expiry::At)
 }
 
-/// The expiry time of a hash field.
-fn field_deadline(value: &Value<'_>) -> Option<UnixMillis> {
-    value.ttl.field.time()
-}
-
 fn score(value: &Value<'_>) -> f64 {
-    let bits = <[u8; 8]>::try_from(&value.bytes[..]).map(u64::from_le_bytes);
+    let bits = <[u8; 8]>::try_from(&value[..]).map(u64::from_le_bytes);
     f64::from_bits(bits.expect("scores are validated on input"))
 }
 
@@ -70,7 +66,8 @@ impl Store {
     /// Leaves the key's new annotation in `annotation`.
     fn materialize_with(&self, loc: Location<'_>, annotation: &mut Vec<u8>, keyspace: &mut dyn Annotated) {
         let Location { key, part, at, .. } = loc;
-        let visible = self.entry_of(loc).and_then(|entry| Some((entry, entry.kind()?)));
+        let entry = self.entry_of(loc).filter(|entry| !self.is_hidden_hash(entry, keyspace.now()));
+        let visible = entry.and_then(|entry| Some((entry, entry.kind()?)));
         let until = visible.map_or(Deadline::UNSET, |(entry, _)| entry.key_deadline()).time();
         let Some((entry, kind)) = visible.filter(|_| until.is_none_or(|until| until > keyspace.now())) else {
             keyspace.remove(key);
@@ -79,8 +76,8 @@ impl Store {
         if kind == Kind::String && !entry.has_bits() {
             let value =
                 self.value(entry.string(), Part::String).expect("a string that is visible has a value");
-            self.write_annotation(loc, &value.bytes, annotation);
-            return keyspace.put_annotated(at.key(), key, &value.bytes, to_expiry(until), annotation);
+            self.write_annotation(loc, &value, annotation);
+            return keyspace.put_annotated(at.key(), key, &value, to_expiry(until), annotation);
         }
         let is_done = if kind == Kind::String {
             self.materialize_bits(entry, loc, keyspace)
@@ -103,7 +100,7 @@ impl Store {
         loc: Location<'_>,
         keyspace: &mut dyn Annotated,
     ) -> Result<(), WrongType> {
-        let value = self.value(entry.string(), Part::String).map(|value| value.bytes).unwrap_or_default();
+        let value = self.value(entry.string(), Part::String).unwrap_or_default();
         if let (Part::Bits(name), Ok(Some(string))) = (loc.part, keyspace.string(loc.key)) {
             let mut block = bitmap::block(entry, &value, name, self.elements(loc));
             let (start, length) = (bitmap::start_of(name), string.len());
@@ -132,9 +129,9 @@ impl Store {
         keyspace: &mut dyn Database,
     ) -> Result<(), WrongType> {
         match (part, kind) {
-            (Part::Field(field), Kind::Hash) => match self.value(elements, part) {
+            (Part::Field(field), Kind::Hash) => match self.value(&field_ttl::current(elements), part) {
                 Some(value) => keyspace
-                    .hash_set(key, &[(field, &value.bytes)], to_expiry(field_deadline(&value)))
+                    .hash_set(key, &[(field, &value)], to_expiry(field_ttl::deadline(elements).time()))
                     .map(drop),
                 None => keyspace.hash_remove(key, &[field]).map(drop),
             },

@@ -7,6 +7,7 @@ use crate::cell;
 use crate::data::{FULL_RANGE, Location, Position};
 use crate::element::{Element, Elements};
 use crate::encoding::{Item, Part, Reader, take_fixed_origin};
+use crate::field_ttl;
 use crate::inline_bytes::InlineBytes;
 use crate::materialize::MaterializedView;
 use crate::prefetch::PREFETCH_BATCH_MAX;
@@ -267,6 +268,7 @@ impl Store {
             self.rules.has_generations = true;
             self.observe_time(label.written_ms);
         }
+        self.rules.has_field_ttls |= field_ttl::has_ttls(&new);
         if self.dropped.contains(&loc.database) || (new.is_empty() && removed.is_empty()) {
             return;
         }
@@ -432,6 +434,10 @@ impl Store {
         for loc in touched.iter().map(Touched::location) {
             if let Some(edit) = cell::baseline_fold(self.elements(loc), self.owns_origin()) {
                 self.write(loc, &edit);
+            }
+            // Only a field with TTL elements hides what has ended.
+            if matches!(loc.part, Part::Field(_)) && !field_ttl::has_ttls(self.elements(loc)) {
+                self.remove_ended_of_field(loc);
             }
         }
         let keys: Vec<&[Touched]> =

@@ -1,16 +1,20 @@
 //! Recovery after a node's time ran ahead, which happens if its clock is wrong while it has no contact with
 //! other nodes.
 
-use crate::cell::Edit;
+use crate::cell::{Edit, Source};
 use crate::data::{FULL_RANGE, Location};
-use crate::element::{Content, Counter, Deadline, Element, Elements, Payload, Register, Stamp, Ttl};
+use crate::element::{
+    Content, Counter, Deadline, Element, Elements, ExpiryContent, Payload, Register, Stamp, Ttl,
+};
 use crate::encoding::Part;
+use crate::field_ttl::{self, FieldTtl};
 use crate::generation::{Generation, Label};
 use crate::materialize::MaterializedView;
 use crate::store::{PartName, Store};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use base::database::Kind;
 use base::{DatabaseId, UnixMillis};
 
 /// The stamp of a register, or of a counter's base.
@@ -70,6 +74,10 @@ impl Store {
             stale.extend(
                 due.flat_map(|(_, hash)| data.keys(hash, hash)).map(|(_, key, _)| (*database, key.into())),
             );
+            let hashes =
+                data.indexes().fields.range(0..=u64::MAX).flat_map(|(_, hash)| data.keys(hash, hash));
+            let visible = hashes.filter(|(.., entry)| entry.kind() == Some(Kind::Hash));
+            stale.extend(visible.map(|(_, key, _)| (*database, key.into())));
         }
         stale.sort_unstable();
         stale.dedup();
@@ -88,11 +96,22 @@ impl Store {
         let mut stamps: BTreeMap<Stamp, Stamp> =
             elements.iter().filter_map(future).map(|stamp| (stamp, stamp)).collect();
         stamps.values_mut().for_each(|stamp| *stamp = self.stamp(now));
+        let restamped = |source| match source {
+            Source::Value(stamp) => Source::Value(*stamps.get(&stamp).unwrap_or(&stamp)),
+            Source::Chain(_) => source,
+        };
+        let encode = |ttl: FieldTtl| field_ttl::encode_sources(ttl.sources.into_iter().map(restamped));
+        let sources: Vec<_> = elements.iter().map(|element| FieldTtl::of(element).map(encode)).collect();
         let mut edit = Edit::default();
-        for element in elements.iter().filter(|element| time_of(element) > latest) {
+        for (element, sources) in
+            elements.iter().zip(&sources).filter(|(element, _)| time_of(element) > latest)
+        {
             let Payload { ttl, content } = element.decode();
             let (stamp, written_ms) = (future(element).map(|before| stamps[&before]), time_of(element) >> 16);
             let label = match (ttl.label, element.register()) {
+                (Some(label), _) if element.is_field_ttl() => {
+                    Some(label.generation.min(Generation::born_at(now.0)))
+                }
                 (Some(label), _) => Some(label.generation),
                 // Its TTLs know the value by its old stamp.
                 (None, Some(value)) if self.rules.has_generations && loc.part == Part::String => {
@@ -110,6 +129,10 @@ impl Store {
                     Content::Register(Register { stamp, ..register })
                 }
                 (Content::Counter(counter), Some(_)) => Content::Counter(Counter { base: stamp, ..counter }),
+                (Content::Expiry(expiry), _) => Content::Expiry(ExpiryContent {
+                    seen: sources.as_deref().unwrap_or(expiry.seen),
+                    ..expiry
+                }),
                 (content, _) => content,
             };
             edit.removed.push(element.dot);

@@ -15,6 +15,9 @@ pub enum Rule {
     /// Label writes with their key's generation, keep TTLs apart from the data, and write single bits. A
     /// replica that merges such an element enables this by itself.
     Generations,
+    /// Keep the TTLs of hash fields apart from their data, and hide expired fields until they are collected.
+    /// It implies `Rule::Generations`, and is enabled by a merge in the same way.
+    FieldTtls,
     /// Whether this is the only replica. If so, no deltas are built from the next batch on, and replicas that
     /// join later fetch ranges. This changes where large batches end.
     Standalone(bool),
@@ -27,6 +30,7 @@ pub(crate) struct Rules {
     pub(crate) stages_ranges: bool,
     pub(crate) defers_flushes: bool,
     pub(crate) has_generations: bool,
+    pub(crate) has_field_ttls: bool,
     pub(crate) is_standalone: bool,
 }
 
@@ -38,6 +42,7 @@ impl Store {
             Rule::StageRanges => self.rules.stages_ranges = true,
             Rule::DeferFlushes => self.rules.defers_flushes = true,
             Rule::Generations => self.rules.has_generations = true,
+            Rule::FieldTtls => (self.rules.has_generations, self.rules.has_field_ttls) = (true, true),
             Rule::Standalone(is_standalone) => self.rules.is_standalone = is_standalone,
         }
     }
@@ -49,6 +54,7 @@ impl Store {
             Rule::StageRanges => self.rules.stages_ranges,
             Rule::DeferFlushes => self.rules.defers_flushes,
             Rule::Generations => self.rules.has_generations,
+            Rule::FieldTtls => self.rules.has_field_ttls,
             Rule::Standalone(is_standalone) => self.rules.is_standalone == is_standalone,
         }
     }

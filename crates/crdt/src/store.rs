@@ -9,6 +9,7 @@ use crate::deferred::DeferredFlushes;
 use crate::element::{Content, Deadline, Element, Elements, Payload, Register, Stamp, Ttl};
 use crate::encoding::Part;
 use crate::entry::Entry;
+use crate::field_ttl;
 use crate::generation::{Generation, Label};
 use crate::indexes::TimeIndex;
 use crate::inline_bytes::InlineBytes;
@@ -181,8 +182,9 @@ impl Store {
     }
 
     /// Up to `limit` keys for `View::remove_expired` that the keyspace doesn't know as expired, earliest
-    /// deadline first: they have an expired field or generation, or without `Rule::Generations` they have
-    /// expired and aren't annotated. A node removes them only while its clock agrees with most others.
+    /// deadline first: they have an expired generation, or without `Rule::FieldTtls` an expired field, or
+    /// without `Rule::Generations` they have expired and aren't annotated. A node removes them only while its
+    /// clock agrees with most others.
     pub fn expired(&self, now: UnixMillis, limit: usize) -> Vec<(DatabaseId, Box<[u8]>)> {
         let mut due: Vec<_> = Vec::new();
         for (database, data) in &self.databases {
@@ -207,7 +209,12 @@ impl Store {
 
     fn expiry_indexes<'a>(&self, data: &'a DatabaseState) -> impl Iterator<Item = &'a TimeIndex> + use<'a> {
         let indexes = data.indexes();
-        (!self.rules.has_generations).then_some(&indexes.keys).into_iter().chain([&indexes.parts])
+        let fields = (!self.rules.has_field_ttls).then_some(&indexes.fields);
+        (!self.rules.has_generations)
+            .then_some(&indexes.keys)
+            .into_iter()
+            .chain([&indexes.parts])
+            .chain(fields)
     }
 
     /// The keys that were evicted since the last call, by this replica or by a merged one.
@@ -479,19 +486,6 @@ impl Store {
         self.write(self.locate(database, key, part.part()), &edit);
     }
 
-    /// Sets the deadline of a hash field.
-    pub(crate) fn set_field_deadline(
-        &mut self,
-        database: DatabaseId,
-        key: &[u8],
-        field: &[u8],
-        deadline: Deadline,
-    ) {
-        let loc = self.locate(database, key, Part::Field(field));
-        let elements = Elements::from(self.elements(loc));
-        self.write(loc, &cell::ttl_change(&elements, |ttl| Ttl { field: deadline, ..ttl }));
-    }
-
     pub(crate) fn elements(&self, loc: Location<'_>) -> &[Element] {
         self.entry_of(loc).map_or(&[], |entry| entry.part(loc.at.part(), loc.part))
     }
@@ -502,7 +496,9 @@ impl Store {
             let removed = elements.iter().map(|element| element.dot).collect();
             return Edit { removed, ..Edit::default() };
         }
-        cell::removal(elements, self.owns_origin())
+        let mut edit = cell::removal(elements, self.owns_origin());
+        edit.removed.extend(field_ttl::attached(elements));
+        edit
     }
 }
 

@@ -21,6 +21,8 @@ mod annotations;
 mod bitmaps;
 /// Counterexamples to simpler merge rules.
 mod cases;
+/// TTLs under `Rule::FieldTtls`.
+mod field_ttls;
 /// Golden encodings of deltas, ranges and snapshots.
 mod formats;
 /// TTLs under `Rule::Generations`.
@@ -166,6 +168,13 @@ impl Replica {
     fn with_generations(node: u32) -> Self {
         let mut replica = Self::new(node);
         replica.store.enable(Rule::Generations);
+        replica
+    }
+
+    /// With the rules of cluster version 26.
+    fn with_field_ttls(node: u32) -> Self {
+        let mut replica = Self::new(node);
+        replica.store.enable(Rule::FieldTtls);
         replica
     }
 

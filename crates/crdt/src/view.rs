@@ -5,14 +5,13 @@
 //! Lists and streams are unsupported, because their semantics can't be kept under concurrent updates. Their
 //! commands are rejected earlier, and their mutators here change nothing.
 
-use crate::cell;
 use crate::data::Location;
 use crate::element::{Deadline, Element, Ttl};
 use crate::encoding::Part;
 use crate::entry::Entry;
+use crate::field_ttl;
 use crate::generation::Target;
 use crate::store::Store;
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 use base::database::StringRef;
 use base::database::annotations::Annotated;
@@ -74,7 +73,7 @@ impl<'a> View<'a> {
     fn kept_field_deadline(&self, key: &[u8], field: &[u8]) -> Deadline {
         let hash = self.keyspace.hash(key).ok().flatten();
         match hash.and_then(|hash| hash.expires_at(field, self.keyspace.now())) {
-            Some(_) => cell::effective_ttl(self.store.elements(self.locate(key, Part::Field(field)))).field,
+            Some(_) => field_ttl::deadline(self.store.elements(self.locate(key, Part::Field(field)))),
             None => Deadline::UNSET,
         }
     }
@@ -90,6 +89,16 @@ impl<'a> View<'a> {
             self.release(key);
         }
         self.store.remove_parts(self.database, key, |_| true);
+        self.store.begin_generation(loc, Deadline::UNSET, now)
+    }
+
+    /// The same for a write to a field. It leaves the other fields alone, even if all have expired: another
+    /// node may have extended them.
+    fn begin_field_write(&mut self, key: &[u8]) -> Target {
+        let (loc, now) = (self.locate(key, Part::String), self.now());
+        if !self.store.keeps_hidden_fields(loc, now) {
+            return self.begin_write(key);
+        }
         self.store.begin_generation(loc, Deadline::UNSET, now)
     }
 
@@ -197,11 +206,11 @@ impl<'a> View<'a> {
                     view.keyspace.remove(key);
                     true
                 }
-                false => view.remove_expired_fields(key),
+                false => view.store.expire_fields(loc, view.keyspace),
             });
         }
         self.release(key);
-        let has_fields = self.remove_expired_fields(key);
+        let has_fields = self.store.expire_fields(loc, self.keyspace);
         let has_generations = self.store.separate_ended(loc, None, now);
         if has_generations {
             self.store.rematerialize(loc, self.keyspace);
@@ -215,30 +224,6 @@ impl<'a> View<'a> {
         self.store.open(loc, self.keyspace);
         self.store.materialize_deadline(loc, self.keyspace);
         has_fields || has_generations || is_due
-    }
-
-    fn remove_expired_fields(&mut self, key: &[u8]) -> bool {
-        let now = self.keyspace.now();
-        let entry = self.store.entry(self.database, key);
-        let Some(entry) = entry.filter(|entry| entry.has_collections()) else { return false };
-        // The TTL of a losing sibling doesn't expire the winner.
-        let is_due =
-            |elements: &[Element]| cell::effective_ttl(elements).field.time().is_some_and(|at| at <= now);
-        let due = entry.parts_of(Kind::Hash).filter(|(_, elements)| is_due(elements));
-        let due: Vec<Box<[u8]>> = due.map(|(field, _)| field.into()).collect();
-        for field in &due {
-            self.store.remove(self.database, key, Part::Field(field));
-            self.store.materialize(self.locate(key, Part::Field(field)), self.keyspace);
-        }
-        if !due.is_empty() && self.keyspace.kind(key).is_some() {
-            self.keyspace.notify(EventClass::Hash, "hexpired", key);
-            self.keyspace.notify_fields(
-                "hexpired",
-                key,
-                &due.iter().map(|field| &field[..]).collect::<Vec<_>>(),
-            );
-        }
-        !due.is_empty()
     }
 }
 
@@ -475,7 +460,7 @@ impl Hashes for View<'_> {
             Expiry::Keep => fields.iter().map(|(field, _)| self.kept_field_deadline(key, field)).collect(),
             _ => Vec::new(),
         };
-        let target = self.begin_write(key);
+        let target = self.begin_field_write(key);
         for (index, (field, value)) in fields.iter().enumerate() {
             let field_deadline = match expiry {
                 Expiry::At(at) if at <= now => {
@@ -498,19 +483,22 @@ impl Hashes for View<'_> {
     fn hash_add(&mut self, key: &[u8], field: &[u8], sum: &[u8]) -> Result<(), WrongType> {
         let now = self.now();
         let exists = self.keyspace.hash(key)?.is_some_and(|hash| hash.expires_at(field, now).is_some());
-        if !exists {
+        let loc = self.locate(key, Part::Field(field));
+        if exists {
+            self.store.remove_ended_of_field(loc);
+        } else {
             // Any leftover elements of the field have expired.
             self.store.remove(self.database, key, Part::Field(field));
         }
-        let field_deadline = self.kept_field_deadline(key, field);
-        let (loc, target) = (self.locate(key, Part::Field(field)), self.begin_write(key));
+        let (field_deadline, target) = (self.kept_field_deadline(key, field), self.begin_field_write(key));
         let sum = self.store.add(loc, (sum, Ttl { field: field_deadline, ..self.ttl_of(&target, loc) }), now);
         self.keyspace.hash_add(key, field, &sum)
     }
 
     fn hash_remove(&mut self, key: &[u8], fields: &[&[u8]]) -> Result<usize, WrongType> {
         let removed = self.keyspace.hash_remove(key, fields)?;
-        if removed > 0 {
+        // A hidden field is deleted too, or an extension would bring it back.
+        if removed > 0 || self.store.rules.has_field_ttls {
             fields.iter().for_each(|field| self.store.remove(self.database, key, Part::Field(field)));
             self.after_removal(key);
         }
@@ -533,7 +521,7 @@ impl Hashes for View<'_> {
             }
             at => {
                 let field_deadline = at.map_or(Deadline::FOREVER, |at| Deadline(at.0));
-                self.store.set_field_deadline(self.database, key, field, field_deadline);
+                self.store.set_field_deadline(self.locate(key, Part::Field(field)), field_deadline, now);
             }
         }
         Ok(existed)

@@ -7,7 +7,7 @@ use std::vec;
 
 pub(super) fn replicas<const N: usize>(bugs: Bugs) -> [Replica; N] {
     core::array::from_fn(|index| {
-        let mut replica = Replica::with_generations(index as u32 + 1);
+        let mut replica = Replica::with_field_ttls(index as u32 + 1);
         replica.store.bugs = bugs;
         replica
     })
@@ -20,7 +20,7 @@ pub(super) fn share(all: &mut [Replica], commands: &[&str]) {
     converge(all, vec![delta]);
 }
 
-fn wait(all: &mut [Replica], millis: u64) -> Vec<Delta> {
+pub(super) fn wait(all: &mut [Replica], millis: u64) -> Vec<Delta> {
     all.iter_mut().flat_map(|replica| replica.wait(millis)).collect()
 }
 
@@ -30,7 +30,7 @@ pub(super) fn assert_all(all: &mut [Replica], command: &str, reply: &str) {
 }
 
 /// Collects everything, and asserts that nothing is left.
-fn assert_no_state(all: &mut [Replica]) {
+pub(super) fn assert_no_state(all: &mut [Replica]) {
     for _ in 0..2 {
         let deltas = all[0].collect(None);
         converge(all, deltas);

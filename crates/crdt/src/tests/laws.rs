@@ -1,11 +1,12 @@
 //! Merging is a lattice join: commutative, associative and idempotent.
 
-use super::single_replica::random_command;
+use super::single_replica::{FIELD_TTLS, random_command};
 use super::*;
 use base::Rng;
 
 /// Command templates for each type, so that each is tested alone.
-const TYPES: [&str; 6] = [
+const TYPES: [&str; 7] = [
+    FIELD_TTLS,
     "SET K V;SET K N EX 1;SET K N;APPEND K V;DEL K;EXPIRE K 1;PERSIST K;GETEX K PX 700;RENAME K K;COPY K K REPLACE;SETBIT K N 1",
     "SET K N;INCR K;DECRBY K N;INCRBYFLOAT K 0.1;DEL K;EXPIRE K 1;PERSIST K",
     "HSET K F V F V;HDEL K F F;HINCRBY K F 3;HSET K F N;HINCRBYFLOAT K F 0.3;DEL K;EXPIRE K 1;HPEXPIRE K 800 FIELDS 1 F;HPERSIST K FIELDS 1 F",
@@ -17,11 +18,9 @@ const TYPES: [&str; 6] = [
 /// Replicas that have written concurrently and merged some of each other's deltas.
 fn diverged(rng: &mut Rng, table: &str) -> (Vec<Replica>, Vec<Delta>) {
     let mut replicas: Vec<Replica> = (1..=3).map(Replica::new).collect();
+    let rule = if rng.chance(1, 3) { Rule::Generations } else { Rule::FieldTtls };
     // The others enable the rule when they merge one of its elements.
-    replicas
-        .iter_mut()
-        .filter(|_| rng.chance(1, 2))
-        .for_each(|replica| replica.store.enable(Rule::Generations));
+    replicas.iter_mut().filter(|_| rng.chance(1, 2)).for_each(|replica| replica.store.enable(rule));
     let mut deltas: Vec<Delta> = Vec::new();
     for _ in 0..rng.below(40) {
         let index = rng.below(3) as usize;
@@ -98,9 +97,10 @@ fn delivery_order_does_not_matter() {
 #[test]
 fn replicas_converge_while_keys_expire_and_garbage_is_collected() {
     let all_types = TYPES.join(";") + ";FLUSHDB;SETBIT K 1030 1;BITFIELD K SET u8 1020 N";
-    for (seed, table) in (0..1_400).zip(TYPES.into_iter().chain([&*all_types]).cycle()) {
+    for (seed, table) in (0..1_600).zip(TYPES.into_iter().chain([&*all_types]).cycle()) {
         let mut rng = Rng::new(seed);
-        let mut replicas = [Replica::with_generations(1), Replica::with_generations(2), Replica::new(3)];
+        let new = if seed % 3 == 0 { Replica::with_generations } else { Replica::with_field_ttls };
+        let mut replicas = [new(1), new(2), Replica::new(3)];
         let mut deltas: Vec<Delta> = Vec::new();
         for _ in 0..120 {
             let index = rng.below(3) as usize;
@@ -128,5 +128,16 @@ fn replicas_converge_while_keys_expire_and_garbage_is_collected() {
         converge(&mut replicas, deltas);
         let restored = replicas[0].backup().restored(replicas[0].materialized.now);
         assert_eq!(restored.state(), replicas[0].state(), "seed {seed}");
+        for _ in 0..2 {
+            let deltas = super::generations::wait(&mut replicas, 2_000);
+            converge(&mut replicas, deltas);
+            let deltas = replicas[0].collect(None);
+            converge(&mut replicas, deltas);
+        }
+        let fields = replicas[0].store.databases.values().flat_map(|data| data.keys(0, u64::MAX));
+        let now = replicas[0].materialized.now;
+        let left =
+            fields.flat_map(|(.., entry)| entry.expired_fields(now).chain(entry.fields_with_leftovers()));
+        assert_eq!(left.count(), 0, "seed {seed}");
     }
 }

@@ -71,6 +71,11 @@ struct Model {
     chains: BTreeMap<(u64, u64), usize>,
 }
 
+/// Whether a run has the rules of cluster version 26.
+fn has_field_ttls(seed: u64) -> bool {
+    seed.is_multiple_of(2)
+}
+
 impl Cell {
     fn command(self, verb: &str, value: i64) -> String {
         let Self { kind, key, part } = self;
@@ -173,6 +178,15 @@ impl Model {
     /// Runs a random operation on a node.
     fn change(&mut self, node: usize) -> Option<usize> {
         let cell = self.cell();
+        if cell.kind == 'h' && has_field_ttls(self.seed) && self.rng.chance(1, 2) {
+            // A TTL that outlasts the run changes no value, so the model doesn't record it.
+            let option = *self.rng.pick(&["EX 100", "EX 200", "PERSIST"]).expect("there are some");
+            let reply = self.nodes[node]
+                .replica
+                .call(&format!("HGETEX h{} {option} FIELDS 1 {}", cell.key, cell.part));
+            assert!(reply.starts_with("*1"), "{reply}");
+            return None;
+        }
         let alive = self.alive(&self.nodes[node].known, cell);
         let value = self.rng.between(1, 100) as i64;
         let verb = *self.rng.pick(&["write", "add", "add", "add", "remove"]).expect("there are some");
@@ -257,7 +271,8 @@ impl Model {
 impl Model {
     fn new(seed: u64) -> Self {
         let node = |node| {
-            let mut replica = Replica::new(node);
+            let mut replica =
+                if has_field_ttls(seed) { Replica::with_field_ttls(node) } else { Replica::new(node) };
             replica.store.start(Origin::numbered(NodeId(node), node.into(), 0).expect("it is a number"));
             Node { backup: (replica.backup(), Known::new()), replica, known: Known::new() }
         };
@@ -317,6 +332,9 @@ impl Model {
         self.incarnations += 1;
         let it = &mut self.nodes[node];
         (it.replica, it.known) = (it.backup.0.restored(it.replica.materialized.now), it.backup.1.clone());
+        if has_field_ttls(self.seed) {
+            it.replica.store.enable(Rule::FieldTtls);
+        }
         let id = it.replica.store.origin.node;
         let numbered = Origin::numbered(id, self.incarnations, 0).filter(|_| self.rng.chance(3, 4));
         it.replica.store.start(numbered.unwrap_or(Origin::unnumbered(id, self.incarnations)));

@@ -11,6 +11,11 @@ ZADD K N F N F;ZADD K GT N F;ZADD K INCR N F;ZINCRBY K 2.5 F;ZINCRBY K 0.1 F;ZIN
 ZREMRANGEBYRANK K 0 0;GEOADD K 13.3 38.1 F;FLUSHDB;GET K;TYPE K;TTL K;HGETALL K;SMEMBERS K;ZRANGE K 0 -1 WITHSCORES;\
 PFCOUNT K K;HRANDFIELD K -3;SRANDMEMBER K 2;STRLEN K;EXISTS K K;OBJECT ENCODING K";
 
+/// Few fields, so that their TTLs often meet other changes.
+pub(super) const FIELD_TTLS: &str = "HSET k0 a N;HINCRBY k0 a 3;HINCRBY k0 a 1;HINCRBY k0 b 1;HDEL k0 a;HDEL k0 b;DEL K;\
+HPEXPIRE k0 300 FIELDS 2 a b;HPEXPIRE k0 200 NX FIELDS 1 b;HGETEX k0 PX 900 FIELDS 1 a;HPERSIST k0 FIELDS 1 a;\
+HSETEX k0 PX 400 FIELDS 1 a N;HSETEX K KEEPTTL FIELDS 1 a N;EXPIRE K 1;SADD K F;SET K V PX 300 NX";
+
 pub(super) fn random_command(rng: &mut Rng, table: &str) -> String {
     let commands: Vec<&str> = table.split(';').collect();
     let args = rng.pick(&commands).expect("there are some").split(' ').map(|arg| match arg {
@@ -25,12 +30,14 @@ pub(super) fn random_command(rng: &mut Rng, table: &str) -> String {
 
 #[test]
 fn single_replica_matches_a_plain_keyspace() {
-    for seed in 0..120 {
+    for seed in 0..180 {
         let mut rng = Rng::new(seed);
-        let mut replica = if seed % 3 == 0 { Replica::new(1) } else { Replica::with_generations(1) };
+        let mut replica =
+            [Replica::new, Replica::with_generations, Replica::with_field_ttls][seed as usize % 3](1);
+        let table = if seed < 120 { COMMANDS } else { FIELD_TTLS };
         let mut plain = Keyspace::new(HASH_KEY);
         for step in 0..400 {
-            let line = random_command(&mut rng, COMMANDS);
+            let line = random_command(&mut rng, table);
             // Make flushes rare.
             if line == "FLUSHDB" && rng.chance(9, 10) {
                 continue;

@@ -39,12 +39,13 @@ pub const CRDT_CHUNK: u8 = 0xff;
 const SYNCED: u8 = 0xff;
 
 /// The same for the chunks that mark a rule as enabled.
-const RULES: [(Rule, u8); 5] = [
+const RULES: [(Rule, u8); 6] = [
     (Rule::Annotations, 0xfe),
     (Rule::StageRanges, 0xfd),
     (Rule::Standalone(true), 0xfc),
     (Rule::DeferFlushes, 0xfb),
     (Rule::Generations, 0xfa),
+    (Rule::FieldTtls, 0xf9),
 ];
 
 /// Output of the local group for the replicator.

@@ -31,7 +31,7 @@ pub enum CrdtOp {
     Compact(Range),
     /// All replicas have seen the same dots of these incarnations, so causal contexts can drop them.
     Retire(Retirement),
-    /// Deletes expired keys and compacts bitmaps, as far as that is safe at this point.
+    /// Deletes expired keys and fields, and compacts bitmaps, as far as that is safe at this point.
     Collect(Stable, Vec<Garbage>),
     /// Enables a rule of the store from this entry on.
     Enable(Rule),
@@ -95,6 +95,7 @@ impl Encode for CrdtOp {
             CrdtOp::Enable(Rule::StageRanges) => to.u8(11),
             CrdtOp::Enable(Rule::DeferFlushes) => to.u8(14),
             CrdtOp::Enable(Rule::Generations) => to.u8(15),
+            CrdtOp::Enable(Rule::FieldTtls) => to.u8(17),
             CrdtOp::Collect(stable, garbage) => {
                 to.u8(COLLECT);
                 stable.encode(to);
@@ -148,6 +149,7 @@ impl Decode for CrdtOp {
             14 => CrdtOp::Enable(Rule::DeferFlushes),
             15 => CrdtOp::Enable(Rule::Generations),
             COLLECT => CrdtOp::Collect(Stable::decode(from)?, from.list()?),
+            17 => CrdtOp::Enable(Rule::FieldTtls),
             _ => return Err(DecodeError::Invalid("a CRDT operation's kind")),
         })
     }

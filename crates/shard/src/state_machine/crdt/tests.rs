@@ -89,6 +89,17 @@ fn inline_metadata_rule_is_logged_and_survives_snapshots() {
     assert_eq!(reloaded(&mut machine).digest(), machine.digest());
 }
 
+#[test]
+fn field_ttl_rule_survives_snapshots() {
+    let mut machine = local_group();
+    write(&mut machine, &Op::Crdt(&CrdtOp::Begin(Origin { node: NodeId(1), incarnation: 7 }).to_bytes()));
+    for rule in [Rule::Generations, Rule::FieldTtls] {
+        write(&mut machine, &Op::Crdt(&CrdtOp::Enable(rule).to_bytes()));
+        let is_enabled = reloaded(&mut machine).available.map(|it| it.store.is_enabled(Rule::FieldTtls));
+        assert_eq!(is_enabled, Some(rule == Rule::FieldTtls));
+    }
+}
+
 /// Guards against losing writes acknowledged after the last snapshot: replay must not reject them as if
 /// the incarnation had no origin yet.
 #[test]
@@ -212,6 +223,7 @@ fn crdt_op_encoding_is_stable() {
         (CrdtOp::CommitRepair, "0c"),
         (CrdtOp::Enable(Rule::Standalone(true)), "0d 01"),
         (CrdtOp::Enable(Rule::DeferFlushes), "0e"),
+        (CrdtOp::Enable(Rule::FieldTtls), "11"),
         (
             CrdtOp::TakeOver(vec![Origin { node: NodeId(3), incarnation: 4 }]),
             "07 01000000 03000000 0400000000000000",

@@ -1,8 +1,8 @@
 //! What the applications of an available database need, beyond convergence. After healing:
 //!
 //! - Limiter: every counter has a TTL, if the clients that have counted a first request have set one.
-//! - Sessions, presence and bitmap: what was removed stays removed, whoever has extended its TTL, and what
-//!   was added and not removed is there.
+//! - Sessions, presence, bitmap and tokens: what was removed stays removed, whoever has extended its TTL, and
+//!   what was added and not removed is there.
 //! - Cart: an item that was added well after the cart's deadline is there, through whichever node.
 
 use super::Violation;
@@ -24,6 +24,7 @@ pub fn check(history: &History) -> Vec<Violation> {
             Pattern::Cart => ("cart", lost_late_item(history, &ops, left)),
             Pattern::Presence => ("presence", wrong_item(history, &ops, left)),
             Pattern::Bitmap => ("bitmap", wrong_item(history, &ops, left)),
+            Pattern::Tokens => ("tokens", wrong_item(history, &ops, left)),
         };
         wrong.map(|text| Violation::new(name, text))
     };

@@ -16,16 +16,18 @@ pub enum Pattern {
     Presence,
     /// Sets and clears single bits.
     Bitmap,
+    /// Issues and revokes the fields of a hash, while other clients change their TTLs.
+    Tokens,
 }
 
 /// What a command does to an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Adds it: an increment, a session, a member or a bit.
+    /// Adds it: an increment, a session, a member, a bit or a field.
     Add,
     /// Removes it, through the connection that has added it.
     Remove,
-    /// Gives its key a TTL.
+    /// Gives its key a TTL, or changes that of its field.
     Expire,
 }
 

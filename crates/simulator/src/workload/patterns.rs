@@ -1,5 +1,5 @@
-//! A rate limiter, sessions, carts, presence and a bitmap in an available database, as applications write
-//! them. Each has a worker on several hosts. Uses the database that the `available` workload creates.
+//! A rate limiter, sessions, carts, presence, a bitmap and tokens in an available database, as applications
+//! write them. Each has a worker on several hosts. Uses the database that the `available` workload creates.
 
 use super::pool::{PoolWorkload, Submission};
 use super::{MILLI, codec};
@@ -7,8 +7,8 @@ use crate::history::patterns::{CART_TTL_MS, Pattern, PatternOp, Step};
 use crate::history::{History, Outcome, Reply};
 use resp::Frame;
 
-const PATTERNS: [Pattern; 5] =
-    [Pattern::Limiter, Pattern::Sessions, Pattern::Cart, Pattern::Presence, Pattern::Bitmap];
+const PATTERNS: [Pattern; 6] =
+    [Pattern::Limiter, Pattern::Sessions, Pattern::Cart, Pattern::Presence, Pattern::Bitmap, Pattern::Tokens];
 const WORKERS_EACH: usize = 3;
 const WORKERS: usize = PATTERNS.len() * WORKERS_EACH;
 
@@ -19,7 +19,7 @@ const WINDOW_MS: u64 = 400;
 const LONG_TTL_MS: u64 = 100_000_000;
 
 /// For each pattern, a script that returns the items that are left.
-const FINAL_READS: [&str; 5] = [
+const FINAL_READS: [&str; 6] = [
     "local left = {} for _, key in ipairs(redis.call('KEYS', 'limit:*')) do \
      if redis.call('PTTL', key) == -1 then left[#left + 1] = key:sub(7) end end return left",
     "local left = {} for _, key in ipairs(redis.call('KEYS', 'session:*')) do left[#left + 1] = key:sub(9) end return left",
@@ -27,6 +27,7 @@ const FINAL_READS: [&str; 5] = [
     "return redis.call('ZRANGE', 'online', 0, -1)",
     "local left = {} for bit = 0, 8 * redis.call('STRLEN', 'bits') - 1 do \
      if redis.call('GETBIT', 'bits', bit) == 1 then left[#left + 1] = tostring(bit) end end return left",
+    "return redis.call('HKEYS', 'tokens')",
 ];
 
 /// The workload of the everyday patterns.
@@ -74,6 +75,16 @@ fn command(pattern: Pattern, step: Step, key: u64, item: u64) -> String {
         (Pattern::Presence, Step::Expire) => format!("PEXPIRE online {LONG_TTL_MS}"),
         (Pattern::Bitmap, Step::Expire) => format!("PEXPIRE bits {LONG_TTL_MS}"),
         (Pattern::Bitmap, _) => format!("SETBIT bits {item} {}", u8::from(step == Step::Add)),
+        (Pattern::Tokens, Step::Add) => match item % 3 {
+            0 => format!("HSETEX tokens PX {LONG_TTL_MS} FIELDS 1 {item} user"),
+            1 => format!("HSET tokens {item} user"),
+            _ => format!("HINCRBY tokens {item} 1"),
+        },
+        (Pattern::Tokens, Step::Remove) => format!("HDEL tokens {item}"),
+        (Pattern::Tokens, Step::Expire) if item.is_multiple_of(6) => {
+            format!("HPERSIST tokens FIELDS 1 {item}")
+        }
+        (Pattern::Tokens, Step::Expire) => format!("HPEXPIRE tokens {LONG_TTL_MS} FIELDS 1 {item}"),
     }
 }
 
@@ -168,6 +179,11 @@ impl PoolWorkload for Patterns {
             Purpose::Select => worker.is_selected = is_done,
             Purpose::Op(number) => {
                 let op = &mut history.patterns.ops[number];
+                // A command on the TTLs of fields has a reply for each.
+                let frame = match frame {
+                    Frame::Array(mut each) if each.len() == 1 => each.remove(0),
+                    frame => frame,
+                };
                 (op.returned, op.outcome) = (now, codec::outcome_of(frame));
                 match (op.pattern, op.step, &op.outcome) {
                     (_, _, Outcome::Done(Reply::Error(error))) => {

@@ -298,6 +298,11 @@ fn user_who_is_present_after_leaving_is_detected() {
 }
 
 #[test]
+fn field_that_returns_after_its_deletion_is_detected() {
+    HEXPIRE_REWRITES_DATA.assert_detected_as(|violation| violation.checker == "tokens");
+}
+
+#[test]
 fn cart_that_vanishes_at_the_heal_is_detected() {
     LATE_WRITE_EXPIRED.assert_detected_as(|violation| violation.checker == "cart");
 }

@@ -484,6 +484,11 @@ pub const EXPIRE_REWRITES_DATA: Case = Case {
     ..TTL_FORGOTTEN_AT_EXPIRY
 };
 
+pub const HEXPIRE_REWRITES_DATA: Case = Case {
+    bug: |settings| settings.config.bugs.crdt.field_ttls_rewrite_data = true,
+    ..TTL_FORGOTTEN_AT_EXPIRY
+};
+
 pub const LATE_WRITE_EXPIRED: Case =
     Case { bug: |settings| settings.config.bugs.crdt.late_writes_expire = true, ..TTL_FORGOTTEN_AT_EXPIRY };
 
@@ -596,6 +601,7 @@ pub const ALL: &[(&str, Case)] = &[
     ("cursor-in-own-entry", CURSOR_IN_OWN_ENTRY),
     ("ttl-forgotten-at-expiry", TTL_FORGOTTEN_AT_EXPIRY),
     ("expire-rewrites-data", EXPIRE_REWRITES_DATA),
+    ("hexpire-rewrites-data", HEXPIRE_REWRITES_DATA),
     ("late-write-expired", LATE_WRITE_EXPIRED),
     ("bitmap-as-one-value", BITMAP_AS_ONE_VALUE),
     ("moved-key-served", MOVED_KEY_SERVED),

@@ -217,7 +217,8 @@ impl Database for RecordingView<'_> {
     fn remove(&mut self, key: &[u8]) -> bool {
         self.track_overwrite(self.database, key);
         let existed = self.view.remove(key);
-        if existed {
+        // An available database hides what has expired, and an extension would bring it back.
+        if existed || self.is_crdt() {
             self.record(key, Action::Remove);
         }
         existed
@@ -405,7 +406,12 @@ impl Hashes for RecordingView<'_> {
 
     fn hash_remove(&mut self, key: &[u8], fields: &[&[u8]]) -> Result<usize, WrongType> {
         let action = Action::HashRemove { fields: fields.to_vec() };
-        self.edit(key, |view| view.hash_remove(key, fields), |removed| (*removed > 0).then_some(action))
+        let may_hide = self.is_crdt();
+        self.edit(
+            key,
+            |view| view.hash_remove(key, fields),
+            |removed| (*removed > 0 || may_hide).then_some(action),
+        )
     }
 
     fn hash_set_expiry(

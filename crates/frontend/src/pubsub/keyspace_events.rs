@@ -2,6 +2,7 @@
 
 use crate::frontend::Frontend;
 use catalog::settings::failover::EventsScope;
+use catalog::state::RELEASE_0_4_VERSION;
 use catalog::state::databases::is_available;
 use env::wire::broadcast::BroadcastRequest;
 use multiraft::replica::expiry::reports_removal;
@@ -14,7 +15,8 @@ impl Frontend<'_> {
             let found =
                 self.raft.view().databases.iter().position(|database| *database == Some(event.database));
             let Some(index) = found else { continue };
-            let is_removal = matches!(&*event.event, "expired" | "evicted");
+            let is_removal = matches!(&*event.event, "expired" | "evicted")
+                || event.event == "hexpired" && self.env.cluster_version() >= RELEASE_0_4_VERSION;
             // Every node sees these in an available database. Nodes that disagree on who is reachable would
             // disagree on which of them reports it, so each tells its own subscribers.
             let is_seen_by_all = is_removal

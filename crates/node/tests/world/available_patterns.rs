@@ -105,6 +105,50 @@ fn a_node_that_was_cut_off_or_down_ends_no_session_that_others_have_extended() {
 }
 
 #[test]
+fn field_ttls_undo_no_deletion_and_leave_no_metadata() {
+    let (mut world, clients) = world(3);
+    assert_replies(&mut world, clients[0], &[("HSETEX k EX 5 FIELDS 5 a 1 b 1 c 1 d 1 kept 1", ":1")]);
+    assert_converges(&mut world, &clients, "HLEN k", ":5\r\n");
+    world.isolate(3);
+    assert_replies(&mut world, clients[2], &[("HDEL k a b c", ":3"), ("HINCRBY k kept 1", ":2")]);
+    assert_replies(
+        &mut world,
+        clients[0],
+        &[
+            ("HEXPIRE k 30 FIELDS 2 a kept", "*2\r\n:1\r\n:1"),
+            ("EVAL return(redis.call('HPERSIST','k','FIELDS',1,'b')) 0", "*1\r\n:1"),
+            ("MULTI", "+OK"),
+            ("HGETEX k EX 30 FIELDS 1 c", "+QUEUED"),
+            ("EXEC", "*1\r\n*1\r\n$1\r\n1"),
+        ],
+    );
+    seconds(&mut world, 15);
+    world.heal();
+    assert_converges(&mut world, &clients, "HGETALL k", "*2\r\n$4\r\nkept\r\n$1\r\n2\r\n");
+    seconds(&mut world, 20);
+    assert_eq!([1, 2, 3].map(|node| elements(&world, node)), [0; 3]);
+}
+
+#[test]
+fn a_script_deletes_an_expired_field_that_another_node_has_extended() {
+    let (mut world, clients) = world(3);
+    let keys = ["a", "b", "kept"];
+    for key in keys {
+        assert_replies(&mut world, clients[0], &[(&format!("HSETEX {key} EX 5 FIELDS 1 f 1"), ":1")]);
+    }
+    assert_converges(&mut world, &clients, "DBSIZE", ":3\r\n");
+    world.isolate(3);
+    for key in keys {
+        assert_replies(&mut world, clients[0], &[(&format!("HPERSIST {key} FIELDS 1 f"), "*1\r\n:1")]);
+    }
+    seconds(&mut world, 6);
+    let script = "return redis.call('HDEL', 'a', 'f') + redis.call('DEL', 'b')";
+    assert_eq!(world.call_args(clients[2], &["EVAL", script, "0"]), ":0\r\n");
+    world.heal();
+    assert_converges(&mut world, &clients, "KEYS *", "*1\r\n$4\r\nkept\r\n");
+}
+
+#[test]
 fn expired_keys_are_not_kept_for_a_node_that_never_saw_them() {
     let (mut world, clients) = world(3);
     assert_replies(&mut world, clients[0], &[("SET known 1 EX 1", "+OK")]);
@@ -165,6 +209,17 @@ fn reads_on_any_node_keep_a_key_and_each_removal_is_reported_once() {
     assert!(left < 2_000 && counted == (30, 3_020 - left), "{left} keys, {counted:?}");
     let events = world.take(subscriber);
     assert_eq!([":expired", ":evicted"].map(|name| events.matches(name).count() as u64), [30, 3_020 - left]);
+}
+
+#[test]
+fn the_expiry_of_a_field_is_reported_once() {
+    let (mut world, clients) = world(3);
+    let subscriber = world.connect(3);
+    assert_replies(&mut world, clients[0], &[("CONFIG SET notify-keyspace-events Eh", "+OK")]);
+    world.call(subscriber, "SUBSCRIBE __keyevent@16__:hexpired");
+    assert_replies(&mut world, clients[0], &[("HSET k other 1", ":1"), ("HSETEX k EX 1 FIELDS 1 f 1", ":1")]);
+    seconds(&mut world, 5);
+    assert_eq!(world.take(subscriber).matches(":hexpired").count(), 1);
 }
 
 #[test]

@@ -90,8 +90,8 @@ impl Stable {
     }
 }
 
-/// A generation that is no younger than a field. A chain has only the time of its latest increment, so a field
-/// without a value counts as old as its key.
+/// A generation that is no younger than a field. A chain has only the time of its latest increment, so a
+/// field without a value counts as old as its key.
 fn birth_of_field(elements: &[Element]) -> Generation {
     let values = elements.iter().filter(|element| element.register().is_some());
     let written = values.map(|value| Generation::born_at(value.label().unwrap_or_default().written_ms)).min();

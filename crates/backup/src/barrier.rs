@@ -3,19 +3,23 @@
 //!
 //! The mark is void unless every leader then confirms that its state hadn't changed, and that it still led.
 //! The meta group isn't paused, since its followers would show changes that its leader holds back: any change
-//! of the catalog voids the mark instead, except for the progress of jobs. No mark is taken during a split.
+//! of the catalog voids the mark instead, except for the progress of jobs.
+//!
+//! A split that waits doesn't matter. From its proposal until the catalog has the child, the parent's leader
+//! takes no part, so a mark's shards cover every slot once.
 
 use crate::context::Context;
 use crate::format::{Mark, Owner};
 use base::{GroupId, Index, NodeId, Time, UnixMillis};
+use catalog::state::RELEASE_0_4_VERSION;
 use catalog::state::databases::Mode;
 use env::wire::backup::{BackupMessage, HeldGroup, ReleasedGroup};
 use std::collections::{BTreeMap, BTreeSet};
 use twophase::TxId;
 
 /// Why a group takes no part in a full backup.
-pub(crate) const NO_SNAPSHOT: &str =
-    "can't take a snapshot now: its last one is being read, or its leader's disk is full or has failed";
+pub(crate) const NO_SNAPSHOT: &str = "can't take a snapshot now: its last one is being read, it is completing a split, or its leader's \
+     disk is full or has failed";
 
 /// The snapshots that a barrier begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,7 +149,7 @@ impl Barrier {
 
     fn release(&mut self, cx: &mut Context) -> Result<(), String> {
         let busy = match self.snapshots {
-            Snapshots::None => "is changing its leader, or executes a long write",
+            Snapshots::None => "is changing its leader, is completing a split, or executes a long write",
             _ => NO_SNAPSHOT,
         };
         let held_catalog = self.held.get(&Owner::Group(GroupId::META)).map(|(_, held)| held.applied.index);
@@ -199,13 +203,11 @@ impl Barrier {
     }
 }
 
-/// This node's catalog, if it has reached `index` and no split is open. Then it names every shard.
+/// This node's catalog, if it has reached `index`.
 fn settled_catalog<'a>(cx: &'a Context, index: Index) -> Result<&'a catalog::state::Catalog, String> {
     let meta = cx.raft.replica(GroupId::META).filter(|meta| meta.applied() >= index);
     let catalog = meta.and_then(|meta| meta.machine().catalog()).ok_or("this node's catalog is behind")?;
-    #[cfg(feature = "bugs")]
-    if cx.io.env.config().bugs.mark_ignores_split {
-        return Ok(catalog);
-    }
-    catalog.open_split().map_or(Ok(catalog), |open| Err(format!("{} is being split", open.parent)))
+    // A leader of release 0.3.0 would take part in the middle of its split.
+    let open = catalog.open_split().filter(|_| catalog.version() < RELEASE_0_4_VERSION);
+    open.map_or(Ok(catalog), |open| Err(format!("{} is being split", open.parent)))
 }

@@ -103,7 +103,7 @@ impl Participant {
         }
         let mut released = Vec::new();
         for &(group, held) in self.groups.iter().filter(|(group, _)| *group != cx.raft.view().local_group) {
-            let Some(replica) = self.leader(cx, group) else { continue };
+            let Some(replica) = self.leader(cx, group).filter(|it| !is_splitting(cx, it)) else { continue };
             let is_committed =
                 |id: &&TxId| matches!(replica.machine().txns().status(**id), TxnStatus::Committed(_));
             let committed = in_doubt.iter().filter(is_committed).copied().collect();
@@ -138,7 +138,10 @@ fn hold(cx: &mut Context, snapshots: bool, local: bool) -> Vec<HeldGroup> {
     let takes_part = |replica: &&Replica| {
         // A sole voter's waiting entry may belong to a one-phase commit whose other parts are applied.
         let is_half_applied = replica.is_applying() && replica.raft().membership().voters.len() == 1;
-        replica.is_serving() && !is_half_applied && (local || replica.group() != local_group)
+        replica.is_serving()
+            && !is_half_applied
+            && !is_splitting(cx, replica)
+            && (local || replica.group() != local_group)
     };
     let groups: Vec<GroupId> = cx.raft.replicas().filter(takes_part).map(Replica::group).collect();
     let (mut held, has_room) = (Vec::new(), cx.raft.has_room_for_pins(cx.io.env));
@@ -164,6 +167,18 @@ fn hold(cx: &mut Context, snapshots: bool, local: bool) -> Vec<HeldGroup> {
         }
     }
     held
+}
+
+/// Whether a leader's slots may differ from those in the catalog. A proposed split counts, because the
+/// followers can apply it and start the child while the leader is paused, or waits for its disk.
+fn is_splitting(cx: &Context, replica: &Replica) -> bool {
+    #[cfg(feature = "bugs")]
+    if cx.io.env.config().bugs.mark_ignores_split {
+        return false;
+    }
+    let is_unknown = |child| cx.raft.catalog().and_then(|catalog| catalog.placement_of(child)).is_none();
+    replica.is_split_proposed()
+        || replica.machine().ownership().and_then(|own| own.last_child).is_some_and(is_unknown)
 }
 
 /// About one object's worth of the local replica's backlog.

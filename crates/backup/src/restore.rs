@@ -25,6 +25,9 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use twophase::Decision;
 
+#[cfg(test)]
+mod tests;
+
 /// The size of the chunks in which replayed keys are read out.
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -260,7 +263,9 @@ impl<'a> Restore<'a> {
         while let Some(group) = unread.pop() {
             if read.insert(group) {
                 self.visit_log(group, &mut |entry| {
-                    unread.extend(Split::of_entry(entry).map(|split| split.child));
+                    // The child of a void split may not exist yet. The replay checks the others.
+                    let child = Split::of_entry(entry).map(|split| split.child);
+                    unread.extend(child.filter(|child| (child.0 as usize) < self.mark.indexes.len()));
                     footprint.add_entry(entry).map_err(|bad| self.too_new(bad.0))
                 })?;
             }

@@ -24,7 +24,7 @@ pub struct Bugs {
     pub split_ignores_prepared: bool,
     /// A replica applies a split that isn't on its own disk yet.
     pub split_skips_disk: bool,
-    /// A backup takes a mark although a split is open.
+    /// A backup takes a mark between a split's proposal and its end.
     pub mark_ignores_split: bool,
     /// The shard that a split creates begins all jobs again.
     pub child_restarts_jobs: bool,

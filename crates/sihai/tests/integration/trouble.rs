@@ -3,7 +3,7 @@
 /// Addresses that lead to another node or cluster.
 mod addresses;
 /// Single backups, their damage, and what a restore refuses.
-mod backups;
+pub mod backups;
 /// Buckets that are slow, strict or shared.
 mod buckets;
 /// Memory caps.
@@ -54,7 +54,7 @@ fn now() -> UnixMillis {
 }
 
 /// Waits until the continuous backup can restore the present moment.
-fn wait_backed_up(node: &Node) {
+pub fn wait_backed_up(node: &Node) {
     let now = now().0;
     wait_for("it is backed up", || (node.status()?["backup"]["restorable_ms"].as_u64()? > now).then_some(()));
 }

@@ -46,6 +46,25 @@ fn ten_seconds_at_most_are_lost_while_leaders_are_killed() {
 }
 
 #[test]
+fn marks_go_on_while_a_split_waits_for_a_backup_that_nobody_reads() {
+    let mut world = world_with(1, Vec::new(), |settings| settings.config.shards = 2);
+    let is_split = |world: &World<Node>| world.leader_of(base::GroupId(4)).is_some();
+    assert!(world.wait(30 * SECOND, SECOND, |world| world.is_backed_up_since(0)));
+    let began = world.now();
+    world.start_fault(Fault::Operation(1, "SIHAI BACKUP OPEN".into()), SECOND);
+    world.run_until(began + 7 * SECOND);
+    world.start_fault(Fault::Operation(0, "SIHAI SPLIT 2".into()), SECOND);
+    world.run_until(began + 15 * SECOND);
+    assert!(!is_split(&world));
+    assert!(world.is_backed_up_since(began + 11 * SECOND));
+    world.start_fault(Fault::Kill(vec![1]), SECOND);
+    assert!(world.wait(20 * SECOND, SECOND, |world| is_split(world)));
+    let split_at = world.now();
+    assert!(world.wait(10 * SECOND, SECOND, |world| world.is_backed_up_since(split_at)));
+    assert_exact(&world);
+}
+
+#[test]
 fn dead_store_fails_no_write_and_a_new_series_follows() {
     let mut world = world(1, 8 << 10, Vec::new());
     world.run_until(5 * SECOND);

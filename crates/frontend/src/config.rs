@@ -469,7 +469,7 @@ fn parse_set(arguments: &[&[u8]], config: &Config, catalog: &Catalog) -> Result<
     for [name, value] in pairs {
         let text = std::str::from_utf8(value).map_err(|_| "argument must be a text in UTF-8".to_string());
         if let Some((key, read)) = parse_cluster_setting(name, text) {
-            match read {
+            match read.and_then(|value| upgrade::check(catalog, key, value)) {
                 _ if seen.contains(&key) => return Err(failed(key, "duplicate parameter")),
                 Ok(value) => changes.push(ConfigChange::Cluster { key, value }),
                 Err(why) => return Err(failed(key, &why)),
@@ -556,7 +556,7 @@ pub(crate) fn get<A: AsRef<[u8]>>(
     let encodings = settings::show(&encodings::PARAMETERS, catalog);
     let memory = settings::show(&catalog::settings::memory::PARAMETERS, catalog);
     let durability = settings::show(&durability::PARAMETERS, catalog);
-    let upgrade = settings::show(&upgrade::PARAMETERS, catalog);
+    let upgrade = upgrade::show(catalog);
     let mut failover = settings::show(&failover::PARAMETERS, catalog);
     failover.extend(settings::show(&settings::replication::PARAMETERS, catalog));
     failover.extend(settings::show(&settings::balance::PARAMETERS, catalog));

@@ -5,6 +5,7 @@ use super::databases::{DatabaseRecord, DatabaseState, Mode, number_of};
 use super::topology::Topology;
 use super::{BACKUP_VERSION, Catalog, Member, MemberState, RELAY_VERSION, setting};
 use crate::backup::StoppedBackup;
+use crate::settings::upgrade::setting_to_keep;
 use base::{DatabaseId, DatabaseIndex, NodeId};
 use std::collections::BTreeSet;
 
@@ -59,6 +60,7 @@ impl Catalog {
         // The new logs don't continue the stored ones, and the new nodes may not reach the location.
         if let Some(backup) = self.backup.take() {
             self.stopped_backup = Some(Box::new(StoppedBackup { plan: backup.plan, is_by_recovery: true }));
+            self.settings.extend(setting_to_keep(self, RELAY_VERSION));
             self.version = self.version.max(RELAY_VERSION);
         }
         (self.cluster, self.version) = (cluster, self.version.max(BACKUP_VERSION));

@@ -7,7 +7,7 @@
 use crate::Node;
 use base::GroupId;
 use catalog::command::CatalogCommand;
-use catalog::settings::upgrade::{VERSION_HOLD, is_held};
+use catalog::settings::upgrade::{VERSION_HOLD, is_held, setting_to_keep};
 use env::api::Level;
 
 impl Node {
@@ -27,7 +27,10 @@ impl Node {
             self.env.peers().get(&node).map_or(0, |peer| peer.version())
         };
         let version = catalog.active().map(|(node, _)| version_of(node)).min().unwrap_or(0);
-        if version > catalog.version() {
+        // A command of its own, which the members of every release apply alike. The rise follows it.
+        if let Some((key, value)) = setting_to_keep(catalog, version) {
+            self.change_catalog(&CatalogCommand::Set { key, value });
+        } else if version > catalog.version() {
             self.change_catalog(&CatalogCommand::RaiseVersion { version });
         }
     }

@@ -399,7 +399,8 @@ impl Frontend<'_> {
                 )));
             }
         }
-        let dialect = self.env.dialect();
+        let is_legacy = || self.raft.catalog().is_some_and(catalog::settings::upgrade::has_legacy_xinfo);
+        let dialect = self.env.dialect().with_legacy_xinfo(spec, is_legacy);
         spec.check_dialect(dialect).map_err(error_text)?;
         Ok(Invocation { spec, database, target, protocol, dialect, args: Args::from_slice(args) })
     }

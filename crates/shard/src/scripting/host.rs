@@ -62,6 +62,8 @@ pub struct ScriptContext {
     pub acked_disks: u64,
     /// Whether there are fewer replicas than `min-replicas-to-write` requires.
     pub lacks_replicas: bool,
+    /// Whether `legacy-xinfo-stream` is on.
+    pub has_legacy_xinfo: bool,
     /// The features that need a record of the calls.
     pub observers: CallObservers,
 }
@@ -284,7 +286,7 @@ impl ScriptHost {
             database: self.database,
             target,
             protocol,
-            dialect: self.dialect,
+            dialect: self.dialect.with_legacy_xinfo(spec, || self.context.has_legacy_xinfo),
             args: Args::from_slice(args),
         })
     }

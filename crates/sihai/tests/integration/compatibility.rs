@@ -1,10 +1,10 @@
 //! Compatibility with the releases: programs written against them keep working, their data opens without
-//! loss, and their nodes run beside newer ones. `0.1.0/` and `0.2.0/` hold recordings from their binaries,
-//! and are never rewritten.
+//! loss, and their nodes run beside newer ones. The directories with their numbers hold recordings from their
+//! binaries, and are never rewritten.
 //!
-//! `SIHAI` names another binary to test. A test of something that 0.1.0 lacks has `0_2_0` in its name, so
-//! that 0.1.0 can be given the others. The ignored tests need a release's own binary: `.ci/long upgrade` runs
-//! those of `rolling` and `replay`, and those of `recording` made the recordings.
+//! `SIHAI` names another binary to test. A test of something that 0.1.0 lacks has `0_2_0` or `0_3_0` in its
+//! name, so that an older release can be given the others. The ignored tests need a release's own binary:
+//! `.ci/long upgrade` runs those of `rolling` and `replay`, and those of `recording` made the recordings.
 
 /// The recorded backups.
 mod backups;
@@ -40,6 +40,7 @@ use std::process::Command;
 enum Release {
     V0_1_0,
     V0_2_0,
+    V0_3_0,
 }
 
 impl Release {
@@ -47,6 +48,7 @@ impl Release {
         match self {
             Self::V0_1_0 => "0.1.0",
             Self::V0_2_0 => "0.2.0",
+            Self::V0_3_0 => "0.3.0",
         }
     }
 
@@ -55,6 +57,7 @@ impl Release {
         match self {
             Self::V0_1_0 => 8,
             Self::V0_2_0 => 16,
+            Self::V0_3_0 => 25,
         }
     }
 
@@ -62,6 +65,7 @@ impl Release {
         let variable = match self {
             Self::V0_1_0 => "OLD_SIHAI",
             Self::V0_2_0 => "OLD_SIHAI_0_2_0",
+            Self::V0_3_0 => "OLD_SIHAI_0_3_0",
         };
         let path = std::env::var_os(variable);
         Binary(path.unwrap_or_else(|| panic!("{variable} must name a binary of {}", self.name())).into())
@@ -194,4 +198,15 @@ fn field<'a>(reply: &'a Frame, name: &str) -> &'a Frame {
 fn info_field(client: &mut Client, name: &str) -> Option<String> {
     let info = text(&call(client, "INFO"));
     info.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.to_string()))
+}
+
+/// A reply of XINFO STREAM has as many fields as in the release, since some libraries fail on further ones.
+#[track_caller]
+fn assert_stream_fields(reply: &Frame, release: Release) {
+    assert_eq!(
+        elements(reply).len() / 2,
+        if release >= Release::V0_3_0 { 16 } else { 10 },
+        "{}",
+        render(reply)
+    );
 }

@@ -15,8 +15,18 @@ fn a_full_backup_of_0_2_0_is_restored_without_loss() {
 }
 
 #[test]
+fn a_full_backup_of_0_3_0_is_restored_without_loss() {
+    check_restore(Release::V0_3_0, "full");
+}
+
+#[test]
 fn a_continuous_backup_of_0_2_0_is_restored_without_loss() {
     check_restore(Release::V0_2_0, "continuous");
+}
+
+#[test]
+fn a_continuous_backup_of_0_3_0_is_restored_across_a_split() {
+    check_restore(Release::V0_3_0, "continuous");
 }
 
 fn check_restore(release: Release, name: &str) {
@@ -25,7 +35,7 @@ fn check_restore(release: Release, name: &str) {
     copy_directory(&release.recorded("backups").join(name), Path::new(&backup));
     binary.succeed(&["backup", "verify", &backup]);
 
-    // The original had four shards.
+    // The original had four shards or more.
     let flags = ["--dir", "data", "--engines", "2", "--shards", "3", "--segment-bytes", "1mb"];
     let mut node = binary.start_in(&dir, Ports::for_engines(ENGINES), &flags);
     wait_for("both engines are members", || (node.status()?["nodes"].as_array()?.len() == 2).then_some(()));

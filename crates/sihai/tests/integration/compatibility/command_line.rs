@@ -10,8 +10,8 @@ use std::path::Path;
 /// A setting of `sihai serve` that CONFIG GET shows: the name, a value, and the parameter with what it then
 /// shows.
 type Shown = (&'static str, &'static str, &'static str, &'static str);
-/// A setting that it doesn't show: the name, a valid value and an invalid one. `PEER` stands for the node's
-/// peer address.
+/// A setting that it doesn't show: the name, a valid value and an invalid one, if a start rejects any. `PEER`
+/// stands for the node's peer address, and `PORT` for a free port.
 type NotShown = (&'static str, &'static str, &'static str);
 
 const SHOWN_0_1_0: [Shown; 13] = [
@@ -69,6 +69,23 @@ const NOT_SHOWN_0_2_0: [NotShown; 16] = [
     ("tls-mode", "optional", "wrong"),
     ("tls-auth-clients", "no", "wrong"),
 ];
+
+const SHOWN_0_3_0: [Shown; 2] =
+    [("io-threads", "2", "io-threads", "2"), ("script-timeout", "2m", "script-timeout", "120000")];
+
+/// The last four are older, and the peers' certificates need them.
+const NOT_SHOWN_0_3_0: [NotShown; 9] = [
+    ("sentinel-port", "PORT", "wrong"),
+    ("backup-key-file", "backup-key", ""),
+    ("tls-peer-ca-file", "tls/ca.crt", "no-such-file"),
+    ("tls-peer-cert-file", "tls/node.crt", "no-such-file"),
+    ("tls-peer-key-file", "tls/node.key", "no-such-file"),
+    ("tls-ca-file", "tls/ca.crt", "no-such-file"),
+    ("tls-cert-file", "tls/node.crt", "no-such-file"),
+    ("tls-key-file", "tls/node.key", "no-such-file"),
+    ("tls-mode", "optional", "wrong"),
+];
+
 const SECRET: &str = "a-secret-of-16-bytes-or-more";
 
 /// The three places in which a setting of `sihai serve` can be given.
@@ -117,11 +134,11 @@ pub fn documented_names(binary: &Binary) -> Names {
             pending.extend(listed_subcommands(&help, &format!("{subcommand} ")));
         }
         for line in help.lines().map(str::trim_start) {
-            // Wrapped prose can begin with a flag, too.
+            // Wrapped prose can begin with a flag, too, and so can the end of a wrapped default.
             let (head, _) = line.split_once("  ").unwrap_or((line, ""));
             let words: Vec<&str> = head.split([' ', ',']).filter(|word| !word.is_empty()).collect();
             if words.iter().all(|word| word.starts_with(['-', '<', '['])) {
-                let flags = words.iter().filter(|word| word.starts_with('-'));
+                let flags = words.iter().filter(|word| word.starts_with('-') && !word.ends_with(']'));
                 names.extend(flags.map(|flag| format!("flag {subcommand} {flag}")));
             }
         }
@@ -150,6 +167,11 @@ fn subcommands_flags_and_variables_of_0_2_0_still_exist() {
     check_documented_names(Release::V0_2_0);
 }
 
+#[test]
+fn subcommands_flags_and_variables_of_0_3_0_still_exist() {
+    check_documented_names(Release::V0_3_0);
+}
+
 fn check_documented_names(release: Release) {
     let found = documented_names(&Binary::current());
     assert_all_exist(&pinned(release, &["subcommand", "flag", "variable"]), &found);
@@ -160,6 +182,7 @@ fn cases(release: Release) -> (&'static [Shown], &'static [NotShown]) {
     match release {
         Release::V0_1_0 => (&SHOWN_0_1_0, &NOT_SHOWN_0_1_0),
         Release::V0_2_0 => (&SHOWN_0_2_0, &NOT_SHOWN_0_2_0),
+        Release::V0_3_0 => (&SHOWN_0_3_0, &NOT_SHOWN_0_3_0),
     }
 }
 
@@ -174,8 +197,11 @@ fn valid_settings(release: Release, dir: &Dir, ports: Ports) -> Vec<(&'static st
     let (shown, not_shown) = cases(release);
     settings.extend(shown.iter().map(|(name, value, ..)| (*name, value.to_string())));
     let others = not_shown.iter().filter(|(_, value, _)| !value.is_empty());
-    let peer = format!("127.0.0.1:{}", ports.peer);
-    settings.extend(others.map(|(name, value, _)| (*name, value.replace("PEER", &peer))));
+    settings.extend(others.map(|&(name, value, _)| match value {
+        "PEER" => (name, format!("127.0.0.1:{}", ports.peer)),
+        "PORT" => (name, Ports::free().client.to_string()),
+        _ => (name, value.to_string()),
+    }));
     settings
 }
 
@@ -185,6 +211,7 @@ fn working_directory(release: Release) -> Dir {
     if release >= Release::V0_2_0 {
         std::fs::write(dir.at("secret"), SECRET).expect("it can be written");
         std::fs::write(dir.at("previous-secret"), SECRET.to_uppercase()).expect("it can be written");
+        std::fs::write(dir.at("backup-key"), "0f".repeat(32)).expect("it can be written");
         Binary::current().succeed(&["certs", "--out", &dir.at("tls"), "--host", "127.0.0.1"]);
     }
     dir
@@ -195,7 +222,7 @@ fn every_setting_of_serve_has_a_case_here() {
     let dir = Dir::new("cases");
     let others = ["join", "cluster-secret-file", "config", "help"];
     let mut covered = Names::from(others.map(|name| format!("flag serve --{name}")));
-    for release in [Release::V0_1_0, Release::V0_2_0] {
+    for release in [Release::V0_1_0, Release::V0_2_0, Release::V0_3_0] {
         let valid = valid_settings(release, &dir, Ports::free());
         covered.extend(valid.iter().map(|(name, _)| format!("flag serve --{name}")));
         let flags = pinned(release, &["flag"]).into_iter().filter(|flag| flag.starts_with("flag serve --"));
@@ -213,6 +240,11 @@ fn settings_of_0_2_0_take_effect_as_flags_as_variables_and_in_a_file() {
     check_valid_settings(Release::V0_2_0);
 }
 
+#[test]
+fn settings_of_0_3_0_take_effect_as_flags_as_variables_and_in_a_file() {
+    check_valid_settings(Release::V0_3_0);
+}
+
 fn check_valid_settings(release: Release) {
     // Started together, because a node with a secret listens for seconds before it creates its cluster.
     let started = [Source::Flags, Source::Environment, Source::File].map(|source| {
@@ -224,7 +256,7 @@ fn check_valid_settings(release: Release) {
         node.wait_ready();
         let mut client = node.client();
         let status = node.status().expect("it is served");
-        if release >= Release::V0_2_0 {
+        if release == Release::V0_2_0 {
             succeed(&mut client, &format!("AUTH {SECRET}"));
             // The node asks for these two once it runs.
             wait_for("the zone and the hold", || {
@@ -232,6 +264,14 @@ fn check_valid_settings(release: Release) {
                 (status["nodes"][0]["zone"] == "north" && status["cluster_version_hold"] == true)
                     .then_some(())
             });
+        }
+        if release == Release::V0_3_0 {
+            Binary::current().succeed(&["backup", "start", &dir.at("backup"), &addr(&node)]);
+            assert_eq!(
+                node.status().expect("it is served")["backup"]["settings"]["encrypted"],
+                true,
+                "{source:?}"
+            );
         }
         for (_, _, parameter, shown) in cases(release).0 {
             assert_eq!(
@@ -255,9 +295,18 @@ fn wrong_values_of_0_2_0_are_rejected_as_flags_as_variables_and_in_a_file() {
     check_wrong_settings(Release::V0_2_0);
 }
 
+#[test]
+fn wrong_values_of_0_3_0_are_rejected_as_flags_as_variables_and_in_a_file() {
+    check_wrong_settings(Release::V0_3_0);
+}
+
 /// Shows that a setting without a visible effect is read: an ignored one would let the node start.
 fn check_wrong_settings(release: Release) {
-    let wrong = cases(release).1.iter().map(|(name, _, wrong)| (*name, *wrong));
+    let wrong = cases(release)
+        .1
+        .iter()
+        .map(|(name, _, wrong)| (*name, *wrong))
+        .filter(|(_, wrong)| !wrong.is_empty());
     let (dir, ports) = (working_directory(release), Ports::free());
     for source in [Source::Flags, Source::Environment, Source::File] {
         for (name, value) in wrong.clone().chain([("cluster-secret-file", "no-such-file")]) {
@@ -374,4 +423,17 @@ fn exit_statuses_of_0_2_0_keep_their_meaning() {
     wait_check(1);
     expect(0, &["recover", "--dir", &dir.at("1")]);
     expect(1, &["recover", "--dir", &dir.at("0")]);
+}
+
+#[test]
+fn exit_statuses_of_0_3_0_keep_their_meaning() {
+    let dir = Dir::new("shard-statuses");
+    let flags = [&["--shards", "1"][..], &Timing::SlowElections.flags()].concat();
+    let nodes = Binary::current().cluster(&dir, 1, &flags);
+    let addr = addr(&nodes[0]);
+    expect(0, &["shard", "grow", "2", &addr]);
+    expect(0, &["shard", "list", &addr]);
+    expect(0, &["verify", &addr]);
+    // There is none.
+    expect(3, &["backup", "status", &addr]);
 }

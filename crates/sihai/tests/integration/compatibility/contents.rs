@@ -2,7 +2,7 @@
 
 use super::data_directory::{PHASES, TRANSACTIONS_DATABASE, engine_clients};
 use super::{Release, call, elements, render, succeed, text, texts};
-use crate::common::{Client, Node, error_code, wait_for};
+use crate::common::{Client, Node, error_code, is_rejection, wait_for};
 use resp::Frame;
 
 /// The last six of `STREAM_FIELDS` for a stream that has had no producers. Up to 0.2.0, it lacked them.
@@ -24,6 +24,16 @@ const FILTER_FIELDS: [&str; 4] =
     ["Capacity", "Number of filters", "Number of items inserted", "Expansion rate"];
 const JOB_FIELDS: [&str; 7] = ["name", "function", "user", "state", "seen", "changed", "skipped"];
 
+/// A query on each field of the recorded indexes.
+const QUERIES: [&str; 6] = [
+    "@title:run",
+    "@genre:{Sport}",
+    "@year:[2010 +inf]",
+    "@place:[3 48 200 km]",
+    "@note:the",
+    "*=>[KNN 2 @vector $near]",
+];
+
 #[track_caller]
 pub fn assert_same_lines(found: &str, expected: &str) {
     for (number, (found, expected)) in (1..).zip(found.lines().zip(expected.lines())) {
@@ -32,7 +42,7 @@ pub fn assert_same_lines(found: &str, expected: &str) {
     assert_eq!(found.lines().count(), expected.lines().count());
 }
 
-/// All databases, keys, users, functions and finished jobs of a recording from this release.
+/// All databases, keys, users, functions, indexes and finished jobs of a recording from this release.
 pub fn contents(node: &Node, release: Release) -> String {
     let mut clients = engine_clients(node);
     let mut transcript = Transcript { client: &mut clients[0], text: String::new() };
@@ -43,6 +53,13 @@ pub fn contents(node: &Node, release: Release) -> String {
             let status = succeed(transcript.client, &format!("JOB STATUS done-{phase}"));
             transcript.add_fields(&status, &JOB_FIELDS);
             transcript.add(&format!("JOB RESULT done-{phase}"));
+        }
+    }
+    if release >= Release::V0_3_0 {
+        PHASES.iter().for_each(|phase| transcript.add_searches(phase));
+        for database in ["orders", "cache"] {
+            let info = succeed(transcript.client, &format!("DATABASE INFO {database}"));
+            transcript.add_fields(&info, &["name", "maxmemory", "maxmemory-policy"]);
         }
     }
     let status = node.status().expect("it is served");
@@ -84,6 +101,19 @@ impl Transcript<'_> {
         let mut entries: Vec<String> = elements(&reply).chunks(width).map(entry).collect();
         entries.sort();
         self.text += &format!("{command} -> {{{}}}\n", entries.join(", "));
+    }
+
+    fn add_searches(&mut self, phase: &str) {
+        self.add_sorted("FT._LIST", 1);
+        let of_books = QUERIES.map(|query| (format!("alias-{phase}"), query));
+        for (index, query) in of_books.into_iter().chain([(format!("documents-{phase}"), "@z:[1 2]")]) {
+            let mut command = vec!["FT.SEARCH", &index, query];
+            command.extend("NOCONTENT PARAMS 2 near AAAAAAAA DIALECT 2".split(' '));
+            let reply = wait_for("the index is built", || {
+                Some(self.client.call(&command)).filter(|reply| !is_rejection(reply))
+            });
+            self.text += &format!("FT.SEARCH {index} {query} -> {}\n", render(&reply));
+        }
     }
 
     fn add_database(&mut self, database: &str) {

@@ -1,11 +1,11 @@
 //! A data directory that a release wrote opens without loss. `recording` describes its contents.
 
 use super::contents::{assert_same_lines, contents};
-use super::{Binary, Release, call, field, info_field, succeed, text, texts};
+use super::{Binary, Release, assert_stream_fields, call, field, info_field, succeed, text, texts};
 use crate::common::{Client, Dir, Node, Ports, bulk, copy_directory, error_code, ok, wait_for};
+use crate::trouble::wait_backed_up;
 use resp::Frame;
 use std::path::Path;
-use std::time::UNIX_EPOCH;
 
 /// Of the default user, in the recordings of all releases.
 pub const PASSWORD: &str = "password-of-0.1.0";
@@ -26,6 +26,8 @@ pub const UPLOAD_BYTES: usize = 1300 << 10;
 pub const JOB_KEYS: usize = 12;
 /// From 0.2.0: the zone of the node.
 pub const ZONE: &str = "north";
+/// From 0.3.0: a local database that both engines have. Its key `engine` has the engine's number.
+pub const TWICE_LOCAL: &str = "scratch";
 /// Settings of the whole cluster that were changed, with their values.
 pub const SETTINGS: [(&str, &str); 6] = [
     ("maxmemory", "1073741824"),
@@ -50,6 +52,11 @@ fn a_data_directory_of_0_2_0_opens_without_loss() {
 }
 
 #[test]
+fn a_data_directory_of_0_3_0_opens_without_loss() {
+    check_opening(Release::V0_3_0);
+}
+
+#[test]
 fn a_data_directory_of_0_1_0_is_recovered_without_loss() {
     check_recovery(Release::V0_1_0);
 }
@@ -57,6 +64,11 @@ fn a_data_directory_of_0_1_0_is_recovered_without_loss() {
 #[test]
 fn a_data_directory_of_0_2_0_is_recovered_without_loss() {
     check_recovery(Release::V0_2_0);
+}
+
+#[test]
+fn a_data_directory_of_0_3_0_is_recovered_without_loss() {
+    check_recovery(Release::V0_3_0);
 }
 
 fn check_opening(release: Release) {
@@ -95,6 +107,13 @@ fn check_opening(release: Release) {
         finish_paused_jobs(&node);
         wait_backed_up(&node);
     }
+    if release >= Release::V0_3_0 {
+        assert_eq!(node.status().expect("it is served")["shards"], 6);
+        for (number, mut client) in (1..).zip(engine_clients(&node)) {
+            succeed(&mut client, &format!("SELECT {TWICE_LOCAL}"));
+            assert_eq!(call(&mut client, "GET engine"), bulk(&number.to_string()));
+        }
+    }
     assert!(node.terminate().success());
     check();
 }
@@ -123,6 +142,7 @@ fn assert_contents(node: &Node, release: Release) {
     assert_same_lines(&contents(node, release), &release.recorded_text("contents.txt"));
     assert_settings_and_users(node);
     let mut client = authenticated(node.ports.client);
+    assert_stream_fields(&succeed(&mut client, "XINFO STREAM {d}log:stream"), release);
     succeed(&mut client, &format!("SELECT {TRANSACTIONS_DATABASE}"));
     for (keys, value) in [(PREPARED_AT_BOTH, "new"), (PREPARED_ONCE, "old")] {
         assert_eq!(texts(&client.call(&["MGET", keys[0], keys[1]])), [value, value], "{keys:?}");
@@ -179,12 +199,6 @@ pub fn uploading_shards(node: &Node) -> Option<usize> {
     let status = node.status()?;
     let sizes = status["groups"].as_array()?.iter().filter_map(|group| group["own"]["memory_bytes"].as_u64());
     Some(sizes.filter(|bytes| *bytes >= UPLOAD_BYTES as u64).count())
-}
-
-/// Waits until the continuous backup can restore the present moment.
-pub fn wait_backed_up(node: &Node) {
-    let now_ms = UNIX_EPOCH.elapsed().expect("it is after 1970").as_millis() as u64;
-    wait_for("the backup", || (node.status()?["backup"]["restorable_ms"].as_u64()? > now_ms).then_some(()));
 }
 
 /// A client of a node that has finished loading.

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 pub type Names = BTreeSet<String>;
 
 /// The probes and reports, and the console's pages.
-const ROUTES: [&str; 11] = [
+const ROUTES: [&str; 12] = [
     "/healthz",
     "/readyz",
     "/servez",
@@ -25,6 +25,7 @@ const ROUTES: [&str; 11] = [
     "/databases",
     "/jobs",
     "/keys",
+    "/search",
     "/terminal",
 ];
 
@@ -70,6 +71,11 @@ fn commands_subcommands_and_settings_of_0_2_0_still_exist() {
 }
 
 #[test]
+fn commands_subcommands_and_settings_of_0_3_0_still_exist() {
+    check_commands_and_settings(Release::V0_3_0);
+}
+
+#[test]
 fn routes_json_keys_info_fields_and_metrics_of_0_1_0_still_exist() {
     check_reports(Release::V0_1_0, &["route", "json", "log", "info", "metric"]);
 }
@@ -80,8 +86,18 @@ fn routes_json_keys_info_fields_and_metrics_of_0_2_0_still_exist() {
 }
 
 #[test]
+fn routes_json_keys_info_fields_and_metrics_of_0_3_0_still_exist() {
+    check_reports(Release::V0_3_0, &["route", "json", "log", "info", "metric", "gather", "reply"]);
+}
+
+#[test]
 fn python_exports_of_0_2_0_still_exist() {
     assert_all_exist(&pinned(Release::V0_2_0, &["python"]), &python_exports());
+}
+
+#[test]
+fn python_exports_of_0_3_0_still_exist() {
+    assert_all_exist(&pinned(Release::V0_3_0, &["python"]), &python_exports());
 }
 
 fn check_commands_and_settings(release: Release) {
@@ -150,7 +166,7 @@ pub fn reported_names(binary: &Binary, release: Release, is_complete: impl Fn(&N
     let mut names = Names::new();
     if release >= Release::V0_2_0 {
         binary.succeed(&["backup", "start", &dir.at("backup"), &addr(&nodes[0])]);
-        reply_fields(&mut nodes[0].client(), &mut names);
+        reply_fields(&mut nodes[0].client(), release, &mut names);
     }
     let mut replica = nodes[0].client();
     succeed(&mut replica, "REPLCONF listening-port 6380 capa eof capa psync2");
@@ -176,7 +192,7 @@ pub fn reported_names(binary: &Binary, release: Release, is_complete: impl Fn(&N
 }
 
 /// The fields in the replies of Sihai's own commands.
-fn reply_fields(client: &mut Client, names: &mut Names) {
+fn reply_fields(client: &mut Client, release: Release, names: &mut Names) {
     let library = "#!lua name=failing\nredis.register_function('fail', function() error('no') end)";
     assert_eq!(client.call(&["FUNCTION", "LOAD", library]).error(), None);
     let setup =
@@ -191,6 +207,13 @@ fn reply_fields(client: &mut Client, names: &mut Names) {
     add("job|status shards", &elements(field(&status, "shards"))[0]);
     add("job|list", &elements(&succeed(client, "JOB LIST"))[0]);
     add("job|errors", &elements(&succeed(client, "JOB ERRORS job"))[0]);
+    if release >= Release::V0_3_0 {
+        succeed(client, "DATABASE SET cache MAXMEMORY 1gb MAXMEMORY-POLICY allkeys-lru");
+        succeed(client, "FT.CREATE books SCHEMA title TEXT");
+        let index = succeed(client, "FT.INFO books");
+        add("ft.info", &index);
+        add("ft.info index_definition", field(&index, "index_definition"));
+    }
     for database in ["0", "carts", "cache"] {
         add("database|info", &succeed(client, &format!("DATABASE INFO {database}")));
     }

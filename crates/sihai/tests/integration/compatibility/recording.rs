@@ -1,11 +1,11 @@
 //! The programs that made the recordings. They refuse to replace a file:
 //!
 //! ```sh
-//! OLD_SIHAI_0_2_0=PATH cargo test -p sihai recording:: -- --ignored --test-threads 1
+//! OLD_SIHAI_0_3_0=PATH cargo test -p sihai recording:: -- --ignored --test-threads 1 --skip record_log
 //! ```
 //!
 //! They record the release in `RELEASE`, and are run in a checkout of it, because the digests of the log and
-//! the Python exports come from the source.
+//! the Python exports come from the source. 0.3.0 has added no write of a key, so it has no `log/`.
 //!
 //! The data directory is that of one process with two engines. Engines are members with shards of their own,
 //! so a transaction over both has two phases, and yet one directory holds the whole cluster. It has:
@@ -19,10 +19,12 @@
 //!   one of its shards, in a snapshot with its undo record;
 //! - from 0.2.0, documents, filters, stream producers, and finished and paused jobs, likewise twice; a zone;
 //!   raised revisions; a running continuous backup, whose objects are in `running-backup/`; and two
-//!   unfinished uploads, one in the log and one in a snapshot.
+//!   unfinished uploads, one in the log and one in a snapshot;
+//! - from 0.3.0, two split shards; indexes, options of databases, and generations and bits in the available
+//!   database, likewise twice; and a local database on both engines.
 //!
 //! The backups have the same data, without transactions and uploads. In the continuous one, the names with
-//! `log` are only in its log.
+//! `log` are only in its log. From 0.3.0, so is the second split.
 
 /// The data in the directories and backups.
 mod dataset;
@@ -32,14 +34,16 @@ mod log;
 use super::command_line::documented_names;
 use super::contents::contents;
 use super::data_directory::{
-    ENGINES, PASSWORD, PREPARED_AT_BOTH, PREPARED_ONCE, TRANSACTIONS_DATABASE, UPLOAD_BYTES, UPLOADING, ZONE,
-    authenticated, engine_clients, uploading_shards, wait_backed_up,
+    ENGINES, PASSWORD, PREPARED_AT_BOTH, PREPARED_ONCE, TRANSACTIONS_DATABASE, TWICE_LOCAL, UPLOAD_BYTES,
+    UPLOADING, ZONE, authenticated, engine_clients, uploading_shards,
 };
 use super::log::StoredGroup;
 use super::names::{commands_and_settings, python_exports, reported_names};
 use super::{Release, addr_with_password, info_field, succeed};
 use crate::common::network::{self, Network};
 use crate::common::{Client, Dir, Node, Ports, ok, request, wait_for};
+use crate::trouble::backups::files;
+use crate::trouble::wait_backed_up;
 use dataset::{LOG, SNAPSHOT};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -49,7 +53,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// The newest release.
-const RELEASE: Release = Release::V0_2_0;
+const RELEASE: Release = Release::V0_3_0;
 
 /// The catalog stores the absolute path of a continuous backup. This one names no directory of the recording
 /// machine, and leads a node that opens the recording to its own working directory.
@@ -63,6 +67,10 @@ const PORTS: Ports = Ports { client: 9540, peer: 9550, http: 9560 };
 const LEADERS: [u32; 4] = [2, 2, 1, 1];
 /// The group in which each engine keeps available and local databases.
 const LOCAL_GROUP: u32 = 5;
+/// Stands for the second engine's local group.
+const SECOND_LOCAL_GROUP: u32 = u32::MAX;
+/// One shard of each engine is split, just above its hash tag: the parent, the slot and the child.
+const SPLITS: [(u32, u16, u32); 2] = [(1, 3301, 6), (3, 11299, 7)];
 
 #[test]
 #[ignore = "made names.txt, from the release's binary"]
@@ -85,10 +93,24 @@ fn record_data_directory() {
     (PORTS.peer..).take(ENGINES.into()).for_each(|port| network.serve(port));
     let mut node = start_with_snapshot_phase(&dir, PORTS, network::HOST);
     let mut clients = engine_clients(&node);
+    for (number, client) in (1..).zip(&mut clients) {
+        succeed(client, &format!("DATABASE CREATE {TWICE_LOCAL} MODE local"));
+        succeed(client, &format!("SELECT {TWICE_LOCAL}"));
+        succeed(client, &format!("SET engine {number}"));
+    }
     // The meta group is last, because the reports of the backup keep filling its log.
     for group in (0..=LOCAL_GROUP).rev() {
         force_snapshot(&mut clients[0], &data, group, 2000);
     }
+    // With short logs, the first pieces of an upload could cause a snapshot before they are applied.
+    node.kill();
+    let mut node = start(&dir, PORTS, network::HOST, "2mb");
+    node.wait_ready();
+    wait_for("the full backup that follows a restart", || {
+        let objects = files(&dir.path().join("continuous"));
+        (objects.iter().filter(|path| path.ends_with("manifest")).count() == 2).then_some(())
+    });
+    let mut clients = engine_clients(&node);
     let mut before = snapshots(&data);
     dataset::write_local_groups(&mut clients, RELEASE, LOG);
     dataset::write_replicated_groups(&mut clients[0], RELEASE, LOG);
@@ -112,7 +134,8 @@ fn record_data_directory() {
 fn record_backups() {
     let (binary, dir) = (RELEASE.binary(), Dir::new("record-backups"));
     let node = start_with_snapshot_phase(&dir, Ports::for_engines(ENGINES), "127.0.0.1");
-    // The log of a backup has no available or local databases.
+    // The log of a backup has no local databases.
+    dataset::write_available(&mut engine_clients(&node), RELEASE, LOG);
     dataset::write_replicated_groups(&mut authenticated(node.ports.client), RELEASE, LOG);
     wait_backed_up(&node);
     binary.succeed(&["backup", "stop", &addr_with_password(&node)]);
@@ -123,13 +146,17 @@ fn record_backups() {
     }
 }
 
+fn start(dir: &Dir, ports: Ports, host: &str, log_bytes_max: &str) -> Node {
+    let small = "--shards 4 --engines 2 --segment-bytes 48kb --log-segments-max 99";
+    let mut flags =
+        vec!["--dir", "data", "--advertise", host, "--zone", ZONE, "--log-bytes-max", log_bytes_max];
+    flags.extend(small.split(' '));
+    RELEASE.binary().start_in(dir, ports, &flags)
+}
+
 /// A node with the first half of the data, and a continuous backup whose full backup has that half.
 fn start_with_snapshot_phase(dir: &Dir, ports: Ports, host: &str) -> Node {
-    let small = "--shards 4 --engines 2 --segment-bytes 48kb --log-bytes-max 24kb --log-segments-max 99";
-    let mut flags = vec!["--dir", "data", "--advertise", host, "--zone", ZONE];
-    flags.extend(small.split(' '));
-    let binary = RELEASE.binary();
-    let node = binary.start_in(dir, ports, &flags);
+    let (binary, node) = (RELEASE.binary(), start(dir, ports, host, "24kb"));
     wait_for("each engine keeps two shards", || {
         let status = node.status()?;
         let shards = status["groups"].as_array()?.get(1..)?;
@@ -148,10 +175,19 @@ fn start_with_snapshot_phase(dir: &Dir, ports: Ports, host: &str) -> Node {
     dataset::write_local_groups(&mut clients, RELEASE, SNAPSHOT);
     dataset::write_replicated_groups(&mut clients[0], RELEASE, SNAPSHOT);
     dataset::write_large_collections(&mut clients[0]);
+    split(&node, SPLITS[0]);
     // No test that opens the recording may find it too old to keep.
-    binary.succeed(&["backup", "start", CONTINUOUS_BACKUP, "--keep", "forever", &addr_with_password(&node)]);
+    let addr = addr_with_password(&node);
+    binary.succeed(&["backup", "start", CONTINUOUS_BACKUP, "--nodes-only", "--keep", "forever", &addr]);
     wait_backed_up(&node);
+    split(&node, SPLITS[1]);
     node
+}
+
+fn split(node: &Node, (parent, slot, child): (u32, u16, u32)) {
+    succeed(&mut authenticated(node.ports.client), &format!("SIHAI SPLIT {parent} AT {slot}"));
+    // The local group's id is no shard's.
+    wait_for("the split", || (node.status()?["shards"] == child - 1).then_some(()));
 }
 
 fn write_new(name: &str, bytes: impl AsRef<[u8]>) {
@@ -189,11 +225,18 @@ fn write_directory(name: &str, from: &Path) {
 fn assert_newest_formats_and_uploads(data: &Path) {
     let meta = StoredGroup::read(data, 0);
     let catalog = meta.machine.catalog().expect("it is the meta group");
-    assert_eq!(base::codec::Encode::to_bytes(catalog)[0], 6, "the version of the catalog's state");
+    assert_eq!(base::codec::Encode::to_bytes(catalog)[0], 10, "the version of the catalog's state");
     for (shard, leader) in (1..).zip(LEADERS) {
         let engine = if leader == 1 { data.to_path_buf() } else { data.join("engine-2") };
         let StoredGroup { header, mut machine, entries } = StoredGroup::read(&engine, shard);
-        assert_eq!(header[0], 6, "the version of shard {shard}'s snapshot");
+        let child = SPLITS.iter().find(|(parent, ..)| *parent == shard).map(|(.., child)| *child);
+        if let Some(mut child) = child.map(|child| StoredGroup::read(&engine, child)) {
+            let before = child.machine.memory_bytes();
+            assert!(child.machine.keyspace().is_some_and(|keyspace| !keyspace.database_ids().is_empty()));
+            child.entries.iter().for_each(|entry| child.machine.replay(entry).expect("it can be decoded"));
+            assert!(child.machine.memory_bytes() > before, "the log of shard {shard}'s child adds keys");
+        }
+        assert_eq!(header[0], if child.is_some() { 8 } else { 6 }, "the version of shard {shard}'s snapshot");
         assert!(machine.jobs().all().count() > 0, "shard {shard}'s snapshot has a job");
         assert_eq!(!machine.uploads().is_empty(), shard == 4, "an upload in shard {shard}'s snapshot");
         entries.iter().for_each(|entry| machine.replay(entry).expect("it can be decoded"));
@@ -201,7 +244,7 @@ fn assert_newest_formats_and_uploads(data: &Path) {
     }
 }
 
-/// The log index of each group's newest snapshot. The second engine's local group is numbered one higher.
+/// The log index of each group's newest snapshot.
 fn snapshots(data: &str) -> BTreeMap<u32, u64> {
     let mut newest = BTreeMap::new();
     for (directory, is_second) in [(data.to_string(), false), (format!("{data}/engine-2"), true)] {
@@ -209,7 +252,7 @@ fn snapshots(data: &str) -> BTreeMap<u32, u64> {
             let name = entry.expect("it can be read").file_name().into_string().expect("it is text");
             let ["snapshot", group, index, _] = name.split('-').collect::<Vec<_>>()[..] else { continue };
             let group: u32 = group.parse().expect("it is a number");
-            let group = group + u32::from(is_second && group == LOCAL_GROUP);
+            let group = if is_second && group == LOCAL_GROUP { SECOND_LOCAL_GROUP } else { group };
             let known: &mut u64 = newest.entry(group).or_default();
             *known = index.parse::<u64>().expect("it is a number").max(*known);
         }
@@ -222,7 +265,7 @@ fn force_snapshot(client: &mut Client, data: &str, group: u32, padding_bytes: us
     let padding = "x".repeat(padding_bytes);
     let tag = ["", "{b}", "{c}", "{d}", "{a}", ""][group as usize];
     succeed(client, if group == LOCAL_GROUP { "SELECT carts" } else { "SELECT 9" });
-    let groups: &[u32] = if group == LOCAL_GROUP { &[LOCAL_GROUP, LOCAL_GROUP + 1] } else { &[group] };
+    let groups: &[u32] = if group == LOCAL_GROUP { &[LOCAL_GROUP, SECOND_LOCAL_GROUP] } else { &[group] };
     // A snapshot caused by earlier writes may be in progress, and lack the last of them.
     std::thread::sleep(Duration::from_secs(1));
     let before = snapshots(data);

@@ -1,7 +1,8 @@
 //! A release and the binary under test apply one log alike. If they didn't, the replicas of a cluster would
 //! diverge during its upgrade, and no client would notice until a leader changed.
 
-use super::requests::{SINCE_0_1_0, SINCE_0_2_0, fill, prepare_0_2_0};
+use super::contents::database_contents;
+use super::requests::{SINCE_0_1_0, SINCE_0_2_0, SINCE_0_3_0, fill, prepare_0_2_0};
 use super::{Binary, Release, call, elements, render, text, texts};
 use crate::common::{Client, Dir, Node, exclusive, is_rejection, wait_for, wait_voters};
 use base::Rng;
@@ -24,6 +25,12 @@ fn the_logs_of_a_cluster_mixed_with_0_2_0_give_both_binaries_the_same_data() {
     check_replay(Release::V0_2_0);
 }
 
+#[test]
+#[ignore = "needs 0.3.0: run .ci/long upgrade"]
+fn the_logs_of_a_cluster_mixed_with_0_3_0_give_both_binaries_the_same_data() {
+    check_replay(Release::V0_3_0);
+}
+
 fn check_replay(release: Release) {
     let _exclusive = exclusive();
     let dir = Dir::new("replay");
@@ -36,18 +43,30 @@ fn check_replay(release: Release) {
         let mut client = nodes[0].client();
         prepare_0_2_0().for_each(|command| _ = retry(&mut client, &command));
     }
+    if release >= Release::V0_3_0 {
+        templates.extend(SINCE_0_3_0);
+        for command in
+            ["DATABASE CREATE carts MODE available", "FT.CREATE hashes SCHEMA 1 NUMERIC", "SIHAI SPLIT 1"]
+        {
+            retry(&mut nodes[0].client(), command);
+        }
+    }
     std::thread::scope(|scope| {
         for (seed, node) in (0..CLIENTS_PER_NODE * 3).zip(nodes.iter().cycle()) {
             let (client, templates) = (node.client(), &templates);
             scope.spawn(move || send_requests(client, templates, Rng::new(seed)));
         }
     });
-    let before = contents(&nodes[0]);
-    assert!(before.len() > 20, "the clients have written: {before:?}");
+    let all_contents = |nodes: &[Node]| {
+        let available = (release >= Release::V0_3_0).then(|| available_contents(nodes));
+        (contents(&nodes[0], 0), contents(&nodes[0], 1), available)
+    };
+    let before = all_contents(&nodes);
+    assert!(before.0.len() > 20, "the clients have written: {before:?}");
     // A killed node takes no snapshot, so each start applies the whole log.
     for binary in [release.binary(), Binary::current()] {
         restart(&dir, &mut nodes, &[binary.clone(), binary.clone(), binary.clone()]);
-        assert_eq!(contents(&nodes[0]), before, "as {:?} applies the log", binary.0);
+        assert_eq!(all_contents(&nodes), before, "as {:?} applies the log", binary.0);
     }
 }
 
@@ -74,10 +93,20 @@ fn retry(client: &mut Client, command: &str) -> Frame {
     reply
 }
 
+fn available_contents(nodes: &[Node]) -> String {
+    wait_for("equal replicas of the available database", || {
+        let mut all: Vec<_> =
+            nodes.iter().map(|node| database_contents(&mut node.client(), "carts")).collect();
+        all.dedup();
+        all.pop().filter(|_| all.is_empty())
+    })
+}
+
 /// Each key's revision, expiry time and value.
-fn contents(node: &Node) -> BTreeMap<String, Vec<String>> {
+fn contents(node: &Node, database: u32) -> BTreeMap<String, Vec<String>> {
     let mut client = node.client();
     let mut read = |command: &str| retry(&mut client, command);
+    read(&format!("SELECT {database}"));
     let mut contents = BTreeMap::new();
     for key in texts(&read("KEYS *")) {
         let mut lines = vec![render(&read(&format!("OBJECT REVISION {key}")))];

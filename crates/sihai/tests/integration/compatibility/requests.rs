@@ -102,6 +102,17 @@ pub const SINCE_0_2_0: &[&str] = &[
     "BF.INSERT $B CAPACITY 4 EXPANSION 2 ITEMS a $n$n $n$n;RENAME $B $B",
 ];
 
+/// For 0.3.0: swaps, watched keys that come and go, and TTLs and bits in the available database `carts`.
+pub const SINCE_0_3_0: &[&str] = &[
+    "SWAPDB 0 1",
+    "SET $W 1;DEL $W $W",
+    "WATCH $W;MULTI;INCR $C;EXEC",
+    "SELECT carts;SADD $S $n;EXPIRE $S 900$n;SREM $S $n;SELECT 0",
+    "SELECT carts;INCR $C;EXPIRE $C 900$n;PERSIST $C;DEL $C;SELECT 0",
+    "SELECT carts;SETBIT $T $n 1;SETBIT $T $n 0;SELECT 0",
+    "SELECT carts;HSET $H $d $n;HEXPIRE $H 900$n FIELDS 2 $d $d;HDEL $H $d;SELECT 0",
+];
+
 /// The commands that make the documents and streams of [`SINCE_0_2_0`]. The streams' ids are in the year
 /// 2100, so their producers' messages don't expire.
 pub fn prepare_0_2_0() -> impl Iterator<Item = String> {

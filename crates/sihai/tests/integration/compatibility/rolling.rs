@@ -2,7 +2,9 @@
 //! acknowledged write. `common::load` checks single keys of a consistent database; the writers here add
 //! cross-shard transactions and an available database.
 
-use super::{Binary, Release, call, elements, info_field, render, succeed, text, texts};
+use super::{
+    Binary, Release, assert_stream_fields, call, elements, info_field, render, succeed, text, texts,
+};
 use crate::common::load::Load;
 use crate::common::timing::Timing;
 use crate::common::{
@@ -33,6 +35,12 @@ fn an_upgrade_from_0_2_0_loses_nothing_and_ends_at_the_newest_cluster_version() 
 }
 
 #[test]
+#[ignore = "needs 0.3.0: run .ci/long upgrade"]
+fn an_upgrade_from_0_3_0_loses_nothing_and_ends_at_the_newest_cluster_version() {
+    check_upgrade(Release::V0_3_0);
+}
+
+#[test]
 #[ignore = "needs 0.1.0: run .ci/long upgrade"]
 fn an_upgrade_from_0_1_0_can_be_rolled_back_until_the_cluster_version_rises() {
     check_rollback(Release::V0_1_0);
@@ -42,6 +50,12 @@ fn an_upgrade_from_0_1_0_can_be_rolled_back_until_the_cluster_version_rises() {
 #[ignore = "needs 0.2.0: run .ci/long upgrade"]
 fn an_upgrade_from_0_2_0_can_be_rolled_back_until_the_cluster_version_rises() {
     check_rollback(Release::V0_2_0);
+}
+
+#[test]
+#[ignore = "needs 0.3.0: run .ci/long upgrade"]
+fn an_upgrade_from_0_3_0_can_be_rolled_back_until_the_cluster_version_rises() {
+    check_rollback(Release::V0_3_0);
 }
 
 #[test]
@@ -56,6 +70,12 @@ fn a_single_node_of_0_2_0_that_was_upgraded_with_the_hold_can_be_rolled_back() {
     check_single_rollback(Release::V0_2_0);
 }
 
+#[test]
+#[ignore = "needs 0.3.0: run .ci/long upgrade"]
+fn a_single_node_of_0_3_0_that_was_upgraded_with_the_hold_can_be_rolled_back() {
+    check_single_rollback(Release::V0_3_0);
+}
+
 fn check_upgrade(release: Release) {
     let _exclusive = exclusive();
     let mut cluster = Cluster::start(release, "upgrade");
@@ -63,8 +83,11 @@ fn check_upgrade(release: Release) {
     cluster.replace(1, Build::New, Stop::Kill);
     assert_eq!(cluster.version(0), release.cluster_version(), "one node is still old");
     check_blocking_pops(&cluster.nodes);
+    check_stream_fields(&cluster.nodes, release);
+    cluster.split(1);
     cluster.replace(2, Build::New, Stop::Terminate);
     cluster.wait_new_version();
+    check_stream_fields(&cluster.nodes, release);
     cluster.finish();
 }
 
@@ -76,6 +99,7 @@ fn check_rollback(release: Release) {
     cluster.replace(1, Build::New, Stop::Terminate);
     cluster.replace(0, Build::New, Stop::Kill);
     cluster.assert_held();
+    cluster.split(2);
 
     cluster.replace(1, Build::Old, Stop::Terminate);
     cluster.replace(0, Build::Old, Stop::Kill);
@@ -201,6 +225,15 @@ impl Cluster {
         self.nodes[number] = self.launch(number, build);
         self.nodes.iter_mut().for_each(Node::wait_ready);
         self.work();
+    }
+
+    /// Makes the fifth shard, if the release can.
+    fn split(&self, parent: u32) {
+        if self.release >= Release::V0_3_0 {
+            read(&mut self.nodes[0].client(), &format!("SIHAI SPLIT {parent}"));
+            wait_for("the split", || (self.nodes[0].status()?["shards"] == 5).then_some(()));
+            self.work();
+        }
     }
 
     fn set_hold(&self, number: usize, value: &str) {
@@ -385,6 +418,13 @@ fn check_blocking_pops(nodes: &[Node]) {
             assert_eq!(text(&blocked.join().expect("the worker gets a reply")), "job");
             assert_eq!(text(&read(&mut client, &format!("LPOP {destination}"))), "job");
         }
+    }
+}
+
+fn check_stream_fields(nodes: &[Node], release: Release) {
+    for mut client in nodes.iter().map(Node::client) {
+        read(&mut client, "XADD stream * field value");
+        assert_stream_fields(&read(&mut client, "XINFO STREAM stream"), release);
     }
 }
 

@@ -24,7 +24,7 @@ const ANY_MODE: [&str; 15] = [
     "PFADD @:hyperloglog a b c",
 ];
 
-/// Commands that an available database rejects.
+/// Commands for consistent and local databases.
 const NOT_AVAILABLE: [&str; 20] = [
     "SETBIT @:bitmap 77 1",
     "INCRBYFLOAT @:float 0.25",
@@ -73,6 +73,38 @@ const SINCE_0_2_0: [&str; 21] = [
     "INCREX @:bounded BYINT 9 UBOUND 5 SATURATE PXAT 4102444800005",
 ];
 
+/// Generations, TTLs of fields and bits in an available database, from 0.3.0. `#` stands for the engine.
+const AVAILABLE_SINCE_0_3_0: [&str; 17] = [
+    "SADD @:extended before-#",
+    "PEXPIREAT @:extended 410244480001#",
+    "SADD @:extended after-#",
+    "SET @:persisted-# value PXAT 4102444800006",
+    "PERSIST @:persisted-#",
+    "SADD @:recreated-# old",
+    "PEXPIREAT @:recreated-# 4102444800007",
+    "DEL @:recreated-#",
+    "SADD @:recreated-# new",
+    "SET @:expired-# value PX 1",
+    "HSET @:#:hash-with-ttls expiring 1 lasting 2 removed 3",
+    "HPEXPIREAT @:#:hash-with-ttls 4102444800003 FIELDS 3 expiring lasting removed",
+    "HPERSIST @:#:hash-with-ttls FIELDS 1 lasting",
+    "HDEL @:#:hash-with-ttls removed",
+    "SETBIT @:bitmap # 1",
+    "SETBIT @:bitmap 103# 1",
+    "BITFIELD @:bitmap SET u8 #0 255",
+];
+
+/// Indexes with every type of field, from 0.3.0.
+const INDEXES: [&str; 6] = [
+    "FT.CREATE books-@ PREFIX 1 @:book: STOPWORDS 1 with SCHEMA title TEXT WEIGHT 2 genre TAG SEPARATOR ; \
+     CASESENSITIVE year NUMERIC SORTABLE place GEO vector VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2",
+    "FT.ALTER books-@ SCHEMA ADD note TEXT NOSTEM",
+    "FT.ALIASADD alias-@ books-@",
+    "FT.CREATE documents-@ ON JSON SCHEMA $.z AS z NUMERIC",
+    "FT.CREATE dropped-@ SCHEMA title TEXT",
+    "FT.DROPINDEX dropped-@",
+];
+
 /// The functions of the jobs.
 const JOBS_LIBRARY: &str = "#!lua name=jobs
 redis.register_function('increment', function(keys)
@@ -92,10 +124,22 @@ pub struct Phase {
     /// The hash tag of most of its keys.
     tag: &'static str,
     settings: &'static [(&'static str, &'static str)],
+    /// A database and its options.
+    options: &'static str,
 }
 
-pub const SNAPSHOT: Phase = Phase { name: "snapshot", tag: "{b}", settings: SETTINGS.split_at(3).0 };
-pub const LOG: Phase = Phase { name: "log", tag: "{d}", settings: SETTINGS.split_at(3).1 };
+pub const SNAPSHOT: Phase = Phase {
+    name: "snapshot",
+    tag: "{b}",
+    settings: SETTINGS.split_at(3).0,
+    options: "cache MAXMEMORY 64mb MAXMEMORY-POLICY allkeys-lru",
+};
+pub const LOG: Phase = Phase {
+    name: "log",
+    tag: "{d}",
+    settings: SETTINGS.split_at(3).1,
+    options: "orders MAXMEMORY 32mb MAXMEMORY-POLICY noeviction",
+};
 
 /// Creates the databases, and loads the script.
 pub fn prepare(client: &mut Client, release: Release) {
@@ -130,12 +174,23 @@ fn write_every_type(client: &mut Client, release: Release, database: &str, prefi
     }
 }
 
-/// Writes to the available database at both engines, and to the local one.
+/// Writes to the available database and to the local one.
 pub fn write_local_groups(clients: &mut [Client], release: Release, phase: Phase) {
+    write_available(clients, release, phase);
+    write_every_type(&mut clients[0], release, "cache", &format!("{}{}", phase.tag, phase.name));
+}
+
+/// Writes to the available database at both engines.
+pub fn write_available(clients: &mut [Client], release: Release, phase: Phase) {
     let prefix = format!("{}{}", phase.tag, phase.name);
-    for client in clients.iter_mut() {
+    for (engine, client) in (1..).zip(clients.iter_mut()) {
         succeed(client, "SELECT carts");
         wait_for("the initial sync", || matches!(call(client, "DBSIZE"), Frame::Integer(_)).then_some(()));
+        if release >= Release::V0_3_0 {
+            for command in AVAILABLE_SINCE_0_3_0 {
+                run(client, &prefix, &[&command.replace('#', &engine.to_string())]);
+            }
+        }
         run(client, &prefix, &ANY_MODE);
     }
     wait_for("both engines have both counts", || {
@@ -146,15 +201,18 @@ pub fn write_local_groups(clients: &mut [Client], release: Release, phase: Phase
         };
         clients.iter_mut().all(has_all).then_some(())
     });
-    write_every_type(&mut clients[0], release, "cache", &prefix);
 }
 
 /// Writes to the consistent databases and to the catalog.
 pub fn write_replicated_groups(client: &mut Client, release: Release, phase: Phase) {
-    let Phase { name: phase, tag, settings } = phase;
+    let Phase { name: phase, tag, settings, options } = phase;
     write_every_type(client, release, "0", &format!("{tag}{phase}"));
     if release >= Release::V0_2_0 {
         run_jobs(client, phase);
+    }
+    if release >= Release::V0_3_0 {
+        write_indexed(client, phase);
+        succeed(client, &format!("DATABASE SET {options}"));
     }
     // Transactions over several shards, and other databases.
     run(client, phase, &["MSET @:spread:0 0 @:spread:1 1 @:spread:2 2 @:spread:3 3", "SET {a}@ moves"]);
@@ -167,6 +225,17 @@ pub fn write_replicated_groups(client: &mut Client, release: Release, phase: Pha
     assert!(client.call(&["FUNCTION", "LOAD", &library]).error().is_none());
     for (name, value) in settings {
         assert_eq!(client.call(&["CONFIG", "SET", name, value]), ok());
+    }
+}
+
+/// Creates the indexes, and enough of their keys that every shard has some.
+fn write_indexed(client: &mut Client, phase: &str) {
+    run(client, phase, &INDEXES);
+    for (number, letter) in ('A'..='P').enumerate() {
+        let title = ["running", "walking"][number % 2];
+        let (genre, note) = [("Sport;memoir", "a"), ("sport", "the"), ("novel", "a")][number % 3];
+        let fields = format!("title {title} genre {genre} year 20{number:02} place {number},48 note {note}");
+        succeed(client, &format!("HSET {phase}:book:{number} {fields} vector AAAAAA{letter}A"));
     }
 }
 

@@ -167,7 +167,7 @@ impl Barrier {
             return Err(format!("node {node} {busy}"));
         }
         self.mark.time = cx.io.env.known_wall().ok_or("this node's clock is wrong")?;
-        self.mark.revision = self.held.values().map(|(_, held)| held.revision).max().unwrap_or(0);
+        self.mark.revision = self.held.values().map(|(_, held)| held.revision).max().unwrap_or_default();
         let in_doubt: BTreeSet<TxId> = self.prepared().map(|(id, _)| *id).collect();
         let in_doubt = Vec::from_iter(in_doubt);
         for node in self.nodes.keys() {

@@ -1,7 +1,7 @@
 //! The names and contents of a backup's objects, as `docs/formats/backup.md` specifies them.
 
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{Entry, GroupId, Index, NodeId, Term, UnixMillis};
+use base::{Entry, GroupId, Index, NodeId, Revision, Term, UnixMillis};
 use bytes::Bytes;
 use std::fmt;
 use twophase::TxId;
@@ -35,7 +35,7 @@ pub struct Mark {
     /// ones are to be rolled back.
     pub committed: Vec<TxId>,
     /// The highest revision that a shard has issued.
-    pub revision: u64,
+    pub revision: Revision,
 }
 
 /// The description of a complete full backup.
@@ -241,7 +241,7 @@ impl Encode for Mark {
         to.u64(self.time.0);
         to.list(self.indexes.iter().map(|index| &index.0));
         to.list(self.committed.iter());
-        to.u64(self.revision);
+        to.u64(self.revision.0);
     }
 }
 
@@ -251,7 +251,7 @@ impl Decode for Mark {
             time: UnixMillis(from.u64()?),
             indexes: from.list()?.into_iter().map(Index).collect(),
             committed: from.list()?,
-            revision: from.u64()?,
+            revision: Revision(from.u64()?),
         })
     }
 }

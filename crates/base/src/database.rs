@@ -39,6 +39,7 @@ pub use streams::{Stream, StreamId, Streams};
 pub use strings::StringRef;
 
 use crate::ids::{DatabaseId, Slot};
+use crate::revision::Revision;
 use crate::time::UnixMillis;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -151,7 +152,7 @@ pub struct KeyInfo {
     /// Access statistics. `None` where they can't be reported because replicas would disagree.
     pub usage: Option<KeyUsage>,
     /// The shard revision of the last write. 0 for a copy of a value that no shard has written yet.
-    pub revision: u64,
+    pub revision: Revision,
 }
 
 /// Access statistics of a key, local to one replica.

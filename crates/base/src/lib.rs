@@ -1,6 +1,6 @@
 //! Types and traits shared by all other crates.
 //!
-//! - Identifiers and time: [`ids`], [`slot`], [`time`].
+//! - Identifiers and time: [`ids`], [`revision`], [`slot`], [`time`].
 //! - Replication: Raft log types ([`log`]); dots, causal contexts and range digests for CRDTs ([`causal`],
 //!   [`range`]).
 //! - Serialization: [`codec`], [`compact`].
@@ -44,6 +44,8 @@ pub mod marks;
 pub mod murmur;
 /// Ranges and digests for anti-entropy.
 pub mod range;
+/// The versions of keys.
+pub mod revision;
 /// Seeded random number generator.
 pub mod rng;
 /// Key-to-slot hashing.
@@ -56,6 +58,7 @@ pub use crate::core::{Core, Outbox};
 pub use crate::ids::{DatabaseId, DatabaseIndex, GroupId, JobId, NodeId, ReplicaId, SessionId, Slot};
 pub use crate::log::{ConfigChange, Entry, HardState, Index, Membership, Payload, Term};
 pub use crate::range::{Digest, Range};
+pub use crate::revision::Revision;
 pub use crate::rng::Rng;
 pub use crate::slot::slot_of;
 pub use crate::time::{Duration, Time, UnixMillis};

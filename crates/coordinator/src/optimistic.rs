@@ -21,7 +21,7 @@
 //! | `blocking` | withdraws attempts of blocking commands |
 
 use crate::coordinator::Coordinator;
-use base::{DatabaseId, Time};
+use base::{DatabaseId, Revision, Time};
 use batch::BatchQueues;
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
@@ -81,7 +81,7 @@ pub struct Plan {
     /// The commands, in order.
     pub requests: Vec<OwnedInvocation>,
     /// WATCHed keys and their versions. Nothing is executed if one differs.
-    pub watched: Vec<(DatabaseId, Bytes, u64)>,
+    pub watched: Vec<(DatabaseId, Bytes, Revision)>,
     /// The ACL that restricts scripts, unless the user is unrestricted.
     pub user: Option<Arc<Access>>,
     /// Whether the client caches what its scripts read (CLIENT TRACKING).

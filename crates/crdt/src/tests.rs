@@ -204,7 +204,7 @@ impl Replica {
     fn begin_snapshot(&mut self) {
         self.store.begin_snapshot();
         self.materialized.keyspace.begin_snapshot();
-        self.materialized.keyspace.set_revision(self.materialized.keyspace.revision() + 1);
+        self.materialized.keyspace.set_revision(self.materialized.keyspace.revision().next());
     }
 
     fn backup(&mut self) -> Backup {

@@ -5,7 +5,7 @@
 //! that has changed stays, and the client gets an error, so no acknowledged write is lost.
 
 use crate::frontend::Frontend;
-use base::{DatabaseId, Duration, GroupId};
+use base::{DatabaseId, Duration, GroupId, Revision};
 use bytes::Bytes;
 use command::Spec;
 use command::families::migrate::Migrate;
@@ -62,7 +62,7 @@ struct MigratingKey {
     key: Bytes,
     group: GroupId,
     /// The key's version before its value was read.
-    version: u64,
+    version: Revision,
     /// The TTL in milliseconds (0 for none), and the DUMP payload.
     value: Option<(u64, Bytes)>,
     /// The target has accepted the key.
@@ -132,7 +132,7 @@ impl Frontend<'_> {
             .map(|key| MigratingKey {
                 key: Bytes::copy_from_slice(key),
                 group: self.raft.view().group_of(database, key),
-                version: 0,
+                version: Revision::NONE,
                 value: None,
                 restored: false,
             })
@@ -208,7 +208,7 @@ impl Frontend<'_> {
                 let (versions, _) = versions.as_chunks::<8>();
                 let keys: Vec<usize> = migration.of_group(GroupId(at)).collect();
                 for (key, version) in keys.into_iter().zip(versions) {
-                    migration.keys[key].version = u64::from_le_bytes(*version);
+                    migration.keys[key].version = Revision(u64::from_le_bytes(*version));
                 }
             }
             (Ok(outcome), Stage::Values) => {
@@ -335,7 +335,7 @@ impl Frontend<'_> {
         let Some(migration) = self.state.migrations.active.get_mut(&migration_id) else { return };
         migration.stage = Stage::Deletion;
         let database = migration.database;
-        let gone: Vec<(u32, GroupId, Bytes, u64)> = migration
+        let gone: Vec<(u32, GroupId, Bytes, Revision)> = migration
             .keys
             .iter()
             .enumerate()

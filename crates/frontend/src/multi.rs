@@ -10,7 +10,7 @@
 //! Commands that need no shard (PING, CLIENT …) run on the gateway after the transaction has committed.
 
 use crate::frontend::Frontend;
-use base::{DatabaseId, DatabaseIndex, GroupId};
+use base::{DatabaseId, DatabaseIndex, GroupId, Revision};
 use bytes::Bytes;
 use catalog::acl::permissions::Denied;
 use command::scatter::slots::{SLOTS_NOT_ATOMIC, has_slots_option};
@@ -60,7 +60,7 @@ struct WatchedKey {
     /// The key's shard.
     group: GroupId,
     key: Bytes,
-    version: u64,
+    version: Revision,
     /// The ticket of the WATCH that added it.
     ticket: ReplyTicket,
 }

@@ -8,7 +8,7 @@
 )]
 
 use base::database::{Expiry, Hashes, Lists, Sets, SortedSets};
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, Revision, UnixMillis};
 use keyspace::{Keyspace, View};
 use std::hint::black_box;
 
@@ -123,7 +123,7 @@ fn small(of: &Type, size: usize) {
     let count = ELEMENTS / size;
     let keys: Vec<String> = (0..count).map(|number| format!("{}:{number:06}", &of.name[..1])).collect();
     let mut keyspace = Keyspace::new([1, 2]);
-    keyspace.set_revision(1);
+    keyspace.set_revision(Revision(1));
     println!("{count} of type {} with {size} elements", of.name);
     let before = resident_bytes();
     measure("filled, elements", count * size, || {

@@ -8,7 +8,7 @@
 )]
 
 use base::database::{Database, Expiry, ScanPosition};
-use base::{DatabaseId, Rng, UnixMillis};
+use base::{DatabaseId, Revision, Rng, UnixMillis};
 use keyspace::Keyspace;
 use std::hint::black_box;
 use std::time::Instant;
@@ -49,7 +49,7 @@ fn main() {
     let values: Vec<Vec<u8>> = (0..1000).map(|_| vec![b'v'; 3 + rng.below(98) as usize]).collect();
 
     let mut keyspace = Keyspace::new([1, 2]);
-    keyspace.set_revision(1);
+    keyspace.set_revision(Revision(1));
     strings(&mut keyspace, &keys, &values);
     walks(&mut keyspace);
     flush(&mut keyspace);
@@ -131,7 +131,7 @@ fn walks(keyspace: &mut Keyspace) {
 
 /// FLUSHDB, and the lazy freeing after it.
 fn flush(keyspace: &mut Keyspace) {
-    keyspace.set_revision(2);
+    keyspace.set_revision(Revision(2));
     let start = Instant::now();
     keyspace.database(DATABASE, NOW).clear();
     println!("FLUSHDB: {:?}", start.elapsed());
@@ -141,7 +141,7 @@ fn flush(keyspace: &mut Keyspace) {
 /// All keys under one hash tag, and so in one slot.
 fn one_hash_tag() {
     let mut keyspace = Keyspace::new([1, 2]);
-    keyspace.set_revision(1);
+    keyspace.set_revision(Revision(1));
     let mut slowest = std::time::Duration::ZERO;
     measure("SET, new keys of one hash tag", KEYS, || {
         for number in 0..KEYS {

@@ -11,7 +11,7 @@ use crate::usage::FREQUENCY_INITIAL;
 use base::database::Kind;
 use base::database::StringRef;
 use base::database::annotations::ANNOTATED_BYTES_MAX;
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, Revision, UnixMillis};
 
 const MAGIC: [u8; 4] = *b"SHKC";
 const VERSION: u16 = 1;
@@ -49,11 +49,11 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// A chunk of the state at `revision`, of about this size.
-    pub(crate) fn new(revision: u64, budget_bytes: usize) -> Self {
+    pub(crate) fn new(revision: Revision, budget_bytes: usize) -> Self {
         let mut bytes = Vec::new();
         bytes.extend_from_slice(&MAGIC);
         bytes.extend_from_slice(&VERSION.to_le_bytes());
-        bytes.extend_from_slice(&revision.to_le_bytes());
+        bytes.extend_from_slice(&revision.0.to_le_bytes());
         Self { bytes, budget_bytes, has_items: false, database: None }
     }
 
@@ -130,7 +130,7 @@ impl Writer {
             self.bytes.extend_from_slice(&database.0.to_le_bytes());
         }
         self.bytes.push(tag | if record.expires_at().is_some() { VOLATILE } else { 0 });
-        self.bytes.extend_from_slice(&record.revision().to_le_bytes());
+        self.bytes.extend_from_slice(&record.revision().0.to_le_bytes());
         if let Some(at) = record.expires_at() {
             self.bytes.extend_from_slice(&at.0.to_le_bytes());
         }
@@ -154,7 +154,7 @@ impl Writer {
 #[derive(Debug)]
 pub(crate) struct Head<'a> {
     pub(crate) database: DatabaseId,
-    pub(crate) revision: u64,
+    pub(crate) revision: Revision,
     pub(crate) expires_at: Option<UnixMillis>,
     pub(crate) key: &'a [u8],
 }
@@ -203,7 +203,7 @@ impl Head<'_> {
 #[derive(Debug)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
-    revision: u64,
+    revision: Revision,
     database: Option<DatabaseId>,
 }
 
@@ -211,7 +211,7 @@ impl<'a> Reader<'a> {
     /// Verifies the magic number, version and checksum.
     pub(crate) fn new(chunk: &'a [u8]) -> Result<Self, BadChunk> {
         let (checked, checksum) = chunk.split_last_chunk::<CHECKSUM_BYTES>().ok_or(SHORT)?;
-        let mut reader = Self { rest: checked, revision: 0, database: None };
+        let mut reader = Self { rest: checked, revision: Revision::NONE, database: None };
         if reader.array()? != MAGIC {
             return Err(BadChunk("a wrong magic number"));
         }
@@ -221,12 +221,12 @@ impl<'a> Reader<'a> {
         if u64::from_le_bytes(*checksum) != rdb::crc64(checked) {
             return Err(BadChunk("a checksum that doesn't match"));
         }
-        reader.revision = u64::from_le_bytes(reader.array()?);
+        reader.revision = Revision(u64::from_le_bytes(reader.array()?));
         Ok(reader)
     }
 
     /// The revision of the snapshot.
-    pub(crate) fn revision(&self) -> u64 {
+    pub(crate) fn revision(&self) -> Revision {
         self.revision
     }
 
@@ -239,7 +239,7 @@ impl<'a> Reader<'a> {
                 continue;
             }
             let database = self.database.ok_or(BadChunk("a key before a database"))?;
-            let revision = u64::from_le_bytes(self.array()?);
+            let revision = Revision(u64::from_le_bytes(self.array()?));
             let expires_at = match tag & VOLATILE {
                 0 => None,
                 _ => Some(UnixMillis(u64::from_le_bytes(self.array()?))),

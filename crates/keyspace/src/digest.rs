@@ -107,7 +107,7 @@ fn digest_record(hasher: &mut SipHasher13, table: &Table, record: &Record) {
     });
     hasher.write(record.kind().name().as_bytes());
     hasher.write(&deadline);
-    hasher.write(&record.revision().to_le_bytes());
+    hasher.write(&record.revision().0.to_le_bytes());
     digest_bytes(hasher, record.key());
     match table.collection(record) {
         Some(collection) => {

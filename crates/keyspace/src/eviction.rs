@@ -9,7 +9,7 @@ use crate::pick::sample_any;
 use crate::record::Record;
 use crate::usage::{Access, LfuConfig, access_second};
 use base::database::EventClass;
-use base::{DatabaseId, Rng, UnixMillis};
+use base::{DatabaseId, Revision, Rng, UnixMillis};
 
 /// A key that may be evicted.
 #[derive(Clone, Copy, Debug)]
@@ -19,7 +19,7 @@ pub struct Candidate<'a> {
     /// The key.
     pub key: &'a [u8],
     /// The revision of its last write. An eviction applies only while this is unchanged.
-    pub revision: u64,
+    pub revision: Revision,
     /// Bytes of memory that it takes.
     pub memory_bytes: u64,
     /// When it expires, if it does.
@@ -124,7 +124,7 @@ impl Keyspace {
 
     /// Applies a logged eviction: removes the key if it still has this revision, and returns whether it did.
     /// An expired key is removed as expired.
-    pub fn evict(&mut self, id: DatabaseId, key: &[u8], revision: u64, now: UnixMillis) -> bool {
+    pub fn evict(&mut self, id: DatabaseId, key: &[u8], revision: Revision, now: UnixMillis) -> bool {
         let position = self.placement.of(key);
         let Some(index) = self.store(id) else { return false };
         let Some(entry) = self.stores[index].table.get(position, key) else { return false };

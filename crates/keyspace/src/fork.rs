@@ -9,11 +9,15 @@ use crate::keyspace::Keyspace;
 use crate::record::Record;
 use crate::types::Collection;
 use base::database::EventClasses;
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, Revision, UnixMillis};
 
 impl Keyspace {
     /// A keyspace with these keys as they are stored here, expired or not, whose writes get `revision`.
-    pub fn fork<'a>(&self, keys: impl IntoIterator<Item = (DatabaseId, &'a [u8])>, revision: u64) -> Self {
+    pub fn fork<'a>(
+        &self,
+        keys: impl IntoIterator<Item = (DatabaseId, &'a [u8])>,
+        revision: Revision,
+    ) -> Self {
         let mut fork = Self::with_placement(self.placement.clone());
         fork.set_revision(revision);
         (fork.usage.lfu, fork.usage.clock) = (self.usage.lfu, self.usage.clock);

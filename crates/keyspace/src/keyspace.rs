@@ -22,7 +22,7 @@ use crate::view::View;
 use base::database::annotations::AnnotatedString;
 use base::database::strings::Pages;
 use base::database::{EventClass, EventClasses, Kind};
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, Revision, UnixMillis};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ pub struct Keyspace {
     pub(crate) placement: Placement,
     /// In order of id.
     pub(crate) stores: Vec<Store>,
-    revision: u64,
+    revision: Revision,
     pub(crate) snapshot: Option<Snapshot>,
     /// The running snapshot was aborted by an undoable flush.
     pub(crate) snapshot_aborted: bool,
@@ -111,7 +111,7 @@ impl Keyspace {
             evicted: 0,
             placement,
             stores: Vec::new(),
-            revision: 0,
+            revision: Revision::NONE,
             snapshot: None,
             snapshot_aborted: false,
             undo_scope: None,
@@ -332,15 +332,15 @@ impl Keyspace {
     }
 
     /// The shard's revision, with which every write stamps its key.
-    pub fn revision(&self) -> u64 {
+    pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// Sets the revision of the following writes: the log index of their entry. It must never decrease, and
-    /// must increase between `Keyspace::begin_snapshot` and the next write.
-    pub fn set_revision(&mut self, revision: u64) {
+    /// Sets the revision of the following writes. It must never decrease, and must increase between
+    /// `Keyspace::begin_snapshot` and the next write.
+    pub fn set_revision(&mut self, revision: Revision) {
         base::invariant!("a shard's revision never goes back", revision >= self.revision);
-        base::invariant!("the revision fits into a record", revision <= REVISION_MAX);
+        base::invariant!("the revision fits into a record", revision.0 <= REVISION_MAX);
         self.revision = revision;
     }
 
@@ -584,7 +584,7 @@ impl Keyspace {
             base::invariant!(
                 "a write during a snapshot has a later revision than the snapshot",
                 self.revision > snapshot.revision(),
-                "{}",
+                "{:?}",
                 self.revision
             );
         }

@@ -18,7 +18,7 @@ use crate::types::{Collection, Typed};
 use crate::usage::{FREQUENCY_INITIAL, Usage, access_second};
 use base::database::annotations::ANNOTATED_BYTES_MAX;
 use base::database::{EventClass, EventClasses, Expiry, Kind};
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, Revision, UnixMillis};
 
 /// One database, with its expiry indexes and memory accounting.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ pub(crate) struct Change<'a> {
     pub(crate) touched: &'a mut TouchedKeys,
     pub(crate) usage: &'a mut Usage,
     pub(crate) order: MemberOrder,
-    pub(crate) revision: u64,
+    pub(crate) revision: Revision,
     pub(crate) now: UnixMillis,
 }
 

@@ -16,8 +16,8 @@
 //! fields have expired and at which the first does.
 
 use crate::types::FieldExpiry;
-use base::UnixMillis;
 use base::database::Kind;
+use base::{Revision, UnixMillis};
 
 const KIND: u8 = 0b0000_0111;
 const VOLATILE: u8 = 0b0000_1000;
@@ -55,7 +55,7 @@ pub(crate) struct Record(Box<[u8]>);
 pub(crate) struct RecordMeta {
     pub(crate) kind: Kind,
     pub(crate) expires_at: Option<UnixMillis>,
-    pub(crate) revision: u64,
+    pub(crate) revision: Revision,
     /// The last access in Unix seconds; 0 if unknown.
     pub(crate) access: u32,
     /// The logarithmic LFU counter.
@@ -132,9 +132,9 @@ impl Record {
 
     /// The shard revision of the last change.
     #[inline]
-    pub(crate) fn revision(&self) -> u64 {
+    pub(crate) fn revision(&self) -> Revision {
         // The eighth byte belongs to the next field.
-        u64::from_le_bytes(self.array(REVISION)) & REVISION_MAX
+        Revision(u64::from_le_bytes(self.array(REVISION)) & REVISION_MAX)
     }
 
     /// The logarithmic LFU counter.
@@ -243,9 +243,9 @@ impl Record {
 
     /// Sets the revision of the last write.
     #[inline]
-    pub(crate) fn set_revision(&mut self, revision: u64) {
+    pub(crate) fn set_revision(&mut self, revision: Revision) {
         self.0[REVISION..REVISION + REVISION_BYTES]
-            .copy_from_slice(&revision.to_le_bytes()[..REVISION_BYTES]);
+            .copy_from_slice(&revision.0.to_le_bytes()[..REVISION_BYTES]);
     }
 
     /// Sets the LFU counter.
@@ -331,7 +331,7 @@ fn push_head(bytes: &mut Vec<u8>, meta: RecordMeta, key: &[u8], annotation: &[u8
         | if long { LONG_KEY } else { 0 }
         | if annotation.is_empty() { 0 } else { ANNOTATED };
     bytes.push(flags);
-    bytes.extend_from_slice(&meta.revision.to_le_bytes()[..REVISION_BYTES]);
+    bytes.extend_from_slice(&meta.revision.0.to_le_bytes()[..REVISION_BYTES]);
     bytes.push(meta.frequency);
     bytes.extend_from_slice(&meta.access.to_le_bytes());
     if long {

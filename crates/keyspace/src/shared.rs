@@ -9,7 +9,7 @@ use crate::rdb;
 use crate::types::Collection;
 use crate::types::form::Form;
 use base::database::{Document, Hash, Kind};
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, Revision, UnixMillis};
 use bytes::Bytes;
 
 /// A key's value at one point in time. Cloning takes constant time.
@@ -28,7 +28,7 @@ pub struct SharedEntry {
     /// Its type.
     pub kind: Kind,
     /// The shard revision of its last change.
-    pub revision: u64,
+    pub revision: Revision,
     /// When the key expires.
     pub expires_at: Option<UnixMillis>,
     /// The next time at which the key, or a field of its hash, expires.

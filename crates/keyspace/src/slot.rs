@@ -488,8 +488,13 @@ mod tests {
         for number in 0..keys {
             let key = format!("{{t}}{number}");
             let position = placement.of(key.as_bytes());
-            let meta =
-                RecordMeta { kind: Kind::String, expires_at: None, revision: 1, access: 0, frequency: 0 };
+            let meta = RecordMeta {
+                kind: Kind::String,
+                expires_at: None,
+                revision: base::Revision(1),
+                access: 0,
+                frequency: 0,
+            };
             let entry = Entry { position, record: Record::new(meta, key.as_bytes(), b"v", &[]) };
             let entry_index = slot.locate(position, key.as_bytes()).expect_err("keys are distinct");
             slot.insert(entry_index, entry);

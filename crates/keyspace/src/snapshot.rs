@@ -16,8 +16,8 @@ use crate::prefetch::prefetch_record;
 use crate::record::Record;
 use crate::table::Table;
 use crate::types::Collection;
-use base::DatabaseId;
 use base::database::StringRef;
+use base::{DatabaseId, Revision};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Values up to this length are written whole.
@@ -30,7 +30,7 @@ const _: () = assert!(
 /// The state of a running snapshot.
 #[derive(Debug)]
 pub(crate) struct Snapshot {
-    revision: u64,
+    revision: Revision,
     /// The cursor: the first position that hasn't been visited. `None` at the end.
     next: Option<(DatabaseId, Position)>,
     /// The old tables of databases that were flushed before the cursor passed them.
@@ -64,7 +64,7 @@ impl Preserved {
 
 impl Snapshot {
     /// A snapshot of everything up to this revision.
-    pub(crate) fn new(revision: u64) -> Self {
+    pub(crate) fn new(revision: Revision) -> Self {
         Self {
             revision,
             next: Some((DatabaseId(0), Position::FIRST)),
@@ -77,7 +77,7 @@ impl Snapshot {
     }
 
     /// The revision that it captures.
-    pub(crate) fn revision(&self) -> u64 {
+    pub(crate) fn revision(&self) -> Revision {
         self.revision
     }
 

@@ -74,7 +74,7 @@ mod tests {
     /// Strings and lists, half of them volatile, in the slots that `is_wanted` accepts.
     fn filled(is_wanted: impl Fn(Slot) -> bool) -> Keyspace {
         let mut keyspace = Keyspace::new([1, 2]);
-        keyspace.set_revision(1);
+        keyspace.set_revision(base::Revision(1));
         for number in (0..3000u64).filter(|number| is_wanted(slot_of(number.to_string().as_bytes()))) {
             let (key, mut view) =
                 (number.to_string(), keyspace.database(DatabaseId(1 + number % 3), UnixMillis(0)));

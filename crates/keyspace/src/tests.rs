@@ -17,7 +17,7 @@ mod undo;
 
 use crate::Keyspace;
 use base::database::{Database, Expiry, KeyUsage, Kind, ScanPosition};
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, Revision, UnixMillis};
 
 const HASH_KEY: [u64; 2] = [0x0123_4567_89ab_cdef, 0xfedc_ba98_7654_3210];
 const ONE: DatabaseId = DatabaseId(1);
@@ -26,7 +26,7 @@ const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
 
 fn shard() -> Keyspace {
     let mut keyspace = Keyspace::new(HASH_KEY);
-    keyspace.set_revision(1);
+    keyspace.set_revision(Revision(1));
     keyspace
 }
 
@@ -52,7 +52,7 @@ fn write_during_snapshot(keyspace: &mut Keyspace, mut write: impl FnMut(&mut Key
     let (before, mut chunks) = ((keyspace.digest(), keyspace.memory_bytes()), Vec::new());
     keyspace.begin_snapshot();
     for _ in 0..8 {
-        keyspace.set_revision(keyspace.revision() + 1);
+        keyspace.set_revision(keyspace.revision().next());
         write(keyspace);
         chunks.extend(keyspace.next_chunk(100));
     }
@@ -197,15 +197,15 @@ fn string_encodings_match_redis() {
 fn key_info_has_revision_and_idle_time() {
     let mut keyspace = shard();
     put(&mut keyspace, b"k", b"v");
-    keyspace.set_revision(7);
+    keyspace.set_revision(Revision(7));
     let later = NOW.plus(5_000);
     let info = keyspace.database(ONE, later).key_info(b"k").expect("it is there");
     let usage = |idle_ms| Some(KeyUsage { idle_ms, frequency: None });
-    assert_eq!((info.kind, info.revision, info.usage), (Kind::String, 1, usage(5_000)));
+    assert_eq!((info.kind, info.revision, info.usage), (Kind::String, Revision(1), usage(5_000)));
     assert!(keyspace.database(ONE, later).touch(b"k"));
     assert!(keyspace.database(ONE, later).set_expiry(b"k", Some(later.plus(1))));
     let info = keyspace.database(ONE, later).key_info(b"k").expect("it is there");
-    assert_eq!((info.revision, info.usage), (7, usage(0)));
+    assert_eq!((info.revision, info.usage), (Revision(7), usage(0)));
     assert_eq!(info.memory_bytes, keyspace.memory_bytes());
 }
 

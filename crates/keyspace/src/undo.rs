@@ -16,7 +16,7 @@ use crate::types::Typed;
 use crate::types::strings::{CONTIGUOUS_BYTES_MAX, LongString};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::{EventClass, EventClasses, Kind};
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, Revision, UnixMillis};
 use bytes::Bytes;
 use std::borrow::Cow;
 
@@ -45,14 +45,14 @@ enum OldValue {
     InMemory(Record, Option<Collection>),
     /// Loaded from a snapshot.
     Serialized {
-        revision: u64,
+        revision: Revision,
         expires_at: Option<UnixMillis>,
         dump: Bytes,
     },
 }
 
 impl OldValue {
-    fn revision(&self) -> u64 {
+    fn revision(&self) -> Revision {
         match self {
             OldValue::InMemory(record, _) => record.revision(),
             OldValue::Serialized { revision, .. } => *revision,
@@ -83,7 +83,7 @@ impl UndoLog {
 
     /// Whether a rollback may give a key another value under the same revision, as it does if one entry has
     /// written both. In doubt, true: a long log isn't searched.
-    pub fn may_restore(&self, database: DatabaseId, key: &[u8], revision: u64) -> bool {
+    pub fn may_restore(&self, database: DatabaseId, key: &[u8], revision: Revision) -> bool {
         let restores = |entry: &UndoEntry| {
             entry.database == database
                 && *entry.key == *key
@@ -274,7 +274,7 @@ impl Encode for UndoLog {
                     (*revision, *expires_at, dump.clone())
                 }
             };
-            to.u64(revision);
+            to.u64(revision.0);
             to.bool(expires_at.is_some());
             to.u64(expires_at.unwrap_or_default().0);
             to.bytes(&dump);
@@ -306,7 +306,7 @@ impl Decode for UndoLog {
             let database = DatabaseId(from.u64()?);
             let key = Box::from(&from.bytes()?[..]);
             let value = if from.bool()? {
-                let revision = from.u64()?;
+                let revision = Revision(from.u64()?);
                 let expires = from.bool()?;
                 let at = UnixMillis(from.u64()?);
                 // Copy, so that the snapshot's large buffer isn't kept alive.

@@ -163,7 +163,13 @@ mod tests {
 
     fn record(frequency: u8, now: UnixMillis) -> Record {
         let access = access_second(now);
-        let meta = RecordMeta { kind: Kind::String, expires_at: None, revision: 1, access, frequency };
+        let meta = RecordMeta {
+            kind: Kind::String,
+            expires_at: None,
+            revision: base::Revision(1),
+            access,
+            frequency,
+        };
         Record::new(meta, b"k", b"v", &[])
     }
 

@@ -16,7 +16,7 @@ use base::database::StringRef;
 use base::database::{
     BadDump, Database, EventClass, Expiry, KeyInfo, KeyUsage, Kind, ScanPosition, WrongType,
 };
-use base::{DatabaseId, Slot, UnixMillis};
+use base::{DatabaseId, Revision, Slot, UnixMillis};
 use bytes::Bytes;
 
 /// The longest string that OBJECT ENCODING calls `embstr`.
@@ -72,8 +72,8 @@ impl View<'_> {
 
     /// The revision of the last change of `key`; 0 if it doesn't exist.
     #[inline]
-    pub fn revision(&self, key: &[u8]) -> u64 {
-        self.live(key).map_or(0, Record::revision)
+    pub fn revision(&self, key: &[u8]) -> Revision {
+        self.live(key).map_or(Revision::NONE, Record::revision)
     }
 
     /// Reads `key`, which counts as an access. `wants_value` gets its type and memory. A short value is

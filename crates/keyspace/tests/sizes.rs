@@ -45,14 +45,14 @@ fn at_every_size_a_copy_from_a_snapshot_is_equal_and_takes_the_same_memory() {
         let mut keyspace = Keyspace::new(HASH_KEY);
         let mut costs = vec![0];
         for number in 0..150 {
-            keyspace.set_revision(keyspace.revision() + 1);
+            keyspace.set_revision(keyspace.revision().next());
             add(&mut keyspace.database(DATABASE, NOW), number, &item(number));
             check(&mut keyspace);
             costs.push(keyspace.memory_bytes());
         }
         for number in (0..150).rev() {
             assert_eq!(keyspace.memory_bytes(), costs[number + 1], "however it came to what it has");
-            keyspace.set_revision(keyspace.revision() + 1);
+            keyspace.set_revision(keyspace.revision().next());
             remove(&mut keyspace.database(DATABASE, NOW), number, &item(number));
             check(&mut keyspace);
         }

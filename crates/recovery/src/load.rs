@@ -8,7 +8,7 @@ use crate::survivors::Survivor;
 use crate::transactions::History;
 use crate::{Error, Progress};
 use base::database::Database;
-use base::{DatabaseId, Entry, GroupId, Index, NodeId, Payload, Term, UnixMillis};
+use base::{DatabaseId, Entry, GroupId, Index, NodeId, Payload, Revision, Term, UnixMillis};
 use keyspace::{Completeness, Keyspace, SplitValues};
 use routing::SlotRange;
 use shard::StateMachine;
@@ -37,7 +37,7 @@ pub struct ReplicaReport {
     /// The group's time at the last entry; 0 if it never had one.
     pub time: UnixMillis,
     /// The revision of the last entry.
-    pub revision: u64,
+    pub revision: Revision,
     /// The number of keys in each database.
     pub keys: BTreeMap<DatabaseId, u64>,
     /// Whether it was its group's only voter, so that no other log can be longer.

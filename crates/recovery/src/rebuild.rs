@@ -6,7 +6,8 @@ use crate::export::visit_keys;
 use crate::{Error, Plan, Progress, Survivors};
 use base::codec::Encode;
 use base::{
-    Entry, GroupId, HardState, Index, Membership, NodeId, Origin, Payload, ReplicaId, Term, UnixMillis,
+    Entry, GroupId, HardState, Index, Membership, NodeId, Origin, Payload, ReplicaId, Revision, Term,
+    UnixMillis,
 };
 use bytes::Bytes;
 use keyspace::Keyspace;
@@ -34,7 +35,7 @@ impl<D: Disk> Survivors<D> {
         progress: Progress<'_>,
     ) -> Result<NodeId, Error> {
         let reports = || plan.shards.values().flatten().chain(&plan.local_groups);
-        let floor = revision_floor(reports().map(|report| report.revision).max().unwrap_or(0), now);
+        let floor = revision_floor(reports().map(|report| report.revision).max().unwrap_or_default(), now);
         let local = plan.local_groups.iter().flat_map(|own| plan.local_databases(own.node)).collect();
         let mut catalog = plan.catalog.clone();
         let node = catalog.recover(cluster, plan.survivor, &local);
@@ -67,7 +68,7 @@ impl<D: Disk> Survivors<D> {
         &self,
         plan: &Plan,
         origin: Origin,
-        floor: u64,
+        floor: Revision,
         progress: Progress<'_>,
     ) -> Result<StateMachine, Error> {
         let (first, others): (Vec<_>, Vec<_>) =
@@ -102,7 +103,7 @@ impl<D: Disk> Survivors<D> {
 }
 
 /// Cuts a group's ties to the old cluster.
-fn detach(machine: &mut StateMachine, floor: u64) {
+fn detach(machine: &mut StateMachine, floor: Revision) {
     machine.forget_cluster();
     machine.raise_revisions(floor);
     // A snapshot needs an index above 0. Like a new leader's entry, this also discards staged CRDT ranges.

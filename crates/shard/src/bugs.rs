@@ -84,6 +84,8 @@ pub struct Bugs {
     pub index_misses_aborts: bool,
     /// After a split, both halves answer with all documents of the old index.
     pub split_index_unfiltered: bool,
+    /// A fetch between two operations of an entry takes the entry's index for its revision.
+    pub fetch_ignores_revision_base: bool,
     /// Bugs in two-phase commit.
     pub twophase: twophase::bugs::Bugs,
     /// Bugs in the CRDTs of available databases.

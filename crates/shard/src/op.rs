@@ -11,7 +11,9 @@ use crate::wait::WaitToken;
 use crate::workspace::write_set::Mutation;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::{Database, ScanPosition};
-use base::{DatabaseId, Entry, GroupId, JobId, Membership, NodeId, Payload, SessionId, Slot, UnixMillis};
+use base::{
+    DatabaseId, Entry, GroupId, JobId, Membership, NodeId, Payload, Revision, SessionId, Slot, UnixMillis,
+};
 use command::{Context, Spec, id};
 use resp::{Protocol, Writer};
 use routing::{SlotMap, SlotRange};
@@ -97,7 +99,7 @@ pub enum Op<'a> {
     /// Fetches the partial results of a job. A query, never logged.
     Accumulator(JobId),
     /// Gives the changes of later entries at least this revision.
-    RaiseRevisions(u64),
+    RaiseRevisions(Revision),
     /// Has every replica report the digests of a page of its keys, as of the end of this entry.
     Digest(DigestRequest),
     /// Records a jump of the shard's time, or takes it back.
@@ -286,7 +288,7 @@ pub struct Evicted<'a> {
     /// The key.
     pub key: &'a [u8],
     /// The shard revision of its last change when it was chosen.
-    pub revision: u64,
+    pub revision: Revision,
 }
 
 /// Commands that take effect atomically unless a watched key has changed. The result is a pure function of
@@ -400,7 +402,7 @@ pub struct Watched<'a> {
     /// The key.
     pub key: &'a [u8],
     /// The shard revision of its last change; 0 if it didn't exist.
-    pub version: u64,
+    pub version: Revision,
 }
 
 /// The deduplication key of a forwarded write, which makes it take effect at most once.

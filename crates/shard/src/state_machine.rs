@@ -319,8 +319,9 @@ impl StateMachine {
             self.applied
         );
         self.applied = index;
+        let revision = self.revision();
         if let State::Shard(keyspace) = &mut self.state {
-            keyspace.set_revision(index.0 + self.revision_base);
+            keyspace.set_revision(revision);
         }
     }
 }

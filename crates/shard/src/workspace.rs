@@ -15,7 +15,7 @@ use crate::lock_set::DatabaseKey;
 use crate::op::{FetchLevel, Invocation, seed_of};
 use base::database::EventClass;
 use base::database::{Database, EventClasses};
-use base::{DatabaseId, GroupId, UnixMillis};
+use base::{DatabaseId, GroupId, Revision, UnixMillis};
 use bytes::Bytes;
 use catalog::modes;
 use command::{Error, Flags, Scope, id, work};
@@ -167,7 +167,7 @@ impl Workspace {
         commands: &[Invocation<'_>],
     ) -> Option<SubTransaction> {
         let mut workspace = Self::new(layout, 0);
-        let absent = FetchedKey { database: key.0, key: key.1, version: 0, content: None };
+        let absent = FetchedKey { database: key.0, key: key.1, version: Revision::NONE, content: None };
         workspace.supply(needs::Supplies { keys: vec![absent], answers: Vec::new() }).ok()?;
         workspace.begin(UnixMillis(0)).ok()?;
         commands.iter().try_for_each(|command| workspace.run(command, false, None, &mut Vec::new())).ok()?;

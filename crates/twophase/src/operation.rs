@@ -4,8 +4,8 @@
 use crate::ids::{Participants, Timestamp, TxId};
 use crate::locks::Locks;
 use alloc::vec::Vec;
-use base::DatabaseId;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{DatabaseId, Revision};
 use bytes::Bytes;
 
 /// A logged operation on the transaction table.
@@ -63,7 +63,7 @@ pub struct Check {
     /// The key.
     pub key: Bytes,
     /// Its version when it was read, 0 if it wasn't there.
-    pub version: u64,
+    pub version: Revision,
 }
 
 /// The outcome of a transaction.
@@ -156,13 +156,13 @@ impl Encode for Check {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u64(self.database.0);
         to.bytes(&self.key);
-        to.u64(self.version);
+        to.u64(self.version.0);
     }
 }
 
 impl Decode for Check {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(Self { database: DatabaseId(from.u64()?), key: from.bytes()?, version: from.u64()? })
+        Ok(Self { database: DatabaseId(from.u64()?), key: from.bytes()?, version: Revision(from.u64()?) })
     }
 }
 

@@ -1,7 +1,7 @@
 //! The interface through which the transaction table accesses a shard's data.
 
 use crate::ids::TxId;
-use base::{DatabaseId, SessionId};
+use base::{DatabaseId, Revision, SessionId};
 use bytes::Bytes;
 
 /// One shard's data. The transaction table calls it while applying an entry, so every method must be a pure
@@ -12,7 +12,7 @@ pub trait Shard {
     type Undo;
 
     /// The version of a key's last write, or 0 if it is missing or expired.
-    fn version(&self, database: DatabaseId, key: &[u8]) -> u64;
+    fn version(&self, database: DatabaseId, key: &[u8]) -> Revision;
 
     /// True if this coordinator session is known to have ended, so its transactions must not execute.
     fn is_evicted(&self, session: SessionId) -> bool;

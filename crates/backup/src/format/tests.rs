@@ -1,7 +1,7 @@
 //! Golden tests of the objects' names and contents.
 
 use super::*;
-use base::{Payload, SessionId};
+use base::{Payload, Revision, SessionId};
 use twophase::Timestamp;
 
 const MARK: &str = "0900000000000000 02000000 0200000000000000 0300000000000000 \
@@ -10,7 +10,7 @@ const MARK: &str = "0900000000000000 02000000 0200000000000000 0300000000000000 
 fn mark() -> Mark {
     let session = SessionId { node: NodeId(5), incarnation: 6 };
     let committed = vec![TxId { timestamp: Timestamp(4), session, sequence: 7 }];
-    Mark { time: UnixMillis(9), indexes: vec![Index(2), Index(3)], committed, revision: 8 }
+    Mark { time: UnixMillis(9), indexes: vec![Index(2), Index(3)], committed, revision: Revision(8) }
 }
 
 fn hex(bytes: &[u8]) -> String {

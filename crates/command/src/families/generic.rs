@@ -410,7 +410,7 @@ fn object_freq(c: &mut Context<'_>) -> Result<(), Error> {
 
 /// OBJECT REVISION. Usable as a fencing token: a later lock holder gets a larger revision.
 fn object_revision(c: &mut Context<'_>) -> Result<(), Error> {
-    match c.db.key_info(c.args[2]).map(|facts| facts.revision) {
+    match c.db.key_info(c.args[2]).map(|facts| facts.revision.0) {
         None => c.reply.null(),
         Some(0) => {
             return Err(Error::Other(

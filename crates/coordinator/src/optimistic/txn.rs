@@ -6,7 +6,7 @@ use super::read_phase::PendingReads;
 use super::receive::reply_to_run;
 use super::{OccOwner, OccTable};
 use crate::coordinator::Coordinator;
-use base::{DatabaseId, GroupId, Time, UnixMillis};
+use base::{DatabaseId, GroupId, Revision, Time, UnixMillis};
 use bytes::Bytes;
 use env::api::ClientId;
 use env::trace::TraceKey;
@@ -56,7 +56,7 @@ pub(super) enum Remainder {
 #[derive(Debug, Default)]
 pub(super) struct Conditions {
     /// WATCHed keys and their versions.
-    pub(super) watched: Vec<(DatabaseId, Bytes, u64)>,
+    pub(super) watched: Vec<(DatabaseId, Bytes, Revision)>,
     /// Whether the client caches what its scripts read.
     pub(super) is_tracking: bool,
 }

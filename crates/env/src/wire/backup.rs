@@ -3,7 +3,7 @@
 
 use crate::archive::{ArchiveError, ArchiveRequest};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{Entry, GroupId, Index};
+use base::{Entry, GroupId, Index, Revision};
 use catalog::backup::BackupPlan;
 use storage::SnapshotId;
 use twophase::{Participants, TxId};
@@ -69,7 +69,7 @@ pub struct HeldGroup {
     /// Its last applied entry.
     pub applied: SnapshotId,
     /// Its highest key revision.
-    pub revision: u64,
+    pub revision: Revision,
     /// Its memory use, as an estimate of its snapshot's size.
     pub bytes: u64,
     /// Whether it could take part in a full backup now.
@@ -222,7 +222,7 @@ impl Encode for HeldGroup {
     fn encode(&self, to: &mut Encoder<'_>) {
         to.u32(self.group.0);
         self.applied.encode(to);
-        to.u64(self.revision);
+        to.u64(self.revision.0);
         to.u64(self.bytes);
         to.bool(self.can_snapshot);
         to.u32(self.prepared.len() as u32);
@@ -236,7 +236,7 @@ impl Encode for HeldGroup {
 impl Decode for HeldGroup {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         let (group, applied) = (GroupId(from.u32()?), SnapshotId::decode(from)?);
-        let (revision, bytes, can_snapshot) = (from.u64()?, from.u64()?, from.bool()?);
+        let (revision, bytes, can_snapshot) = (Revision(from.u64()?), from.u64()?, from.bool()?);
         let prepared = (0..from.u32()?).map(|_| Ok((TxId::decode(from)?, Participants::decode(from)?)));
         Ok(Self {
             group,

@@ -17,7 +17,7 @@ use crate::wire::snapshot_lease::{SnapshotLeaseGrant, SnapshotLeaseRequest};
 use crate::wire::usage::Usage;
 use base::codec::{Decode, Encode};
 use base::database::StreamId;
-use base::{DatabaseId, GroupId, Index, NodeId, ReplicaId, SessionId, Term, Time, UnixMillis};
+use base::{DatabaseId, GroupId, Index, NodeId, ReplicaId, Revision, SessionId, Term, Time, UnixMillis};
 use bytes::Bytes;
 use catalog::backup::{BackupPlan, Location};
 use catalog::member::{Addresses, PeerAddress};
@@ -368,8 +368,14 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
 fn backup_examples() -> impl Iterator<Item = (PeerMessage, &'static str)> {
     let (barrier, group, id) = (7, GroupId(2), SnapshotId { index: Index(9), term: Term(4) });
     let of_snapshot = "02000000 0900000000000000 0400000000000000";
-    let held =
-        HeldGroup { group, applied: id, revision: 10, bytes: 11, can_snapshot: true, prepared: vec![] };
+    let held = HeldGroup {
+        group,
+        applied: id,
+        revision: Revision(10),
+        bytes: 11,
+        can_snapshot: true,
+        prepared: vec![],
+    };
     let released = ReleasedGroup { group, applied: Index(9), committed: vec![] };
     let pinned = |state| PinnedSnapshot { group, id, state };
     let states = [SnapshotState::Complete { chunks: 1, bytes: 3 }, SnapshotState::Gone];

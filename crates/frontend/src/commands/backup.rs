@@ -81,7 +81,7 @@ impl Frontend<'_> {
                 let (group, floor) = (group.ok_or("ERR there is no such shard")?, number(floor)?);
                 let ticket = self.connections.ticket(connection, Some(group));
                 self.connections.suspend(connection);
-                self.write(group, Waiter::Client(ticket), &Op::RaiseRevisions(floor));
+                self.write(group, Waiter::Client(ticket), &Op::RaiseRevisions(base::Revision(floor)));
             }
             [step, change] if is(step, "catalog") => {
                 let change = BackupChange::from_bytes(Bytes::copy_from_slice(change)).ok();

@@ -2,7 +2,7 @@
 
 use super::{WATCHED_MAX, WatchedKey};
 use crate::frontend::Frontend;
-use base::GroupId;
+use base::{GroupId, Revision};
 use bytes::Bytes;
 use command::Spec;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
@@ -11,7 +11,7 @@ use shard::op::{Args, Invocation, Op};
 use std::collections::BTreeMap;
 
 /// The version of a watched key until its shard has replied. No key ever has it.
-const VERSION_PENDING: u64 = u64::MAX - 1;
+const VERSION_PENDING: Revision = Revision(u64::MAX - 1);
 
 impl Frontend<'_> {
     /// WATCH: reads the keys' versions from their shards, and replies OK once all are known.
@@ -64,7 +64,7 @@ impl Frontend<'_> {
                 let (versions, _) = versions.as_chunks::<8>();
                 let pending = watched.iter_mut().filter(|key| is_pending(key) && key.group == group);
                 for (watched, version) in pending.zip(versions) {
-                    watched.version = u64::from_le_bytes(*version);
+                    watched.version = Revision(u64::from_le_bytes(*version));
                 }
             }
             Err(_) => watched.retain(|key| key.ticket != ticket),

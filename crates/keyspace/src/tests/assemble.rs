@@ -2,6 +2,7 @@
 
 use super::{NOW, ONE, TWO, put, shard};
 use crate::{AssembledKey, Assembler, Keyspace};
+use base::Revision;
 use base::database::{Database, Expiry, Hashes, Lists, Sets, SortedSets};
 use proptest::prelude::*;
 
@@ -75,7 +76,7 @@ proptest! {
         fill(&mut keyspace, count);
         let before = dump_all(&mut keyspace);
         keyspace.begin_snapshot();
-        keyspace.set_revision(2);
+        keyspace.set_revision(Revision(2));
         let (mut assembler, mut found) = (Assembler::default(), Vec::new());
         let mut number = 0;
         while let Some(chunk) = keyspace.next_chunk(budget_bytes) {

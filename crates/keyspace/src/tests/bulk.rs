@@ -3,9 +3,9 @@
 use super::{NOW, ONE, shard};
 use crate::tree::visited;
 use crate::{Keyspace, View, rdb};
-use base::Rng;
 use base::database::sets::SetOperation;
 use base::database::{Database, Expiry, Hashes, Lists, Sets, SortedSets};
+use base::{Revision, Rng};
 use std::collections::BTreeSet;
 
 /// Writes members with numbers, and returns how many are new.
@@ -47,8 +47,8 @@ fn a_large_write_equals_its_elements_one_by_one() {
         for (revision, count) in (2..).zip([2, 700, 20, 1_500, 5, 300, 9, 9, 400]) {
             let names = names(&mut rng, count, range);
             let rows: Vec<_> = names.iter().map(|name| (&name[..], rng.below(3))).collect();
-            bulk.set_revision(revision);
-            single.set_revision(revision);
+            bulk.set_revision(Revision(revision));
+            single.set_revision(Revision(revision));
             let new = write(&mut bulk.database(ONE, NOW), &rows);
             let wanted: usize = rows.chunks(1).map(|row| write(&mut single.database(ONE, NOW), row)).sum();
             assert_eq!(new, wanted);

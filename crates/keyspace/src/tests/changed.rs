@@ -3,7 +3,7 @@
 use super::{NOW, ONE, TWO, shard};
 use crate::{ChangedKey, Keyspace};
 use base::database::{Database, Expiry, Sets};
-use base::{Rng, UnixMillis};
+use base::{Revision, Rng, UnixMillis};
 use std::collections::BTreeSet;
 
 const KEYS: [&[u8]; 5] = [b"a", b"b", b"c", b"d", b"e"];
@@ -65,7 +65,7 @@ fn every_changed_key_is_reported() {
     keyspace.watch_changes(true);
     let (mut reported, mut spared) = (0, 0);
     for step in 0..20_000u64 {
-        keyspace.set_revision(step + 2);
+        keyspace.set_revision(Revision(step + 2));
         let now = NOW.plus(step);
         let before = observe(&mut keyspace, now);
         change(&mut keyspace, &mut rng, now);

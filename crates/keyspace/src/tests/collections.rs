@@ -87,7 +87,7 @@ impl Run {
     }
 
     fn step(&mut self, kind: Kind) {
-        let revision = self.keyspace.revision() + 1;
+        let revision = self.keyspace.revision().next();
         self.keyspace.set_revision(revision);
         let key = self.key();
         match self.rng.below(30) {

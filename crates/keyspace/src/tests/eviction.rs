@@ -3,7 +3,7 @@
 use super::{NOW, ONE, TWO, put, shard};
 use crate::usage::LfuConfig;
 use base::database::{Database, EventClasses, Expiry, Sets};
-use base::{Rng, UnixMillis};
+use base::{Revision, Rng, UnixMillis};
 use std::collections::BTreeMap;
 
 fn put_until(keyspace: &mut crate::Keyspace, key: &[u8], at: UnixMillis) {
@@ -68,14 +68,17 @@ fn only_unchanged_keys_are_evicted() {
     put(&mut keyspace, b"changed", b"v");
     put_until(&mut keyspace, b"over", NOW.plus(5));
     keyspace.database(ONE, NOW).set_add(b"set", &[b"a", b"b"]).expect("a set");
-    keyspace.set_revision(2);
+    keyspace.set_revision(Revision(2));
     put(&mut keyspace, b"changed", b"w");
-    keyspace.set_revision(3);
+    keyspace.set_revision(Revision(3));
     keyspace.take_events();
     let later = NOW.plus(10);
     let keys: [&[u8]; 5] = [b"same", b"changed", b"over", b"set", b"nobody"];
-    assert_eq!(keys.map(|key| keyspace.evict(ONE, key, 1, later)), [true, false, true, true, false]);
-    assert!(!keyspace.evict(TWO, b"same", 1, later));
+    assert_eq!(
+        keys.map(|key| keyspace.evict(ONE, key, Revision(1), later)),
+        [true, false, true, true, false]
+    );
+    assert!(!keyspace.evict(TWO, b"same", Revision(1), later));
     let events: Vec<_> = keyspace.take_events().into_iter().map(|event| (event.event, event.key)).collect();
     let event = |name: &'static str, key: &[u8]| (name.into(), Box::from(key));
     assert_eq!(events, [event("evicted", b"same"), event("expired", b"over"), event("evicted", b"set")]);

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::types::strings::CONTIGUOUS_BYTES_MAX;
+use base::Revision;
 use proptest::prelude::*;
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
@@ -23,13 +24,13 @@ proptest! {
         splices in prop::collection::vec((0..2 * CONTIGUOUS_BYTES_MAX, 1..20_000usize, any::<bool>()), 1..8),
     ) {
         let (mut keyspace, mut model) = (Keyspace::new([1, 2]), vec![1; first]);
-        keyspace.set_revision(1);
+        keyspace.set_revision(Revision(1));
         keyspace.database(ONE, NOW).put_string(b"k", &model, Expiry::Clear);
         let (before, mut revision) = (keyspace.digest(), 1);
         keyspace.begin_snapshot();
         for (nth, (offset, length, commits)) in (2..).zip(splices) {
             let part = vec![nth as u8; length];
-            keyspace.set_revision(nth);
+            keyspace.set_revision(Revision(nth));
             keyspace.begin_undoable([(ONE, &b"k"[..])]);
             let spliced = keyspace.database(ONE, NOW).splice_string(b"k", offset, &part);
             prop_assert_eq!(spliced, Ok(model.len().max(offset + length)));

@@ -82,7 +82,7 @@ fn key(number: usize) -> Vec<u8> {
 /// The digest and revision at the start of a snapshot, and its chunks so far.
 struct RunningSnapshot {
     digest: u64,
-    revision: u64,
+    revision: base::Revision,
     chunks: Vec<Vec<u8>>,
 }
 
@@ -135,7 +135,7 @@ impl Run {
     }
 
     fn step(&mut self, step: Step) {
-        let revision = self.keyspace.revision() + 1;
+        let revision = self.keyspace.revision().next();
         self.keyspace.set_revision(revision);
         match step {
             Step::Put(d, k, value, ttl) => {

@@ -4,7 +4,7 @@ use super::{HASH_KEY, NOW, ONE, chunks, loaded, put, scan_all, shard};
 use crate::Keyspace;
 use crate::position::Placement;
 use base::database::{Database, Expiry, ScanPosition};
-use base::{Rng, UnixMillis, slot_of};
+use base::{Revision, Rng, UnixMillis, slot_of};
 use std::collections::{BTreeMap, BTreeSet};
 
 fn tagged(number: u32) -> Vec<u8> {
@@ -16,7 +16,7 @@ fn a_slot_grows_and_shrinks_and_stays_in_order() {
     let mut rng = Rng::new(3);
     for hash_bits in [50, 12, 6, 1] {
         let mut keyspace = Keyspace::with_placement(Placement::colliding(HASH_KEY, hash_bits));
-        keyspace.set_revision(1);
+        keyspace.set_revision(Revision(1));
         let count = if hash_bits < 10 { 1_500 } else { 12_000 };
         let mut present = BTreeSet::new();
         // Up, down to almost nothing, up again, and down to nothing.

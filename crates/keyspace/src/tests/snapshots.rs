@@ -5,15 +5,15 @@ use crate::rdb::crc64;
 use crate::snapshot::WHOLE_BYTES_MAX;
 use crate::{BadChunk, Keyspace};
 use base::database::{BadDump, Database, Expiry};
-use base::{DatabaseId, Rng};
+use base::{DatabaseId, Revision, Rng};
 use proptest::prelude::*;
 
 /// Every kind of item that a chunk can have.
 fn small_state() -> Keyspace {
     let mut keyspace = Keyspace::new(HASH_KEY);
-    keyspace.set_revision(0x0102);
+    keyspace.set_revision(Revision(0x0102));
     keyspace.database(ONE, NOW).put_string(b"plain", b"value", Expiry::Clear);
-    keyspace.set_revision(0x0304);
+    keyspace.set_revision(Revision(0x0304));
     keyspace.database(ONE, NOW).put_string(b"due", b"-1000", Expiry::At(NOW.plus(1)));
     keyspace.database(DatabaseId(0x55), NOW).put_string(b"", b"", Expiry::Clear);
     keyspace
@@ -54,7 +54,7 @@ fn annotated_string_encoding_is_stable() {
     keyspace.database(ONE, NOW).put_annotated(hash, b"k", b"v", Expiry::At(NOW.plus(1)), b"old");
     let digest = keyspace.digest();
     keyspace.begin_snapshot();
-    keyspace.set_revision(1);
+    keyspace.set_revision(Revision(1));
     keyspace.database(ONE, NOW).set_annotation(hash, b"k", b"newer");
     keyspace.check();
     let [chunk] = &chunks(&mut keyspace, 1 << 20)[..] else { panic!("it fits into one") };
@@ -106,11 +106,11 @@ fn long_value_changed_mid_write_keeps_its_old_version() {
         let digest = keyspace.digest();
         keyspace.begin_snapshot();
         let mut written = vec![keyspace.next_chunk(1).expect("the first piece")];
-        keyspace.set_revision(2);
+        keyspace.set_revision(Revision(2));
         change(&mut keyspace);
         keyspace.check();
         written.extend(keyspace.next_chunk(1));
-        keyspace.set_revision(3);
+        keyspace.set_revision(Revision(3));
         put(&mut keyspace, b"long", b"newer");
         written.extend(chunks(&mut keyspace, 1));
         assert_eq!(written.len(), 5, "change {number}");
@@ -128,7 +128,7 @@ fn retained_bytes_are_counted_and_released() {
     let memory = keyspace.memory_bytes();
     keyspace.begin_snapshot();
     assert_eq!(keyspace.retained_bytes(), 0, "to begin copies nothing");
-    keyspace.set_revision(2);
+    keyspace.set_revision(Revision(2));
     for number in 0..1_000u32 {
         put(&mut keyspace, &number.to_le_bytes(), &[8; 100]);
         put(&mut keyspace, &number.to_le_bytes(), &[9; 100]);
@@ -151,7 +151,7 @@ fn flush_preserves_unwritten_keys_for_the_snapshot() {
     keyspace.begin_snapshot();
     let mut written = vec![keyspace.next_chunk(10_000).expect("a first part")];
     for revision in 2..5 {
-        keyspace.set_revision(revision);
+        keyspace.set_revision(Revision(revision));
         for database in [ONE, TWO] {
             keyspace.database(database, NOW).clear();
             keyspace.database(database, NOW).put_string(b"new", b"", Expiry::Clear);

@@ -9,7 +9,7 @@ use base::database::{
     BadDump, Database, Direction, EventClass, EventClasses, Expiry, Hashes, Kind, Lists, Sets, SortedSets,
     Streams, WrongType,
 };
-use base::{Rng, UnixMillis};
+use base::{Revision, Rng, UnixMillis};
 use std::collections::BTreeSet;
 
 fn numbers(count: u32) -> Vec<Vec<u8>> {
@@ -182,7 +182,7 @@ fn no_op_writes_keep_the_revision() {
     let mut keyspace = shard();
     every_type(&mut keyspace);
     let digest = keyspace.digest();
-    keyspace.set_revision(2);
+    keyspace.set_revision(Revision(2));
     let mut view = keyspace.database(ONE, NOW);
     assert_eq!(view.set_add(b"set", &[b"a"]), Ok(0));
     assert_eq!(view.set_remove(b"set", &[b"other"]), Ok(0));
@@ -195,9 +195,9 @@ fn no_op_writes_keep_the_revision() {
     let revision = |keyspace: &mut Keyspace, key: &[u8]| {
         keyspace.database(ONE, NOW).key_info(key).expect("it is there").revision
     };
-    assert_eq!(revision(&mut keyspace, b"set"), 1);
+    assert_eq!(revision(&mut keyspace, b"set"), Revision(1));
     keyspace.database(ONE, NOW).set_add(b"set", &[b"new"]).expect("a set");
-    assert_eq!(revision(&mut keyspace, b"set"), 2);
+    assert_eq!(revision(&mut keyspace, b"set"), Revision(2));
     assert_ne!(keyspace.digest(), digest);
 }
 
@@ -311,7 +311,7 @@ fn large_collection_snapshot_is_chunked_and_point_in_time() {
         assert!(chunk.len() < 3 * (64 << 10), "{}", chunk.len());
         written.push(chunk);
         revision += 1;
-        keyspace.set_revision(revision);
+        keyspace.set_revision(Revision(revision));
         let mut view = keyspace.database(ONE, NOW);
         let name = rng.below(200_000).to_string().into_bytes();
         let at = rng.below(100_000) as usize;

@@ -4,7 +4,7 @@ use super::{HASH_KEY, NOW, ONE, TWO, chunks, loaded, put, shard};
 use crate::{ChangedKey, Keyspace, UndoLog};
 use base::codec::{Decode, Encode};
 use base::database::{Database, EventClass, EventClasses, Expiry, Lists, Sets};
-use base::{DatabaseId, Rng, UnixMillis};
+use base::{DatabaseId, Revision, Rng, UnixMillis};
 
 const KEYS: [&[u8]; 5] = [b"a", b"b", b"c", b"d", b"e"];
 
@@ -35,7 +35,7 @@ fn change(keyspace: &mut Keyspace, rng: &mut Rng) {
 fn changes(keyspace: &mut Keyspace, rng: &mut Rng, revision: &mut u64) {
     for _ in 0..rng.below(4) {
         *revision += 1;
-        keyspace.set_revision(*revision);
+        keyspace.set_revision(Revision(*revision));
         change(keyspace, rng);
     }
 }
@@ -72,7 +72,7 @@ fn rollback_leaves_no_trace_in_state_or_snapshot() {
         begin(&mut keyspace, 0, &mut so_far, &mut rng);
         let before = keyspace.digest();
         revision += 1;
-        keyspace.set_revision(revision);
+        keyspace.set_revision(Revision(revision));
         keyspace.begin_undoable(all_keys());
         for _ in 0..1 + rng.below(6) {
             change(&mut keyspace, &mut rng);
@@ -87,7 +87,7 @@ fn rollback_leaves_no_trace_in_state_or_snapshot() {
             assert_eq!(undo.to_bytes(), bytes, "seed {seed}");
         }
         revision += 1;
-        keyspace.set_revision(revision);
+        keyspace.set_revision(Revision(revision));
         if rng.chance(1, 3) {
             keyspace.commit(undo);
             assert_eq!(keyspace.digest(), made, "seed {seed}");
@@ -141,7 +141,7 @@ fn rollback_restores_a_flushed_database() {
     }
     let (before, memory) = (keyspace.digest(), keyspace.memory_bytes());
     keyspace.begin_snapshot();
-    keyspace.set_revision(2);
+    keyspace.set_revision(Revision(2));
     keyspace.begin_undoable(all_keys());
     let mut view = keyspace.database(ONE, NOW);
     view.put_string(b"a", b"in between", Expiry::Clear);
@@ -184,7 +184,7 @@ fn value_changes_do_not_change_the_key_set() {
 #[test]
 fn undo_log_encoding_is_stable() {
     let mut keyspace = Keyspace::new(HASH_KEY);
-    keyspace.set_revision(7);
+    keyspace.set_revision(Revision(7));
     keyspace.database(ONE, NOW).put_string(b"k", b"v", Expiry::At(UnixMillis(0x0190_0000_0000)));
     keyspace.begin_undoable([(ONE, &b"k"[..]), (ONE, b"n")]);
     keyspace.database(ONE, NOW).notify(EventClass::String, "set", b"k");

@@ -9,7 +9,7 @@ use super::OVERSHOOT_BYTES_MAX;
 use super::budgets::{Limit, Victims};
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
-use base::{DatabaseId, Duration, GroupId, Rng, UnixMillis};
+use base::{DatabaseId, Duration, GroupId, Revision, Rng, UnixMillis};
 use bytes::Bytes;
 use catalog::memory::EvictionStrategy;
 use catalog::state::databases::is_available;
@@ -56,7 +56,7 @@ struct Victim {
     replica: usize,
     database: DatabaseId,
     key: Bytes,
-    revision: u64,
+    revision: Revision,
     memory_bytes: u64,
 }
 

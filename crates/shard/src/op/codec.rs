@@ -12,7 +12,7 @@ use crate::workspace::write_set::Mutation;
 use base::codec::{Decode, Encode};
 use base::compact::{self, byte, put_slice, put_varint, varint};
 use base::database::ScanPosition;
-use base::{DatabaseId, JobId, SessionId, Slot, UnixMillis};
+use base::{DatabaseId, JobId, Revision, SessionId, Slot, UnixMillis};
 use bytes::Bytes;
 use command::{CommandId, Dialect};
 use resp::Protocol;
@@ -52,7 +52,7 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
             for evicted in keys {
                 put_varint(to, evicted.database.0);
                 put_slice(to, evicted.key);
-                put_varint(to, evicted.revision);
+                put_varint(to, evicted.revision.0);
             }
         }
         Op::Txn(operation) => put_opaque(to, 9, operation),
@@ -77,7 +77,7 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
         }
         Op::RaiseRevisions(floor) => {
             to.push(23);
-            put_varint(to, *floor);
+            put_varint(to, floor.0);
         }
         Op::Digest(DigestRequest { asker, id, from: (database, from) }) => {
             to.push(24);
@@ -166,7 +166,7 @@ fn encode_transaction(to: &mut Vec<u8>, transaction: &Transaction<'_>) {
     for watched in &transaction.watched {
         put_varint(to, watched.database.0);
         put_slice(to, watched.key);
-        put_varint(to, watched.version);
+        put_varint(to, watched.version.0);
     }
     let write_set = transaction.write_set.as_ref();
     let parts = transaction.listings.len() + transaction.receipts.len() + transaction.commands.len();
@@ -258,7 +258,7 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
             let mut keys = Vec::new();
             for _ in 0..count {
                 let database = DatabaseId(varint(rest)?);
-                keys.push(Evicted { database, key: slice(rest)?, revision: varint(rest)? });
+                keys.push(Evicted { database, key: slice(rest)?, revision: Revision(varint(rest)?) });
             }
             Ok(Op::Evict(keys))
         }
@@ -298,7 +298,7 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
         kind @ 18..=20 => UploadOp::decode(kind, rest).map(Op::Upload),
         21 => Ok(Op::Jobs(Box::new(JobFences::from_bytes(Bytes::copy_from_slice(slice(rest)?))?))),
         22 => Ok(Op::Accumulator(JobId(varint(rest)?))),
-        23 => Ok(Op::RaiseRevisions(varint(rest)?)),
+        23 => Ok(Op::RaiseRevisions(Revision(varint(rest)?))),
         24 => {
             let asker = base::NodeId(u32::try_from(varint(rest)?).map_err(|_| BadBatch("a node"))?);
             Ok(Op::Digest(DigestRequest { asker, id: varint(rest)?, from: key_cursor(rest)? }))
@@ -335,7 +335,7 @@ fn decode_transaction<'a>(rest: &mut &'a [u8]) -> Result<Transaction<'a>, BadBat
         transaction.watched.push(Watched {
             database: DatabaseId(varint(rest)?),
             key: slice(rest)?,
-            version: varint(rest)?,
+            version: Revision(varint(rest)?),
         });
     }
     let count = varint(rest)?;

@@ -8,7 +8,7 @@ use crate::wait::WaitToken;
 use crate::workspace::write_set::{Action, Mutation};
 use base::compact::{put_varint, varint};
 use base::database::ScanPosition;
-use base::{DatabaseId, NodeId, SessionId, UnixMillis};
+use base::{DatabaseId, NodeId, Revision, SessionId, UnixMillis};
 use resp::Protocol;
 
 fn set<'a>(key: &'a [u8], value: &'a [u8]) -> Invocation<'a> {
@@ -38,7 +38,7 @@ fn batch_encoding_is_stable() {
     batch.push(None, &Op::Expire(vec![(DatabaseId(2), b"old")]));
     batch.push(None, &Op::Catalog(b"m"));
     batch.push(None, &Op::Drop(DatabaseId(200)));
-    let watched = vec![Watched { database: DatabaseId(1), key: b"w", version: 300 }];
+    let watched = vec![Watched { database: DatabaseId(1), key: b"w", version: Revision(300) }];
     let commands = vec![set(b"k", b"v")];
     batch.push(
         None,
@@ -46,7 +46,7 @@ fn batch_encoding_is_stable() {
     );
     let token = WaitToken { session: from.session, id: 9 };
     batch.push(None, &Op::Wakeup { token, invocation: set(b"k", b"v") });
-    let evicted = Evicted { database: DatabaseId(2), key: b"cold", revision: 300 };
+    let evicted = Evicted { database: DatabaseId(2), key: b"cold", revision: Revision(300) };
     batch.push(None, &Op::Evict(vec![evicted]));
     batch.push(None, &Op::Txn(b"tx"));
     let mut done = Vec::new();

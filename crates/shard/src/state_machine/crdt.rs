@@ -351,6 +351,7 @@ impl StateMachine {
     /// called.
     #[inline]
     pub fn prepare_apply(&mut self, entry: &Entry) -> bool {
+        let revision = self.revision_at(entry.index);
         let (State::Shard(keyspace), Some(available)) = (&mut self.state, &mut self.available) else {
             return true;
         };
@@ -361,7 +362,7 @@ impl StateMachine {
         if !matches!(batch.next(), Ok(Some((_, Op::Crdt([COMMIT_REPAIR]))))) {
             return true;
         }
-        keyspace.set_revision(entry.index.0 + self.revision_base);
+        keyspace.set_revision(revision);
         available.commit_repair_step(keyspace, self.time.max(batch.time))
     }
 

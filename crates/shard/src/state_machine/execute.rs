@@ -9,9 +9,9 @@ use crate::prefetch::{prefetch_command, prefetch_transaction};
 use crate::state_machine::crdt::{CrdtState, remove_expired};
 use crate::whole_shard::{part_of, run_alone, run_part};
 use crate::workspace::apply::apply_write_set;
-use base::UnixMillis;
 use base::codec::{Decode, Encode, Encoder};
 use base::database::Database;
+use base::{Revision, UnixMillis};
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::jobs::JobChange;
@@ -197,7 +197,7 @@ pub(super) fn run_transaction(
 ) -> bool {
     let unchanged = transaction.watched.iter().all(|watched| {
         let info = keyspace.database(watched.database, now).key_info(watched.key);
-        info.map_or(0, |info| info.revision) == watched.version
+        info.map_or(Revision::NONE, |info| info.revision) == watched.version
     }) && transaction.listings.iter().all(|ListingCheck { command, time, digest }| {
         part_of(command, &keyspace.database(command.database, *time), 0).digest(command.spec) == *digest
     });

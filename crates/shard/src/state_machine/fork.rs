@@ -14,7 +14,7 @@ use crate::op::upload::UploadOp;
 use crate::op::{BatchReader, DigestRequest, Invocation, Op, WriteSet, decode_op, encode_op, seed_of};
 use crate::workspace::write_set::Action;
 use base::codec::Decode;
-use base::{DatabaseId, Entry, Payload, UnixMillis};
+use base::{DatabaseId, Entry, Payload, Revision, UnixMillis};
 use bytes::Bytes;
 use command::{Flags, work};
 use keyspace::{DigestPage, Keyspace};
@@ -117,14 +117,14 @@ impl StateMachine {
         let mut batch = BatchReader::new(batch).ok()?;
         let (time, seed) = (self.time.max(batch.time), seed_of(batch.seed, 0));
         let op = self.long_write(&batch.next().ok()??.1, bytes_max)?;
-        self.fork_op(op, time, seed, Some(entry.index.0 + self.revision_base))
+        self.fork_op(op, time, seed, Some(self.revision_at(entry.index)))
     }
 
     /// Keeps the fork of the next entry, which has run, until that entry is applied.
     pub fn set_fork(&mut self, fork: Box<Fork>) {
         #[cfg(feature = "bugs")]
         if self.bugs.forks_are_not_joined {
-            self.fork = self.fork_op(fork.op, fork.time, fork.seed, Some(self.revision() + 1));
+            self.fork = self.fork_op(fork.op, fork.time, fork.seed, Some(self.revision().next()));
             return self.fork.iter_mut().for_each(|unchanged| unchanged.output.clone_from(&fork.output));
         }
         self.fork = Some(fork);
@@ -188,7 +188,13 @@ impl StateMachine {
     }
 
     /// Forks an operation, unless it accesses keys that it doesn't name. A write has a `revision`.
-    fn fork_op(&self, op: Bytes, time: UnixMillis, seed: u64, revision: Option<u64>) -> Option<Box<Fork>> {
+    fn fork_op(
+        &self,
+        op: Bytes,
+        time: UnixMillis,
+        seed: u64,
+        revision: Option<Revision>,
+    ) -> Option<Box<Fork>> {
         let shard = self.keyspace()?;
         let keys = keys_of(&decode_op(&mut &op[..]).ok()?, |_| true)?;
         let keyspace = shard.fork(keys, revision.unwrap_or(shard.revision()));

@@ -18,7 +18,7 @@ use crate::op::{BadBatch, Op, Transaction};
 use crate::prefetch::prefetch_all;
 use crate::state_machine::fences::Fences;
 use base::codec::Decode;
-use base::{DatabaseId, NodeId, SessionId, UnixMillis};
+use base::{DatabaseId, NodeId, Revision, SessionId, UnixMillis};
 use bytes::Bytes;
 use command::Scope;
 use keyspace::{Keyspace, UndoLog};
@@ -165,10 +165,10 @@ impl StateMachine {
 impl Shard for ShardData<'_> {
     type Undo = UndoLog;
 
-    fn version(&self, database: DatabaseId, key: &[u8]) -> u64 {
+    fn version(&self, database: DatabaseId, key: &[u8]) -> Revision {
         let found = self.keyspace.candidate(database, key, self.now);
         let live = found.filter(|found| found.deadline.is_none_or(|at| at > self.now));
-        live.map_or(0, |found| found.revision)
+        live.map_or(Revision::NONE, |found| found.revision)
     }
 
     fn is_evicted(&self, session: SessionId) -> bool {

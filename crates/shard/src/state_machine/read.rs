@@ -7,8 +7,8 @@ use crate::keyspace_events::notify_misses;
 use crate::op::{FetchKey, Invocation, Op, Transaction};
 use crate::state_machine::fences::DATABASE_GONE;
 use crate::whole_shard::{count_slots, run_part};
-use crate::workspace::read_set::{self, FetchedKey, ReadSet, VERSION_CHANGING, WORKSPACE_BYTES_MAX};
-use base::UnixMillis;
+use crate::workspace::read_set::{self, FetchedKey, ReadSet, WORKSPACE_BYTES_MAX};
+use base::{Revision, UnixMillis};
 use command::Error;
 use keyspace::Keyspace;
 use resp::Writer;
@@ -95,6 +95,9 @@ impl StateMachine {
     /// `WORKSPACE_BYTES_MAX`.
     pub fn fetch(&mut self, wanted: &[FetchKey<'_>], now: UnixMillis) -> Option<ReadSet> {
         let State::Shard(keyspace) = &mut self.state else { return None };
+        let current = keyspace.revision();
+        #[cfg(feature = "bugs")]
+        let current = if self.bugs.fetch_ignores_revision_base { Revision(self.applied.0) } else { current };
         let (mut keys, mut bytes) = (Vec::with_capacity(wanted.len()), 0);
         for wanted in wanted {
             let mut fetched =
@@ -104,8 +107,8 @@ impl StateMachine {
             if bytes > WORKSPACE_BYTES_MAX {
                 return None;
             }
-            if self.in_entry && fetched.version == self.applied.0 {
-                fetched.version = VERSION_CHANGING;
+            if self.in_entry && fetched.version == current {
+                fetched.version = Revision::CHANGING;
             }
             keys.push(fetched);
         }
@@ -143,7 +146,7 @@ impl StateMachine {
         for key in &invocation.args[1..] {
             let revision = view.revision(key);
             let changing = self.in_entry && revision == current;
-            to.extend_from_slice(&(if changing { VERSION_CHANGING } else { revision }).to_le_bytes());
+            to.extend_from_slice(&(if changing { Revision::CHANGING } else { revision }).0.to_le_bytes());
         }
     }
 }

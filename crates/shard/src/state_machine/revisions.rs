@@ -3,7 +3,7 @@
 //! bases above every revision that the other can have issued.
 
 use super::{State, StateMachine};
-use base::UnixMillis;
+use base::{Index, Revision, UnixMillis};
 
 /// The time from which floors count: the beginning of 2026.
 const EPOCH: UnixMillis = UnixMillis(1_767_225_600_000);
@@ -19,22 +19,28 @@ pub const REVISION_FLOOR_MAX: u64 = 1 << 52;
 
 /// A revision above all that a cluster can have issued until `now`, if `highest` is the highest that is
 /// known. It grows with time, so it also exceeds those of an earlier restore of the same backup.
-pub fn revision_floor(highest: u64, now: UnixMillis) -> u64 {
+pub fn revision_floor(highest: Revision, now: UnixMillis) -> Revision {
     let by_time = EPOCH.until(now).saturating_mul(ENTRIES_PER_MS);
-    highest.saturating_add(MARGIN).saturating_add(by_time).min(REVISION_FLOOR_MAX)
+    Revision(highest.0.saturating_add(MARGIN).saturating_add(by_time).min(REVISION_FLOOR_MAX))
 }
 
 impl StateMachine {
     /// The revision of the keys that the last applied entry has changed.
     #[inline]
-    pub fn revision(&self) -> u64 {
-        self.applied.0 + self.revision_base
+    pub fn revision(&self) -> Revision {
+        self.revision_at(self.applied)
+    }
+
+    /// The revision of the keys that the entry at `index` changes.
+    #[inline]
+    pub(super) fn revision_at(&self, index: Index) -> Revision {
+        Revision(index.0 + self.revision_base)
     }
 
     /// Gives all later changes a revision of at least `floor`. Existing keys keep theirs.
-    pub fn raise_revisions(&mut self, floor: u64) {
+    pub fn raise_revisions(&mut self, floor: Revision) {
         if matches!(self.state, State::Shard(_)) {
-            let base = floor.min(REVISION_FLOOR_MAX).saturating_sub(self.applied.0);
+            let base = floor.0.min(REVISION_FLOOR_MAX).saturating_sub(self.applied.0);
             self.revision_base = self.revision_base.max(base);
         }
     }

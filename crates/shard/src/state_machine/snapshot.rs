@@ -205,6 +205,7 @@ impl StateMachine {
 
     /// Loads a further chunk.
     pub fn load_chunk(&mut self, chunk: &[u8]) -> Result<(), DecodeError> {
+        let revision = self.revision();
         match &mut self.state {
             State::Catalog(_) | State::Blank => Err(DecodeError::Invalid("a second chunk of the catalog")),
             State::Shard(_) if chunk.first() == Some(&UPLOAD_CHUNK) => self.uploads.load_chunk(&chunk[1..]),
@@ -214,7 +215,7 @@ impl StateMachine {
                     None => keyspace.load_chunk(chunk).map_err(|_| BAD_CHUNK)?,
                 }
                 // Otherwise the following entries would find keys with revisions from their future.
-                if keyspace.revision() > self.applied.0 + self.revision_base {
+                if keyspace.revision() > revision {
                     return Err(DecodeError::Invalid("a chunk newer than its snapshot's header"));
                 }
                 Ok(())

@@ -137,7 +137,8 @@ mod prepared {
     #[test]
     fn logged_read_of_a_changed_key_is_prepared() {
         let mut machine = shard();
-        let watched = vec![crate::op::Watched { database: DatabaseId(1), key: b"key", version: 77 }];
+        let watched =
+            vec![crate::op::Watched { database: DatabaseId(1), key: b"key", version: base::Revision(77) }];
         let twophase::Part { locks, checks, operations } =
             crate::lock_set::read_part(Transaction { watched, ..Transaction::default() });
         let read = Prepare { id: id(), participants: both(), locks, checks, operations };
@@ -266,17 +267,20 @@ mod prepared {
 
     #[test]
     fn raised_revisions_survive_a_snapshot_of_version_6() {
-        let (mut machine, raise) = (shard(), Op::RaiseRevisions(258));
+        let (mut machine, raise) = (shard(), Op::RaiseRevisions(base::Revision(258)));
         let mut encoded = Vec::new();
         crate::op::encode_op(&mut encoded, &raise);
         assert_eq!(encoded, [23, 0x82, 0x02]);
         run(&mut machine, &raise);
-        run(&mut machine, &Op::RaiseRevisions(5));
-        assert_eq!(machine.revision(), 259);
+        run(&mut machine, &Op::RaiseRevisions(base::Revision(5)));
+        assert_eq!(machine.revision(), base::Revision(259));
         machine.begin_snapshot();
         let header = machine.next_chunk(100).expect("there is a header");
         assert_eq!((header[0], &header[header.len() - 8..]), (6, &256u64.to_le_bytes()[..]));
-        assert_eq!(StateMachine::from_header(Bytes::from(header)).expect("it is a header").revision(), 259);
+        assert_eq!(
+            StateMachine::from_header(Bytes::from(header)).expect("it is a header").revision(),
+            base::Revision(259)
+        );
     }
 
     #[test]

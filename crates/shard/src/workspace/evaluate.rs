@@ -13,7 +13,7 @@ use crate::whole_shard::run_part;
 use crate::workspace::apply::apply_write_set;
 use base::compact::{byte, put_slice};
 use base::database::EventClasses;
-use base::{GroupId, UnixMillis};
+use base::{GroupId, Revision, UnixMillis};
 use bytes::Bytes;
 use command::Scope;
 use keyspace::Encodings;
@@ -141,7 +141,7 @@ impl StateMachine {
                 level: FetchLevel::SmallValue(small_bytes_max),
             };
             let mut db = workspace.execution.keyspace.database(named.database, time);
-            FetchedKey { version: 0, ..fetch_key(&mut db, &wanted, false) }
+            FetchedKey { version: Revision::NONE, ..fetch_key(&mut db, &wanted, false) }
         };
         let keys = named_keys(command, 0).iter().map(after).collect();
         answer.extend(ReadSet { time, keys }.encode().ok_or_else(too_large)?);

@@ -6,14 +6,14 @@
 use super::keys::LoadedKey;
 use super::needs::{Needs, Replicas, Supplies};
 use super::read_plan::NamedKey;
-use super::read_set::{self, Content, FetchedKey, VERSION_CHANGING, WORKSPACE_BYTES_MAX};
+use super::read_set::{self, Content, FetchedKey, WORKSPACE_BYTES_MAX};
 use super::{ExecutionState, Halt, Workspace};
 use crate::errors::RequestError;
 use crate::op::{FetchKey, FetchLevel};
-use base::UnixMillis;
 use base::database::Kind;
 use base::database::documents::Json;
 use base::database::filters::{FilterInfo, LayerInfo};
+use base::{Revision, UnixMillis};
 use bytes::Bytes;
 use keyspace::View;
 use keyspace::rdb::{self, Value};
@@ -49,8 +49,12 @@ impl Workspace {
             match self.keys.get(*database, key) {
                 Some(loaded) => loaded.is_placeholder.set(false),
                 None => {
-                    let absent =
-                        FetchedKey { database: *database, key: key.clone(), version: 0, content: None };
+                    let absent = FetchedKey {
+                        database: *database,
+                        key: key.clone(),
+                        version: Revision::NONE,
+                        content: None,
+                    };
                     self.keys.insert(LoadedKey { is_guess: true, ..LoadedKey::new(absent) });
                 }
             }
@@ -108,7 +112,7 @@ impl Workspace {
 
     /// Adds a key, or the value of one that was loaded without it.
     fn insert(&mut self, fetched: FetchedKey, is_touched: bool) -> Result<(), Halt> {
-        if fetched.version == VERSION_CHANGING {
+        if fetched.version == Revision::CHANGING {
             return Err(Halt::Conflict);
         }
         let content = fetched.content.as_ref();

@@ -1,8 +1,8 @@
 //! The keys that a command names, and how much of each it needs.
 
 use crate::op::{FetchLevel, Invocation};
-use crate::workspace::read_set::{FetchedKey, VERSION_CHANGING};
-use base::DatabaseId;
+use crate::workspace::read_set::FetchedKey;
+use base::{DatabaseId, Revision};
 use bytes::Bytes;
 use command::id;
 use command::spec::KeyFlags;
@@ -62,8 +62,9 @@ pub fn named_keys<'a>(invocation: &Invocation<'a>, small_bytes_max: u32) -> Name
 }
 
 /// Whether a fetched key is watched and has changed since.
-pub fn violates_watch(watched: &BTreeSet<(DatabaseId, Bytes, u64)>, fetched: &FetchedKey) -> bool {
-    let seen = |version: u64| (fetched.database, fetched.key.clone(), version);
-    let mut versions = watched.range(seen(0)..=seen(u64::MAX)).map(|(.., version)| *version);
-    versions.any(|version| version != fetched.version || fetched.version == VERSION_CHANGING)
+pub fn violates_watch(watched: &BTreeSet<(DatabaseId, Bytes, Revision)>, fetched: &FetchedKey) -> bool {
+    let seen = |version: Revision| (fetched.database, fetched.key.clone(), version);
+    let mut versions =
+        watched.range(seen(Revision::NONE)..=seen(Revision::CHANGING)).map(|(.., version)| *version);
+    versions.any(|version| version != fetched.version || fetched.version == Revision::CHANGING)
 }

@@ -6,14 +6,10 @@
 use crate::op::{BadBatch, FetchKey, FetchLevel, slice};
 use base::compact::{byte, put_slice, put_varint, varint};
 use base::database::Kind;
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, Revision, UnixMillis};
 use bytes::Bytes;
 use keyspace::SharedEntry;
 use keyspace::{SharedValue, View};
-
-/// The version that WATCH gets for a key with a change in progress, since two changes in one log entry have
-/// the same version. No key has it, so the transaction will find the key changed.
-pub(crate) const VERSION_CHANGING: u64 = u64::MAX;
 
 /// The most bytes that may be copied for one cross-shard command or script (`scratch-bytes-max`). Short
 /// values, and those sent by other nodes, count.
@@ -34,9 +30,9 @@ pub struct FetchedKey {
     pub database: DatabaseId,
     /// The key.
     pub key: Bytes,
-    /// The shard revision of its last change; 0 if it doesn't exist; `VERSION_CHANGING` if the entry being
+    /// The shard revision of its last change; 0 if it doesn't exist; `Revision::CHANGING` if the entry being
     /// applied has changed it.
-    pub version: u64,
+    pub version: Revision,
     /// Its content, if it exists and more than its version was requested.
     pub content: Option<Content>,
 }
@@ -98,7 +94,7 @@ pub(crate) fn fetch_key(db: &mut View<'_>, wanted: &FetchKey<'_>, is_local: bool
         }
         level => level == FetchLevel::Value,
     });
-    let version = entry.as_ref().map_or(0, |entry| entry.revision);
+    let version = entry.as_ref().map_or(Revision::NONE, |entry| entry.revision);
     let content =
         entry.map(|SharedEntry { kind, expires_at, next_deadline, memory_bytes, value, .. }| {
             let is_withheld = value.is_none() && level > FetchLevel::Metadata && !is_local;
@@ -119,7 +115,7 @@ impl ReadSet {
         let mut to = self.time.0.to_le_bytes().to_vec();
         let mut bytes = 0;
         for fetched in &self.keys {
-            put_varint(&mut to, fetched.version);
+            put_varint(&mut to, fetched.version.0);
             let Some(content) = &fetched.content else {
                 to.push(ABSENT);
                 continue;
@@ -160,7 +156,7 @@ pub fn decode<'q>(
     rest = after;
     let mut keys = Vec::new();
     for (database, key, level) in requested {
-        let version = varint(&mut rest)?;
+        let version = Revision(varint(&mut rest)?);
         let content = match byte(&mut rest)? {
             ABSENT => None,
             kind => {

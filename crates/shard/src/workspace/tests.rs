@@ -9,7 +9,7 @@ use crate::op::{
 use crate::state_machine::{ApplyResult, State, StateMachine};
 use crate::workspace::read_set;
 use base::database::EventClasses;
-use base::{DatabaseId, GroupId, Rng, UnixMillis, slot_of};
+use base::{DatabaseId, GroupId, Revision, Rng, UnixMillis, slot_of};
 use bytes::Bytes;
 use keyspace::{Encodings, Keyspace};
 use resp::Protocol;
@@ -552,7 +552,12 @@ fn copied_values_are_limited() {
         let (kind, key) = (base::database::Kind::String, nth.to_string().into());
         let content =
             read_set::Content { kind, expires_at: None, first_expiry: None, value, withheld_bytes: None };
-        let keys = vec![read_set::FetchedKey { database: SELECTED, key, version: 1, content: Some(content) }];
+        let keys = vec![read_set::FetchedKey {
+            database: SELECTED,
+            key,
+            version: Revision(1),
+            content: Some(content),
+        }];
         workspace.supply(Supplies { keys, answers: Vec::new() })
     };
     let fitting = (read_set::WORKSPACE_BYTES_MAX >> 20) - 1;

@@ -20,7 +20,7 @@ use base::database::{
     BadDump, Database, Document, Documents, EventClass, Expiry, Filter, Filters, Hash, Hashes, KeyInfo, Kind,
     List, Lists, ScanPosition, Set, Sets, SortedSet, SortedSets, StreamId, Streams, WrongType,
 };
-use base::{DatabaseId, UnixMillis};
+use base::{DatabaseId, Revision, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
 use keyspace::View;
@@ -156,7 +156,7 @@ impl Database for RecordingView<'_> {
 
     fn key_info(&self, key: &[u8]) -> Option<KeyInfo> {
         self.track_value_read(self.database, key);
-        self.view.key_info(key).map(|info| KeyInfo { revision: 0, ..info })
+        self.view.key_info(key).map(|info| KeyInfo { revision: Revision::NONE, ..info })
     }
 
     fn len(&self) -> u64 {

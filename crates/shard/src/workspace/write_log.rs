@@ -8,7 +8,7 @@ use super::write_set::Action;
 use crate::op::{ListingCheck, Receipt, RequestId, Transaction, Watched, WriteSet};
 use crate::workspace::OwnedInvocation;
 use crate::workspace::write_set::Mutation;
-use base::{DatabaseId, GroupId, UnixMillis};
+use base::{DatabaseId, GroupId, Revision, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
 
@@ -128,7 +128,7 @@ impl WriteLog {
 #[derive(Clone, Debug, Default)]
 pub struct SubTransaction {
     /// The read set to validate: database, key and version.
-    pub watched: Vec<(DatabaseId, Bytes, u64)>,
+    pub watched: Vec<(DatabaseId, Bytes, Revision)>,
     /// The KEYS, SCAN and DBSIZE commands to validate, each with its time and the digest of its result.
     pub listings: Vec<(OwnedInvocation, UnixMillis, u64)>,
     /// The forwarded requests that the transaction executes, each with its results.

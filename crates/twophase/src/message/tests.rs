@@ -7,7 +7,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
-use base::{DatabaseId, NodeId};
+use base::{DatabaseId, NodeId, Revision};
 
 const SESSION: SessionId = SessionId { node: NodeId(1), incarnation: 2 };
 const ID: TxId = TxId { timestamp: Timestamp(0x11), session: SESSION, sequence: 3 };
@@ -29,7 +29,7 @@ fn locks() -> Locks {
 }
 
 fn prepare() -> Prepare {
-    let checks = vec![Check { database: DatabaseId(7), key: Bytes::from_static(b"k"), version: 9 }];
+    let checks = vec![Check { database: DatabaseId(7), key: Bytes::from_static(b"k"), version: Revision(9) }];
     Prepare { id: ID, participants: both(), locks: locks(), checks, operations: Bytes::from_static(b"op") }
 }
 

@@ -7,7 +7,7 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use base::codec::{Decode, Encode};
-use base::{GroupId, NodeId, SessionId};
+use base::{GroupId, NodeId, Revision, SessionId};
 
 /// A shard whose only data is one number.
 #[derive(Debug, Default)]
@@ -16,8 +16,8 @@ struct Number(u64);
 impl Shard for Number {
     type Undo = u64;
 
-    fn version(&self, _: DatabaseId, _: &[u8]) -> u64 {
-        self.0
+    fn version(&self, _: DatabaseId, _: &[u8]) -> Revision {
+        Revision(self.0)
     }
 
     fn is_evicted(&self, session: SessionId) -> bool {
@@ -132,7 +132,11 @@ fn an_abort_leaves_everything_as_it_was() {
 fn failed_prepare_leaves_a_tombstone() {
     let (mut table, mut shard) = (TxnTable::default(), Number(5));
     let mut changed = prepare_of(id(1), b"k");
-    changed.checks.push(Check { database: DatabaseId(7), key: Bytes::from_static(b"k"), version: 4 });
+    changed.checks.push(Check {
+        database: DatabaseId(7),
+        key: Bytes::from_static(b"k"),
+        version: Revision(4),
+    });
     let mut rejected = prepare_of(id(2), b"k");
     rejected.operations = Bytes::new();
     let mut evicted = prepare_of(id(3), b"k");

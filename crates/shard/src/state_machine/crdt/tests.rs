@@ -200,7 +200,7 @@ fn expired_keys_can_be_evicted() {
         }),
     );
     let mut batch = BatchWriter::default();
-    let revision = machine.applied.0;
+    let revision = machine.revision();
     batch.push(None, &Op::Evict(vec![Evicted { database: DATABASE, key: b"k", revision }]));
     let later = UnixMillis(100);
     let result = machine.apply(machine.applied.next(), &batch.finish(later, 6), |_, _, _, _| {});

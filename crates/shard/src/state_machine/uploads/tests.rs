@@ -2,7 +2,7 @@ use super::{ABANDONED_AFTER_MS, UPLOAD_LOST};
 use crate::op::upload::{Piece, UploadId, UploadOp, decode_part, encode_part_header};
 use crate::op::{Args, BatchWriter, Invocation, Op, decode_op, encode_op};
 use crate::state_machine::{ApplyResult, State, StateMachine};
-use base::{DatabaseId, NodeId, SessionId, UnixMillis};
+use base::{DatabaseId, NodeId, Revision, SessionId, UnixMillis};
 use bytes::Bytes;
 use keyspace::Keyspace;
 use twophase::{Check, Lock, Locks, Mode, Part};
@@ -132,7 +132,8 @@ fn upload_encodings_are_stable() {
 
     let (database, key) = (DatabaseId(1), Bytes::from_static(b"k"));
     let locks = Locks::new([Lock { database, key: Some(key.clone()), mode: Mode::Exclusive }]);
-    let part = Part { locks, checks: vec![Check { database, key, version: 7 }], operations: "ops".into() };
+    let part =
+        Part { locks, checks: vec![Check { database, key, version: Revision(7) }], operations: "ops".into() };
     let header = encode_part_header(&part);
     let golden =
         "01000000 0100000000000000 01 010000006b 01000000 0100000000000000 010000006b 0700000000000000";

@@ -3,7 +3,7 @@
 use super::checker::{Observed, check_strictly_serializable};
 use super::store::{Action, DB, decode_result, encode, locks_of};
 use super::{World, ms};
-use base::{GroupId, NodeId, Time};
+use base::{GroupId, NodeId, Revision, Time};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use twophase::coordinator::Input;
@@ -47,7 +47,7 @@ impl World {
             let part = parts.entry(*group).or_default();
             let lock = Lock { database: DB, key: Some(key.clone()), mode: Mode::Shared };
             part.locks = Locks::new(part.locks.iter().cloned().chain([lock]));
-            part.checks.push(Check { database: DB, key: key.clone(), version: *version });
+            part.checks.push(Check { database: DB, key: key.clone(), version: Revision(*version) });
         }
         let ticket = self.add_client(ops);
         let client = self.clients.get_mut(&ticket).expect("it was noted");

@@ -1,7 +1,7 @@
 //! A test shard of append-only lists, with a journal for the checkers.
 
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, SessionId};
+use base::{DatabaseId, Revision, SessionId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use twophase::{Lock, Locks, Mode, Shard, TxId};
@@ -150,8 +150,8 @@ impl Store {
 impl Shard for Store {
     type Undo = Undo;
 
-    fn version(&self, _: DatabaseId, key: &[u8]) -> u64 {
-        self.lists.get(key).map_or(0, |(_, version)| *version)
+    fn version(&self, _: DatabaseId, key: &[u8]) -> Revision {
+        Revision(self.lists.get(key).map_or(0, |(_, version)| *version))
     }
 
     fn is_evicted(&self, session: SessionId) -> bool {

@@ -94,31 +94,12 @@ impl Frontend<'_> {
             [object, id, option] if is(object, "node") && is(option, "force") => (id, true),
             _ => return Err(syntax()),
         };
-        let node = parse_node_id(id)?;
-        if !force {
-            self.check_local_databases(node)?;
-        }
-        self.change_catalog(connection, args, &CatalogCommand::RemoveNode { node, force });
+        self.change_catalog(
+            connection,
+            args,
+            &CatalogCommand::RemoveNode { node: parse_node_id(id)?, force },
+        );
         Ok(())
-    }
-
-    /// Fails if a node, or an engine of its process, serves a local database. Those of a node that is down
-    /// are out of reach already, and programs replace such nodes without FORCE.
-    fn check_local_databases(&self, node: NodeId) -> Result<(), String> {
-        let Some(catalog) = self.raft.catalog() else { return Ok(()) };
-        let is_lost = |home: &NodeId| {
-            catalog.active_member(*home).is_some()
-                && [*home, catalog.host_of(*home)].contains(&node)
-                && (*home == self.env.me() || self.env.is_in_contact(*home))
-        };
-        let found = catalog
-            .databases()
-            .values()
-            .find_map(|record| Some((record.name.as_ref()?, record.homes().find(is_lost)?)));
-        found.map_or(Ok(()), |(name, home)| Err(format!(
-                "ERR the keys that node {home} has in the local database '{name}' would be lost: export them through \
-                 that node, and force the removal"
-)))
     }
 }
 

@@ -22,7 +22,6 @@ fn a_node_with_a_copy_is_removed_only_by_force() {
     let _others = ["3", "4"].map(|name| join(&dir, name, &first, &[]));
     let loss = "the keys that node 2 has in the local database 'cache'";
     assert_says(&expect(1, &format!("node remove 2 {}", addr(&first))), loss);
-    assert_says(&first.client().call(&["SIHAI", "REMOVE", "NODE", "2"]).error().unwrap_or_default(), loss);
     assert_eq!(ask(&mut second.client(), "SELECT cache; DBSIZE"), "OK\n(integer) 3");
     assert_says(&expect(0, &format!("node remove 2 --force {}", addr(&first))), loss);
 }

@@ -34,6 +34,11 @@ pub struct DatabaseIndex(pub u32);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DatabaseId(pub u64);
 
+/// A version of the mapping from database indexes to ids, which SWAPDB changes. An operation carries the
+/// epoch by which it was routed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct MappingEpoch(pub u64);
+
 /// A job. Never reused, even by a job of the same name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobId(pub u64);
@@ -45,6 +50,20 @@ pub struct SessionId {
     pub node: NodeId,
     /// Counts the node's starts. Persisted before use.
     pub incarnation: u64,
+}
+
+impl MappingEpoch {
+    /// The epoch until the first swap, and the only one before cluster version 26.
+    pub const FIRST: Self = Self(0);
+
+    /// Marks an operation that means its database under whichever index. No swap rejects it.
+    pub const ANY: Self = Self(u64::MAX);
+
+    /// The following epoch.
+    #[must_use]
+    pub const fn next(self) -> Self {
+        Self(self.0 + 1)
+    }
 }
 
 impl NodeId {

@@ -55,7 +55,9 @@ pub mod time;
 
 pub use crate::causal::{Context, Dot, Dots, Origin, Retirement};
 pub use crate::core::{Core, Outbox};
-pub use crate::ids::{DatabaseId, DatabaseIndex, GroupId, JobId, NodeId, ReplicaId, SessionId, Slot};
+pub use crate::ids::{
+    DatabaseId, DatabaseIndex, GroupId, JobId, MappingEpoch, NodeId, ReplicaId, SessionId, Slot,
+};
 pub use crate::log::{ConfigChange, Entry, HardState, Index, Membership, Payload, Term};
 pub use crate::range::{Digest, Range};
 pub use crate::revision::Revision;

@@ -9,8 +9,11 @@ use crate::state::databases::{Holder, Mode, OptionChange};
 use crate::state::indexes::IndexChange;
 use crate::state::moves::Move;
 use crate::state::scripts::{LibraryRecord, RestorePolicy};
+use crate::state::swaps::SwapStep;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, DatabaseIndex, GroupId, Index, JobId, NodeId, ReplicaId, SessionId, Slot};
+use base::{
+    DatabaseId, DatabaseIndex, GroupId, Index, JobId, MappingEpoch, NodeId, ReplicaId, SessionId, Slot,
+};
 use bytes::Bytes;
 
 /// The version that is written.
@@ -63,7 +66,7 @@ pub enum CatalogCommand {
         /// The changes.
         settings: Vec<Setting>,
     },
-    /// Swaps the databases at two indexes (SWAPDB).
+    /// Swaps the databases at two indexes: SWAPDB before cluster version 26.
     SwapDatabases {
         /// The first index.
         a: DatabaseIndex,
@@ -222,6 +225,8 @@ pub enum CatalogCommand {
     MoveReplica(Move),
     /// Creates, changes or drops a search index or an alias.
     Index(IndexChange),
+    /// Opens, commits or cancels a swap of databases.
+    Swap(SwapStep),
 }
 
 /// A change to one setting.
@@ -268,6 +273,10 @@ pub enum CatalogOutcome {
     Splitting(GroupId),
     /// A replica has a new place, where its shard's leader will build it.
     Moving(Move),
+    /// A swap is open, and has this fence.
+    SwapOpened(MappingEpoch),
+    /// Nothing was swapped: another swap is open, or this one was cancelled. It may be tried again.
+    SwapConflict,
 }
 
 /// Decodes the meta group's reply: the outcome and its log index.
@@ -318,6 +327,7 @@ impl CatalogCommand {
             CatalogCommand::AddLocalDatabase { .. } => 35,
             CatalogCommand::SetDatabaseOptions { .. } => 36,
             CatalogCommand::Index(_) => 37,
+            CatalogCommand::Swap(_) => 38,
         }
     }
 }
@@ -368,6 +378,7 @@ impl Encode for CatalogCommand {
             CatalogCommand::RaiseVersion { version } => to.u32(*version),
             CatalogCommand::Job(change) => change.encode(to),
             CatalogCommand::Index(change) => change.encode(to),
+            CatalogCommand::Swap(step) => step.encode(to),
             CatalogCommand::SetZone { node, zone } => {
                 node.encode(to);
                 to.str(zone);
@@ -506,6 +517,7 @@ impl Decode for CatalogCommand {
             },
             36 => CatalogCommand::SetDatabaseOptions { id: DatabaseId(from.u64()?), changes: from.list()? },
             37 => CatalogCommand::Index(IndexChange::decode(from)?),
+            38 => CatalogCommand::Swap(SwapStep::decode(from)?),
             _ => return Err(DecodeError::Invalid("a catalog command's kind")),
         })
     }
@@ -565,6 +577,11 @@ impl Encode for CatalogOutcome {
                 to.u8(8);
                 to.u32(child.0);
             }
+            CatalogOutcome::SwapOpened(fence) => {
+                to.u8(10);
+                to.u64(fence.0);
+            }
+            CatalogOutcome::SwapConflict => to.u8(11),
         }
     }
 }
@@ -586,6 +603,8 @@ impl Decode for CatalogOutcome {
             7 => CatalogOutcome::JobStopping(JobId(from.u64()?)),
             8 => CatalogOutcome::Splitting(GroupId(from.u32()?)),
             9 => CatalogOutcome::Moving(Move::decode(from)?),
+            10 => CatalogOutcome::SwapOpened(MappingEpoch(from.u64()?)),
+            11 => CatalogOutcome::SwapConflict,
             _ => return Err(DecodeError::Invalid("a catalog outcome's kind")),
         })
     }

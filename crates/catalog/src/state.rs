@@ -39,6 +39,7 @@ pub mod placement;
 mod recovery;
 pub mod scripts;
 pub mod splits;
+pub mod swaps;
 #[cfg(test)]
 mod tests;
 pub mod topology;
@@ -174,6 +175,7 @@ pub struct Catalog {
     drains: BTreeMap<NodeId, u64>,
     splits: Option<splits::Splits>,
     indexes: indexes::IndexTable,
+    swaps: swaps::Swaps,
 }
 
 /// A current or former member.
@@ -277,6 +279,7 @@ impl Catalog {
             drains: BTreeMap::new(),
             splits: None,
             indexes: Default::default(),
+            swaps: Default::default(),
         };
         catalog.place();
         catalog

@@ -7,6 +7,7 @@ use crate::state::databases::{have_same_mode, is_consistent};
 use crate::state::leaders::Leaders;
 use crate::state::placement::Placement;
 use crate::state::splits::OpenSplit;
+use crate::state::swaps::Swaps;
 use base::database::ScanPosition;
 use base::{DatabaseId, DatabaseIndex, GroupId, Index, NodeId, Slot};
 use routing::SlotMap;
@@ -38,6 +39,8 @@ pub struct CatalogView {
     pub gossip_members: Vec<NodeId>,
     /// The databases usable on this node, by index.
     pub databases: Vec<Option<DatabaseId>>,
+    /// The epoch of `databases`, and the swap in progress.
+    pub swaps: Swaps,
     /// Whether a database is being dropped, or its mode changed.
     pub has_closing_database: bool,
     /// The peer addresses of the nodes to keep links with.
@@ -68,6 +71,7 @@ impl CatalogView {
             local_group: GroupId::META,
             gossip_members: Vec::new(),
             databases: Vec::new(),
+            swaps: Swaps::default(),
             has_closing_database: false,
             addresses: Vec::new(),
             departed: Vec::new(),

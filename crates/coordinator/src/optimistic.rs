@@ -78,6 +78,8 @@ pub enum OccOwner {
 pub struct Plan {
     /// The recipient of the result.
     pub owner: OccOwner,
+    /// When its timeout has begun.
+    pub since: Time,
     /// The commands, in order.
     pub requests: Vec<OwnedInvocation>,
     /// WATCHed keys and their versions. Nothing is executed if one differs.
@@ -170,12 +172,12 @@ impl OccTable {
 impl Coordinator {
     /// Starts a request. Returns an id for withdrawing it; `Event::Executed` follows.
     pub fn start_occ(&mut self, io: &mut Io, raft: &mut MultiRaft, plan: Plan) -> Option<u64> {
-        let Plan { owner, requests, watched, user, is_tracking, can_batch } = plan;
+        let Plan { owner, since, requests, watched, user, is_tracking, can_batch } = plan;
         let steps = requests.into_iter().map(|request| self.step_of(io.env, raft, request, owner, &user));
         let steps = steps.collect();
         let id = self.occ.next_id();
         let alone = (!can_batch).then_some(txn::Conditions { watched, is_tracking });
-        Some(self.occ.step_queues.push(id, io.env.now(), owner, steps, alone))
+        Some(self.occ.step_queues.push(id, since, owner, steps, alone))
     }
 
     /// Dispatches, batches and executes the requests that have arrived or resumed in this flush iteration.

@@ -88,7 +88,7 @@ impl<'a> Split<'a> {
 
     /// Each shard's part of the command, in shard order.
     pub fn parts(&self, invocation: &Invocation<'_>) -> impl Iterator<Item = (GroupId, Invocation<'_>)> {
-        let Invocation { spec, database, target, protocol, dialect, .. } = *invocation;
+        let Invocation { spec, database, target, epoch, protocol, dialect, .. } = *invocation;
         self.keys_by_shard().enumerate().map(move |(nth, keys)| {
             let (count, mut args) = (self.counts.get(nth), Args::new());
             args.push(self.args[0]);
@@ -99,7 +99,7 @@ impl<'a> Split<'a> {
             if count.is_some() {
                 args.extend_from_slice(&self.args[2 + 2 * self.keys.len()..]);
             }
-            (keys[0].0, Invocation { spec, database, target, protocol, dialect, args })
+            (keys[0].0, Invocation { spec, database, target, epoch, protocol, dialect, args })
         })
     }
 
@@ -149,6 +149,11 @@ impl<'a> Replies<'a> {
         let (reply, after) = next_reply(rest);
         *rest = after;
         reply
+    }
+
+    /// A copy of the replies that are left.
+    pub fn to_parts(&self) -> BTreeMap<GroupId, Bytes> {
+        self.0.iter().map(|(group, rest)| (*group, Bytes::copy_from_slice(rest))).collect()
     }
 
     /// Splits off the next `count` replies of each listed shard. `counts` must be in shard order.
@@ -269,6 +274,7 @@ mod tests {
             spec,
             database,
             target: None,
+            epoch: base::MappingEpoch::FIRST,
             protocol,
             dialect: command::Dialect::LATEST,
             args: Args::new(),

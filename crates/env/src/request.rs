@@ -173,6 +173,13 @@ pub enum Waiter {
         /// When the request began.
         since: Time,
     },
+    /// A step of a SWAPDB, in the catalog or a shard.
+    Swap {
+        /// The step.
+        id: u64,
+        /// When the request began.
+        since: Time,
+    },
     /// The jobs on this node, which continue once the entry is applied.
     Jobs,
     /// The computation of a job's result, which needs the shard's partial results.
@@ -242,6 +249,7 @@ impl Waiter {
             | Waiter::Exec(ticket) => Some(ticket.since()),
             Waiter::Scatter { since, .. }
             | Waiter::Search { since, .. }
+            | Waiter::Swap { since, .. }
             | Waiter::Blocked { since, .. }
             | Waiter::Migrate { since, .. }
             | Waiter::Page { since, .. }

@@ -69,6 +69,7 @@ impl TraceKey {
             | Waiter::StartupBarrier
             | Waiter::Requeue(_)
             | Waiter::Fence { .. }
+            | Waiter::Swap { .. }
             | Waiter::Jobs
             | Waiter::JobResult { .. }
             | Waiter::Piece { .. }

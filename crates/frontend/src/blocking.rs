@@ -322,8 +322,11 @@ impl Frontend<'_> {
         let (spec, database, protocol, waited) =
             (command.spec, command.database, command.protocol, command.waited);
         let (owned, client, dialect) = (command.args.clone(), command.ticket.client(), self.env.dialect());
+        // `rebind_blocked_databases` keeps the database up to date.
+        let epoch = self.raft.mapping_epoch(database);
         if command.cross_shard {
-            let request = OwnedInvocation { spec, database, target: None, protocol, dialect, args: owned };
+            let request =
+                OwnedInvocation { spec, database, target: None, epoch, protocol, dialect, args: owned };
             let owner = OccOwner::Blocked { id, client, waited };
             let requests = vec![request];
             let attempt_id = self.coordinator.start_occ(
@@ -331,6 +334,7 @@ impl Frontend<'_> {
                 self.raft,
                 Plan {
                     owner,
+                    since,
                     requests,
                     watched: Vec::new(),
                     user: None,
@@ -342,7 +346,7 @@ impl Frontend<'_> {
         }
         let Some(group) = command.groups.first().copied() else { return };
         let (args, pops) = (args_of(&owned), command.pops());
-        let invocation = Invocation { spec, database, target: None, protocol, dialect, args };
+        let invocation = Invocation { spec, database, target: None, epoch, protocol, dialect, args };
         let waiter = Waiter::Blocked { id, client, since, writes: spec.is_write() };
         if !spec.is_write() {
             let op = if waited { Op::Wakeup { token, invocation } } else { Op::Command(invocation) };

@@ -121,6 +121,8 @@ impl Frontend<'_> {
                 }
                 return;
             }
+            // The cluster version has just risen.
+            Ok(Ok((CatalogOutcome::SwapConflict, _))) => RequestError::Interrupted.to_resp(),
             Ok(Ok((CatalogOutcome::JobStopping(job), as_of))) => {
                 return self.await_job_stop(ticket, job, as_of);
             }

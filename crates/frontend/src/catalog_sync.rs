@@ -2,9 +2,11 @@
 //!
 //! A script, function, index or database that this node doesn't know may just have been created through
 //! another node. Before a client is told that it doesn't exist, this node reads the catalog's index from the
-//! meta group's leader, and waits until it has applied that index.
+//! meta group's leader, and waits until it has applied that index. So it does before it takes a database by
+//! its number for a command that no shard would reject after a swap.
 
 use crate::frontend::Frontend;
+use crate::scripts::map_reduce::is_map_reduce;
 use base::{DatabaseIndex, GroupId, Index, Time};
 use bytes::Bytes;
 use catalog::Catalog;
@@ -12,7 +14,7 @@ use command::spec::Group;
 use command::{Scope, Spec, id};
 use env::api::ClientId;
 use env::request::{ConnectionId, Waiter};
-use env::trace::TraceKey;
+
 use script::Sha;
 use shard::errors::RequestError;
 use shard::op::Op;
@@ -68,13 +70,15 @@ impl Frontend<'_> {
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> Result<bool, &'static str> {
+        let needs_current = self.needs_current(connection, spec, args);
         let Some(client) = self.connections.get(connection) else { return Ok(false) };
-        let (id, mut lacks_index) = (client.id, spec.group == Group::Search);
+        let (id, mut lacks_index) = (client.id, false);
         let knows = if spec.id == id::SELECT {
             self.knows_database(args[1])
         } else if spec.group == Group::Search {
             let index = client.database;
-            self.knows_index(index, spec, args)
+            lacks_index = !self.knows_index(index, spec, args) || needs_current && spec.is_write();
+            !lacks_index
         } else if spec.scope == Scope::Script {
             self.knows_script(spec, args[1])
         } else if spec.id == id::EXEC && client.transaction.contains(names_catalog_entry) {
@@ -83,15 +87,19 @@ impl Frontend<'_> {
                 .filter(|(spec, _)| names_catalog_entry(spec))
                 .map(|(spec, args)| (*spec, args[1].clone()))
                 .collect();
-            let (scripts, searches): (Vec<_>, Vec<_>) =
-                named.into_iter().partition(|(spec, _)| spec.scope == Scope::Script);
+            let (others, searches): (Vec<_>, Vec<_>) =
+                named.into_iter().partition(|(spec, _)| spec.group != Group::Search);
             lacks_index = !searches.iter().all(|(spec, name)| self.knows_index(index, spec, &[b"", name]));
-            !lacks_index && scripts.iter().all(|(spec, name)| self.knows_script(spec, name))
+            !lacks_index
+                && others.iter().all(|(spec, name)| match spec.id {
+                    id::SELECT => self.knows_database(name),
+                    _ => self.knows_script(spec, name),
+                })
         } else {
             // A job's state changes by itself, so only the meta group's leader knows it.
             spec.container() != id::JOB || matches!(spec.id, id::JOB | id::JOB_START | id::JOB_HELP)
         };
-        if knows {
+        if knows && !needs_current {
             // A finished barrier must not be reused: the next unknown name may be newer.
             self.state.catalog_syncs.forget(id);
             return Ok(false);
@@ -102,7 +110,9 @@ impl Frontend<'_> {
                 // An unknown script or database is an error anyway. But an old state of a job would pass for
                 // true, and programs create an index that they are told is missing.
                 return match ended {
-                    CatalogSync::TimedOut if spec.container() == id::JOB => Err(CATALOG_LAGS),
+                    CatalogSync::TimedOut if spec.container() == id::JOB || needs_current && !lacks_index => {
+                        Err(CATALOG_LAGS)
+                    }
                     CatalogSync::TimedOut | CatalogSync::Failed if lacks_index => {
                         if let Some(client) = self.connections.get(connection).filter(|_| spec.id == id::EXEC)
                         {
@@ -114,8 +124,6 @@ impl Frontend<'_> {
                 };
             }
             Some(_) => {}
-            // DEBUG JOURNEY has already begun its reply, so the command can't be parsed again.
-            None if self.env.tracer().has(TraceKey::Client(id)) => return Ok(false),
             None => {
                 base::mark!("catalog_sync_started");
                 self.start_catalog_sync(id);
@@ -123,6 +131,24 @@ impl Frontend<'_> {
         }
         self.connections.suspend(connection);
         Ok(true)
+    }
+
+    /// Whether an old catalog would give a command the wrong database or function, unnoticed by any shard.
+    fn needs_current(&self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
+        let uses_selected = match spec.scope {
+            // A change of a function doesn't wait for a stalled node.
+            Scope::Script => {
+                is_map_reduce(spec, args)
+                    || matches!(spec.id, id::FCALL | id::FCALL_RO) && self.env.just_resumed()
+            }
+            Scope::Node => spec.group == Group::Search || spec.id == id::JOB_START,
+            _ => false,
+        };
+        // Without the catalog's quorum, a change fails by itself, and a read must not.
+        (matches!(spec.id, id::DATABASE_DROP | id::DATABASE_MODE | id::DATABASE_SET)
+            || uses_selected
+                && self.connections.at(connection).is_some_and(|client| self.needs_quorum(client)))
+            && !self.raft.lacks_majority(self.env, GroupId::META)
     }
 
     fn knows_database(&self, arg: &[u8]) -> bool {
@@ -180,7 +206,9 @@ pub(crate) fn index_in(meta: &Catalog, arg: &[u8]) -> Option<DatabaseIndex> {
     by_number.or_else(|| meta.database_by_name(arg).map(|(index, _)| index))
 }
 
-/// Whether a command's first argument names a script, a function or an index that it uses.
+/// Whether a command's first argument names a database, a script, a function or an index that it uses.
 fn names_catalog_entry(spec: &Spec) -> bool {
-    spec.scope == Scope::Script || (spec.group, spec.scope) == (Group::Search, Scope::Cluster)
+    spec.scope == Scope::Script
+        || spec.id == id::SELECT
+        || (spec.group, spec.scope) == (Group::Search, Scope::Cluster)
 }

@@ -36,6 +36,7 @@ mod output;
 pub(crate) mod pause;
 mod prefetch;
 pub(crate) mod reply;
+mod reroute;
 
 pub(crate) use client::{Batch, Client, ReplConf, ReplyMode, ReplyState};
 
@@ -155,6 +156,14 @@ impl Connections {
         }
     }
 
+    /// When the timeout of an optimistic transaction begins: now, unless its command was held back.
+    pub(crate) fn timeout_start(&self, ticket: ReplyTicket) -> Time {
+        self.peek(ticket)
+            .and_then(|client| client.held_since)
+            .filter(|at| *at == ticket.since())
+            .unwrap_or(self.now)
+    }
+
     /// The number of connections.
     pub(crate) fn len(&self) -> usize {
         self.by_id.len()
@@ -208,7 +217,7 @@ impl Connections {
             tracked: false,
             continues: false,
         });
-        ReplyTicket::new(connection, client.id, client.first + client.queue.len() as u64 - 1, client.arrived)
+        ReplyTicket::new(connection, client.id, client.next_sequence() - 1, client.arrived)
     }
 
     /// Replies to the current command at once. The reply is queued if earlier ones are pending.
@@ -235,7 +244,7 @@ impl Connections {
             write(&mut self.spare);
             record_reply(&mut client.reply_state, &self.spare);
             if client.failure.is_none() {
-                client.failure = Failure::of_immediate(&self.spare, client.first + client.queue.len() as u64);
+                client.failure = Failure::of_immediate(&self.spare, client.next_sequence());
             }
             count_error(&mut self.errors, &self.spare);
             if self.refusals.observe(client, &self.spare) {
@@ -254,11 +263,17 @@ impl Connections {
     /// Replies to a pending command. Does nothing if its client has disconnected.
     pub fn reply(&mut self, ticket: ReplyTicket, reply: &[u8]) {
         let Some(client) = self.clients[ticket.connection().index()].as_deref_mut() else { return };
-        if client.id != ticket.client() || ticket.sequence() < client.first {
+        if client.id != ticket.client()
+            || ticket.sequence() < client.first
+            || client.reroute.is_rejected(ticket)
+        {
             return;
         }
         let at = (ticket.sequence() - client.first) as usize;
         let failed = reply.first() == Some(&b'-');
+        if failed && client.take_rejection(ticket, reply) {
+            return self.resumable.push(ticket.connection());
+        }
         let other = failed.then(|| client.record_error(ticket.sequence(), reply)).flatten();
         let other = other.map(|error| error.to_resp());
         let reply = other.as_deref().unwrap_or(reply);
@@ -412,7 +427,7 @@ impl Connections {
         let Some(client) = self.clients[connection.index()].as_deref_mut() else { return };
         let (clock, now) = (&self.clock, self.now);
         let is_pending = matches!(client.queue.back(), Some(QueuedReply::Pending { .. }));
-        let sequence = is_pending.then(|| client.first + client.queue.len() as u64 - 1);
+        let sequence = is_pending.then(|| client.next_sequence() - 1);
         self.traffic.record_command(client, args, sequence, (now, || clock.read(now)));
     }
 

@@ -8,6 +8,7 @@ use crate::frontend::Frontend;
 use crate::multi::is_immediate;
 use crate::scripts::map_reduce::is_map_reduce;
 use base::GroupId;
+use bytes::Bytes;
 use catalog::acl::permissions::Access;
 use catalog::modes;
 use catalog::modes::{CROSS_AVAILABLE, CROSS_MODE};
@@ -41,12 +42,16 @@ impl Frontend<'_> {
         args: &[&[u8]],
         has_more: bool,
     ) -> bool {
-        if let Some(client) = self.connections.get(connection) {
-            client.begin_command(has_more);
-        }
-        let taken = self.dispatch_command(connection, args);
+        let Some(client) = self.connections.get(connection) else { return true };
+        client.begin_command(has_more);
+        let sequence = client.next_sequence();
+        let taken = self.dispatch_command(connection, args, true);
         if taken {
+            if let Some(client) = self.connections.get(connection) {
+                client.keep_command(sequence, args);
+            }
             self.record_command(connection, args);
+            self.release_unused_swap(connection);
             self.connections.record_traffic(connection, args);
             self.connections.command_done(connection);
             if !self.state.tracking.is_empty() {
@@ -110,7 +115,13 @@ impl Frontend<'_> {
     }
 
     /// Checks a command and sends it on by its scope. Returns false if it must wait and be parsed again.
-    pub(crate) fn dispatch_command(&mut self, connection: ConnectionId, args: &[&[u8]]) -> bool {
+    /// Unless it `may_wait`, it goes by the catalog that this node has.
+    pub(crate) fn dispatch_command(
+        &mut self,
+        connection: ConnectionId,
+        args: &[&[u8]],
+        may_wait: bool,
+    ) -> bool {
         if self.state.startup.is_loading() && !self.is_served_while_loading(connection, args) {
             return self.hold_or_reject_while_loading(connection, args);
         }
@@ -120,7 +131,8 @@ impl Frontend<'_> {
         let is_queued = client.transaction.in_multi() && !is_immediate(spec, args);
         client.end_answered_batch();
         let (index, has_failed) = (client.database, client.failure().is_some());
-        if self.state.split_hold.is_on() && !is_queued && self.must_wait_for_split(connection, spec, args) {
+        let is_repeated = client.reroute.has_backlog();
+        if may_wait && !is_queued && self.must_wait_for_route(connection, spec, args) {
             return false;
         }
         let routed =
@@ -159,24 +171,26 @@ impl Frontend<'_> {
             self.skip_command_stats(connection);
             return true;
         }
-        let may_need_sync =
-            matches!(spec.group, Group::Scripting | Group::Transactions | Group::Connection | Group::Search);
-        match if may_need_sync { self.must_sync_catalog(connection, spec, args) } else { Ok(false) } {
+        match if may_wait && routed.is_none() {
+            self.must_wait_for_catalog(connection, spec, args)
+        } else {
+            Ok(false)
+        } {
             Ok(false) => {}
             Ok(true) => {
                 self.env.counters_mut().commands -= 1;
                 return false;
             }
             Err(error) => {
-                self.reply_error(connection, error);
+                self.connections.reply_now(connection, |out| out.extend_from_slice(&error));
                 self.record_rejected(connection, spec);
                 return true;
             }
         }
-        if !self.state.monitors.is_empty() {
+        if !self.state.monitors.is_empty() && !is_repeated {
             self.feed_monitors(connection, spec, args);
         }
-        if spec.scope != Scope::Keys {
+        if spec.scope != Scope::Keys && !is_repeated {
             self.audit(connection, spec, args);
         }
         if let Some((route, key_slot)) = &routed {
@@ -185,8 +199,43 @@ impl Frontend<'_> {
                 Path::Collect => self.collect_keyed(connection, spec, args, route),
                 _ => self.dispatch_keyed(connection, spec, args, route),
             }
+        } else {
+            self.dispatch_keyless(connection, spec, args, path);
+        }
+        true
+    }
+
+    /// True if a command must wait for a split, a swap, or pending commands that were routed otherwise.
+    #[inline]
+    fn must_wait_for_route(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
+        if !self.record_route(connection, spec) {
+            self.connections.suspend(connection);
             return true;
         }
+        self.state.split_hold.is_on() && self.must_wait_for_split(connection, spec, args)
+            || self.must_wait_for_swap(connection, spec)
+    }
+
+    /// True if a command must wait for a newer catalog, or an EXEC for its swap. An error is its reply.
+    fn must_wait_for_catalog(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> Result<bool, Bytes> {
+        let must_sync =
+            self.must_sync_catalog(connection, spec, args).map_err(|error| format!("-{error}\r\n"))?;
+        Ok(must_sync
+            || spec.id == id::EXEC && self.must_prepare_exec(connection).map_err(|error| error.to_resp())?)
+    }
+
+    fn dispatch_keyless(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+        path: Path,
+    ) {
         match spec.scope {
             _ if path == Path::Collect => self.collect_message(connection, spec, args),
             _ if spec.group == Group::Transactions => self.transaction_command(connection, spec, args),
@@ -196,7 +245,6 @@ impl Frontend<'_> {
             Scope::Cluster => self.scatter(connection, spec, args),
             Scope::Connection | Scope::Node => self.run_node_command(connection, spec, args),
         }
-        true
     }
 
     /// Rejects a command that the node's or the connection's state rules out. Returns whether it did.
@@ -324,6 +372,7 @@ impl Frontend<'_> {
         let user = self.restricted_user(connection);
         let plan = Plan {
             owner: OccOwner::Client(ticket),
+            since: self.connections.timeout_start(ticket),
             requests,
             watched: Vec::new(),
             user,
@@ -402,7 +451,8 @@ impl Frontend<'_> {
         let is_legacy = || self.raft.catalog().is_some_and(catalog::settings::upgrade::has_legacy_xinfo);
         let dialect = self.env.dialect().with_legacy_xinfo(spec, is_legacy);
         spec.check_dialect(dialect).map_err(error_text)?;
-        Ok(Invocation { spec, database, target, protocol, dialect, args: Args::from_slice(args) })
+        let epoch = self.raft.mapping_epoch(database);
+        Ok(Invocation { spec, database, target, epoch, protocol, dialect, args: Args::from_slice(args) })
     }
 
     fn submit_write(&mut self, connection: ConnectionId, group: GroupId, op: &Op<'_>) {

@@ -48,11 +48,14 @@ pub struct FrontendState {
     pub(crate) idle_check: IdleCheck,
     pub(crate) pause: Pause,
     pub(crate) split_hold: crate::split::SplitHold,
+    pub(crate) swaps: crate::swap::Swaps,
+    pub(crate) swap_hold: crate::swap::SwapHold,
     pub(crate) users: Users,
     pub(crate) acl_log: AccessLog,
     pub(crate) catalog_syncs: CatalogSyncs,
     pub(crate) catalog_changes: CatalogChanges,
     pub(crate) pipeline: Pipeline,
+    pub(crate) closed_in_exec: crate::multi::ClosedInExec,
     pub(crate) scatter: Scatters,
     pub(crate) searches: crate::search::Searches,
     pub(crate) script_loads: ScriptLoads,
@@ -75,7 +78,7 @@ pub struct FrontendState {
     pub(crate) gathers: Gathers,
     pub(crate) sentinel: Sentinel,
     pub(crate) readiness: Readiness,
-    /// The last id of a scatter, a search, a migration, an export or a gather.
+    /// The last id of a scatter, a search, a swap, a migration, an export or a gather.
     last_operation_id: u64,
 }
 
@@ -99,11 +102,14 @@ impl FrontendState {
             idle_check: IdleCheck::new(now),
             pause: Pause::default(),
             split_hold: Default::default(),
+            swaps: Default::default(),
+            swap_hold: Default::default(),
             users: Users::unknown(),
             acl_log: AccessLog::default(),
             catalog_syncs: CatalogSyncs::default(),
             catalog_changes: CatalogChanges::default(),
             pipeline: Pipeline::default(),
+            closed_in_exec: Default::default(),
             scatter: Scatters::default(),
             searches: Default::default(),
             script_loads: ScriptLoads::default(),
@@ -145,7 +151,7 @@ impl FrontendState {
         self.startup.is_loading()
     }
 
-    /// A new id for a scatter, a search, a migration, an export or a gather.
+    /// A new id for a scatter, a search, a swap, a migration, an export or a gather.
     pub(crate) fn next_operation_id(&mut self) -> u64 {
         self.last_operation_id += 1;
         self.last_operation_id
@@ -171,6 +177,7 @@ impl<'a> Frontend<'a> {
     pub fn tick(&mut self) {
         self.close_idle_clients();
         self.evict_clients();
+        self.tick_closed_in_exec();
         self.tick_sync_waits();
         self.tick_job_waiters();
         self.tick_searches();
@@ -180,6 +187,7 @@ impl<'a> Frontend<'a> {
         self.tick_script_loads();
         self.tick_pause();
         self.tick_split_hold();
+        self.refresh_swap_hold();
         self.tick_sleepers();
         self.connections.tick_output();
         self.connections.tick_admission();
@@ -202,6 +210,8 @@ impl<'a> Frontend<'a> {
         self.flush_invalidations();
         self.flush_replication_stream();
         self.ack_catalog_applied();
+        self.advance_swaps();
+        self.poll_local_fences();
         self.poll_catalog_changes();
         self.finish_catalog_syncs();
         if self.env.tracer().is_on() {

@@ -64,6 +64,7 @@ mod search;
 mod sentinel;
 mod split;
 mod startup;
+mod swap;
 mod sync;
 mod tracking;
 mod wait;

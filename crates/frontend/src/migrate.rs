@@ -5,7 +5,7 @@
 //! that has changed stays, and the client gets an error, so no acknowledged write is lost.
 
 use crate::frontend::Frontend;
-use base::{DatabaseId, Duration, GroupId, Revision};
+use base::{DatabaseId, Duration, GroupId, MappingEpoch, Revision};
 use bytes::Bytes;
 use command::Spec;
 use command::families::migrate::Migrate;
@@ -37,6 +37,7 @@ struct Migration {
     spec: &'static Spec,
     args: Vec<Bytes>,
     database: DatabaseId,
+    epoch: MappingEpoch,
     copies: bool,
     keys: Vec<MigratingKey>,
     stage: Stage,
@@ -146,6 +147,7 @@ impl Frontend<'_> {
             spec,
             args: args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
             database,
+            epoch: self.client_epoch(connection, database),
             copies: migrate.copies,
             keys,
             stage: Stage::Versions,
@@ -160,7 +162,7 @@ impl Frontend<'_> {
     /// Reads the keys from their shards: their versions or their values, depending on the stage.
     fn read_migrating_keys(&mut self, migration_id: u64) {
         let Some(migration) = self.state.migrations.active.get_mut(&migration_id) else { return };
-        let (stage, database) = (migration.stage, migration.database);
+        let (stage, database) = (migration.stage, (migration.database, migration.epoch));
         let mut groups: BTreeMap<GroupId, Vec<Bytes>> = BTreeMap::new();
         for entry in &migration.keys {
             groups.entry(entry.group).or_default().push(entry.key.clone());
@@ -352,7 +354,7 @@ impl Frontend<'_> {
             let watched = vec![Watched { database, key: &key, version }];
             let op = Op::Transaction(Transaction {
                 watched,
-                commands: vec![invocation_of(spec, database, &args)],
+                commands: vec![invocation_of(spec, (database, self.env.any_epoch()), &args)],
                 ..Transaction::default()
             });
             let waiter = self.migration_waiter(migration_id, at);
@@ -379,12 +381,17 @@ impl Frontend<'_> {
     }
 }
 
-fn invocation_of<'a>(spec: &'static Spec, database: DatabaseId, args: &'a [Vec<u8>]) -> Invocation<'a> {
+fn invocation_of<'a>(
+    spec: &'static Spec,
+    (database, epoch): (DatabaseId, MappingEpoch),
+    args: &'a [Vec<u8>],
+) -> Invocation<'a> {
     let args: Args<'a> = args.iter().map(|arg| &arg[..]).collect();
     Invocation {
         spec,
         database,
         target: None,
+        epoch,
         protocol: Protocol::Resp2,
         dialect: command::Dialect::Redis7,
         args,

@@ -7,10 +7,11 @@
 //! - If a command is a script or must see keys of several shards at once, all commands run on the gateway as
 //!   one optimistic transaction.
 //!
-//! Commands that need no shard (PING, CLIENT …) run on the gateway after the transaction has committed.
+//! Commands that need no shard (PING, CLIENT …) run on the gateway after the transaction has committed, one
+//! after the other. `order` refuses a transaction for which that isn't the same as the queued order.
 
 use crate::frontend::Frontend;
-use base::{DatabaseId, DatabaseIndex, GroupId, Revision};
+use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch, Revision};
 use bytes::Bytes;
 use catalog::acl::permissions::Denied;
 use command::scatter::slots::{SLOTS_NOT_ATOMIC, has_slots_option};
@@ -23,8 +24,12 @@ use shard::errors::OUT_OF_MEMORY;
 use smallvec::SmallVec;
 
 mod exec;
+mod order;
 mod plan;
+mod reply;
 mod watch;
+
+pub(crate) use reply::ClosedInExec;
 
 /// The most commands that a transaction can queue. It keeps short commands, which take far more memory than
 /// their arguments, from evading the limit on a transaction's size.
@@ -42,6 +47,10 @@ pub(crate) struct MultiState {
     watched: Vec<WatchedKey>,
     /// The EXEC in flight.
     executing: Option<PendingExec>,
+    /// The EXEC whose reply waits for a command that runs on this node.
+    paused: Option<Box<reply::PausedReply>>,
+    /// The EXEC that waits to be routed again.
+    rejected: Option<Box<PendingExec>>,
 }
 
 #[derive(Debug, Default)]
@@ -57,6 +66,7 @@ struct WatchedKey {
     /// The index selected at WATCH; `database` is the database that was behind it then.
     index: DatabaseIndex,
     database: DatabaseId,
+    epoch: MappingEpoch,
     /// The key's shard.
     group: GroupId,
     key: Bytes,
@@ -69,17 +79,20 @@ struct WatchedKey {
 #[derive(Debug)]
 struct PendingExec {
     parts: Vec<ReplyPart>,
-    protocol: Protocol,
+    queued: QueuedCommands,
+    watched: Vec<WatchedKey>,
 }
 
 #[derive(Debug)]
 enum ReplyPart {
-    /// A command answered by these shards, with one reply from each, and the rule that merges them.
-    Shard(&'static Spec, SmallVec<[GroupId; 2]>, Merge),
+    /// A command on a database, the shards that each give one reply to it, and the rule that merges those.
+    Shard(&'static Spec, DatabaseId, SmallVec<[GroupId; 2]>, Merge),
     /// A search, with the shards that it has pinned.
     Search(Box<crate::search::Prepared>, Vec<GroupId>),
     /// A command that runs on this node.
     Node(&'static Spec, Vec<Bytes>),
+    /// A SWAPDB of the swap that was prepared for the transaction.
+    Swap(&'static Spec, Vec<Bytes>),
     /// A command that the ACL has denied since it was queued.
     Denied(&'static Spec, Vec<Bytes>, Denied),
 }
@@ -121,6 +134,23 @@ impl MultiState {
         if let Some(queued) = &mut self.commands {
             queued.aborted = true;
         }
+    }
+
+    /// Whether an EXEC has been submitted, and its commands haven't all run.
+    pub(crate) fn is_executing(&self) -> bool {
+        self.executing.is_some() || self.paused.is_some()
+    }
+
+    /// Returns to the state before an EXEC that is routed again, if there is one.
+    pub(crate) fn restore_rejected_exec(&mut self) {
+        if let Some(rejected) = self.rejected.take() {
+            (self.commands, self.watched) = (Some(rejected.queued), rejected.watched);
+        }
+    }
+
+    /// Drops such an EXEC instead.
+    pub(crate) fn forget_rejected_exec(&mut self) {
+        self.rejected = None;
     }
 
     /// Drops the queued commands and the watched keys, as DISCARD does.

@@ -6,7 +6,7 @@
 use crate::catalog_sync::INDEX_UNCONFIRMED;
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
-use base::{DatabaseId, DatabaseIndex, GroupId};
+use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch};
 use bytes::Bytes;
 use catalog::state::indexes::{IndexTable, unknown_index};
 use command::spec::Group;
@@ -34,6 +34,7 @@ pub(crate) struct Prepared {
     args: Vec<Bytes>,
     /// The selected database.
     index: DatabaseIndex,
+    epoch: MappingEpoch,
     /// The index's own name, also if the command has an alias.
     name: Bytes,
     definition: Definition,
@@ -68,6 +69,7 @@ impl Prepared {
             spec,
             database,
             target: None,
+            epoch: self.epoch,
             protocol: Protocol::Resp2,
             dialect: Dialect::Redis7,
             args: args_of(args),
@@ -124,7 +126,8 @@ impl Frontend<'_> {
         let request = (spec.scope == Scope::Cluster).then(|| Request::parse(&definition.schema, args));
         let request = request.transpose().map_err(|error| error.to_string())?.map(Arc::new);
         let args = args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect();
-        Ok(Prepared { spec, args, index, name, definition, request, token: self.env.rng().next_u64() })
+        let epoch = self.client_epoch(connection, database);
+        Ok(Prepared { spec, args, index, epoch, name, definition, request, token: self.env.rng().next_u64() })
     }
 
     /// Whether the local catalog can answer a command. It can't know that its list of indexes is complete.
@@ -132,6 +135,12 @@ impl Frontend<'_> {
         let Ok(database) = self.searchable_database(index, spec, args) else { return true };
         let found = || self.index_table().ok()?.find(database, index_name(spec, args)?);
         spec.id == id::FT_CREATE || found().is_some()
+    }
+
+    /// The prefixes of the keys that an index covers.
+    pub(crate) fn index_prefixes(&self, database: DatabaseId, name: &[u8]) -> Option<&[Vec<u8>]> {
+        let (_, record) = self.index_table().ok()?.find(database, name)?;
+        Some(self.raft.index_definition(record.id)?.schema.prefixes())
     }
 
     /// The definitions, unless this node has lost its replica of the catalog and is still catching up.

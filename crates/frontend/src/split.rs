@@ -6,6 +6,7 @@
 //!
 //! Only the absence of errors depends on this. A shard rejects what a gateway sends by an old map.
 
+use crate::connection::Client;
 use crate::frontend::Frontend;
 use base::{Time, slot_of};
 use catalog::state::splits::OpenSplit;
@@ -43,7 +44,7 @@ impl Frontend<'_> {
         let has_child = self.raft.view().shards.contains(&split.child);
         let hold = &mut self.state.split_hold;
         hold.split = (!has_child).then(|| (split, hold_end(self.env, self.env.now())));
-        let last_routed = |client: &crate::connection::Client| {
+        let last_routed = |client: &Client| {
             let is_blocked = self.state.blocked.is_blocked(client.id);
             let last = client.last_pending(|spec, group| {
                 is_routed_once(spec)
@@ -70,14 +71,6 @@ impl Frontend<'_> {
     pub fn release_split_hold(&mut self) {
         let held = std::mem::take(&mut self.state.split_hold).held;
         self.resume_held(held.into_keys());
-    }
-
-    fn resume_held(&mut self, clients: impl IntoIterator<Item = ClientId>) {
-        for client in clients {
-            if let Some(connection) = self.connections.find(client) {
-                self.connections.resume(connection);
-            }
-        }
     }
 
     /// Routes by the new slot map.
@@ -125,7 +118,7 @@ impl Frontend<'_> {
         if is_concerned {
             base::mark!("command_held_for_split");
             self.state.split_hold.held.insert(client.id, until);
-            self.connections.suspend(connection);
+            self.connections.get(connection).into_iter().for_each(Client::hold);
         }
         is_concerned
     }

@@ -25,6 +25,7 @@ impl Keyspace {
         fork.watch_changes(true);
         for (database, key) in keys {
             fork.put_stored(database, key, self.clone_stored(database, key));
+            self.fork_watch(&mut fork, database, key);
         }
         fork.dirty = false;
         fork
@@ -35,6 +36,7 @@ impl Keyspace {
         let is_dirty = self.dirty || fork.dirty;
         for (database, key) in written {
             self.put_stored(database, key, fork.clone_stored(database, key));
+            self.join_watch(&fork, database, key);
         }
         self.dirty = is_dirty;
         let listening = self.listening;

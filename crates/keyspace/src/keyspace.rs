@@ -1,6 +1,7 @@
 //! `Keyspace`: the databases of one shard and their shared state (key placement, the revision, a running
 //! snapshot). Also applies logged maintenance operations: removing expired keys and dropping databases.
 
+use crate::absent::AbsentKeys;
 use crate::changed::{ChangedKey, ChangedKeys};
 use crate::chunk::{BadChunk, Body, Head, Part, Reader};
 use crate::encodings::Encodings;
@@ -57,6 +58,7 @@ pub struct Keyspace {
     pub(crate) events: Vec<Event>,
     pub(crate) changed: ChangedKeys,
     pub(crate) touched: TouchedKeys,
+    pub(crate) absent: AbsentKeys,
     /// Whether anything has changed since the last `take_dirty`.
     pub(crate) dirty: bool,
     /// Lists of which only some parts are loaded.
@@ -121,6 +123,7 @@ impl Keyspace {
             events: Vec::new(),
             changed: ChangedKeys::default(),
             touched: TouchedKeys::default(),
+            absent: AbsentKeys::default(),
             dirty: false,
             partial_lists: BTreeMap::new(),
         }
@@ -596,6 +599,8 @@ impl Keyspace {
             lazy_free: &mut self.lazy_free,
             changed: &mut self.changed,
             touched: &mut self.touched,
+            absent: &mut self.absent,
+            is_undoable: self.undo_scope.is_some(),
             usage: &mut self.usage,
             order: self.placement.members(),
             revision: self.revision,

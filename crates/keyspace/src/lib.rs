@@ -12,6 +12,8 @@
 //! for byte.
 #![forbid(unsafe_code)]
 
+/// Watches on missing keys.
+pub mod absent;
 /// Sampling and removal of eviction candidates.
 pub mod eviction;
 /// The `Keyspace` type: a shard's databases, expiry, events and snapshots.

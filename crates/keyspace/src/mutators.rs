@@ -2,6 +2,7 @@
 //! here, and keeps the memory accounting, the expiry indexes, the key's revision and a running snapshot
 //! consistent.
 
+use crate::absent::AbsentKeys;
 use crate::changed::ChangedKeys;
 use crate::deadlines::Deadlines;
 use crate::keyspace::Event;
@@ -64,6 +65,8 @@ pub(crate) struct Change<'a> {
     pub(crate) lazy_free: &'a mut LazyFree,
     pub(crate) changed: &'a mut ChangedKeys,
     pub(crate) touched: &'a mut TouchedKeys,
+    pub(crate) absent: &'a mut AbsentKeys,
+    pub(crate) is_undoable: bool,
     pub(crate) usage: &'a mut Usage,
     pub(crate) order: MemberOrder,
     pub(crate) revision: Revision,
@@ -297,9 +300,10 @@ impl Change<'_> {
 
     /// Like `record_change`, for a write that leaves a value. Emits `new` if the key didn't exist.
     #[inline]
-    fn record_put(&mut self, key: &[u8], before: Prior) {
+    fn record_put(&mut self, position: Position, key: &[u8], before: Prior) {
         self.record_change(key, before);
         if before != Prior::Live {
+            self.absent.record_creation(self.store.id, position, self.is_undoable);
             self.emit_event(EventClass::New, "new", key);
         }
     }
@@ -401,7 +405,7 @@ impl Change<'_> {
                 Prior::Absent
             }
         };
-        self.record_put(key, prior);
+        self.record_put(position, key, prior);
     }
 
     /// Replaces the annotation of an existing string.
@@ -419,7 +423,7 @@ impl Change<'_> {
     fn put(&mut self, position: Position, record: Record) {
         let found = self.store.table.get(position, record.key());
         let before = found.map_or(Prior::Absent, |entry| Prior::of(&entry.record, self.now));
-        self.record_put(record.key(), before);
+        self.record_put(position, record.key(), before);
         if before != Prior::Absent {
             let old = self.store.replace(position, record);
             self.release(position, old);

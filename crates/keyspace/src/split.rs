@@ -17,6 +17,7 @@ impl Keyspace {
         self.abandon_snapshot();
         let mut upper = Self::new(self.hash_key());
         upper.set_revision(self.revision());
+        upper.absent = self.absent.split_off(at.number());
         upper.stores = self.stores.iter_mut().map(|store| store.split_off(at.number())).collect();
         upper
     }

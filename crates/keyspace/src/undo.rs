@@ -140,6 +140,7 @@ impl Keyspace {
     pub fn commit(&mut self, undo: UndoLog) -> Vec<(DatabaseId, Box<[u8]>)> {
         let mut changed = Vec::new();
         for entry in undo.keys {
+            self.resolve_creation(entry.database, &entry.key, true);
             let exists = |index: usize| {
                 self.stores[index].table.get(self.placement.of(&entry.key), &entry.key).is_some()
             };
@@ -174,6 +175,7 @@ impl Keyspace {
         for UndoEntry { database, key, value } in undo.keys.into_iter().rev() {
             let value = value.and_then(|old| self.decode_old_value(&key, old));
             self.put_stored(database, &key, value);
+            self.resolve_creation(database, &key, false);
             changed.push((database, key));
         }
         changed

@@ -4,7 +4,7 @@
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Shared;
 use crate::submit::local_leader;
-use base::{Duration, GroupId, Time};
+use base::{Duration, GroupId, MappingEpoch, Time};
 use bytes::Bytes;
 use catalog::state::databases::is_consistent;
 use env::api::LongWork;
@@ -75,10 +75,16 @@ impl MultiRaft {
 
     /// Forks an index on all its shards in one step, if this node leads them under leases and none has a
     /// prepared write. As for a split lease read, the forks then show each transaction whole or not at all.
-    pub fn fork_index(&mut self, io: &mut Io, definition: &Definition) -> Option<Vec<Fork>> {
+    pub fn fork_index(
+        &mut self,
+        io: &mut Io,
+        definition: &Definition,
+        epoch: MappingEpoch,
+    ) -> Option<Vec<Fork>> {
         let ranges: Vec<_> = self.view.slots_of(definition.database).ranges().collect();
         let fork = |(slots, group): (routing::SlotRange, GroupId)| {
-            let replica = local_leader(&mut self.replicas, &self.forwarders, group)?;
+            let replica = local_leader(&mut self.replicas, &self.forwarders, group)
+                .filter(|replica| replica.machine.accepts_epoch(definition.database, epoch))?;
             let time = replica.read_time(&mut self.shared.context(io))?;
             replica.machine.fork_index(definition.database, definition.id, slots.last, time)
         };

@@ -6,6 +6,7 @@ use crate::key_changes::KeyChange;
 use crate::shared::Shared;
 use base::database::EventClasses;
 use bytes::Bytes;
+use catalog::state::databases::is_consistent;
 use env::Env;
 use env::request::ReplyTicket;
 use env::trace::record::TraceEvent;
@@ -14,6 +15,9 @@ use shard::change_stream::applied::AppliedChange;
 
 pub(crate) mod commit_notify;
 pub(crate) mod slow_ops;
+
+/// The most keyspace events that wait for the catalog.
+const HELD_EVENTS_MAX: usize = 100_000;
 
 impl MultiRaft {
     /// Whether any client of this node has CLIENT TRACKING on.
@@ -63,7 +67,16 @@ impl MultiRaft {
     /// Takes the keyspace events of the shards led here.
     #[inline]
     pub fn take_keyspace_events(&mut self) -> Vec<keyspace::keyspace::Event> {
-        std::mem::take(&mut self.shared.keyspace_events)
+        let events = &mut self.shared.keyspace_events;
+        // An event names its database's index, and a gateway may have learnt of a swap before this node.
+        if self.shared.events_epoch <= self.view.swaps.epoch().next() {
+            return std::mem::take(events);
+        }
+        let others = events.extract_if(.., |event| !is_consistent(event.database)).collect();
+        if events.len() > HELD_EVENTS_MAX {
+            (*events, self.shared.has_lost_events) = (Vec::new(), true);
+        }
+        others
     }
 
     /// Whether keyspace events may have been lost since the last call.
@@ -91,6 +104,7 @@ impl Shared {
         env.counters_mut().keyspace_misses += missed;
         if self.event_classes != EventClasses::default() {
             self.keyspace_events.extend(keyspace.take_events());
+            self.events_epoch = self.events_epoch.max(machine.mapping().used());
         }
     }
 

@@ -116,6 +116,8 @@ pub struct Replica {
     reads: BTreeMap<Index, Vec<Read>>,
     quorum_reads: BTreeMap<u64, Read>,
     last_read_id: u64,
+    /// The epoch of the last `Op::FenceMapping` that this leader has taken.
+    proposed_fence: base::MappingEpoch,
     /// The forwarding sessions of gateway nodes, including this node's own.
     pub(crate) sessions: BTreeMap<NodeId, SessionState>,
     /// The commands blocked on this group's keys, while this replica leads.
@@ -185,6 +187,7 @@ impl Replica {
             reads: BTreeMap::new(),
             quorum_reads: BTreeMap::new(),
             last_read_id: 0,
+            proposed_fence: base::MappingEpoch::FIRST,
             sessions: BTreeMap::new(),
             wait_queue: WaitQueue::default(),
             txns: TxnState::new(twophase::ParticipantConfig::new(group)),
@@ -286,6 +289,9 @@ impl Replica {
     pub(crate) fn write(&mut self, cx: &mut Context, waiter: Waiter, op: &Op<'_>) {
         self.end_batch_before(cx, op);
         self.batch.push(None, op);
+        if let Op::FenceMapping(epoch, _) = op {
+            self.proposed_fence = self.proposed_fence.max(*epoch);
+        }
         self.batch_needs_sync |= self.id().is_local() && !sync_policy::may_skip_sync(op);
         self.add_waiter(cx, waiter);
     }
@@ -300,6 +306,7 @@ impl Replica {
     ) {
         self.end_batch_before_encoded(cx, op);
         self.batch.push_encoded(from, op);
+        self.proposed_fence = self.proposed_fence.max(shard::op::fenced_epoch(op).unwrap_or_default());
         self.batch_needs_sync = true;
         self.add_waiter(cx, waiter);
     }

@@ -19,6 +19,7 @@ use env::trace::record::TraceEvent;
 use env::wire::{ForwardReply, ForwardResult, PeerMessage, REPLY_BYTES_MAX, TxnMessage};
 use env::{Env, Io, ReplySink};
 use shard::change_stream::applied::AppliedChange;
+use shard::errors::RequestError;
 use shard::workspace::read_set;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -52,6 +53,8 @@ pub(crate) struct Shared {
     pub(crate) commit_notify: CommitSubscribers,
     /// Keyspace events of local leaders, waiting to be published.
     pub(crate) keyspace_events: Vec<keyspace::keyspace::Event>,
+    /// The newest mapping by which the operations behind those events were routed.
+    pub(crate) events_epoch: base::MappingEpoch,
     /// Whether a replica can't emit the events of entries that it has proposed, and that may be committed.
     pub(crate) has_lost_events: bool,
     /// Whether the node has started, so that `event_classes` comes from a current catalog.
@@ -143,7 +146,8 @@ impl Context<'_> {
         match (waiter, outcome) {
             (Waiter::None, _) => {}
             (Waiter::Client(ticket), Outcome::Done(reply)) => self.replies.reply(ticket, &reply),
-            (Waiter::Client(ticket), Outcome::Rejected(error)) => {
+            // A command can be routed again only once its dispatch has returned.
+            (Waiter::Client(ticket), Outcome::Rejected(error)) if error != RequestError::Swapped => {
                 self.replies.reply(ticket, &error.to_resp())
             }
             (Waiter::Forwarded { session, id }, outcome) if session != self.env.session() => {

@@ -117,7 +117,8 @@ impl MultiRaft {
             return None;
         }
         let machine = &replica.machine;
-        if machine.ownership().is_some() && machine.is_moved(&Op::Command(invocation.clone())) {
+        let may_be_misrouted = machine.ownership().is_some() || invocation.epoch < machine.mapping().newest();
+        if may_be_misrouted && machine.routing_error(&Op::Command(invocation.clone())).is_some() {
             return None;
         }
         if replica.machine.is_long_command(invocation, io.env.config().inline_work_bytes_max) {

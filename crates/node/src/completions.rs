@@ -44,6 +44,7 @@ impl Node {
             }
             Waiter::Scatter { id, group: part, .. } => self.frontend().handle_scatter_part(id, part, reply),
             Waiter::Search { id, group: part, .. } => self.frontend().handle_search_part(id, part, reply),
+            Waiter::Swap { id, .. } => self.frontend().handle_swap_reply(id, group, reply),
             Waiter::Join(ticket) => self.handle_join_result(ticket, reply.ok()),
             Waiter::Catalog(ticket) => self.frontend().handle_catalog_result(ticket, reply),
             Waiter::Blocked { id, .. } => self.frontend().handle_attempt_result(id, reply),

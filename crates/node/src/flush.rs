@@ -89,6 +89,7 @@ impl Node {
         self.tick_database_drops();
         self.frontend().refresh_users();
         self.frontend().refresh_outage_policy();
+        self.frontend().refresh_swap_hold();
         if change.databases_changed {
             self.frontend().rebind_blocked_databases();
         }

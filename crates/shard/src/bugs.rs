@@ -86,6 +86,12 @@ pub struct Bugs {
     pub split_index_unfiltered: bool,
     /// A fetch between two operations of an entry takes the entry's index for its revision.
     pub fetch_ignores_revision_base: bool,
+    /// A shard executes operations that were routed before a swap of their database.
+    pub shards_accept_old_mappings: bool,
+    /// EXEC accepts a command on keys behind a SWAPDB, and so runs it first.
+    pub exec_ignores_order: bool,
+    /// WATCH only remembers that a key was missing.
+    pub watch_skips_missing_keys: bool,
     /// Bugs in two-phase commit.
     pub twophase: twophase::bugs::Bugs,
     /// Bugs in the CRDTs of available databases.

@@ -62,6 +62,8 @@ pub enum RequestError {
     DatabaseGone,
     /// The shard has been split, and the request was planned for its former slots.
     Moved,
+    /// The request was routed by the mapping from before a swap of its database.
+    Swapped,
     /// A peer's reply can't be decoded.
     UnknownReply,
     /// An error reply that no layer acts on: a command's, a limit's, or one in another release's words.
@@ -71,7 +73,7 @@ pub enum RequestError {
 use RequestError::*;
 
 /// The variants with a fixed text.
-const FIXED: [RequestError; 21] = [
+const FIXED: [RequestError; 22] = [
     Unknown,
     LeaderChanged,
     NoLeader,
@@ -92,6 +94,7 @@ const FIXED: [RequestError; 21] = [
     UnknownTime,
     DatabaseGone,
     Moved,
+    Swapped,
     UnknownReply,
 ];
 
@@ -105,8 +108,10 @@ impl RequestError {
     #[inline]
     pub fn of_logged(reply: &Bytes) -> Option<Self> {
         let error = (reply.first() == Some(&b'-')).then(|| Self::from_resp(reply.clone()))?;
-        let is_logged =
-            matches!(error, Locked | DatabaseGone | Moved | UnknownTime | LeaderDiskFull | MajorityDisksFull);
+        let is_logged = matches!(
+            error,
+            Locked | DatabaseGone | Moved | Swapped | UnknownTime | LeaderDiskFull | MajorityDisksFull
+        );
         (is_logged || error.is_out_of_memory()).then_some(error)
     }
 
@@ -147,7 +152,7 @@ impl RequestError {
         self.has_code("OOM")
     }
 
-    /// Whether only other clients, a change of leader or a split were in the way.
+    /// Whether only other clients, a change of leader, a split or a swap were in the way.
     pub fn is_contention(&self) -> bool {
         matches!(
             self,
@@ -160,6 +165,7 @@ impl RequestError {
                 | Interrupted
                 | Contention
                 | Moved
+                | Swapped
         )
     }
 
@@ -240,6 +246,9 @@ impl RequestError {
             DatabaseGone => "-ERR the selected database is gone or closing; SELECT another\r\n",
             Moved => {
                 "-TRYAGAIN not executed: its shard was split, and this node didn't know that yet; retry\r\n"
+            }
+            Swapped => {
+                "-TRYAGAIN not executed: its database is being swapped, and this node hasn't seen the end of that; retry\r\n"
             }
             UnknownReply => return Bytes::from_static(UNKNOWN_REPLY),
         };

@@ -3,7 +3,7 @@
 //! A lock covers one key, or this shard's part of a database if the operation accesses all of it.
 
 use crate::op::{Invocation, Op, Transaction, WriteSet, decode_op, encode_op};
-use base::DatabaseId;
+use base::{DatabaseId, MappingEpoch};
 use bytes::Bytes;
 use command::Scope;
 use twophase::{Check, Lock, Locks, Mode, Part};
@@ -56,9 +56,11 @@ pub fn visit_locks<'a>(
     visit: &mut impl FnMut(DatabaseId, Option<&'a [u8]>, Mode) -> bool,
 ) -> bool {
     match op {
-        Op::Command(invocation) | Op::Wakeup { invocation, .. } => visit_command(invocation, visit),
+        Op::Command(invocation) | Op::Wakeup { invocation, .. } | Op::Watch(invocation) => {
+            visit_command(invocation, visit)
+        }
         Op::Transaction(transaction) => visit_transaction(transaction, visit),
-        Op::Fetch(wanted) => {
+        Op::Fetch(wanted, _) => {
             wanted.iter().all(|wanted| visit(wanted.database, Some(wanted.key), Mode::Shared))
         }
         Op::Evaluate(evaluation) => visit_transaction(&evaluation.transaction, &mut |database, key, _| {
@@ -66,6 +68,10 @@ pub fn visit_locks<'a>(
         }),
         Op::Scan { database, .. } => visit(*database, None, Mode::Shared),
         Op::Drop(database) | Op::Fence { database, .. } => visit(*database, None, Mode::Exclusive),
+        // Transactions emit their keyspace events when they commit, and those name the old indexes.
+        Op::FenceMapping(_, databases) => {
+            databases.iter().all(|database| visit(*database, None, Mode::Exclusive))
+        }
         // An `Execute` needs the locks of the operation that it stands for, which only the shard knows.
         Op::Upload(_) => true,
         // Expiry and eviction check locks key by key when they are applied.
@@ -159,9 +165,9 @@ pub fn read_part(transaction: Transaction<'_>) -> Part {
     }
 }
 
-/// Builds a part that only takes locks. `last_slot` is as in a `Transaction`.
-pub fn freeze_part(locks: Locks, last_slot: Option<base::Slot>) -> Part {
-    Part { locks, ..read_part(Transaction { last_slot, ..Transaction::default() }) }
+/// Builds a part that only takes locks. `last_slot` and `epoch` are as in a `Transaction`.
+pub fn freeze_part(locks: Locks, last_slot: Option<base::Slot>, epoch: MappingEpoch) -> Part {
+    Part { locks, ..read_part(Transaction { last_slot, epoch, ..Transaction::default() }) }
 }
 
 /// Encodes a part that every shard rejects with `error`.

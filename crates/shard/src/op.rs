@@ -12,7 +12,8 @@ use crate::workspace::write_set::Mutation;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::database::{Database, ScanPosition};
 use base::{
-    DatabaseId, Entry, GroupId, JobId, Membership, NodeId, Payload, Revision, SessionId, Slot, UnixMillis,
+    DatabaseId, Entry, GroupId, JobId, MappingEpoch, Membership, NodeId, Payload, Revision, SessionId, Slot,
+    UnixMillis,
 };
 use command::{Context, Spec, id};
 use resp::{Protocol, Writer};
@@ -27,8 +28,8 @@ mod tests;
 pub mod upload;
 
 pub use batch::{BatchReader, BatchWriter, seed_of};
-pub(crate) use codec::slice;
-pub use codec::{begin_transaction, decode_op, encode_invocation, encode_op};
+pub(crate) use codec::{HAS_EPOCH, slice};
+pub use codec::{begin_transaction, decode_op, encode_invocation, encode_op, fenced_epoch};
 
 /// A command's name and arguments, usually few enough for the stack.
 pub type Args<'a> = SmallVec<[&'a [u8]; 8]>;
@@ -66,7 +67,7 @@ pub enum Op<'a> {
     /// A two-phase commit step: an encoded `twophase::Operation`.
     Txn(&'a [u8]),
     /// Fetches keys for an optimistic transaction. A query, never logged.
-    Fetch(Vec<FetchKey<'a>>),
+    Fetch(Vec<FetchKey<'a>>, MappingEpoch),
     /// Fetches one page of the shard's keys and values. A query, never logged.
     Scan {
         /// The database.
@@ -108,6 +109,10 @@ pub enum Op<'a> {
     Split(Box<Split>),
     /// An encoded `search::wire::Question`. A query, never logged.
     Search(&'a [u8]),
+    /// Has these databases reject all that a mapping before this epoch has routed.
+    FenceMapping(MappingEpoch, Vec<DatabaseId>),
+    /// A WATCH of keys that were missing. It gives them versions, which their creation ends.
+    Watch(Invocation<'a>),
 }
 
 /// The split of a shard.
@@ -180,6 +185,23 @@ pub struct DigestRequest {
 }
 
 impl<'a> Op<'a> {
+    /// The epoch by which it was routed. A batch of transactions is as old as its oldest command.
+    #[inline]
+    pub fn epoch(&self) -> MappingEpoch {
+        let of_transaction = |it: &Transaction<'_>| {
+            it.commands.iter().map(|command| command.epoch).min().unwrap_or_default().max(it.epoch)
+        };
+        match self {
+            Op::Command(invocation) | Op::Wakeup { invocation, .. } | Op::Watch(invocation) => {
+                invocation.epoch
+            }
+            Op::Transaction(transaction) => of_transaction(transaction),
+            Op::Evaluate(evaluation) => of_transaction(&evaluation.transaction),
+            Op::Fetch(_, epoch) => *epoch,
+            _ => MappingEpoch::ANY,
+        }
+    }
+
     /// The client commands that it executes, excluding the retries of blocking commands.
     #[inline]
     pub fn commands(&self) -> &[Invocation<'a>] {
@@ -200,6 +222,8 @@ pub struct Invocation<'a> {
     pub database: DatabaseId,
     /// The other database, for COPY and MOVE.
     pub target: Option<DatabaseId>,
+    /// The epoch of the mapping that has led to those databases.
+    pub epoch: MappingEpoch,
     /// The protocol version of the reply.
     pub protocol: Protocol,
     /// The dialect of its arguments.
@@ -310,6 +334,8 @@ pub struct Transaction<'a> {
     /// If it concerns a whole database in a cluster that has split a shard: the last slot that its sender
     /// expects the shard to have.
     pub last_slot: Option<Slot>,
+    /// The epoch by which it was routed, unless all its commands have a later one.
+    pub epoch: MappingEpoch,
 }
 
 /// States in each part that concerns a whole database where `slots` has its shard end.
@@ -401,7 +427,7 @@ pub struct Watched<'a> {
     pub database: DatabaseId,
     /// The key.
     pub key: &'a [u8],
-    /// The shard revision of its last change; 0 if it didn't exist.
+    /// Its version then.
     pub version: Revision,
 }
 

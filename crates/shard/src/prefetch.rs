@@ -5,7 +5,7 @@
 //!
 //! Reads are prefetched when they arrive; writes on every replica when their entry is applied.
 
-use crate::op::{Invocation, Transaction, slice};
+use crate::op::{HAS_EPOCH, Invocation, Transaction, slice};
 use base::DatabaseId;
 use base::compact::{byte, varint};
 use base::database::Kind;
@@ -133,7 +133,11 @@ fn peek_batch(mut rest: &[u8]) -> impl Iterator<Item = Peek<'_>> {
         if byte(&mut rest).ok()? != 1 {
             return None;
         }
-        let has_target = byte(&mut rest).ok()? & 2 != 0;
+        let flags = byte(&mut rest).ok()?;
+        let has_target = flags & 2 != 0;
+        if flags & HAS_EPOCH != 0 {
+            varint(&mut rest).ok()?;
+        }
         varint(&mut rest).ok()?;
         let database = DatabaseId(varint(&mut rest).ok()?);
         if has_target {
@@ -172,6 +176,7 @@ mod tests {
                 spec: command::resolve(args).expect("there is such a command"),
                 database: DatabaseId(300),
                 target,
+                epoch: base::MappingEpoch::FIRST,
                 protocol: Protocol::Resp3,
                 dialect: command::Dialect::LATEST,
                 args: args.iter().copied().collect(),

@@ -9,7 +9,7 @@
 //! of `participant` (two-phase commit), and then to `execute`. Available databases go through `crdt`. `read`
 //! serves queries, [`fork`] moves long operations to another thread, and `snapshot` writes and loads the
 //! state. [`split`] divides a shard. `replay`, `recovery` and [`revisions`] serve restores and recoveries,
-//! and [`indexes`] searches.
+//! [`indexes`] searches, and [`mapping`] swaps.
 
 #[cfg(feature = "bugs")]
 use crate::bugs::Bugs;
@@ -37,6 +37,7 @@ pub mod fences;
 pub mod fork;
 pub mod indexes;
 pub mod jobs;
+pub mod mapping;
 mod participant;
 mod read;
 pub mod receipts;
@@ -83,6 +84,8 @@ pub struct StateMachine {
     txns: TxnTable<UndoLog>,
     /// The databases whose operations are rejected.
     fences: Fences,
+    /// The mappings of indexes to databases that swaps have ended.
+    mapping: mapping::MappingFences,
     /// The pieces of large operations.
     uploads: uploads::Uploads,
     /// The CRDT state of available databases. Only in the local group.
@@ -166,6 +169,7 @@ impl StateMachine {
             jumps: time::Jumps::default(),
             txns: TxnTable::default(),
             fences: Fences::default(),
+            mapping: mapping::MappingFences::default(),
             uploads: uploads::Uploads::default(),
             available: None,
             ready_keys: Vec::new(),
@@ -243,6 +247,7 @@ impl StateMachine {
                 }
                 Admission::Run => {
                     self.reply.clear();
+                    self.mapping.record_use(&op);
                     self.run(&op, seed_of(batch.seed, position as u64), fork);
                     if let Some(id) = upload {
                         self.uploads.mark_executed(id);
@@ -272,15 +277,34 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Why an operation can't be executed in the present state, if it can't.
+    /// Whether `routing_error` can be anything but `None`, for an operation that isn't a CRDT write.
     #[inline]
-    fn rejection_of(&self, op: &Op<'_>) -> Option<RequestError> {
-        if self.is_fenced(op) {
+    pub fn checks_routing(&self) -> bool {
+        !self.fences.is_empty() || self.ownership.is_some() || !self.mapping.is_empty()
+    }
+
+    /// The error for an operation that was routed by an outdated catalog.
+    #[inline]
+    pub fn routing_error(&self, op: &Op<'_>) -> Option<RequestError> {
+        if self.is_stale(op) {
+            base::mark!("swapped_database_requested");
+            Some(RequestError::Swapped)
+        } else if self.is_fenced(op) {
             base::mark!("fenced_database_requested");
             Some(RequestError::DatabaseGone)
         } else if self.is_moved(op) {
             base::mark!("moved_key_requested");
             Some(RequestError::Moved)
+        } else {
+            None
+        }
+    }
+
+    /// Why an operation can't be executed in the present state, if it can't.
+    #[inline]
+    fn rejection_of(&self, op: &Op<'_>) -> Option<RequestError> {
+        if let Some(error) = self.routing_error(op) {
+            Some(error)
         } else if !self.txns.locks().is_empty() && self.is_locked(op) {
             // The leader checks locks before proposing, and the log keeps that order. This is a safety net.
             base::mark!("single_shard_op_locked_at_apply");

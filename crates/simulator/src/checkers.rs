@@ -57,6 +57,8 @@ pub mod splits;
 pub mod status;
 /// String commands are linearizable.
 pub mod strings;
+/// SWAPDB is ordered with the commands on its databases.
+pub mod swaps;
 /// MULTI, EXEC and WATCH are atomic and linearizable.
 pub mod transactions;
 
@@ -104,6 +106,7 @@ pub fn check_history(history: &History) -> Vec<Violation> {
         keyspace_jobs::check,
         backups::check,
         searches::check,
+        swaps::check,
     ];
     all.iter().flat_map(|check| check(history)).collect()
 }

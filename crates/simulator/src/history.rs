@@ -22,6 +22,8 @@ pub mod patterns;
 pub mod pipelines;
 /// Searches, and the transactions on their documents.
 pub mod searches;
+/// Counters in databases that are swapped.
+pub mod swaps;
 
 /// The number of keys in a family.
 pub const FAMILY_KEYS: usize = 3;
@@ -482,6 +484,8 @@ pub struct History {
     pub pipelines: pipelines::Pipelines,
     /// The searches, and their documents' transactions.
     pub searches: searches::Searches,
+    /// The requests to databases that are swapped.
+    pub swaps: Vec<swaps::Request>,
     /// The continuous backup.
     pub backups: backups::Backups,
     /// The time in which all clocks were wrong, if there was one.

@@ -111,6 +111,8 @@ enum Only {
     Backups,
     /// Searches, beside transactions across shards.
     Searches,
+    /// Counters in databases that are swapped.
+    Swaps,
 }
 
 impl Cli {
@@ -126,6 +128,7 @@ impl Cli {
             Some(Only::Transactions) => {
                 WorkloadSet { list_append: true, cross_shard_accounts: true, ..WorkloadSet::default() }
             }
+            Some(Only::Swaps) => WorkloadSet { swaps: true, ..WorkloadSet::default() },
             Some(Only::Searches) => WorkloadSet { searches: true, ..WorkloadSet::default() },
             Some(Only::Gathers) => WorkloadSet { gathers: true, ..WorkloadSet::default() },
             Some(Only::Subscribers) => WorkloadSet { subscribers: true, ..WorkloadSet::default() },

@@ -260,6 +260,7 @@ fn workloads(seed: u64, order: PipelineOrder) -> WorkloadSet {
         backups: rng.chance(1, 3),
         patterns: rng.chance(1, 2),
         searches: rng.chance(1, 3),
+        swaps: rng.chance(1, 2),
     }
 }
 

@@ -44,6 +44,8 @@ pub mod searches;
 mod set;
 /// Pub/sub and client-side caching.
 pub mod subscribers;
+/// Counters in databases that are swapped.
+pub mod swaps;
 
 pub use effect::ClientEffect;
 pub use set::WorkloadSet;

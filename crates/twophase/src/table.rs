@@ -260,8 +260,10 @@ impl<U> TxnTable<U> {
             base::mark!("locked_when_applied");
             return Err(AbortReason::Locked);
         }
-        let changed =
-            prepare.checks.iter().any(|check| shard.version(check.database, &check.key) != check.version);
+        let changed = prepare
+            .checks
+            .iter()
+            .any(|check| !shard.version(check.database, &check.key).is_unchanged_since(check.version));
         #[cfg(feature = "bugs")]
         let changed = changed && !self.bugs.versions_unchecked;
         if changed {

@@ -287,7 +287,7 @@ impl KeyPattern {
 
 impl User {
     /// Applies all rules atomically. The error names the rule that failed, and why.
-    pub(crate) fn apply_all(&mut self, rules: &[Rule]) -> Result<(), String> {
+    pub fn apply_all(&mut self, rules: &[Rule]) -> Result<(), String> {
         let mut changed = self.clone();
         for rule in rules {
             changed.apply(rule).map_err(|error| error_text(rule.to_string().as_bytes(), error))?;

@@ -12,6 +12,7 @@ use crate::member::{Addresses, JoinRequest};
 use crate::settings::replication::{self, DEFAULT_FACTOR};
 use crate::state::placement;
 use crate::state::scripts::RestorePolicy;
+use crate::state::swaps::Pair;
 use crate::state::topology::check_zone;
 use base::codec::Encode;
 use base::{GroupId, NodeId, ReplicaId};
@@ -46,7 +47,8 @@ impl Catalog {
             CatalogCommand::Set { key, value } => self.set(key, value),
             CatalogCommand::Unset { key } => self.unset(&key),
             CatalogCommand::SetAll { settings } => self.set_all(settings),
-            CatalogCommand::SwapDatabases { a, b } => self.swap_databases(a, b),
+            CatalogCommand::SwapDatabases { a, b } => self.swap_unfenced(Pair(a, b)),
+            CatalogCommand::Swap(step) => self.step_swap(step),
             CatalogCommand::SetUser { name, rules } => self.set_user(name, &rules),
             CatalogCommand::DeleteUsers { names } => self.delete_users(&names),
             CatalogCommand::PutLibraries { libraries, policy } => {

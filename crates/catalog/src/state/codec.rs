@@ -14,6 +14,7 @@ use crate::state::databases::{
 use crate::state::jobs::JobTable;
 use crate::state::placement::Placement;
 use crate::state::scripts::ScriptStore;
+use crate::state::swaps::Swaps;
 use crate::state::topology::Topology;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{DatabaseId, DatabaseIndex, GroupId, NodeId};
@@ -21,7 +22,9 @@ use routing::SlotMap;
 use std::collections::BTreeMap;
 
 /// The newest version.
-const FORMAT: u8 = 10;
+const FORMAT: u8 = 11;
+/// The version without swaps. It is written until there has been one.
+const WITHOUT_SWAPS: u8 = 10;
 /// The version without search indexes. It is written until there has been one.
 const WITHOUT_INDEXES: u8 = 9;
 /// The version without options of databases, and without a backup's coverage. It is written while there are
@@ -57,7 +60,8 @@ impl Encode for Catalog {
             self.databases.iter().filter(|(_, record)| record.options != DatabaseOptions::default());
         let options: BTreeMap<_, _> = options.map(|(index, record)| (*index, &record.options)).collect();
         let format = match (self.topology.is_empty(), self.jobs.revision()) {
-            _ if self.indexes.was_used() => FORMAT,
+            _ if self.swaps != Swaps::default() => FORMAT,
+            _ if self.indexes.was_used() => WITHOUT_SWAPS,
             _ if !options.is_empty() || coverage.is_some_and(|coverage| !coverage.is_empty()) => {
                 WITHOUT_INDEXES
             }
@@ -128,7 +132,11 @@ impl Encode for Catalog {
             to.bool(self.splits.is_some());
         }
         self.splits.iter().for_each(|splits| splits.encode(to));
-        if format > WITHOUT_INDEXES {
+        if format > WITHOUT_SWAPS {
+            self.swaps.encode(to);
+            to.bool(self.indexes.was_used());
+        }
+        if self.indexes.was_used() {
             self.indexes.encode(to);
         }
     }
@@ -168,6 +176,7 @@ impl Decode for Catalog {
             drains: BTreeMap::new(),
             splits: None,
             indexes: Default::default(),
+            swaps: Swaps::default(),
         };
         if format > WITHOUT_USERS {
             catalog.users = decode_map(from, |from| Ok((from.bytes()?, User::decode(from)?)))?;
@@ -211,8 +220,10 @@ impl Decode for Catalog {
         if format == WITHOUT_OPTIONS || format > WITHOUT_OPTIONS && from.bool()? {
             catalog.splits = Some(super::splits::Splits::decode(from)?);
         }
-        if format > WITHOUT_INDEXES {
+        if format == WITHOUT_SWAPS {
             catalog.indexes = super::indexes::IndexTable::decode(from)?;
+        } else if format > WITHOUT_SWAPS {
+            (catalog.swaps, catalog.indexes) = (Swaps::decode(from)?, from.option()?.unwrap_or_default());
         }
         catalog.verify().map_err(DecodeError::Invalid)?;
         Ok(catalog)

@@ -367,38 +367,6 @@ impl Catalog {
         }
     }
 
-    pub(super) fn swap_databases(
-        &mut self,
-        a: DatabaseIndex,
-        b: DatabaseIndex,
-    ) -> Result<CatalogOutcome, String> {
-        let record = |index: DatabaseIndex| {
-            let record =
-                self.databases.get(&index).ok_or_else(|| format!("there is no database {}", index.0))?;
-            if record.state != DatabaseState::Open {
-                return Err(format!("database {} is being closed", index.0));
-            }
-            Ok(record.clone())
-        };
-        let (of_a, of_b) = (record(a)?, record(b)?);
-        if of_a.mode.name() == of_b.mode.name() && BTreeSet::from_iter(of_a.homes()) != of_b.homes().collect()
-        {
-            return Err(format!("databases {} and {} are local to different nodes", a.0, b.0));
-        }
-        if of_a.mode.name() != of_b.mode.name() {
-            return Err(format!(
-                "database {} is {} and database {} is {}: nothing moves between modes",
-                a.0,
-                of_a.mode.name(),
-                b.0,
-                of_b.mode.name()
-            ));
-        }
-        self.databases.insert(a, of_b);
-        self.databases.insert(b, of_a);
-        Ok(CatalogOutcome::Done)
-    }
-
     /// Whether an incarnation once existed and has been dropped.
     pub fn is_dropped(&self, id: DatabaseId) -> bool {
         number_of(id) < self.next_database && self.database_by_id(id).is_none()

@@ -57,6 +57,8 @@ impl Catalog {
         self.settings.insert(setting::PRIMARY.into(), node.to_string());
         self.settings.remove(setting::INITIAL_MEMBERS);
         self.drains.clear();
+        // The shards' fences are dropped, since they may be newer than this state.
+        self.swaps = Default::default();
         // The new logs don't continue the stored ones, and the new nodes may not reach the location.
         if let Some(backup) = self.backup.take() {
             self.stopped_backup = Some(Box::new(StoppedBackup { plan: backup.plan, is_by_recovery: true }));

@@ -1,5 +1,6 @@
 //! The guarantees of the catalog, command by command.
 
+use super::swaps::{Pair, SwapStep};
 use super::{Catalog, InitialCluster, MemberState, Timing, setting};
 use crate::acl::password::PasswordDigest;
 use crate::acl::{DEFAULT, NAME_BYTES_MAX, USER_BYTES_MAX, USERS_MAX, User, rules};
@@ -320,8 +321,8 @@ fn format_1_is_decoded_with_its_password() {
 }
 
 #[test]
-fn swap_exchanges_two_databases() {
-    let mut catalog = bootstrapped(1);
+fn a_swap_before_version_26_exchanges_two_databases_at_once() {
+    let mut catalog = Catalog { version: 25, ..bootstrapped(1) };
     let swap = |a, b| CatalogCommand::SwapDatabases { a: DatabaseIndex(a), b: DatabaseIndex(b) };
     assert_eq!(apply(&mut catalog, swap(0, 3)), CatalogOutcome::Done);
     assert_eq!(catalog.database(DatabaseIndex(0)).map(|(id, _)| id), Some(DatabaseId(4)));
@@ -329,6 +330,7 @@ fn swap_exchanges_two_databases() {
     assert_eq!(catalog.database_by_id(DatabaseId(1)).map(|(index, _)| index), Some(DatabaseIndex(3)));
     assert_eq!(apply(&mut catalog, swap(2, 2)), CatalogOutcome::Done);
     rejected(&mut catalog, swap(0, 16));
+    assert_eq!(apply(&mut bootstrapped(1), swap(0, 3)), CatalogOutcome::SwapConflict);
 }
 
 #[test]
@@ -377,10 +379,12 @@ fn any_command(rng: &mut Rng, catalog: &Catalog) -> CatalogCommand {
             CatalogCommand::ReplaceReplica { group, replica: *rng.pick(&replicas).expect("a copy") }
         }
         6 => CatalogCommand::Set { key: rng.below(5).to_string(), value: rng.next_u64().to_string() },
-        _ => CatalogCommand::SwapDatabases {
-            a: DatabaseIndex(rng.below(16) as u32),
-            b: DatabaseIndex(rng.below(16) as u32),
-        },
+        _ => {
+            let [a, b] = [(); 2].map(|()| DatabaseIndex(rng.below(16) as u32));
+            CatalogCommand::Swap(
+                catalog.swaps().fence().map_or(SwapStep::Open(NodeId(1), vec![Pair(a, b)]), SwapStep::Commit),
+            )
+        }
     }
 }
 

@@ -246,6 +246,10 @@ pub fn stops_pipeline(reply: &[u8]) -> bool {
 /// The error for the commands behind one whose reply stopped the pipeline. A client that changes nodes after
 /// NOQUORUM should do so for them too.
 pub fn error_behind(reply: &[u8]) -> RequestError {
+    if reply == RequestError::Swapped.to_resp() {
+        // They are routed again with it.
+        return RequestError::Swapped;
+    }
     RequestError::Other(Bytes::from_static(if reply.starts_with(b"-NOQUORUM ") {
         b"-NOQUORUM not executed: an earlier command of its pipeline reached no majority; retry them in order\r\n"
     } else {

@@ -10,6 +10,7 @@ use env::wire::run::encode_results;
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::lock_set::CommitCondition;
+use shard::op::Transaction;
 use shard::scripting::step::StepResult;
 use shard::workspace::{SubTransaction, write_set_too_large};
 use std::collections::BTreeMap;
@@ -68,7 +69,9 @@ impl Coordinator {
         txn.round += 1;
         txn.stage = Stage::Committing(results, remainder);
         let (since, owner) = (txn.since, CommitOwner::Occ(id, txn.round));
-        let mut parts = parts.iter().map(|(group, part)| (*group, part.transaction())).collect();
+        let epoch = txn.epoch();
+        let mut parts =
+            parts.iter().map(|(group, part)| (*group, Transaction { epoch, ..part.transaction() })).collect();
         let Some(workspace) = &txn.attempt.workspace else { return };
         shard::op::expect_ranges(&mut parts, workspace.slots());
         if let Some(lock_id) = txn.lock_id {

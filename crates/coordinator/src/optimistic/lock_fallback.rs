@@ -74,9 +74,9 @@ impl Coordinator {
             return false;
         }
         base::mark!("occ_locks_keys");
-        let last_slots = raft.view().slots.last_slots();
+        let (last_slots, epoch) = (raft.view().slots.last_slots(), txn.epoch());
         let part = |(group, locks)| {
-            (group, lock_set::freeze_part(Locks::new(locks), last_slots.get(&group).copied()))
+            (group, lock_set::freeze_part(Locks::new(locks), last_slots.get(&group).copied(), epoch))
         };
         let ticket = self.begin_commit(env, CommitOwner::KeyLocks(id), 0);
         if let Some(txn) = self.occ.txns.get_mut(&id) {

@@ -53,6 +53,7 @@ impl Coordinator {
             spec,
             database,
             target: None,
+            epoch: raft.mapping_epoch(database),
             protocol: Protocol::Resp3,
             dialect: io.env.dialect(),
             args,

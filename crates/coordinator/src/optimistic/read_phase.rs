@@ -150,7 +150,7 @@ impl Coordinator {
                         level: *level,
                     });
                     let mut bytes = Vec::new();
-                    encode_op(&mut bytes, &Op::Fetch(wanted.collect()));
+                    encode_op(&mut bytes, &Op::Fetch(wanted.collect(), txn.epoch()));
                     raft.read(io, *group, waiter, bytes.into(), false);
                 }
                 Query::Question(Question::Shard(group, query)) => {
@@ -226,11 +226,14 @@ impl Coordinator {
         };
         txn.attempt.time = txn.attempt.time.max(result.time);
         let watched = txn.conditions.watched.iter().cloned().collect();
-        for ((fetched, (.., level)), is_local) in result.keys.into_iter().zip(&query.keys).zip(query.is_local)
+        for ((mut fetched, (.., level)), is_local) in
+            result.keys.into_iter().zip(&query.keys).zip(query.is_local)
         {
             if violates_watch(&watched, &fetched) {
                 return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
             }
+            // Its own reads hold if a key is missing again.
+            fetched.version = fetched.version.without_watch();
             if is_local && fetched.content.is_some() {
                 let Some(local) = local_read::value_of(raft, group, &fetched, result.time) else {
                     base::mark!("local_read_version_mismatch");

@@ -29,6 +29,10 @@ impl Coordinator {
         id: u64,
         error: &RequestError,
     ) {
+        // Only the steps' gateways know which indexes their clients have selected.
+        if *error == RequestError::Swapped {
+            return self.fail_occ(io, raft, id, RequestError::Swapped);
+        }
         let lacks_shard =
             matches!(error, RequestError::NoQuorum(_) | RequestError::TimedOut | RequestError::LeaderChanged);
         self.occ.txns.entry(id).and_modify(|txn| txn.has_lacked_shard = lacks_shard);

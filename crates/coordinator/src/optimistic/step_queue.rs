@@ -64,7 +64,7 @@ impl StepQueues {
     pub(super) fn push(
         &mut self,
         id: u64,
-        now: Time,
+        since: Time,
         owner: OccOwner,
         steps: Vec<Step>,
         alone: Option<Conditions>,
@@ -81,7 +81,7 @@ impl StepQueues {
         let queue = StepQueue {
             owners,
             steps,
-            since: now,
+            since,
             alone,
             is_next_alone: false,
             forwards: 0,

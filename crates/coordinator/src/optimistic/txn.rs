@@ -6,7 +6,7 @@ use super::read_phase::PendingReads;
 use super::receive::reply_to_run;
 use super::{OccOwner, OccTable};
 use crate::coordinator::Coordinator;
-use base::{DatabaseId, GroupId, Revision, Time, UnixMillis};
+use base::{DatabaseId, GroupId, MappingEpoch, Revision, Time, UnixMillis};
 use bytes::Bytes;
 use env::api::ClientId;
 use env::trace::TraceKey;
@@ -245,6 +245,11 @@ impl OccTxn {
     pub(super) fn database(&self) -> DatabaseId {
         let watched = self.conditions.watched.iter().map(|(database, ..)| *database);
         self.steps.iter().map(|step| step.request.database).chain(watched).next().unwrap_or_default()
+    }
+
+    /// The epoch by which its oldest step was routed.
+    pub(super) fn epoch(&self) -> MappingEpoch {
+        self.steps.iter().map(|step| step.request.epoch).min().unwrap_or_default()
     }
 
     /// Returns forwarded runs to their gateways unexecuted, chosen by their shard, id and time of arrival.

@@ -130,6 +130,14 @@ impl Coordinator {
         self.scripts.cache.scripts.get(&sha).cloned()
     }
 
+    /// Makes a script known on this node, as EVAL does.
+    pub fn cache_script(&mut self, raft: &MultiRaft, text: &Bytes) -> Source {
+        if let Some(catalog) = raft.catalog() {
+            self.scripts.cache.sync_flushes(catalog.scripts().flushes());
+        }
+        self.scripts.cache.source_of(text)
+    }
+
     /// The code that a script command runs, or the error for the client.
     pub fn resolve_script(
         &mut self,
@@ -144,10 +152,7 @@ impl Coordinator {
             id::EVAL | id::EVAL_RO => {
                 check_key_count(args, "ERR value is not an integer or out of range")?;
                 let flags = flags_of(&args[1])?;
-                if let Some(catalog) = raft.catalog() {
-                    self.scripts.cache.sync_flushes(catalog.scripts().flushes());
-                }
-                (self.scripts.cache.source_of(&args[1]), None, flags)
+                (self.cache_script(raft, &args[1]), None, flags)
             }
             id::EVALSHA | id::EVALSHA_RO => {
                 check_key_count(args, "ERR value is not an integer or out of range")?;

@@ -83,6 +83,7 @@ impl Coordinator {
             spec: command::lookup(&args[0])?,
             database,
             target: None,
+            epoch: base::MappingEpoch::ANY,
             protocol,
             dialect: env.dialect(),
             args,

@@ -38,6 +38,14 @@ impl Env {
         self.cluster_version
     }
 
+    /// The epoch for an operation that means its database under whichever index.
+    pub fn any_epoch(&self) -> base::MappingEpoch {
+        match self.cluster_version {
+            catalog::state::RELEASE_0_4_VERSION.. => base::MappingEpoch::ANY,
+            _ => base::MappingEpoch::FIRST,
+        }
+    }
+
     /// The newest dialect of commands that all nodes understand.
     #[inline]
     pub fn dialect(&self) -> command::Dialect {

@@ -145,6 +145,7 @@ mod tests {
             spec,
             database: DatabaseId(1),
             target: None,
+            epoch: base::MappingEpoch::FIRST,
             protocol: resp::Protocol::Resp2,
             dialect: command::Dialect::Redis7,
             args,

@@ -11,6 +11,7 @@ use env::request::ConnectionId;
 use resp::Protocol;
 use resp::number::parse_integer;
 use status::format::{redis_mode, redis_version, write_modules};
+use std::borrow::Cow;
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
@@ -23,6 +24,51 @@ const HELLO_UNAUTHENTICATED: &str = "NOAUTH HELLO must be called with the client
 /// True if the text is printable ASCII without spaces, and so can't break a line of CLIENT LIST.
 pub(super) fn is_printable(text: &[u8]) -> bool {
     text.iter().all(u8::is_ascii_graphic)
+}
+
+/// The options of HELLO.
+pub(crate) struct Hello<'a> {
+    pub(crate) protocol: Option<Protocol>,
+    /// A user and a password.
+    pub(crate) credentials: Option<(&'a [u8], &'a [u8])>,
+    name: Option<&'a [u8]>,
+}
+
+impl<'a> Hello<'a> {
+    /// Parses the arguments after the command's name.
+    pub(crate) fn parse(args: &[&'a [u8]]) -> Result<Self, Cow<'static, str>> {
+        let mut protocol = None;
+        if let Some(version) = args.first() {
+            protocol = Some(match parse_integer(version) {
+                Some(2) => Protocol::Resp2,
+                Some(3) => Protocol::Resp3,
+                Some(_) => return Err("NOPROTO unsupported protocol version".into()),
+                None => return Err("ERR Protocol version is not an integer or out of range".into()),
+            });
+        }
+        let (mut credentials, mut name) = (None, None);
+        let mut rest = args.get(1..).unwrap_or_default();
+        loop {
+            rest = match rest {
+                [] => break,
+                [option, user, password, rest @ ..] if is(option, "auth") => {
+                    credentials = Some((*user, *password));
+                    rest
+                }
+                [option, given, rest @ ..] if is(option, "setname") => {
+                    name = Some(*given);
+                    rest
+                }
+                [option, ..] => {
+                    return Err(format!("ERR Syntax error in HELLO option '{}'", lossy(option)).into());
+                }
+            };
+        }
+        if name.is_some_and(|name| !is_printable(name)) {
+            return Err(BAD_NAME.into());
+        }
+        Ok(Self { protocol, credentials, name })
+    }
 }
 
 impl Frontend<'_> {
@@ -113,36 +159,7 @@ impl Frontend<'_> {
 
     /// HELLO is atomic: it changes nothing unless all its options succeed.
     fn hello(&mut self, connection: ConnectionId, command: &[u8], args: &[&[u8]]) -> CommandResult {
-        let mut protocol = None;
-        if let Some(version) = args.first() {
-            protocol = Some(match parse_integer(version) {
-                Some(2) => Protocol::Resp2,
-                Some(3) => Protocol::Resp3,
-                Some(_) => return Err("NOPROTO unsupported protocol version".into()),
-                None => return Err("ERR Protocol version is not an integer or out of range".into()),
-            });
-        }
-        let (mut credentials, mut name) = (None, None);
-        let mut rest = args.get(1..).unwrap_or_default();
-        loop {
-            rest = match rest {
-                [] => break,
-                [option, user, password, rest @ ..] if is(option, "auth") => {
-                    credentials = Some((*user, *password));
-                    rest
-                }
-                [option, given, rest @ ..] if is(option, "setname") => {
-                    name = Some(*given);
-                    rest
-                }
-                [option, ..] => {
-                    return Err(format!("ERR Syntax error in HELLO option '{}'", lossy(option)).into());
-                }
-            };
-        }
-        if name.is_some_and(|name| !is_printable(name)) {
-            return Err(BAD_NAME.into());
-        }
+        let Hello { protocol, credentials, name } = Hello::parse(args)?;
         if let Some((user, password)) = credentials {
             self.authenticate(connection, command, user, password)?;
         }

@@ -41,7 +41,7 @@ impl Frontend<'_> {
         }
         if client.reply_mode != ReplyMode::On {
             // Replies are off, so the trace would be discarded.
-            self.dispatch_command(connection, args);
+            self.dispatch_command(connection, args, false);
             return Ok(());
         }
         let (id, arrived) = (client.id, client.arrived);
@@ -51,7 +51,7 @@ impl Frontend<'_> {
         // No push may come between the two elements of the reply.
         self.connections.hold_pushes(connection);
         self.reply(connection, |reply| reply.array(2));
-        self.dispatch_command(connection, args);
+        self.dispatch_command(connection, args, false);
         if let Some(client) = self.connections.get(connection).filter(|client| client.pending() > 0) {
             client.suspend();
         }

@@ -274,7 +274,7 @@ fn describe(library: &LibraryRecord, with_code: bool, reply: &mut Writer<'_>) {
 }
 
 /// Extracts the libraries' sources from a FUNCTION DUMP payload.
-fn libraries_in_dump(payload: &[u8]) -> Result<Vec<Bytes>, std::borrow::Cow<'static, str>> {
+pub(crate) fn libraries_in_dump(payload: &[u8]) -> Result<Vec<Bytes>, std::borrow::Cow<'static, str>> {
     const BAD: &str = "ERR DUMP payload version or checksum are wrong";
     let Some((mut rest, footer)) =
         payload.len().checked_sub(rdb::DUMP_FOOTER_BYTES).map(|at| payload.split_at(at))

@@ -2,8 +2,7 @@
 
 use super::{CommandResult, lossy};
 use crate::frontend::Frontend;
-use base::{DatabaseIndex, Duration, Time};
-use catalog::command::CatalogCommand;
+use base::{Duration, Time};
 use catalog::state::databases::{is_available, is_consistent};
 use command::families::server::{check_waitaof, write_waitaof_reply};
 use command::{Error, Spec};
@@ -51,7 +50,7 @@ impl Frontend<'_> {
                 self.reply(connection, |reply| reply.verbatim(*b"txt", drawing.as_bytes()));
                 Ok(())
             }
-            ("swapdb", [_, a, b]) => self.swap_databases(connection, a, b, args),
+            ("swapdb", _) => self.swap_databases(connection, args),
             ("wait", [_, replicas, timeout]) => self.wait_command(connection, replicas, timeout),
             ("waitaof", [_, own, replicas, timeout]) => {
                 self.waitaof_command(connection, own, replicas, timeout)
@@ -75,30 +74,6 @@ impl Frontend<'_> {
         command::introspect::command(spec, args, &mut Writer::new(&mut bytes, client.protocol))
             .map_err(|error| error.text().into_owned())?;
         self.reply(connection, |reply| reply.raw(&bytes));
-        Ok(())
-    }
-
-    fn swap_databases(
-        &mut self,
-        connection: ConnectionId,
-        a: &[u8],
-        b: &[u8],
-        args: &[&[u8]],
-    ) -> CommandResult {
-        let index = |arg: &[u8]| parse_integer(arg).and_then(|number| i32::try_from(number).ok());
-        let a = index(a).ok_or("ERR invalid first DB index")?;
-        let b = index(b).ok_or("ERR invalid second DB index")?;
-        let open = |number: i32| {
-            let index = DatabaseIndex(u32::try_from(number).ok()?);
-            self.raft.database(index).map(|_| index)
-        };
-        let (Some(a), Some(b)) = (open(a), open(b)) else {
-            return Err(Error::DatabaseIndex.text().into_owned().into());
-        };
-        if a == b {
-            return self.reply_ok(connection);
-        }
-        self.change_catalog(connection, args, &CatalogCommand::SwapDatabases { a, b });
         Ok(())
     }
 

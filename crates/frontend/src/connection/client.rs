@@ -3,6 +3,7 @@
 use super::QueuedReply;
 use super::admission::Share;
 use super::failure::Failure;
+use super::reroute::Reroute;
 use crate::diagnostics::traffic::Observed;
 use crate::multi::MultiState;
 use base::{DatabaseIndex, GroupId, Time};
@@ -75,6 +76,7 @@ pub(crate) struct Client {
     /// The sequence number of its last write.
     pub(super) last_write: u64,
     pub(super) failure: Option<Box<Failure>>,
+    pub(crate) reroute: Reroute,
     /// Backpressure: reading has stopped because of too many pending commands, too many pending bytes, or too
     /// much output.
     pub(super) throttled: bool,
@@ -87,6 +89,8 @@ pub(crate) struct Client {
     /// The start time of the command being parsed: its admission, or the completion of the last command that
     /// it waited for.
     pub(crate) arrived: Time,
+    /// The value of `arrived` when a split or a swap last held a command back.
+    pub(super) held_since: Option<Time>,
     /// The RESP parser.
     pub(super) reader: Reader,
     /// Bytes that the driver could not yet hand to the socket.
@@ -202,11 +206,13 @@ impl Client {
             prefers_pipeline: false,
             last_write: 0,
             failure: None,
+            reroute: Reroute::default(),
             throttled: false,
             pending_bytes: 0,
             share: Share::default(),
             input: Vec::new(),
             arrived: now,
+            held_since: None,
             reader: Reader::default(),
             backlog: 0,
             oversized_bytes: 0,
@@ -233,6 +239,12 @@ impl Client {
     /// The number of entries in the reply queue.
     pub(crate) fn pending(&self) -> usize {
         self.queue.len()
+    }
+
+    /// The sequence number of the next entry of the reply queue.
+    #[inline]
+    pub(crate) fn next_sequence(&self) -> u64 {
+        self.first + self.queue.len() as u64
     }
 
     /// The sequence number of the last pending command that `is_wanted` accepts, given its group if known.
@@ -269,6 +281,7 @@ impl Client {
             + self.input.capacity()
             + self.argv_bytes
             + self.transaction.bytes()
+            + self.reroute.bytes()
             + waiting
             + self.output_capacity()
             + self.backlog
@@ -294,7 +307,7 @@ impl Client {
         // A suspended or throttled client may have more commands to parse. Any other has at most an
         // incomplete one.
         let parsed = self.input_closed && !self.suspended && !self.throttled;
-        self.queue.is_empty() && (self.closing || parsed)
+        self.queue.is_empty() && !self.reroute.has_backlog() && (self.closing || parsed)
     }
 
     pub(super) fn add_pending(&mut self, group: GroupId) {

@@ -63,6 +63,7 @@ impl Client {
     pub(super) fn bound_failure(&mut self) {
         if let Some(failure) = &mut self.failure
             && matches!(failure.extent, Extent::UntilSent(sequence) if sequence <= self.first)
+            && !self.reroute.has_backlog()
         {
             failure.extent = Extent::Bytes(self.input.len());
             self.consume_failure(0);
@@ -72,7 +73,7 @@ impl Client {
     /// Records that the current command is a write that goes to its shard while others may be pending.
     #[inline]
     pub(crate) fn record_write(&mut self) {
-        self.last_write = self.first + self.queue.len() as u64;
+        self.last_write = self.next_sequence();
     }
 }
 

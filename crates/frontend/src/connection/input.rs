@@ -221,7 +221,20 @@ impl Frontend<'_> {
         self.admit_waiting_clients();
     }
 
+    /// Resumes clients that were suspended without a pending command.
+    pub(crate) fn resume_held(&mut self, clients: impl IntoIterator<Item = ClientId>) {
+        for client in clients {
+            if let Some(connection) = self.connections.find(client) {
+                self.connections.resume(connection);
+            }
+        }
+    }
+
     pub(super) fn resume_client(&mut self, connection: ConnectionId) {
+        self.continue_exec_reply(connection);
+        if !self.reroute_commands(connection) {
+            return;
+        }
         let limit = self.env.config().client_pending_max / 2;
         let bytes_limit = self.env.config().client_pending_bytes_max;
         let output_limit = self.env.config().client_output_bytes_max / 16;
@@ -262,11 +275,15 @@ impl Frontend<'_> {
 
     /// Removes all state of a closed connection.
     pub fn handle_client_closed(&mut self, id: ClientId) {
+        if self.keep_for_exec(id) {
+            return;
+        }
         self.connections.close(id);
         self.state.subscriptions.forget(id);
         self.disable_tracking(id);
         self.end_monitoring(id);
         self.state.pause.forget(id);
+        self.release_swap(id);
         self.state.catalog_syncs.forget(id);
         self.blocked_client_gone(id);
         self.forget_follower(id);

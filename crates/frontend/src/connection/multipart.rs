@@ -23,6 +23,15 @@ pub(crate) struct MultipartReply {
     mode: ReplyMode,
 }
 
+impl MultipartReply {
+    /// Prepares for a reply that ends after its command's dispatch, by when CLIENT REPLY SKIP is used up.
+    pub(crate) fn outlive_command(&mut self) {
+        if self.mode == ReplyMode::SkipThis {
+            self.mode = ReplyMode::On;
+        }
+    }
+}
+
 impl Connections {
     /// Begins a multipart reply with the header `first`, in the ticket's entry, which must be the last of its
     /// queue. Returns `None` if the client has disconnected, or an outage has answered for the command.
@@ -33,7 +42,7 @@ impl Connections {
             .filter(|client| client.id == ticket.client() && client.first <= ticket.sequence())?;
         invariant!(
             "a multipart reply begins in the last entry of its queue",
-            client.first + client.queue.len() as u64 == ticket.sequence() + 1,
+            client.next_sequence() == ticket.sequence() + 1,
             "{ticket:?}"
         );
         let Some(QueuedReply::Pending { spec, group, muted, pushes, tracked, .. }) = client.queue.pop_back()
@@ -63,6 +72,15 @@ impl Connections {
         let Some(client) = self.get(parts.connection) else { return };
         let reply = if parts.muted { b"" } else { reply };
         client.push_ready(reply, true);
+    }
+
+    /// Adds a copy of the answered part for which `begin_part` has returned `from`.
+    pub(crate) fn repeat_part(&mut self, parts: &MultipartReply, spec: &'static Spec, from: usize) {
+        if let Some(QueuedReply::Ready { reply, .. }) =
+            self.at(parts.connection).and_then(|it| it.queue.get(from))
+        {
+            self.add_part(parts, spec, &reply.clone());
+        }
     }
 
     /// Until `Connections::end_part`, any reply or ticket for the client becomes a part. Returns the queue
@@ -161,6 +179,11 @@ impl Client {
         self.assembling
     }
 
+    /// Whether the last part of the reply being assembled is pending.
+    pub(crate) fn awaits_part(&self) -> bool {
+        matches!(self.queue.back(), Some(QueuedReply::Pending { .. }))
+    }
+
     /// Joins the queue entries from `from` on into one reply.
     fn join(&mut self, from: usize) {
         for entry in self.queue.range_mut(from..) {
@@ -192,6 +215,9 @@ impl Client {
                 self.queued_bytes -= reply.len();
                 self.output.extend_from_slice(&reply);
             }
+        }
+        if self.queue.is_empty() {
+            self.reroute.clear();
         }
     }
 

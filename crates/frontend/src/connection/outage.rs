@@ -62,7 +62,7 @@ impl Refusals {
 impl Client {
     /// Closes the connection after the replies before position `at` of its queue. Later ones are dropped,
     /// since the client would take them for the missing one.
-    pub(super) fn disconnect_at(&mut self, at: usize) {
+    pub(crate) fn disconnect_at(&mut self, at: usize) {
         (self.closing, self.reply_mode) = (true, ReplyMode::Off);
         for entry in self.queue.iter_mut().skip(at) {
             match entry {

@@ -46,22 +46,19 @@ impl Frontend<'_> {
     fn handle_executed(&mut self, owner: OccOwner, mut result: Result<Vec<StepResult>, RequestError>) {
         let ticket = match (owner, &mut result) {
             (OccOwner::Client(ticket), Ok(results)) => {
-                self.connections.reply(ticket, results.first().map_or(&[], |result| &result.reply));
+                let reply = results.first().map_or(&[][..], |result| &result.reply);
+                // A script may return any error, also after it has written.
+                if let Some(client) = self.connections.of(ticket).filter(|_| reply.starts_with(b"-TRYAGAIN"))
+                {
+                    client.reroute.forget(ticket);
+                }
+                self.connections.reply(ticket, reply);
                 ticket
             }
             (OccOwner::Client(ticket), Err(error)) => {
                 return self.connections.reply(ticket, &error.to_resp());
             }
-            (OccOwner::Exec(ticket), result) => {
-                let replies = |results: &mut Vec<StepResult>| {
-                    results.iter_mut().map(|result| std::mem::take(&mut result.reply)).collect()
-                };
-                self.handle_exec_optimistic(
-                    ticket,
-                    result.as_mut().map(replies).map_err(|error| error.clone()),
-                );
-                ticket
-            }
+            (OccOwner::Exec(ticket), _) => return self.handle_exec_optimistic(ticket, result),
             (OccOwner::Blocked { id, .. }, Ok(results)) => {
                 let StepResult { reply, expiries, .. } = results.pop().unwrap_or_default();
                 self.state.blocked.set_expiries(id, expiries);

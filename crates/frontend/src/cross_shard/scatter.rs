@@ -10,7 +10,7 @@ use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
 use base::codec::{Decode, DecodeError};
 use base::database::ScanPosition;
-use base::{DatabaseId, DatabaseIndex, GroupId, Slot};
+use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch, Slot};
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::settings::failover::ClusterEmulation;
@@ -46,6 +46,7 @@ struct Scatter {
     protocol: Protocol,
     spec: &'static Spec,
     database: DatabaseId,
+    epoch: MappingEpoch,
     args: Vec<Vec<u8>>,
     waiting: usize,
     parts: BTreeMap<GroupId, Bytes>,
@@ -289,7 +290,13 @@ impl Frontend<'_> {
             self.env.tracer_mut().alias(TraceKey::Client(ticket.client()), TraceKey::Scatter(id));
         }
         let (waiting, parts, failed) = (0, BTreeMap::new(), None);
-        let scatter = Scatter { ticket, protocol, spec, database, args, waiting, parts, failed, stage };
+        // These two don't depend on the databases' indexes.
+        let epoch = match spec.id == id::FLUSHALL || matches!(stage, Stage::CheckingEmpty(..)) {
+            true => self.env.any_epoch(),
+            false => self.client_epoch(ticket.connection(), database),
+        };
+        let scatter =
+            Scatter { ticket, protocol, spec, database, epoch, args, waiting, parts, failed, stage };
         self.state.scatter.active.insert(id, scatter);
         id
     }
@@ -336,7 +343,7 @@ impl Frontend<'_> {
             vec![scatter.database]
         };
         scatter.waiting = groups.len() * databases.len();
-        let (spec, protocol) = (scatter.spec, scatter.protocol);
+        let Scatter { spec, epoch, protocol, .. } = *scatter;
         let args = scatter.args.clone();
         if spec.is_write() && groups.len() > 1 {
             // Atomic across all shards.
@@ -345,7 +352,7 @@ impl Frontend<'_> {
             };
             let args = args.iter().map(|arg| &arg[..]).collect();
             let invocation =
-                Invocation { spec, database, target: None, protocol, dialect: Dialect::Redis7, args };
+                Invocation { spec, database, target: None, epoch, protocol, dialect: Dialect::Redis7, args };
             return self.commit_on_all_shards(ticket, &invocation, &databases);
         }
         // Only a transaction can state the slots that it expects.
@@ -362,6 +369,7 @@ impl Frontend<'_> {
                 spec,
                 database,
                 target: None,
+                epoch,
                 protocol,
                 dialect: Dialect::Redis7,
                 args: args_of(&args),
@@ -386,6 +394,7 @@ impl Frontend<'_> {
                     spec,
                     database: *database,
                     target: None,
+                    epoch,
                     protocol,
                     dialect: Dialect::Redis7,
                     args,
@@ -414,14 +423,14 @@ impl Frontend<'_> {
         let group = group.unwrap_or_else(|| self.raft.view().slots.group_of(from.slot));
         scatter.waiting = 1;
         let cursor = scatter::Cursor::of(from).0.to_string();
-        let (spec, database, protocol) = (scatter.spec, scatter.database, scatter.protocol);
+        let Scatter { spec, database, epoch, protocol, .. } = *scatter;
         let args = scatter.args.clone();
         let mut args = args_of(&args);
         args[1] = cursor.as_bytes();
         self.request_scatter_part(
             id,
             group,
-            &Invocation { spec, database, target: None, protocol, dialect: self.env.dialect(), args },
+            &Invocation { spec, database, target: None, epoch, protocol, dialect: self.env.dialect(), args },
         );
     }
 

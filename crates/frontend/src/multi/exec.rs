@@ -1,31 +1,52 @@
-//! EXEC: submits a planned transaction, and assembles its reply.
+//! EXEC: checks and submits a transaction.
 
-use super::plan::OPTIMISTIC;
+use super::order::Ordered;
+use super::plan::{ExecPlan, OPTIMISTIC, exec_abort};
 use super::{PendingExec, QueuedCommands, ReplyPart, WatchedKey};
-use crate::auth::log::Context;
-use crate::connection::multipart::MultipartReply;
 use crate::frontend::Frontend;
 use base::{DatabaseIndex, GroupId};
 use bytes::Bytes;
-use catalog::acl::permissions::Denied;
+use catalog::state::RELEASE_0_4_VERSION;
 use command::{Scope, Spec, id};
-use coordinator::commit::replies_of;
 use coordinator::optimistic::{OccOwner, Plan};
-use coordinator::split::{Merge, Replies, merge};
+use coordinator::split::Replies;
 use env::Io;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
 use resp::Writer;
 use shard::errors::{NO_REPLICAS, RequestError};
 use shard::op::{Op, Transaction, args_of};
 use shard::workspace::OwnedInvocation;
-use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
 impl Frontend<'_> {
+    /// True if a client's EXEC must wait until the databases that it swaps are fenced, so that nobody comes
+    /// between its other commands and the swap. It is then parsed again. An error is its reply.
+    pub(crate) fn must_prepare_exec(&mut self, connection: ConnectionId) -> Result<bool, RequestError> {
+        let has_fences = self.env.cluster_version() >= RELEASE_0_4_VERSION;
+        let Some(client) = self.connections.get(connection) else { return Ok(false) };
+        let swaps = has_fences && client.transaction.contains(|spec| spec.id == id::SWAPDB);
+        let Some(queued) = client.transaction.commands.take_if(|queued| swaps && !queued.aborted) else {
+            return Ok(false);
+        };
+        let result = match self.check_order(connection, &queued) {
+            Ok(Ordered { swaps, .. }) if !swaps.is_empty() => {
+                self.prepare_swap(connection, swaps.into_iter().map(|(_, pair)| pair).collect())
+            }
+            _ => Ok(true),
+        };
+        if let Some(client) = self.connections.get(connection) {
+            match result {
+                Ok(_) => client.transaction.commands = Some(queued),
+                Err(_) => client.transaction.discard(),
+            }
+        }
+        result.map(|is_ready| !is_ready)
+    }
+
     /// Executes the client's queued commands.
     pub(super) fn exec(&mut self, connection: ConnectionId) {
         let Some(client) = self.connections.get(connection) else { return };
-        let (protocol, database) = (client.protocol, client.database);
+        let (id, protocol, database) = (client.id, client.protocol, client.database);
         let Some(queued) = client.transaction.commands.take() else { return };
         let watched = std::mem::take(&mut client.transaction.watched);
         if queued.aborted {
@@ -39,48 +60,65 @@ impl Frontend<'_> {
             );
             return;
         }
-        // After SWAPDB, a watched index may refer to another database. That counts as a change of the watched
-        // keys.
+        // A swap counts as a change of the watched keys, also if another has undone it.
         let is_same_database = |key: &WatchedKey| {
-            self.raft.view().databases.get(key.index.0 as usize) == Some(&Some(key.database))
+            self.raft.database(key.index) == Some(key.database)
+                && !self.raft.view().swaps.has_moved(key.database, key.epoch)
         };
         if !watched.iter().all(is_same_database) {
             self.connections.reply_now(connection, |out| Writer::new(out, protocol).null_array());
             return;
         }
-        let commands = queued.commands.iter();
-        let denied: Vec<Option<Denied>> =
-            commands.map(|(spec, owned)| self.acl_denial(connection, spec, &args_of(owned))).collect();
+        let Ordered { denied, protocols, swaps } = match self.check_order(connection, &queued) {
+            Ok(ordered) => ordered,
+            Err(why) => return self.reply_error(connection, exec_abort(&why)),
+        };
         let mut routes = match self.route_transaction(database, &queued, &denied) {
             Ok(routes) => routes,
             Err(error) => return self.reply_error(connection, error),
         };
         self.prepare_searches(connection, &queued, &denied, &mut routes);
-        let plan = match self.plan_transaction(&queued, &denied, &routes, &watched, database, protocol) {
-            Ok(plan) => plan,
-            Err(error) => return self.reply_error(connection, error),
-        };
+        let ExecPlan { mut parts, mut shards, merges } =
+            match self.plan_transaction(&queued, &denied, &routes, &watched, database, &protocols) {
+                Ok(plan) => plan,
+                Err(error) => return self.reply_error(connection, error),
+            };
         for ((spec, owned), _) in queued.commands.iter().zip(&denied).filter(|(_, denied)| denied.is_none()) {
             self.record_key_accesses(database, spec, &args_of(owned));
         }
-        let executing = PendingExec { parts: plan.parts, protocol };
-        let shards = plan.shards;
-        if shards.is_empty() {
-            self.exec_without_shards(connection, executing);
-            return;
+
+        for (position, _) in swaps.into_iter().filter(|_| self.has_swap(id)) {
+            let (spec, args) = &queued.commands[position];
+            parts[position] = ReplyPart::Swap(spec, args.clone());
         }
-        let only =
-            shards.first_key_value().map(|(group, _)| *group).filter(|_| shards.len() == 1 && !plan.merges);
+        let only = shards.first_key_value().map(|(group, _)| *group).filter(|_| shards.len() == 1 && !merges);
         let ticket = self.connections.ticket(connection, only);
-        if let Some(client) = self.connections.get(connection) {
-            client.transaction.executing = Some(executing);
-            client.suspend();
+        if shards.is_empty() {
+            drop(shards);
+            drop(routes);
+            return self.reply_to_exec(
+                ticket,
+                PendingExec { parts, queued, watched },
+                Replies::default(),
+                &mut std::iter::empty(),
+            );
         }
+        self.connections.suspend(connection);
         let tracked = self.caches_replies(connection);
         if !self.state.tracking.is_empty() {
             self.track_transaction(connection, database, &queued);
         }
+        let epoch = self.client_epoch(connection, self.raft.database(database).unwrap_or_default());
+        for part in shards.values_mut() {
+            part.epoch = epoch;
+            part.commands.iter_mut().for_each(|command| command.epoch = epoch);
+        }
+        // Its result comes in a later step.
         self.submit_exec(ticket, shards, only, tracked);
+        drop(routes);
+        if let Some(client) = self.connections.get(connection) {
+            client.transaction.executing = Some(PendingExec { parts, queued, watched });
+        }
     }
 
     /// Submits the sub-transactions: as an optimistic transaction, to the `only` shard, or for two-phase
@@ -100,6 +138,7 @@ impl Frontend<'_> {
             let user = self.restricted_user(ticket.connection());
             let plan = Plan {
                 owner: OccOwner::Exec(ticket),
+                since: self.connections.timeout_start(ticket),
                 requests,
                 watched,
                 user,
@@ -147,136 +186,5 @@ impl Frontend<'_> {
                 }
             }
         }
-    }
-
-    /// Handles the result of an optimistic transaction: its commands' replies, or none if a watched key had
-    /// changed.
-    pub(crate) fn handle_exec_optimistic(
-        &mut self,
-        ticket: ReplyTicket,
-        outcome: Result<Vec<Vec<u8>>, RequestError>,
-    ) {
-        let committed = outcome.map(|replies| {
-            let mut all = Vec::new();
-            for reply in &replies {
-                // Replies are bounded far below 4 GiB.
-                all.extend_from_slice(&(reply.len() as u32).to_le_bytes());
-                all.extend_from_slice(reply);
-            }
-            (!replies.is_empty()).then(|| BTreeMap::from([(OPTIMISTIC, all.into())]))
-        });
-        self.finish_exec(ticket, replies_of(&committed));
-    }
-
-    /// Handles the result of a single-shard transaction.
-    pub fn handle_exec_single_shard(
-        &mut self,
-        ticket: ReplyTicket,
-        group: GroupId,
-        outcome: Result<Bytes, RequestError>,
-    ) {
-        let committed = outcome.map(|outcome| {
-            (outcome.first() == Some(&1)).then(|| BTreeMap::from([(group, outcome.slice(1..))]))
-        });
-        self.finish_exec(ticket, replies_of(&committed));
-    }
-
-    /// Replies to EXEC, given its shards' replies (`None` if a watched key had changed) or an error.
-    pub(crate) fn finish_exec(
-        &mut self,
-        ticket: ReplyTicket,
-        replies: Result<Option<Replies<'_>>, &RequestError>,
-    ) {
-        let Some(client) = self.connections.of(ticket) else { return };
-        let Some(executing) = client.transaction.executing.take() else { return };
-        match replies {
-            Ok(replies) => self.reply_to_exec(ticket, &executing, replies),
-            Err(error) if error.is_out_of_memory() => {
-                let error =
-                    [b"-EXECABORT Transaction discarded because of: ", &error.to_resp()[1..]].concat();
-                self.connections.reply(ticket, &error);
-            }
-            Err(error) => self.connections.reply(ticket, &error.to_resp()),
-        }
-    }
-
-    /// Adds the shards' reply to a command. That to a flush waits until its indexes are dropped.
-    #[inline]
-    fn add_shard_part(
-        &mut self,
-        parts: &MultipartReply,
-        connection: ConnectionId,
-        spec: &'static Spec,
-        reply: &[u8],
-    ) {
-        if self.flushed_indexes(connection, spec).is_none() {
-            return self.connections.add_part(parts, spec, reply);
-        }
-        let from = self.connections.begin_part(parts, spec);
-        let ticket = self.connections.ticket(connection, None);
-        self.connections.suspend(connection);
-        self.reply_after_flush(ticket, spec, reply);
-        self.connections.end_part(parts, from);
-    }
-
-    /// Executes a transaction that involves no shard.
-    fn exec_without_shards(&mut self, connection: ConnectionId, executing: PendingExec) {
-        let ticket = self.connections.ticket(connection, None);
-        self.reply_to_exec(ticket, &executing, Some(Replies::default()));
-    }
-
-    /// Assembles EXEC's reply from the shards' replies and from the commands that run on this node, which may
-    /// reply later.
-    fn reply_to_exec(&mut self, ticket: ReplyTicket, executing: &PendingExec, replies: Option<Replies<'_>>) {
-        let connection = ticket.connection();
-        let mut first = Vec::new();
-        let mut writer = Writer::new(&mut first, executing.protocol);
-        let Some(mut replies) = replies else {
-            writer.null_array();
-            return self.connections.reply(ticket, &first);
-        };
-        writer.array(executing.parts.len());
-        let Some(parts) = self.connections.begin_parts(ticket, &first) else { return };
-        for part in &executing.parts {
-            match part {
-                ReplyPart::Shard(spec, groups, how) => {
-                    let given: SmallVec<[(GroupId, &[u8]); 2]> =
-                        groups.iter().map(|group| (*group, replies.next(*group))).collect();
-                    match (&given[..], how) {
-                        ([(_, only)], Merge::Same) => self.add_shard_part(&parts, connection, spec, only),
-                        _ => {
-                            let (mut reply, seed) = (Vec::new(), self.env.rng().next_u64());
-                            merge(how, spec, executing.protocol, &given, seed, &mut reply);
-                            self.add_shard_part(&parts, connection, spec, &reply);
-                        }
-                    }
-                }
-                ReplyPart::Search(search, groups) => {
-                    let pins = groups
-                        .iter()
-                        .map(|group| (*group, Bytes::copy_from_slice(replies.next(*group))))
-                        .collect();
-                    let from = self.connections.begin_part(&parts, search.spec());
-                    self.continue_pinned_search(connection, (**search).clone(), pins);
-                    self.connections.end_part(&parts, from);
-                }
-                ReplyPart::Denied(spec, owned, denied) => {
-                    self.log_acl_denial(connection, spec, &args_of(owned), *denied, Context::Multi);
-                    let from = self.connections.begin_part(&parts, spec);
-                    self.reply_error(connection, denied.text_at_exec(spec));
-                    self.connections.reject_part(&parts, from);
-                }
-                ReplyPart::Node(spec, owned) => {
-                    let args = args_of(owned);
-                    let from = self.connections.begin_part(&parts, spec);
-                    match spec.id {
-                        id::UNWATCH => self.transaction_command(connection, spec, &args),
-                        _ => self.run_node_command(connection, spec, &args),
-                    }
-                    self.connections.end_part(&parts, from);
-                }
-            }
-        }
-        self.connections.end_parts(parts);
     }
 }

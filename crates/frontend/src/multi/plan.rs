@@ -162,7 +162,7 @@ impl Frontend<'_> {
         routes: &'a [ExecRoute<'_>],
         watched: &'a [WatchedKey],
         mut database: DatabaseIndex,
-        protocol: Protocol,
+        protocols: &[Protocol],
     ) -> Result<ExecPlan<'a>, String> {
         let parts = Vec::with_capacity(queued.commands.len());
         let mut plan = ExecPlan { shards: BTreeMap::new(), parts, merges: false };
@@ -202,8 +202,9 @@ impl Frontend<'_> {
                 plan.add_search(search, pin, self.raft.view().groups_of(search.database()));
                 continue;
             }
-            let invocation =
-                self.invocation_in(database, protocol, spec, &args).map_err(|error| exec_abort(&error))?;
+            let invocation = self
+                .invocation_in(database, protocols[plan.parts.len()], spec, &args)
+                .map_err(|error| exec_abort(&error))?;
             let mut databases = SmallVec::<[_; 1]>::from([invocation.database]);
             if spec.id == id::FLUSHALL {
                 // FLUSHALL is one operation per database.
@@ -239,13 +240,13 @@ impl Frontend<'_> {
                     split.merge.clone()
                 }
             };
-            plan.parts.push(ReplyPart::Shard(spec, groups, merge));
+            plan.parts.push(ReplyPart::Shard(spec, invocation.database, groups, merge));
         }
         shard::op::expect_ranges(&mut plan.shards, &self.raft.view().slots);
         Ok(plan)
     }
 }
 
-fn exec_abort(why: &dyn std::fmt::Display) -> String {
+pub(super) fn exec_abort(why: &dyn std::fmt::Display) -> String {
     format!("EXECABORT Transaction discarded: {why}")
 }

@@ -1,17 +1,22 @@
-//! WATCH: reads the versions of keys from their shards. EXEC commits only if they are unchanged.
+//! WATCH: reads the versions of keys from their shards. EXEC commits only if they are unchanged. A missing key
+//! gets its version from a second request, which is logged.
 
 use super::{WATCHED_MAX, WatchedKey};
 use crate::frontend::Frontend;
 use base::{GroupId, Revision};
 use bytes::Bytes;
-use command::Spec;
+use catalog::state::RELEASE_0_4_VERSION;
+use command::{Spec, id};
 use env::request::{ConnectionId, ReplyTicket, Waiter};
 use shard::errors::RequestError;
-use shard::op::{Args, Invocation, Op};
+use shard::op::{Args, Invocation, Op, args_of};
 use std::collections::BTreeMap;
 
 /// The version of a watched key until its shard has replied. No key ever has it.
 const VERSION_PENDING: Revision = Revision(u64::MAX - 1);
+
+/// The same during that second request.
+const VERSION_LOGGING: Revision = Revision(u64::MAX - 2);
 
 impl Frontend<'_> {
     /// WATCH: reads the keys' versions from their shards, and replies OK once all are known.
@@ -36,6 +41,7 @@ impl Frontend<'_> {
             client.transaction.watched.extend(args[1..].iter().map(|key| WatchedKey {
                 index,
                 database,
+                epoch: invocation.epoch,
                 group: *group,
                 key: Bytes::copy_from_slice(key),
                 version: VERSION_PENDING,
@@ -56,24 +62,41 @@ impl Frontend<'_> {
         group: GroupId,
         versions: Result<Bytes, RequestError>,
     ) {
+        let logs_watches = self.env.cluster_version() >= RELEASE_0_4_VERSION;
+        #[cfg(feature = "bugs")]
+        let logs_watches = logs_watches && !self.env.config().bugs.watch_skips_missing_keys;
         let Some(client) = self.connections.of(ticket) else { return };
         let watched = &mut client.transaction.watched;
-        let is_pending = |key: &WatchedKey| key.ticket == ticket && key.version == VERSION_PENDING;
-        match &versions {
-            Ok(versions) => {
-                let (versions, _) = versions.as_chunks::<8>();
-                let pending = watched.iter_mut().filter(|key| is_pending(key) && key.group == group);
-                for (watched, version) in pending.zip(versions) {
-                    watched.version = Revision(u64::from_le_bytes(*version));
-                }
+        let versions = match versions {
+            Ok(versions) => versions,
+            Err(error) => {
+                watched.retain(|key| key.ticket != ticket);
+                // A logged watch that nobody uses has no effect.
+                let error = if error.is_unknown() { RequestError::TimedOut } else { error };
+                return self.connections.reply(ticket, &error.to_resp());
             }
-            Err(_) => watched.retain(|key| key.ticket != ticket),
+        };
+        let is_pending = |key: &WatchedKey| {
+            key.ticket == ticket && matches!(key.version, VERSION_PENDING | VERSION_LOGGING)
+        };
+        let (mut missing, mut route) = (vec![Bytes::from_static(b"watch")], None);
+        let pending = watched.iter_mut().filter(|key| is_pending(key) && key.group == group);
+        for (watched, version) in pending.zip(versions.as_chunks::<8>().0) {
+            let version = Revision(u64::from_le_bytes(*version));
+            if logs_watches && (watched.version, version) == (VERSION_PENDING, Revision::NONE) {
+                missing.push(watched.key.clone());
+                (watched.version, route) = (VERSION_LOGGING, Some((watched.database, watched.epoch)));
+            } else {
+                watched.version = version;
+            }
         }
-        let waits = watched.iter().any(is_pending);
-        match versions {
-            Ok(_) if waits => {}
-            Ok(_) => self.connections.reply(ticket, b"+OK\r\n"),
-            Err(error) => self.connections.reply(ticket, &error.to_resp()),
+        if let Some((database, epoch)) = route {
+            let (spec, args) = (command::by_id(id::WATCH).expect("it is in the table"), args_of(&missing));
+            let (protocol, dialect) = (client.protocol, self.env.dialect());
+            let watch = Invocation { spec, database, target: None, epoch, protocol, dialect, args };
+            self.write(group, Waiter::Watch(ticket), &Op::Watch(watch));
+        } else if !watched.iter().any(is_pending) {
+            self.connections.reply(ticket, b"+OK\r\n");
         }
     }
 }

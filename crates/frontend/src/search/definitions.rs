@@ -2,7 +2,7 @@
 
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
-use base::DatabaseIndex;
+use base::{DatabaseId, DatabaseIndex};
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::state::SEARCH_VERSION;
@@ -139,10 +139,9 @@ impl Frontend<'_> {
     /// The change that must follow a command, if that is a flush of databases with indexes. Those of a local
     /// database stay, since the other nodes keep their keys.
     #[inline]
-    pub(crate) fn flushed_indexes(&self, connection: ConnectionId, spec: &Spec) -> Option<IndexChange> {
-        let client =
-            self.connections.at(connection).filter(|_| matches!(spec.id, id::FLUSHDB | id::FLUSHALL))?;
-        let (selected, indexes) = (self.raft.database(client.database)?, self.raft.catalog()?.indexes());
+    pub(crate) fn flushed_indexes(&self, selected: DatabaseId, spec: &Spec) -> Option<IndexChange> {
+        let indexes =
+            self.raft.catalog().filter(|_| matches!(spec.id, id::FLUSHDB | id::FLUSHALL))?.indexes();
         let flushed = self
             .raft
             .view()
@@ -156,14 +155,16 @@ impl Frontend<'_> {
     /// Sends a reply. As in Redis, a flush first drops its databases' indexes: programs create them again.
     #[inline]
     pub(crate) fn reply_after_flush(&mut self, ticket: ReplyTicket, spec: &Spec, reply: &[u8]) {
-        let change = self.flushed_indexes(ticket.connection(), spec);
-        match change.filter(|_| reply.starts_with(b"+") && self.connections.of(ticket).is_some()) {
+        // Its index may have another database by now.
+        let selected = self.connections.of(ticket).and_then(|client| client.reroute.database());
+        let change = selected.and_then(|selected| self.flushed_indexes(selected, spec));
+        match change.filter(|_| reply.starts_with(b"+")) {
             Some(change) => self.drop_after_deletion(ticket, change),
             None => self.connections.reply(ticket, reply),
         }
     }
 
-    pub(super) fn drop_after_deletion(&mut self, ticket: ReplyTicket, change: IndexChange) {
+    pub(crate) fn drop_after_deletion(&mut self, ticket: ReplyTicket, change: IndexChange) {
         self.state.searches.record_deletion(ticket);
         self.change_catalog_for(ticket, &CatalogCommand::Index(change), None);
     }

@@ -30,7 +30,7 @@ use search::wire::{Answer, KEYS_PER_ANSWER, Question, Statistics, Subject};
 use search::{Request, shown};
 use shard::errors::RequestError;
 use shard::lock_set::CommitCondition;
-use shard::op::{Op, Transaction, args_of, expect_ranges};
+use shard::op::{Invocation, Op, Transaction, args_of, expect_ranges};
 use shard::state_machine::indexes::pin_of;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -230,7 +230,11 @@ impl Frontend<'_> {
             let is_info = search.prepared.spec.id == id::FT_INFO;
             return self.ask_all(search, if is_info { Subject::Status } else { Subject::Keys });
         };
-        match self.raft.fork_index(&mut Io::new(self.env, self.connections), &search.prepared.definition) {
+        match self.raft.fork_index(
+            &mut Io::new(self.env, self.connections),
+            &search.prepared.definition,
+            search.prepared.epoch,
+        ) {
             Some(forks) => {
                 base::mark!("search_forks_under_leases");
                 self.compute(search, Work::Whole(request, search.protocol, forks.into()))
@@ -439,7 +443,11 @@ impl Frontend<'_> {
         search.has_deleted = true;
         for (group, mut args) in keys {
             args.insert(0, Bytes::from_static(b"unlink"));
-            let unlink = Op::Command(search.prepared.invocation(id::UNLINK, &args));
+            // The index moves with its keys.
+            let unlink = Op::Command(Invocation {
+                epoch: self.env.any_epoch(),
+                ..search.prepared.invocation(id::UNLINK, &args)
+            });
             self.write(group, search.waiter(group, self.env.now()), &unlink);
         }
         Next::Wait

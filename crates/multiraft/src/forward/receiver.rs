@@ -65,7 +65,7 @@ impl Replica {
         // write that blocks the session may be waiting for that very transaction's locks.
         if let ForwardOp::Read { query, .. } = &request.body
             && self.queued_of(session).is_some_and(|queued| !queued.is_empty())
-            && matches!(decode_op(&mut &query[..]), Ok(op @ (Op::Fetch(_) | Op::Evaluate(_))) if !self.machine.is_locked(&op))
+            && matches!(decode_op(&mut &query[..]), Ok(op @ (Op::Fetch(..) | Op::Evaluate(_))) if !self.machine.is_locked(&op))
         {
             base::mark!("fetch_bypasses_waiting_session");
             return self.read(cx, waiter, query.clone(), false);

@@ -4,7 +4,7 @@
 use super::{MultiRaft, ReplicaState};
 use crate::key_changes::KeyChange;
 use base::database::EventClasses;
-use base::{DatabaseId, DatabaseIndex, GroupId, Index, NodeId};
+use base::{DatabaseId, DatabaseIndex, GroupId, Index, MappingEpoch, NodeId};
 use catalog::Catalog;
 use catalog::settings::{durability, encodings, failover};
 use catalog::view::{CatalogView, databases_of, quorums_of};
@@ -40,6 +40,14 @@ impl MultiRaft {
     /// The open database at an index.
     pub fn database(&self, index: DatabaseIndex) -> Option<DatabaseId> {
         self.view.databases.get(index.0 as usize).copied().flatten()
+    }
+
+    /// The epoch for an operation that the current view has routed to a database.
+    #[inline]
+    pub fn mapping_epoch(&self, database: DatabaseId) -> MappingEpoch {
+        // After a restart, the catalog may be behind the fences that it has caused in the local group.
+        let local = self.view.local_group_of(database).and_then(|group| self.replica(group));
+        local.map(|local| local.machine.mapping().newest()).unwrap_or_default().max(self.view.swaps.epoch())
     }
 
     /// The first engine of the process in which `node` runs, as far as this node knows.
@@ -84,7 +92,8 @@ impl MultiRaft {
         let removed = self.removal_noticed_at.is_some() || catalog.is_removed(env.me());
         let any_removed =
             self.removal_noticed_at.is_some() || catalog.nodes().keys().any(|node| catalog.is_removed(*node));
-        let swapped = databases != self.view.databases;
+        let swaps = catalog.swaps().clone();
+        let swapped = databases != self.view.databases || swaps.moves() != self.view.swaps.moves();
         if self.shared.is_tracking && swapped {
             // Databases were swapped, or one was dropped.
             self.shared.key_changes.push(KeyChange::anything());
@@ -128,6 +137,7 @@ impl MultiRaft {
             local_group,
             gossip_members: Vec::new(),
             databases,
+            swaps,
             has_closing_database: closing,
             addresses,
             departed,

@@ -118,6 +118,7 @@ impl Replica {
     pub(super) fn begin_participating(&mut self, cx: &mut Context) {
         self.step_participant(cx, Input::WallClock(cx.env.wall()));
         self.step_participant(cx, Input::BecameLeader);
+        self.proposed_fence = self.machine.mapping().newest();
         self.update_lock_free();
     }
 
@@ -315,20 +316,21 @@ impl Replica {
     /// it.
     pub(crate) fn can_commit_alone(&self, op: &[u8]) -> bool {
         let is_free = || {
-            decode_op(&mut &op[..]).is_ok_and(|op| {
-                !self.blocks_write(&op) && !self.machine.is_fenced(&op) && !self.machine.is_moved(&op)
-            })
+            decode_op(&mut &op[..])
+                .is_ok_and(|op| !self.blocks_write(&op) && self.machine.routing_error(&op).is_none())
         };
         let is_alone = self.raft.commits_alone(self.batch.len() + op.len() + ENTRY_OVERHEAD_BYTES);
         #[cfg(feature = "bugs")]
         let is_alone =
             is_alone || self.machine.bugs().one_phase_at_any_leader && self.raft.transferring_to().is_none();
-        self.is_serving() && is_alone && !self.is_split_proposed() && (self.accepts_any_key() || is_free())
+        let may_be_rerouted =
+            self.is_split_proposed() || self.proposed_fence > self.machine.mapping().newest();
+        self.is_serving() && is_alone && !may_be_rerouted && (self.accepts_any_key() || is_free())
     }
 
     /// Whether no lock, fence or split can make it reject an operation.
     pub(super) fn accepts_any_key(&self) -> bool {
-        self.txns.lock_free && self.machine.fences().is_empty() && self.machine.ownership().is_none()
+        self.txns.lock_free && !self.machine.checks_routing()
     }
 
     /// Proposes an operation for which `can_commit_alone` holds, and puts it in the node's next WAL write

@@ -262,13 +262,10 @@ pub(super) fn execute_read(
         base::mark!("a_placed_read_met_a_lock");
         return cx.complete(group, read.waiter, Outcome::Rejected(RequestError::Locked));
     }
-    if !machine.fences().is_empty() && decode_op(&mut &read.query[..]).is_ok_and(|op| machine.is_fenced(&op))
+    if machine.checks_routing()
+        && let Some(error) = decode_op(&mut &read.query[..]).ok().and_then(|op| machine.routing_error(&op))
     {
-        return cx.complete(group, read.waiter, Outcome::Rejected(RequestError::DatabaseGone));
-    }
-    if machine.ownership().is_some() && decode_op(&mut &read.query[..]).is_ok_and(|op| machine.is_moved(&op))
-    {
-        return cx.complete(group, read.waiter, Outcome::Rejected(RequestError::Moved));
+        return cx.complete(group, read.waiter, Outcome::Rejected(error));
     }
     if cx.env.tracer().is_on() {
         cx.env.trace_for(&read.waiter, group, Kind::Read, 0);
@@ -317,7 +314,7 @@ pub(super) fn execute_read(
             let answer = machine.evaluate(&evaluation, time, cx.shared.encodings, cx.shared.event_classes);
             cx.complete_done(group, read.waiter, &answer);
         }
-        Ok(Op::Fetch(wanted)) => match machine.fetch(&wanted, time) {
+        Ok(Op::Fetch(wanted, _)) => match machine.fetch(&wanted, time) {
             Some(values) => cx.complete(group, read.waiter, Outcome::Fetched(Box::new(values))),
             None => cx.complete(group, read.waiter, Outcome::Rejected(RequestError::Other(too_large()))),
         },

@@ -20,14 +20,14 @@ impl Replica {
         }
         if !self.accepts_any_key() {
             let op = Op::Transaction(part.clone());
-            if self.blocks_write(&op) || self.machine.is_fenced(&op) || self.machine.is_moved(&op) {
+            if self.blocks_write(&op) || self.machine.routing_error(&op).is_some() {
                 return false;
             }
         }
         let time = self.time(env).max(self.machine.time());
         let Some(keyspace) = self.machine.keyspace_mut() else { return false };
         part.watched.iter().all(|Watched { database, key, version }| {
-            keyspace.database(*database, time).revision(key) == *version
+            keyspace.version(*database, key, time).is_unchanged_since(*version)
         })
     }
 

@@ -51,7 +51,11 @@ impl MultiRaft {
             let mut bytes = Vec::with_capacity(write_set.len() + 16);
             encode_op(
                 &mut bytes,
-                &Op::Transaction(Transaction { write_set: Some(write_set), ..Transaction::default() }),
+                &Op::Transaction(Transaction {
+                    write_set: Some(write_set),
+                    epoch: part.epoch,
+                    ..Transaction::default()
+                }),
             );
             Some((*group, bytes))
         };

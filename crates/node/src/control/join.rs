@@ -90,6 +90,8 @@ impl Node {
             | CatalogOutcome::JobStopping(_)
             | CatalogOutcome::Splitting(_)
             | CatalogOutcome::Moving(_)
+            | CatalogOutcome::SwapOpened(_)
+            | CatalogOutcome::SwapConflict
             | CatalogOutcome::Database { .. } => return,
         };
         self.env.emit(Effect::JoinReply { ticket, reply });

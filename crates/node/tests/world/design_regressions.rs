@@ -341,6 +341,7 @@ fn rejected_write_is_not_executed_by_a_late_duplicate() {
         spec: command::resolve(&args).expect("a command"),
         database: DatabaseId(1),
         target: None,
+        epoch: base::MappingEpoch::FIRST,
         protocol: resp::Protocol::Resp2,
         dialect: command::Dialect::LATEST,
         args: args.into_iter().collect(),

@@ -102,13 +102,19 @@ mod splits;
 mod streams;
 /// Subscribers get every message, or are closed.
 mod subscribers;
+/// SWAPDB beside other clients.
+mod swaps;
 /// Client-side caching.
 mod tracking;
 /// COMMANDLOG, HOTKEYS, CLUSTER SLOT-STATS, and CLIENT LIST and KILL across nodes.
 mod traffic;
+/// Commands of the gateway and the catalog in MULTI.
+mod transaction_order;
 /// Two-phase commit when the coordinator, a leader or a majority fails.
 mod transaction_recovery;
 /// MULTI, EXEC and WATCH.
 mod transactions;
 /// The hold on the cluster version.
 mod version_hold;
+/// WATCH of missing keys, and after a restore.
+mod watches;

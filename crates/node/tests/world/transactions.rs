@@ -116,15 +116,11 @@ fn swapdb_aborts_a_transaction_that_watches_a_swapped_database() {
         client,
         &[("MULTI", "+OK"), ("GET k", "+QUEUED"), ("EXEC", "*1\r\n$5\r\nother")],
     );
-    // Two swaps cancel out.
+    // The client may have read the other database between two swaps.
     assert_replies(&mut world, client, &[("WATCH k", "+OK")]);
     assert_replies(&mut world, client, &swaps);
     assert_replies(&mut world, client, &swaps);
-    assert_replies(
-        &mut world,
-        client,
-        &[("MULTI", "+OK"), ("GET k", "+QUEUED"), ("EXEC", "*1\r\n$5\r\nother")],
-    );
+    assert_replies(&mut world, client, &[("MULTI", "+OK"), ("GET k", "+QUEUED"), ("EXEC", "*-1")]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::workspace::write_set::Mutation;
 use base::codec::{Decode, Encode};
 use base::compact::{self, byte, put_slice, put_varint, varint};
 use base::database::ScanPosition;
-use base::{DatabaseId, JobId, Revision, SessionId, Slot, UnixMillis};
+use base::{DatabaseId, JobId, MappingEpoch, Revision, SessionId, Slot, UnixMillis};
 use bytes::Bytes;
 use command::{CommandId, Dialect};
 use resp::Protocol;
@@ -56,7 +56,7 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
             }
         }
         Op::Txn(operation) => put_opaque(to, 9, operation),
-        Op::Fetch(keys) => encode_fetch(to, keys),
+        Op::Fetch(keys, epoch) => encode_fetch(to, keys, *epoch),
         Op::Scan { database, from } => {
             to.push(11);
             put_key_cursor(to, (*database, *from));
@@ -87,6 +87,11 @@ pub fn encode_op(to: &mut Vec<u8>, op: &Op<'_>) {
         Op::Time(change) => encode_time_change(to, *change),
         Op::Split(split) => put_opaque(to, 27, &split.to_bytes()),
         Op::Search(question) => put_opaque(to, 28, question),
+        Op::FenceMapping(epoch, databases) => encode_mapping_fence(to, *epoch, databases),
+        Op::Watch(invocation) => {
+            to.push(31);
+            encode_invocation(to, invocation);
+        }
         Op::Settle(id) => {
             to.push(15);
             encode_request_id(to, *id);
@@ -118,8 +123,26 @@ fn encode_evaluation(to: &mut Vec<u8>, evaluation: &Evaluation<'_>) {
     encode_transaction(to, &evaluation.transaction);
 }
 
-fn encode_fetch(to: &mut Vec<u8>, keys: &[FetchKey<'_>]) {
-    to.push(10);
+fn encode_mapping_fence(to: &mut Vec<u8>, epoch: MappingEpoch, databases: &[DatabaseId]) {
+    to.push(29);
+    put_varint(to, epoch.0);
+    put_varint(to, databases.len() as u64);
+    databases.iter().for_each(|database| put_varint(to, database.0));
+}
+
+/// The epoch of an encoded operation, if that is an `Op::FenceMapping`.
+#[inline]
+pub fn fenced_epoch(op: &[u8]) -> Option<MappingEpoch> {
+    varint(&mut op.strip_prefix(&[29])?).ok().map(MappingEpoch)
+}
+
+fn encode_fetch(to: &mut Vec<u8>, keys: &[FetchKey<'_>], epoch: MappingEpoch) {
+    if epoch == MappingEpoch::FIRST {
+        to.push(10);
+    } else {
+        to.push(30);
+        put_varint(to, epoch.0);
+    }
     put_varint(to, keys.len() as u64);
     for wanted in keys {
         put_varint(to, wanted.database.0);
@@ -170,8 +193,14 @@ fn encode_transaction(to: &mut Vec<u8>, transaction: &Transaction<'_>) {
     }
     let write_set = transaction.write_set.as_ref();
     let parts = transaction.listings.len() + transaction.receipts.len() + transaction.commands.len();
-    let singles = [write_set.is_some(), transaction.checkpoint.is_some(), transaction.last_slot.is_some()];
+    let has_epoch = transaction.epoch != MappingEpoch::FIRST;
+    let singles =
+        [write_set.is_some(), transaction.checkpoint.is_some(), transaction.last_slot.is_some(), has_epoch];
     put_varint(to, parts as u64 + singles.into_iter().map(u64::from).sum::<u64>());
+    if has_epoch {
+        to.push(7);
+        put_varint(to, transaction.epoch.0);
+    }
     if let Some(slot) = transaction.last_slot {
         to.push(6);
         put_varint(to, slot.number().into());
@@ -215,11 +244,20 @@ pub fn begin_transaction(commands: usize, bytes: usize) -> Vec<u8> {
 const DIALECTS: [Dialect; 5] =
     [Dialect::Redis7, Dialect::Redis8, Dialect::Redis8Types, Dialect::Redis8Info, Dialect::DetailedEvents];
 
+/// The flag of a command whose epoch follows its flags.
+pub(crate) const HAS_EPOCH: u8 = 1 << 7;
+
 /// Appends a command. Forwarded reads use the same encoding.
 pub fn encode_invocation(to: &mut Vec<u8>, invocation: &Invocation<'_>) {
     to.push(1);
     let flags = u8::from(invocation.protocol == Protocol::Resp3) | u8::from(invocation.target.is_some()) << 1;
-    to.push(flags | (invocation.dialect as u8) << 2);
+    let flags = flags | (invocation.dialect as u8) << 2;
+    if invocation.epoch == MappingEpoch::FIRST {
+        to.push(flags);
+    } else {
+        to.push(flags | HAS_EPOCH);
+        put_varint(to, invocation.epoch.0);
+    }
     put_varint(to, u64::from(invocation.spec.id.0));
     put_varint(to, invocation.database.0);
     if let Some(target) = invocation.target {
@@ -263,7 +301,8 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
             Ok(Op::Evict(keys))
         }
         9 => Ok(Op::Txn(slice(rest)?)),
-        10 => {
+        kind @ (10 | 30) => {
+            let epoch = if kind == 10 { MappingEpoch::FIRST } else { MappingEpoch(varint(rest)?) };
             let count = varint(rest)?;
             let mut keys = Vec::new();
             for _ in 0..count {
@@ -271,7 +310,7 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
                 let level = decode_level(rest)?;
                 keys.push(FetchKey { database, key, level });
             }
-            Ok(Op::Fetch(keys))
+            Ok(Op::Fetch(keys, epoch))
         }
         11 => key_cursor(rest).map(|(database, from)| Op::Scan { database, from }),
         12 => {
@@ -307,6 +346,12 @@ pub fn decode_op<'a>(rest: &mut &'a [u8]) -> Result<Op<'a>, BadBatch> {
         26 => Ok(Op::Time(TimeChange::StepBack { to: UnixMillis(varint(rest)?) })),
         27 => Ok(Op::Split(Box::new(super::Split::from_bytes(Bytes::copy_from_slice(slice(rest)?))?))),
         28 => Ok(Op::Search(slice(rest)?)),
+        29 => {
+            let epoch = MappingEpoch(varint(rest)?);
+            let databases = (0..varint(rest)?).map(|_| varint(rest).map(DatabaseId));
+            Ok(Op::FenceMapping(epoch, databases.collect::<Result<_, _>>()?))
+        }
+        31 => decode_command(rest).map(Op::Watch),
         _ => Err(BadBatch("an operation's kind")),
     }
 }
@@ -352,6 +397,7 @@ fn decode_transaction<'a>(rest: &mut &'a [u8]) -> Result<Transaction<'a>, BadBat
             4 => transaction.receipts.push(Receipt { id: decode_request_id(rest)?, results: slice(rest)? }),
             5 if transaction.checkpoint.is_none() => transaction.checkpoint = Some(slice(rest)?),
             6 if transaction.last_slot.is_none() => transaction.last_slot = Some(decode_slot(rest)?),
+            7 => transaction.epoch = MappingEpoch(varint(rest)?),
             _ => return Err(BadBatch("a part of a transaction")),
         }
     }
@@ -381,7 +427,9 @@ fn decode_command<'a>(rest: &mut &'a [u8]) -> Result<Invocation<'a>, BadBatch> {
 
 fn decode_invocation<'a>(rest: &mut &'a [u8]) -> Result<Invocation<'a>, BadBatch> {
     let flags = byte(rest)?;
-    let dialect = *DIALECTS.get(usize::from(flags >> 2)).ok_or(BadBatch("a command's flags"))?;
+    let dialect =
+        *DIALECTS.get(usize::from((flags & !HAS_EPOCH) >> 2)).ok_or(BadBatch("a command's flags"))?;
+    let epoch = if flags & HAS_EPOCH == 0 { MappingEpoch::FIRST } else { MappingEpoch(varint(rest)?) };
     let id = u16::try_from(varint(rest)?).map_err(|_| BadBatch("a command's number"))?;
     let spec = command::by_id(CommandId(id)).ok_or(BadBatch("a command of another release"))?;
     let database = DatabaseId(varint(rest)?);
@@ -395,7 +443,7 @@ fn decode_invocation<'a>(rest: &mut &'a [u8]) -> Result<Invocation<'a>, BadBatch
         return Err(BadBatch("a command's arguments"));
     }
     let protocol = if flags & 1 == 0 { Protocol::Resp2 } else { Protocol::Resp3 };
-    Ok(Invocation { spec, database, target, protocol, dialect, args })
+    Ok(Invocation { spec, database, target, epoch, protocol, dialect, args })
 }
 
 pub(super) fn narrow(value: u64) -> Result<u32, BadBatch> {

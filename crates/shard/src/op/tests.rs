@@ -18,6 +18,7 @@ fn set<'a>(key: &'a [u8], value: &'a [u8]) -> Invocation<'a> {
         spec,
         database: DatabaseId(1),
         target: None,
+        epoch: base::MappingEpoch::FIRST,
         protocol: Protocol::Resp3,
         dialect: command::Dialect::Redis7,
         args,
@@ -56,11 +57,10 @@ fn batch_encoding_is_stable() {
     let wanted = |level| FetchKey { database: DatabaseId(2), key: b"w", level };
     batch.push(
         None,
-        &Op::Fetch(vec![
-            wanted(FetchLevel::Version),
-            wanted(FetchLevel::Metadata),
-            wanted(FetchLevel::Value),
-        ]),
+        &Op::Fetch(
+            vec![wanted(FetchLevel::Version), wanted(FetchLevel::Metadata), wanted(FetchLevel::Value)],
+            base::MappingEpoch::FIRST,
+        ),
     );
     let from = ScanPosition { slot: base::slot_of(b""), hash: 300 };
     batch.push(None, &Op::Scan { database: DatabaseId(2), from });
@@ -165,16 +165,20 @@ fn encodings_of_cluster_version_11_are_stable() {
         small_bytes_max: 300,
         transaction,
     };
+    let epoch = base::MappingEpoch(300);
     let command = format!("01 01 {:02x} 01 03 03736574 016b 0176", set(b"", b"").spec.id.0);
     for (op, golden) in [
         (Op::Settle(id), "0f 03 ac02 07 05".to_string()),
         (Op::Search(b"q"), "1c 0171".into()),
+        (Op::FenceMapping(epoch, vec![DatabaseId(1), DatabaseId(2)]), "1d ac02 02 01 02".into()),
+        (Op::Fetch(Vec::new(), epoch), "1e ac02 00".into()),
+        (Op::Watch(Invocation { epoch, ..set(b"k", b"v") }), format!("1f 01 81 ac02 {}", &command[6..])),
+        (Op::Transaction(Transaction { epoch, ..Transaction::default() }), "06 00 01 07 ac02".into()),
         (
-            Op::Fetch(vec![FetchKey {
-                database: DatabaseId(2),
-                key: b"w",
-                level: FetchLevel::SmallValue(300),
-            }]),
+            Op::Fetch(
+                vec![FetchKey { database: DatabaseId(2), key: b"w", level: FetchLevel::SmallValue(300) }],
+                base::MappingEpoch::FIRST,
+            ),
             "0a 01 02 0177 03 ac02".into(),
         ),
         (

@@ -2,6 +2,7 @@
 
 use super::fork::Fork;
 use super::indexes::{is_pin, run_pin};
+use super::read::push_version;
 use super::{State, StateMachine};
 use crate::keyspace_events::record_lookups;
 use crate::op::{Evicted, Invocation, ListingCheck, Op, Transaction, seed_of};
@@ -9,9 +10,9 @@ use crate::prefetch::{prefetch_command, prefetch_transaction};
 use crate::state_machine::crdt::{CrdtState, remove_expired};
 use crate::whole_shard::{part_of, run_alone, run_part};
 use crate::workspace::apply::apply_write_set;
+use base::UnixMillis;
 use base::codec::{Decode, Encode, Encoder};
-use base::database::Database;
-use base::{Revision, UnixMillis};
+
 use bytes::Bytes;
 use catalog::command::CatalogCommand;
 use catalog::jobs::JobChange;
@@ -96,9 +97,21 @@ impl StateMachine {
             (State::Shard(_), Op::Digest(request)) => self.digest_request = Some(*request),
             (State::Shard(_), Op::Time(change)) => self.change_time(*change),
             (State::Shard(_), Op::Split(split)) => self.split(split),
+            (State::Shard(_), Op::FenceMapping(epoch, databases)) => self.fence_mapping(*epoch, databases),
+            (State::Shard(keyspace), Op::Watch(watch)) => {
+                watch.args[1..].iter().for_each(|key| keyspace.watch_absent(watch.database, key, self.time));
+                for key in &watch.args[1..] {
+                    push_version(
+                        keyspace,
+                        keyspace.version(watch.database, key, self.time),
+                        true,
+                        &mut self.reply,
+                    );
+                }
+            }
             (_, Op::Upload(upload)) => self.run_upload_op(upload),
             (_, Op::Reject(reply)) => self.reply.extend_from_slice(reply),
-            (_, Op::Fetch(_) | Op::Scan { .. } | Op::Evaluate(_) | Op::Accumulator(_) | Op::Search(_)) => {}
+            (_, Op::Fetch(..) | Op::Scan { .. } | Op::Evaluate(_) | Op::Accumulator(_) | Op::Search(_)) => {}
             (_, Op::Tick | Op::Txn(_) | Op::Fence { .. } | Op::Crdt(_)) => {}
             // An operation for the other kind of group is a no-op on every replica.
             (State::Shard(_), Op::Catalog(_)) | (State::Catalog(_) | State::Blank, _) => {}
@@ -196,8 +209,7 @@ pub(super) fn run_transaction(
     to: &mut Vec<u8>,
 ) -> bool {
     let unchanged = transaction.watched.iter().all(|watched| {
-        let info = keyspace.database(watched.database, now).key_info(watched.key);
-        info.map_or(Revision::NONE, |info| info.revision) == watched.version
+        keyspace.version(watched.database, watched.key, now).is_unchanged_since(watched.version)
     }) && transaction.listings.iter().all(|ListingCheck { command, time, digest }| {
         part_of(command, &keyspace.database(command.database, *time), 0).digest(command.spec) == *digest
     });

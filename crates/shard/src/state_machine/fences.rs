@@ -112,10 +112,10 @@ impl StateMachine {
     /// Whether an operation touches a fenced database, or an available one before this incarnation has its
     /// origin.
     #[inline]
-    pub fn is_fenced(&self, op: &Op<'_>) -> bool {
+    pub(super) fn is_fenced(&self, op: &Op<'_>) -> bool {
         let has_origin = self.available.as_ref().is_none_or(|available| available.has_origin());
         (!self.fences.is_empty() || !has_origin)
-            && !matches!(op, Op::Fence { .. } | Op::Drop(_))
+            && !matches!(op, Op::Fence { .. } | Op::Drop(_) | Op::FenceMapping(..))
             && !lock_set::visit_locks(op, &mut |database, _, _| {
                 !self.fences.is_closed(database) && (has_origin || !is_available(database))
             })

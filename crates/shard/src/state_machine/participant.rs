@@ -56,6 +56,7 @@ impl StateMachine {
         if let Operation::Prepare(prepare) = &mut operation {
             self.uploads.resolve_prepare(prepare);
             self.reject_moved(prepare);
+            self.reject_stale(prepare);
         }
         let State::Shard(keyspace) = &mut self.state else { return Ok(None) };
         let mut data = ShardData {
@@ -103,10 +104,10 @@ impl StateMachine {
         self.txns.undos().any(|undo| keyspace.has_changed_key_set(undo, database))
     }
 
-    /// Whether a part of a read-only transaction touches a fenced database, or moved slots.
+    /// Whether a part of a read-only transaction was routed by an outdated catalog.
     pub fn is_part_fenced(&self, query: &[u8]) -> bool {
         let op = lock_set::decode(query).map(|(_, transaction)| Op::Transaction(transaction));
-        op.is_some_and(|op| self.is_fenced(&op) || self.is_moved(&op))
+        op.is_some_and(|op| self.routing_error(&op).is_some())
     }
 
     /// Serves a part of a read-only transaction at `now`, like [`StateMachine::read`].
@@ -166,9 +167,7 @@ impl Shard for ShardData<'_> {
     type Undo = UndoLog;
 
     fn version(&self, database: DatabaseId, key: &[u8]) -> Revision {
-        let found = self.keyspace.candidate(database, key, self.now);
-        let live = found.filter(|found| found.deadline.is_none_or(|at| at > self.now));
-        live.map_or(Revision::NONE, |found| found.revision)
+        self.keyspace.version(database, key, self.now)
     }
 
     fn is_evicted(&self, session: SessionId) -> bool {

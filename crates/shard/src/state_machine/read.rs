@@ -92,7 +92,7 @@ impl StateMachine {
     }
 
     /// Fetches keys for an optimistic transaction. `None` if the values to be copied exceed
-    /// `WORKSPACE_BYTES_MAX`.
+    /// `WORKSPACE_BYTES_MAX`. A missing key has the version of its watch, if it has one.
     pub fn fetch(&mut self, wanted: &[FetchKey<'_>], now: UnixMillis) -> Option<ReadSet> {
         let State::Shard(keyspace) = &mut self.state else { return None };
         let current = keyspace.revision();
@@ -109,6 +109,8 @@ impl StateMachine {
             }
             if self.in_entry && fetched.version == current {
                 fetched.version = Revision::CHANGING;
+            } else if fetched.version == Revision::NONE {
+                fetched.version = keyspace.version(wanted.database, wanted.key, now);
             }
             keys.push(fetched);
         }
@@ -137,18 +139,22 @@ impl StateMachine {
         (!is_ambiguous).then_some(fetched)
     }
 
-    /// Writes each key's version for WATCH as a little-endian number: the revision of its last change, or 0
-    /// if it doesn't exist.
+    /// Writes each key's version for WATCH. `Revision::NONE` asks the gateway to log a watch.
     fn versions(&mut self, invocation: &Invocation<'_>, now: UnixMillis, to: &mut Vec<u8>) {
-        let State::Shard(keyspace) = &mut self.state else { return };
-        let current = keyspace.revision();
-        let view = keyspace.database(invocation.database, now);
+        let State::Shard(keyspace) = &self.state else { return };
         for key in &invocation.args[1..] {
-            let revision = view.revision(key);
-            let changing = self.in_entry && revision == current;
-            to.extend_from_slice(&(if changing { Revision::CHANGING } else { revision }).0.to_le_bytes());
+            let version = keyspace.version(invocation.database, key, now);
+            let lasts = keyspace.has_recent_watch(invocation.database, key);
+            push_version(keyspace, if lasts { version } else { version.without_watch() }, self.in_entry, to);
         }
     }
+}
+
+/// Appends a key's version for WATCH as a little-endian number. `in_entry`: more operations of the last entry
+/// may follow.
+pub(super) fn push_version(keyspace: &Keyspace, version: Revision, in_entry: bool, to: &mut Vec<u8>) {
+    let is_changing = in_entry && version == keyspace.revision();
+    to.extend_from_slice(&if is_changing { Revision::CHANGING } else { version }.0.to_le_bytes());
 }
 
 /// Appends to the reply of a blocking read that found nothing the arguments with which its gateway must

@@ -11,6 +11,6 @@ impl StateMachine {
     pub fn forget_cluster(&mut self) {
         base::invariant!("all transactions are resolved", self.txns.all_prepared().next().is_none());
         (self.txns, self.sessions, self.receipts) = Default::default();
-        (self.fences, self.uploads, self.jobs) = Default::default();
+        (self.fences, self.mapping, self.uploads, self.jobs) = Default::default();
     }
 }

@@ -2,6 +2,7 @@
 //! format is specified in `docs/formats/snapshot.md`.
 
 use super::jobs::ShardJobs;
+use super::mapping::MappingFences;
 use super::receipts::Receipts;
 use super::revisions::REVISION_FLOOR_MAX;
 use super::sessions::Session;
@@ -18,7 +19,11 @@ use keyspace::Keyspace;
 use std::collections::{BTreeMap, VecDeque};
 use twophase::TxnTable;
 
-const SNAPSHOT_VERSION: u8 = 8;
+const SNAPSHOT_VERSION: u8 = 9;
+
+/// The format version without fences of swaps, and watches on missing keys.
+const SNAPSHOT_WITHOUT_SWAPS: u8 = 8;
+
 /// The format version without a range of slots.
 const SNAPSHOT_WITHOUT_SLOTS: u8 = 7;
 
@@ -52,7 +57,8 @@ impl StateMachine {
         #[cfg(feature = "bugs")]
         let has_uploads = has_uploads && !self.bugs.snapshot_omits_uploads;
         let version = match (has_uploads || !self.receipts.is_empty(), self.fences.is_empty()) {
-            _ if self.ownership.is_some() => SNAPSHOT_VERSION,
+            _ if self.has_swaps_or_watches() => SNAPSHOT_VERSION,
+            _ if self.ownership.is_some() => SNAPSHOT_WITHOUT_SWAPS,
             _ if !self.jumps.is_empty() => SNAPSHOT_WITHOUT_SLOTS,
             _ if self.revision_base > 0 => SNAPSHOT_WITHOUT_JUMPS,
             _ if self.jobs.revision() > 0 => SNAPSHOT_WITHOUT_BASE,
@@ -101,6 +107,11 @@ impl StateMachine {
                 }
                 if version > SNAPSHOT_WITHOUT_JUMPS {
                     self.jumps.encode(&mut to);
+                }
+                if version > SNAPSHOT_WITHOUT_SWAPS {
+                    self.mapping.encode(&mut to);
+                    keyspace.absent_keys().encode(&mut to);
+                    to.bool(self.ownership.is_some());
                 }
                 self.ownership.iter().for_each(|ownership| ownership.encode(&mut to));
                 keyspace.begin_snapshot();
@@ -159,7 +170,7 @@ impl StateMachine {
             }
             sessions.insert(node, session);
         }
-        let state = match from.u8()? {
+        let mut state = match from.u8()? {
             0 => State::Catalog(Box::new(Catalog::decode(&mut from)?)),
             1 => State::Shard(Keyspace::new([from.u64()?, from.u64()?])),
             _ => return Err(DecodeError::Invalid("a kind of group")),
@@ -184,7 +195,15 @@ impl StateMachine {
         }
         let has_jumps = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_JUMPS;
         let jumps = if has_jumps { Jumps::decode(&mut from)? } else { Jumps::default() };
-        let has_slots = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_SLOTS;
+        let mut has_slots = matches!(state, State::Shard(_)) && version > SNAPSHOT_WITHOUT_SLOTS;
+        let mut mapping = MappingFences::default();
+        if let State::Shard(keyspace) = &mut state
+            && version > SNAPSHOT_WITHOUT_SWAPS
+        {
+            mapping = MappingFences::decode(&mut from)?;
+            keyspace.set_absent_keys(Decode::decode(&mut from)?);
+            has_slots = from.bool()?;
+        }
         let ownership = has_slots.then(|| super::split::Ownership::decode(&mut from)).transpose()?;
         Ok(Self {
             applied,
@@ -196,6 +215,7 @@ impl StateMachine {
             sessions,
             txns,
             fences,
+            mapping,
             receipts,
             uploads,
             jobs,
@@ -253,11 +273,19 @@ impl StateMachine {
             self.jumps.encode(&mut to);
         }
         self.ownership.iter().for_each(|ownership| ownership.encode(&mut to));
+        if let Some(keyspace) = self.keyspace().filter(|_| self.has_swaps_or_watches()) {
+            self.mapping.encode(&mut to);
+            keyspace.absent_keys().encode(&mut to);
+        }
         let state = match &self.state {
             State::Catalog(catalog) => catalog.digest(),
             State::Shard(keyspace) => keyspace.digest(),
             State::Blank => 0,
         };
         self.uploads.digest(fnv1a(state, &header))
+    }
+
+    fn has_swaps_or_watches(&self) -> bool {
+        !self.mapping.is_empty() || self.keyspace().is_some_and(|keyspace| keyspace.absent_keys().was_used())
     }
 }

@@ -65,7 +65,7 @@ impl StateMachine {
 
     /// Whether an operation concerns slots that this shard has given away.
     #[inline]
-    pub fn is_moved(&self, op: &Op<'_>) -> bool {
+    pub(super) fn is_moved(&self, op: &Op<'_>) -> bool {
         self.checked_slots().is_some_and(|slots| !covers(slots, op))
     }
 
@@ -128,6 +128,7 @@ impl StateMachine {
             time_bound: self.time_bound,
             jumps: self.jumps,
             fences: self.fences.clone(),
+            mapping: self.mapping.clone(),
             jobs,
             ownership: Some(Ownership { slots: upper, origin: self.applied, last_child: None }),
             ..Self::new(State::Shard(upper_keyspace))
@@ -153,6 +154,8 @@ fn covers(slots: SlotRange, op: &Op<'_>) -> bool {
     let transaction = match op {
         // Every leader logs these for its own shard.
         Op::Fence { .. } | Op::Drop(_) => return true,
+        // Its reply names the shard that has the other slots.
+        Op::FenceMapping(..) => return true,
         Op::Scan { from, .. } => return from.slot <= slots.last,
         Op::Command(command) if command.spec.id == id::SCAN => {
             return scatter::Scan::parse(&command.args)

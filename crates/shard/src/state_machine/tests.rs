@@ -59,6 +59,7 @@ mod prepared {
             spec,
             database: DatabaseId(1),
             target: None,
+            epoch: base::MappingEpoch::FIRST,
             protocol,
             dialect: command::Dialect::LATEST,
             args,
@@ -281,6 +282,26 @@ mod prepared {
             StateMachine::from_header(Bytes::from(header)).expect("it is a header").revision(),
             base::Revision(259)
         );
+    }
+
+    #[test]
+    fn fences_of_swaps_and_watches_survive_a_snapshot_of_version_9() {
+        let mut machine = shard();
+        let watch = command(&[b"watch", b"missing"]);
+        run(&mut machine, &Op::Watch(watch.clone()));
+        run(&mut machine, &Op::FenceMapping(base::MappingEpoch(3), vec![DatabaseId(1)]));
+        machine.begin_snapshot();
+        let header = machine.next_chunk(100).expect("there is a header");
+        let hex: String = header.iter().map(|byte| format!("{byte:02x}")).collect();
+        let one = "0100000000000000";
+        let end = format!(
+            "01000000 {one} 0300000000000000 {one} 0000000000000000 01000000 {one} POSITION {one} 00 00000000 00"
+        );
+        assert!(hex.starts_with("09") && hex.ends_with(&end.replace(' ', "")), "{hex}");
+        let read = StateMachine::from_header(Bytes::from(header)).expect("it is a header");
+        assert_eq!(read.routing_error(&Op::Watch(watch)), Some(crate::errors::RequestError::Swapped));
+        let version = read.keyspace().map(|it| it.version(DatabaseId(1), b"missing", read.time));
+        assert_eq!(version, Some(base::Revision::of_absent(1)));
     }
 
     #[test]

@@ -24,6 +24,10 @@ pub(crate) fn apply_write_set<'a>(
             }
             // The results are ignored: the transaction has already seen them in its workspace.
             action => {
+                if matches!(action, Action::Remove) {
+                    // The transaction may have created the key itself, by a mutation that was left out.
+                    keyspace.record_creation(database, key);
+                }
                 let action = postpone_expiry(action, now);
                 let mut view = keyspace.database(database, now);
                 let available = available.as_deref_mut().filter(|_| is_available(database));

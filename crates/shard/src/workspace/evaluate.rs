@@ -114,7 +114,10 @@ impl StateMachine {
             level: FetchLevel::Value,
         });
         let keys = self.fetch(&wanted.collect::<Vec<_>>(), now).ok_or_else(too_large)?.keys;
-        if keys.iter().zip(&transaction.watched).any(|(fetched, watched)| fetched.version != watched.version)
+        if keys
+            .iter()
+            .zip(&transaction.watched)
+            .any(|(fetched, watched)| !fetched.version.is_unchanged_since(watched.version))
         {
             return Err(Halt::Conflict);
         }

@@ -1,7 +1,7 @@
 //! `OwnedInvocation`: a command that outlives its client's input buffer.
 
 use crate::op::Invocation;
-use base::DatabaseId;
+use base::{DatabaseId, MappingEpoch};
 use bytes::Bytes;
 
 /// An `Invocation` that owns its arguments.
@@ -13,6 +13,8 @@ pub struct OwnedInvocation {
     pub database: DatabaseId,
     /// The other database, for COPY and MOVE.
     pub target: Option<DatabaseId>,
+    /// The epoch of the mapping that has led to those databases.
+    pub epoch: MappingEpoch,
     /// The protocol version of the reply.
     pub protocol: resp::Protocol,
     /// The dialect of its arguments.
@@ -24,20 +26,29 @@ pub struct OwnedInvocation {
 impl OwnedInvocation {
     /// Copies an invocation. Its arguments share one buffer.
     pub fn of(invocation: &Invocation<'_>) -> Self {
-        let Invocation { spec, database, target, protocol, dialect, args } = invocation;
+        let Invocation { spec, database, target, epoch, protocol, dialect, args } = invocation;
         let mut buffer = Bytes::from(args.concat());
         let args = args.iter().map(|arg| buffer.split_to(arg.len())).collect();
-        Self { spec, database: *database, target: *target, protocol: *protocol, dialect: *dialect, args }
+        Self {
+            spec,
+            database: *database,
+            target: *target,
+            epoch: *epoch,
+            protocol: *protocol,
+            dialect: *dialect,
+            args,
+        }
     }
 
     /// Borrows it as an invocation.
     pub fn invocation(&self) -> Invocation<'_> {
-        let Self { spec, database, target, protocol, dialect, args } = self;
+        let Self { spec, database, target, epoch, protocol, dialect, args } = self;
         let args = args.iter().map(|arg| &arg[..]).collect();
         Invocation {
             spec,
             database: *database,
             target: *target,
+            epoch: *epoch,
             protocol: *protocol,
             dialect: *dialect,
             args,

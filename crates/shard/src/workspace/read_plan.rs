@@ -66,5 +66,5 @@ pub fn violates_watch(watched: &BTreeSet<(DatabaseId, Bytes, Revision)>, fetched
     let seen = |version: Revision| (fetched.database, fetched.key.clone(), version);
     let mut versions =
         watched.range(seen(Revision::NONE)..=seen(Revision::CHANGING)).map(|(.., version)| *version);
-    versions.any(|version| version != fetched.version || fetched.version == Revision::CHANGING)
+    versions.any(|version| !fetched.version.is_unchanged_since(version))
 }

@@ -198,11 +198,12 @@ impl Workspace {
         let group = self.layout.slots.group_of_key(named[0].key);
         let context = self.context_of(group, &named);
         let mut transaction = context.transaction();
-        let Invocation { spec, database, target, protocol, dialect, .. } = invocation;
+        let Invocation { spec, database, target, epoch, protocol, dialect, .. } = invocation;
         transaction.commands.push(Invocation {
             spec,
             database,
             target,
+            epoch,
             protocol,
             dialect,
             args: Args::from_slice(&invocation.args),
@@ -295,6 +296,7 @@ fn part_of<'a>(whole: &Invocation<'_>, args: &[&'a [u8]]) -> Invocation<'a> {
         spec,
         database: whole.database,
         target: None,
+        epoch: whole.epoch,
         protocol: whole.protocol,
         dialect: whole.dialect,
         args: Args::from_slice(args),

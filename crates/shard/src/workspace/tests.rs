@@ -202,7 +202,15 @@ fn request(args: &str, protocol: Protocol) -> OwnedInvocation {
     let spec = command::resolve(&all).unwrap_or_else(|error| panic!("{args:?}: {error}"));
     let target = spec.target(&all).ok().flatten().map(|index| if index.0 == 0 { SELECTED } else { OTHER });
     let target = target.filter(|target| *target != SELECTED);
-    OwnedInvocation { spec, database: SELECTED, target, protocol, dialect: command::Dialect::LATEST, args }
+    OwnedInvocation {
+        spec,
+        database: SELECTED,
+        target,
+        epoch: base::MappingEpoch::FIRST,
+        protocol,
+        dialect: command::Dialect::LATEST,
+        args,
+    }
 }
 
 /// Request templates: K stands for a key, V for a value, N for a number, F for a field or a member, T for a

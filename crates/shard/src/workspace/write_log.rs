@@ -8,7 +8,7 @@ use super::write_set::Action;
 use crate::op::{ListingCheck, Receipt, RequestId, Transaction, Watched, WriteSet};
 use crate::workspace::OwnedInvocation;
 use crate::workspace::write_set::Mutation;
-use base::{DatabaseId, GroupId, Revision, UnixMillis};
+use base::{DatabaseId, GroupId, MappingEpoch, Revision, UnixMillis};
 use bytes::Bytes;
 use catalog::state::databases::is_available;
 
@@ -176,6 +176,7 @@ impl SubTransaction {
             receipts: self.receipts.iter().map(|(id, results)| Receipt { id: *id, results }).collect(),
             commands: self.commands.iter().map(OwnedInvocation::invocation).collect(),
             last_slot: None,
+            epoch: MappingEpoch::FIRST,
             checkpoint: self.checkpoint.as_deref(),
             write_set: self.write_set(),
         }

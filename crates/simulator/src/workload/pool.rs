@@ -88,6 +88,8 @@ pub struct Submission {
     pub timeout: Option<u64>,
     /// The pause after the last reply.
     pub think_time: u64,
+    /// The pause if there are no commands.
+    pub idle_time: u64,
     /// Another worker, and a delay after which it disconnects if it is still waiting.
     pub disconnect: Option<(usize, u64)>,
 }
@@ -349,6 +351,7 @@ impl Pool {
             blocks: false,
             timeout: None,
             think_time: MILLI,
+            idle_time: 50 * MILLI,
             disconnect: None,
         };
         if self.phase == Phase::Load {
@@ -358,7 +361,7 @@ impl Pool {
         }
         if out.commands.is_empty() {
             // Poll again: another worker's final read may fail and need a retry.
-            return self.set_timer(worker, cx.now + 50 * MILLI, cx.effects);
+            return self.set_timer(worker, cx.now + out.idle_time, cx.effects);
         }
         cx.history.commands += out.commands.len() as u64;
         let pending = out.commands.into_iter().map(|purpose| Pending { purpose, sent: cx.now });

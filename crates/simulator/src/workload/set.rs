@@ -3,7 +3,7 @@
 use super::pool::PoolWorkload;
 use super::{
     accounts, available, backups, batches, gathers, jobs, keyspace_jobs, leases, list_append, locks,
-    patterns, pipelines, queues, searches, subscribers,
+    patterns, pipelines, queues, searches, subscribers, swaps,
 };
 
 /// The workloads that run in addition to the base clients.
@@ -43,12 +43,14 @@ pub struct WorkloadSet {
     pub backups: bool,
     /// Searches of documents that transactions across shards replace.
     pub searches: bool,
+    /// Counters in two databases that are swapped.
+    pub swaps: bool,
 }
 
 impl WorkloadSet {
     /// The selected workloads, for a cluster of `hosts` hosts.
     pub(super) fn workloads(self, hosts: usize) -> impl Iterator<Item = Box<dyn PoolWorkload>> {
-        let kinds: [(bool, Box<dyn PoolWorkload>); 16] = [
+        let kinds: [(bool, Box<dyn PoolWorkload>); 17] = [
             (self.queues, Box::new(queues::Queues { cross_shard: self.cross_shard_queues })),
             (self.accounts, Box::new(accounts::Accounts::default())),
             (self.cross_shard_accounts, Box::new(accounts::Accounts::cross_shard())),
@@ -65,6 +67,7 @@ impl WorkloadSet {
             (self.backups, Box::new(backups::Backups::default())),
             (self.available && self.patterns, Box::new(patterns::Patterns::default())),
             (self.searches, Box::new(searches::Searches::default())),
+            (self.swaps, Box::new(swaps::Swaps::default())),
         ];
         kinds.into_iter().filter_map(|(enabled, kind)| enabled.then_some(kind))
     }

@@ -36,6 +36,26 @@ fn doubly_held_lock_is_detected() {
 }
 
 #[test]
+fn command_routed_before_a_swap_is_detected() {
+    OLD_MAPPING_ACCEPTED.assert_detected_as(|violation| violation.checker == "swaps");
+}
+
+#[test]
+fn swap_out_of_order_in_a_transaction_is_detected() {
+    EXEC_REORDERED.assert_detected_as(|violation| violation.checker == "swaps");
+}
+
+#[test]
+fn update_lost_after_raised_revisions_is_detected() {
+    INDEX_TAKEN_FOR_REVISION.assert_detected_as(|violation| violation.checker == "swaps");
+}
+
+#[test]
+fn unwatched_missing_key_is_detected() {
+    MISSING_KEY_UNWATCHED.assert_detected_as(|violation| violation.text.contains("its watched key went"));
+}
+
+#[test]
 fn dirty_list_read_is_detected() {
     UNCOMMITTED_LIST_READ.assert_detected();
 }

@@ -43,6 +43,11 @@ impl Client {
         self.suspended = true;
     }
 
+    /// Like `suspend`, for a wait that counts against the timeout of the command being parsed.
+    pub(crate) fn hold(&mut self) {
+        (self.suspended, self.held_since) = (true, Some(self.arrived));
+    }
+
     /// Leaves parsing suspended exactly if a command is pending: the last may have been answered at once.
     #[inline]
     pub(crate) fn suspend_while_pending(&mut self) {

@@ -117,8 +117,16 @@ impl Frontend<'_> {
             .filter(|database| self.raft.view().local_group_of(*database).is_none())
             .map(lock_database);
         let (locks, last_slots) = (Locks::new(locks), self.raft.view().slots.last_slots());
-        let part =
-            |group: &GroupId| (*group, lock_set::freeze_part(locks.clone(), last_slots.get(group).copied()));
+        let part = |group: &GroupId| {
+            (
+                *group,
+                lock_set::freeze_part(
+                    locks.clone(),
+                    last_slots.get(group).copied(),
+                    self.raft.view().swaps.epoch(),
+                ),
+            )
+        };
         let parts = self.raft.view().shards.iter().map(part).collect();
         let ticket = self.coordinator.freeze(self.env, export_id, client, parts);
         if let Some(export) = self.state.exports.active.get_mut(&export_id) {

@@ -871,3 +871,23 @@ fn receive_within(world: &mut World, client: Connection, ms: u64) -> String {
     world.run_for(Duration::from_millis(ms));
     world.take(client)
 }
+
+/// Encodes commands that are separated by `; `. A `·` in an argument stands for a space.
+pub fn pipeline(commands: &str) -> Vec<u8> {
+    let encode = |command: &str| {
+        let args: Vec<String> = command.split(' ').map(|arg| arg.replace('·', " ")).collect();
+        request(&args.iter().map(String::as_str).collect::<Vec<_>>())
+    };
+    commands.split("; ").flat_map(encode).collect()
+}
+
+/// Like [`receive`], as one line without QUEUED.
+pub fn receive_line(world: &mut World, client: Connection) -> String {
+    receive(world, client).replace("+QUEUED\r\n", "").trim_end().replace("\r\n", " ")
+}
+
+/// Sends a [`pipeline`], and returns its replies as one line.
+pub fn converse(world: &mut World, client: Connection, commands: &str) -> String {
+    world.send(client, &pipeline(commands));
+    receive_line(world, client)
+}

@@ -20,6 +20,7 @@ fn command<'a>(args: &[&'a [u8]]) -> Op<'a> {
         spec,
         database: DatabaseId(1),
         target: None,
+        epoch: base::MappingEpoch::FIRST,
         protocol,
         dialect: command::Dialect::LATEST,
         args,

@@ -11,7 +11,8 @@ use simulator::workload::WorkloadSet;
 use simulator::world::{SECOND, Settings, World};
 
 /// The checkers of safety properties. Other violations, such as a late reply, don't prove a bug.
-const SAFETY_CHECKERS: [&str; 34] = [
+const SAFETY_CHECKERS: [&str; 35] = [
+    "swaps",
     "searches",
     "leaders",
     "limiter",
@@ -71,6 +72,7 @@ pub const BASE_ONLY: WorkloadSet = WorkloadSet {
     keyspace_jobs: false,
     backups: false,
     searches: false,
+    swaps: false,
 };
 
 /// With cross-shard account transfers.
@@ -455,6 +457,24 @@ pub const PIPELINE_REORDERED: Case = Case {
 pub const PIPELINE_CONTINUED: Case =
     Case { bug: |settings| settings.config.bugs.pipelines_ignore_failures = true, ..PIPELINE_REORDERED };
 
+pub const OLD_MAPPING_ACCEPTED: Case = Case {
+    faults: Random(Style::Mixed),
+    bug: |settings| settings.config.bugs.shards_accept_old_mappings = true,
+    workloads: WorkloadSet { swaps: true, ..BASE_ONLY },
+};
+
+pub const EXEC_REORDERED: Case =
+    Case { bug: |settings| settings.config.bugs.exec_ignores_order = true, ..OLD_MAPPING_ACCEPTED };
+
+pub const MISSING_KEY_UNWATCHED: Case =
+    Case { bug: |settings| settings.config.bugs.watch_skips_missing_keys = true, ..OLD_MAPPING_ACCEPTED };
+
+pub const INDEX_TAKEN_FOR_REVISION: Case = Case {
+    faults: Scripted(scripts::pause_the_leader_at_each_burst),
+    bug: |settings| settings.config.bugs.fetch_ignores_revision_base = true,
+    ..OLD_MAPPING_ACCEPTED
+};
+
 pub const SEARCH_WITHOUT_CUT: Case = Case {
     faults: Random(Style::Mixed),
     bug: |settings| settings.config.bugs.search_skips_cut = true,
@@ -620,6 +640,10 @@ pub const ALL: &[(&str, Case)] = &[
     ("primary-health-ignored", PRIMARY_HEALTH_IGNORED),
     ("one-phase-at-primary", ONE_PHASE_AT_PRIMARY),
     ("held-batch-overtaken", HELD_BATCH_OVERTAKEN),
+    ("old-mapping-accepted", OLD_MAPPING_ACCEPTED),
+    ("exec-reordered", EXEC_REORDERED),
+    ("missing-key-unwatched", MISSING_KEY_UNWATCHED),
+    ("index-taken-for-revision", INDEX_TAKEN_FOR_REVISION),
     ("copy-accepted", COPY_ACCEPTED),
     ("divergence-overlooked", DIVERGENCE_OVERLOOKED),
     ("step-back-without-jump", STEP_BACK_WITHOUT_JUMP),

@@ -9,6 +9,7 @@ use node::Node;
 use simulator::checkers::Violation;
 use simulator::checkers::status::DETECTION_TIME;
 use simulator::faults::Fault;
+use simulator::workload::swaps::BURST_INTERVAL;
 use simulator::world::{MILLI, SECOND, World};
 
 type Cluster = World<Node>;
@@ -184,6 +185,15 @@ pub fn figure_8(world: &mut Cluster) {
     isolate(world, first);
     world.end_fault(second_cut);
     run_for(world, 2_000);
+}
+
+/// The leader gets each burst of the swap workload at once, and so puts it into one entry.
+pub fn pause_the_leader_at_each_burst(world: &mut Cluster) {
+    for _ in 0..100 {
+        world.run_until((world.now() + 2 * MILLI).next_multiple_of(BURST_INTERVAL) - MILLI);
+        let Some(leader) = wait_for(world, leader) else { return };
+        world.start_fault(Fault::Pause(vec![leader], false), 10 * MILLI);
+    }
 }
 
 /// The leader reads old replies to its heartbeats when it resumes, and knows nothing of its successor.

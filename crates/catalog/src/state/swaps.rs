@@ -1,0 +1,320 @@
+//! The catalog's side of SWAPDB (`docs/decisions/0054-swaps.md`). A gateway opens a swap, fences its
+//! databases in every shard, and commits it. Anyone may cancel it instead.
+//!
+//! Invariant: one swap is open at a time, and either end raises the epoch above its fences.
+
+use super::Catalog;
+use super::codec::{decode_map, encode_map};
+use super::databases::is_consistent;
+use crate::command::CatalogOutcome;
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{DatabaseId, DatabaseIndex, MappingEpoch, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The two indexes of a SWAPDB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pair(pub DatabaseIndex, pub DatabaseIndex);
+
+/// A step of a swap.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SwapStep {
+    /// Opens a swap of these pairs, in order, which this gateway drives.
+    Open(NodeId, Vec<Pair>),
+    /// Exchanges the databases of the open swap, if it has this fence.
+    Commit(MappingEpoch),
+    /// Ends it without a change.
+    Cancel(MappingEpoch),
+}
+
+/// The history of the mapping from indexes to databases.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Swaps {
+    epoch: MappingEpoch,
+    /// The epoch since which each database that was ever swapped has had its index.
+    moved_at: BTreeMap<DatabaseId, MappingEpoch>,
+    open: Option<OpenSwap>,
+}
+
+/// A swap whose databases may be fenced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OpenSwap {
+    /// The node that drives it.
+    pub gateway: NodeId,
+    pairs: Vec<Pair>,
+    /// The databases that its indexes had when it was opened.
+    databases: BTreeMap<DatabaseIndex, DatabaseId>,
+}
+
+impl Swaps {
+    /// The epoch of the present mapping.
+    #[inline]
+    pub fn epoch(&self) -> MappingEpoch {
+        self.epoch
+    }
+
+    /// The open swap.
+    #[inline]
+    pub fn open(&self) -> Option<&OpenSwap> {
+        self.open.as_ref()
+    }
+
+    /// The epoch of the open swap's fences. It lies between the present one and the next, so only that swap's
+    /// own transaction can have it.
+    pub fn fence(&self) -> Option<MappingEpoch> {
+        self.open.as_ref().map(|_| self.epoch.next())
+    }
+
+    /// The databases that the open swap fences in the shards.
+    pub fn fenced(&self) -> impl Iterator<Item = DatabaseId> {
+        self.open.iter().flat_map(|open| open.databases.values()).copied().filter(|id| is_consistent(*id))
+    }
+
+    /// Each database that was ever swapped, and the epoch since which it has had its index.
+    pub fn moves(&self) -> &BTreeMap<DatabaseId, MappingEpoch> {
+        &self.moved_at
+    }
+
+    /// Whether a database was swapped after `epoch`, even if it has its old index again.
+    pub fn has_moved(&self, database: DatabaseId, epoch: MappingEpoch) -> bool {
+        self.moved_at.get(&database).is_some_and(|at| *at > epoch)
+    }
+
+    fn close(&mut self, fence: MappingEpoch) -> Option<OpenSwap> {
+        let open = self.open.take_if(|_| self.epoch.next() == fence)?;
+        self.epoch = fence.next();
+        Some(open)
+    }
+}
+
+impl Catalog {
+    /// The history of the mapping from indexes to databases.
+    pub fn swaps(&self) -> &Swaps {
+        &self.swaps
+    }
+
+    pub(super) fn step_swap(&mut self, step: SwapStep) -> Result<CatalogOutcome, String> {
+        match step {
+            SwapStep::Open(..) if self.swaps.open.is_some() => Ok(CatalogOutcome::SwapConflict),
+            SwapStep::Open(gateway, pairs) => {
+                let databases = self.swapped_databases(&pairs)?;
+                self.swaps.open = Some(OpenSwap { gateway, pairs, databases });
+                Ok(CatalogOutcome::SwapOpened(self.swaps.epoch.next()))
+            }
+            SwapStep::Commit(fence) => {
+                // A database that has replaced one of them isn't fenced.
+                let open = self.swaps.close(fence);
+                let Some(open) =
+                    open.filter(|it| self.swapped_databases(&it.pairs).as_ref() == Ok(&it.databases))
+                else {
+                    return Ok(CatalogOutcome::SwapConflict);
+                };
+                open.pairs.into_iter().for_each(|pair| self.exchange(pair));
+                let Swaps { epoch, moved_at, .. } = &mut self.swaps;
+                moved_at.retain(|id, _| self.databases.values().any(|record| record.id == *id));
+                moved_at.extend(open.databases.into_values().map(|id| (id, *epoch)));
+                Ok(CatalogOutcome::Done)
+            }
+            SwapStep::Cancel(fence) => {
+                self.swaps.close(fence);
+                Ok(CatalogOutcome::Done)
+            }
+        }
+    }
+
+    /// The swap of cluster versions before 26, which fences nothing.
+    pub(super) fn swap_unfenced(&mut self, pair: Pair) -> Result<CatalogOutcome, String> {
+        if self.version >= super::RELEASE_0_4_VERSION {
+            return Ok(CatalogOutcome::SwapConflict);
+        }
+        self.check_swap(pair)?;
+        self.exchange(pair);
+        Ok(CatalogOutcome::Done)
+    }
+
+    /// Checks that two databases can be swapped.
+    pub fn check_swap(&self, Pair(a, b): Pair) -> Result<(), String> {
+        let record = |index: DatabaseIndex| {
+            let record =
+                self.databases.get(&index).ok_or_else(|| format!("there is no database {}", index.0))?;
+            if record.closing().is_some() {
+                return Err(format!("database {} is being closed", index.0));
+            }
+            Ok(record)
+        };
+        let (of_a, of_b) = (record(a)?, record(b)?);
+        if of_a.mode.name() == of_b.mode.name() && BTreeSet::from_iter(of_a.homes()) != of_b.homes().collect()
+        {
+            return Err(format!("databases {} and {} are local to different nodes", a.0, b.0));
+        }
+        if of_a.mode.name() != of_b.mode.name() {
+            return Err(format!(
+                "database {} is {} and database {} is {}: nothing moves between modes",
+                a.0,
+                of_a.mode.name(),
+                b.0,
+                of_b.mode.name()
+            ));
+        }
+        Ok(())
+    }
+
+    fn swapped_databases(&self, pairs: &[Pair]) -> Result<BTreeMap<DatabaseIndex, DatabaseId>, String> {
+        pairs.iter().try_for_each(|pair| self.check_swap(*pair))?;
+        Ok(pairs
+            .iter()
+            .flat_map(|Pair(a, b)| [a, b])
+            .map(|index| (*index, self.databases[index].id))
+            .collect())
+    }
+
+    fn exchange(&mut self, Pair(a, b): Pair) {
+        let exchanged = [(a, self.databases[&b].clone()), (b, self.databases[&a].clone())];
+        self.databases.extend(exchanged);
+    }
+}
+
+impl Encode for Pair {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        [self.0, self.1].into_iter().for_each(|index| to.u32(index.0));
+    }
+}
+
+impl Decode for Pair {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self(DatabaseIndex(from.u32()?), DatabaseIndex(from.u32()?)))
+    }
+}
+
+impl Encode for SwapStep {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        match self {
+            Self::Open(gateway, pairs) => {
+                to.u8(1);
+                gateway.encode(to);
+                to.list(pairs.iter());
+            }
+            Self::Commit(fence) => {
+                to.u8(2);
+                to.u64(fence.0);
+            }
+            Self::Cancel(fence) => {
+                to.u8(3);
+                to.u64(fence.0);
+            }
+        }
+    }
+}
+
+impl Decode for SwapStep {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        match from.u8()? {
+            1 => Ok(Self::Open(NodeId::decode(from)?, from.list()?)),
+            2 => Ok(Self::Commit(MappingEpoch(from.u64()?))),
+            3 => Ok(Self::Cancel(MappingEpoch(from.u64()?))),
+            _ => Err(DecodeError::Invalid("a step of a swap")),
+        }
+    }
+}
+
+impl Encode for Swaps {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u64(self.epoch.0);
+        encode_map(to, &self.moved_at, |to, id, epoch| {
+            to.u64(id.0);
+            to.u64(epoch.0);
+        });
+        to.bool(self.open.is_some());
+        if let Some(open) = &self.open {
+            open.gateway.encode(to);
+            to.list(open.pairs.iter());
+            encode_map(to, &open.databases, |to, index, id| {
+                to.u32(index.0);
+                to.u64(id.0);
+            });
+        }
+    }
+}
+
+impl Decode for Swaps {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let epoch = MappingEpoch(from.u64()?);
+        let moved_at = decode_map(from, |from| Ok((DatabaseId(from.u64()?), MappingEpoch(from.u64()?))))?;
+        let mut swaps = Self { epoch, moved_at, open: None };
+        if from.bool()? {
+            let (gateway, pairs) = (NodeId::decode(from)?, from.list()?);
+            let databases =
+                decode_map(from, |from| Ok((DatabaseIndex(from.u32()?), DatabaseId(from.u64()?))))?;
+            swaps.open = Some(OpenSwap { gateway, pairs, databases });
+        }
+        let is_valid = epoch.0 < u64::MAX / 2 && swaps != Self::default();
+        if is_valid { Ok(swaps) } else { Err(DecodeError::Invalid("the epoch of the databases' mapping")) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SwapStep::{self, Cancel, Commit, Open};
+    use super::{Catalog, Pair};
+    use crate::command::CatalogCommand;
+    use crate::command::CatalogOutcome::{self, Done, SwapConflict, SwapOpened};
+    use crate::state::InitialCluster;
+    use base::codec::{Decode, Encode};
+    use base::{DatabaseId, DatabaseIndex, MappingEpoch, NodeId};
+
+    fn open() -> SwapStep {
+        Open(NodeId(1), vec![Pair(DatabaseIndex(0), DatabaseIndex(3))])
+    }
+
+    fn apply(catalog: &mut Catalog, step: SwapStep) -> CatalogOutcome {
+        let outcome =
+            catalog.apply(CatalogCommand::from_bytes(CatalogCommand::Swap(step).to_bytes()).unwrap());
+        assert_eq!(Catalog::from_bytes(catalog.to_bytes()).as_ref(), Ok(&*catalog));
+        CatalogOutcome::from_bytes(outcome.to_bytes()).unwrap()
+    }
+
+    #[test]
+    fn a_swap_is_committed_or_cancelled_but_not_both() {
+        let mut catalog = Catalog::bootstrap(&InitialCluster::with_shards(1), 77, [3, 4]);
+        let [first, second] = [1, 3].map(MappingEpoch);
+        for (step, outcome, id) in [
+            (open(), SwapOpened(first), 1),
+            (open(), SwapConflict, 1),
+            (Cancel(first), Done, 1),
+            (open(), SwapOpened(second), 1),
+            (Commit(first), SwapConflict, 1),
+            (Cancel(first), Done, 1),
+            (Commit(second), Done, 4),
+            (Commit(second), SwapConflict, 4),
+        ] {
+            assert_eq!(apply(&mut catalog, step), outcome);
+            assert_eq!(catalog.databases()[&DatabaseIndex(0)].id, DatabaseId(id));
+        }
+        assert_eq!(
+            [1, 2, 4].map(|id| catalog.swaps().has_moved(DatabaseId(id), second)),
+            [true, false, true]
+        );
+    }
+
+    #[test]
+    fn steps_and_state_11_have_their_golden_bytes() {
+        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        let mut catalog = Catalog::bootstrap(&InitialCluster::with_shards(1), 77, [3, 4]);
+        let opened = "01000000 01000000 00000000 03000000";
+        for (step, golden) in [
+            (open(), format!("012601 {opened} 010a 0100000000000000")),
+            (Commit(MappingEpoch(2)), "012602 0200000000000000 010b".into()),
+            (Commit(MappingEpoch(1)), "012602 0100000000000000 0101".into()),
+            (Cancel(MappingEpoch(1)), "012603 0100000000000000 0101".into()),
+        ] {
+            let bytes = [CatalogCommand::Swap(step.clone()).to_bytes(), apply(&mut catalog, step).to_bytes()];
+            assert_eq!(hex(&bytes.concat()), golden.replace(' ', ""));
+        }
+        apply(&mut catalog, open());
+        let [one, two, four] = ["0100000000000000", "0200000000000000", "0400000000000000"];
+        let end = format!(
+            "{two} 02000000 {one}{two} {four}{two} 01 {opened} 02000000 00000000{four} 03000000{one} 00"
+        );
+        let state = hex(&catalog.to_bytes());
+        assert!(state.starts_with("0b") && state.ends_with(&end.replace(' ', "")), "{state}");
+    }
+}

@@ -1,0 +1,264 @@
+//! Dispatches a command again that a shard has rejected because its database was swapped.
+//!
+//! A connection keeps its pending commands. A rejected one stays pending until the others are answered and
+//! this node has the new mapping. Then the reply queue is rebuilt in order, before more input is parsed.
+//!
+//! Invariant: nothing behind a rejected command has taken effect, unless the two may run concurrently. Pending
+//! commands have one epoch, and one database unless they succeed or fail together.
+
+use super::{Batch, Client, QueuedReply, ReplyMode, ReplyState};
+use crate::frontend::Frontend;
+use base::compact::{put_slice, slice};
+use base::{DatabaseId, DatabaseIndex, MappingEpoch, Time};
+use command::{Flags, Scope, Spec, id};
+use env::request::{ConnectionId, ReplyTicket};
+use shard::errors::RequestError;
+use shard::op::Args;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+/// A larger command isn't kept, and gets the rejection as its reply.
+const COMMAND_BYTES_MAX: usize = 16 << 20;
+
+/// A larger buffer is freed once all commands are answered.
+const IDLE_BYTES_MAX: usize = 8 << 10;
+
+/// A connection's state for routing commands again.
+#[derive(Debug, Default)]
+pub(crate) struct Reroute {
+    /// The epoch and the selected database of the last command on keys.
+    route: (MappingEpoch, Option<DatabaseId>),
+    /// The commands since the reply queue was last empty, and their arguments.
+    kept: Vec<Kept>,
+    args: Vec<u8>,
+    /// Those that were rejected, by sequence number, and when each has arrived.
+    rejected: BTreeMap<u64, Time>,
+    /// The part of the old reply queue that isn't rebuilt yet.
+    backlog: VecDeque<Step>,
+}
+
+#[derive(Debug)]
+struct Kept {
+    sequence: u64,
+    index: DatabaseIndex,
+    args: Range<usize>,
+}
+
+#[derive(Debug)]
+enum Step {
+    Reply(QueuedReply),
+    Command { index: DatabaseIndex, args: Vec<u8>, spec: &'static Spec, muted: bool },
+}
+
+impl Reroute {
+    /// The database that was selected when the last command on keys was routed.
+    pub(crate) fn database(&self) -> Option<DatabaseId> {
+        self.route.1
+    }
+
+    /// Whether commands are being dispatched for the second time.
+    #[inline]
+    pub(crate) fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    /// Whether a command waits to be routed again.
+    #[inline]
+    pub(crate) fn is_rejected(&self, ticket: ReplyTicket) -> bool {
+        self.rejected.contains_key(&ticket.sequence())
+    }
+
+    /// Rules out that a command is repeated, whatever its reply says.
+    pub(crate) fn forget(&mut self, ticket: ReplyTicket) {
+        self.kept.retain(|kept| kept.sequence != ticket.sequence());
+    }
+
+    /// The memory of the kept commands.
+    pub(super) fn bytes(&self) -> usize {
+        self.args.len() + size_of_val(&self.kept[..])
+    }
+
+    #[inline]
+    pub(super) fn clear(&mut self) {
+        if self.bytes() > IDLE_BYTES_MAX {
+            (self.kept, self.args) = Default::default();
+        }
+        self.kept.clear();
+        self.args.clear();
+    }
+
+    fn find(&self, sequence: u64) -> Option<&Kept> {
+        self.kept.binary_search_by_key(&sequence, |kept| kept.sequence).ok().map(|at| &self.kept[at])
+    }
+}
+
+impl Client {
+    /// Keeps the command that was just dispatched, if it is pending.
+    #[inline]
+    pub(crate) fn keep_command(&mut self, sequence: u64, args: &[&[u8]]) {
+        // DEBUG JOURNEY has sent a part of its reply.
+        if self.reply_state != ReplyState::Pending
+            || self.has_answered(sequence)
+            || args[0].eq_ignore_ascii_case(b"debug")
+            || args.iter().map(|arg| arg.len()).sum::<usize>() > COMMAND_BYTES_MAX
+        {
+            return;
+        }
+        let start = self.reroute.args.len();
+        args.iter().for_each(|arg| put_slice(&mut self.reroute.args, arg));
+        self.reroute.kept.push(Kept { sequence, index: self.database, args: start..self.reroute.args.len() });
+    }
+
+    /// Takes an error reply to a pending command if it asks for a new route. Returns whether it did.
+    #[cold]
+    pub(super) fn take_rejection(&mut self, ticket: ReplyTicket, reply: &[u8]) -> bool {
+        let entry = self.queue.get((ticket.sequence() - self.first) as usize);
+        let is_taken = reply == RequestError::Swapped.to_resp()
+            && matches!(entry, Some(QueuedReply::Pending { .. }))
+            && self.reroute.find(ticket.sequence()).is_some();
+        if is_taken {
+            self.reroute.rejected.insert(ticket.sequence(), ticket.since());
+            self.suspend();
+        }
+        is_taken
+    }
+
+    /// Moves the reply queue to the front of the backlog. Its pending commands are all rejected.
+    fn detach_queue(&mut self) {
+        let end = self.next_sequence();
+        while let Some(entry) = self.queue.pop_back() {
+            let QueuedReply::Pending { spec, muted, pushes, .. } = entry else {
+                self.reroute.backlog.push_front(Step::Reply(entry));
+                continue;
+            };
+            let kept = self.reroute.find(self.next_sequence()).expect("a rejected command was kept");
+            let (index, args) = (kept.index, self.reroute.args[kept.args.clone()].to_vec());
+            if !pushes.is_empty() {
+                self.queued_bytes += pushes.len();
+                let pushes = QueuedReply::Ready { reply: pushes.into(), tracked: false, continues: false };
+                self.reroute.backlog.push_front(Step::Reply(pushes));
+            }
+            self.reroute.backlog.push_front(Step::Command { index, args, spec, muted });
+        }
+        // Late replies to the old tickets are ignored.
+        (self.first, self.tracked) = (end, 0);
+        self.pending_by_group.clear();
+        self.reroute.rejected.clear();
+        self.reroute.clear();
+    }
+}
+
+impl Frontend<'_> {
+    /// Records the route of a command. Returns false instead if it must wait for the pending ones, so that
+    /// those can still be repeated.
+    #[inline]
+    pub(crate) fn record_route(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
+        let Some(client) = self.connections.get(connection) else { return true };
+        if spec.scope == Scope::Connection && !matches!(spec.id, id::EXEC | id::WATCH) {
+            // A repeated command has the connection's present user and protocol.
+            return client.pending() == 0 || !matches!(spec.id, id::AUTH | id::HELLO | id::RESET);
+        }
+        let route = (self.raft.view().swaps.epoch(), self.raft.database(client.database));
+        if client.pending() > 0 {
+            let are_separate = matches!(client.batch(), None | Some(Batch::Reads | Batch::Transactions(_)));
+            let may_block =
+                client.batch().is_none() && (spec.flags.has(Flags::BLOCKING) || spec.container() == id::JOB);
+            if may_block || route.0 != client.reroute.route.0 || are_separate && route != client.reroute.route
+            {
+                return false;
+            }
+        }
+        client.reroute.route = route;
+        true
+    }
+
+    /// Routes a connection's rejected commands again. Returns whether none is left.
+    #[inline]
+    pub(super) fn reroute_commands(&mut self, connection: ConnectionId) -> bool {
+        let Some(client) = self.connections.at(connection) else { return false };
+        if client.reroute.rejected.is_empty() && !client.reroute.has_backlog() {
+            return true;
+        }
+        self.settle_rejections(connection) && self.dispatch_backlog(connection)
+    }
+
+    /// Moves the rejected commands to the backlog, or gives them up. Returns false if they must wait.
+    fn settle_rejections(&mut self, connection: ConnectionId) -> bool {
+        let Some(client) = self.connections.clients[connection.index()].as_deref_mut() else { return false };
+        let Some(since) = client.reroute.rejected.values().next().copied() else { return true };
+        let pending = client.queue.iter().filter(|entry| matches!(entry, QueuedReply::Pending { .. }));
+        if pending.count() > client.reroute.rejected.len() {
+            return false;
+        }
+        self.connections.admission.release_all(client);
+        let has_time = self.env.now().since(since) < self.env.config().request_timeout;
+        if has_time && self.raft.view().swaps.epoch() > client.reroute.route.0 {
+            base::mark!("commands_routed_again");
+            client.detach_queue();
+            (client.arrived, client.held_since) = (since, Some(since));
+            return true;
+        }
+        if self.hold_for_swap(connection, since) {
+            return false;
+        }
+        let Some(client) = self.connections.get(connection) else { return false };
+        client.transaction.forget_rejected_exec();
+        client.reroute.clear();
+        let (id, error) = (client.id, RequestError::Swapped.to_resp());
+        for (sequence, since) in std::mem::take(&mut client.reroute.rejected) {
+            self.connections.reply(ReplyTicket::new(connection, id, sequence, since), &error);
+        }
+        true
+    }
+
+    fn dispatch_backlog(&mut self, connection: ConnectionId) -> bool {
+        while let Some(client) = self.connections.get(connection).filter(|it| it.reroute.has_backlog()) {
+            if !client.try_resume() || !self.dispatch_next_step(connection) {
+                break;
+            }
+            if let Some(client) = self.connections.get(connection)
+                && let Some(Step::Reply(reply)) = client.reroute.backlog.pop_front()
+            {
+                client.tracked += u32::from(reply.is_tracked());
+                client.queue.push_back(reply);
+                client.send_ready();
+            }
+        }
+        self.submit_pipeline(connection);
+        self.connections.touch(connection);
+        let Some(client) = self.connections.get(connection) else { return false };
+        if client.reroute.has_backlog() {
+            client.suspend();
+        }
+        !client.reroute.has_backlog()
+    }
+
+    /// If the backlog begins with a command, dispatches it in the state that its connection had then. Returns
+    /// false if it must wait.
+    fn dispatch_next_step(&mut self, connection: ConnectionId) -> bool {
+        let Some(client) = self.connections.get(connection) else { return false };
+        let Some(Step::Command { index, args, spec, muted }) = client.reroute.backlog.front() else {
+            return true;
+        };
+        let (args, mode) = (args.clone(), if *muted { ReplyMode::Off } else { ReplyMode::On });
+        // These two were the last to be dispatched. Behind any other, a MULTI may have begun.
+        let is_last = matches!(spec.id, id::EXEC | id::WATCH);
+        let later = (!is_last).then(|| {
+            (std::mem::replace(&mut client.database, *index), std::mem::take(&mut client.transaction))
+        });
+        let mode = std::mem::replace(&mut client.reply_mode, mode);
+        client.transaction.restore_rejected_exec();
+        let (mut rest, has_more) = (&args[..], client.reroute.backlog.len() > 1);
+        let args: Args<'_> = std::iter::from_fn(|| slice(&mut rest).ok()).collect();
+        let is_taken = self.process_command(connection, &args, has_more);
+        let counted = &mut self.env.counters_mut().commands;
+        *counted = counted.saturating_sub(is_taken.into());
+        if let Some(client) = self.connections.get(connection) {
+            client.reply_mode = mode;
+            if let Some(later) = later {
+                (client.database, client.transaction) = later;
+            }
+        }
+        is_taken
+    }
+}

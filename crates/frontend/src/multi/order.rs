@@ -1,0 +1,378 @@
+//! Keeps a transaction's effect that of its commands in their order.
+//!
+//! Its commands on keys commit first, and those of the gateway run afterwards. That is the same as the queued
+//! order, unless a command on keys depends on an earlier one of the gateway. A user, a protocol or a loaded
+//! script is then worked out in advance. In any other case the transaction is refused: a shard and the catalog
+//! can't commit together, and a crash must not leave a command in effect without one before it.
+
+use super::QueuedCommands;
+use crate::commands::connection::Hello;
+use crate::commands::scripting::libraries_in_dump;
+use crate::frontend::Frontend;
+use base::database::EventClasses;
+use base::{DatabaseId, DatabaseIndex, slot_of};
+use bytes::Bytes;
+use catalog::acl::permissions::{Access, Denied};
+use catalog::acl::{DEFAULT, User, rules};
+use catalog::state::setting::NOTIFY_KEYSPACE_EVENTS;
+use catalog::state::swaps::Pair;
+use command::args::{database_index, is};
+use command::families::migrate::Migrate;
+use command::spec::Group;
+use command::{Scope, Spec, id};
+use env::request::ConnectionId;
+use resp::Protocol;
+use script::{Header, Sha};
+use shard::op::args_of;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The state that each command of a transaction would meet if they ran in order.
+#[derive(Debug, Default)]
+pub(super) struct Ordered {
+    pub(super) denied: Vec<Option<Denied>>,
+    pub(super) protocols: Vec<Protocol>,
+    /// The valid SWAPDB commands, by position.
+    pub(super) swaps: Vec<(usize, Pair)>,
+}
+
+/// The effects of the gateway's commands so far. A `&str` is the name of the command that has the effect.
+#[derive(Default)]
+struct Earlier<'a> {
+    /// The selected index, and the database that the transaction's plan takes for it.
+    selected: (DatabaseIndex, Option<DatabaseId>),
+    /// The indexes that have changed, each with its database if that exists already.
+    mapping: BTreeMap<DatabaseIndex, (Option<DatabaseId>, &'static str)>,
+    creation: Option<&'static str>,
+    /// Set while the selected database may be one that was just created.
+    new_selection: Option<&'static str>,
+    /// The users that have changed, and the connection's, if that has.
+    users: BTreeMap<&'a [u8], User>,
+    user: Option<(Arc<Access>, &'static str)>,
+    protocol: Option<Protocol>,
+    /// The scripts that were loaded since the last flush.
+    scripts: BTreeMap<Sha, &'a Bytes>,
+    script_flush: Option<&'static str>,
+    /// The libraries that have changed, each with its source, and the last command that has added any.
+    libraries: BTreeMap<String, (Option<Bytes>, &'static str)>,
+    library_load: Option<&'static str>,
+    /// The keys that later commands must not write, or even read.
+    keys: BTreeMap<(DatabaseId, &'a [u8]), (bool, &'static str)>,
+    /// The keys that were counted or listed, which later commands must not write.
+    counted: BTreeMap<(DatabaseId, Counted), &'static str>,
+    events: Option<&'static str>,
+    encodings: Option<&'static str>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Counted {
+    Slot(i64),
+    Prefix(Vec<u8>),
+}
+
+impl Frontend<'_> {
+    /// Goes through a client's transaction in order. The error is the reason to refuse it.
+    pub(super) fn check_order(
+        &mut self,
+        connection: ConnectionId,
+        queued: &QueuedCommands,
+    ) -> Result<Ordered, String> {
+        let Some(client) = self.connections.at(connection) else { return Ok(Ordered::default()) };
+        let (user, protocol, index) = (Arc::clone(&client.user), client.protocol, client.database);
+        let mut earlier = Earlier { selected: (index, self.raft.database(index)), ..Earlier::default() };
+        let (mut ordered, mut has_effects) = (Ordered::default(), false);
+        for (position, (spec, owned)) in queued.commands.iter().enumerate() {
+            let args = args_of(owned);
+            let denied = match &earlier.user {
+                Some((user, _)) => user.check(spec, &args).err(),
+                None => self.acl_denial(connection, spec, &args),
+            };
+            ordered.denied.push(denied);
+            ordered.protocols.push(earlier.protocol.unwrap_or(protocol));
+            if denied.is_some() {
+                continue;
+            }
+            if matches!(spec.scope, Scope::Connection | Scope::Node) {
+                has_effects = true;
+                self.record_connection_effect(&mut earlier, &user, spec, &args);
+                self.record_script_effect(&mut earlier, spec, owned);
+                self.record_key_effect(&mut earlier, spec, &args);
+                ordered.swaps.extend(
+                    self.record_database_effect(&mut earlier, spec, &args).map(|pair| (position, pair)),
+                );
+            } else if has_effects && let Some(cause) = self.dependency(&mut earlier, &user, spec, owned) {
+                #[cfg(feature = "bugs")]
+                if self.env.config().bugs.exec_ignores_order {
+                    continue;
+                }
+                return Err(format!(
+                    "'{}' can't follow '{cause}' in this transaction: commands on keys take effect first, and here the \
+                     order matters. Send '{cause}' by itself, or put it last",
+                    spec.name
+                ));
+            }
+        }
+        Ok(ordered)
+    }
+
+    /// The earlier command whose order with a command on keys matters, if there is one.
+    fn dependency<'a>(
+        &mut self,
+        earlier: &mut Earlier<'a>,
+        user: &Access,
+        spec: &Spec,
+        owned: &'a [Bytes],
+    ) -> Option<&'static str> {
+        let (args, is_script) = (args_of(owned), spec.scope == Scope::Script);
+        let source = match is_script.then(|| self.source_in_order(earlier, spec, &owned[1])) {
+            Some(Err(cause)) => return Some(cause),
+            source => source.and_then(Result::ok).flatten(),
+        };
+        let (index, planned) = earlier.selected;
+        let moved =
+            |index, planned| earlier.mapping.get(&index).filter(|(id, _)| *id != planned).map(|it| it.1);
+        let target = spec.target(&args).ok().flatten();
+        // Only these commands take a script out of its database.
+        let leaves = || {
+            source
+                .iter()
+                .flat_map(|it| it.split(|byte| !byte.is_ascii_alphanumeric()))
+                .any(|word| ["select", "move", "copy"].iter().any(|name| is(word, name)))
+        };
+        let by_database = earlier
+            .new_selection
+            .or(moved(index, planned).filter(|cause| (spec.id, *cause) != (id::FLUSHALL, "swapdb")))
+            .or(target.and_then(|it| moved(it, self.raft.database(it))))
+            .or(earlier
+                .mapping
+                .keys()
+                .find_map(|it| moved(*it, self.raft.database(*it)))
+                .filter(|_| leaves()));
+        // These check their user themselves.
+        let by_user = earlier.user.as_ref().filter(|(new, _)| {
+            (is_script || spec.group == Group::Search)
+                && (&new.user().root, &new.user().selectors) != (&user.user().root, &user.user().selectors)
+        });
+        let writes = spec.is_write() || is_script && !spec.is_readonly();
+        by_database
+            .or(by_user.map(|(_, cause)| *cause))
+            .or(earlier.events.filter(|_| writes))
+            .or(earlier.encodings.filter(|_| spec.id == id::OBJECT_ENCODING))
+            .or_else(|| earlier.key_dependency(spec, &args, writes))
+    }
+
+    /// The source that a script command will run. The error names the command that gives it another.
+    fn source_in_order<'a>(
+        &mut self,
+        earlier: &mut Earlier<'a>,
+        spec: &Spec,
+        name: &'a Bytes,
+    ) -> Result<Option<Bytes>, &'static str> {
+        match spec.id {
+            id::EVAL | id::EVAL_RO => {
+                earlier.scripts.extend(earlier.script_flush.map(|_| (Sha::of(name), name)));
+                Ok(Some(name.clone()))
+            }
+            id::EVALSHA | id::EVALSHA_RO => {
+                let Some(sha) = Sha::parse(name) else { return Ok(None) };
+                if let Some(text) = earlier.scripts.get(&sha) {
+                    return Ok(Some(self.coordinator.cache_script(self.raft, text).text().clone()));
+                }
+                let source = self.coordinator.script_source(self.raft, sha);
+                earlier.script_flush.filter(|_| source.is_some()).map_or(Ok(source), Err)
+            }
+            _ => {
+                let found =
+                    str::from_utf8(name).ok().and_then(|it| self.raft.catalog()?.scripts().function(it));
+                let Some((source, _)) = found else { return earlier.library_load.map_or(Ok(None), Err) };
+                match Header::of_library(source).ok().and_then(|it| earlier.libraries.get(&it.name)) {
+                    Some((new, cause)) if new.as_ref() != Some(source) => Err(cause),
+                    _ => Ok(Some(source.clone())),
+                }
+            }
+        }
+    }
+
+    fn record_connection_effect<'a>(
+        &self,
+        earlier: &mut Earlier<'a>,
+        own: &Access,
+        spec: &Spec,
+        args: &[&'a [u8]],
+    ) {
+        let user_of = |name: &[u8]| {
+            earlier.users.get(name).or_else(|| Some(self.state.users.get(name)?.user())).cloned()
+        };
+        let access =
+            |name: &[u8], user| (Arc::new(Access::new(Bytes::copy_from_slice(name), user)), spec.name);
+        let (credentials, protocol) = match (spec.id, args) {
+            (id::AUTH, [_, password]) if user_of(DEFAULT).is_some_and(|it| !it.any_password) => {
+                (Some((DEFAULT, *password)), None)
+            }
+            (id::AUTH, [_, name, password]) => (Some((*name, *password)), None),
+            (id::HELLO, [_, options @ ..]) if let Ok(hello) = Hello::parse(options) => {
+                (hello.credentials, hello.protocol)
+            }
+            (id::ACL_SETUSER, [_, _, name, changes @ ..]) => {
+                let mut user = user_of(name).unwrap_or_default();
+                if rules::parse_all(changes).and_then(|rules| user.apply_all(&rules)).is_ok() {
+                    if earlier.user.as_ref().map_or(own, |(it, _)| it).name() == name {
+                        earlier.user = Some(access(name, user.clone()));
+                    }
+                    earlier.users.insert(name, user);
+                }
+                return;
+            }
+            _ => return,
+        };
+        if let Some((name, password)) = credentials {
+            let Some(user) = user_of(name).filter(|user| user.accepts(password)) else { return };
+            earlier.user = Some(access(name, user));
+        }
+        earlier.protocol = protocol.or(earlier.protocol);
+    }
+
+    fn record_script_effect<'a>(&self, earlier: &mut Earlier<'a>, spec: &Spec, args: &'a [Bytes]) {
+        let loaded =
+            || self.raft.catalog().into_iter().flat_map(|it| it.scripts().libraries()).map(|it| &it.name);
+        let has_option = |option| args.iter().skip(2).any(|arg| is(arg, option));
+        if spec.id == id::FUNCTION_FLUSH || spec.id == id::FUNCTION_RESTORE && has_option("flush") {
+            earlier.libraries = loaded().map(|name| (name.clone(), (None, spec.name))).collect();
+            earlier.library_load = None;
+        }
+        let mut sources = Vec::new();
+        match (spec.id, args) {
+            (id::SCRIPT_LOAD, [_, _, text]) => _ = earlier.scripts.insert(Sha::of(text), text),
+            (id::SCRIPT_FLUSH, _) => {
+                (earlier.scripts, earlier.script_flush) = (BTreeMap::new(), Some(spec.name))
+            }
+            (id::FUNCTION_DELETE, [_, _, name]) => {
+                _ = earlier.libraries.insert(String::from_utf8_lossy(name).into(), (None, spec.name))
+            }
+            (id::FUNCTION_LOAD, [.., source]) => sources.push(source.clone()),
+            (id::FUNCTION_RESTORE, [_, _, dump, ..]) => sources = libraries_in_dump(dump).unwrap_or_default(),
+            _ => {}
+        }
+        for source in sources {
+            let Ok(Header { name, .. }) = Header::of_library(&source) else { continue };
+            let exists = earlier
+                .libraries
+                .get(&name)
+                .map_or_else(|| loaded().any(|it| *it == name), |it| it.0.is_some());
+            if !exists || has_option("replace") {
+                earlier.libraries.insert(name, (Some(source), spec.name));
+                earlier.library_load = Some(spec.name);
+            }
+        }
+    }
+
+    fn record_key_effect<'a>(&self, earlier: &mut Earlier<'a>, spec: &Spec, args: &[&'a [u8]]) {
+        let Some(database) = earlier.selected.1 else { return };
+        let mut count = |counted| _ = earlier.counted.insert((database, counted), spec.name);
+        match spec.id {
+            id::CLUSTER_COUNTKEYSINSLOT | id::CLUSTER_GETKEYSINSLOT => {
+                resp::number::parse_integer(args[2]).map(Counted::Slot).into_iter().for_each(count)
+            }
+            id::CLUSTER_SLOT_STATS => count(Counted::Prefix(Vec::new())),
+            id::FT_INFO => self
+                .index_prefixes(database, args[1])
+                .into_iter()
+                .flatten()
+                .cloned()
+                .map(Counted::Prefix)
+                .for_each(count),
+            id::MIGRATE if let Ok(migrate) = Migrate::parse(args) => {
+                for key in &args[migrate.keys] {
+                    earlier.keys.entry((database, key)).or_insert((false, spec.name)).0 |= !migrate.copies;
+                }
+            }
+            id::CONFIG_SET => {
+                for [name, value] in args[2..].as_chunks().0 {
+                    let (name, value) =
+                        (String::from_utf8_lossy(name).to_lowercase(), String::from_utf8_lossy(value));
+                    if name == NOTIFY_KEYSPACE_EVENTS
+                        && let Some(classes) = EventClasses::parse(&value)
+                    {
+                        earlier.events = (classes != self.raft.event_classes()).then_some(spec.name);
+                    } else if ["listpack", "ziplist", "intset"].iter().any(|form| name.contains(form))
+                        && self.raft.catalog().and_then(|it| it.setting(&name)) != Some(&value)
+                    {
+                        earlier.encodings = Some(spec.name);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the indexes of a valid SWAPDB.
+    fn record_database_effect(&self, earlier: &mut Earlier<'_>, spec: &Spec, args: &[&[u8]]) -> Option<Pair> {
+        let database_at = |index| earlier.mapping.get(&index).map_or(self.raft.database(index), |it| it.0);
+        // A name moves with its database.
+        let index_of = |arg| {
+            database_index(arg).ok().or_else(|| {
+                let index = self.database_index_of(arg)?;
+                let moved = earlier
+                    .mapping
+                    .iter()
+                    .find(|(_, (id, _))| id.is_some() && *id == self.raft.database(index));
+                Some(moved.map_or(index, |(index, _)| *index))
+            })
+        };
+        let has_mode = |index, mode| {
+            database_at(index).is_some_and(|id| is(mode, catalog::state::databases::mode_name(id)))
+        };
+        let replaced = match (spec.id, args) {
+            (id::SWAPDB, _) => {
+                let pair @ Pair(a, b) = self.parse_swap(args).ok()??;
+                let (of_a, of_b) = database_at(a).zip(database_at(b))?;
+                earlier.mapping.extend([(a, (Some(of_b), spec.name)), (b, (Some(of_a), spec.name))]);
+                return Some(pair);
+            }
+            (id::SELECT, [_, arg]) => {
+                match self.database_index_of(arg).and_then(|it| self.raft.database(it)) {
+                    Some(planned) => {
+                        (earlier.selected, earlier.new_selection) = ((index_of(arg)?, Some(planned)), None)
+                    }
+                    None => earlier.new_selection = earlier.creation,
+                }
+                return None;
+            }
+            (id::DATABASE_CREATE, [_, _, _, options @ ..]) => {
+                earlier.creation = Some(spec.name);
+                let option =
+                    |name| options.as_chunks().0.iter().find(|[it, _]| is(it, name)).map(|[_, value]| *value);
+                let mode = option("mode")?;
+                database_index(option("index")?).ok().filter(|index| !has_mode(*index, mode))?
+            }
+            (id::DATABASE_DROP, [_, _, name, ..]) => index_of(name)?,
+            (id::DATABASE_MODE, [_, _, name, mode]) => {
+                index_of(name).filter(|index| !has_mode(*index, mode))?
+            }
+            _ => return None,
+        };
+        earlier.mapping.insert(replaced, (None, spec.name));
+        None
+    }
+}
+
+impl Earlier<'_> {
+    /// The earlier command that moves, sends or counts keys of this one.
+    fn key_dependency(&self, spec: &Spec, args: &[&[u8]], writes: bool) -> Option<&'static str> {
+        let (selected, is_whole) = (self.selected.1?, spec.scope == Scope::Cluster);
+        let is_used = |database| database == selected || spec.id == id::FLUSHALL;
+        let keys = spec.keys(args);
+        let all =
+            self.keys.iter().take_while(|_| is_whole).filter(|((of, _), _)| is_used(*of)).map(|(_, it)| it);
+        let mut migrated = keys.iter().filter_map(|key| self.keys.get(&(selected, key))).chain(all);
+        let has_key = |counted: &Counted| {
+            keys.iter().any(|key| match counted {
+                Counted::Slot(slot) => i64::from(slot_of(key).number()) == *slot,
+                Counted::Prefix(prefix) => key.starts_with(prefix),
+            })
+        };
+        let counted =
+            self.counted.iter().find(|((of, it), _)| writes && is_used(*of) && (is_whole || has_key(it)));
+        migrated.find(|(is_gone, _)| writes || *is_gone).map(|it| it.1).or(counted.map(|(_, cause)| *cause))
+    }
+}

@@ -1,0 +1,286 @@
+//! Assembles EXEC's reply from the shards' replies, and runs the commands that need no shard. One that takes
+//! effect later, such as a change of the catalog, is awaited before the next begins.
+
+use super::plan::OPTIMISTIC;
+use super::{MultiState, PendingExec, QueuedCommands, ReplyPart};
+use crate::auth::log::Context;
+use crate::connection::multipart::MultipartReply;
+use crate::frontend::Frontend;
+use base::{DatabaseId, GroupId};
+use bytes::Bytes;
+use command::{Scope, Spec, id};
+use coordinator::commit::replies_of;
+use coordinator::split::{Merge, Replies, merge};
+use env::api::ClientId;
+use env::request::{ConnectionId, ReplyTicket};
+use resp::Writer;
+use shard::errors::RequestError;
+use shard::op::args_of;
+use shard::scripting::effects::ScriptEffects;
+use shard::scripting::step::StepResult;
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The effects of an optimistic transaction's commands, in order.
+type Effects<'a> = &'a mut dyn Iterator<Item = ScriptEffects>;
+
+/// A reply that waits for one of its parts, and the shards' replies for the later ones.
+#[derive(Debug)]
+pub(super) struct PausedReply(Assembly, BTreeMap<GroupId, Bytes>);
+
+/// The clients that have disconnected during an EXEC.
+#[derive(Debug, Default)]
+pub(crate) struct ClosedInExec(BTreeSet<ClientId>);
+
+#[derive(Debug)]
+struct Assembly {
+    ticket: ReplyTicket,
+    reply: MultipartReply,
+    rest: std::vec::IntoIter<ReplyPart>,
+    queued: QueuedCommands,
+    /// The queue position of the reply to the first SWAPDB, which commits the others too.
+    swap_at: Option<usize>,
+}
+
+impl Frontend<'_> {
+    /// Handles the result of an optimistic transaction: that of each command, or none if a watched key had
+    /// changed.
+    pub(crate) fn handle_exec_optimistic(
+        &mut self,
+        ticket: ReplyTicket,
+        outcome: Result<Vec<StepResult>, RequestError>,
+    ) {
+        let committed = outcome.as_ref().map_err(Clone::clone).map(|results| {
+            let mut all = Vec::new();
+            for StepResult { reply, .. } in results {
+                // Replies are bounded far below 4 GiB.
+                all.extend_from_slice(&(reply.len() as u32).to_le_bytes());
+                all.extend_from_slice(reply);
+            }
+            (!results.is_empty()).then(|| BTreeMap::from([(OPTIMISTIC, all.into())]))
+        });
+        let mut effects = outcome.into_iter().flatten().map(|result| result.effects);
+        self.finish_exec_with(ticket, replies_of(&committed), &mut effects);
+        // They must not depend on the client's staying connected.
+        effects.for_each(|rest| self.emit_script_effects(Some(ticket), rest));
+    }
+
+    /// Handles the result of a single-shard transaction.
+    pub fn handle_exec_single_shard(
+        &mut self,
+        ticket: ReplyTicket,
+        group: GroupId,
+        outcome: Result<Bytes, RequestError>,
+    ) {
+        let committed = outcome.map(|outcome| {
+            (outcome.first() == Some(&1)).then(|| BTreeMap::from([(group, outcome.slice(1..))]))
+        });
+        self.finish_exec(ticket, replies_of(&committed));
+    }
+
+    /// Replies to EXEC, given its shards' replies (`None` if a watched key had changed) or an error.
+    pub(crate) fn finish_exec(
+        &mut self,
+        ticket: ReplyTicket,
+        replies: Result<Option<Replies<'_>>, &RequestError>,
+    ) {
+        self.finish_exec_with(ticket, replies, &mut std::iter::empty());
+    }
+
+    /// Keeps the state of a closed connection while its EXEC has commands left for this node, so that the
+    /// transaction takes effect whole. Returns whether it did.
+    pub(crate) fn keep_for_exec(&mut self, id: ClientId) -> bool {
+        let Some(client) = self.connections.find(id).and_then(|it| self.connections.get(it)) else {
+            return false;
+        };
+        let MultiState { executing, paused, .. } = &client.transaction;
+        let mut left = executing
+            .iter()
+            .flat_map(|it| &it.parts)
+            .chain(paused.iter().flat_map(|it| it.0.rest.as_slice()));
+        let is_kept = left.any(|part| match part {
+            ReplyPart::Shard(spec, ..) => matches!(spec.id, id::FLUSHDB | id::FLUSHALL),
+            part => matches!(part, ReplyPart::Node(..) | ReplyPart::Swap(..)),
+        });
+        if is_kept {
+            client.disconnect_at(0);
+            self.state.closed_in_exec.0.insert(id);
+        }
+        is_kept
+    }
+
+    /// Drops those connections whose EXEC has ended.
+    pub(crate) fn tick_closed_in_exec(&mut self) {
+        std::mem::take(&mut self.state.closed_in_exec.0)
+            .into_iter()
+            .for_each(|id| self.handle_client_closed(id));
+    }
+
+    /// Goes on with a reply whose awaited part is answered.
+    #[inline]
+    pub(crate) fn continue_exec_reply(&mut self, connection: ConnectionId) {
+        let client = self.connections.get(connection).filter(|client| !client.awaits_part());
+        if let Some(paused) = client.and_then(|client| client.transaction.paused.take()) {
+            let PausedReply(assembly, replies) = *paused;
+            self.assemble(assembly, Replies::of(&replies), &mut std::iter::empty());
+            self.release_unused_swap(connection);
+        }
+    }
+
+    /// Replies to an EXEC whose commands on keys have committed.
+    pub(super) fn reply_to_exec(
+        &mut self,
+        ticket: ReplyTicket,
+        executing: PendingExec,
+        replies: Replies<'_>,
+        effects: Effects<'_>,
+    ) {
+        let PendingExec { parts, queued, .. } = executing;
+        let mut first = Vec::new();
+        Writer::new(&mut first, resp::Protocol::Resp2).array(parts.len());
+        let Some(reply) = self.connections.begin_parts(ticket, &first) else { return };
+        self.assemble(
+            Assembly { ticket, reply, rest: parts.into_iter(), queued, swap_at: None },
+            replies,
+            effects,
+        );
+    }
+
+    fn finish_exec_with(
+        &mut self,
+        ticket: ReplyTicket,
+        replies: Result<Option<Replies<'_>>, &RequestError>,
+        effects: Effects<'_>,
+    ) {
+        let Some(client) = self.connections.of(ticket) else { return };
+        let Some(executing) = client.transaction.executing.take() else { return };
+        match replies {
+            Ok(Some(replies)) => {
+                // The commands that are left get their full timeout.
+                client.arrived = self.env.now();
+                self.reply_to_exec(ticket, executing, replies, effects);
+            }
+            Ok(None) => {
+                let mut reply = Vec::new();
+                Writer::new(&mut reply, client.protocol).null_array();
+                self.connections.reply(ticket, &reply);
+            }
+            Err(error) if error.is_out_of_memory() => {
+                let error =
+                    [b"-EXECABORT Transaction discarded because of: ", &error.to_resp()[1..]].concat();
+                self.connections.reply(ticket, &error);
+            }
+            Err(error) => {
+                self.connections.reply(ticket, &error.to_resp());
+                if let Some(client) = self.connections.of(ticket).filter(|it| it.reroute.is_rejected(ticket))
+                {
+                    client.transaction.rejected = Some(Box::new(executing));
+                }
+            }
+        }
+        self.release_unused_swap(ticket.connection());
+    }
+
+    fn assemble(&mut self, mut assembly: Assembly, mut replies: Replies<'_>, effects: Effects<'_>) {
+        let ticket = assembly.ticket;
+        while let Some(part) = assembly.rest.next() {
+            // A node's messages stay in order by themselves, and a search has its pins.
+            let may_overlap = matches!(part, ReplyPart::Search(..))
+                || matches!(part, ReplyPart::Node(spec, _) if spec.is_publish());
+            let own_effects = matches!(part, ReplyPart::Shard(..)).then(|| effects.next()).flatten();
+            self.add_exec_part(&mut assembly, part, &mut replies);
+            own_effects.into_iter().for_each(|own| self.emit_script_effects(Some(ticket), own));
+            if let Some(client) = self.connections.of(ticket).filter(|it| !may_overlap && it.awaits_part()) {
+                assembly.reply.outlive_command();
+                client.suspend();
+                client.transaction.paused = Some(Box::new(PausedReply(assembly, replies.to_parts())));
+                return;
+            }
+        }
+        if !self.state.tracking.is_empty() {
+            self.invalidate_untracked_reads(ticket.connection(), &assembly.queued);
+        }
+        self.connections.end_parts(assembly.reply);
+    }
+
+    fn add_exec_part(&mut self, assembly: &mut Assembly, part: ReplyPart, replies: &mut Replies<'_>) {
+        let (connection, parts) = (assembly.ticket.connection(), &assembly.reply);
+        match part {
+            ReplyPart::Shard(spec, database, groups, how) => {
+                let given: SmallVec<[(GroupId, &[u8]); 2]> =
+                    groups.iter().map(|group| (*group, replies.next(*group))).collect();
+                if let ([(_, only)], Merge::Same) = (&given[..], &how) {
+                    return self.add_shard_part(assembly, spec, database, only);
+                }
+                let Some(protocol) = self.connections.at(connection).map(|it| it.protocol) else { return };
+                let (mut reply, seed) = (Vec::new(), self.env.rng().next_u64());
+                merge(&how, spec, protocol, &given, seed, &mut reply);
+                self.add_shard_part(assembly, spec, database, &reply);
+            }
+            ReplyPart::Search(search, groups) => {
+                let pins = groups
+                    .iter()
+                    .map(|group| (*group, Bytes::copy_from_slice(replies.next(*group))))
+                    .collect();
+                let from = self.connections.begin_part(parts, search.spec());
+                self.continue_pinned_search(connection, *search, pins);
+                self.connections.end_part(parts, from);
+            }
+            ReplyPart::Denied(spec, owned, denied) => {
+                self.log_acl_denial(connection, spec, &args_of(&owned), denied, Context::Multi);
+                let from = self.connections.begin_part(parts, spec);
+                self.reply_error(connection, denied.text_at_exec(spec));
+                self.connections.reject_part(parts, from);
+            }
+            ReplyPart::Swap(spec, owned) => match assembly.swap_at {
+                Some(first) => self.connections.repeat_part(parts, spec, first),
+                None => {
+                    let from = self.connections.begin_part(parts, spec);
+                    self.run_node_command(connection, spec, &args_of(&owned));
+                    self.connections.end_part(parts, from);
+                    assembly.swap_at = Some(from);
+                }
+            },
+            ReplyPart::Node(spec, owned) => {
+                let args = args_of(&owned);
+                let from = self.connections.begin_part(parts, spec);
+                match spec.id {
+                    id::UNWATCH => self.transaction_command(connection, spec, &args),
+                    _ => self.run_node_command(connection, spec, &args),
+                }
+                self.connections.end_part(parts, from);
+            }
+        }
+    }
+
+    /// Adds the shards' reply to a command. That to a flush waits until its indexes are dropped.
+    #[inline]
+    fn add_shard_part(
+        &mut self,
+        assembly: &Assembly,
+        spec: &'static Spec,
+        database: DatabaseId,
+        reply: &[u8],
+    ) {
+        let Some(change) = self.flushed_indexes(database, spec).filter(|_| reply.starts_with(b"+")) else {
+            return self.connections.add_part(&assembly.reply, spec, reply);
+        };
+        let from = self.connections.begin_part(&assembly.reply, spec);
+        let ticket = self.connections.ticket(assembly.ticket.connection(), None);
+        self.drop_after_deletion(ticket, change);
+        self.connections.end_part(&assembly.reply, from);
+    }
+
+    /// Reads behind CLIENT TRACKING or CACHING were executed before it, so their replies can't be cached.
+    fn invalidate_untracked_reads(&mut self, connection: ConnectionId, queued: &QueuedCommands) {
+        let behind = queued
+            .commands
+            .iter()
+            .skip_while(|(spec, _)| !matches!(spec.id, id::CLIENT_TRACKING | id::CLIENT_CACHING));
+        for (spec, owned) in behind.filter(|(spec, _)| spec.is_readonly() || spec.scope == Scope::Script) {
+            if self.caches_replies(connection) {
+                self.invalidate_read(connection, spec, &args_of(owned));
+            }
+        }
+    }
+}

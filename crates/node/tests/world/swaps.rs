@@ -1,0 +1,159 @@
+//! SWAPDB takes effect at one moment for every node.
+
+use crate::common::{Connection, World, config, converse, pipeline, receive_line};
+use base::{Duration, GroupId};
+use node::Config;
+
+/// Three nodes with `a` and `b` at 1 in database 0, and at 10 in database 1. Also returns a client of the
+/// node that leads all groups, and a follower.
+fn cluster(shards: u32) -> (World, Connection, u32) {
+    let mut world = World::cluster_with(3, Config { shards, seeds: Default::default(), ..config() });
+    let client = world.connect(1);
+    assert_eq!(
+        converse(&mut world, client, "SELECT 1; MSET a 10 b 10; SELECT 0; MSET a 1 b 1"),
+        "+OK +OK +OK +OK"
+    );
+    world.run_for(Duration::from_secs(1));
+    let leaders: Vec<_> = world.status(1).groups.iter().filter_map(|group| group.leader).collect();
+    let follower = (2..=3).find(|node| !leaders.contains(&base::NodeId(*node))).expect("one leads nothing");
+    (world, client, follower)
+}
+
+#[test]
+fn a_gateway_that_has_missed_a_swap_routes_its_commands_again() {
+    let script = "EVAL return·redis.call('INCR',KEYS[1]) 1 a";
+    for shards in [1, 4] {
+        let (mut world, swapper, follower) = cluster(shards);
+        for (commands, replies) in [
+            ("INCR a", ":11"),
+            ("GET a; PING; GET b; SELECT 1; GET a", "$2 10 +PONG $2 10 +OK $1 1"),
+            ("INCR a; SELECT 1; INCR b; PUBLISH c m; MULTI; INCR b; EXEC", ":11 +OK :2 :0 +OK *1 :3"),
+            ("CLIENT REPLY SKIP; INCR a; INCR a; QUIT", ":12 +OK"),
+            ("MGET a b", "*2 $2 10 $2 10"),
+            ("MULTI; INCR a; SELECT 1; INCR b; EXEC; GET a", "+OK *3 :11 +OK :2 $1 1"),
+            ("WATCH a b c; MULTI; INCR a; EXEC", "+OK +OK *1 :11"),
+            (&format!("{script}; {script}; GET a"), ":11 :12 $2 12"),
+            (&format!("MULTI; {script}; EXEC"), "+OK *1 :11"),
+            ("SELECT 2; EVAL redis.call('SELECT',0)return·redis.call('GET','a') 0", "+OK $2 10"),
+            ("SELECT 2; SET c 5; MOVE c 0; SELECT 0; GET c", "+OK +OK :1 +OK $1 5"),
+            ("RENAME a c; GET c", "+OK $2 10"),
+            ("DBSIZE", ":3"),
+            ("FT.CREATE i SCHEMA t TEXT; FT._LIST", "+OK *1 $1 i"),
+            ("SCAN 0 MATCH q COUNT 100", "*2 $1 0 *1 $1 q"),
+            ("BLPOP q 0", "*2 $1 q $1 x"),
+            ("FLUSHDB; DBSIZE; SELECT 1; DBSIZE", "+OK :0 +OK :2"),
+        ] {
+            let client = world.connect(follower);
+            converse(
+                &mut world,
+                swapper,
+                "FLUSHALL; SELECT 1; MSET a 10 b 10; RPUSH q x; SELECT 0; MSET a 1 b 1",
+            );
+            world.member(follower).paused = true;
+            world.send(client, &pipeline(commands));
+            assert_eq!(world.call(swapper, "SWAPDB 0 1"), "+OK\r\n");
+            world.member(follower).drop_peer_frames();
+            world.member(follower).paused = false;
+            world.run_for(Duration::from_millis(700));
+            assert_eq!(receive_line(&mut world, client), replies, "{commands} on {shards} shards");
+        }
+    }
+}
+
+#[test]
+fn no_increment_is_lost_between_a_swap_and_a_deletion() {
+    for (nodes, mode) in [(1, "consistent"), (3, "consistent"), (1, "local")] {
+        let mut world = World::cluster(nodes);
+        let (swapper, writer) = (world.connect(1), world.connect(nodes as u32));
+        let create =
+            format!("DATABASE CREATE x MODE {mode} INDEX 20; DATABASE CREATE y MODE {mode} INDEX 21");
+        assert_eq!(converse(&mut world, swapper, &format!("{create}; SELECT 21")), ":20 :21 +OK");
+        converse(&mut world, writer, "SELECT 20");
+        world.send(swapper, &pipeline(&["SWAPDB 20 21; GET hits; DEL hits"; 10].join("; ")));
+        for round in 0..200 {
+            world.send(
+                writer,
+                &pipeline(["INCR hits", "EVAL return·redis.call('INCR','hits') 0"][round / 20 % 2]),
+            );
+            world.round();
+        }
+        world.run_for(Duration::from_secs(2));
+        assert_eq!(receive_line(&mut world, writer).matches(':').count(), 200);
+        let read = converse(&mut world, swapper, "SELECT 20; GET hits");
+        assert_eq!(
+            read.split(' ').filter_map(|word| word.parse::<u32>().ok()).sum::<u32>(),
+            200,
+            "{nodes} {mode}: {read}"
+        );
+    }
+}
+
+#[test]
+fn nobody_comes_between_a_transaction_and_its_swap() {
+    let (mut world, one, follower) = cluster(4);
+    let clients = [one, world.connect(follower)];
+    clients.into_iter().for_each(|client| assert_eq!(converse(&mut world, client, "WATCH a"), "+OK"));
+    clients.into_iter().for_each(|client| world.send(client, &pipeline("MULTI; SWAPDB 0 1; EXEC")));
+    let mut replies = clients.map(|client| receive_line(&mut world, client));
+    replies.sort();
+    assert_eq!(replies, ["+OK *-1", "+OK *1 +OK"]);
+    assert_eq!(
+        converse(&mut world, one, "WATCH a; SWAPDB 0 1; SWAPDB 0 1; MULTI; EXEC; GET a"),
+        "+OK +OK +OK +OK *-1 $2 10"
+    );
+}
+
+#[test]
+fn a_swap_whose_gateway_crashes_is_whole_or_undone() {
+    let _cancelled = base::marks::expect("swap_cancelled");
+    let (mut world, client, follower) = cluster(4);
+    for rounds in (2..20).step_by(3) {
+        let swapper = world.connect(follower);
+        world.send(swapper, &pipeline("SWAPDB 0 1"));
+        (0..rounds).for_each(|_| _ = world.round());
+        world.crash(follower);
+        let values = world.call(client, "MGET a b").replace("\r\n", " ");
+        assert!(["*2 $1 1 $1 1 ", "*2 $2 10 $2 10 "].contains(&&values[..]), "{values}");
+        world.restart(follower);
+        world.until_ready();
+    }
+}
+
+#[test]
+fn swaps_and_a_split_finish_beside_each_other() {
+    let (mut world, swapper, follower) = cluster(1);
+    let (splitter, client) = (world.connect(1), world.connect(follower));
+    world.send(splitter, &pipeline("SIHAI SPLIT 1"));
+    assert_eq!(converse(&mut world, swapper, "SWAPDB 0 1; SWAPDB 0 1; SWAPDB 0 1"), "+OK +OK +OK");
+    world.until("the split is finished", |world| world.shard_of("a").0 == GroupId(3));
+    assert_eq!(converse(&mut world, client, "INCR a; INCR b"), ":11 :11");
+}
+
+#[test]
+fn a_blocked_client_and_keyspace_events_follow_the_index() {
+    let (mut world, client, follower) = cluster(4);
+    let (blocked, subscriber) = (world.connect(follower), world.connect(follower));
+    converse(&mut world, client, "CONFIG SET notify-keyspace-events El; SELECT 1");
+    converse(&mut world, subscriber, "SUBSCRIBE __keyevent@1__:rpush __keyevent@0__:lpop");
+    assert_eq!(converse(&mut world, blocked, "BLPOP q 0"), "");
+    assert_eq!(
+        converse(&mut world, client, "MULTI; RPUSH q x; INCR a; INCR b; SWAPDB 0 1; EXEC"),
+        "+OK *4 :1 :11 :11 +OK"
+    );
+    assert_eq!(receive_line(&mut world, blocked), "*2 $1 q $1 x");
+    assert_eq!(receive_line(&mut world, subscriber).matches("message").count(), 2);
+}
+
+#[test]
+fn a_node_that_was_stalled_runs_no_function_that_was_replaced_meanwhile() {
+    let (mut world, loader, follower) = cluster(1);
+    let client = world.connect(follower);
+    for result in 1..=2 {
+        world.member(follower).paused = true;
+        world.send(client, &pipeline("FCALL f 0"));
+        let library = format!("#!lua name=f\nredis.register_function('f', function() return {result} end)");
+        world.call_args(loader, &["FUNCTION", "LOAD", "REPLACE", &library]);
+        world.member(follower).paused = false;
+        assert_eq!(receive_line(&mut world, client), format!(":{result}"));
+    }
+}

@@ -1,0 +1,74 @@
+//! Versions detect every change of a key: also of one that is missing, and after a restore.
+
+use crate::common::{World, config, converse, pipeline, receive_line};
+use node::Config;
+
+/// Transactions on one shard, on several, read-only, and optimistic.
+const BODIES: [&str; 4] = ["SET {k}t 1", "MSET a 1 b 1", "EXISTS a b", "EVAL return·redis.call('GET','k') 0"];
+
+#[test]
+fn exec_aborts_exactly_if_a_missing_key_was_created_meanwhile() {
+    let mut world = World::cluster(3);
+    let (client, other) = (world.connect(2), world.connect(3));
+    for (meanwhile, aborts) in [
+        ("SET k 1; DEL k", true),
+        ("SET k 1; DEL k; WATCH k; UNWATCH", true),
+        ("RPUSH k 1; LPOP k", true),
+        ("SET k 1 PX 10", true),
+        ("MSET k 1 a 1 b 1; FLUSHDB", true),
+        ("SET a 1; RENAME a k; RENAME k a", true),
+        ("EVAL redis.call('RPUSH','k',string.rep('x',40000))redis.call('DEL','k') 0", true),
+        ("DEL k; LPOP k; EXPIRE k 1; SET k 1 XX; WATCH k; UNWATCH", false),
+        ("SET a 1; MSETNX k 1 a 1", false),
+        ("MSET {k}1 1 {k}2 2; DEL {k}1; FLUSHALL", false),
+        ("SELECT 1; SET k 1; DEL k; SELECT 0", false),
+    ] {
+        for body in BODIES {
+            assert_eq!(world.call(client, "WATCH k"), "+OK\r\n");
+            converse(&mut world, other, meanwhile);
+            let reply = converse(&mut world, client, &format!("MULTI; {body}; EXEC"));
+            assert!(
+                reply.starts_with(if aborts { "+OK *-1" } else { "+OK *1" }),
+                "{meanwhile}, {body}: {reply}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_watch_on_a_missing_key_outlives_a_split_and_its_leader() {
+    let mut world = World::cluster_with(3, Config { shards: 1, ..config() });
+    let leader = world.leader_of("a");
+    let [calm, disturbed, other] = [(); 3].map(|()| world.connect(leader % 3 + 1));
+    converse(&mut world, calm, "WATCH a b");
+    converse(&mut world, disturbed, "WATCH {a}2");
+    converse(&mut world, other, "SIHAI SPLIT 1");
+    world.until("the split is finished", |world| world.status(1).shards == 2);
+    world.crash(leader);
+    world.run_for(base::Duration::from_secs(2));
+    assert_eq!(converse(&mut world, other, "SET {a}2 1; DEL {a}2"), "+OK :1");
+    assert_eq!(converse(&mut world, calm, "MULTI; INCR n; EXEC"), "+OK *1 :1");
+    assert_eq!(converse(&mut world, disturbed, "MULTI; INCR n; EXEC"), "+OK *-1");
+}
+
+#[test]
+fn a_script_loses_no_update_of_its_log_entry_after_revisions_were_raised() {
+    let mut world = World::cluster_with(3, Config { shards: 1, ..config() });
+    let leader = world.leader_of("k");
+    let [before, script, after] = [(); 3].map(|()| world.connect(leader % 3 + 1));
+    assert_eq!(converse(&mut world, script, "SIHAI RESTORE REVISIONS 1 1000000; WATCH other"), "+OK +OK");
+    world.member(leader).paused = true;
+    for (client, commands) in [
+        (before, "INCR k"),
+        (script, "MULTI; EVAL return·redis.call('INCR',KEYS[1]) 1 k; EXEC"),
+        (after, "INCR k"),
+    ] {
+        world.send(client, &pipeline(commands));
+        world.run_until_idle();
+    }
+    world.member(leader).paused = false;
+    assert_eq!(
+        [before, after, script].map(|client| receive_line(&mut world, client)),
+        [":1", ":2", "+OK *1 :3"]
+    );
+}

@@ -1,0 +1,136 @@
+//! A shard's side of SWAPDB (`docs/decisions/0054-swaps.md`).
+//!
+//! Invariant: once a database is fenced at an epoch, nothing that an older mapping has routed reads or writes
+//! it.
+
+use super::StateMachine;
+use crate::errors::RequestError;
+use crate::lock_set::{self, CommitCondition};
+use crate::op::Op;
+use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
+use base::{DatabaseId, GroupId, MappingEpoch};
+use std::collections::BTreeMap;
+use twophase::Prepare;
+
+/// The oldest epoch that each swapped database accepts.
+#[derive(Clone, Debug, Default)]
+pub struct MappingFences {
+    epochs: BTreeMap<DatabaseId, MappingEpoch>,
+    /// The highest of them.
+    newest: MappingEpoch,
+    /// The highest epoch of any applied operation. Not part of the replicated state.
+    used: MappingEpoch,
+}
+
+impl MappingFences {
+    /// Whether no database was ever fenced.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.epochs.is_empty()
+    }
+
+    /// The epoch of the last fence.
+    #[inline]
+    pub fn newest(&self) -> MappingEpoch {
+        self.newest
+    }
+
+    /// The highest epoch by which an applied operation was routed.
+    pub fn used(&self) -> MappingEpoch {
+        self.used
+    }
+
+    /// The oldest epoch that a database accepts.
+    pub fn of(&self, database: DatabaseId) -> MappingEpoch {
+        self.epochs.get(&database).copied().unwrap_or_default()
+    }
+
+    #[inline]
+    pub(super) fn record_use(&mut self, op: &Op<'_>) {
+        if !self.is_empty() && op.epoch() != MappingEpoch::ANY {
+            self.used = self.used.max(op.epoch());
+        }
+    }
+
+    fn raise(&mut self, database: DatabaseId, epoch: MappingEpoch) {
+        self.epochs.insert(database, epoch.max(self.of(database)));
+        self.newest = self.newest.max(epoch);
+    }
+}
+
+/// The last shard that has been split off, by the reply to `Op::FenceMapping`. It lacks that fence.
+pub fn last_child_of(reply: &[u8]) -> Option<GroupId> {
+    Some(GroupId(u32::from_le_bytes(reply.try_into().ok()?)))
+}
+
+impl StateMachine {
+    /// The fences of swaps.
+    #[inline]
+    pub fn mapping(&self) -> &MappingFences {
+        &self.mapping
+    }
+
+    /// Whether an operation was routed to a database by a mapping that a swap has fenced off.
+    #[inline]
+    pub(super) fn is_stale(&self, op: &Op<'_>) -> bool {
+        !self.mapping.is_empty() && {
+            let epoch = op.epoch();
+            epoch < self.mapping.newest
+                && !lock_set::visit_locks(op, &mut |database, _, _| self.accepts_epoch(database, epoch))
+        }
+    }
+
+    /// Whether a database may be used by the mapping of `epoch`.
+    pub fn accepts_epoch(&self, database: DatabaseId, epoch: MappingEpoch) -> bool {
+        #[cfg(feature = "bugs")]
+        if self.bugs.shards_accept_old_mappings {
+            return true;
+        }
+        epoch >= self.mapping.of(database)
+    }
+
+    /// Turns a Prepare that an old mapping has routed into a rejection.
+    pub(super) fn reject_stale(&mut self, prepare: &mut Prepare) {
+        let part = if self.mapping.is_empty() { None } else { lock_set::decode(&prepare.operations) };
+        let Some((_, part)) = part.filter(|(condition, _)| *condition != CommitCondition::Reject) else {
+            return;
+        };
+        let epoch = {
+            let op = Op::Transaction(part);
+            self.mapping.record_use(&op);
+            op.epoch()
+        };
+        if !prepare.locks.iter().all(|lock| self.accepts_epoch(lock.database, epoch)) {
+            base::mark!("stale_transaction_rejected");
+            prepare.operations = lock_set::rejection(&RequestError::Swapped.to_resp());
+            prepare.checks.clear();
+        }
+    }
+
+    pub(super) fn fence_mapping(&mut self, epoch: MappingEpoch, databases: &[DatabaseId]) {
+        databases.iter().for_each(|database| self.mapping.raise(*database, epoch));
+        if let Some(child) = self.ownership.and_then(|own| own.last_child) {
+            self.reply.extend_from_slice(&child.0.to_le_bytes());
+        }
+    }
+}
+
+impl Encode for MappingFences {
+    fn encode(&self, to: &mut Encoder<'_>) {
+        to.u32(self.epochs.len() as u32);
+        for (database, epoch) in &self.epochs {
+            to.u64(database.0);
+            to.u64(epoch.0);
+        }
+    }
+}
+
+impl Decode for MappingFences {
+    fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
+        let mut fences = Self::default();
+        for _ in 0..from.u32()? {
+            fences.raise(DatabaseId(from.u64()?), MappingEpoch(from.u64()?));
+        }
+        Ok(fences)
+    }
+}

@@ -25,7 +25,7 @@ fn add_items(view: &mut View<'_>, key: &[u8]) {
 fuzz_target!(|input: (u16, &[u8])| {
     let (cursor, flips) = input;
     let mut keyspace = Keyspace::new([1, 2]);
-    keyspace.set_revision(1);
+    keyspace.set_revision(base::Revision(1));
     let mut view = keyspace.database(DatabaseId(1), UnixMillis(1));
     let options = FilterOptions { error_rate: 0.01, capacity: 2, expansion: 2, is_scaling: true };
     let _ = view.filter_edit(b"valid", FilterEdit::Create(options));

@@ -33,7 +33,8 @@ fn batch_of(entry: &Entry<'_>) -> Option<Vec<u8>> {
     let invocation = Invocation {
         spec,
         database: DatabaseId(u64::from(database % 3) + 1),
-        target: target.map(|target| DatabaseId(u64::from(target % 3) + 1)), epoch: base::MappingEpoch::FIRST,
+        target: target.map(|target| DatabaseId(u64::from(target % 3) + 1)),
+        epoch: base::MappingEpoch::FIRST,
         protocol: if *resp3 { Protocol::Resp3 } else { Protocol::Resp2 },
         dialect: if database % 5 == 0 { command::Dialect::Redis7 } else { command::Dialect::LATEST },
         args: Args::from_slice(args),

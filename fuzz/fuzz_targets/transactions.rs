@@ -41,8 +41,8 @@ struct Counter;
 impl Shard for Counter {
     type Undo = u64;
 
-    fn version(&self, _: DatabaseId, key: &[u8]) -> u64 {
-        u64::from(key.first().copied().unwrap_or(0) % 2)
+    fn version(&self, _: DatabaseId, key: &[u8]) -> base::Revision {
+        base::Revision(u64::from(key.first().copied().unwrap_or(0) % 2))
     }
 
     fn is_evicted(&self, session: SessionId) -> bool {

@@ -32,8 +32,8 @@ impl Revision {
         if self.is_of_absent() { Self::NONE } else { self }
     }
 
-    /// Whether a key with this version is unchanged since it had version `seen`. If that is `NONE`, the key need
-    /// only be missing again.
+    /// Whether a key with this version is unchanged since it had version `seen`. If that is `NONE`, the key
+    /// need only be missing again.
     #[inline]
     pub fn is_unchanged_since(self, seen: Self) -> bool {
         self != Self::CHANGING && (self == seen || self.without_watch() == seen)

@@ -3,8 +3,8 @@
 //! A connection keeps its pending commands. A rejected one stays pending until the others are answered and
 //! this node has the new mapping. Then the reply queue is rebuilt in order, before more input is parsed.
 //!
-//! Invariant: nothing behind a rejected command has taken effect, unless the two may run concurrently. Pending
-//! commands have one epoch, and one database unless they succeed or fail together.
+//! Invariant: nothing behind a rejected command has taken effect, unless the two may run concurrently.
+//! Pending commands have one epoch, and one database unless they succeed or fail together.
 
 use super::{Batch, Client, QueuedReply, ReplyMode, ReplyState};
 use crate::frontend::Frontend;

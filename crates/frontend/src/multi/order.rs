@@ -2,8 +2,8 @@
 //!
 //! Its commands on keys commit first, and those of the gateway run afterwards. That is the same as the queued
 //! order, unless a command on keys depends on an earlier one of the gateway. A user, a protocol or a loaded
-//! script is then worked out in advance. In any other case the transaction is refused: a shard and the catalog
-//! can't commit together, and a crash must not leave a command in effect without one before it.
+//! script is then worked out in advance. In any other case the transaction is refused: a shard and the
+//! catalog can't commit together, and a crash must not leave a command in effect without one before it.
 
 use super::QueuedCommands;
 use crate::commands::connection::Hello;

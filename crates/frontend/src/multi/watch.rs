@@ -1,5 +1,5 @@
-//! WATCH: reads the versions of keys from their shards. EXEC commits only if they are unchanged. A missing key
-//! gets its version from a second request, which is logged.
+//! WATCH: reads the versions of keys from their shards. EXEC commits only if they are unchanged. A missing
+//! key gets its version from a second request, which is logged.
 
 use super::{WATCHED_MAX, WatchedKey};
 use crate::frontend::Frontend;

@@ -98,23 +98,23 @@ impl StateMachine {
             (State::Shard(_), Op::Time(change)) => self.change_time(*change),
             (State::Shard(_), Op::Split(split)) => self.split(split),
             (State::Shard(_), Op::FenceMapping(epoch, databases)) => self.fence_mapping(*epoch, databases),
-            (State::Shard(keyspace), Op::Watch(watch)) => {
-                watch.args[1..].iter().for_each(|key| keyspace.watch_absent(watch.database, key, self.time));
-                for key in &watch.args[1..] {
-                    push_version(
-                        keyspace,
-                        keyspace.version(watch.database, key, self.time),
-                        true,
-                        &mut self.reply,
-                    );
-                }
-            }
+            (State::Shard(_), Op::Watch(watch)) => self.watch(watch),
             (_, Op::Upload(upload)) => self.run_upload_op(upload),
             (_, Op::Reject(reply)) => self.reply.extend_from_slice(reply),
             (_, Op::Fetch(..) | Op::Scan { .. } | Op::Evaluate(_) | Op::Accumulator(_) | Op::Search(_)) => {}
             (_, Op::Tick | Op::Txn(_) | Op::Fence { .. } | Op::Crdt(_)) => {}
             // An operation for the other kind of group is a no-op on every replica.
             (State::Shard(_), Op::Catalog(_)) | (State::Catalog(_) | State::Blank, _) => {}
+        }
+    }
+
+    /// Watches those of the keys that are missing, and replies with the version of every key.
+    fn watch(&mut self, watch: &Invocation<'_>) {
+        let State::Shard(keyspace) = &mut self.state else { return };
+        let keys = &watch.args[1..];
+        keys.iter().for_each(|key| keyspace.watch_absent(watch.database, key, self.time));
+        for key in keys {
+            push_version(keyspace, keyspace.version(watch.database, key, self.time), true, &mut self.reply);
         }
     }
 

@@ -330,7 +330,8 @@ fn a_swap_before_version_26_exchanges_two_databases_at_once() {
     assert_eq!(catalog.database_by_id(DatabaseId(1)).map(|(index, _)| index), Some(DatabaseIndex(3)));
     assert_eq!(apply(&mut catalog, swap(2, 2)), CatalogOutcome::Done);
     rejected(&mut catalog, swap(0, 16));
-    assert_eq!(apply(&mut bootstrapped(1), swap(0, 3)), CatalogOutcome::SwapConflict);
+    catalog.version = 26;
+    assert_eq!(apply(&mut catalog, swap(0, 3)), CatalogOutcome::SwapConflict);
 }
 
 #[test]
@@ -395,7 +396,7 @@ fn unreachable_states_fail_to_decode() {
         assert!(Catalog::from_bytes(bytes.slice(..end)).is_err());
     }
     let mut newer = bytes.to_vec();
-    newer[0] = 11;
+    newer[0] = 12;
     let error = Catalog::from_bytes(Bytes::from(newer)).unwrap_err();
     assert_eq!(error, DecodeError::Invalid("the version of meta's state"));
     let mut rng = Rng::new(1);

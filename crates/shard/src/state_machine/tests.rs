@@ -293,9 +293,9 @@ mod prepared {
         machine.begin_snapshot();
         let header = machine.next_chunk(100).expect("there is a header");
         let hex: String = header.iter().map(|byte| format!("{byte:02x}")).collect();
-        let one = "0100000000000000";
+        let (one, position) = ("0100000000000000", "bd78187a65d32656");
         let end = format!(
-            "01000000 {one} 0300000000000000 {one} 0000000000000000 01000000 {one} POSITION {one} 00 00000000 00"
+            "01000000 {one} 0300000000000000 {one} 0000000000000000 01000000 {one} {position} {one} 00 00000000 00"
         );
         assert!(hex.starts_with("09") && hex.ends_with(&end.replace(' ', "")), "{hex}");
         let read = StateMachine::from_header(Bytes::from(header)).expect("it is a header");

@@ -2,7 +2,7 @@
 
 use crate::groups::MultiRaft;
 use base::{Duration, Time};
-use env::Io;
+use env::{Env, Io};
 use std::sync::Arc;
 
 pub(crate) mod agenda;
@@ -68,6 +68,13 @@ impl MultiRaft {
         self.shared.has_time_ahead = is_ahead;
     }
 
+    /// Whether some shard has no leader among the members. A removed node may then have its only replica.
+    fn may_need_removed_node(&self, env: &Env) -> bool {
+        let Some(catalog) = self.catalog().filter(|_| self.view.any_removed) else { return false };
+        let mut leaders = self.view.shards.iter().map(|shard| self.leader_of(env, *shard));
+        leaders.any(|leader| leader.is_none_or(|node| catalog.is_removed(node)))
+    }
+
     fn tick_replicas(&mut self, io: &mut Io) {
         let placements = Arc::clone(&self.view.placement);
         let stopping = self.is_stopping() || io.env.clock_skewed();
@@ -78,6 +85,7 @@ impl MultiRaft {
             self.step_snapshot_loader(io, group, |load, env| load.tick(env, wanted));
             // The members of a split must stay until a majority of them has the new shard.
             let is_splitting = self.replicas[index].active().is_some_and(|it| self.has_unfinished_split(it));
+            let needs_removed = group.is_meta() && self.may_need_removed_node(io.env);
             let Some(replica) = self.replicas[index].active_mut() else { continue };
             replica.tick_install(&mut self.shared.context(io), wanted);
             replica.trim_log_cache(io.env.config());
@@ -87,7 +95,7 @@ impl MultiRaft {
                 && replica.transfer_to_any(&mut self.shared.context(io), primary);
             if let Some(wanted) = wanted.filter(|_| !stopping && !transfers) {
                 if !is_splitting {
-                    replica.tick_membership(&mut self.shared.context(io), wanted);
+                    replica.tick_membership(&mut self.shared.context(io), wanted, needs_removed);
                 }
                 let preferred = self.view.leaders.of(group, wanted);
                 replica.tick_leadership(&mut self.shared.context(io), preferred, LINK_UPTIME_MIN);

@@ -48,18 +48,18 @@ impl Replica {
     }
 
     /// Proposes the next change towards `wanted`, if this replica is serving and no change or transfer is in
-    /// progress.
-    pub(crate) fn tick_membership(&mut self, cx: &mut Context, wanted: &Placement) {
+    /// progress. With `needs_removed`, the meta group also waits for removed nodes that are silent.
+    pub(crate) fn tick_membership(&mut self, cx: &mut Context, wanted: &Placement, needs_removed: bool) {
         if !self.is_serving() || self.raft.membership().is_joint() || self.raft.transferring_to().is_some() {
             return;
         }
-        let Some(change) = self.next_change(cx.env, wanted) else { return };
+        let Some(change) = self.next_change(cx.env, wanted, needs_removed) else { return };
         if self.raft.propose_config(change).is_ok() {
             cx.shared.dirty.push(self.group);
         }
     }
 
-    fn next_change(&self, env: &Env, wanted: &Placement) -> Option<ConfigChange> {
+    fn next_change(&self, env: &Env, wanted: &Placement, needs_removed: bool) -> Option<ConfigChange> {
         let membership = self.raft.membership();
         // A node has at most one replica of a group. If it is to get a new one, the old one keeps voting
         // until all other replicas are in place, and is removed before the new one is added, which would
@@ -86,7 +86,7 @@ impl Replica {
             .iter()
             .filter(|replica| {
                 !wanted.all().any(|wanted| wanted == **replica)
-                    && !self.must_learn_removal(env, wanted, **replica)
+                    && !self.must_learn_removal(env, wanted, **replica, needs_removed)
             })
             .map(|replica| ConfigStep::Remove(*replica))
             .collect();
@@ -121,7 +121,7 @@ impl Replica {
             steps.extend(old_voters.into_iter().map(|replica| {
                 let stays = are_needed
                     || wanted.learners.contains(&replica)
-                    || self.must_learn_removal(env, wanted, replica);
+                    || self.must_learn_removal(env, wanted, replica, needs_removed);
                 if stays { ConfigStep::AddLearner(replica) } else { ConfigStep::Remove(replica) }
             }));
             return Some(change(steps));
@@ -138,10 +138,10 @@ impl Replica {
     }
 
     /// Whether an unwanted replica of the meta group stays for now, so that its node learns from it that it
-    /// was removed, and exits.
-    fn must_learn_removal(&self, env: &Env, wanted: &Placement, replica: ReplicaId) -> bool {
+    /// was removed and where its shards go, and exits.
+    fn must_learn_removal(&self, env: &Env, wanted: &Placement, replica: ReplicaId, is_needed: bool) -> bool {
         let is_removed = self.group.is_meta() && wanted.on_node(replica.node).is_none();
-        is_removed && (replica == self.raft.id() || self.has_recent_contact(env, replica))
+        is_removed && (is_needed || replica == self.raft.id() || self.has_recent_contact(env, replica))
     }
 
     fn has_recent_contact(&self, env: &Env, replica: ReplicaId) -> bool {

@@ -132,3 +132,21 @@ fn a_factor_that_does_not_fit_is_refused() {
     world.run_for(Duration::from_secs(11));
     assert!(world.call(client, "CONFIG SET replication-factor 3").starts_with("-ERR 3 replicas don't fit"));
 }
+
+#[test]
+fn a_node_that_was_removed_while_down_hands_over_the_only_replica() {
+    let mut world = World::cluster(3);
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "CONFIG SET replication-factor 1"), "+OK\r\n");
+    world.run_for(Duration::from_secs(15));
+    let key = world.key_led_by(3);
+    assert_eq!(world.call(client, &format!("SET {key} v")), "+OK\r\n");
+    world.kill(3);
+    world.run_for(Duration::from_secs(5));
+    assert_eq!(world.call(client, "SIHAI REMOVE NODE 3 FORCE"), "+OK\r\n");
+    world.run_for(Duration::from_secs(15));
+    world.restart(3);
+    world.run_for(Duration::from_secs(20));
+    assert_ne!(world.leader_of(&key), 3);
+    assert_eq!(world.call(client, &format!("GET {key}")), "$1\r\nv\r\n");
+}

@@ -32,7 +32,8 @@ use std::sync::Arc;
 pub(super) struct Ordered {
     pub(super) denied: Vec<Option<Denied>>,
     pub(super) protocols: Vec<Protocol>,
-    /// The valid SWAPDB commands, by position.
+    /// The valid SWAPDB commands that commit together, by position. They end before a command that would
+    /// see a later one too early.
     pub(super) swaps: Vec<(usize, Pair)>,
 }
 
@@ -80,7 +81,7 @@ impl Frontend<'_> {
         let Some(client) = self.connections.at(connection) else { return Ok(Ordered::default()) };
         let (user, protocol, index) = (Arc::clone(&client.user), client.protocol, client.database);
         let mut earlier = Earlier { selected: (index, self.raft.database(index)), ..Earlier::default() };
-        let (mut ordered, mut has_effects) = (Ordered::default(), false);
+        let (mut ordered, mut has_effects, mut swaps_ended) = (Ordered::default(), false, false);
         for (position, (spec, owned)) in queued.commands.iter().enumerate() {
             let args = args_of(owned);
             let denied = match &earlier.user {
@@ -97,9 +98,9 @@ impl Frontend<'_> {
                 self.record_connection_effect(&mut earlier, &user, spec, &args);
                 self.record_script_effect(&mut earlier, spec, owned);
                 self.record_key_effect(&mut earlier, spec, &args);
-                ordered.swaps.extend(
-                    self.record_database_effect(&mut earlier, spec, &args).map(|pair| (position, pair)),
-                );
+                let swap = self.record_database_effect(&mut earlier, spec, &args).filter(|_| !swaps_ended);
+                ordered.swaps.extend(swap.map(|pair| (position, pair)));
+                swaps_ended |= !ordered.swaps.is_empty() && may_read_mapping(spec, &args);
             } else if has_effects && let Some(cause) = self.dependency(&mut earlier, &user, spec, owned) {
                 #[cfg(feature = "bugs")]
                 if self.env.config().bugs.exec_ignores_order {
@@ -132,13 +133,7 @@ impl Frontend<'_> {
         let moved =
             |index, planned| earlier.mapping.get(&index).filter(|(id, _)| *id != planned).map(|it| it.1);
         let target = spec.target(&args).ok().flatten();
-        // Only these commands take a script out of its database.
-        let leaves = || {
-            source
-                .iter()
-                .flat_map(|it| it.split(|byte| !byte.is_ascii_alphanumeric()))
-                .any(|word| ["select", "move", "copy"].iter().any(|name| is(word, name)))
-        };
+        let leaves = || source.as_ref().is_some_and(|source| names_other_database(source, &args));
         let by_database = earlier
             .new_selection
             .or(moved(index, planned).filter(|cause| (spec.id, *cause) != (id::FLUSHALL, "swapdb")))
@@ -354,6 +349,23 @@ impl Frontend<'_> {
         earlier.mapping.insert(replaced, (None, spec.name));
         None
     }
+}
+
+/// Whether a command of the gateway may depend on which database an index has.
+fn may_read_mapping(spec: &Spec, args: &[&[u8]]) -> bool {
+    match spec.id {
+        id::SWAPDB => false,
+        id::MIGRATE => true,
+        id::SELECT => database_index(args[1]).is_err(),
+        _ => spec.scope == Scope::Node && !spec.is_publish(),
+    }
+}
+
+/// Whether a script's string literals or arguments name a command that reaches another database.
+fn names_other_database(source: &[u8], args: &[&[u8]]) -> bool {
+    let strings = source.split(|byte| b"'\"[]".contains(byte)).chain(args.iter().skip(3).copied());
+    let has = |name| strings.clone().any(|string| is(string, name));
+    has("select") || has("move") || has("copy") && has("db")
 }
 
 impl Earlier<'_> {

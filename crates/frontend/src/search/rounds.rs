@@ -16,7 +16,7 @@ use base::codec::{Decode, Encode};
 use base::{Duration, GroupId, Slot, Time};
 use bytes::Bytes;
 use catalog::state::databases::is_consistent;
-use catalog::state::indexes::{INDEX_CHANGED, IndexChange};
+use catalog::state::indexes::{INDEX_CHANGED, IndexChange, unknown_index};
 use command::id;
 use coordinator::commit::CommitOwner;
 use coordinator::split::next_reply;
@@ -127,6 +127,10 @@ impl Frontend<'_> {
         prepared: Prepared,
         replies: BTreeMap<GroupId, Bytes>,
     ) {
+        // An earlier command of the transaction may have dropped the index, and its pins with it.
+        if self.index_table().is_ok_and(|table| table.find(prepared.database(), &prepared.name).is_none()) {
+            return self.reply_error(connection, unknown_index(&shown(&prepared.name)));
+        }
         let Some(search) = self.new_search(connection, prepared) else { return };
         self.end_round(Search { is_in_transaction: true, replies, ..search });
     }

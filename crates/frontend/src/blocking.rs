@@ -340,6 +340,7 @@ impl Frontend<'_> {
                     user: None,
                     is_tracking: false,
                     can_batch: true,
+                    guards: Vec::new(),
                 },
             );
             return self.state.blocked.set_attempt_id(id, attempt_id);
@@ -399,6 +400,15 @@ impl Frontend<'_> {
                 } else {
                     self.continue_blocking(id);
                 }
+            }
+            // After SWAPDB, its key may have another type. Only a woken attempt goes on waiting then.
+            Ok(reply)
+                if command.waited
+                    && !command.woken
+                    && command.final_reply.is_none()
+                    && reply.starts_with(b"-WRONGTYPE") =>
+            {
+                self.attempt_blocked(id, true)
             }
             Ok(reply) => {
                 if command.client_is_gone(self.connections) {

@@ -23,6 +23,7 @@ use resp::{Protocol, Writer};
 use shard::errors::OUT_OF_MEMORY;
 use smallvec::SmallVec;
 
+mod conflicts;
 mod exec;
 mod order;
 mod plan;

@@ -86,6 +86,7 @@ impl ShardTask {
     fn script(&self, job: &Job, keys: Vec<Bytes>, user: Access, seed: u64) -> Script {
         let (spec, flags) = (&job.definition.spec, job.definition.flags);
         Script {
+            guard: None,
             code: ScriptCode {
                 source: self.library.clone(),
                 function: Some(spec.function.clone()),

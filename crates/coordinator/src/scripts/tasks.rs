@@ -96,8 +96,10 @@ impl Coordinator {
             is_read_only: true,
             allows_oom: false,
         };
-        let steps =
-            vec![Step { request, kind: StepKind::Script(Box::new(Script { code, call, user: None })) }];
+        let steps = vec![Step {
+            request,
+            kind: StepKind::Script(Box::new(Script { code, call, user: None, guard: None })),
+        }];
         let (id, context) = (self.occ.next_id(), Arc::new(self.scripts.context(env, raft, database, time)));
         self.scripts.submit(
             env,

@@ -15,8 +15,10 @@ use env::request::{ConnectionId, ReplyTicket, Waiter};
 use resp::Writer;
 use shard::errors::{NO_REPLICAS, RequestError};
 use shard::op::{Op, Transaction, args_of};
+use shard::scripting::step::CallGuard;
 use shard::workspace::OwnedInvocation;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 impl Frontend<'_> {
     /// True if a client's EXEC must wait until the databases that it swaps are fenced, so that nobody comes
@@ -69,7 +71,7 @@ impl Frontend<'_> {
             self.connections.reply_now(connection, |out| Writer::new(out, protocol).null_array());
             return;
         }
-        let Ordered { denied, protocols, swaps } = match self.check_order(connection, &queued) {
+        let Ordered { denied, protocols, swaps, guards } = match self.check_order(connection, &queued) {
             Ok(ordered) => ordered,
             Err(why) => return self.reply_error(connection, exec_abort(&why)),
         };
@@ -114,7 +116,7 @@ impl Frontend<'_> {
             part.commands.iter_mut().for_each(|command| command.epoch = epoch);
         }
         // Its result comes in a later step.
-        self.submit_exec(ticket, shards, only, tracked);
+        self.submit_exec(ticket, shards, only, tracked, guards);
         drop(routes);
         if let Some(client) = self.connections.get(connection) {
             client.transaction.executing = Some(PendingExec { parts, queued, watched });
@@ -129,6 +131,7 @@ impl Frontend<'_> {
         mut shards: BTreeMap<GroupId, Transaction<'_>>,
         only: Option<GroupId>,
         is_tracking: bool,
+        guards: Vec<Arc<dyn CallGuard>>,
     ) {
         if let Some(commands) = shards.remove(&OPTIMISTIC) {
             let requests = commands.commands.iter().map(OwnedInvocation::of).collect();
@@ -144,6 +147,7 @@ impl Frontend<'_> {
                 user,
                 is_tracking,
                 can_batch: false,
+                guards,
             };
             self.coordinator.start_occ(&mut Io::new(self.env, self.connections), self.raft, plan);
             return;

@@ -6,11 +6,12 @@
 //! catalog can't commit together, and a crash must not leave a command in effect without one before it.
 
 use super::QueuedCommands;
+use super::conflicts::{Cause, Changes, ScriptGuard, Use, UsedKeys, refusal};
 use crate::commands::connection::Hello;
 use crate::commands::scripting::libraries_in_dump;
 use crate::frontend::Frontend;
 use base::database::EventClasses;
-use base::{DatabaseId, DatabaseIndex, slot_of};
+use base::{DatabaseId, DatabaseIndex};
 use bytes::Bytes;
 use catalog::acl::permissions::{Access, Denied};
 use catalog::acl::{DEFAULT, User, rules};
@@ -24,6 +25,7 @@ use env::request::ConnectionId;
 use resp::Protocol;
 use script::{Header, Sha};
 use shard::op::args_of;
+use shard::scripting::step::CallGuard;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -35,40 +37,35 @@ pub(super) struct Ordered {
     /// The valid SWAPDB commands that commit together, by position. They end before a command that would
     /// see a later one too early.
     pub(super) swaps: Vec<(usize, Pair)>,
+    /// The guards of the last scripts: those that follow a command of the gateway.
+    pub(super) guards: Vec<Arc<dyn CallGuard>>,
 }
 
-/// The effects of the gateway's commands so far. A `&str` is the name of the command that has the effect.
+/// The effects of the gateway's commands so far.
 #[derive(Default)]
 struct Earlier<'a> {
     /// The selected index, and the database that the transaction's plan takes for it.
     selected: (DatabaseIndex, Option<DatabaseId>),
     /// The indexes that have changed, each with its database if that exists already.
-    mapping: BTreeMap<DatabaseIndex, (Option<DatabaseId>, &'static str)>,
-    creation: Option<&'static str>,
+    mapping: BTreeMap<DatabaseIndex, (Option<DatabaseId>, Cause)>,
+    creation: Option<Cause>,
     /// Set while the selected database may be one that was just created.
-    new_selection: Option<&'static str>,
+    new_selection: Option<Cause>,
     /// The users that have changed, and the connection's, if that has.
     users: BTreeMap<&'a [u8], User>,
-    user: Option<(Arc<Access>, &'static str)>,
+    user: Option<(Arc<Access>, Cause)>,
     protocol: Option<Protocol>,
     /// The scripts that were loaded since the last flush.
     scripts: BTreeMap<Sha, &'a Bytes>,
-    script_flush: Option<&'static str>,
+    script_flush: Option<Cause>,
     /// The libraries that have changed, each with its source, and the last command that has added any.
-    libraries: BTreeMap<String, (Option<Bytes>, &'static str)>,
-    library_load: Option<&'static str>,
-    /// The keys that later commands must not write, or even read.
-    keys: BTreeMap<(DatabaseId, &'a [u8]), (bool, &'static str)>,
-    /// The keys that were counted or listed, which later commands must not write.
-    counted: BTreeMap<(DatabaseId, Counted), &'static str>,
-    events: Option<&'static str>,
-    encodings: Option<&'static str>,
-}
-
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Counted {
-    Slot(i64),
-    Prefix(Vec<u8>),
+    libraries: BTreeMap<String, (Option<Bytes>, Cause)>,
+    library_load: Option<Cause>,
+    used: UsedKeys,
+    /// The changes before each script that follows a command of the gateway.
+    guarded: Vec<Changes>,
+    events: Option<Cause>,
+    encodings: Option<Cause>,
 }
 
 impl Frontend<'_> {
@@ -97,20 +94,24 @@ impl Frontend<'_> {
                 has_effects = true;
                 self.record_connection_effect(&mut earlier, &user, spec, &args);
                 self.record_script_effect(&mut earlier, spec, owned);
-                self.record_key_effect(&mut earlier, spec, &args);
+                self.record_key_effect(&mut earlier, position, spec, &args);
                 let swap = self.record_database_effect(&mut earlier, spec, &args).filter(|_| !swaps_ended);
                 ordered.swaps.extend(swap.map(|pair| (position, pair)));
                 swaps_ended |= !ordered.swaps.is_empty() && may_read_mapping(spec, &args);
-            } else if has_effects && let Some(cause) = self.dependency(&mut earlier, &user, spec, owned) {
+            } else if has_effects
+                && let Some(cause) = self.dependency(&mut earlier, position, &user, spec, owned)
+            {
                 #[cfg(feature = "bugs")]
                 if self.env.config().bugs.exec_ignores_order {
                     continue;
                 }
-                return Err(format!(
-                    "'{}' can't follow '{cause}' in this transaction: commands on keys take effect first, and here the \
-                     order matters. Send '{cause}' by itself, or put it last",
-                    spec.name
-                ));
+                return Err(refusal(spec, cause));
+            }
+        }
+        if !earlier.guarded.is_empty() {
+            let used = Arc::new(earlier.used);
+            for changes in earlier.guarded {
+                ordered.guards.push(Arc::new(ScriptGuard(changes, Arc::clone(&used))));
             }
         }
         Ok(ordered)
@@ -120,70 +121,54 @@ impl Frontend<'_> {
     fn dependency<'a>(
         &mut self,
         earlier: &mut Earlier<'a>,
+        position: usize,
         user: &Access,
         spec: &Spec,
         owned: &'a [Bytes],
-    ) -> Option<&'static str> {
+    ) -> Option<Cause> {
         let (args, is_script) = (args_of(owned), spec.scope == Scope::Script);
-        let source = match is_script.then(|| self.source_in_order(earlier, spec, &owned[1])) {
-            Some(Err(cause)) => return Some(cause),
-            source => source.and_then(Result::ok).flatten(),
+        let changes = earlier.changes(position, |index| self.raft.database(index));
+        let cause = if is_script {
+            earlier.guarded.push(changes);
+            self.source_change(earlier, spec, &owned[1])
+        } else {
+            let target = spec.target(&args).ok().flatten().and_then(|index| self.raft.database(index));
+            changes.conflict(&earlier.used, changes.selection, [earlier.selected.1, target], spec, &args)
         };
-        let (index, planned) = earlier.selected;
-        let moved =
-            |index, planned| earlier.mapping.get(&index).filter(|(id, _)| *id != planned).map(|it| it.1);
-        let target = spec.target(&args).ok().flatten();
-        let leaves = || source.as_ref().is_some_and(|source| names_other_database(source, &args));
-        let by_database = earlier
-            .new_selection
-            .or(moved(index, planned).filter(|cause| (spec.id, *cause) != (id::FLUSHALL, "swapdb")))
-            .or(target.and_then(|it| moved(it, self.raft.database(it))))
-            .or(earlier
-                .mapping
-                .keys()
-                .find_map(|it| moved(*it, self.raft.database(*it)))
-                .filter(|_| leaves()));
         // These check their user themselves.
         let by_user = earlier.user.as_ref().filter(|(new, _)| {
             (is_script || spec.group == Group::Search)
                 && (&new.user().root, &new.user().selectors) != (&user.user().root, &user.user().selectors)
         });
-        let writes = spec.is_write() || is_script && !spec.is_readonly();
-        by_database
-            .or(by_user.map(|(_, cause)| *cause))
-            .or(earlier.events.filter(|_| writes))
-            .or(earlier.encodings.filter(|_| spec.id == id::OBJECT_ENCODING))
-            .or_else(|| earlier.key_dependency(spec, &args, writes))
+        cause.or(by_user.map(|(_, cause)| *cause))
     }
 
-    /// The source that a script command will run. The error names the command that gives it another.
-    fn source_in_order<'a>(
+    /// The earlier command that gives a script command another source, if there is one.
+    fn source_change<'a>(
         &mut self,
         earlier: &mut Earlier<'a>,
         spec: &Spec,
         name: &'a Bytes,
-    ) -> Result<Option<Bytes>, &'static str> {
+    ) -> Option<Cause> {
         match spec.id {
             id::EVAL | id::EVAL_RO => {
                 earlier.scripts.extend(earlier.script_flush.map(|_| (Sha::of(name), name)));
-                Ok(Some(name.clone()))
+                None
             }
             id::EVALSHA | id::EVALSHA_RO => {
-                let Some(sha) = Sha::parse(name) else { return Ok(None) };
+                let sha = Sha::parse(name)?;
                 if let Some(text) = earlier.scripts.get(&sha) {
-                    return Ok(Some(self.coordinator.cache_script(self.raft, text).text().clone()));
+                    self.coordinator.cache_script(self.raft, text);
+                    return None;
                 }
-                let source = self.coordinator.script_source(self.raft, sha);
-                earlier.script_flush.filter(|_| source.is_some()).map_or(Ok(source), Err)
+                earlier.script_flush.filter(|_| self.coordinator.script_source(self.raft, sha).is_some())
             }
             _ => {
                 let found =
                     str::from_utf8(name).ok().and_then(|it| self.raft.catalog()?.scripts().function(it));
-                let Some((source, _)) = found else { return earlier.library_load.map_or(Ok(None), Err) };
-                match Header::of_library(source).ok().and_then(|it| earlier.libraries.get(&it.name)) {
-                    Some((new, cause)) if new.as_ref() != Some(source) => Err(cause),
-                    _ => Ok(Some(source.clone())),
-                }
+                let Some((source, _)) = found else { return earlier.library_load };
+                let (new, cause) = earlier.libraries.get(&Header::of_library(source).ok()?.name)?;
+                (new.as_ref() != Some(source)).then_some(*cause)
             }
         }
     }
@@ -261,25 +246,24 @@ impl Frontend<'_> {
         }
     }
 
-    fn record_key_effect<'a>(&self, earlier: &mut Earlier<'a>, spec: &Spec, args: &[&'a [u8]]) {
+    fn record_key_effect(&self, earlier: &mut Earlier<'_>, position: usize, spec: &Spec, args: &[&[u8]]) {
         let Some(database) = earlier.selected.1 else { return };
-        let mut count = |counted| _ = earlier.counted.insert((database, counted), spec.name);
+        let mut record = |keys| earlier.used.insert(database, keys, position, spec.name);
         match spec.id {
             id::CLUSTER_COUNTKEYSINSLOT | id::CLUSTER_GETKEYSINSLOT => {
-                resp::number::parse_integer(args[2]).map(Counted::Slot).into_iter().for_each(count)
+                resp::number::parse_integer(args[2]).map(Use::Slot).into_iter().for_each(record)
             }
-            id::CLUSTER_SLOT_STATS => count(Counted::Prefix(Vec::new())),
+            id::CLUSTER_SLOT_STATS => record(Use::Prefix(Vec::new())),
             id::FT_INFO => self
                 .index_prefixes(database, args[1])
                 .into_iter()
                 .flatten()
                 .cloned()
-                .map(Counted::Prefix)
-                .for_each(count),
+                .map(Use::Prefix)
+                .for_each(record),
             id::MIGRATE if let Ok(migrate) = Migrate::parse(args) => {
-                for key in &args[migrate.keys] {
-                    earlier.keys.entry((database, key)).or_insert((false, spec.name)).0 |= !migrate.copies;
-                }
+                let kind = if migrate.copies { Use::Copied } else { Use::Moved };
+                args[migrate.keys].iter().for_each(|key| record(kind(key.to_vec())));
             }
             id::CONFIG_SET => {
                 for [name, value] in args[2..].as_chunks().0 {
@@ -361,30 +345,20 @@ fn may_read_mapping(spec: &Spec, args: &[&[u8]]) -> bool {
     }
 }
 
-/// Whether a script's string literals or arguments name a command that reaches another database.
-fn names_other_database(source: &[u8], args: &[&[u8]]) -> bool {
-    let strings = source.split(|byte| b"'\"[]".contains(byte)).chain(args.iter().skip(3).copied());
-    let has = |name| strings.clone().any(|string| is(string, name));
-    has("select") || has("move") || has("copy") && has("db")
-}
-
 impl Earlier<'_> {
-    /// The earlier command that moves, sends or counts keys of this one.
-    fn key_dependency(&self, spec: &Spec, args: &[&[u8]], writes: bool) -> Option<&'static str> {
-        let (selected, is_whole) = (self.selected.1?, spec.scope == Scope::Cluster);
-        let is_used = |database| database == selected || spec.id == id::FLUSHALL;
-        let keys = spec.keys(args);
-        let all =
-            self.keys.iter().take_while(|_| is_whole).filter(|((of, _), _)| is_used(*of)).map(|(_, it)| it);
-        let mut migrated = keys.iter().filter_map(|key| self.keys.get(&(selected, key))).chain(all);
-        let has_key = |counted: &Counted| {
-            keys.iter().any(|key| match counted {
-                Counted::Slot(slot) => i64::from(slot_of(key).number()) == *slot,
-                Counted::Prefix(prefix) => key.starts_with(prefix),
-            })
-        };
-        let counted =
-            self.counted.iter().find(|((of, it), _)| writes && is_used(*of) && (is_whole || has_key(it)));
-        migrated.find(|(is_gone, _)| writes || *is_gone).map(|it| it.1).or(counted.map(|(_, cause)| *cause))
+    /// The changes so far. `planned` gives the database that the transaction's plan takes for an index.
+    fn changes(&self, position: usize, planned: impl Fn(DatabaseIndex) -> Option<DatabaseId>) -> Changes {
+        let moved = |index, planned| self.mapping.get(&index).filter(|(id, _)| *id != planned).map(|it| it.1);
+        Changes {
+            position,
+            selection: self.new_selection.or(moved(self.selected.0, self.selected.1)),
+            replaced: self
+                .mapping
+                .keys()
+                .filter_map(|it| planned(*it).zip(moved(*it, planned(*it))))
+                .collect(),
+            events: self.events,
+            encodings: self.encodings,
+        }
     }
 }

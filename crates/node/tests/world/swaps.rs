@@ -157,3 +157,13 @@ fn a_node_that_was_stalled_runs_no_function_that_was_replaced_meanwhile() {
         assert_eq!(receive_line(&mut world, client), format!(":{result}"));
     }
 }
+
+#[test]
+fn a_blocked_client_goes_on_waiting_if_a_swap_brings_another_type() {
+    let mut world = World::single();
+    let (blocked, other) = (world.connect(1), world.connect(1));
+    assert_eq!(converse(&mut world, blocked, "BLPOP q 0"), "");
+    assert_eq!(converse(&mut world, other, "SELECT 1; SET q text; SWAPDB 0 1"), "+OK +OK +OK");
+    assert_eq!(converse(&mut world, other, "SELECT 0; DEL q; RPUSH q a"), "+OK :1 :1");
+    assert_eq!(world.take(blocked), "*2\r\n$1\r\nq\r\n$1\r\na\r\n");
+}

@@ -34,7 +34,8 @@ impl ScriptRunner {
             workspace.read_kind(spec.database, key).is_some_and(|kind| spec.selects(key, kind))
         });
         let call = Call { keys, limits: limits.clone(), ..page.script.call.clone() };
-        let script = Script { call, code: page.script.code.clone(), user: page.script.user.clone() };
+        let script =
+            Script { guard: None, call, code: page.script.code.clone(), user: page.script.user.clone() };
         let mut result = Ok(StepResult::default());
         if !script.call.keys.is_empty() {
             let host = ScriptHost::new(workspace, request, &script, context, place, 0).for_job();

@@ -3,7 +3,7 @@
 use super::effects::{Published, ScriptEffects};
 use super::execute::Place;
 use super::read_ahead::ReadAhead;
-use super::step::Script;
+use super::step::{CallGuard, Script};
 use crate::errors::{NO_REPLICAS, OUT_OF_MEMORY};
 use crate::op::{Args, Invocation};
 use crate::scripting::call_log::CallObservers;
@@ -91,6 +91,8 @@ pub(crate) struct ScriptHost {
     allows_oom: bool,
     /// Whether the script has written. From then on, full memory doesn't reject its commands.
     has_written: bool,
+    has_selected: bool,
+    guard: Option<Arc<dyn CallGuard>>,
     context: Arc<ScriptContext>,
     place: Place,
     /// What TIME returns, in microseconds.
@@ -130,6 +132,8 @@ impl ScriptHost {
             read_only: script.code.is_read_only,
             allows_oom: script.code.allows_oom,
             has_written: false,
+            has_selected: false,
+            guard: script.guard.clone(),
             context: Arc::clone(context),
             place: place.clone(),
             micros: context.script_micros + nth as u64,
@@ -303,6 +307,7 @@ impl ScriptHost {
         reply: &mut Vec<u8>,
     ) -> Result<(), Halt> {
         if matches!(spec.scope, Scope::Connection | Scope::Node | Scope::Script) {
+            self.has_selected |= spec.id == id::SELECT;
             return self.run_local(spec, args, protocol, reply);
         }
         let invocation = match self.invocation(spec, args, protocol) {
@@ -312,6 +317,11 @@ impl ScriptHost {
                 return Ok(());
             }
         };
+        if let Some(guard) = &self.guard
+            && let Err(error) = guard.check(&invocation, self.has_selected)
+        {
+            return Err(Halt::Failed(format!("-{error}\r\n").into()));
+        }
         let (grew, reply_at) = (self.workspace.grows(), reply.len());
         let widen =
             |needs: &mut Needs| self.read_ahead.iter_mut().for_each(|read_ahead| read_ahead.widen(needs));

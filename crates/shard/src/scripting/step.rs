@@ -2,7 +2,7 @@
 //! gateway and the leader that executes them (`docs/formats/wire.md`).
 
 use super::effects::ScriptEffects;
-use crate::op::{Op, decode_op, encode_invocation};
+use crate::op::{Invocation, Op, decode_op, encode_invocation};
 use crate::workspace::OwnedInvocation;
 use base::UnixMillis;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
@@ -48,6 +48,14 @@ pub struct Script {
     pub call: Call,
     /// The calling user; `None` if unrestricted.
     pub user: Option<Arc<Access>>,
+    /// A further check of its commands on keys.
+    pub guard: Option<Arc<dyn CallGuard>>,
+}
+
+/// Can refuse a script's whole transaction because of one of its commands.
+pub trait CallGuard: std::fmt::Debug + Send + Sync {
+    /// Checks a command before it runs. `has_selected` tells whether the script has called SELECT.
+    fn check(&self, call: &Invocation<'_>, has_selected: bool) -> Result<(), String>;
 }
 
 /// The code to run, and what it may do.
@@ -100,7 +108,7 @@ impl Step {
             limits: limits.clone(),
             mode: CallMode::Client,
         };
-        Self { request, kind: StepKind::Script(Box::new(Script { code, call, user })) }
+        Self { request, kind: StepKind::Script(Box::new(Script { code, call, user, guard: None })) }
     }
 
     /// The script, if it is one.
@@ -108,6 +116,13 @@ impl Step {
         match &self.kind {
             StepKind::Script(script) => Some(script),
             _ => None,
+        }
+    }
+
+    /// Sets the guard, if it is a script.
+    pub fn set_guard(&mut self, guard: Option<Arc<dyn CallGuard>>) {
+        if let StepKind::Script(script) = &mut self.kind {
+            script.guard = guard;
         }
     }
 

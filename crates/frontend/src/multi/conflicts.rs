@@ -1,0 +1,119 @@
+//! Tells whether a command on keys depends on an earlier command of the gateway in its transaction. `order`
+//! collects the facts. A script's commands are checked as it runs, which is still before the commit.
+
+use super::plan::exec_abort;
+use base::{DatabaseId, slot_of};
+use command::{Scope, Spec, id};
+use shard::op::Invocation;
+use shard::scripting::step::CallGuard;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The name of the gateway's command that another depends on.
+pub(super) type Cause = &'static str;
+
+/// The keys that the gateway's commands use, each with the position of the first such command.
+#[derive(Debug, Default)]
+pub(super) struct UsedKeys(BTreeMap<(DatabaseId, Use), (usize, Cause)>);
+
+/// Later commands must not write these keys, nor read one that is moved.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Use {
+    Moved(Vec<u8>),
+    Copied(Vec<u8>),
+    Slot(i64),
+    Prefix(Vec<u8>),
+}
+
+/// What the gateway's commands have changed before one position of a transaction.
+#[derive(Debug)]
+pub(super) struct Changes {
+    pub(super) position: usize,
+    /// Set if the selected database isn't the one in the transaction's plan.
+    pub(super) selection: Option<Cause>,
+    /// The databases that have left their index.
+    pub(super) replaced: BTreeMap<DatabaseId, Cause>,
+    pub(super) events: Option<Cause>,
+    pub(super) encodings: Option<Cause>,
+}
+
+/// Checks the commands of one script.
+#[derive(Debug)]
+pub(super) struct ScriptGuard(pub(super) Changes, pub(super) Arc<UsedKeys>);
+
+/// The reason for refusing a transaction.
+pub(super) fn refusal(spec: &Spec, cause: Cause) -> String {
+    format!(
+        "'{}' can't follow '{cause}' in this transaction: commands on keys take effect first, and here the order \
+         matters. Send '{cause}' by itself, or put it last",
+        spec.name
+    )
+}
+
+impl UsedKeys {
+    pub(super) fn insert(&mut self, database: DatabaseId, keys: Use, position: usize, cause: Cause) {
+        self.0.entry((database, keys)).or_insert((position, cause));
+    }
+
+    fn conflict(&self, position: usize, database: DatabaseId, spec: &Spec, args: &[&[u8]]) -> Option<Cause> {
+        let cause_of = |((_, keys), (at, cause)): (&(DatabaseId, Use), &(usize, Cause))| {
+            (*at < position && (spec.is_write() || matches!(keys, Use::Moved(_)))).then_some(*cause)
+        };
+        if self.0.is_empty() || spec.scope == Scope::Cluster {
+            return self
+                .0
+                .iter()
+                .filter(|((of, _), _)| *of == database || spec.id == id::FLUSHALL)
+                .find_map(cause_of);
+        }
+        spec.keys(args).iter().find_map(|key| {
+            let exact = [
+                Use::Moved(key.to_vec()),
+                Use::Copied(key.to_vec()),
+                Use::Slot(slot_of(key).number().into()),
+            ];
+            let prefixes = self
+                .0
+                .range((database, Use::Prefix(Vec::new()))..=(database, Use::Prefix(key.to_vec())))
+                .filter(|((_, it), _)| matches!(it, Use::Prefix(prefix) if key.starts_with(prefix)));
+            exact
+                .into_iter()
+                .filter_map(|it| self.0.get_key_value(&(database, it)))
+                .chain(prefixes)
+                .find_map(cause_of)
+        })
+    }
+}
+
+impl Changes {
+    /// The cause, if a command depends on a change. `selection` is that of its own database; `target` is the
+    /// other one, for MOVE and COPY.
+    pub(super) fn conflict(
+        &self,
+        used: &UsedKeys,
+        selection: Option<Cause>,
+        databases @ [_, target]: [Option<DatabaseId>; 2],
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> Option<Cause> {
+        selection
+            .filter(|cause| (spec.id, *cause) != (id::FLUSHALL, "swapdb"))
+            .or(target.and_then(|it| self.replaced.get(&it).copied()))
+            .or(self.events.filter(|_| spec.is_write()))
+            .or(self.encodings.filter(|_| spec.id == id::OBJECT_ENCODING))
+            .or_else(|| {
+                databases.iter().flatten().find_map(|it| used.conflict(self.position, *it, spec, args))
+            })
+    }
+}
+
+impl CallGuard for ScriptGuard {
+    fn check(&self, call: &Invocation<'_>, has_selected: bool) -> Result<(), String> {
+        let Self(changes, used) = self;
+        let selection =
+            if has_selected { changes.replaced.get(&call.database).copied() } else { changes.selection };
+        let cause =
+            changes.conflict(used, selection, [Some(call.database), call.target], call.spec, &call.args);
+        cause.map_or(Ok(()), |cause| Err(exec_abort(&refusal(call.spec, cause))))
+    }
+}

@@ -531,7 +531,10 @@ pub const PARENT_COMPACTED_EARLY: Case = Case {
 
 pub const SPLIT_WHILE_PREPARED: Case = Case {
     faults: Scripted(scripts::split_amid_abandoned_prepares),
-    bug: |settings| settings.config.bugs.split_ignores_prepared = true,
+    bug: |settings| {
+        settings.config.bugs.split_ignores_prepared = true;
+        settings.config.seeds.leader_placement = Some("spread");
+    },
     workloads: CROSS_SHARD,
 };
 

@@ -108,9 +108,11 @@ pub fn split_amid_abandoned_prepares(world: &mut Cluster) {
         let coordinator = (0..3).find(|host| ![splitter, unreached].contains(host)).expect("there are three");
         // Its transactions are prepared at the parent alone.
         world.start_fault(Fault::OneWayLink(coordinator, unreached), 400 * MILLI);
-        run_for(world, 350);
-        world.start_fault(Fault::Kill(vec![coordinator]), SECOND);
+        run_for(world, 200);
+        // The split must begin first: the coordinator's host may lead the catalog.
         world.start_fault(Fault::Operation(splitter, format!("SIHAI SPLIT {parent}")), MILLI);
+        run_for(world, 150);
+        world.start_fault(Fault::Kill(vec![coordinator]), SECOND);
     }
     run_for(world, 2_000);
 }

@@ -71,6 +71,8 @@ pub struct Replicator {
     warned_at: Option<Time>,
     /// The dots that a peer must have before this node may exit after its removal.
     handoff_target: Option<base::Context>,
+    /// Whether a peer had them at the last check.
+    is_handed_over: bool,
     /// Until this time incoming data is validated before it is logged, because a merge was rejected.
     strict_until: Option<Time>,
 }
@@ -98,6 +100,7 @@ impl Replicator {
 
             warned_at: None,
             handoff_target: None,
+            is_handed_over: false,
             strict_until: None,
         }
     }

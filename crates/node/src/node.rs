@@ -46,6 +46,8 @@ pub struct Node {
     pub(crate) splitter: crate::control::split::Splitter,
     /// Whether this incarnation has been in contact with its cluster as a member.
     pub(crate) was_member: bool,
+    /// When this node, after its removal, first had nothing left to hand over.
+    pub(crate) handed_over_at: Option<Time>,
     pub(crate) next_tick: Time,
 }
 
@@ -87,6 +89,7 @@ impl Node {
             comparer: Comparer::default(),
             splitter: Default::default(),
             was_member: false,
+            handed_over_at: None,
             next_tick: now,
         }
     }

@@ -292,6 +292,9 @@ pub struct Available {
     pub to_fetch: Option<u64>,
     /// During a large repair: the number of source nodes.
     pub sources: Option<u64>,
+    /// Whether this node was removed, and a member has all its writes. Absent before release 0.4.0.
+    #[serde(default)]
+    pub handed_over: Option<bool>,
 }
 
 /// How far a peer is behind in the available databases.
@@ -566,6 +569,7 @@ impl Available {
             fetched: available.fetching.map(|(done, ..)| done),
             to_fetch: available.fetching.map(|(_, all, _)| all),
             sources: available.fetching.map(|(.., sources)| sources),
+            handed_over: Some(available.is_handed_over),
         }
     }
 }

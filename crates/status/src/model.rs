@@ -270,6 +270,8 @@ pub struct AvailableStatus {
     pub repairs: u64,
     /// The progress of a large repair: entries in sync, total entries, source nodes.
     pub fetching: Option<(u64, u64, u64)>,
+    /// Whether this node was removed, and a member has all its writes.
+    pub is_handed_over: bool,
 }
 
 /// How far a peer is behind this node in the available databases.

@@ -48,7 +48,7 @@ impl Replicator {
             target.insert_all(Dots { origin: own, first: 1, last });
         }
         let is_done = self.active_peer_states(env, raft).any(|(_, known)| known.context.covers(&target));
-        self.handoff_target = Some(target);
+        (self.handoff_target, self.is_handed_over) = (Some(target), is_done);
         is_done
     }
 
@@ -85,6 +85,7 @@ impl Replicator {
             conflicts: stats.conflicts,
             clock: env.clock_agreement().label(),
             repairs: self.gossip.repairs(),
+            is_handed_over: self.is_handed_over,
             fetching: progress.map(|progress| (progress.done, progress.entries, progress.sources as u64)),
         })
     }

@@ -2,12 +2,14 @@
 
 use super::{CommandResult, is, syntax};
 use crate::frontend::Frontend;
-use base::NodeId;
+use base::{NodeId, ReplicaId};
 use bytes::Bytes;
+use catalog::Catalog;
 use catalog::command::CatalogCommand;
 use catalog::state::DRAINS_VERSION;
 use command::Spec;
 use env::request::ConnectionId;
+use std::collections::BTreeSet;
 
 /// The status reply to BGSAVE.
 const SAVED: &str = "every acknowledged write is on disk already, nothing is left to save; \
@@ -104,7 +106,8 @@ impl Frontend<'_> {
                         && (node == self.env.me() || self.env.is_in_contact(node))
                         && !self.env.is_impaired(node)
                 };
-                let down = members.filter(|node| !is_up(*node)).collect();
+                let down: Vec<NodeId> = members.filter(|node| !is_up(*node)).collect();
+                self.check_moving_groups(catalog, &down)?;
                 let drain = CatalogCommand::BeginDrain { asker: self.env.session(), down };
                 // The node stops when it has applied the change, even if this reply is lost.
                 if let Some(ticket) = self.await_catalog_change(connection, args) {
@@ -112,6 +115,33 @@ impl Frontend<'_> {
                 }
             }
             _ => self.raft.stop(self.env),
+        }
+        Ok(())
+    }
+
+    /// Fails if a group whose replicas are moving has no majority without this node. The catalog knows only
+    /// the voters that it wants, not those that a group has.
+    fn check_moving_groups(&self, catalog: &Catalog, down: &[NodeId]) -> CommandResult {
+        let me = self.env.me();
+        let is_here = |voter: &ReplicaId| catalog.host_of(voter.node) == catalog.host_of(me);
+        let stays = |voter: &&ReplicaId| {
+            !is_here(voter)
+                && !down.contains(&voter.node)
+                && catalog.drained_incarnation(voter.node).is_none()
+        };
+        for (group, wanted) in catalog.placement() {
+            let Some(actual) = self.raft.replica(*group).map(|it| it.raft().membership()) else { continue };
+            let depends = |voters: &&BTreeSet<ReplicaId>| {
+                voters.iter().any(|voter| !wanted.replicas.contains(voter))
+                    && voters.iter().any(is_here)
+                    && voters.iter().filter(stays).count() <= voters.len() / 2
+            };
+            if [&actual.voters, &actual.outgoing].iter().any(depends) {
+                return Err(format!(
+                    "ERR node {me} keeps running: without it, {group} would have no majority while its replicas move"
+                )
+                .into());
+            }
         }
         Ok(())
     }

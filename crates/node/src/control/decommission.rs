@@ -11,6 +11,10 @@ use multiraft::groups::ReplicaState;
 /// A removed node that has had no contact with a member for this long is no longer needed.
 const ISOLATION_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a removed node reports the handover of its available databases before it exits. Otherwise `sihai
+/// node remove` couldn't tell that exit from a crash.
+const HANDOVER_REPORT_TIME: Duration = Duration::from_secs(1);
+
 /// The exit message of a removed node.
 pub const REMOVED: &str = "this node was removed from its cluster, or another one took its place: start it with an empty \
     directory to join anew";
@@ -49,6 +53,12 @@ impl Node {
             return;
         }
         if is_done && self.was_member {
+            let since = *self.handed_over_at.get_or_insert(self.env.now());
+            if !self.raft.view().gossip_members.is_empty()
+                && self.env.now().since(since) < HANDOVER_REPORT_TIME
+            {
+                return;
+            }
             self.env
                 .log(Level::Info, "this node was removed from its cluster, and has handed everything over");
             self.raft.stop(&self.env);

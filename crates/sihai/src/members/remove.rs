@@ -24,7 +24,10 @@ pub(super) fn run(id: u32, force: bool, wait: &Wait, credentials: &Credentials) 
     let has_available = before.databases.iter().any(|database| database.mode == Mode::Available.name());
     let endpoint = |node: &Node| Endpoint::member(asked, &before, node);
     let own = member(&before, id).ok().filter(|node| has_available && node.linked).map(endpoint);
-    let own = own.filter(|own| own.report(credentials).is_ok());
+    // The inner `None` is from a node before release 0.4.0.
+    let handed_over = |own: &Endpoint| own.report(credentials).ok().map(|it| it.available?.handed_over);
+    let first_report = own.as_ref().and_then(handed_over);
+    let (own, mut has_handed_over) = (own.filter(|_| first_report.is_some()), first_report.flatten());
 
     let (named, number) = (Endpoint::named(asked, &before), id.to_string());
     let mut args: Vec<&[u8]> = vec![b"SIHAI", b"REMOVE", b"NODE", number.as_bytes()];
@@ -36,6 +39,8 @@ pub(super) fn run(id: u32, force: bool, wait: &Wait, credentials: &Credentials) 
     let mut observers = vec![named];
     observers.extend(staying.into_iter().filter(|node| !node.me).map(endpoint));
     wait.follow(|| {
+        let own_report = own.as_ref().and_then(handed_over);
+        has_handed_over = own_report.flatten().or(has_handed_over);
         let Some(report) = observers.iter().find_map(|observer| observe(observer, credentials)) else {
             return Some("none of the remaining nodes answers".into());
         };
@@ -48,7 +53,7 @@ pub(super) fn run(id: u32, force: bool, wait: &Wait, credentials: &Credentials) 
                 let is_in_meta =
                     report.groups.first().is_some_and(|meta| meta.copies.iter().any(|it| it.node == id));
                 own.as_ref().map_or(is_in_meta, |own| {
-                    own.report(credentials).is_ok() || is_in_meta && is_listening(&own.address)
+                    own_report.is_some() || is_in_meta && is_listening(&own.address)
                 })
             };
             (has_available && is_running())
@@ -58,7 +63,7 @@ pub(super) fn run(id: u32, force: bool, wait: &Wait, credentials: &Credentials) 
     println!(
         "Node {id} is removed, and its replicas are on other nodes. If it is running, it exits by itself."
     );
-    if has_available && leaving.iter().any(|node| !node.linked) {
+    if has_handed_over == Some(false) || has_available && leaving.iter().any(|node| !node.linked) {
         eprintln!(
             "node {id} is down or cut off, so its last writes to available databases may be nowhere else: to hand \
              them over, let it reach a member within a day"

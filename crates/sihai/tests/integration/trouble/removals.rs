@@ -3,7 +3,7 @@
 use super::backups::{addr, ask, assert_says, expect, join, single};
 use crate::common::network::{HOST, Network};
 use crate::common::timing::Timing;
-use crate::common::{Dir, Node, cluster_with, eventually, wait_for};
+use crate::common::{Dir, Node, cluster_with, eventually, wait_for, wait_voters};
 
 /// Leaves the only replica of the only shard on node 2.
 pub fn move_shard(first: &Node, second: &Node) {
@@ -55,7 +55,7 @@ fn a_removal_waits_for_writes_to_available_databases_or_warns_of_them() {
     ask(&mut first.client(), "DATABASE CREATE carts MODE available");
     let mut second = join(&dir, "2", &first, &[]);
     ask(&mut second.client(), "SELECT carts; SET key value");
-    expect(0, &format!("node remove 2 --force {}", addr(&first)));
+    assert!(!expect(0, &format!("node remove 2 --force {}", addr(&first))).contains("nowhere else"));
     second.kill();
     second.wait_log("has handed everything over");
     assert_eq!(ask(&mut first.client(), "SELECT carts; GET key"), "OK\n\"value\"");
@@ -63,4 +63,53 @@ fn a_removal_waits_for_writes_to_available_databases_or_warns_of_them() {
     join(&dir, "3", &first, &[]).kill();
     wait_for("the link is down", || (first.status()?["nodes"][1]["linked"] == false).then_some(()));
     assert_says(&expect(0, &format!("node remove 3 --force {}", addr(&first))), "may be nowhere else");
+}
+
+/// Nodes whose links can be throttled.
+fn cluster_on(network: &Network, dir: &Dir, nodes: usize) -> Vec<Node> {
+    let flags = [&["--shards=1", "--advertise-peer", HOST][..], &Timing::SlowElections.flags()].concat();
+    cluster_with(dir, nodes, &flags, |ports| network.serve(ports.peer))
+}
+
+#[test]
+fn a_removal_warns_if_the_node_crashes_while_it_hands_over_its_writes() {
+    let (dir, network) = (Dir::in_memory("remove-crash"), Network::default());
+    let mut nodes = cluster_on(&network, &dir, 2);
+    let [first, second] = &mut nodes[..] else { unreachable!() };
+    ask(&mut first.client(), "DATABASE CREATE carts MODE available");
+    let mut client = second.client();
+    ask(&mut client, "SELECT carts");
+    wait_for("it takes writes", || client.call(&["SET", "key", "value"]).error().is_none().then_some(()));
+    network.throttle(1 << 20);
+    ask(&mut client, &format!("SET key {}", "v".repeat(8 << 20)));
+    let words = format!("node remove 2 --force {}", addr(first));
+    let output = std::thread::scope(|scope| {
+        let removal = scope.spawn(|| expect(0, &words));
+        wait_for("it is no member", || (first.status()?["nodes"].as_array()?.len() == 1).then_some(()));
+        second.kill();
+        removal.join().expect("it succeeds")
+    });
+    assert_says(&output, "may be nowhere else");
+}
+
+#[test]
+fn a_node_that_still_has_the_only_replica_refuses_a_safe_shutdown() {
+    let (dir, network) = (Dir::in_memory("shutdown-holder"), Network::default());
+    let nodes = cluster_on(&network, &dir, 3);
+    nodes.iter().for_each(|node| wait_voters(node, 3));
+    ask(
+        &mut nodes[0].client(),
+        "CONFIG SET dead-node-timeout 0 auto-balance no; CONFIG SET replication-factor 1",
+    );
+    let holder = wait_for("one node has the shard", || {
+        let has_shard = |node: &Node| node.status().is_none_or(|it| !it["groups"][1]["own"].is_null());
+        let holders: Vec<_> = (0..3).filter(|at| has_shard(&nodes[*at])).collect();
+        (holders.len() == 1).then(|| holders[0])
+    });
+    let mut client = nodes[holder].client();
+    ask(&mut client, &format!("SET key {}", "v".repeat(8 << 20)));
+    network.throttle(1 << 20);
+    let [from, to] = [holder + 1, (holder + 1) % 3 + 1].map(|id| id.to_string());
+    eventually(&nodes[holder], &["SIHAI", "MOVE", "1", &from, &to]);
+    assert_says(&client.call(&["SHUTDOWN", "SAFE"]).error().expect("it is refused"), "its replicas move");
 }

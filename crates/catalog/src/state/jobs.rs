@@ -189,8 +189,12 @@ impl Catalog {
             JobChange::LoadAndStart { name, spec, gateway, library } => {
                 let mut scripts = self.scripts.clone();
                 scripts.put(vec![*library], RestorePolicy::Replace)?;
+                // A repetition starts nothing, and the library may have been replaced since.
+                let is_new = self.jobs.named(name.as_bytes()).is_none();
                 self.start_job(name, define_job(&scripts, *spec)?, gateway)?;
-                self.scripts = scripts;
+                if is_new {
+                    self.scripts = scripts;
+                }
             }
             JobChange::Control(id, control) => return self.jobs.control(id, control),
             JobChange::Reports(reports) => {

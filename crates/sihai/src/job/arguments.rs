@@ -21,7 +21,7 @@ pub enum Job {
     /// Loads a library, starts a job in the cluster, and follows it to its result. Ctrl-C detaches.
     ///
     /// The library replaces one of the same name, unless the job is refused or a dry run. Repeating the
-    /// command starts nothing new.
+    /// command starts and loads nothing.
     #[command(after_help = RUN_EXAMPLES)]
     Run(Box<Run>),
     /// Follows a job to its result.

@@ -16,9 +16,10 @@ pub(super) fn start_with(session: &mut Session, run: &Run, library: &str) -> Res
             load_and_start(session, run, library)?;
         }
     } else if !try_option(session, run, "LOAD", library)? {
+        let is_repeated = session.status(&run.name()).is_ok();
         if !try_option(session, run, "LIBRARY", library)? {
             load_and_start(session, run, library)?;
-        } else if let Err(why) = replace(session, library.as_bytes()) {
+        } else if !is_repeated && let Err(why) = replace(session, library.as_bytes()) {
             eprintln!("NOT loaded: the library, which only the job has: {}", printable(&why));
             return Ok(false);
         }

@@ -120,6 +120,10 @@ fn a_refused_run_changes_neither_libraries_nor_jobs() {
     std::fs::write(&file, library("lib", "draft")).expect("it can be written");
     assert_eq!(job(&node, Some(&file), "version").code, Some(0));
     assert_eq!(client.call(&["FCALL", "version", "0"]), bulk("draft"));
+    // A repetition starts nothing, and so must not bring its library back.
+    assert_eq!(client.call(&["FUNCTION", "LOAD", "REPLACE", &library("lib", "newer")]), bulk("lib"));
+    assert_eq!(job(&node, Some(&file), "version").code, Some(0));
+    assert_eq!(client.call(&["FCALL", "version", "0"]), bulk("newer"));
 }
 
 #[test]

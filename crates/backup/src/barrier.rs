@@ -207,6 +207,9 @@ impl Barrier {
 fn settled_catalog<'a>(cx: &'a Context, index: Index) -> Result<&'a catalog::state::Catalog, String> {
     let meta = cx.raft.replica(GroupId::META).filter(|meta| meta.applied() >= index);
     let catalog = meta.and_then(|meta| meta.machine().catalog()).ok_or("this node's catalog is behind")?;
+    if catalog.swaps().open().is_some_and(|swap| swap.may_have_begun()) {
+        return Err("a transaction is swapping databases".into());
+    }
     // A leader of release 0.3.0 would take part in the middle of its split.
     let open = catalog.open_split().filter(|_| catalog.version() < RELEASE_0_4_VERSION);
     open.map_or(Ok(catalog), |open| Err(format!("{} is being split", open.parent)))

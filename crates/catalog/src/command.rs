@@ -275,7 +275,7 @@ pub enum CatalogOutcome {
     Moving(Move),
     /// A swap is open, and has this fence.
     SwapOpened(MappingEpoch),
-    /// Nothing was swapped: another swap is open, or this one was cancelled. It may be tried again.
+    /// Nothing was changed: another swap is open, or this one has ended.
     SwapConflict,
 }
 

@@ -153,10 +153,13 @@ pub(crate) fn reason(spec: &Spec, args: &[&[u8]]) -> Option<Reason> {
 
 /// The reason against a payload of DUMP, whose first byte is its RDB type.
 fn dump_reason(dump: &[u8]) -> Option<Reason> {
-    match dump.first()? {
-        1 | 10 | 14 | 18 => Some(Reason::List),
-        15 | 19 | 21 | 26 | 27 => Some(Reason::Stream),
-        7 => Some(Reason::ModuleValue),
+    const LIST_TYPES: [u8; 4] = [1, 10, 14, 18];
+    const STREAM_TYPES: [u8; 5] = [15, 19, 21, 26, 27];
+    const MODULE_TYPE: u8 = 7;
+    match *dump.first()? {
+        kind if LIST_TYPES.contains(&kind) => Some(Reason::List),
+        kind if STREAM_TYPES.contains(&kind) => Some(Reason::Stream),
+        MODULE_TYPE => Some(Reason::ModuleValue),
         _ => None,
     }
 }

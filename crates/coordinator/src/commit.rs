@@ -457,9 +457,10 @@ pub fn replies_of(result: &CommitResult) -> Result<Option<Replies<'_>>, &Request
 }
 
 /// Whether a part writes anything.
-fn has_writes(transaction: &Transaction<'_>) -> bool {
+pub fn has_writes(transaction: &Transaction<'_>) -> bool {
     transaction.write_set.is_some()
         || transaction.checkpoint.is_some()
+        || !transaction.receipts.is_empty()
         || transaction.commands.iter().any(|invocation| invocation.spec.is_write())
 }
 

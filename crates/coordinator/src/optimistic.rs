@@ -21,7 +21,7 @@
 //! | `blocking` | withdraws attempts of blocking commands |
 
 use crate::coordinator::Coordinator;
-use base::{DatabaseId, Revision, Time};
+use base::{DatabaseId, GroupId, Revision, Time};
 use batch::BatchQueues;
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
@@ -34,6 +34,7 @@ use env::{Env, Io};
 use forward::Forwards;
 use key_queue::KeyQueues;
 use multiraft::MultiRaft;
+use shard::op::RequestId;
 use shard::scripting::step::CallGuard;
 use shard::workspace::{Layout, OwnedInvocation};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -91,8 +92,11 @@ pub struct Plan {
     pub is_tracking: bool,
     /// Whether this is a single command that may share a transaction with others, on any node.
     pub can_batch: bool,
-    /// The guards of its last scripts, in order. They stay on this node, so it can't be batched.
-    pub guards: Vec<Arc<dyn CallGuard>>,
+    /// The guards of its scripts, by their position in `requests`. They stay on this node, so it can't be
+    /// batched.
+    pub guards: BTreeMap<usize, Arc<dyn CallGuard>>,
+    /// A receipt that a shard records if it commits, even without writes. It can't be batched either.
+    pub receipt: Option<(GroupId, RequestId)>,
 }
 
 /// Identifies a question of a transaction's execution, for its answer.
@@ -175,14 +179,12 @@ impl OccTable {
 impl Coordinator {
     /// Starts a request. Returns an id for withdrawing it; `Event::Executed` follows.
     pub fn start_occ(&mut self, io: &mut Io, raft: &mut MultiRaft, plan: Plan) -> Option<u64> {
-        let Plan { owner, since, requests, watched, user, is_tracking, can_batch, mut guards } = plan;
+        let Plan { owner, since, requests, watched, user, is_tracking, can_batch, guards, receipt } = plan;
         let steps = requests.into_iter().map(|request| self.step_of(io.env, raft, request, owner, &user));
         let mut steps: Vec<_> = steps.collect();
-        for step in steps.iter_mut().rev().filter(|step| step.request.spec.scope == command::Scope::Script) {
-            step.set_guard(guards.pop());
-        }
+        guards.into_iter().for_each(|(position, guard)| steps[position].set_guard(guard));
         let id = self.occ.next_id();
-        let alone = (!can_batch).then_some(txn::Conditions { watched, is_tracking });
+        let alone = (!can_batch).then_some(txn::Conditions { watched, is_tracking, receipt });
         Some(self.occ.step_queues.push(id, since, owner, steps, alone))
     }
 

@@ -31,7 +31,7 @@ pub(crate) struct FieldTtl {
     pub(crate) sources: Sources,
 }
 
-/// What a field is indexed by.
+/// A field's entries in the indexes of deadlines and leftovers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FieldDue {
     /// When it expires; 0 stands for never.

@@ -307,6 +307,8 @@ impl Frontend<'_> {
 
     fn attempt_blocked(&mut self, id: u64, woken: bool) {
         let token = WaitToken { session: self.env.session(), id };
+        let is_held =
+            self.state.blocked.commands.get(&id).is_some_and(|it| self.is_held_locally(it.database));
         let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
         self.state.blocked.busy.insert(id);
         // The time that a probe has taken counts towards the request timeout.
@@ -314,6 +316,9 @@ impl Frontend<'_> {
         if self.connections.is_closing() && command.spec.is_write() {
             // The process may exit before the reply is sent.
             return;
+        }
+        if is_held {
+            return self.retry_attempt_later(id);
         }
         (command.attempt_since, command.attempt_database, command.expiries) =
             (Some(since), command.database, Vec::new());
@@ -340,7 +345,8 @@ impl Frontend<'_> {
                     user: None,
                     is_tracking: false,
                     can_batch: true,
-                    guards: Vec::new(),
+                    guards: Default::default(),
+                    receipt: None,
                 },
             );
             return self.state.blocked.set_attempt_id(id, attempt_id);

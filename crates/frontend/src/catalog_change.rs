@@ -121,7 +121,7 @@ impl Frontend<'_> {
                 }
                 return;
             }
-            // The cluster version has just risen.
+            // The database is being swapped, or the cluster version has just risen.
             Ok(Ok((CatalogOutcome::SwapConflict, _))) => RequestError::Interrupted.to_resp(),
             Ok(Ok((CatalogOutcome::JobStopping(job), as_of))) => {
                 return self.await_job_stop(ticket, job, as_of);
@@ -153,7 +153,7 @@ impl Frontend<'_> {
     }
 
     /// Holds a reply back until this node has applied the catalog up to `as_of`.
-    fn reply_once_applied(&mut self, ticket: ReplyTicket, as_of: Index, reply: Bytes) {
+    pub(crate) fn reply_once_applied(&mut self, ticket: ReplyTicket, as_of: Index, reply: Bytes) {
         self.state.catalog_changes.committed.push(CommittedChange {
             as_of,
             since: self.env.now(),

@@ -378,7 +378,8 @@ impl Frontend<'_> {
             user,
             is_tracking: is_script && self.caches_replies(connection),
             can_batch,
-            guards: Vec::new(),
+            guards: Default::default(),
+            receipt: None,
         };
         self.coordinator.start_occ(&mut Io::new(self.env, self.connections), self.raft, plan);
         if is_script {

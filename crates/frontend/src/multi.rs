@@ -23,6 +23,7 @@ use resp::{Protocol, Writer};
 use shard::errors::OUT_OF_MEMORY;
 use smallvec::SmallVec;
 
+mod advance;
 mod conflicts;
 mod exec;
 mod order;
@@ -82,6 +83,8 @@ struct PendingExec {
     parts: Vec<ReplyPart>,
     queued: QueuedCommands,
     watched: Vec<WatchedKey>,
+    /// The scripts that it has put into the cache ahead of their commands.
+    new_scripts: Vec<script::Sha>,
 }
 
 #[derive(Debug)]
@@ -92,8 +95,10 @@ enum ReplyPart {
     Search(Box<crate::search::Prepared>, Vec<GroupId>),
     /// A command that runs on this node.
     Node(&'static Spec, Vec<Bytes>),
-    /// A SWAPDB of the swap that was prepared for the transaction.
-    Swap(&'static Spec, Vec<Bytes>),
+    /// A SWAPDB of the transaction's prepared swap, and the number of pairs that are exchanged after it.
+    Swap(&'static Spec, Vec<Bytes>, usize),
+    /// A command that was answered before the commit.
+    Ready(&'static Spec, Bytes),
     /// A command that the ACL has denied since it was queued.
     Denied(&'static Spec, Vec<Bytes>, Denied),
 }
@@ -208,10 +213,9 @@ impl Frontend<'_> {
 
     /// Queues a command between MULTI and EXEC.
     pub(crate) fn queue_command(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
-        // As in Redis, any command fails when memory is full, since queueing takes memory. EXEC detects a
-        // shortage on other nodes.
+        // EXEC detects a shortage of memory on other nodes.
         self.raft.free_memory(&mut Io::new(self.env, self.connections));
-        let full = self.raft.memory().is_full();
+        let full = self.raft.memory().is_full() && spec.flags.has(command::Flags::DENYOOM);
         let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = &mut client.transaction.commands else { return };
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();

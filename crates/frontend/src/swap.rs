@@ -1,18 +1,20 @@
 //! Drives the SWAPDB of this node's clients (`docs/decisions/0054-swaps.md`): opens it in the catalog, fences
 //! its databases in every shard, and commits it. A transaction runs between the last two steps.
 //!
-//! `hold` has the other commands wait meanwhile, and `connection::reroute` repeats those that a fence has
-//! rejected.
+//! `hold` has the other commands wait meanwhile, `connection::reroute` repeats those that a fence has
+//! rejected, and `abandoned` ends a swap that its gateway doesn't.
 //!
-//! Invariant: a swap is committed only after every shard has logged its fence.
+//! Invariants: a swap is committed only after every shard has logged its fence. A transaction on consistent
+//! databases runs only once its swap is bound to it.
 
 use crate::connection::reply::CommandResult;
 use crate::frontend::Frontend;
 use base::codec::Encode;
-use base::{DatabaseId, DatabaseIndex, Duration, GroupId, MappingEpoch, Time};
+use base::{DatabaseId, DatabaseIndex, Duration, GroupId, Index, MappingEpoch, Time};
 use bytes::Bytes;
 use catalog::command::{CatalogCommand, CatalogOutcome, outcome_of};
 use catalog::state::RELEASE_0_4_VERSION;
+use catalog::state::databases::{is_available, is_consistent};
 use catalog::state::swaps::{Pair, SwapStep};
 use env::api::ClientId;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
@@ -23,7 +25,9 @@ use shard::state_machine::mapping::last_child_of;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+mod abandoned;
 mod hold;
+mod transaction;
 
 pub(crate) use hold::SwapHold;
 
@@ -34,32 +38,52 @@ const RESEND_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(crate) struct Swaps {
     by_client: BTreeMap<ClientId, Swap>,
-    /// The fence of the catalog's open swap, and when this node first saw it.
-    seen: Option<(MappingEpoch, Time)>,
-    next_cancel: Time,
+    watchdog: abandoned::Watchdog,
 }
 
 #[derive(Debug)]
 struct Swap {
+    kind: Kind,
     pairs: Vec<Pair>,
-    /// The place for SWAPDB's reply; `None` until its transaction has committed.
-    ticket: Option<ReplyTicket>,
+    /// The number of pairs that are exchanged.
+    committed: usize,
+    /// The SWAPDB that awaits its reply, and the number of pairs up to which it commits.
+    request: Option<(ReplyTicket, usize)>,
+    /// The fence under which its transaction has begun.
+    began_at: Option<MappingEpoch>,
+    /// Whether the other clients of this node's local databases wait for it.
+    holds_local: bool,
     since: Time,
     /// Names the requests of the current stage.
     id: u64,
     stage: Stage,
 }
 
+/// What a swap belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// A SWAPDB outside a transaction.
+    Alone,
+    /// A transaction on keys of consistent databases. Its receipt decides the swap.
+    Bound,
+    /// A transaction on keys of local databases. Only this node could read its receipt.
+    Local,
+    /// Any other transaction.
+    Unbound,
+}
+
 #[derive(Debug)]
 enum Stage {
     /// Until the view has reached this catalog index, and no other swap is open.
-    Waiting(base::Index),
+    Waiting(Index),
     Opening,
     Fencing(Fencing),
-    /// Its transaction may run.
-    Fenced(MappingEpoch),
-    Committing,
-    /// Nothing was swapped.
+    Binding(MappingEpoch),
+    /// Its transaction may run. The swap is renewed at this time.
+    Fenced(MappingEpoch, Time),
+    Committing(MappingEpoch),
+    Done,
+    /// The reply to its remaining commands.
     Failed(RequestError),
 }
 
@@ -89,7 +113,7 @@ impl Frontend<'_> {
         Ok((a != b).then_some(Pair(a, b)))
     }
 
-    /// Swaps databases for a SWAPDB command, or commits the swap that its transaction has prepared.
+    /// Runs a SWAPDB that no transaction has prepared.
     pub(crate) fn swap_databases(&mut self, connection: ConnectionId, args: &[&[u8]]) -> CommandResult {
         let Some(pair) = self.parse_swap(args)? else { return self.reply_ok(connection) };
         if self.env.cluster_version() < RELEASE_0_4_VERSION {
@@ -97,85 +121,31 @@ impl Frontend<'_> {
             return Ok(());
         }
         let Some(ticket) = self.await_catalog_change(connection, args) else { return Ok(()) };
-        let since = ticket.since();
-        // A SWAPDB of a database that its transaction has just replaced isn't part of the prepared swap.
-        if self.state.swaps.by_client.get(&ticket.client()).is_some_and(|swap| swap.pairs[0] != pair) {
-            self.release_swap(ticket.client());
+        if self.has_swap(ticket.client()) {
+            // Its database has appeared during its transaction, whose own swap is still open.
+            self.reply_to_catalog_change(ticket, &RequestError::Interrupted.to_resp());
+            return Ok(());
         }
-        let swap =
-            self.state.swaps.by_client.entry(ticket.client()).or_insert_with(|| Swap::new(vec![pair], since));
-        (swap.ticket, swap.since) = (Some(ticket), since);
+        let swap = Swap { request: Some((ticket, 1)), ..Swap::new(Kind::Alone, vec![pair], ticket.since()) };
+        self.state.swaps.by_client.insert(ticket.client(), swap);
         self.advance_swaps();
         Ok(())
     }
 
-    /// Fences the databases that a client's EXEC will swap. Returns false until that is done; the client is
-    /// then resumed.
-    pub(crate) fn prepare_swap(
-        &mut self,
-        connection: ConnectionId,
-        pairs: Vec<Pair>,
-    ) -> Result<bool, RequestError> {
-        let Some(client) = self.connections.get(connection) else { return Ok(false) };
-        let swap = self
-            .state
-            .swaps
-            .by_client
-            .entry(client.id)
-            .or_insert_with(|| Swap::new(pairs.clone(), client.arrived));
-        match &swap.stage {
-            // A change of permissions or databases has changed the transaction meanwhile.
-            _ if swap.pairs != pairs => Err(RequestError::Interrupted),
-            Stage::Fenced(_) => Ok(true),
-            Stage::Failed(error) => Err(error.clone()),
-            _ => {
-                client.hold();
-                self.advance_swaps();
-                Ok(false)
-            }
-        }
-    }
-
-    /// Like `release_swap`, unless the client's EXEC is still in progress.
-    #[inline]
-    pub(crate) fn release_unused_swap(&mut self, connection: ConnectionId) {
-        if !self.state.swaps.by_client.is_empty()
-            && let Some(client) =
-                self.connections.at(connection).filter(|client| !client.transaction.is_executing())
-        {
-            self.release_swap(client.id);
-        }
-    }
-
-    /// Whether a client's EXEC has prepared a swap, or is doing so.
-    pub(crate) fn has_swap(&self, client: ClientId) -> bool {
-        self.state.swaps.by_client.contains_key(&client)
-    }
-
-    /// Cancels the swap that a client's EXEC has prepared and not committed, if there is one.
-    #[inline]
-    pub(crate) fn release_swap(&mut self, client: ClientId) {
-        if self.state.swaps.by_client.get(&client).is_some_and(|swap| swap.ticket.is_none()) {
-            self.state.swaps.by_client.remove(&client);
-            self.cancel_abandoned_swap();
-        }
-    }
-
-    /// The epoch for a client's operation on a database. A transaction passes the fences of its own swap.
-    pub(crate) fn client_epoch(&self, connection: ConnectionId, database: DatabaseId) -> MappingEpoch {
-        let own =
-            self.connections.at(connection).and_then(|client| self.state.swaps.by_client.get(&client.id));
-        match own {
-            Some(Swap { stage: Stage::Fenced(fence), .. }) => self.raft.mapping_epoch(database).max(*fence),
-            _ => self.raft.mapping_epoch(database),
-        }
+    /// Whether a client has a swap in progress.
+    fn has_swap(&self, client: ClientId) -> bool {
+        let swap = self.state.swaps.by_client.get(&client);
+        swap.is_some_and(|swap| !matches!(swap.stage, Stage::Done | Stage::Failed(_)))
     }
 
     /// Handles the reply of the catalog or a shard.
     pub fn handle_swap_reply(&mut self, id: u64, group: GroupId, reply: Result<Bytes, RequestError>) {
         let mut all = self.state.swaps.by_client.iter_mut();
-        let Some((&client, swap)) = all.find(|(_, swap)| swap.id == id) else { return };
+        let Some((&client, swap)) = all.find(|(_, swap)| swap.id == id) else {
+            return self.handle_swap_settlement(id, reply);
+        };
         let outcome = reply.clone().ok().filter(|_| group.is_meta()).and_then(|it| outcome_of(it).ok());
+        let is_decided = swap.is_decided();
         match (&mut swap.stage, outcome, reply) {
             (Stage::Fencing(fencing), _, Ok(reply)) => {
                 fencing.fenced.insert(group);
@@ -184,15 +154,20 @@ impl Frontend<'_> {
             (Stage::Fencing(fencing), _, Err(error)) if error.is_contention() || error.is_unknown() => {
                 fencing.asked.remove(&group);
             }
-            (Stage::Waiting(_) | Stage::Fenced(_) | Stage::Failed(_), ..) => {}
+            (Stage::Waiting(_) | Stage::Fenced(..) | Stage::Done | Stage::Failed(_), ..) => {}
+            // Another node may have committed it first.
+            (&mut Stage::Committing(fence), Some((outcome, as_of)), _)
+                if is_decided || outcome == CatalogOutcome::Done =>
+            {
+                self.finish_swap_request(client, fence, as_of)
+            }
+            // Another node will commit it.
+            (Stage::Committing(_), ..) if is_decided => self.fail_swap(client, RequestError::Unknown),
             (_, Some((CatalogOutcome::SwapConflict, as_of)), _) => swap.stage = Stage::Waiting(as_of),
-            (Stage::Committing, _, reply) => {
-                if let Some(ticket) = self.state.swaps.by_client.remove(&client).and_then(|swap| swap.ticket)
-                {
-                    // The view may still show it as open.
-                    self.state.swaps.next_cancel = self.env.now() + RESEND_INTERVAL;
-                    self.handle_catalog_result(ticket, reply);
-                }
+            (Stage::Committing(_), _, Err(error)) => self.fail_swap(client, error),
+            (&mut Stage::Binding(fence), Some((CatalogOutcome::Done, _)), _) => {
+                swap.stage = Stage::Fenced(fence, self.env.now() + abandoned::renewal_interval(self.env));
+                self.resume_held([client]);
             }
             (_, Some((CatalogOutcome::SwapOpened(fence), _)), _) => {
                 swap.stage = Stage::Fencing(Fencing { fence, ..Fencing::default() });
@@ -223,102 +198,144 @@ impl Frontend<'_> {
             self.state.swaps.by_client.insert(client, swap);
             result.unwrap_or_else(|error| self.fail_swap(client, error));
         }
-        self.cancel_abandoned_swap();
+        self.end_abandoned_swap();
     }
 
     fn advance_swap(&mut self, client: ClientId, swap: &mut Swap) -> Result<(), RequestError> {
-        let (view, timeout) = (self.raft.view(), self.env.config().request_timeout);
+        let (view, now) = (self.raft.view(), self.env.now());
+        let is_late = now.since(swap.since) >= self.env.config().request_timeout * 4 / 5;
         match &mut swap.stage {
-            Stage::Waiting(_) | Stage::Fencing(_) if self.env.now().since(swap.since) >= timeout * 4 / 5 => {
-                return Err(RequestError::TimedOut);
-            }
+            Stage::Waiting(_) | Stage::Fencing(_) if is_late => return Err(RequestError::TimedOut),
             Stage::Waiting(as_of) if *as_of <= view.as_of && view.swaps.open().is_none() => {
-                // Its fences would stop the other shards' clients in vain.
-                let needs_shards = swap.pairs.iter().any(|pair| self.raft.local_group_at(pair.0).is_none());
-                let mut shards = view.shards.iter().filter(|_| needs_shards);
-                if let Some(shard) = shards.find(|shard| self.raft.lacks_majority(self.env, **shard)) {
-                    return Err(RequestError::NoQuorum(*shard));
-                }
-                let step = SwapStep::Open(self.env.me(), swap.pairs.clone());
-                self.propose_swap_step(swap, Stage::Opening, step);
+                return self.open_swap(swap);
             }
             // It was cancelled.
             Stage::Fencing(fencing) if view.swaps.epoch() > fencing.fence => {
                 swap.stage = Stage::Waiting(view.as_of)
             }
             Stage::Fencing(fencing) if view.swaps.fence() == Some(fencing.fence) => {
-                let waiter = Waiter::Swap { id: swap.id, since: swap.since };
-                if self.fence_shards(fencing, waiter) {
-                    swap.stage = Stage::Fenced(fencing.fence);
+                let fence = fencing.fence;
+                if self.fence_groups(swap)? {
+                    if swap.kind == Kind::Bound {
+                        self.propose_swap_step(swap, Stage::Binding(fence), SwapStep::Bind(fence));
+                        return Ok(());
+                    }
+                    swap.stage = Stage::Fenced(fence, now + abandoned::renewal_interval(self.env));
                     self.resume_held([client]);
                     return self.advance_swap(client, swap);
                 }
             }
-            Stage::Fenced(fence) if swap.ticket.is_some() => {
-                let step = SwapStep::Commit(*fence);
-                self.propose_swap_step(swap, Stage::Committing, step);
+            &mut Stage::Fenced(fence, _) if let Some((_, count)) = swap.request => {
+                self.propose_swap_step(swap, Stage::Committing(fence), SwapStep::Commit(fence, count as u32));
+            }
+            Stage::Fenced(fence, renewal) if now >= *renewal => {
+                *renewal = now + abandoned::renewal_interval(self.env);
+                self.write_swap_step(Waiter::None, SwapStep::Renew(*fence));
             }
             _ => {}
         }
         Ok(())
     }
 
-    /// Sends the fences that are due. Returns whether all shards have theirs.
-    fn fence_shards(&mut self, fencing: &mut Fencing, waiter: Waiter) -> bool {
-        let databases: Vec<DatabaseId> = self.raft.view().swaps.fenced().collect();
-        let shards = if databases.is_empty() { Vec::new() } else { self.raft.view().shards.clone() };
-        let fence = Op::FenceMapping(fencing.fence, databases);
-        for shard in shards.iter().filter(|shard| fencing.asked.insert(**shard)) {
-            self.write(*shard, waiter, &fence);
+    fn open_swap(&mut self, swap: &mut Swap) -> Result<(), RequestError> {
+        // A local transaction whose swap was cancelled has yet to complete.
+        if self.state.swaps.by_client.values().any(|other| other.holds_local && other.began_at.is_some()) {
+            return Ok(());
         }
-        shards.iter().chain(&fencing.last_child).all(|shard| fencing.fenced.contains(shard))
+        // Its fences would stop the other shards' clients in vain.
+        let needs_shards = swap.pairs.iter().any(|pair| self.raft.local_group_at(pair.0).is_none());
+        let mut shards = self.raft.view().shards.iter().filter(|_| needs_shards);
+        if let Some(shard) = shards.find(|shard| self.raft.lacks_majority(self.env, **shard)) {
+            return Err(RequestError::NoQuorum(*shard));
+        }
+        let step = SwapStep::Open(self.env.me(), swap.pairs.clone());
+        self.propose_swap_step(swap, Stage::Opening, step);
+        Ok(())
+    }
+
+    /// Sends the fences that are due. Returns whether all groups have theirs.
+    fn fence_groups(&mut self, swap: &mut Swap) -> Result<bool, RequestError> {
+        let Stage::Fencing(fencing) = &mut swap.stage else { return Ok(false) };
+        let view = self.raft.view();
+        let indexes = swap.pairs.iter().flat_map(|Pair(a, b)| [*a, *b]);
+        let databases: BTreeSet<DatabaseId> = indexes.filter_map(|index| self.raft.database(index)).collect();
+        let has_moved = |began_at| databases.iter().any(|id| view.swaps.has_moved(*id, began_at));
+        if swap.kind == Kind::Local && swap.began_at.is_some_and(has_moved) {
+            return Err(RequestError::Other(transaction::OVERTAKEN.into()));
+        }
+        let (consistent, mut local): (Vec<_>, Vec<_>) = databases.iter().partition(|id| is_consistent(**id));
+        local.retain(|id| !is_available(*id) && swap.kind != Kind::Alone);
+        swap.holds_local |= swap.kind == Kind::Local || !local.is_empty();
+        let shards = view.shards.iter().filter(|_| !consistent.is_empty()).map(|it| (*it, &consistent));
+        let groups: Vec<_> =
+            shards.chain((!local.is_empty()).then_some((view.local_group, &local))).collect();
+        let waiter = Waiter::Swap { id: swap.id, since: swap.since };
+        for (group, databases) in groups.iter().filter(|(group, _)| fencing.asked.insert(*group)) {
+            self.write(*group, waiter, &Op::FenceMapping(fencing.fence, databases.to_vec()));
+        }
+        let mut awaited = groups.iter().map(|(group, _)| group).chain(&fencing.last_child);
+        Ok(awaited.all(|group| fencing.fenced.contains(group)))
     }
 
     fn propose_swap_step(&mut self, swap: &mut Swap, stage: Stage, step: SwapStep) {
         (swap.id, swap.stage) = (self.state.next_operation_id(), stage);
-        let waiter = Waiter::Swap { id: swap.id, since: swap.since };
+        self.write_swap_step(Waiter::Swap { id: swap.id, since: swap.since }, step);
+    }
+
+    fn write_swap_step(&mut self, waiter: Waiter, step: SwapStep) {
         self.write(GroupId::META, waiter, &Op::Catalog(&CatalogCommand::Swap(step).to_bytes()));
+    }
+
+    /// Replies to the SWAPDB whose pairs the catalog has exchanged by `as_of`.
+    fn finish_swap_request(&mut self, client: ClientId, fence: MappingEpoch, as_of: Index) {
+        let Swaps { by_client, watchdog } = &mut self.state.swaps;
+        let Some(swap) = by_client.get_mut(&client) else { return };
+        let Some((ticket, count)) = swap.request.take() else { return };
+        swap.committed = count;
+        if count < swap.pairs.len() {
+            swap.stage = Stage::Fenced(fence, self.env.now());
+        } else {
+            swap.stage = Stage::Done;
+            watchdog.record_end(fence);
+        }
+        if swap.kind == Kind::Alone {
+            by_client.remove(&client);
+        }
+        self.reply_once_applied(ticket, as_of, Bytes::from_static(b"+OK\r\n"));
     }
 
     fn fail_swap(&mut self, client: ClientId, error: RequestError) {
         let Some(swap) = self.state.swaps.by_client.get_mut(&client) else { return };
-        if let Some(ticket) = swap.ticket {
+        let (request, reply) = (swap.request.take(), error.to_resp());
+        swap.stage = Stage::Failed(error);
+        if swap.kind == Kind::Alone {
             self.state.swaps.by_client.remove(&client);
-            self.reply_to_catalog_change(ticket, &error.to_resp());
-        } else {
-            swap.stage = Stage::Failed(error);
-            self.resume_held([client]);
         }
-    }
-
-    /// Cancels the open swap if its gateway has given it up, is lost, or keeps the other clients waiting for
-    /// too long.
-    fn cancel_abandoned_swap(&mut self) {
-        let (swaps, own, now) = (&self.raft.view().swaps, &mut self.state.swaps, self.env.now());
-        let Some((fence, open)) = swaps.fence().zip(swaps.open()) else { return };
-        if own.seen.is_none_or(|(seen, _)| seen != fence) {
-            (own.seen, own.next_cancel) = (Some((fence, now)), now);
-        }
-        let is_late =
-            own.seen.is_some_and(|(_, at)| now.since(at) >= self.env.config().request_timeout * 3 / 5);
-        let is_driven = |swap: &Swap| !matches!(swap.stage, Stage::Waiting(_) | Stage::Failed(_));
-        let is_abandoned = match open.gateway == self.env.me() {
-            true => is_late || !own.by_client.values().any(is_driven),
-            false => {
-                self.raft.is_serving(GroupId::META) && (is_late || !self.env.is_in_contact(open.gateway))
-            }
-        };
-        if is_abandoned && now >= own.next_cancel {
-            base::mark!("swap_cancelled");
-            own.next_cancel = now + RESEND_INTERVAL;
-            let cancel = CatalogCommand::Swap(SwapStep::Cancel(fence));
-            self.write(GroupId::META, Waiter::None, &Op::Catalog(&cancel.to_bytes()));
+        match request {
+            Some((ticket, _)) => self.reply_to_catalog_change(ticket, &reply),
+            None => self.resume_held([client]),
         }
     }
 }
 
 impl Swap {
-    fn new(pairs: Vec<Pair>, since: Time) -> Self {
-        Self { pairs, ticket: None, since, id: 0, stage: Stage::Waiting(base::Index::ZERO) }
+    fn new(kind: Kind, pairs: Vec<Pair>, since: Time) -> Self {
+        let stage = Stage::Waiting(Index::ZERO);
+        Self {
+            kind,
+            pairs,
+            committed: 0,
+            request: None,
+            began_at: None,
+            holds_local: false,
+            since,
+            id: 0,
+            stage,
+        }
+    }
+
+    /// Whether it takes effect even without this node, given that its transaction has reached a SWAPDB.
+    fn is_decided(&self) -> bool {
+        self.kind == Kind::Bound || self.committed > 0
     }
 }

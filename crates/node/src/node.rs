@@ -146,6 +146,11 @@ impl Node {
         self.available.has_partial_repair(&self.raft)
     }
 
+    /// Whether it drives a swap that is bound to a transaction, for timing faults.
+    pub fn drives_bound_swap(&self) -> bool {
+        self.raft.view().swaps.open().is_some_and(|swap| swap.is_bound && swap.gateway == self.env.me())
+    }
+
     /// The times of the backups' marks that are being confirmed, for checkers.
     pub fn pending_marks(&self) -> Vec<UnixMillis> {
         self.backups.pending_marks()

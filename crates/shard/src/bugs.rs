@@ -90,6 +90,8 @@ pub struct Bugs {
     pub shards_accept_old_mappings: bool,
     /// EXEC accepts a command on keys behind a SWAPDB, and so runs it first.
     pub exec_ignores_order: bool,
+    /// A bound swap is aborted without asking for its transaction's receipt.
+    pub swap_ignores_receipt: bool,
     /// WATCH only remembers that a key was missing.
     pub watch_skips_missing_keys: bool,
     /// Bugs in two-phase commit.

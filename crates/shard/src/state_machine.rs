@@ -305,6 +305,8 @@ impl StateMachine {
     fn rejection_of(&self, op: &Op<'_>) -> Option<RequestError> {
         if let Some(error) = self.routing_error(op) {
             Some(error)
+        } else if self.has_lost_swap(op) {
+            Some(RequestError::Swapped)
         } else if !self.txns.locks().is_empty() && self.is_locked(op) {
             // The leader checks locks before proposing, and the log keeps that order. This is a safety net.
             base::mark!("single_shard_op_locked_at_apply");

@@ -62,7 +62,7 @@ pub struct Check {
     pub database: DatabaseId,
     /// The key.
     pub key: Bytes,
-    /// Its version when it was read, 0 if it wasn't there.
+    /// Its version when it was read or watched.
     pub version: Revision,
 }
 

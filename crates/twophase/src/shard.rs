@@ -11,7 +11,7 @@ pub trait Shard {
     /// cheap to keep. It is serialized only if a snapshot is taken while the transaction is prepared.
     type Undo;
 
-    /// The version of a key's last write, or 0 if it is missing or expired.
+    /// The version of a key's last write. A missing or expired key has 0, or the version of a watch on it.
     fn version(&self, database: DatabaseId, key: &[u8]) -> Revision;
 
     /// True if this coordinator session is known to have ended, so its transactions must not execute.

@@ -387,6 +387,9 @@ impl Catalog {
     }
 
     fn close(&mut self, index: DatabaseIndex, next: Option<Successor>, force: bool) -> CatalogOutcome {
+        if self.swaps.needs(index) {
+            return CatalogOutcome::SwapConflict;
+        }
         let number = self.next_database;
         self.next_database += 1;
         let Some(record) = self.databases.get_mut(&index) else { return CatalogOutcome::Done };

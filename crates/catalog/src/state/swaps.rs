@@ -1,7 +1,9 @@
 //! The catalog's side of SWAPDB (`docs/decisions/0054-swaps.md`). A gateway opens a swap, fences its
-//! databases in every shard, and commits it. Anyone may cancel it instead.
+//! databases in every shard, and commits it. Anyone may cancel it instead, unless it is *bound* to a
+//! transaction: it then ends as that transaction does.
 //!
-//! Invariant: one swap is open at a time, and either end raises the epoch above its fences.
+//! Invariants: one swap is open at a time, and either end raises the epoch above its fences. Its pairs are
+//! exchanged all or none.
 
 use super::Catalog;
 use super::codec::{decode_map, encode_map};
@@ -20,10 +22,16 @@ pub struct Pair(pub DatabaseIndex, pub DatabaseIndex);
 pub enum SwapStep {
     /// Opens a swap of these pairs, in order, which this gateway drives.
     Open(NodeId, Vec<Pair>),
-    /// Exchanges the databases of the open swap, if it has this fence.
-    Commit(MappingEpoch),
-    /// Ends it without a change.
+    /// Exchanges the open swap's pairs up to this count, if it has this fence. The last pair ends it.
+    Commit(MappingEpoch, u32),
+    /// Gives it up. That has no effect on a bound swap, and completes one that is partly committed.
     Cancel(MappingEpoch),
+    /// Binds it to its gateway's transaction.
+    Bind(MappingEpoch),
+    /// Ends a bound swap whose transaction will never commit.
+    Abort(MappingEpoch),
+    /// Shows that its gateway is still at work.
+    Renew(MappingEpoch),
 }
 
 /// The history of the mapping from indexes to databases.
@@ -43,6 +51,28 @@ pub struct OpenSwap {
     pairs: Vec<Pair>,
     /// The databases that its indexes had when it was opened.
     databases: BTreeMap<DatabaseIndex, DatabaseId>,
+    /// Whether a transaction's receipt decides it.
+    pub is_bound: bool,
+    /// The number of pairs that are exchanged already.
+    committed: u32,
+    /// The number of times that its gateway has renewed it.
+    pub renewals: u32,
+}
+
+impl OpenSwap {
+    /// Whether a part of its transaction may have taken effect.
+    pub fn may_have_begun(&self) -> bool {
+        self.is_bound || self.committed > 0
+    }
+
+    /// Whether it moves a database.
+    pub fn moves(&self, database: DatabaseId) -> bool {
+        self.databases.values().any(|id| *id == database)
+    }
+
+    fn remaining(&self) -> &[Pair] {
+        &self.pairs[self.committed as usize..]
+    }
 }
 
 impl Swaps {
@@ -79,10 +109,13 @@ impl Swaps {
         self.moved_at.get(&database).is_some_and(|at| *at > epoch)
     }
 
-    fn close(&mut self, fence: MappingEpoch) -> Option<OpenSwap> {
-        let open = self.open.take_if(|_| self.epoch.next() == fence)?;
-        self.epoch = fence.next();
-        Some(open)
+    /// Whether the open swap has yet to exchange the database at an index. That must stay open until then.
+    pub(super) fn needs(&self, index: DatabaseIndex) -> bool {
+        self.open.iter().flat_map(OpenSwap::remaining).any(|Pair(a, b)| [*a, *b].contains(&index))
+    }
+
+    fn close(&mut self) {
+        (self.open, self.epoch) = (None, self.epoch.next().next());
     }
 }
 
@@ -93,32 +126,44 @@ impl Catalog {
     }
 
     pub(super) fn step_swap(&mut self, step: SwapStep) -> Result<CatalogOutcome, String> {
-        match step {
-            SwapStep::Open(..) if self.swaps.open.is_some() => Ok(CatalogOutcome::SwapConflict),
-            SwapStep::Open(gateway, pairs) => {
+        use SwapStep::{Abort, Bind, Cancel, Commit, Open, Renew};
+        let current = self.swaps.fence();
+        match (step, &mut self.swaps.open) {
+            (Open(gateway, pairs), None) => {
                 let databases = self.swapped_databases(&pairs)?;
-                self.swaps.open = Some(OpenSwap { gateway, pairs, databases });
-                Ok(CatalogOutcome::SwapOpened(self.swaps.epoch.next()))
+                self.swaps.open =
+                    Some(OpenSwap { gateway, pairs, databases, is_bound: false, committed: 0, renewals: 0 });
+                return Ok(CatalogOutcome::SwapOpened(self.swaps.epoch.next()));
             }
-            SwapStep::Commit(fence) => {
-                // A database that has replaced one of them isn't fenced.
-                let open = self.swaps.close(fence);
-                let Some(open) =
-                    open.filter(|it| self.swapped_databases(&it.pairs).as_ref() == Ok(&it.databases))
-                else {
-                    return Ok(CatalogOutcome::SwapConflict);
-                };
-                open.pairs.into_iter().for_each(|pair| self.exchange(pair));
-                let Swaps { epoch, moved_at, .. } = &mut self.swaps;
-                moved_at.retain(|id, _| self.databases.values().any(|record| record.id == *id));
-                moved_at.extend(open.databases.into_values().map(|id| (id, *epoch)));
-                Ok(CatalogOutcome::Done)
+            (Open(..), Some(_)) | (_, None) => return Ok(CatalogOutcome::SwapConflict),
+            (Commit(fence, _) | Cancel(fence) | Bind(fence) | Abort(fence) | Renew(fence), _)
+                if Some(fence) != current =>
+            {
+                return Ok(CatalogOutcome::SwapConflict);
             }
-            SwapStep::Cancel(fence) => {
-                self.swaps.close(fence);
-                Ok(CatalogOutcome::Done)
-            }
+            (Bind(_), Some(open)) => open.is_bound = true,
+            (Renew(_), Some(open)) => open.renewals = open.renewals.wrapping_add(1),
+            (Commit(_, count), _) => self.commit_swap(count),
+            (Cancel(_) | Abort(_), Some(open)) if open.committed > 0 => self.commit_swap(u32::MAX),
+            (Cancel(_), Some(open)) if open.is_bound => {}
+            (Cancel(_) | Abort(_), _) => self.swaps.close(),
         }
+        Ok(CatalogOutcome::Done)
+    }
+
+    fn commit_swap(&mut self, count: u32) {
+        let Some(mut open) = self.swaps.open.take() else { return };
+        let count = count.clamp(open.committed, open.pairs.len() as u32);
+        open.pairs[open.committed as usize..count as usize].iter().for_each(|pair| self.exchange(*pair));
+        open.committed = count;
+        if !open.remaining().is_empty() {
+            self.swaps.open = Some(open);
+            return;
+        }
+        self.swaps.close();
+        let Swaps { epoch, moved_at, .. } = &mut self.swaps;
+        moved_at.extend(open.databases.into_values().map(|id| (id, *epoch)));
+        moved_at.retain(|id, _| self.databases.values().any(|record| record.id == *id));
     }
 
     /// The swap of cluster versions before 26, which fences nothing.
@@ -187,20 +232,22 @@ impl Decode for Pair {
 
 impl Encode for SwapStep {
     fn encode(&self, to: &mut Encoder<'_>) {
-        match self {
+        let (kind, fence) = match self {
             Self::Open(gateway, pairs) => {
                 to.u8(1);
                 gateway.encode(to);
-                to.list(pairs.iter());
+                return to.list(pairs.iter());
             }
-            Self::Commit(fence) => {
-                to.u8(2);
-                to.u64(fence.0);
-            }
-            Self::Cancel(fence) => {
-                to.u8(3);
-                to.u64(fence.0);
-            }
+            Self::Commit(fence, _) => (2, fence),
+            Self::Cancel(fence) => (3, fence),
+            Self::Bind(fence) => (4, fence),
+            Self::Abort(fence) => (5, fence),
+            Self::Renew(fence) => (6, fence),
+        };
+        to.u8(kind);
+        to.u64(fence.0);
+        if let Self::Commit(_, count) = self {
+            to.u32(*count);
         }
     }
 }
@@ -209,8 +256,11 @@ impl Decode for SwapStep {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         match from.u8()? {
             1 => Ok(Self::Open(NodeId::decode(from)?, from.list()?)),
-            2 => Ok(Self::Commit(MappingEpoch(from.u64()?))),
+            2 => Ok(Self::Commit(MappingEpoch(from.u64()?), from.u32()?)),
             3 => Ok(Self::Cancel(MappingEpoch(from.u64()?))),
+            4 => Ok(Self::Bind(MappingEpoch(from.u64()?))),
+            5 => Ok(Self::Abort(MappingEpoch(from.u64()?))),
+            6 => Ok(Self::Renew(MappingEpoch(from.u64()?))),
             _ => Err(DecodeError::Invalid("a step of a swap")),
         }
     }
@@ -231,6 +281,9 @@ impl Encode for Swaps {
                 to.u32(index.0);
                 to.u64(id.0);
             });
+            to.bool(open.is_bound);
+            to.u32(open.committed);
+            to.u32(open.renewals);
         }
     }
 }
@@ -241,10 +294,14 @@ impl Decode for Swaps {
         let moved_at = decode_map(from, |from| Ok((DatabaseId(from.u64()?), MappingEpoch(from.u64()?))))?;
         let mut swaps = Self { epoch, moved_at, open: None };
         if from.bool()? {
-            let (gateway, pairs) = (NodeId::decode(from)?, from.list()?);
+            let (gateway, pairs): (_, Vec<Pair>) = (NodeId::decode(from)?, from.list()?);
             let databases =
                 decode_map(from, |from| Ok((DatabaseIndex(from.u32()?), DatabaseId(from.u64()?))))?;
-            swaps.open = Some(OpenSwap { gateway, pairs, databases });
+            let (is_bound, committed, renewals) = (from.bool()?, from.u32()?, from.u32()?);
+            if committed as usize > pairs.len() {
+                return Err(DecodeError::Invalid("the progress of a swap"));
+            }
+            swaps.open = Some(OpenSwap { gateway, pairs, databases, is_bound, committed, renewals });
         }
         let is_valid = epoch.0 < u64::MAX / 2 && swaps != Self::default();
         if is_valid { Ok(swaps) } else { Err(DecodeError::Invalid("the epoch of the databases' mapping")) }
@@ -253,7 +310,7 @@ impl Decode for Swaps {
 
 #[cfg(test)]
 mod tests {
-    use super::SwapStep::{self, Cancel, Commit, Open};
+    use super::SwapStep::{self, Abort, Bind, Cancel, Commit, Open, Renew};
     use super::{Catalog, Pair};
     use crate::command::CatalogCommand;
     use crate::command::CatalogOutcome::{self, Done, SwapConflict, SwapOpened};
@@ -281,10 +338,10 @@ mod tests {
             (open(), SwapConflict, 1),
             (Cancel(first), Done, 1),
             (open(), SwapOpened(second), 1),
-            (Commit(first), SwapConflict, 1),
-            (Cancel(first), Done, 1),
-            (Commit(second), Done, 4),
-            (Commit(second), SwapConflict, 4),
+            (Commit(first, 1), SwapConflict, 1),
+            (Cancel(first), SwapConflict, 1),
+            (Commit(second, 1), Done, 4),
+            (Commit(second, 1), SwapConflict, 4),
         ] {
             assert_eq!(apply(&mut catalog, step), outcome);
             assert_eq!(catalog.databases()[&DatabaseIndex(0)].id, DatabaseId(id));
@@ -296,23 +353,61 @@ mod tests {
     }
 
     #[test]
+    fn a_swap_that_may_have_begun_is_not_cancelled() {
+        let mut catalog = Catalog::bootstrap(&InitialCluster::with_shards(1), 77, [3, 4]);
+        let [first, second] = [1, 3].map(MappingEpoch);
+        let twice = Open(NodeId(1), [3, 5].map(|other| Pair(DatabaseIndex(0), DatabaseIndex(other))).into());
+        for (step, is_open, id) in [
+            (open(), true, 1),
+            (Bind(first), true, 1),
+            (Cancel(first), true, 1),
+            (Abort(first), false, 1),
+            (twice, true, 1),
+            (Commit(second, 1), true, 4),
+            (Commit(second, 1), true, 4),
+            (Cancel(second), false, 6),
+        ] {
+            apply(&mut catalog, step.clone());
+            let found = (catalog.swaps().open().is_some(), catalog.databases()[&DatabaseIndex(0)].id);
+            assert_eq!(found, (is_open, DatabaseId(id)), "{step:?}");
+        }
+    }
+
+    #[test]
+    fn a_database_is_not_closed_before_its_swap() {
+        let mut catalog = Catalog::bootstrap(&InitialCluster::with_shards(1), 77, [3, 4]);
+        let (mode, index) = (crate::state::databases::Mode::Available, Some(DatabaseIndex(3)));
+        let create = CatalogCommand::CreateDatabase { name: "x".into(), mode, index };
+        apply(&mut catalog, open());
+        assert_eq!(catalog.apply(create.clone()), SwapConflict);
+        apply(&mut catalog, Commit(MappingEpoch(1), 1));
+        assert!(matches!(catalog.apply(create), CatalogOutcome::Database { .. }));
+    }
+
+    #[test]
     fn steps_and_state_11_have_their_golden_bytes() {
         let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let mut catalog = Catalog::bootstrap(&InitialCluster::with_shards(1), 77, [3, 4]);
         let opened = "01000000 01000000 00000000 03000000";
         for (step, golden) in [
             (open(), format!("012601 {opened} 010a 0100000000000000")),
-            (Commit(MappingEpoch(2)), "012602 0200000000000000 010b".into()),
-            (Commit(MappingEpoch(1)), "012602 0100000000000000 0101".into()),
-            (Cancel(MappingEpoch(1)), "012603 0100000000000000 0101".into()),
+            (Commit(MappingEpoch(2), 1), "012602 0200000000000000 01000000 010b".into()),
+            (Bind(MappingEpoch(1)), "012604 0100000000000000 0101".into()),
+            (Renew(MappingEpoch(1)), "012606 0100000000000000 0101".into()),
+            (Commit(MappingEpoch(1), 1), "012602 0100000000000000 01000000 0101".into()),
+            (Cancel(MappingEpoch(1)), "012603 0100000000000000 010b".into()),
+            (Abort(MappingEpoch(1)), "012605 0100000000000000 010b".into()),
         ] {
             let bytes = [CatalogCommand::Swap(step.clone()).to_bytes(), apply(&mut catalog, step).to_bytes()];
             assert_eq!(hex(&bytes.concat()), golden.replace(' ', ""));
         }
-        apply(&mut catalog, open());
+        for step in [open(), Bind(MappingEpoch(3)), Renew(MappingEpoch(3))] {
+            apply(&mut catalog, step);
+        }
         let [one, two, four] = ["0100000000000000", "0200000000000000", "0400000000000000"];
         let end = format!(
-            "{two} 02000000 {one}{two} {four}{two} 01 {opened} 02000000 00000000{four} 03000000{one} 00"
+            "{two} 02000000 {one}{two} {four}{two} 01 {opened} 02000000 00000000{four} 03000000{one} \
+             01 00000000 01000000 00"
         );
         let state = hex(&catalog.to_bytes());
         assert!(state.starts_with("0b") && state.ends_with(&end.replace(' ', "")), "{state}");

@@ -383,7 +383,10 @@ fn any_command(rng: &mut Rng, catalog: &Catalog) -> CatalogCommand {
         _ => {
             let [a, b] = [(); 2].map(|()| DatabaseIndex(rng.below(16) as u32));
             CatalogCommand::Swap(
-                catalog.swaps().fence().map_or(SwapStep::Open(NodeId(1), vec![Pair(a, b)]), SwapStep::Commit),
+                catalog
+                    .swaps()
+                    .fence()
+                    .map_or(SwapStep::Open(NodeId(1), vec![Pair(a, b)]), |fence| SwapStep::Commit(fence, 1)),
             )
         }
     }

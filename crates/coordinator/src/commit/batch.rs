@@ -112,7 +112,10 @@ impl Coordinator {
     ) {
         let (owner, since) = (CommitOwner::Exec(ticket), ticket.since());
         let commands = || parts.values().flat_map(|part| &part.commands);
-        let can_batch = parts.values().all(|part| part.watched.is_empty() && part.write_set.is_none())
+        let is_plain = |part: &Transaction<'_>| {
+            part.watched.is_empty() && part.write_set.is_none() && part.receipts.is_empty()
+        };
+        let can_batch = parts.values().all(is_plain)
             && commands().all(|command| command.spec.scope == Scope::Keys)
             && commands().any(|command| command.spec.is_write());
         let bytes = commands().map(|command| bytes_of(&command.args)).sum();

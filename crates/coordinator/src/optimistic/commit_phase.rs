@@ -5,6 +5,7 @@ use super::txn::{OccTxn, Origin, Remainder, Stage};
 use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
 use base::GroupId;
+use bytes::Bytes;
 use env::Io;
 use env::wire::run::encode_results;
 use multiraft::MultiRaft;
@@ -38,7 +39,8 @@ impl Coordinator {
         #[cfg(feature = "bugs")]
         let is_valid = is_valid || io.env.config().bugs.peeks_skip_validation;
         let has_writes = workspace.write_count() > 0 || workspace.has_deferred_commands();
-        let needs_validation = has_writes || !is_valid;
+        let receipt = txn.conditions.receipt.filter(|_| results.len() == txn.steps.len());
+        let needs_validation = has_writes || !is_valid || receipt.is_some();
         let condition = if workspace.has_deferred_commands() {
             CommitCondition::NoErrors
         } else {
@@ -49,6 +51,9 @@ impl Coordinator {
         for (database, key, version) in txn.conditions.watched.iter().filter(|_| needs_validation) {
             let part = parts.entry(raft.view().group_of(*database, key)).or_default();
             part.watched.push((*database, key.clone(), *version));
+        }
+        if let Some((group, id)) = receipt {
+            parts.entry(group).or_default().receipts.push((id, Bytes::new()));
         }
         if parts.is_empty() {
             return self.finish_occ(io, raft, id, results, remainder);

@@ -59,6 +59,8 @@ pub(super) struct Conditions {
     pub(super) watched: Vec<(DatabaseId, Bytes, Revision)>,
     /// Whether the client caches what its scripts read.
     pub(super) is_tracking: bool,
+    /// The receipt that a shard records if all steps commit.
+    pub(super) receipt: Option<(GroupId, RequestId)>,
 }
 
 /// A run in a transaction.

@@ -72,6 +72,12 @@ impl SourceCache {
         }
     }
 
+    fn remove(&mut self, sha: Sha) {
+        self.bytes -= self.scripts.remove(&sha).map_or(0, |text| text.len());
+        self.order.retain(|cached| *cached != sha);
+        self.last = None;
+    }
+
     /// The number of cached scripts that aren't also in the catalog.
     fn count(&self, loaded: &ScriptStore) -> usize {
         if self.flushes != loaded.flushes() {
@@ -136,6 +142,11 @@ impl Coordinator {
             self.scripts.cache.sync_flushes(catalog.scripts().flushes());
         }
         self.scripts.cache.source_of(text)
+    }
+
+    /// Undoes `cache_script`.
+    pub fn forget_script(&mut self, sha: Sha) {
+        self.scripts.cache.remove(sha);
     }
 
     /// The code that a script command runs, or the error for the client.

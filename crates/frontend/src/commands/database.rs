@@ -29,8 +29,13 @@ impl Frontend<'_> {
     ) -> CommandResult {
         match (spec.short_name(), &args[2..]) {
             ("create", [name, options @ ..]) => self.create_database(connection, name, options, args),
-            ("list", []) => self.list_databases(connection),
-            ("info", [name]) => self.describe_database(connection, name),
+            ("list", []) => self.reply_with(connection, |this, reply| {
+                this.list_databases(reply);
+                Ok(())
+            }),
+            ("info", [name]) => {
+                self.reply_with(connection, |this, reply| this.describe_database(name, reply))
+            }
             ("drop", [name]) => self.drop_database(connection, name, false, args),
             ("drop", [name, option]) if is(option, "force") => {
                 self.drop_database(connection, name, true, args)
@@ -154,20 +159,32 @@ impl Frontend<'_> {
         found.ok_or_else(|| format!("ERR there is no database '{}': DATABASE LIST shows all", lossy(arg)))
     }
 
-    fn list_databases(&mut self, connection: ConnectionId) -> CommandResult {
-        let status = self.inspector().status(self.env.now());
-        self.reply(connection, |reply| {
-            reply.array(status.databases.len());
-            for database in &status.databases {
-                describe(reply, database, &[], None);
-            }
-        });
+    /// Sends the reply that `write` makes from this node's state, unless it fails.
+    fn reply_with(
+        &mut self,
+        connection: ConnectionId,
+        write: impl FnOnce(&Self, &mut Writer<'_>) -> CommandResult,
+    ) -> CommandResult {
+        let Some(client) = self.connections.at(connection) else { return Ok(()) };
+        let mut reply = Vec::new();
+        write(self, &mut Writer::new(&mut reply, client.protocol))?;
+        self.connections.reply_now(connection, |out| out.extend_from_slice(&reply));
         Ok(())
     }
 
-    fn describe_database(&mut self, connection: ConnectionId, arg: &[u8]) -> CommandResult {
+    /// Writes the reply to DATABASE LIST.
+    pub(crate) fn list_databases(&self, reply: &mut Writer<'_>) {
+        let status = self.inspector().status(self.env.now());
+        reply.array(status.databases.len());
+        for database in &status.databases {
+            describe(reply, database, &[], None);
+        }
+    }
+
+    /// Writes the reply to DATABASE INFO.
+    pub(crate) fn describe_database(&self, arg: &[u8], reply: &mut Writer<'_>) -> CommandResult {
         let (index, _) = self.find_database(arg)?;
-        let Some(meta) = self.raft.catalog() else { return Ok(()) };
+        let meta = self.raft.catalog().ok_or_else(super::scripting::no_catalog)?;
         let waits_for =
             meta.databases().get(&index).map(|record| unacknowledged(meta, record)).unwrap_or_default();
         let databases = self.inspector().database_statuses(meta, true);
@@ -175,7 +192,7 @@ impl Frontend<'_> {
             return Err("ERR the database has just been dropped".into());
         };
         let available = self.available.available_status(self.env, self.raft, self.env.now());
-        self.reply(connection, |reply| describe(reply, &database, &waits_for, available.as_ref()));
+        describe(reply, &database, &waits_for, available.as_ref());
         Ok(())
     }
 }

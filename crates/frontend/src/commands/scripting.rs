@@ -238,7 +238,7 @@ impl Frontend<'_> {
     }
 }
 
-fn no_catalog() -> std::borrow::Cow<'static, str> {
+pub(super) fn no_catalog() -> std::borrow::Cow<'static, str> {
     "TRYAGAIN this node has just started and doesn't know the cluster yet; retry".into()
 }
 

@@ -74,15 +74,6 @@ impl Connections {
         client.push_ready(reply, true);
     }
 
-    /// Adds a copy of the answered part for which `begin_part` has returned `from`.
-    pub(crate) fn repeat_part(&mut self, parts: &MultipartReply, spec: &'static Spec, from: usize) {
-        if let Some(QueuedReply::Ready { reply, .. }) =
-            self.at(parts.connection).and_then(|it| it.queue.get(from))
-        {
-            self.add_part(parts, spec, &reply.clone());
-        }
-    }
-
     /// Until `Connections::end_part`, any reply or ticket for the client becomes a part. Returns the queue
     /// position for `end_part`.
     pub(crate) fn begin_part(&mut self, parts: &MultipartReply, spec: &'static Spec) -> usize {

@@ -25,7 +25,7 @@ pub(super) enum Use {
     Prefix(Vec<u8>),
 }
 
-/// What the gateway's commands have changed before one position of a transaction.
+/// The changes that the gateway's commands have made before one position of a transaction.
 #[derive(Debug)]
 pub(super) struct Changes {
     pub(super) position: usize,

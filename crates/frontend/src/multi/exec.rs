@@ -8,6 +8,7 @@ use base::{DatabaseIndex, GroupId};
 use bytes::Bytes;
 use catalog::state::RELEASE_0_4_VERSION;
 use command::{Scope, Spec, id};
+use coordinator::commit::has_writes;
 use coordinator::optimistic::{OccOwner, Plan};
 use coordinator::split::Replies;
 use env::Io;
@@ -20,6 +21,8 @@ use shard::workspace::OwnedInvocation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+type Guards = BTreeMap<usize, Arc<dyn CallGuard>>;
+
 impl Frontend<'_> {
     /// True if a client's EXEC must wait until the databases that it swaps are fenced, so that nobody comes
     /// between its other commands and the swap. It is then parsed again. An error is its reply.
@@ -27,13 +30,13 @@ impl Frontend<'_> {
         let has_fences = self.env.cluster_version() >= RELEASE_0_4_VERSION;
         let Some(client) = self.connections.get(connection) else { return Ok(false) };
         let swaps = has_fences && client.transaction.contains(|spec| spec.id == id::SWAPDB);
+        let is_on_keys = |spec: &Spec| !matches!(spec.scope, Scope::Connection | Scope::Node);
+        let has_keys = swaps && (client.transaction.watched() > 0 || client.transaction.contains(is_on_keys));
         let Some(queued) = client.transaction.commands.take_if(|queued| swaps && !queued.aborted) else {
             return Ok(false);
         };
         let result = match self.check_order(connection, &queued) {
-            Ok(Ordered { swaps, .. }) if !swaps.is_empty() => {
-                self.prepare_swap(connection, swaps.into_iter().map(|(_, pair)| pair).collect())
-            }
+            Ok(Ordered { pairs, .. }) if !pairs.is_empty() => self.prepare_swap(connection, pairs, has_keys),
             _ => Ok(true),
         };
         if let Some(client) = self.connections.get(connection) {
@@ -48,7 +51,7 @@ impl Frontend<'_> {
     /// Executes the client's queued commands.
     pub(super) fn exec(&mut self, connection: ConnectionId) {
         let Some(client) = self.connections.get(connection) else { return };
-        let (id, protocol, database) = (client.id, client.protocol, client.database);
+        let (protocol, database) = (client.protocol, client.database);
         let Some(queued) = client.transaction.commands.take() else { return };
         let watched = std::mem::take(&mut client.transaction.watched);
         if queued.aborted {
@@ -71,27 +74,28 @@ impl Frontend<'_> {
             self.connections.reply_now(connection, |out| Writer::new(out, protocol).null_array());
             return;
         }
-        let Ordered { denied, protocols, swaps, guards } = match self.check_order(connection, &queued) {
+        let new_scripts = self.new_scripts(&queued);
+        let ordered = match self.check_order(connection, &queued) {
             Ok(ordered) => ordered,
             Err(why) => return self.reply_error(connection, exec_abort(&why)),
         };
-        let mut routes = match self.route_transaction(database, &queued, &denied) {
+        let Ordered { denied, protocols, .. } = &ordered;
+        let mut routes = match self.route_transaction(database, &queued, denied) {
             Ok(routes) => routes,
             Err(error) => return self.reply_error(connection, error),
         };
-        self.prepare_searches(connection, &queued, &denied, &mut routes);
+        self.prepare_searches(connection, &queued, denied, &mut routes);
         let ExecPlan { mut parts, mut shards, merges } =
-            match self.plan_transaction(&queued, &denied, &routes, &watched, database, &protocols) {
+            match self.plan_transaction(&queued, denied, &routes, &watched, database, protocols) {
                 Ok(plan) => plan,
                 Err(error) => return self.reply_error(connection, error),
             };
-        for ((spec, owned), _) in queued.commands.iter().zip(&denied).filter(|(_, denied)| denied.is_none()) {
+        for ((spec, owned), _) in queued.commands.iter().zip(denied).filter(|(_, denied)| denied.is_none()) {
             self.record_key_accesses(database, spec, &args_of(owned));
         }
-
-        for (position, _) in swaps.into_iter().filter(|_| self.has_swap(id)) {
-            let (spec, args) = &queued.commands[position];
-            parts[position] = ReplyPart::Swap(spec, args.clone());
+        self.place_ordered_parts(connection, &queued, &ordered, &mut parts);
+        if let Some((group, receipt)) = self.swap_receipt_of(connection) {
+            shards.entry(group).or_default().receipts.push(receipt);
         }
         let only = shards.first_key_value().map(|(group, _)| *group).filter(|_| shards.len() == 1 && !merges);
         let ticket = self.connections.ticket(connection, only);
@@ -100,9 +104,9 @@ impl Frontend<'_> {
             drop(routes);
             return self.reply_to_exec(
                 ticket,
-                PendingExec { parts, queued, watched },
+                PendingExec { parts, queued, watched, new_scripts },
                 Replies::default(),
-                &mut std::iter::empty(),
+                Vec::new(),
             );
         }
         self.connections.suspend(connection);
@@ -116,10 +120,29 @@ impl Frontend<'_> {
             part.commands.iter_mut().for_each(|command| command.epoch = epoch);
         }
         // Its result comes in a later step.
-        self.submit_exec(ticket, shards, only, tracked, guards);
+        self.submit_exec(ticket, shards, only, tracked, guards_by_request(ordered.guards, &parts));
         drop(routes);
         if let Some(client) = self.connections.get(connection) {
-            client.transaction.executing = Some(PendingExec { parts, queued, watched });
+            client.transaction.executing = Some(PendingExec { parts, queued, watched, new_scripts });
+        }
+    }
+
+    /// Replaces the parts of those commands of the gateway that don't simply run at their turn.
+    fn place_ordered_parts(
+        &mut self,
+        connection: ConnectionId,
+        queued: &QueuedCommands,
+        ordered: &Ordered,
+        parts: &mut [ReplyPart],
+    ) {
+        for &(position, count) in ordered.swaps.iter().filter(|_| self.has_prepared_swap(connection)) {
+            let (spec, args) = &queued.commands[position];
+            parts[position] = ReplyPart::Swap(spec, args.clone(), count);
+        }
+        for &position in &ordered.in_advance {
+            let ((spec, args), protocol) = (&queued.commands[position], ordered.protocols[position]);
+            parts[position] =
+                ReplyPart::Ready(spec, self.reply_in_advance(connection, protocol, spec, &args_of(args)));
         }
     }
 
@@ -131,7 +154,7 @@ impl Frontend<'_> {
         mut shards: BTreeMap<GroupId, Transaction<'_>>,
         only: Option<GroupId>,
         is_tracking: bool,
-        guards: Vec<Arc<dyn CallGuard>>,
+        guards: Guards,
     ) {
         if let Some(commands) = shards.remove(&OPTIMISTIC) {
             let requests = commands.commands.iter().map(OwnedInvocation::of).collect();
@@ -148,6 +171,7 @@ impl Frontend<'_> {
                 is_tracking,
                 can_batch: false,
                 guards,
+                receipt: shards.iter().find_map(|(group, part)| Some((*group, part.receipts.first()?.id))),
             };
             self.coordinator.start_occ(&mut Io::new(self.env, self.connections), self.raft, plan);
             return;
@@ -161,7 +185,7 @@ impl Frontend<'_> {
                 shards,
             );
         };
-        let writes = transaction.commands.iter().any(|invocation| invocation.spec.is_write());
+        let writes = has_writes(&transaction);
         let op = Op::Transaction(transaction);
         if writes {
             self.write(group, Waiter::Exec(ticket), &op);
@@ -191,4 +215,13 @@ impl Frontend<'_> {
             }
         }
     }
+}
+
+/// Renumbers guards from positions in the queue to positions among the commands on keys.
+fn guards_by_request(mut guards: Guards, parts: &[ReplyPart]) -> Guards {
+    if guards.is_empty() {
+        return guards;
+    }
+    let on_keys = (0..parts.len()).filter(|position| matches!(parts[*position], ReplyPart::Shard(..)));
+    on_keys.enumerate().filter_map(|(request, position)| Some((request, guards.remove(&position)?))).collect()
 }

@@ -6,6 +6,7 @@
 //! catalog can't commit together, and a crash must not leave a command in effect without one before it.
 
 use super::QueuedCommands;
+use super::advance::counts_keys;
 use super::conflicts::{Cause, Changes, ScriptGuard, Use, UsedKeys, refusal};
 use crate::commands::connection::Hello;
 use crate::commands::scripting::libraries_in_dump;
@@ -34,11 +35,15 @@ use std::sync::Arc;
 pub(super) struct Ordered {
     pub(super) denied: Vec<Option<Denied>>,
     pub(super) protocols: Vec<Protocol>,
-    /// The valid SWAPDB commands that commit together, by position. They end before a command that would
-    /// see a later one too early.
-    pub(super) swaps: Vec<(usize, Pair)>,
-    /// The guards of the last scripts: those that follow a command of the gateway.
-    pub(super) guards: Vec<Arc<dyn CallGuard>>,
+    /// The pairs of the SWAPDB commands that can be prepared together.
+    pub(super) pairs: Vec<Pair>,
+    /// The positions of those commands, each with the number of pairs that it commits: also the later ones,
+    /// up to a command that would see them too early.
+    pub(super) swaps: Vec<(usize, usize)>,
+    /// The positions of the commands that count keys, if nothing before them has an effect.
+    pub(super) in_advance: Vec<usize>,
+    /// The guards of the scripts that follow a command of the gateway, by position.
+    pub(super) guards: BTreeMap<usize, Arc<dyn CallGuard>>,
 }
 
 /// The effects of the gateway's commands so far.
@@ -48,7 +53,13 @@ struct Earlier<'a> {
     selected: (DatabaseIndex, Option<DatabaseId>),
     /// The indexes that have changed, each with its database if that exists already.
     mapping: BTreeMap<DatabaseIndex, (Option<DatabaseId>, Cause)>,
+    /// Set once a SWAPDB has followed the creation or replacement of one of its databases.
+    has_late_swap: bool,
+    /// The first of the SWAPDB commands that commit together.
+    swap_group: usize,
     creation: Option<Cause>,
+    /// Whether a command may have changed what another counts.
+    has_changes: bool,
     /// Set while the selected database may be one that was just created.
     new_selection: Option<Cause>,
     /// The users that have changed, and the connection's, if that has.
@@ -78,7 +89,7 @@ impl Frontend<'_> {
         let Some(client) = self.connections.at(connection) else { return Ok(Ordered::default()) };
         let (user, protocol, index) = (Arc::clone(&client.user), client.protocol, client.database);
         let mut earlier = Earlier { selected: (index, self.raft.database(index)), ..Earlier::default() };
-        let (mut ordered, mut has_effects, mut swaps_ended) = (Ordered::default(), false, false);
+        let (mut ordered, mut has_effects) = (Ordered::default(), false);
         for (position, (spec, owned)) in queued.commands.iter().enumerate() {
             let args = args_of(owned);
             let denied = match &earlier.user {
@@ -95,9 +106,9 @@ impl Frontend<'_> {
                 self.record_connection_effect(&mut earlier, &user, spec, &args);
                 self.record_script_effect(&mut earlier, spec, owned);
                 self.record_key_effect(&mut earlier, position, spec, &args);
-                let swap = self.record_database_effect(&mut earlier, spec, &args).filter(|_| !swaps_ended);
-                ordered.swaps.extend(swap.map(|pair| (position, pair)));
-                swaps_ended |= !ordered.swaps.is_empty() && may_read_mapping(spec, &args);
+                let swap = self.record_database_effect(&mut earlier, spec, &args);
+                ordered.record_swap(&mut earlier, position, spec, &args, swap);
+                self.record_count(&mut earlier, &mut ordered, position, spec, &args);
             } else if has_effects
                 && let Some(cause) = self.dependency(&mut earlier, position, &user, spec, owned)
             {
@@ -106,12 +117,15 @@ impl Frontend<'_> {
                     continue;
                 }
                 return Err(refusal(spec, cause));
+            } else {
+                earlier.has_changes |= spec.is_write() || spec.scope == Scope::Script && !spec.is_readonly();
             }
         }
+        ordered.end_swap_group(&mut earlier);
         if !earlier.guarded.is_empty() {
             let used = Arc::new(earlier.used);
             for changes in earlier.guarded {
-                ordered.guards.push(Arc::new(ScriptGuard(changes, Arc::clone(&used))));
+                ordered.guards.insert(changes.position, Arc::new(ScriptGuard(changes, Arc::clone(&used))));
             }
         }
         Ok(ordered)
@@ -284,6 +298,30 @@ impl Frontend<'_> {
         }
     }
 
+    /// Has a command that counts keys answered in advance if that is possible. Otherwise no write may follow
+    /// it, unless it is an INFO that only includes the count among its other sections.
+    fn record_count(
+        &self,
+        earlier: &mut Earlier<'_>,
+        ordered: &mut Ordered,
+        position: usize,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) {
+        if !counts_keys(spec, args) {
+            earlier.has_changes |= spec.scope == Scope::Node && !spec.is_publish() && spec.id != id::INFO;
+        } else if !earlier.has_changes {
+            ordered.in_advance.push(position);
+        } else if spec.id != id::INFO || args.iter().any(|arg| is(arg, "keyspace")) {
+            let named = (spec.id == id::DATABASE_INFO).then(|| self.database_index_of(args[2]));
+            let is_counted =
+                |id| named.is_none_or(|index| index.and_then(|it| self.raft.database(it)) == Some(id));
+            for database in self.raft.view().databases.iter().flatten().filter(|id| is_counted(**id)) {
+                earlier.used.insert(*database, Use::Prefix(Vec::new()), position, spec.name);
+            }
+        }
+    }
+
     /// Returns the indexes of a valid SWAPDB.
     fn record_database_effect(&self, earlier: &mut Earlier<'_>, spec: &Spec, args: &[&[u8]]) -> Option<Pair> {
         let database_at = |index| earlier.mapping.get(&index).map_or(self.raft.database(index), |it| it.0);
@@ -336,12 +374,50 @@ impl Frontend<'_> {
 }
 
 /// Whether a command of the gateway may depend on which database an index has.
-fn may_read_mapping(spec: &Spec, args: &[&[u8]]) -> bool {
+pub(super) fn may_read_mapping(spec: &Spec, args: &[&[u8]]) -> bool {
+    let container = spec.name.split_once('|').map_or(spec.name, |(container, _)| container);
     match spec.id {
         id::SWAPDB => false,
         id::MIGRATE => true,
         id::SELECT => database_index(args[1]).is_err(),
-        _ => spec.scope == Scope::Node && !spec.is_publish(),
+        _ => {
+            spec.scope == Scope::Node
+                && spec.group != Group::PubSub
+                && !matches!(
+                    container,
+                    "acl" | "config" | "function" | "script" | "time" | "wait" | "waitaof"
+                )
+        }
+    }
+}
+
+impl Ordered {
+    /// Records a command of the gateway, and its pair if it is a SWAPDB of databases that exist already.
+    fn record_swap(
+        &mut self,
+        earlier: &mut Earlier<'_>,
+        position: usize,
+        spec: &Spec,
+        args: &[&[u8]],
+        pair: Option<Pair>,
+    ) {
+        match pair {
+            Some(pair) if !earlier.has_late_swap => {
+                self.pairs.push(pair);
+                self.swaps.push((position, 0));
+            }
+            None if spec.id == id::SWAPDB => {
+                earlier.has_late_swap |=
+                    earlier.creation.is_some() || earlier.mapping.values().any(|(id, _)| id.is_none());
+            }
+            _ if may_read_mapping(spec, args) => self.end_swap_group(earlier),
+            _ => {}
+        }
+    }
+
+    fn end_swap_group(&mut self, earlier: &mut Earlier<'_>) {
+        let first = std::mem::replace(&mut earlier.swap_group, self.pairs.len());
+        self.swaps[first..].iter_mut().for_each(|(_, count)| *count = self.pairs.len());
     }
 }
 

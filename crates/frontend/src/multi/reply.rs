@@ -1,6 +1,8 @@
 //! Assembles EXEC's reply from the shards' replies, and runs the commands that need no shard. One that takes
 //! effect later, such as a change of the catalog, is awaited before the next begins.
 
+use super::advance::cached_source;
+use super::order::may_read_mapping;
 use super::plan::OPTIMISTIC;
 use super::{MultiState, PendingExec, QueuedCommands, ReplyPart};
 use crate::auth::log::Context;
@@ -21,9 +23,6 @@ use shard::scripting::step::StepResult;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The effects of an optimistic transaction's commands, in order.
-type Effects<'a> = &'a mut dyn Iterator<Item = ScriptEffects>;
-
 /// A reply that waits for one of its parts, and the shards' replies for the later ones.
 #[derive(Debug)]
 pub(super) struct PausedReply(Assembly, BTreeMap<GroupId, Bytes>);
@@ -38,8 +37,10 @@ struct Assembly {
     reply: MultipartReply,
     rest: std::vec::IntoIter<ReplyPart>,
     queued: QueuedCommands,
-    /// The queue position of the reply to the first SWAPDB, which commits the others too.
-    swap_at: Option<usize>,
+    /// The effects of an optimistic transaction's remaining commands, in order.
+    effects: std::vec::IntoIter<ScriptEffects>,
+    /// Whether EVAL must cache its script at its turn, because the transaction inspects the cache.
+    caches_scripts: bool,
 }
 
 impl Frontend<'_> {
@@ -59,10 +60,8 @@ impl Frontend<'_> {
             }
             (!results.is_empty()).then(|| BTreeMap::from([(OPTIMISTIC, all.into())]))
         });
-        let mut effects = outcome.into_iter().flatten().map(|result| result.effects);
-        self.finish_exec_with(ticket, replies_of(&committed), &mut effects);
-        // They must not depend on the client's staying connected.
-        effects.for_each(|rest| self.emit_script_effects(Some(ticket), rest));
+        let effects = outcome.into_iter().flatten().map(|result| result.effects).collect();
+        self.finish_exec_with(ticket, replies_of(&committed), effects);
     }
 
     /// Handles the result of a single-shard transaction.
@@ -84,7 +83,7 @@ impl Frontend<'_> {
         ticket: ReplyTicket,
         replies: Result<Option<Replies<'_>>, &RequestError>,
     ) {
-        self.finish_exec_with(ticket, replies, &mut std::iter::empty());
+        self.finish_exec_with(ticket, replies, Vec::new());
     }
 
     /// Keeps the state of a closed connection while its EXEC has commands left for this node, so that the
@@ -94,14 +93,12 @@ impl Frontend<'_> {
             return false;
         };
         let MultiState { executing, paused, .. } = &client.transaction;
-        let mut left = executing
-            .iter()
-            .flat_map(|it| &it.parts)
-            .chain(paused.iter().flat_map(|it| it.0.rest.as_slice()));
-        let is_kept = left.any(|part| match part {
-            ReplyPart::Shard(spec, ..) => matches!(spec.id, id::FLUSHDB | id::FLUSHALL),
-            part => matches!(part, ReplyPart::Node(..) | ReplyPart::Swap(..)),
-        });
+        let mut left = executing.iter().flat_map(|it| &it.parts);
+        let is_kept = paused.is_some()
+            || left.any(|part| match part {
+                ReplyPart::Shard(spec, ..) => matches!(spec.id, id::FLUSHDB | id::FLUSHALL),
+                part => matches!(part, ReplyPart::Node(..) | ReplyPart::Swap(..)),
+            });
         if is_kept {
             client.disconnect_at(0);
             self.state.closed_in_exec.0.insert(id);
@@ -122,7 +119,7 @@ impl Frontend<'_> {
         let client = self.connections.get(connection).filter(|client| !client.awaits_part());
         if let Some(paused) = client.and_then(|client| client.transaction.paused.take()) {
             let PausedReply(assembly, replies) = *paused;
-            self.assemble(assembly, Replies::of(&replies), &mut std::iter::empty());
+            self.assemble(assembly, Replies::of(&replies));
             self.release_unused_swap(connection);
         }
     }
@@ -133,27 +130,36 @@ impl Frontend<'_> {
         ticket: ReplyTicket,
         executing: PendingExec,
         replies: Replies<'_>,
-        effects: Effects<'_>,
+        effects: Vec<ScriptEffects>,
     ) {
-        let PendingExec { parts, queued, .. } = executing;
+        let PendingExec { parts, queued, new_scripts, .. } = executing;
         let mut first = Vec::new();
         Writer::new(&mut first, resp::Protocol::Resp2).array(parts.len());
-        let Some(reply) = self.connections.begin_parts(ticket, &first) else { return };
-        self.assemble(
-            Assembly { ticket, reply, rest: parts.into_iter(), queued, swap_at: None },
-            replies,
-            effects,
-        );
+        let Some(reply) = self.connections.begin_parts(ticket, &first) else {
+            return self.emit_all_effects(ticket, effects);
+        };
+        new_scripts.into_iter().for_each(|sha| self.coordinator.forget_script(sha));
+        let (rest, effects, caches_scripts) =
+            (parts.into_iter(), effects.into_iter(), queued.inspects_scripts());
+        self.assemble(Assembly { ticket, reply, rest, queued, effects, caches_scripts }, replies);
+    }
+
+    /// Emits the effects of scripts whose client won't get their replies.
+    fn emit_all_effects(&mut self, ticket: ReplyTicket, effects: Vec<ScriptEffects>) {
+        effects.into_iter().for_each(|own| self.emit_script_effects(Some(ticket), own));
     }
 
     fn finish_exec_with(
         &mut self,
         ticket: ReplyTicket,
         replies: Result<Option<Replies<'_>>, &RequestError>,
-        effects: Effects<'_>,
+        effects: Vec<ScriptEffects>,
     ) {
-        let Some(client) = self.connections.of(ticket) else { return };
-        let Some(executing) = client.transaction.executing.take() else { return };
+        let client = self.connections.of(ticket);
+        let Some((executing, client)) = client.and_then(|it| Some((it.transaction.executing.take()?, it)))
+        else {
+            return self.emit_all_effects(ticket, effects);
+        };
         match replies {
             Ok(Some(replies)) => {
                 // The commands that are left get their full timeout.
@@ -181,14 +187,14 @@ impl Frontend<'_> {
         self.release_unused_swap(ticket.connection());
     }
 
-    fn assemble(&mut self, mut assembly: Assembly, mut replies: Replies<'_>, effects: Effects<'_>) {
+    fn assemble(&mut self, mut assembly: Assembly, mut replies: Replies<'_>) {
         let ticket = assembly.ticket;
         while let Some(part) = assembly.rest.next() {
             // A node's messages stay in order by themselves, and a search has its pins.
             let may_overlap = matches!(part, ReplyPart::Search(..))
                 || matches!(part, ReplyPart::Node(spec, _) if spec.is_publish());
-            let own_effects = matches!(part, ReplyPart::Shard(..)).then(|| effects.next()).flatten();
-            self.add_exec_part(&mut assembly, part, &mut replies);
+            let own_effects = matches!(part, ReplyPart::Shard(..)).then(|| assembly.effects.next()).flatten();
+            self.add_exec_part(&assembly, part, &mut replies);
             own_effects.into_iter().for_each(|own| self.emit_script_effects(Some(ticket), own));
             if let Some(client) = self.connections.of(ticket).filter(|it| !may_overlap && it.awaits_part()) {
                 assembly.reply.outlive_command();
@@ -203,10 +209,15 @@ impl Frontend<'_> {
         self.connections.end_parts(assembly.reply);
     }
 
-    fn add_exec_part(&mut self, assembly: &mut Assembly, part: ReplyPart, replies: &mut Replies<'_>) {
+    fn add_exec_part(&mut self, assembly: &Assembly, part: ReplyPart, replies: &mut Replies<'_>) {
         let (connection, parts) = (assembly.ticket.connection(), &assembly.reply);
         match part {
             ReplyPart::Shard(spec, database, groups, how) => {
+                if assembly.caches_scripts {
+                    let commands = &assembly.queued.commands;
+                    let (_, args) = &commands[commands.len() - assembly.rest.len() - 1];
+                    cached_source(spec, args).map(|source| self.coordinator.cache_script(self.raft, source));
+                }
                 let given: SmallVec<[(GroupId, &[u8]); 2]> =
                     groups.iter().map(|group| (*group, replies.next(*group))).collect();
                 if let ([(_, only)], Merge::Same) = (&given[..], &how) {
@@ -232,17 +243,19 @@ impl Frontend<'_> {
                 self.reply_error(connection, denied.text_at_exec(spec));
                 self.connections.reject_part(parts, from);
             }
-            ReplyPart::Swap(spec, owned) => match assembly.swap_at {
-                Some(first) => self.connections.repeat_part(parts, spec, first),
-                None => {
-                    let from = self.connections.begin_part(parts, spec);
-                    self.run_node_command(connection, spec, &args_of(&owned));
-                    self.connections.end_part(parts, from);
-                    assembly.swap_at = Some(from);
-                }
-            },
+            ReplyPart::Ready(spec, reply) => self.connections.add_part(parts, spec, &reply),
+            ReplyPart::Swap(spec, owned, count) => {
+                let from = self.connections.begin_part(parts, spec);
+                self.commit_swap(connection, &args_of(&owned), count);
+                self.connections.end_part(parts, from);
+            }
             ReplyPart::Node(spec, owned) => {
                 let args = args_of(&owned);
+                if let Some(error) =
+                    self.swap_order_error(connection).filter(|_| may_read_mapping(spec, &args))
+                {
+                    return self.connections.add_part(parts, spec, error.as_bytes());
+                }
                 let from = self.connections.begin_part(parts, spec);
                 match spec.id {
                     id::UNWATCH => self.transaction_command(connection, spec, &args),

@@ -1,13 +1,14 @@
 //! Holds back the commands on databases that are being swapped, and fences swapped local databases.
 //!
 //! A local database has no gateway but its own node. So its fence can follow the swap, provided that commands
-//! wait for it.
+//! wait for it. They also wait for a transaction of this node that swaps.
 
 use super::RESEND_INTERVAL;
 use crate::connection::Client;
 use crate::frontend::Frontend;
 use base::{DatabaseId, MappingEpoch, Time};
 use catalog::state::databases::{is_available, is_consistent};
+use command::spec::Group;
 use command::{Scope, Spec, id};
 use env::api::ClientId;
 use env::request::{ConnectionId, Waiter};
@@ -29,21 +30,38 @@ impl Frontend<'_> {
     #[inline]
     pub(crate) fn must_wait_for_swap(&mut self, connection: ConnectionId, spec: &Spec) -> bool {
         let (swaps, hold) = (&self.raft.view().swaps, &self.state.swap_hold);
-        if swaps.open().is_none() && hold.unfenced.is_empty() {
+        if swaps.open().is_none() && hold.unfenced.is_empty() && self.state.swaps.by_client.is_empty() {
             return false;
         }
         let Some(client) = self.connections.at(connection) else { return false };
-        let Some(selected) = self.raft.database(client.database).filter(|it| !is_available(*it)) else {
-            return false;
+        let uses_selected = matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster)
+            || spec.group == Group::Search
+            || matches!(spec.id, id::EXEC | id::WATCH | id::MIGRATE | id::JOB_START);
+        let is_concerned = match self.raft.database(client.database).filter(|_| uses_selected) {
+            Some(selected) if is_consistent(selected) => {
+                swaps.fenced().any(|it| it == selected || matches!(spec.id, id::MOVE | id::COPY))
+            }
+            Some(selected) => {
+                self.is_held_locally(selected) || !is_available(selected) && !hold.unfenced.is_empty()
+            }
+            None => {
+                swaps.open().is_some()
+                    && matches!(spec.id, id::DATABASE_CREATE | id::DATABASE_DROP | id::DATABASE_MODE)
+            }
         };
-        let uses_keys = matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster)
-            || matches!(spec.id, id::EXEC | id::WATCH | id::MIGRATE);
-        let is_concerned = match is_consistent(selected) {
-            true => swaps.fenced().any(|it| it == selected || matches!(spec.id, id::MOVE | id::COPY)),
-            false => !hold.unfenced.is_empty(),
-        };
-        let (is_own, since) = (self.has_swap(client.id), client.arrived);
-        uses_keys && is_concerned && !is_own && self.hold_for_swap(connection, since)
+        let (is_own, since) = (self.state.swaps.by_client.contains_key(&client.id), client.arrived);
+        is_concerned && !is_own && self.hold_for_swap(connection, since)
+    }
+
+    /// Whether a database is local, and a transaction that swaps may have taken effect in part.
+    pub(crate) fn is_held_locally(&self, database: DatabaseId) -> bool {
+        let open = self.raft.view().swaps.open();
+        !is_consistent(database)
+            && !is_available(database)
+            && (self.state.swaps.by_client.values().any(|swap| swap.holds_local)
+                || open.is_some_and(|open| {
+                    open.may_have_begun() && open.moves(database) && self.raft.outage().is_none()
+                }))
     }
 
     /// Suspends a client until the mapping may have changed. Returns false instead if its command, which

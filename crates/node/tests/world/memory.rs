@@ -60,7 +60,9 @@ fn oom_rejects_a_transaction_as_a_whole() {
     limit(&mut world, other, 1);
     let discarded = "-EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.";
     assert_replies(&mut world, client, &[("EXEC", discarded), ("GET x", "$1\r\n1"), ("MULTI", "+OK")]);
-    assert_eq!(world.call(client, "GET x"), FULL, "what is gathered takes memory, whatever it is");
+    assert_replies(&mut world, client, &[("GET x", "+QUEUED"), ("DEL y", "+QUEUED")]);
+    assert_replies(&mut world, client, &[("EXEC", "*2\r\n$1\r\n1\r\n:0"), ("MULTI", "+OK")]);
+    assert_eq!(world.call(client, "INCR x"), FULL);
     assert_replies(
         &mut world,
         client,

@@ -167,3 +167,134 @@ fn a_blocked_client_goes_on_waiting_if_a_swap_brings_another_type() {
     assert_eq!(converse(&mut world, other, "SELECT 0; DEL q; RPUSH q a"), "+OK :1 :1");
     assert_eq!(world.take(blocked), "*2\r\n$1\r\nq\r\n$1\r\na\r\n");
 }
+
+/// The faults of a gateway that outlast the patience of the meta group's leader.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum GatewayFault {
+    Pause,
+    Partition,
+    Crash,
+}
+
+/// Runs `meanwhile` while a node has a fault.
+fn with_fault(world: &mut World, node: u32, fault: GatewayFault, meanwhile: impl FnOnce(&mut World)) {
+    match fault {
+        GatewayFault::Pause => world.member(node).paused = true,
+        GatewayFault::Partition => world.isolate(node),
+        GatewayFault::Crash => world.crash(node),
+    }
+    world.run_for(Duration::from_secs(2));
+    meanwhile(world);
+    match fault {
+        GatewayFault::Pause => world.member(node).paused = false,
+        GatewayFault::Partition => world.heal(),
+        GatewayFault::Crash => world.restart(node),
+    }
+    world.until_ready();
+    world.run_for(Duration::from_secs(2));
+}
+
+/// Interrupts a transaction at each of its steps, while another that watches the same key goes ahead.
+fn assert_one_of_two_watchers_swaps(shards: u32, fault: GatewayFault, command: &str) {
+    let transaction = format!("MULTI; {command}; SWAPDB 0 1; EXEC");
+    let (mut world, other, follower) = cluster(shards);
+    for rounds in 1.. {
+        converse(&mut world, other, "FLUSHALL; SELECT 1; SET a 10; SELECT 0; SET a 1; WATCH a");
+        let client = world.connect(follower);
+        assert_eq!(converse(&mut world, client, "WATCH a"), "+OK");
+        world.send(client, &pipeline(&transaction));
+        let is_over = (0..rounds).fold(false, |_, _| !world.round());
+        let mut replies = String::new();
+        with_fault(&mut world, follower, fault, |world| replies = converse(world, other, &transaction));
+        if fault != GatewayFault::Crash {
+            replies += &receive_line(&mut world, client);
+        }
+        let context = format!("{fault:?} after {rounds} rounds: {replies}");
+        assert!(replies.matches("*2").count() <= 1 && !replies.contains("1 -TRYAGAIN"), "{context}");
+        let counted = if command.contains("INCR") { "$1 1" } else { "$-1" };
+        assert_eq!(
+            converse(&mut world, other, "MGET a b; SELECT 1; MGET a b"),
+            format!("*2 $2 10 $-1 +OK *2 $1 1 {counted}"),
+            "{context}"
+        );
+        if is_over {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_stalled_gateway_lets_nobody_between_a_transaction_and_its_swap() {
+    let _settled = ["swap_committed_by_receipt", "swap_aborted_by_receipt"].map(base::marks::expect);
+    assert_one_of_two_watchers_swaps(1, GatewayFault::Pause, "INCR b");
+}
+
+#[test]
+fn a_stalled_gateway_lets_nobody_between_a_reading_script_and_its_swap() {
+    assert_one_of_two_watchers_swaps(2, GatewayFault::Pause, "EVAL return·redis.call('EXISTS','a') 0");
+}
+
+#[test]
+fn a_transaction_and_its_swap_take_effect_together_across_a_partition() {
+    assert_one_of_two_watchers_swaps(2, GatewayFault::Partition, "INCR b");
+}
+
+#[test]
+fn a_transaction_and_its_swap_take_effect_together_across_a_crash() {
+    assert_one_of_two_watchers_swaps(1, GatewayFault::Crash, "EVAL return·redis.call('INCR','b') 0");
+}
+
+#[test]
+fn a_command_that_a_settled_swap_has_overtaken_reaches_no_other_database() {
+    let (mut world, other, follower) = cluster(1);
+    for rounds in 1.. {
+        converse(&mut world, other, "FLUSHALL");
+        let client = world.connect(follower);
+        let transaction = "MULTI; INCR n; CONFIG SET timeout 0; FT.CREATE i SCHEMA t TAG; SWAPDB 0 1; EXEC";
+        world.send(client, &pipeline(transaction));
+        let is_over = (0..rounds).fold(false, |_, _| !world.round());
+        with_fault(&mut world, follower, GatewayFault::Pause, |_| ());
+        let reply = receive_line(&mut world, client);
+        assert_eq!(converse(&mut world, other, "DBSIZE; FT._LIST"), ":0 *0", "{rounds}: {reply}");
+        if is_over {
+            break;
+        }
+    }
+}
+
+#[test]
+fn nobody_sees_a_part_of_a_transaction_with_swaps() {
+    for mode in ["consistent", "local"] {
+        let mut world = World::cluster(3);
+        let swapper = world.connect(1);
+        let create = format!(
+            "DATABASE CREATE x MODE {mode} INDEX 20; DATABASE CREATE y MODE {mode} INDEX 21; SELECT 20"
+        );
+        assert_eq!(converse(&mut world, swapper, &create), ":20 :21 +OK");
+        for commands in [
+            "SET k 1; RPUSH q 1; SWAPDB 20 21",
+            "SELECT 21; SET k 1; RPUSH q 1; SWAPDB 20 21; FT.CREATE i SCHEMA t TAG; SWAPDB 20 21",
+        ] {
+            let (reader, blocked) = (world.connect(1), world.connect(1));
+            converse(&mut world, swapper, "SELECT 21; FLUSHDB; SELECT 20; FLUSHDB");
+            converse(&mut world, reader, "SELECT 20");
+            converse(&mut world, blocked, "SELECT 20; BLPOP q 0.9");
+            world.send(swapper, &pipeline(&format!("MULTI; {commands}; EXEC")));
+            for _ in 0..60 {
+                world.send(reader, &pipeline("EXISTS k"));
+                world.round();
+            }
+            assert!(!receive_line(&mut world, swapper).contains('-'), "{mode}: {commands}");
+            assert_eq!(receive_line(&mut world, reader), [":0"; 60].join(" "), "{mode}: {commands}");
+            assert_eq!(receive_line(&mut world, blocked), "*-1", "{mode}: {commands}");
+        }
+    }
+}
+
+#[test]
+fn a_transaction_may_drop_and_create_databases_between_its_swaps() {
+    let (mut world, client, _) = cluster(1);
+    let commands = "DATABASE CREATE x MODE consistent INDEX 20; MULTI; INCR a; SWAPDB 0 20; DATABASE DROP x FORCE; \
+                    SWAPDB 1 2; SWAPDB 0 2; SWAPDB 2 20; EXEC; GET a; SELECT 2; GET a";
+    assert_eq!(converse(&mut world, client, commands), ":20 +OK *6 :2 +OK +OK +OK +OK +OK $2 10 +OK $1 2");
+}

@@ -40,6 +40,10 @@ fn a_transaction_that_would_run_out_of_order_is_refused_before_any_effect() {
         &format!("FUNCTION LOAD REPLACE {}; FCALL f 0", library("f", 2)),
         &format!("FUNCTION LOAD {}; FCALL g 0", library("g", 2)),
         "FUNCTION DELETE f; FCALL f 0",
+        "SWAPDB 1 2; EVAL redis.pcall('select',99)redis.call('get','k') 0",
+        "SWAPDB 1 2; SELECT 2; EVAL redis.call('get','k') 0",
+        "INFO keyspace; SET j 2",
+        "DATABASE INFO 1; SET j 2",
         "FUNCTION FLUSH; FCALL f 0",
         &format!("SCRIPT FLUSH; EVALSHA {SHA} 0"),
         "DATABASE CREATE y MODE consistent; SELECT y; SET k 2",
@@ -82,6 +86,16 @@ fn any_other_transaction_has_the_effect_of_its_order() {
         (&format!("FUNCTION LOAD {}; FCALL f 0; FUNCTION DELETE g; EXEC", library("g", 2)), "*3 $1 g :1 +OK"),
         ("FCALL f 0; FUNCTION FLUSH; FUNCTION LIST; EXEC", "*3 :1 +OK *0"),
         (&format!("SCRIPT LOAD return·1; EVALSHA {SHA} 0; SCRIPT EXISTS {SHA}; EXEC"), ":1 *1 :1"),
+        (&format!("SCRIPT FLUSH; EVAL return·1 0; EXEC; EVALSHA {SHA} 0"), "*2 +OK :1 :1"),
+        (&format!("EVAL return·1 0; SCRIPT FLUSH; EXEC; SCRIPT EXISTS {SHA}"), "*2 :1 +OK *1 :0"),
+        (&format!("SCRIPT EXISTS {SHA}; EVAL return·1 0; SCRIPT EXISTS {SHA}; EXEC"), "*3 *1 :0 :1 *1 :1"),
+        (
+            &format!("SCRIPT EXISTS {SHA}; SCRIPT LOAD return·1; EVALSHA {SHA} 0; EXEC"),
+            &format!("*1 :0 $40 {SHA} :1"),
+        ),
+        ("GET k; INFO keyspace; SET j 2; EXEC", "db1:keys=1,expires=0,avg_ttl=0  +OK"),
+        ("SET j 2; INFO keyspace; GET k; EXEC", "db1:keys=2,expires=0,avg_ttl=0  $1 1"),
+        ("SET j 2; INFO server; SET l 2; EXEC", "+OK"),
         ("CONFIG SET maxmemory 1gb; INCR k; CONFIG GET maxmemory; EXEC", ":2 *2 $9 maxmemory $10 1073741824"),
         ("DATABASE CREATE y MODE local INDEX 21; SELECT y; EXEC; DBSIZE", "*2 :21 +OK :0"),
         ("SELECT 0; FT.CREATE j SCHEMA t TEXT; FLUSHDB; EXEC; FT._LIST", "*3 +OK +OK +OK *0"),
@@ -97,16 +111,15 @@ fn any_other_transaction_has_the_effect_of_its_order() {
 }
 
 #[test]
-fn the_messages_of_a_script_precede_a_later_publish() {
+fn the_messages_of_a_script_keep_their_place() {
     let (mut world, client) = prepared();
     let subscriber = world.connect(1);
     converse(&mut world, subscriber, "SUBSCRIBE c");
-    converse(
-        &mut world,
-        client,
-        "MULTI; PUBLISH c x; EVAL redis.call('publish','c','y') 0; PUBLISH c z; EXEC",
-    );
-    assert_eq!(world.take(subscriber).matches(['x', 'y', 'z']).collect::<String>(), "xyz");
+    for first in ["PING", "CONFIG SET timeout 0"] {
+        let publish = "PUBLISH c x; EVAL redis.call('publish','c','y') 0; PUBLISH c z";
+        converse(&mut world, client, &format!("MULTI; {first}; {publish}; EXEC"));
+        assert_eq!(world.take(subscriber).matches(['x', 'y', 'z']).collect::<String>(), "xyz", "{first}");
+    }
 }
 
 #[test]

@@ -227,7 +227,7 @@ impl ScriptHost {
             ("select", [index]) => match command::args::database_index(index) {
                 Ok(index) => match self.context.database(index) {
                     Ok(database) => {
-                        self.database = database;
+                        (self.database, self.has_selected) = (database, true);
                         out.ok();
                     }
                     Err(why) => out.error(why),
@@ -307,7 +307,6 @@ impl ScriptHost {
         reply: &mut Vec<u8>,
     ) -> Result<(), Halt> {
         if matches!(spec.scope, Scope::Connection | Scope::Node | Scope::Script) {
-            self.has_selected |= spec.id == id::SELECT;
             return self.run_local(spec, args, protocol, reply);
         }
         let invocation = match self.invocation(spec, args, protocol) {

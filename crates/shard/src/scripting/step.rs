@@ -120,9 +120,9 @@ impl Step {
     }
 
     /// Sets the guard, if it is a script.
-    pub fn set_guard(&mut self, guard: Option<Arc<dyn CallGuard>>) {
+    pub fn set_guard(&mut self, guard: Arc<dyn CallGuard>) {
         if let StepKind::Script(script) = &mut self.kind {
-            script.guard = guard;
+            script.guard = Some(guard);
         }
     }
 

@@ -6,9 +6,9 @@
 use super::StateMachine;
 use crate::errors::RequestError;
 use crate::lock_set::{self, CommitCondition};
-use crate::op::Op;
+use crate::op::{Op, Receipt, RequestId};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, GroupId, MappingEpoch};
+use base::{DatabaseId, GroupId, MappingEpoch, NodeId, SessionId};
 use std::collections::BTreeMap;
 use twophase::Prepare;
 
@@ -58,6 +58,21 @@ impl MappingFences {
     }
 }
 
+/// The session of the receipts that decide swaps. No gateway has it.
+const SWAP_SESSION: SessionId = SessionId { node: NodeId::NONE, incarnation: 0 };
+
+/// The receipt of the transaction to which the swap with this fence is bound. It replaces that of any earlier
+/// swap, which has ended by then.
+pub fn swap_receipt(fence: MappingEpoch) -> Receipt<'static> {
+    Receipt { id: RequestId { session: SWAP_SESSION, sequence: fence.0, watermark: fence.0 }, results: b"" }
+}
+
+/// Whether a receipt decides a swap.
+#[inline]
+pub(super) fn decides_swap(receipt: &Receipt<'_>) -> bool {
+    receipt.id.session == SWAP_SESSION
+}
+
 /// The last shard that has been split off, by the reply to `Op::FenceMapping`. It lacks that fence.
 pub fn last_child_of(reply: &[u8]) -> Option<GroupId> {
     Some(GroupId(u32::from_le_bytes(reply.try_into().ok()?)))
@@ -78,6 +93,13 @@ impl StateMachine {
             epoch < self.mapping.newest
                 && !lock_set::visit_locks(op, &mut |database, _, _| self.accepts_epoch(database, epoch))
         }
+    }
+
+    /// Whether an operation is a transaction whose swap was settled as not executed.
+    #[inline]
+    pub(super) fn has_lost_swap(&self, op: &Op<'_>) -> bool {
+        let is_settled = |receipt: &Receipt<'_>| decides_swap(receipt) && !self.receipts.accepts(receipt.id);
+        matches!(op, Op::Transaction(transaction) if transaction.receipts.iter().any(is_settled))
     }
 
     /// Whether a database may be used by the mapping of `epoch`.

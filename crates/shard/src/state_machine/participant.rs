@@ -5,6 +5,7 @@ use super::execute::run_transaction;
 use super::fork::Fork;
 use super::indexes::is_pin;
 use super::jobs::ShardJobs;
+use super::mapping::decides_swap;
 use super::receipts::Receipts;
 use super::sessions::Session;
 use super::{State, StateMachine, UNDO_BYTES_MAX};
@@ -184,9 +185,10 @@ impl Shard for ShardData<'_> {
         if !self.fences.is_empty() && locks.iter().any(|(database, ..)| self.fences.is_closed(*database)) {
             return Err(RequestError::DatabaseGone.to_resp());
         }
-        if !transaction.receipts.iter().all(|receipt| self.receipts.accepts(receipt.id)) {
+        if let Some(settled) = transaction.receipts.iter().find(|it| !self.receipts.accepts(it.id)) {
             base::mark!("settled_request_not_prepared");
-            return Err(RequestError::Contention.to_resp());
+            let error = if decides_swap(settled) { RequestError::Swapped } else { RequestError::Contention };
+            return Err(error.to_resp());
         }
         let checkpoint =
             self.jobs.admit(transaction.checkpoint).map_err(|()| RequestError::Contention.to_resp())?;

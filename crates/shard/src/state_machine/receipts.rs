@@ -2,7 +2,8 @@
 //! (`docs/decisions/0031-scripts-at-the-leader.md`).
 //!
 //! A request's receipt is part of the transaction that executes it. A gateway that gets no reply *settles*
-//! the request: the shard returns its results, or promises never to accept it.
+//! the request: the shard returns its results, or promises never to accept it. The transaction of a swap is
+//! settled in the same way (`mapping::swap_receipt`).
 //!
 //! Invariant: a request id is used at most once, either by a committed transaction or by that promise.
 

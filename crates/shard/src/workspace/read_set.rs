@@ -30,8 +30,8 @@ pub struct FetchedKey {
     pub database: DatabaseId,
     /// The key.
     pub key: Bytes,
-    /// The shard revision of its last change; 0 if it doesn't exist; `Revision::CHANGING` if the entry being
-    /// applied has changed it.
+    /// The shard revision of its last change; if it doesn't exist, 0 or the version of a watch on it;
+    /// `Revision::CHANGING` if the entry being applied has changed it.
     pub version: Revision,
     /// Its content, if it exists and more than its version was requested.
     pub content: Option<Content>,

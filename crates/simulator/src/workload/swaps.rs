@@ -85,7 +85,10 @@ impl Swaps {
         let ([a, b], swap) =
             (keys.each_ref().map(String::as_str), vec!["SWAPDB", DATABASES[0], DATABASES[1]]);
         self.put(&["SELECT", DATABASES[db]], Purpose::Other, out);
-        let (commands, in_multi, steps) = match out.rng.below(if may_swap(history) { 28 } else { 24 }) {
+        let (commands, in_multi, steps) = match out.rng.below(if may_swap(history) { 30 } else { 24 }) {
+            24.. if watch.is_some_and(|watch| watch.read.is_some()) => {
+                (vec![vec!["GET", a], vec!["INCR", b], swap], true, vec![Get(db, 0), Increment(db, 1), Swap])
+            }
             _ if let Some(watch) = watch => (vec![vec!["GET", a]], watch.read.is_some(), vec![Get(db, 0)]),
             _ if std::mem::take(&mut self.watch_others[worker]) => {
                 (vec![vec!["EVAL", INCREMENT_ALL, "1", a]], true, vec![Increment(db, 0)])
@@ -110,6 +113,8 @@ impl Swaps {
             23 => (vec![vec!["INCR", a], vec!["INCR", b]], true, vec![Increment(db, 0), Increment(db, 1)]),
             24 => (vec![vec!["GET", a], swap], true, vec![Get(db, 0), Swap]),
             25 => (vec![swap, vec!["GET", a]], true, vec![Swap, Get(db, 0)]),
+            26 => (vec![vec!["INCR", a], swap], true, vec![Increment(db, 0), Swap]),
+            27 => (vec![vec!["EVAL", INCREMENT_ALL, "1", a], swap], true, vec![Increment(db, 0), Swap]),
             _ => (vec![swap], false, vec![Swap]),
         };
         if in_multi && steps.contains(&Swap) {

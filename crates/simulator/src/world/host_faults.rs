@@ -34,6 +34,13 @@ impl<P: Program> World<P> {
         self.hosts[host].process.as_ref().is_some_and(|process| process.program.has_partial_repair())
     }
 
+    /// The host that drives a swap which is bound to a transaction.
+    pub fn gateway_of_bound_swap(&self) -> Option<usize> {
+        self.hosts
+            .iter()
+            .position(|host| host.process.as_ref().is_some_and(|it| it.program.drives_bound_swap()))
+    }
+
     /// The hosts with a non-leading replica of the group, longest log first.
     pub(crate) fn followers_of(&self, group: GroupId) -> Vec<usize> {
         let mut followers: Vec<(usize, Probe)> =

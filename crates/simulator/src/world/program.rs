@@ -35,6 +35,11 @@ pub trait Program: Core<Input = Input, Effect = Effect> + Sized {
     /// The reasons why it isn't ready; empty if it is.
     fn not_ready(&self, now: Time) -> Vec<String>;
 
+    /// Whether it drives a swap that is bound to a transaction.
+    fn drives_bound_swap(&self) -> bool {
+        false
+    }
+
     /// Its status.
     fn status(&self, _now: Time) -> Option<Status> {
         None
@@ -100,6 +105,10 @@ impl Program for Node {
 
     fn has_partial_repair(&self) -> bool {
         Node::has_partial_repair(self)
+    }
+
+    fn drives_bound_swap(&self) -> bool {
+        Node::drives_bound_swap(self)
     }
 
     fn not_ready(&self, now: Time) -> Vec<String> {

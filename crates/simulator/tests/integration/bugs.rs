@@ -41,6 +41,11 @@ fn command_routed_before_a_swap_is_detected() {
 }
 
 #[test]
+fn swap_that_ends_unlike_its_transaction_is_detected() {
+    SWAP_WITHOUT_RECEIPT.assert_detected_as(|violation| violation.checker == "swaps");
+}
+
+#[test]
 fn swap_out_of_order_in_a_transaction_is_detected() {
     EXEC_REORDERED.assert_detected_as(|violation| violation.checker == "swaps");
 }

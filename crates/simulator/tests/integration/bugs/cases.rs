@@ -466,6 +466,12 @@ pub const OLD_MAPPING_ACCEPTED: Case = Case {
 pub const EXEC_REORDERED: Case =
     Case { bug: |settings| settings.config.bugs.exec_ignores_order = true, ..OLD_MAPPING_ACCEPTED };
 
+pub const SWAP_WITHOUT_RECEIPT: Case = Case {
+    faults: Scripted(scripts::pause_the_gateways_of_bound_swaps),
+    bug: |settings| settings.config.bugs.swap_ignores_receipt = true,
+    ..OLD_MAPPING_ACCEPTED
+};
+
 pub const MISSING_KEY_UNWATCHED: Case =
     Case { bug: |settings| settings.config.bugs.watch_skips_missing_keys = true, ..OLD_MAPPING_ACCEPTED };
 
@@ -644,6 +650,7 @@ pub const ALL: &[(&str, Case)] = &[
     ("one-phase-at-primary", ONE_PHASE_AT_PRIMARY),
     ("held-batch-overtaken", HELD_BATCH_OVERTAKEN),
     ("old-mapping-accepted", OLD_MAPPING_ACCEPTED),
+    ("swap-without-receipt", SWAP_WITHOUT_RECEIPT),
     ("exec-reordered", EXEC_REORDERED),
     ("missing-key-unwatched", MISSING_KEY_UNWATCHED),
     ("index-taken-for-revision", INDEX_TAKEN_FOR_REVISION),

@@ -198,6 +198,16 @@ pub fn pause_the_leader_at_each_burst(world: &mut Cluster) {
     }
 }
 
+/// Another node has to end a swap, just before or after its transaction has committed.
+pub fn pause_the_gateways_of_bound_swaps(world: &mut Cluster) {
+    for round in 0..6 {
+        let Some(gateway) = wait_for(world, Cluster::gateway_of_bound_swap) else { continue };
+        world.run_until(world.now() + round % 3 * MILLI / 2);
+        world.start_fault(Fault::Pause(vec![gateway], false), 2 * SECOND);
+        run_for(world, 2_500);
+    }
+}
+
 /// The leader reads old replies to its heartbeats when it resumes, and knows nothing of its successor.
 pub fn pause_the_leader_with_replies_in_flight(world: &mut Cluster) {
     delay_messages(world, 20);

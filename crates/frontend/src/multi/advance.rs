@@ -1,0 +1,67 @@
+//! Commands of the gateway that report what a later command of their transaction changes. They run after the
+//! commit like the others, so the figures of keys are read in advance, and the script cache is wound back.
+
+use super::QueuedCommands;
+use crate::frontend::Frontend;
+use bytes::Bytes;
+use command::{Spec, id};
+use env::request::ConnectionId;
+use resp::{Protocol, Writer};
+use script::Sha;
+
+/// Whether a command reports the number of keys, among other figures.
+pub(super) fn counts_keys(spec: &Spec, args: &[&[u8]]) -> bool {
+    match spec.id {
+        id::INFO => status::info::is_requested(&args[1..], "keyspace"),
+        id => matches!(id, id::DATABASE_INFO | id::DATABASE_LIST),
+    }
+}
+
+/// The source that a command puts into this node's script cache.
+pub(super) fn cached_source<'a>(spec: &Spec, args: &'a [Bytes]) -> Option<&'a Bytes> {
+    matches!(spec.id, id::EVAL | id::EVAL_RO).then(|| &args[1])
+}
+
+impl QueuedCommands {
+    /// Whether a command reads or empties the script cache.
+    pub(super) fn inspects_scripts(&self) -> bool {
+        let mut ids = self.commands.iter().map(|(spec, _)| spec.id);
+        ids.any(|id| matches!(id, id::SCRIPT_EXISTS | id::SCRIPT_SHOW | id::SCRIPT_FLUSH))
+    }
+}
+
+impl Frontend<'_> {
+    /// The present reply to a command that `counts_keys`.
+    pub(super) fn reply_in_advance(
+        &mut self,
+        connection: ConnectionId,
+        protocol: Protocol,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> Bytes {
+        let mut reply = Vec::new();
+        let mut out = Writer::new(&mut reply, protocol);
+        match spec.id {
+            id::INFO => {
+                let status = self.status_for(connection);
+                out.verbatim(*b"txt", self.info_text(status, &args[1..]).as_bytes());
+            }
+            id::DATABASE_INFO => self.describe_database(args[2], &mut out).unwrap_or_else(|it| out.error(it)),
+            _ => self.list_databases(&mut out),
+        }
+        reply.into()
+    }
+
+    /// The scripts that a transaction will add to the cache, if one of its commands could tell.
+    pub(super) fn new_scripts(&mut self, queued: &QueuedCommands) -> Vec<Sha> {
+        if !queued.inspects_scripts() {
+            return Vec::new();
+        }
+        let sources = queued.commands.iter().filter_map(|(spec, args)| match spec.id {
+            id::SCRIPT_LOAD => args.get(2),
+            _ => cached_source(spec, args),
+        });
+        let hashes = sources.map(|source| Sha::of(source));
+        hashes.filter(|sha| self.coordinator.script_source(self.raft, *sha).is_none()).collect()
+    }
+}

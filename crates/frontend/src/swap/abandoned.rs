@@ -1,0 +1,110 @@
+//! Ends the catalog's open swap if its gateway has given it up, is lost, or keeps the other clients waiting
+//! without a sign of life. The gateway does that itself, and so does the meta group's leader.
+//!
+//! Invariant: a bound swap is committed if its transaction's receipt exists, and aborted only after the shard
+//! has promised never to record it.
+
+use super::{RESEND_INTERVAL, Stage, Swap};
+use crate::frontend::Frontend;
+use base::codec::Decode;
+use base::{Duration, GroupId, MappingEpoch, Slot, Time};
+use bytes::Bytes;
+use catalog::state::swaps::SwapStep;
+use env::Env;
+use env::request::Waiter;
+use shard::errors::RequestError;
+use shard::op::Op;
+use shard::state_machine::mapping::swap_receipt;
+use shard::state_machine::receipts::Settlement;
+
+/// What this node has seen of the open swap.
+#[derive(Debug, Default)]
+pub(super) struct Watchdog {
+    fence: MappingEpoch,
+    /// Its number of renewals, and when this node first saw that.
+    renewed: (u32, Time),
+    /// Names the requests for its receipt.
+    id: u64,
+    next_attempt: Time,
+    /// The last swap that this node has committed. The view may still show it as open.
+    ended: MappingEpoch,
+}
+
+impl Watchdog {
+    /// Records that the swap with this fence is over.
+    pub(super) fn record_end(&mut self, fence: MappingEpoch) {
+        self.ended = self.ended.max(fence);
+    }
+}
+
+/// The interval at which a gateway renews the swap of a running transaction.
+pub(super) fn renewal_interval(env: &Env) -> Duration {
+    env.config().request_timeout / 5
+}
+
+impl Frontend<'_> {
+    /// The shard with the receipts of swaps. A split leaves the first slot and the receipts with the parent.
+    pub(super) fn swap_receipt_shard(&self) -> GroupId {
+        self.raft.view().slots.group_of(Slot::of_hash(0))
+    }
+
+    pub(super) fn end_abandoned_swap(&mut self) {
+        let (swaps, now) = (&self.raft.view().swaps, self.env.now());
+        let Some((fence, open)) = swaps.fence().zip(swaps.open()) else { return };
+        if self.state.swaps.watchdog.fence != fence {
+            let (id, watchdog) = (self.state.next_operation_id(), &mut self.state.swaps.watchdog);
+            *watchdog = Watchdog {
+                fence,
+                renewed: (open.renewals, now),
+                id,
+                next_attempt: now,
+                ended: watchdog.ended,
+            };
+        }
+        let own = &mut self.state.swaps;
+        if own.watchdog.renewed.0 != open.renewals {
+            own.watchdog.renewed = (open.renewals, now);
+        }
+        let is_late = now.since(own.watchdog.renewed.1) >= 3 * renewal_interval(self.env);
+        let is_driven =
+            |swap: &Swap| !matches!(swap.stage, Stage::Waiting(_) | Stage::Done | Stage::Failed(_));
+        let is_abandoned = match open.gateway == self.env.me() {
+            true => is_late || !own.by_client.values().any(is_driven),
+            false => {
+                self.raft.is_serving(GroupId::META) && (is_late || !self.env.is_in_contact(open.gateway))
+            }
+        };
+        if !is_abandoned || fence <= own.watchdog.ended || now < own.watchdog.next_attempt {
+            return;
+        }
+        own.watchdog.next_attempt = now + RESEND_INTERVAL;
+        #[cfg(feature = "bugs")]
+        if self.env.config().bugs.swap_ignores_receipt {
+            return self.write_swap_step(Waiter::None, SwapStep::Abort(fence));
+        }
+        if open.is_bound {
+            let waiter = Waiter::Swap { id: own.watchdog.id, since: now };
+            self.write(self.swap_receipt_shard(), waiter, &Op::Settle(swap_receipt(fence).id));
+        } else {
+            base::mark!("swap_cancelled");
+            self.write_swap_step(Waiter::None, SwapStep::Cancel(fence));
+        }
+    }
+
+    /// Ends a bound swap as its transaction has ended. After any other reply, the shard is asked again.
+    pub(super) fn handle_swap_settlement(&mut self, id: u64, reply: Result<Bytes, RequestError>) {
+        let Watchdog { fence, id: awaited, .. } = self.state.swaps.watchdog;
+        let step = match reply.ok().filter(|_| id == awaited).map(Settlement::from_bytes) {
+            Some(Ok(Settlement::Executed(_))) => {
+                base::mark!("swap_committed_by_receipt");
+                SwapStep::Commit(fence, u32::MAX)
+            }
+            Some(Ok(Settlement::NotExecuted)) => {
+                base::mark!("swap_aborted_by_receipt");
+                SwapStep::Abort(fence)
+            }
+            _ => return,
+        };
+        self.write_swap_step(Waiter::None, step);
+    }
+}

@@ -1,0 +1,137 @@
+//! The swap of a transaction, as EXEC sees it: `prepare_swap` before its commands on keys, `commit_swap` at
+//! each of its SWAPDB commands, and `release_swap` at its end.
+
+use super::{Kind, Stage, Swap};
+use crate::frontend::Frontend;
+use base::{DatabaseId, GroupId, MappingEpoch};
+use catalog::state::databases::{is_available, is_consistent};
+use catalog::state::swaps::Pair;
+use env::api::ClientId;
+use env::request::ConnectionId;
+use shard::errors::RequestError;
+use shard::op::Receipt;
+use shard::state_machine::mapping::swap_receipt;
+use std::collections::btree_map::Entry;
+
+/// The error of a command that would meet other databases than those at its place in its transaction.
+pub(super) const OVERTAKEN: &str = "-TRYAGAIN this command was not executed: EXEC was interrupted, and it might now reach \
+                                    the wrong database. The transaction's commands on keys were executed\r\n";
+
+impl Frontend<'_> {
+    /// Fences the databases that a client's EXEC will swap. Returns false until that is done; the client is
+    /// then resumed. `has_keys`: the transaction uses or watches keys.
+    pub(crate) fn prepare_swap(
+        &mut self,
+        connection: ConnectionId,
+        pairs: Vec<Pair>,
+        has_keys: bool,
+    ) -> Result<bool, RequestError> {
+        let Some(client) = self.connections.get(connection) else { return Ok(false) };
+        let kind = match self.raft.database(client.database).filter(|it| has_keys && !is_available(*it)) {
+            Some(database) if is_consistent(database) => Kind::Bound,
+            Some(_) => Kind::Local,
+            None => Kind::Unbound,
+        };
+        let (view, swaps) = (self.raft.view(), &mut self.state.swaps.by_client);
+        let swap = swaps.entry(client.id).or_insert_with(|| Swap::new(kind, pairs.clone(), client.arrived));
+        match &swap.stage {
+            // A change of permissions or databases has changed the transaction meanwhile.
+            _ if (swap.kind, &swap.pairs) != (kind, &pairs) => return Err(RequestError::Interrupted),
+            Stage::Failed(error) => return Err(error.clone()),
+            Stage::Fenced(fence, _) if view.swaps.epoch() > *fence => swap.stage = Stage::Waiting(view.as_of),
+            Stage::Fenced(fence, _) => {
+                swap.began_at = Some(*fence);
+                return Ok(true);
+            }
+            _ => {}
+        }
+        client.hold();
+        self.advance_swaps();
+        Ok(false)
+    }
+
+    /// Whether a client's EXEC may commit a swap.
+    pub(crate) fn has_prepared_swap(&self, connection: ConnectionId) -> bool {
+        self.own_swap(connection).is_some_and(|swap| swap.began_at.is_some())
+    }
+
+    /// The receipt that a client's transaction must record, with its shard, if a swap is bound to it.
+    pub(crate) fn swap_receipt_of(&self, connection: ConnectionId) -> Option<(GroupId, Receipt<'static>)> {
+        let fence = self.own_swap(connection).filter(|swap| swap.kind == Kind::Bound)?.began_at?;
+        Some((self.swap_receipt_shard(), swap_receipt(fence)))
+    }
+
+    /// The epoch for a client's operation on a database. A transaction passes the fences of its own swap.
+    pub(crate) fn client_epoch(&self, connection: ConnectionId, database: DatabaseId) -> MappingEpoch {
+        match self.own_swap(connection) {
+            Some(Swap { stage: Stage::Fenced(fence, _), .. }) => {
+                self.raft.mapping_epoch(database).max(*fence)
+            }
+            _ => self.raft.mapping_epoch(database),
+        }
+    }
+
+    /// Runs a transaction's SWAPDB, which needs the prepared pairs exchanged up to `count`.
+    pub(crate) fn commit_swap(&mut self, connection: ConnectionId, args: &[&[u8]], count: usize) {
+        let reply = match self.own_swap(connection) {
+            Some(swap) if swap.committed >= count => "+OK\r\n".into(),
+            Some(Swap { stage: Stage::Failed(error), .. }) => error.to_resp(),
+            // An outage has answered for an earlier SWAPDB.
+            Some(Swap { request: Some(_), .. }) => RequestError::Unknown.to_resp(),
+            Some(_) => {
+                let Some(ticket) = self.await_catalog_change(connection, args) else { return };
+                self.state.swaps.by_client.entry(ticket.client()).and_modify(|swap| {
+                    (swap.request, swap.since) = (Some((ticket, count)), self.env.now());
+                });
+                return self.advance_swaps();
+            }
+            None => RequestError::Interrupted.to_resp(),
+        };
+        self.connections.reply_now(connection, |out| out.extend_from_slice(&reply));
+    }
+
+    /// The error for a command of an EXEC if its databases may not be those at its place: an earlier SWAPDB
+    /// has failed, or another node has committed a later one.
+    pub(crate) fn swap_order_error(&self, connection: ConnectionId) -> Option<&'static str> {
+        let swap = self.own_swap(connection)?;
+        let is_lost = match swap.stage {
+            _ if swap.request.is_some() => true,
+            Stage::Fenced(fence, _) => swap.is_decided() && self.raft.view().swaps.epoch() > fence,
+            Stage::Failed(_) => true,
+            _ => false,
+        };
+        is_lost.then_some(OVERTAKEN)
+    }
+
+    /// Like `release_swap`, unless the client's EXEC is still in progress.
+    #[inline]
+    pub(crate) fn release_unused_swap(&mut self, connection: ConnectionId) {
+        if !self.state.swaps.by_client.is_empty()
+            && let Some(client) =
+                self.connections.at(connection).filter(|client| !client.transaction.is_executing())
+        {
+            self.release_swap(client.id);
+        }
+    }
+
+    /// Forgets the swap of a client's EXEC, if there is one, and gives it up unless it is committed.
+    #[inline]
+    pub(crate) fn release_swap(&mut self, client: ClientId) {
+        let Entry::Occupied(entry) = self.state.swaps.by_client.entry(client) else { return };
+        if entry.get().kind == Kind::Alone {
+            return;
+        }
+        let swap = entry.remove();
+        if let Some((ticket, _)) = swap.request {
+            self.reply_to_catalog_change(ticket, &RequestError::Unknown.to_resp());
+        }
+        if swap.holds_local {
+            self.refresh_swap_hold();
+        }
+        self.end_abandoned_swap();
+    }
+
+    fn own_swap(&self, connection: ConnectionId) -> Option<&Swap> {
+        self.state.swaps.by_client.get(&self.connections.at(connection)?.id)
+    }
+}

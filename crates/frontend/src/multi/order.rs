@@ -40,7 +40,7 @@ pub(super) struct Ordered {
     /// The positions of those commands, each with the number of pairs that it commits: also the later ones,
     /// up to a command that would see them too early.
     pub(super) swaps: Vec<(usize, usize)>,
-    /// The positions of the commands that count keys, if nothing before them has an effect.
+    /// The positions of the commands that count keys before a write, if no earlier command has an effect.
     pub(super) in_advance: Vec<usize>,
     /// The guards of the scripts that follow a command of the gateway, by position.
     pub(super) guards: BTreeMap<usize, Arc<dyn CallGuard>>,
@@ -90,6 +90,7 @@ impl Frontend<'_> {
         let (user, protocol, index) = (Arc::clone(&client.user), client.protocol, client.database);
         let mut earlier = Earlier { selected: (index, self.raft.database(index)), ..Earlier::default() };
         let (mut ordered, mut has_effects) = (Ordered::default(), false);
+        let last_write = queued.commands.iter().rposition(|(spec, _)| may_write(spec));
         for (position, (spec, owned)) in queued.commands.iter().enumerate() {
             let args = args_of(owned);
             let denied = match &earlier.user {
@@ -108,7 +109,9 @@ impl Frontend<'_> {
                 self.record_key_effect(&mut earlier, position, spec, &args);
                 let swap = self.record_database_effect(&mut earlier, spec, &args);
                 ordered.record_swap(&mut earlier, position, spec, &args, swap);
-                self.record_count(&mut earlier, &mut ordered, position, spec, &args);
+                if Some(position) < last_write {
+                    self.record_count(&mut earlier, &mut ordered, position, spec, &args);
+                }
             } else if has_effects
                 && let Some(cause) = self.dependency(&mut earlier, position, &user, spec, owned)
             {
@@ -118,7 +121,7 @@ impl Frontend<'_> {
                 }
                 return Err(refusal(spec, cause));
             } else {
-                earlier.has_changes |= spec.is_write() || spec.scope == Scope::Script && !spec.is_readonly();
+                earlier.has_changes |= may_write(spec);
             }
         }
         ordered.end_swap_group(&mut earlier);
@@ -310,7 +313,7 @@ impl Frontend<'_> {
     ) {
         if !counts_keys(spec, args) {
             earlier.has_changes |= spec.scope == Scope::Node && !spec.is_publish() && spec.id != id::INFO;
-        } else if !earlier.has_changes {
+        } else if !earlier.has_changes && earlier.user.is_none() {
             ordered.in_advance.push(position);
         } else if spec.id != id::INFO || args.iter().any(|arg| is(arg, "keyspace")) {
             let named = (spec.id == id::DATABASE_INFO).then(|| self.database_index_of(args[2]));
@@ -370,6 +373,15 @@ impl Frontend<'_> {
         };
         earlier.mapping.insert(replaced, (None, spec.name));
         None
+    }
+}
+
+/// Whether a command may change keys as part of the commit.
+fn may_write(spec: &Spec) -> bool {
+    match spec.scope {
+        Scope::Connection | Scope::Node => false,
+        Scope::Script => !matches!(spec.id, id::EVAL_RO | id::EVALSHA_RO | id::FCALL_RO),
+        Scope::Keys | Scope::Cluster => spec.is_write(),
     }
 }
 

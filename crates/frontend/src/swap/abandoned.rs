@@ -17,12 +17,17 @@ use shard::op::Op;
 use shard::state_machine::mapping::swap_receipt;
 use shard::state_machine::receipts::Settlement;
 
-/// What this node has seen of the open swap.
+/// The interval at which the receipt of a prepared transaction is asked for.
+const PREPARED_INTERVAL: Duration = Duration::from_millis(20);
+
+/// This node's view of the open swap.
 #[derive(Debug, Default)]
 pub(super) struct Watchdog {
     fence: MappingEpoch,
-    /// Its number of renewals, and when this node first saw that.
-    renewed: (u32, Time),
+    /// Whether it is bound, and its number of renewals.
+    progress: (bool, u32),
+    /// When this node first saw that.
+    progressed_at: Time,
     /// Names the requests for its receipt.
     id: u64,
     next_attempt: Time,
@@ -51,21 +56,14 @@ impl Frontend<'_> {
     pub(super) fn end_abandoned_swap(&mut self) {
         let (swaps, now) = (&self.raft.view().swaps, self.env.now());
         let Some((fence, open)) = swaps.fence().zip(swaps.open()) else { return };
-        if self.state.swaps.watchdog.fence != fence {
-            let (id, watchdog) = (self.state.next_operation_id(), &mut self.state.swaps.watchdog);
-            *watchdog = Watchdog {
-                fence,
-                renewed: (open.renewals, now),
-                id,
-                next_attempt: now,
-                ended: watchdog.ended,
-            };
+        let progress = (open.is_bound, open.renewals);
+        if (self.state.swaps.watchdog.fence, self.state.swaps.watchdog.progress) != (fence, progress) {
+            let (id, ended) = (self.state.next_operation_id(), self.state.swaps.watchdog.ended);
+            self.state.swaps.watchdog =
+                Watchdog { fence, progress, progressed_at: now, id, next_attempt: now, ended };
         }
         let own = &mut self.state.swaps;
-        if own.watchdog.renewed.0 != open.renewals {
-            own.watchdog.renewed = (open.renewals, now);
-        }
-        let is_late = now.since(own.watchdog.renewed.1) >= 3 * renewal_interval(self.env);
+        let is_late = now.since(own.watchdog.progressed_at) >= 3 * renewal_interval(self.env);
         let is_driven =
             |swap: &Swap| !matches!(swap.stage, Stage::Waiting(_) | Stage::Done | Stage::Failed(_));
         let is_abandoned = match open.gateway == self.env.me() {
@@ -102,6 +100,11 @@ impl Frontend<'_> {
             Some(Ok(Settlement::NotExecuted)) => {
                 base::mark!("swap_aborted_by_receipt");
                 SwapStep::Abort(fence)
+            }
+            // Its outcome is probably on its way, and other clients wait.
+            Some(Ok(Settlement::Prepared)) => {
+                self.state.swaps.watchdog.next_attempt = self.env.now() + PREPARED_INTERVAL;
+                return;
             }
             _ => return,
         };

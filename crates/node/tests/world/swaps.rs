@@ -298,3 +298,15 @@ fn a_transaction_may_drop_and_create_databases_between_its_swaps() {
                     SWAPDB 1 2; SWAPDB 0 2; SWAPDB 2 20; EXEC; GET a; SELECT 2; GET a";
     assert_eq!(converse(&mut world, client, commands), ":20 +OK *6 :2 +OK +OK +OK +OK +OK $2 10 +OK $1 2");
 }
+
+#[test]
+fn a_transaction_that_its_watch_aborts_releases_its_databases_at_once() {
+    let (mut world, other, follower) = cluster(4);
+    let client = world.connect(follower);
+    for change in ["INCR a", "SWAPDB 0 1"] {
+        converse(&mut world, client, "WATCH a");
+        converse(&mut world, other, change);
+        let replies = converse(&mut world, client, "MULTI; INCR b; SWAPDB 0 1; EXEC; EXISTS a");
+        assert_eq!(replies, "+OK *-1 :1", "{change}");
+    }
+}

@@ -193,6 +193,9 @@ pub enum PeerMessage {
     Pong(Time),
     /// Follows each heartbeat of a node that clients should avoid: it is starting, cut off or draining.
     NotServing,
+    /// Follows each heartbeat to a removed node that is readmitted for a handover. It may have restarted
+    /// since the handshake that told it of its removal.
+    MemberRemoved,
     /// Follows a heartbeat: the sender's faults.
     Faults(Vec<Fault>),
     /// A replica's digests, for the node that compares them.

@@ -38,6 +38,7 @@ impl MultiRaft {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_health(health));
             }
             PeerMessage::Usage(usage) => self.handle_usage(io.env, from, usage),
+            PeerMessage::MemberRemoved => self.handle_removal_notice(io.env, from),
             PeerMessage::NotServing => {
                 io.env.peers_mut().entry(from).and_modify(|peer| peer.record_not_serving());
             }

@@ -123,6 +123,7 @@ impl Node {
             | PeerMessage::Located(_)
             | PeerMessage::Health(_)
             | PeerMessage::NotServing
+            | PeerMessage::MemberRemoved
             | PeerMessage::SentinelPort(_)
             | PeerMessage::Usage(_)
             | PeerMessage::Faults(_)

@@ -39,6 +39,7 @@ impl Flow {
             | PeerMessage::Majority(_)
             | PeerMessage::Health(_)
             | PeerMessage::NotServing
+            | PeerMessage::MemberRemoved
             | PeerMessage::SentinelPort(_)
             | PeerMessage::Faults(_)
             | PeerMessage::Usage(_)

@@ -166,6 +166,7 @@ impl PeerMessage {
                 reply.encode(to);
             }
             PeerMessage::NotServing => to.u8(37),
+            PeerMessage::MemberRemoved => to.u8(49),
             PeerMessage::ReadStarted { group, session, id } => {
                 to.u8(42);
                 to.u32(group.0);
@@ -348,6 +349,7 @@ fn decode_background(kind: u8, from: &mut Decoder) -> Result<PeerMessage, Decode
         46 => PeerMessage::Accesses(from.list()?),
         47 => PeerMessage::Relay(Box::new(super::relay::RelayMessage::decode(from)?)),
         48 => PeerMessage::SentinelPort(from.u16()?),
+        49 => PeerMessage::MemberRemoved,
         _ => return Err(DecodeError::Invalid("a message between nodes")),
     })
 }

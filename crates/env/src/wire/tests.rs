@@ -317,6 +317,7 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
         ),
         (PeerMessage::Ping(Time::from_nanos(7)), "1e 0700000000000000"),
         (PeerMessage::NotServing, "25"),
+        (PeerMessage::MemberRemoved, "31"),
         (
             PeerMessage::Digests(super::digests::Digests {
                 id: 1,

@@ -5,7 +5,9 @@ use super::GROUPS_MAX;
 use crate::groups::MultiRaft;
 use crate::replica::Replica;
 use base::{Duration, NodeId, Time};
-use catalog::state::{FAULTS_VERSION, GATHER_VERSION, HEALTH_VERSION, PUBSUB_VERSION, ZONES_VERSION};
+use catalog::state::{
+    FAULTS_VERSION, GATHER_VERSION, HEALTH_VERSION, PUBSUB_VERSION, RELEASE_0_4_VERSION, ZONES_VERSION,
+};
 use env::peer::Peer;
 use env::wire::{Heartbeat, Leadership, PeerMessage};
 use env::{Env, Io};
@@ -57,6 +59,12 @@ impl MultiRaft {
         if !self.serves_clients(io.env, io.env.me()) {
             for node in self.peers_of_version(io.env, ZONES_VERSION) {
                 io.env.send(node, &PeerMessage::NotServing);
+            }
+        }
+        for node in self.readmitted.keys() {
+            // A removed node may be older than the cluster version.
+            if io.env.peers().get(node).is_some_and(|peer| peer.version() >= RELEASE_0_4_VERSION) {
+                io.env.send(*node, &PeerMessage::MemberRemoved);
             }
         }
         let faults = io.env.faults_of(io.env.me()).to_vec();

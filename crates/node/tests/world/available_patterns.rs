@@ -251,6 +251,20 @@ fn a_returning_node_passes_its_probes_only_with_the_deletions_that_it_has_missed
 }
 
 #[test]
+fn a_removed_node_that_restarts_at_once_learns_of_its_removal_again() {
+    let (mut world, clients) = world(4);
+    world.kill(4);
+    seconds(&mut world, 3);
+    assert_replies(&mut world, clients[0], &[("SIHAI REMOVE NODE 4", "+OK")]);
+    seconds(&mut world, 15);
+    for _ in 0..2 {
+        world.restart(4);
+        world.until("it has left", |world| world.members[&base::NodeId(4)].node.is_none());
+        world.kill(4);
+    }
+}
+
+#[test]
 fn a_node_that_was_removed_during_a_partition_hands_over_its_writes() {
     for absence in [5, 150] {
         let (mut world, clients) = world(4);

@@ -68,6 +68,11 @@ pub(super) fn run(id: u32, force: bool, wait: &Wait, credentials: &Credentials) 
             "node {id} is down or cut off, so its last writes to available databases may be nowhere else: to hand \
              them over, let it reach a member within a day"
         );
+    } else if has_available && leaving.is_empty() {
+        eprintln!(
+            "node {id} was removed earlier. If it was down or cut off then, its last writes to available databases may \
+             be nowhere else, until it reaches a member"
+        );
     }
     Ok(())
 }

@@ -62,7 +62,9 @@ fn a_removal_waits_for_writes_to_available_databases_or_warns_of_them() {
 
     join(&dir, "3", &first, &[]).kill();
     wait_for("the link is down", || (first.status()?["nodes"][1]["linked"] == false).then_some(()));
-    assert_says(&expect(0, &format!("node remove 3 --force {}", addr(&first))), "may be nowhere else");
+    for _ in 0..2 {
+        assert_says(&expect(0, &format!("node remove 3 --force {}", addr(&first))), "may be nowhere else");
+    }
 }
 
 /// Nodes whose links can be throttled.

@@ -15,7 +15,7 @@ use base::{DatabaseId, DatabaseIndex, GroupId, MappingEpoch, Revision};
 use bytes::Bytes;
 use catalog::acl::permissions::Denied;
 use command::scatter::slots::{SLOTS_NOT_ATOMIC, has_slots_option};
-use command::{Spec, id};
+use command::{Scope, Spec, id};
 use coordinator::split::Merge;
 use env::Io;
 use env::request::{ConnectionId, ReplyTicket};
@@ -215,7 +215,10 @@ impl Frontend<'_> {
     pub(crate) fn queue_command(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
         // EXEC detects a shortage of memory on other nodes.
         self.raft.free_memory(&mut Io::new(self.env, self.connections));
-        let full = self.raft.memory().is_full() && spec.flags.has(command::Flags::DENYOOM);
+        let full = self.raft.memory().is_full()
+            && (spec.flags.has(command::Flags::DENYOOM)
+                || spec.scope == Scope::Script
+                    && self.coordinator.script_needs_memory(self.raft, spec, args[1]));
         let Some(client) = self.connections.get(connection) else { return };
         let Some(queued) = &mut client.transaction.commands else { return };
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();

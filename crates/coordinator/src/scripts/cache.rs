@@ -149,6 +149,22 @@ impl Coordinator {
         self.scripts.cache.remove(sha);
     }
 
+    /// Whether a script command declares that it writes, without the flag `allow-oom`.
+    pub fn script_needs_memory(&mut self, raft: &MultiRaft, spec: &Spec, name: &[u8]) -> bool {
+        let flags_of = |text: &[u8]| Header::of_script(text).ok()?.flags;
+        let flags = match spec.id {
+            id::EVAL | id::EVAL_RO => flags_of(name),
+            id::EVALSHA | id::EVALSHA_RO => {
+                Sha::parse(name).and_then(|sha| flags_of(&self.script_source(raft, sha)?))
+            }
+            _ => {
+                let found = raft.catalog().zip(str::from_utf8(name).ok());
+                found.and_then(|(catalog, name)| Some(catalog.scripts().function(name)?.1.flags))
+            }
+        };
+        flags.is_some_and(needs_memory)
+    }
+
     /// The code that a script command runs, or the error for the client.
     pub fn resolve_script(
         &mut self,
@@ -191,7 +207,7 @@ impl Coordinator {
             if raft.lacks_replicas() && !flags.has(Flags::NO_WRITES) {
                 return Err(NO_REPLICAS.into());
             }
-            if raft.memory().is_full() && !flags.has(Flags::ALLOW_OOM) && !flags.has(Flags::NO_WRITES) {
+            if raft.memory().is_full() && needs_memory(flags) {
                 return Err("OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'".into());
             }
         }
@@ -231,6 +247,10 @@ impl Coordinator {
         };
         Step { request, kind }
     }
+}
+
+fn needs_memory(flags: Flags) -> bool {
+    !flags.has(Flags::ALLOW_OOM) && !flags.has(Flags::NO_WRITES)
 }
 
 fn check_key_count(args: &[Bytes], no_number: &str) -> Result<(), String> {

@@ -14,7 +14,7 @@ use coordinator::split::Replies;
 use env::Io;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
 use resp::Writer;
-use shard::errors::{NO_REPLICAS, RequestError};
+use shard::errors::{NO_REPLICAS, OUT_OF_MEMORY, RequestError};
 use shard::op::{Op, Transaction, args_of};
 use shard::scripting::step::CallGuard;
 use shard::workspace::OwnedInvocation;
@@ -58,12 +58,9 @@ impl Frontend<'_> {
             self.reply_error(connection, "EXECABORT Transaction discarded because of previous errors.");
             return;
         }
-        if self.raft.lacks_replicas() && queued.commands.iter().any(|(spec, _)| spec.is_write()) {
-            self.reply_error(
-                connection,
-                format_args!("EXECABORT Transaction discarded because of: {NO_REPLICAS}"),
-            );
-            return;
+        if let Some(why) = self.shortage(&queued) {
+            return self
+                .reply_error(connection, format_args!("EXECABORT Transaction discarded because of: {why}"));
         }
         // A swap counts as a change of the watched keys, also if another has undone it.
         let is_same_database = |key: &WatchedKey| {
@@ -125,6 +122,20 @@ impl Frontend<'_> {
         if let Some(client) = self.connections.get(connection) {
             client.transaction.executing = Some(PendingExec { parts, queued, watched, new_scripts });
         }
+    }
+
+    /// The error if a transaction lacks replicas, or memory for a script. Its shards check the memory for its
+    /// other commands.
+    fn shortage(&mut self, queued: &QueuedCommands) -> Option<&'static str> {
+        if self.raft.lacks_replicas() && queued.commands.iter().any(|(spec, _)| spec.is_write()) {
+            return Some(NO_REPLICAS);
+        }
+        let mut scripts = queued.commands.iter().filter(|(spec, _)| spec.scope == Scope::Script).peekable();
+        scripts.peek()?;
+        self.raft.free_memory(&mut Io::new(self.env, self.connections));
+        let is_refused = self.raft.memory().is_full()
+            && scripts.any(|(spec, args)| self.coordinator.script_needs_memory(self.raft, spec, &args[1]));
+        is_refused.then_some(OUT_OF_MEMORY)
     }
 
     /// Replaces the parts of those commands of the gateway that don't simply run at their turn.

@@ -74,6 +74,20 @@ fn oom_rejects_a_transaction_as_a_whole() {
     assert_replies(&mut world, client, &[("EXEC", "*2\r\n$1\r\n1\r\n:1")]);
 }
 
+#[test]
+fn oom_rejects_a_transaction_with_a_script_that_declares_writes() {
+    let mut world = one_shard();
+    let (client, other) = (world.connect(1), world.connect(1));
+    let script = ["EVAL", "#!lua\nreturn 1", "0"];
+    assert_replies(&mut world, client, &[("SET x 1", "+OK"), ("MULTI", "+OK"), ("DEL x", "+QUEUED")]);
+    assert_eq!(world.call_args(client, &script), "+QUEUED\r\n");
+    limit(&mut world, other, 1);
+    assert!(world.call(client, "EXEC").starts_with("-EXECABORT Transaction discarded because of: OOM"));
+    assert_replies(&mut world, client, &[("EXISTS x", ":1"), ("MULTI", "+OK")]);
+    assert_eq!(world.call_args(client, &["EVAL", "#!lua flags=no-writes\nreturn 1", "0"]), "+QUEUED\r\n");
+    assert_eq!(world.call_args(client, &script), FULL);
+}
+
 /// As in Redis. Otherwise consumers that pop by script couldn't drain the queue that fills the memory.
 #[test]
 fn script_that_has_written_continues_despite_oom() {

@@ -207,7 +207,7 @@ impl Barrier {
 fn settled_catalog<'a>(cx: &'a Context, index: Index) -> Result<&'a catalog::state::Catalog, String> {
     let meta = cx.raft.replica(GroupId::META).filter(|meta| meta.applied() >= index);
     let catalog = meta.and_then(|meta| meta.machine().catalog()).ok_or("this node's catalog is behind")?;
-    if catalog.swaps().open().is_some_and(|swap| swap.may_have_begun()) {
+    if catalog.swaps().open().is_some_and(|swap| swap.is_partly_committed()) {
         return Err("a transaction is swapping databases".into());
     }
     // A leader of release 0.3.0 would take part in the middle of its split.

@@ -141,6 +141,8 @@ fn hold(cx: &mut Context, snapshots: bool, local: bool) -> Vec<HeldGroup> {
         replica.is_serving()
             && !is_half_applied
             && !is_splitting(cx, replica)
+            // The mark would have a transaction without its swap.
+            && replica.machine().last_swap_receipt() <= cx.raft.view().swaps.epoch()
             && (local || replica.group() != local_group)
     };
     let groups: Vec<GroupId> = cx.raft.replicas().filter(takes_part).map(Replica::group).collect();

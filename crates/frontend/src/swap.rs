@@ -34,6 +34,9 @@ pub(crate) use hold::SwapHold;
 /// The interval at which a cancellation, or a fence in the local group, is proposed again.
 const RESEND_INTERVAL: Duration = Duration::from_millis(500);
 
+const SWAP_IN_PROGRESS: &str =
+    "-TRYAGAIN not executed: another SWAPDB, or its transaction, is still in progress; retry\r\n";
+
 /// The swaps that this node drives.
 #[derive(Debug, Default)]
 pub(crate) struct Swaps {
@@ -161,8 +164,7 @@ impl Frontend<'_> {
             {
                 self.finish_swap_request(client, fence, as_of)
             }
-            // Another node will commit it.
-            (Stage::Committing(_), ..) if is_decided => self.fail_swap(client, RequestError::Unknown),
+            (Stage::Committing(_), ..) if is_decided => self.leave_swap_to_others(client),
             (_, Some((CatalogOutcome::SwapConflict, as_of)), _) => swap.stage = Stage::Waiting(as_of),
             (Stage::Committing(_), _, Err(error)) => self.fail_swap(client, error),
             (&mut Stage::Binding(fence), Some((CatalogOutcome::Done, _)), _) => {
@@ -205,6 +207,9 @@ impl Frontend<'_> {
         let (view, now) = (self.raft.view(), self.env.now());
         let is_late = now.since(swap.since) >= self.env.config().request_timeout * 4 / 5;
         match &mut swap.stage {
+            Stage::Waiting(_) if is_late && view.swaps.open().is_some() => {
+                return Err(RequestError::Other(SWAP_IN_PROGRESS.into()));
+            }
             Stage::Waiting(_) | Stage::Fencing(_) if is_late => return Err(RequestError::TimedOut),
             Stage::Waiting(as_of) if *as_of <= view.as_of && view.swaps.open().is_none() => {
                 return self.open_swap(swap);
@@ -302,6 +307,18 @@ impl Frontend<'_> {
             by_client.remove(&client);
         }
         self.reply_once_applied(ticket, as_of, Bytes::from_static(b"+OK\r\n"));
+    }
+
+    /// Gives up committing a swap that another node will commit. If fences hide the old mapping until then,
+    /// it has taken effect already.
+    fn leave_swap_to_others(&mut self, client: ClientId) {
+        let Some(swap) = self.state.swaps.by_client.get_mut(&client) else { return };
+        let is_fenced = |pair: &Pair| self.raft.database(pair.0).is_some_and(is_consistent);
+        if let Some((ticket, _)) = swap.request.take_if(|_| swap.pairs.iter().all(is_fenced)) {
+            swap.committed = swap.pairs.len();
+            self.reply_to_catalog_change(ticket, b"+OK\r\n");
+        }
+        self.fail_swap(client, RequestError::Unknown);
     }
 
     fn fail_swap(&mut self, client: ClientId, error: RequestError) {

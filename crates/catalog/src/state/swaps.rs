@@ -60,9 +60,9 @@ pub struct OpenSwap {
 }
 
 impl OpenSwap {
-    /// Whether a part of its transaction may have taken effect.
-    pub fn may_have_begun(&self) -> bool {
-        self.is_bound || self.committed > 0
+    /// Whether some of its pairs are exchanged already.
+    pub fn is_partly_committed(&self) -> bool {
+        self.committed > 0
     }
 
     /// Whether it moves a database.

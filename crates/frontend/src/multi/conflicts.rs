@@ -1,6 +1,7 @@
 //! Tells whether a command on keys depends on an earlier command of the gateway in its transaction. `order`
 //! collects the facts. A script's commands are checked as it runs, which is still before the commit.
 
+use super::advance::counts_keys;
 use super::plan::exec_abort;
 use base::{DatabaseId, slot_of};
 use command::{Scope, Spec, id};
@@ -112,8 +113,12 @@ impl CallGuard for ScriptGuard {
         let Self(changes, used) = self;
         let selection =
             if has_selected { changes.replaced.get(&call.database).copied() } else { changes.selection };
-        let cause =
-            changes.conflict(used, selection, [Some(call.database), call.target], call.spec, &call.args);
+        let cause = match call.spec.id {
+            id::INFO => {
+                changes.replaced.values().next().copied().filter(|_| counts_keys(call.spec, &call.args))
+            }
+            _ => changes.conflict(used, selection, [Some(call.database), call.target], call.spec, &call.args),
+        };
         cause.map_or(Ok(()), |cause| Err(exec_abort(&refusal(call.spec, cause))))
     }
 }

@@ -60,7 +60,9 @@ impl Frontend<'_> {
             && !is_available(database)
             && (self.state.swaps.by_client.values().any(|swap| swap.holds_local)
                 || open.is_some_and(|open| {
-                    open.may_have_begun() && open.moves(database) && self.raft.outage().is_none()
+                    (open.is_bound || open.is_partly_committed())
+                        && open.moves(database)
+                        && self.raft.outage().is_none()
                 }))
     }
 

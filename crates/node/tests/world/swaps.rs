@@ -210,7 +210,7 @@ fn assert_one_of_two_watchers_swaps(shards: u32, fault: GatewayFault, command: &
             replies += &receive_line(&mut world, client);
         }
         let context = format!("{fault:?} after {rounds} rounds: {replies}");
-        assert!(replies.matches("*2").count() <= 1 && !replies.contains("1 -TRYAGAIN"), "{context}");
+        assert!(replies.matches("*2").count() <= 1 && !replies.contains("1 -"), "{context}");
         let counted = if command.contains("INCR") { "$1 1" } else { "$-1" };
         assert_eq!(
             converse(&mut world, other, "MGET a b; SELECT 1; MGET a b"),

@@ -42,6 +42,7 @@ fn a_transaction_that_would_run_out_of_order_is_refused_before_any_effect() {
         "FUNCTION DELETE f; FCALL f 0",
         "SWAPDB 1 2; EVAL redis.pcall('select',99)redis.call('get','k') 0",
         "SWAPDB 1 2; SELECT 2; EVAL redis.call('get','k') 0",
+        "SWAPDB 0 2; EVAL return·redis.call('info','keyspace') 0",
         "INFO keyspace; SET j 2",
         "DATABASE INFO 1; SET j 2",
         "FUNCTION FLUSH; FCALL f 0",

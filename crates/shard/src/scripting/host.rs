@@ -298,6 +298,12 @@ impl ScriptHost {
         })
     }
 
+    /// Ends the transaction if a call depends on an earlier command that would run after it.
+    fn check_order(&self, call: &Invocation<'_>) -> Result<(), Halt> {
+        let checked = self.guard.as_ref().map_or(Ok(()), |guard| guard.check(call, self.has_selected));
+        checked.map_err(|error| Halt::Failed(format!("-{error}\r\n").into()))
+    }
+
     /// Runs a command that has passed the checks.
     fn execute(
         &mut self,
@@ -306,6 +312,11 @@ impl ScriptHost {
         protocol: Protocol,
         reply: &mut Vec<u8>,
     ) -> Result<(), Halt> {
+        if spec.id == id::INFO
+            && let Ok(invocation) = self.invocation(spec, args, protocol)
+        {
+            self.check_order(&invocation)?;
+        }
         if matches!(spec.scope, Scope::Connection | Scope::Node | Scope::Script) {
             return self.run_local(spec, args, protocol, reply);
         }
@@ -316,11 +327,7 @@ impl ScriptHost {
                 return Ok(());
             }
         };
-        if let Some(guard) = &self.guard
-            && let Err(error) = guard.check(&invocation, self.has_selected)
-        {
-            return Err(Halt::Failed(format!("-{error}\r\n").into()));
-        }
+        self.check_order(&invocation)?;
         let (grew, reply_at) = (self.workspace.grows(), reply.len());
         let widen =
             |needs: &mut Needs| self.read_ahead.iter_mut().for_each(|read_ahead| read_ahead.widen(needs));

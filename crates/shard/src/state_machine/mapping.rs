@@ -95,6 +95,11 @@ impl StateMachine {
         }
     }
 
+    /// The fence of the last swap whose transaction has reached this shard, or was settled here.
+    pub fn last_swap_receipt(&self) -> MappingEpoch {
+        MappingEpoch(self.receipts.last_sequence(SWAP_SESSION).unwrap_or_default())
+    }
+
     /// Whether an operation is a transaction whose swap was settled as not executed.
     #[inline]
     pub(super) fn has_lost_swap(&self, op: &Op<'_>) -> bool {

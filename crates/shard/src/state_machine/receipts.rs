@@ -61,6 +61,13 @@ impl Receipts {
             && !self.prepared.contains_key(&(id.session, id.sequence))
     }
 
+    /// The highest sequence of a session that is used, or that a prepared transaction has.
+    pub(super) fn last_sequence(&self, session: SessionId) -> Option<u64> {
+        let gateway = self.gateways.get(&session.node).filter(|it| it.incarnation == session.incarnation);
+        let prepared = self.prepared.range((session, 0)..=(session, u64::MAX)).map(|((_, it), _)| it);
+        gateway.and_then(|it| it.used.keys().next_back()).into_iter().chain(prepared).max().copied()
+    }
+
     /// Records the receipts of a transaction that has taken effect.
     pub(super) fn commit(&mut self, receipts: &[Receipt<'_>]) {
         for receipt in receipts {
@@ -217,6 +224,7 @@ mod tests {
         ]);
         let txn = TxId { timestamp: Timestamp(7), session: id(3, 0, 0).session, sequence: 8 };
         receipts.prepare(txn, &[Receipt { id: id(3, 6, 5), results: b"b" }]);
+        assert_eq!([3, 4].map(|it| receipts.last_sequence(id(it, 0, 0).session)), [Some(6), None]);
         let hex: String = receipts.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
         let golden = "01000000 02000000 0300000000000000 0500000000000000 01000000 0500000000000000 01 01000000 61 \
                       01000000 02000000 0300000000000000 0600000000000000 0500000000000000 \

@@ -62,7 +62,7 @@ struct Swap {
     stage: Stage,
 }
 
-/// What a swap belongs to.
+/// The kind of request that a swap serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     /// A SWAPDB outside a transaction.
@@ -86,7 +86,7 @@ enum Stage {
     Fenced(MappingEpoch, Time),
     Committing(MappingEpoch),
     Done,
-    /// The reply to its remaining commands.
+    /// The error for its transaction's remaining SWAPDB commands.
     Failed(RequestError),
 }
 

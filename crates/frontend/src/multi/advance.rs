@@ -1,5 +1,5 @@
-//! Commands of the gateway that report what a later command of their transaction changes. They run after the
-//! commit like the others, so the figures of keys are read in advance, and the script cache is wound back.
+//! Key counts and the script cache in a transaction. The gateway's commands run after the commit, and would
+//! see the effects of later ones. So key counts are read in advance, and the script cache is rolled back.
 
 use super::QueuedCommands;
 use crate::frontend::Frontend;

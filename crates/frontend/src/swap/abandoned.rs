@@ -1,5 +1,5 @@
 //! Ends the catalog's open swap if its gateway has given it up, is lost, or keeps the other clients waiting
-//! without a sign of life. The gateway does that itself, and so does the meta group's leader.
+//! without a renewal. The gateway does that itself, and so does the meta group's leader.
 //!
 //! Invariant: a bound swap is committed if its transaction's receipt exists, and aborted only after the shard
 //! has promised never to record it.

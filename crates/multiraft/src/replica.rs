@@ -113,8 +113,10 @@ pub struct Replica {
     backlog: backlog::Backlog,
     /// When the fork of the last long write was started.
     forked_at: Time,
-    reads: BTreeMap<Index, Vec<Read>>,
+    /// The reads that need a ReadIndex round, by id, until they are served.
     quorum_reads: BTreeMap<u64, Read>,
+    /// The ids of those whose round has ended, by the index that must be applied first.
+    confirmed_reads: BTreeMap<Index, Vec<u64>>,
     last_read_id: u64,
     /// The epoch of the last `Op::FenceMapping` that this leader has taken.
     proposed_fence: base::MappingEpoch,
@@ -184,7 +186,7 @@ impl Replica {
             pause: pause::Pause::Off,
             backlog: backlog::Backlog::default(),
             forked_at: Time::ZERO,
-            reads: BTreeMap::new(),
+            confirmed_reads: BTreeMap::new(),
             quorum_reads: BTreeMap::new(),
             last_read_id: 0,
             proposed_fence: base::MappingEpoch::FIRST,
@@ -496,16 +498,7 @@ impl Replica {
             Effect::LoadEntries { first, through, bytes_max } => {
                 cx.env.load_entries(self.group, first, through, bytes_max as u64);
             }
-            Effect::ReadReady { ticket, index } => {
-                if let Some(read) = self.quorum_reads.remove(&ticket) {
-                    if index <= self.machine.applied() {
-                        self.serve_read(cx, read);
-                    } else {
-                        self.reads.entry(index).or_default().push(read);
-                    }
-                    self.resume_sessions(cx);
-                }
-            }
+            Effect::ReadReady { ticket, index } => self.handle_read_index(cx, ticket, index),
             Effect::ReadRejected { ticket } => {
                 if let Some(read) = self.quorum_reads.remove(&ticket) {
                     cx.complete(self.group, read.waiter, Outcome::NotLeader(Some(Request::Read(read.query))));

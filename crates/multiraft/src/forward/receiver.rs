@@ -82,7 +82,12 @@ impl Replica {
     /// Serves a session's next request. Returns false if a lock blocks it, and with it the session.
     fn try_serve(&mut self, cx: &mut Context, request: ForwardRequest) -> bool {
         match self.session_lock_wait(cx.env, &request) {
-            None => self.serve_in_order(cx, request),
+            None => {
+                let (session, queued) = (request.session, self.queued_of(request.session).map(VecDeque::len));
+                self.serve_in_order(cx, request);
+                // It may have been requeued.
+                return self.queued_of(session).map(VecDeque::len) == queued;
+            }
             Some(true) => {
                 base::mark!("forwarding_session_waits_for_lock");
                 if cx.env.tracer().is_on() {
@@ -187,8 +192,7 @@ impl Replica {
                 if !is_retry {
                     state.last_read = id;
                 }
-                // The applied state of a busy key may never be free of locks, but a position in the log is.
-                let ordered = self.has_pending_writes(cx.env, session) || self.blocks_query(&query, false);
+                let ordered = self.needs_log_position(cx.env, session, &query);
                 self.read(cx, waiter, query, ordered);
             }
         }
@@ -198,9 +202,31 @@ impl Replica {
     /// needs such a round itself wouldn't.
     fn would_overtake(&self, env: &Env, request: &ForwardRequest) -> bool {
         self.has_quorum_read_from(request.session.node)
-            && (matches!(request.body, ForwardOp::Write { .. })
-                || self.raft.lease_read(env.now()).is_ok()
-                || (self.has_pending_writes(env, request.session) && !self.is_idle()))
+            && match &request.body {
+                ForwardOp::Write { .. } => true,
+                ForwardOp::Read { query, .. } => {
+                    self.raft.lease_read(env.now()).is_ok()
+                        || !self.is_idle() && self.needs_log_position(env, request.session, query)
+                }
+            }
+    }
+
+    /// Whether a read must follow the proposals so far. The applied state of a busy key may never be free of
+    /// locks, but a position in the log is.
+    fn needs_log_position(&self, env: &Env, session: SessionId, query: &[u8]) -> bool {
+        self.has_pending_writes(env, session) || self.blocks_query(query, false)
+    }
+
+    /// Puts a read at the head of its session again. It has met a lock since its session let it pass.
+    pub(crate) fn requeue_read(&mut self, cx: &mut Context, session: SessionId, id: u64, query: Bytes) {
+        let Some(state) = self.sessions.get_mut(&session.node).filter(|it| it.session == session) else {
+            let waiter = Waiter::Forwarded { session, id };
+            return cx.complete(self.group, waiter, Outcome::Rejected(RequestError::Locked));
+        };
+        base::mark!("forwarded_read_requeued");
+        // Its order is checked already.
+        let body = ForwardOp::Read { after: 0, is_retry: true, query };
+        state.queued.push_front(ForwardRequest { group: self.group, session, id, watermark: 0, body });
     }
 
     /// Whether this session's clients may have writes in flight here that their reads must see. Always true
@@ -332,9 +358,8 @@ impl Replica {
             }
             ForwardOp::Read { after, is_retry, query } => {
                 let in_order = *after <= frontier && (*is_retry || *after >= state.last);
-                let ordered = self.has_pending_writes(env, request.session)
-                    || self.last_placed_read(request.session.node).is_some()
-                    || self.blocks_query(query, false);
+                let ordered = self.needs_log_position(env, request.session, query)
+                    || self.last_placed_read(request.session.node).is_some();
                 in_order.then(|| self.lock_wait(env.now(), query, false, ordered && !self.is_idle()))?
             }
         }

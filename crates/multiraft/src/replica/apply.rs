@@ -97,11 +97,11 @@ impl Replica {
             }
             self.applied_term = entry.term;
             self.raft.step(cx.env.now(), Input::Applied { index: entry.index }, &mut self.effects);
-            self.serve_confirmed_reads(cx, entry.index);
             if !cx.shared.skips_backlog {
                 self.backlog.push(entry);
             }
         }
+        self.serve_confirmed_reads(cx);
         // For the meta group too, so that a node that restarts alone still knows its databases and their
         // modes.
         if self.group.is_meta() || has_config_change {
@@ -114,20 +114,6 @@ impl Replica {
         }
         if has_events {
             cx.shared.collect_events(cx.env, &mut self.machine);
-        }
-    }
-
-    #[inline]
-    fn serve_confirmed_reads(&mut self, cx: &mut Context, applied: Index) {
-        while let Some(first) = self.reads.first_entry() {
-            if *first.key() > applied {
-                break;
-            }
-            // The quorum has already confirmed these reads. Another round would let later requests of
-            // their session overtake them.
-            for read in first.remove() {
-                self.serve_read(cx, read);
-            }
         }
     }
 

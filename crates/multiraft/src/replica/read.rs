@@ -5,7 +5,7 @@ use super::Replica;
 use super::long_operations::{answer_search, start_long_read};
 use super::wakeup::ATTEMPT_REPLY;
 use crate::shared::{Context, DeferredRead};
-use base::{GroupId, NodeId, UnixMillis};
+use base::{GroupId, Index, NodeId, UnixMillis};
 use bytes::Bytes;
 use env::api::LongWork;
 use env::request::{Outcome, Request, Waiter};
@@ -169,12 +169,12 @@ impl Replica {
         })
     }
 
-    /// Whether any ReadIndex round is in progress.
+    /// Whether any read awaits a ReadIndex round, or its index.
     pub fn has_quorum_reads(&self) -> bool {
         !self.quorum_reads.is_empty()
     }
 
-    /// Whether a read forwarded by `gateway` is in a ReadIndex round.
+    /// Whether a read forwarded by `gateway` does.
     pub(crate) fn has_quorum_read_from(&self, gateway: NodeId) -> bool {
         self.quorum_reads.values().any(|read| read.gateway() == Some(gateway))
     }
@@ -201,20 +201,48 @@ impl Replica {
         }
     }
 
-    /// Parks a local read that met a lock. A forwarded read is rejected instead: its session has already
-    /// checked it, and later requests may be in flight.
-    pub(super) fn handle_locked_read(&mut self, cx: &mut Context, read: Read) {
-        if matches!(read.waiter, Waiter::Forwarded { .. }) {
-            cx.complete(self.group, read.waiter, Outcome::Rejected(RequestError::Locked));
-        } else {
-            self.park(cx, read.waiter, Request::Read(read.query));
+    /// Parks a local read that met a lock. A forwarded one returns to the head of its session.
+    fn handle_locked_read(&mut self, cx: &mut Context, read: Read) {
+        match read.waiter {
+            Waiter::Forwarded { session, id } => self.requeue_read(cx, session, id, read.query),
+            waiter => self.park(cx, waiter, Request::Read(read.query)),
+        }
+    }
+
+    /// Like `handle_locked_read` for a confirmed read. Its session's later reads, which are being confirmed
+    /// too, must stay behind it.
+    fn handle_locked_confirmed_read(&mut self, cx: &mut Context, read: Read) {
+        let is_later = |other: &Read| read.gateway().is_some() && other.gateway() == read.gateway();
+        let later: Vec<_> = self.quorum_reads.extract_if(.., |_, other| is_later(other)).collect();
+        later.into_iter().rev().for_each(|(_, later)| self.handle_locked_read(cx, later));
+        self.handle_locked_read(cx, read);
+    }
+
+    /// Handles the end of a ReadIndex round: the read may see the state at `index`.
+    pub(super) fn handle_read_index(&mut self, cx: &mut Context, id: u64, index: Index) {
+        if index > self.machine.applied() {
+            self.confirmed_reads.entry(index).or_default().push(id);
+        } else if let Some(read) = self.quorum_reads.remove(&id) {
+            self.serve_read(cx, read);
+            self.resume_sessions(cx);
+        }
+    }
+
+    /// Serves the confirmed reads whose index is applied.
+    #[inline]
+    pub(super) fn serve_confirmed_reads(&mut self, cx: &mut Context) {
+        while let Some(first) =
+            self.confirmed_reads.first_entry().filter(|it| *it.key() <= self.machine.applied())
+        {
+            let (index, ids) = first.remove_entry();
+            ids.into_iter().for_each(|id| self.handle_read_index(cx, id, index));
         }
     }
 
     /// Serves a read that is confirmed to be allowed to see the applied state.
     pub(super) fn serve_read(&mut self, cx: &mut Context, read: Read) {
         if self.blocks_query(&read.query, false) {
-            return self.handle_locked_read(cx, read);
+            return self.handle_locked_confirmed_read(cx, read);
         }
         let Some(time) = self.shard_time(cx) else {
             // An entry in the open batch or in flight raises the time's upper bound.
@@ -222,7 +250,7 @@ impl Replica {
                 self.write(cx, Waiter::None, &Op::Tick);
             }
             if self.blocks_query(&read.query, true) {
-                return self.handle_locked_read(cx, read);
+                return self.handle_locked_confirmed_read(cx, read);
             }
             self.place_read(read);
             return;
@@ -232,9 +260,8 @@ impl Replica {
 
     /// Redirects the reads that wait for a quorum, after leadership was lost.
     pub(super) fn redirect_reads(&mut self, cx: &mut Context) {
-        let mut reads: Vec<Read> = std::mem::take(&mut self.quorum_reads).into_values().collect();
-        reads.extend(std::mem::take(&mut self.reads).into_values().flatten());
-        for read in reads {
+        self.confirmed_reads.clear();
+        for read in std::mem::take(&mut self.quorum_reads).into_values() {
             cx.complete(self.group, read.waiter, Outcome::NotLeader(Some(Request::Read(read.query))));
         }
     }

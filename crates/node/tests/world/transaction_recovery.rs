@@ -1,7 +1,7 @@
 //! Two-phase commit when the coordinator, a leader or a majority fails midway: locks are released, the
 //! outcome is atomic, and no client gets a false reply.
 
-use crate::common::{Connection, World, assert_replies, config};
+use crate::common::{Connection, World, assert_replies, config, converse, pipeline, receive_line};
 use base::Duration;
 use node::Config;
 use status::model::GroupStatus;
@@ -257,4 +257,30 @@ fn read_under_leases_never_sees_a_prepared_transaction() {
     world.member(2).paused = false;
     world.run_for(Duration::from_millis(200));
     assert_eq!(world.take(reader), "*2\r\n$1\r\n7\r\n$2\r\n20\r\n");
+}
+
+#[test]
+fn pipelined_read_waits_for_a_lock_that_is_taken_while_it_is_confirmed() {
+    let _requeued = base::marks::expect("forwarded_read_requeued");
+    for lease_reads in [false, true] {
+        let mut world = World::cluster_with(3, Config { shards: 4, lease_reads, ..config() });
+        let Placement { key, leader, .. } = placements(&world).remove(0);
+        let other = placements(&world).remove(1).key;
+        let (reader, writer) = (world.connect(leader % 3 + 1), world.connect(leader));
+        converse(&mut world, writer, &format!("SET {key} v; SET {{{key}}}volatile v EX 1000"));
+        let mut sends = [
+            (reader, format!("GET {key}; GET {{{key}}}n; DEL {{{key}}}n"), "$1 v $-1 :0"),
+            (writer, format!("MSET {key} v {other} v"), "+OK"),
+        ];
+        for rounds in (0..4).flat_map(|rounds| [rounds; 2]) {
+            sends.reverse();
+            for (client, commands, _) in &sends {
+                world.send(*client, &pipeline(commands));
+                (0..rounds).for_each(|_| _ = world.round());
+            }
+            for (client, _, replies) in &sends {
+                assert_eq!(receive_line(&mut world, *client), *replies, "{lease_reads}, {rounds} rounds");
+            }
+        }
+    }
 }

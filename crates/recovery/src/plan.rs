@@ -12,6 +12,7 @@ use catalog::state::{CLUSTER_VERSION, InitialCluster, Timing};
 use keyspace::Keyspace;
 use shard::StateMachine;
 use shard::state_machine::State;
+use shard::state_machine::mapping::swap_receipt_slot;
 use std::collections::BTreeMap;
 use storage::Disk;
 use twophase::{Decision, TxId};
@@ -158,6 +159,11 @@ impl<D: Disk> Survivors<D> {
             outcomes_at_gaps: BTreeMap::new(),
         };
         self.plan_shards(&mut plan, progress)?;
+        if let Some(fence) = plan.catalog.swaps().fence() {
+            let shard =
+                self.load_shard(&plan, plan.catalog.slots().group_of(swap_receipt_slot()), progress)?;
+            plan.catalog.settle_swap(shard.has_swap_receipt(fence));
+        }
         for node in self.nodes.iter().filter(|node| node.has(plan.local_group())).collect::<Vec<_>>() {
             let Loaded { machine, report, .. } = self.load_local_group(&plan, node.id, progress)?;
             plan.fields_expire |= machine.keyspace().is_some_and(Keyspace::has_expiring_fields);

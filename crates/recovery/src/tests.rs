@@ -4,13 +4,20 @@
 use crate::export::visit_keys;
 use crate::rebuild::write_group;
 use crate::{Error, Options, Plan, Survivors};
-use base::{DatabaseId, GroupId, Index, NodeId, ReplicaId, UnixMillis};
+use base::{
+    DatabaseId, DatabaseIndex, Entry, GroupId, Index, MappingEpoch, NodeId, Payload, ReplicaId, Term,
+    UnixMillis,
+};
 use catalog::Catalog;
+use catalog::command::CatalogCommand;
+use catalog::state::swaps::{Pair, SwapStep};
 use catalog::state::{CLUSTER_VERSION, InitialCluster, Timing};
 use keyspace::Keyspace;
 use keyspace::rdb::Value;
 use shard::StateMachine;
+use shard::op::{BatchWriter, Op as ShardOp, Transaction};
 use shard::state_machine::State;
+use shard::state_machine::mapping::swap_receipt;
 use std::collections::BTreeMap;
 use storage::memory::MemoryDisk;
 use storage::{Identity, Op, Store, WriteError};
@@ -37,6 +44,11 @@ fn values() -> BTreeMap<Vec<u8>, Value> {
 
 /// A node with one shard, which has `values` in `database`.
 fn node(database: DatabaseId) -> MemoryDisk {
+    node_with(database, |_, _| ())
+}
+
+/// Like `node`, after a change of the catalog and the shard.
+fn node_with(database: DatabaseId, change: impl FnOnce(&mut Catalog, &mut StateMachine)) -> MemoryDisk {
     let disk = MemoryDisk::new("old");
     let (addresses, timing) = (Default::default(), Timing::default());
     let initial = InitialCluster { addresses, shards: 1, timing, version: CLUSTER_VERSION };
@@ -44,10 +56,12 @@ fn node(database: DatabaseId) -> MemoryDisk {
     for (key, value) in values() {
         keyspace.database(database, UnixMillis(0)).put_value(&key, value, None).unwrap();
     }
-    let catalog = State::Catalog(Box::new(Catalog::bootstrap(&initial, 7, HASH_KEY)));
+    let mut catalog = Catalog::bootstrap(&initial, 7, HASH_KEY);
+    let mut shard = StateMachine::new(State::Shard(keyspace));
+    change(&mut catalog, &mut shard);
+    let meta = StateMachine::new(State::Catalog(Box::new(catalog)));
     let mut store = open(&disk);
-    for (group, state) in [(GroupId::META, catalog), (SHARD, State::Shard(keyspace))] {
-        let mut machine = StateMachine::new(state);
+    for (group, mut machine) in [(GroupId::META, meta), (SHARD, shard)] {
         machine.set_applied(Index(1));
         write_group(&mut store, (group, ReplicaId::new(1, group.0 + 1)), machine, &mut |_, _| {}).unwrap();
     }
@@ -122,6 +136,28 @@ fn database_that_is_newer_than_the_catalog_is_declared_and_its_id_is_never_reuse
     let (_, catalog, found) = recover(&node(id));
     assert!(found == values() && catalog.has_allocated_database(id));
     assert_eq!(catalog.database_by_name(b"recovered-20").map(|(_, record)| record.id), Some(id));
+}
+
+#[test]
+fn open_swap_ends_as_its_transaction_did() {
+    for (has_committed, index) in [(true, 3), (false, 0)] {
+        let disk = node_with(FIRST_DATABASE, |catalog, shard| {
+            let (pair, fence) = (Pair(DatabaseIndex(0), DatabaseIndex(3)), MappingEpoch(1));
+            for step in [SwapStep::Open(NodeId(1), vec![pair]), SwapStep::Bind(fence)] {
+                catalog.apply(CatalogCommand::Swap(step));
+            }
+            let (receipt, mut batch) = (swap_receipt(fence), BatchWriter::default());
+            let op = match has_committed {
+                true => ShardOp::Transaction(Transaction { receipts: vec![receipt], ..Default::default() }),
+                false => ShardOp::Settle(receipt.id),
+            };
+            batch.push(None, &op);
+            let payload = Payload::Command(batch.finish(UnixMillis(1), 0).into());
+            shard.replay(&Entry { term: Term(1), index: Index(1), payload }).unwrap();
+        });
+        let (_, catalog, _) = recover(&disk);
+        assert_eq!(catalog.database_by_id(FIRST_DATABASE).unwrap().0, DatabaseIndex(index));
+    }
 }
 
 #[test]

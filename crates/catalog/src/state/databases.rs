@@ -49,6 +49,12 @@ pub fn is_available(id: DatabaseId) -> bool {
     id.0 & AVAILABLE != 0
 }
 
+/// Whether a database is local.
+#[inline]
+pub fn is_local(id: DatabaseId) -> bool {
+    !is_consistent(id) && !is_available(id)
+}
+
 /// The name of a database's mode.
 pub fn mode_name(id: DatabaseId) -> &'static str {
     match (is_consistent(id), is_available(id)) {

@@ -151,6 +151,17 @@ impl Catalog {
         Ok(CatalogOutcome::Done)
     }
 
+    /// Ends the open swap of a cluster that is recovered. `has_receipt`: its transaction has committed.
+    pub fn settle_swap(&mut self, has_receipt: bool) {
+        if let Some(fence) = self.swaps.fence() {
+            _ = self.step_swap(if has_receipt {
+                SwapStep::Commit(fence, u32::MAX)
+            } else {
+                SwapStep::Abort(fence)
+            });
+        }
+    }
+
     fn commit_swap(&mut self, count: u32) {
         let Some(mut open) = self.swaps.open.take() else { return };
         let count = count.clamp(open.committed, open.pairs.len() as u32);

@@ -7,14 +7,14 @@
 use super::{RESEND_INTERVAL, Stage, Swap};
 use crate::frontend::Frontend;
 use base::codec::Decode;
-use base::{Duration, GroupId, MappingEpoch, Slot, Time};
+use base::{Duration, GroupId, MappingEpoch, Time};
 use bytes::Bytes;
 use catalog::state::swaps::SwapStep;
 use env::Env;
 use env::request::Waiter;
 use shard::errors::RequestError;
 use shard::op::Op;
-use shard::state_machine::mapping::swap_receipt;
+use shard::state_machine::mapping::{swap_receipt, swap_receipt_slot};
 use shard::state_machine::receipts::Settlement;
 
 /// The interval at which the receipt of a prepared transaction is asked for.
@@ -50,7 +50,7 @@ pub(super) fn renewal_interval(env: &Env) -> Duration {
 impl Frontend<'_> {
     /// The shard with the receipts of swaps. A split leaves the first slot and the receipts with the parent.
     pub(super) fn swap_receipt_shard(&self) -> GroupId {
-        self.raft.view().slots.group_of(Slot::of_hash(0))
+        self.raft.view().slots.group_of(swap_receipt_slot())
     }
 
     pub(super) fn end_abandoned_swap(&mut self) {

@@ -8,7 +8,7 @@ use crate::errors::RequestError;
 use crate::lock_set::{self, CommitCondition};
 use crate::op::{Op, Receipt, RequestId};
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
-use base::{DatabaseId, GroupId, MappingEpoch, NodeId, SessionId};
+use base::{DatabaseId, GroupId, MappingEpoch, NodeId, SessionId, Slot};
 use std::collections::BTreeMap;
 use twophase::Prepare;
 
@@ -61,6 +61,11 @@ impl MappingFences {
 /// The session of the receipts that decide swaps. No gateway has it.
 const SWAP_SESSION: SessionId = SessionId { node: NodeId::NONE, incarnation: 0 };
 
+/// The slot whose shard has the receipts of swaps.
+pub fn swap_receipt_slot() -> Slot {
+    Slot::of_hash(0)
+}
+
 /// The receipt of the transaction to which the swap with this fence is bound. It replaces that of any earlier
 /// swap, which has ended by then.
 pub fn swap_receipt(fence: MappingEpoch) -> Receipt<'static> {
@@ -98,6 +103,11 @@ impl StateMachine {
     /// The fence of the last swap whose transaction has reached this shard, or was settled here.
     pub fn last_swap_receipt(&self) -> MappingEpoch {
         MappingEpoch(self.receipts.last_sequence(SWAP_SESSION).unwrap_or_default())
+    }
+
+    /// Whether the transaction of the swap with this fence has committed here.
+    pub fn has_swap_receipt(&self, fence: MappingEpoch) -> bool {
+        self.receipts.results(swap_receipt(fence).id).is_some()
     }
 
     /// Whether an operation is a transaction whose swap was settled as not executed.

@@ -103,8 +103,12 @@ impl Receipts {
             self.record(id, None);
         }
         // The gateway no longer waits for the reply if its watermark or its incarnation has moved on.
-        let results = self.gateways.get(&id.session.node).and_then(|gateway| gateway.used.get(&id.sequence));
-        results.cloned().flatten().map_or(Settlement::NotExecuted, Settlement::Executed)
+        self.results(id).cloned().map_or(Settlement::NotExecuted, Settlement::Executed)
+    }
+
+    /// The results of a request that was executed.
+    pub(super) fn results(&self, id: RequestId) -> Option<&Bytes> {
+        self.gateways.get(&id.session.node)?.used.get(&id.sequence)?.as_ref()
     }
 
     fn record(&mut self, id: RequestId, results: Option<Bytes>) {

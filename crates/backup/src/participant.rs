@@ -141,8 +141,7 @@ fn hold(cx: &mut Context, snapshots: bool, local: bool) -> Vec<HeldGroup> {
         replica.is_serving()
             && !is_half_applied
             && !is_splitting(cx, replica)
-            // The mark would have a transaction without its swap.
-            && replica.machine().last_swap_receipt() <= cx.raft.view().swaps.epoch()
+            && !awaits_swap(cx, replica)
             && (local || replica.group() != local_group)
     };
     let groups: Vec<GroupId> = cx.raft.replicas().filter(takes_part).map(Replica::group).collect();
@@ -169,6 +168,15 @@ fn hold(cx: &mut Context, snapshots: bool, local: bool) -> Vec<HeldGroup> {
         }
     }
     held
+}
+
+/// Whether a shard has a transaction whose swap the catalog lacks.
+fn awaits_swap(cx: &Context, replica: &Replica) -> bool {
+    #[cfg(feature = "bugs")]
+    if cx.io.env.config().bugs.mark_ignores_swap {
+        return false;
+    }
+    replica.machine().last_swap_receipt() > cx.raft.view().swaps.epoch()
 }
 
 /// Whether a leader's slots may differ from those in the catalog. A proposed split counts, because the

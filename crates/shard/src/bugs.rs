@@ -26,6 +26,8 @@ pub struct Bugs {
     pub split_skips_disk: bool,
     /// A backup takes a mark between a split's proposal and its end.
     pub mark_ignores_split: bool,
+    /// A backup takes a mark between a transaction and its swap.
+    pub mark_ignores_swap: bool,
     /// The shard that a split creates begins all jobs again.
     pub child_restarts_jobs: bool,
     /// A leader hands over to the primary without regard to its health.

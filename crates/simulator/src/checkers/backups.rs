@@ -1,14 +1,17 @@
 //! Backups: every moment that the store offers can be restored, and is the cluster's state at the instant of
 //! its mark. A restored pair of accounts counts as a read at that instant, which must be linearizable, so it
-//! splits no transfer. A write-once key is restored if it was acknowledged before, and not if sent after.
+//! splits no transfer. So do the counters of swapped databases. A write-once key is restored if it was
+//! acknowledged before, and not if sent after.
 //!
 //! The same must hold for every time that the catalog calls restorable, although its mark may not be stored.
 
 use super::linearizability::Call;
-use super::{Violation, transactions};
+use super::{Violation, swaps, transactions};
 use crate::history::backups::Backups;
+use crate::history::swaps::{Outcome as SwapOutcome, Request, Step};
 use crate::history::{AccountAction, History, Outcome, Pair};
 use crate::workload::codec;
+use crate::workload::swaps::{DATABASES, counter_keys};
 use backup::format::Owner;
 use backup::inventory::Point;
 use backup::restore::{Archive, Restore, Spool, Visit};
@@ -24,18 +27,23 @@ const READS_MAX: usize = 16;
 /// The shards' keys at one moment.
 type Keys = BTreeMap<(DatabaseId, Vec<u8>), Value>;
 
-/// The strings of database 0 at one moment, and when its mark was taken.
+/// The strings of one database.
+type Strings = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// The strings of database 0 at one moment, those of the swapped databases, and when its mark was taken.
 #[derive(Clone)]
 struct Moment {
     time: UnixMillis,
     taken: RangeInclusive<u64>,
-    strings: BTreeMap<Vec<u8>, Vec<u8>>,
+    strings: Strings,
+    swapped: [Strings; 2],
 }
 
 /// Restores every moment, and compares it with the history.
 pub fn check(history: &History) -> Vec<Violation> {
     let checked = restore_all(&history.backups).and_then(|moments| {
         moments.iter().try_for_each(|moment| check_write_once(history, moment))?;
+        check_swapped(history, &moments)?;
         check_pairs(&history.accounts, codec::account_keys, &moments)?;
         check_pairs(&history.cross_shard, codec::cross_shard_keys, &moments)
     });
@@ -68,17 +76,22 @@ fn restore(backups: &Backups, point: Point<'_>) -> Result<Moment, String> {
     let taken = backups.marks.get(&point.time).ok_or("no node has taken this mark")?.clone();
     let mut spool = MemorySpool::default();
     let mut restore = Restore::open(backups, &mut spool, point).map_err(|error| error.cause)?;
-    let default = restore.catalog()?.database(DatabaseIndex(0)).map(|(id, _)| id);
+    let catalog = restore.catalog()?;
     let keys = read_shards(&restore)?;
     restore.loads_everything = true;
     if keys != read_shards(&restore)? {
         return Err("replaying the log on the keys that it touches gives another result than on all".into());
     }
-    let strings = keys.into_iter().filter_map(|((database, key), value)| match value {
-        Value::String(string) if Some(database) == default => Some((key, string)),
-        _ => None,
-    });
-    Ok(Moment { time: point.time, taken, strings: strings.collect() })
+    let strings_at = |index| {
+        let wanted = catalog.database(DatabaseIndex(index)).map(|(id, _)| id);
+        let strings = keys.iter().filter_map(|((database, key), value)| match value {
+            Value::String(string) if Some(*database) == wanted => Some((key.clone(), string.clone())),
+            _ => None,
+        });
+        strings.collect()
+    };
+    let swapped = DATABASES.map(|index| strings_at(index.parse().expect("it is a number")));
+    Ok(Moment { time: point.time, taken, strings: strings_at(0), swapped })
 }
 
 fn read_shards(restore: &Restore<'_>) -> Result<Keys, String> {
@@ -111,6 +124,34 @@ fn check_write_once(history: &History, Moment { taken, strings, .. }: &Moment) -
     Ok(())
 }
 
+fn check_swapped(history: &History, moments: &[Moment]) -> Result<(), String> {
+    for round in 0..swaps::rounds(history) {
+        let read = |Moment { taken, swapped, .. }: &Moment| {
+            let (counters, keys) = ([(0, 0), (0, 1), (1, 0), (1, 1)], counter_keys(round));
+            let values = counters.map(|(db, counter)| number_at(&swapped[db], keys[counter].as_bytes()));
+            let steps = counters.map(|(db, counter)| Step::Get(db, counter)).into();
+            Request {
+                round,
+                steps,
+                called: *taken.start(),
+                outcome: SwapOutcome::Done(*taken.end(), values.into()),
+            }
+        };
+        for moments in moments.chunks(READS_MAX) {
+            let reads: Vec<_> = moments.iter().map(read).collect();
+            if let Some(text) = swaps::check_round(&history.swaps, round, &reads) {
+                return Err(format!("restored counters of swapped databases, {text}"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The number in a string, or 0 if the key is missing.
+fn number_at(strings: &Strings, key: &[u8]) -> i64 {
+    strings.get(key).and_then(|it| resp::number::parse_integer(it)).unwrap_or(0)
+}
+
 fn check_pairs(
     pairs: &[Vec<Call<AccountAction, Pair>>],
     keys: fn(usize) -> [Vec<u8>; 2],
@@ -118,8 +159,7 @@ fn check_pairs(
 ) -> Result<(), String> {
     for (pair, calls) in pairs.iter().enumerate() {
         let read = |Moment { taken, strings, .. }: &Moment| {
-            let balance = |key| strings.get(&key).and_then(|it| str::from_utf8(it).ok()?.parse().ok());
-            let reply = Some(keys(pair).map(|key| balance(key).unwrap_or(0)).into());
+            let reply = Some(keys(pair).map(|key| number_at(strings, &key)).into());
             let (called, returned) = (*taken.start(), Some(*taken.end()));
             Call { called, returned, action: AccountAction::Read, reply, after: None }
         };

@@ -46,19 +46,27 @@ impl Model for Databases {
 
 /// Checks every round.
 pub fn check(history: &History) -> Vec<Violation> {
-    let rounds = history.swaps.iter().map(|request| request.round + 1).max().unwrap_or(0);
-    (0..rounds).find_map(|round| check_round(&history.swaps, round)).into_iter().collect()
+    let violation = (0..rounds(history)).find_map(|round| check_round(&history.swaps, round, &[]));
+    violation.map(|text| Violation::new("swaps", text)).into_iter().collect()
 }
 
-fn check_round(requests: &[Request], round: usize) -> Option<Violation> {
+/// The number of rounds.
+pub(super) fn rounds(history: &History) -> usize {
+    history.swaps.iter().map(|request| request.round + 1).max().unwrap_or(0)
+}
+
+/// Checks one round, together with further reads of its counters.
+pub(super) fn check_round(requests: &[Request], round: usize, reads: &[Request]) -> Option<String> {
     let returned =
         |request: &Request| if let Outcome::Done(at, _) = request.outcome { Some(at) } else { None };
     let own = || requests.iter().filter(|request| request.round == round);
     let (began, ended) = (own().map(|request| request.called).min()?, own().filter_map(returned).max()?);
+    // A read beyond the round could see swaps that are left out.
+    let reads = reads.iter().filter(|it| it.called >= began && returned(it).is_some_and(|at| at <= ended));
+    let requests =
+        requests.iter().filter(|it| it.called <= ended && returned(it).is_none_or(|at| at >= began));
     let mut calls = Vec::new();
-    for request in
-        requests.iter().filter(|it| it.called <= ended && returned(it).is_none_or(|at| at >= began))
-    {
+    for request in requests.chain(reads) {
         let writes = request.steps.iter().any(|step| !matches!(step, Step::Get(..)));
         let (action, reply) = match &request.outcome {
             Outcome::Done(_, results) if request.round == round => {
@@ -81,5 +89,5 @@ fn check_round(requests: &[Request], round: usize) -> Option<Violation> {
             format!("none of {stuck:?} can follow {last:?}")
         }
     };
-    Some(Violation::new("swaps", format!("round {round}: {text}")))
+    Some(format!("round {round}: {text}"))
 }

@@ -8,7 +8,9 @@ use crate::history::swaps::{Outcome, Request, Step};
 use resp::Frame;
 
 const WORKERS: usize = 6;
-const DATABASES: [&str; 2] = ["13", "14"];
+
+/// The indexes of the two databases.
+pub const DATABASES: [&str; 2] = ["13", "14"];
 
 /// The clients send at the multiples of this time.
 pub const BURST_INTERVAL: u64 = 120 * MILLI;
@@ -81,7 +83,7 @@ impl Swaps {
         let watch = self.watches[worker];
         let (round, db) =
             watch.map_or((self.round, usize::from(out.rng.chance(1, 5))), |it| (it.round, it.database));
-        let keys = [format!("hits{round}"), format!("misses{round}")];
+        let keys = counter_keys(round);
         let ([a, b], swap) =
             (keys.each_ref().map(String::as_str), vec!["SWAPDB", DATABASES[0], DATABASES[1]]);
         self.put(&["SELECT", DATABASES[db]], Purpose::Other, out);
@@ -180,15 +182,15 @@ impl PoolWorkload for Swaps {
         };
         let (request, mut results) = (&mut history.swaps[at], Vec::new());
         let is_healthy = history.healthy_since.is_some_and(|since| since <= request.called);
-        request.outcome =
-            match collect_numbers(&frame, &mut results).as_ref().map_err(|it| it.split(' ').next()) {
-                _ if frame == Frame::NullArray => Outcome::Rejected,
-                Ok(()) => Outcome::Done(now, results),
-                Err(Some("EXECABORT")) if !is_healthy || request.steps[0] == Step::Swap => Outcome::Rejected,
-                Err(Some("TRYAGAIN" | "NOQUORUM" | "LOADING")) if !is_healthy => Outcome::Rejected,
-                Err(Some("UNKNOWN")) if !is_healthy => Outcome::Unknown,
-                Err(_) => return Err(format!("{request:?} was answered {frame:?}")),
-            };
+        let error = collect_numbers(&frame, &mut results).err();
+        request.outcome = match error.as_ref().map_or(Ok(()), |it| Err(it.split(' ').next())) {
+            _ if frame == Frame::NullArray => Outcome::Rejected,
+            Ok(()) => Outcome::Done(now, results),
+            Err(Some("EXECABORT")) if !is_healthy || request.steps[0] == Step::Swap => Outcome::Rejected,
+            Err(Some("TRYAGAIN" | "NOQUORUM" | "LOADING")) if !is_healthy => Outcome::Rejected,
+            Err(Some("UNKNOWN")) if !is_healthy => Outcome::Unknown,
+            Err(_) => return Err(format!("{request:?} was answered {}", error.unwrap_or_default())),
+        };
         let value =
             if let Outcome::Done(_, results) = &request.outcome { results.first().copied() } else { None };
         match self.watches[worker].take() {
@@ -216,6 +218,11 @@ impl PoolWorkload for Swaps {
     }
 
     fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
+}
+
+/// The keys of a round's counters.
+pub fn counter_keys(round: usize) -> [String; 2] {
+    [format!("hits{round}"), format!("misses{round}")]
 }
 
 /// Whether the checker can take another swap.

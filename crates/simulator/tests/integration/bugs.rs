@@ -358,6 +358,11 @@ fn split_applied_before_it_is_durable_is_detected() {
 }
 
 #[test]
+fn mark_between_a_transaction_and_its_swap_is_detected() {
+    MARK_BEFORE_SWAP.assert_detected_as(|violation| violation.checker == "backups");
+}
+
+#[test]
 fn mark_during_a_split_is_detected() {
     MARK_DURING_SPLIT.assert_detected_as(|violation| violation.checker == "backups");
 }

@@ -472,6 +472,12 @@ pub const SWAP_WITHOUT_RECEIPT: Case = Case {
     ..OLD_MAPPING_ACCEPTED
 };
 
+pub const MARK_BEFORE_SWAP: Case = Case {
+    bug: |settings| settings.config.bugs.mark_ignores_swap = true,
+    workloads: WorkloadSet { swaps: true, backups: true, ..BASE_ONLY },
+    ..SWAP_WITHOUT_RECEIPT
+};
+
 pub const MISSING_KEY_UNWATCHED: Case =
     Case { bug: |settings| settings.config.bugs.watch_skips_missing_keys = true, ..OLD_MAPPING_ACCEPTED };
 

@@ -2,14 +2,15 @@
 //!
 //! A script, function, index or database that this node doesn't know may just have been created through
 //! another node. Before a client is told that it doesn't exist, this node reads the catalog's index from the
-//! meta group's leader, and waits until it has applied that index. So it does before it takes a database by
-//! its number for a command that no shard would reject after a swap.
+//! meta group's leader, and waits until it has applied that index. So it does before it maps a database's
+//! number or name for a command that no shard would reject after a swap.
 
 use crate::frontend::Frontend;
 use crate::scripts::map_reduce::is_map_reduce;
 use base::{DatabaseIndex, GroupId, Index, Time};
 use bytes::Bytes;
 use catalog::Catalog;
+use catalog::state::databases::is_consistent;
 use command::spec::Group;
 use command::{Scope, Spec, id};
 use env::api::ClientId;
@@ -113,13 +114,7 @@ impl Frontend<'_> {
                     CatalogSync::TimedOut if spec.container() == id::JOB || needs_current && !lacks_index => {
                         Err(CATALOG_LAGS)
                     }
-                    CatalogSync::TimedOut | CatalogSync::Failed if lacks_index => {
-                        if let Some(client) = self.connections.get(connection).filter(|_| spec.id == id::EXEC)
-                        {
-                            client.transaction.discard();
-                        }
-                        Err(INDEX_UNCONFIRMED)
-                    }
+                    CatalogSync::TimedOut | CatalogSync::Failed if lacks_index => Err(INDEX_UNCONFIRMED),
                     _ => Ok(false),
                 };
             }
@@ -135,20 +130,33 @@ impl Frontend<'_> {
 
     /// Whether an old catalog would give a command the wrong database or function, unnoticed by any shard.
     fn needs_current(&self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
-        let uses_selected = match spec.scope {
-            // A change of a function doesn't wait for a stalled node.
-            Scope::Script => {
-                is_map_reduce(spec, args)
-                    || matches!(spec.id, id::FCALL | id::FCALL_RO) && self.env.just_resumed()
-            }
-            Scope::Node => spec.group == Group::Search || spec.id == id::JOB_START,
-            _ => false,
+        let Some(client) = self.connections.at(connection) else { return false };
+        let needs_current = |spec: &Spec, args: &[&[u8]]| {
+            let uses_selected = match spec.scope {
+                // A change of a function doesn't wait for a stalled node.
+                Scope::Script => {
+                    is_map_reduce(spec, args)
+                        || matches!(spec.id, id::FCALL | id::FCALL_RO) && self.env.just_resumed()
+                }
+                Scope::Node => spec.group == Group::Search || spec.id == id::JOB_START,
+                _ => false,
+            };
+            let named = self.index_selected_by_name(spec, args).and_then(|index| self.raft.database(index));
+            matches!(spec.id, id::DATABASE_DROP | id::DATABASE_MODE | id::DATABASE_SET)
+                || named.is_some_and(is_consistent)
+                || uses_selected && self.needs_quorum(client)
         };
-        // Without the catalog's quorum, a change fails by itself, and a read must not.
-        (matches!(spec.id, id::DATABASE_DROP | id::DATABASE_MODE | id::DATABASE_SET)
-            || uses_selected
-                && self.connections.at(connection).is_some_and(|client| self.needs_quorum(client)))
+        // Without the catalog's quorum, a change fails by itself, and a read must not. A transaction that has
+        // opened a swap has the current mapping.
+        client.transaction.runs_any(spec, args, needs_current)
             && !self.raft.lacks_majority(self.env, GroupId::META)
+            && !self.has_swap(client.id)
+    }
+
+    /// The index that a command selects, if it is a SELECT by name.
+    pub(crate) fn index_selected_by_name(&self, spec: &Spec, args: &[&[u8]]) -> Option<DatabaseIndex> {
+        let is_by_name = spec.id == id::SELECT && command::args::database_index(args[1]).is_err();
+        is_by_name.then(|| self.database_index_of(args[1]))?
     }
 
     fn knows_database(&self, arg: &[u8]) -> bool {

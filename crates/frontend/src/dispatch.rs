@@ -216,17 +216,24 @@ impl Frontend<'_> {
             || self.must_wait_for_swap(connection, spec)
     }
 
-    /// True if a command must wait for a newer catalog, or an EXEC for its swap. An error is its reply.
+    /// True if a command must wait for a newer catalog, or for a swap. An error is its reply, and ends the
+    /// transaction of an EXEC.
     fn must_wait_for_catalog(
         &mut self,
         connection: ConnectionId,
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> Result<bool, Bytes> {
-        let must_sync =
-            self.must_sync_catalog(connection, spec, args).map_err(|error| format!("-{error}\r\n"))?;
-        Ok(must_sync
-            || spec.id == id::EXEC && self.must_prepare_exec(connection).map_err(|error| error.to_resp())?)
+        let mut check = || {
+            Ok(self.must_sync_catalog(connection, spec, args).map_err(|error| format!("-{error}\r\n"))?
+                || self.must_wait_for_bound_swap(connection, spec, args).map_err(|error| error.to_resp())?
+                || spec.id == id::EXEC && self.must_prepare_exec(connection).map_err(|it| it.to_resp())?)
+        };
+        check().inspect_err(|_| {
+            if let Some(client) = self.connections.get(connection).filter(|_| spec.id == id::EXEC) {
+                client.transaction.discard();
+            }
+        })
     }
 
     fn dispatch_keyless(

@@ -125,6 +125,20 @@ impl MultiState {
         self.commands.iter().flat_map(|queued| &queued.commands).any(|(spec, _)| predicate(spec))
     }
 
+    /// Whether a command satisfies a predicate, or for EXEC any queued one that isn't a plain command on keys.
+    pub(crate) fn runs_any(
+        &self,
+        spec: &Spec,
+        args: &[&[u8]],
+        predicate: impl Fn(&Spec, &[&[u8]]) -> bool,
+    ) -> bool {
+        if spec.id != id::EXEC {
+            return predicate(spec, args);
+        }
+        let mut queued = self.commands().iter().filter(|(spec, _)| spec.scope != Scope::Keys);
+        queued.any(|(spec, args)| predicate(spec, &shard::op::args_of(args)))
+    }
+
     /// The total size of the queued commands' arguments.
     pub(crate) fn bytes(&self) -> usize {
         self.commands.as_ref().map_or(0, |queued| queued.bytes)

@@ -14,7 +14,7 @@ use base::{DatabaseId, DatabaseIndex, Duration, GroupId, Index, MappingEpoch, Ti
 use bytes::Bytes;
 use catalog::command::{CatalogCommand, CatalogOutcome, outcome_of};
 use catalog::state::RELEASE_0_4_VERSION;
-use catalog::state::databases::{is_available, is_consistent};
+use catalog::state::databases::{is_consistent, is_local};
 use catalog::state::swaps::{Pair, SwapStep};
 use env::api::ClientId;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
@@ -136,7 +136,7 @@ impl Frontend<'_> {
     }
 
     /// Whether a client has a swap in progress.
-    fn has_swap(&self, client: ClientId) -> bool {
+    pub(crate) fn has_swap(&self, client: ClientId) -> bool {
         let swap = self.state.swaps.by_client.get(&client);
         swap.is_some_and(|swap| !matches!(swap.stage, Stage::Done | Stage::Failed(_)))
     }
@@ -269,7 +269,7 @@ impl Frontend<'_> {
             return Err(RequestError::Other(transaction::OVERTAKEN.into()));
         }
         let (consistent, mut local): (Vec<_>, Vec<_>) = databases.iter().partition(|id| is_consistent(**id));
-        local.retain(|id| !is_available(*id) && swap.kind != Kind::Alone);
+        local.retain(|id| is_local(*id) && swap.kind != Kind::Alone);
         swap.holds_local |= swap.kind == Kind::Local || !local.is_empty();
         let shards = view.shards.iter().filter(|_| !consistent.is_empty()).map(|it| (*it, &consistent));
         let groups: Vec<_> =
@@ -315,6 +315,7 @@ impl Frontend<'_> {
         let Some(swap) = self.state.swaps.by_client.get_mut(&client) else { return };
         let is_fenced = |pair: &Pair| self.raft.database(pair.0).is_some_and(is_consistent);
         if let Some((ticket, _)) = swap.request.take_if(|_| swap.pairs.iter().all(is_fenced)) {
+            base::mark!("swap_left_to_others");
             swap.committed = swap.pairs.len();
             self.reply_to_catalog_change(ticket, b"+OK\r\n");
         }

@@ -4,6 +4,8 @@
 use super::advance::counts_keys;
 use super::plan::exec_abort;
 use base::{DatabaseId, slot_of};
+use bytes::Bytes;
+use command::spec::Group;
 use command::{Scope, Spec, id};
 use shard::op::Invocation;
 use shard::scripting::step::CallGuard;
@@ -36,7 +38,12 @@ pub(super) struct Changes {
     pub(super) replaced: BTreeMap<DatabaseId, Cause>,
     pub(super) events: Option<Cause>,
     pub(super) encodings: Option<Cause>,
+    pub(super) subscriptions: Subscriptions,
 }
+
+/// The commands that have changed the connection's subscriptions, each with its channels or patterns.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Subscriptions(Vec<(&'static Spec, Arc<[Bytes]>)>);
 
 /// Checks the commands of one script.
 #[derive(Debug)]
@@ -86,6 +93,34 @@ impl UsedKeys {
     }
 }
 
+impl Subscriptions {
+    pub(super) fn record(&mut self, spec: &'static Spec, args: &[Bytes], was_subscribed: bool) {
+        let ends_any =
+            was_subscribed && matches!(spec.id, id::UNSUBSCRIBE | id::PUNSUBSCRIBE | id::SUNSUBSCRIBE);
+        if ends_any || matches!(spec.id, id::SUBSCRIBE | id::PSUBSCRIBE | id::SSUBSCRIBE) {
+            self.0.push((spec, args[1..].into()));
+        }
+    }
+
+    /// The cause, if a script's PUBLISH or PUBSUB would count other subscribers.
+    fn conflict(&self, call: &Invocation<'_>) -> Option<Cause> {
+        let channels = match call.spec.short_name() {
+            "publish" | "spublish" => &call.args[1..2],
+            "numsub" | "shardnumsub" => &call.args[2..],
+            _ => return self.0.first().map(|(spec, _)| spec.name),
+        };
+        let is_counted = |(spec, names): &&(&Spec, Arc<[Bytes]>)| {
+            let is_pattern = matches!(spec.id, id::PSUBSCRIBE | id::PUNSUBSCRIBE);
+            let covers = |name: &Bytes| match is_pattern {
+                true => call.spec.id == id::PUBLISH && command::glob::matches(name, channels[0]),
+                false => channels.contains(&&name[..]),
+            };
+            names.is_empty() || names.iter().any(covers)
+        };
+        self.0.iter().find(is_counted).map(|(spec, _)| spec.name)
+    }
+}
+
 impl Changes {
     /// The cause, if a command depends on a change. `selection` is that of its own database; `target` is the
     /// other one, for MOVE and COPY.
@@ -117,6 +152,7 @@ impl CallGuard for ScriptGuard {
             id::INFO => {
                 changes.replaced.values().next().copied().filter(|_| counts_keys(call.spec, &call.args))
             }
+            _ if call.spec.group == Group::PubSub => changes.subscriptions.conflict(call),
             _ => changes.conflict(used, selection, [Some(call.database), call.target], call.spec, &call.args),
         };
         cause.map_or(Ok(()), |cause| Err(exec_abort(&refusal(call.spec, cause))))

@@ -40,10 +40,7 @@ impl Frontend<'_> {
             _ => Ok(true),
         };
         if let Some(client) = self.connections.get(connection) {
-            match result {
-                Ok(_) => client.transaction.commands = Some(queued),
-                Err(_) => client.transaction.discard(),
-            }
+            client.transaction.commands = Some(queued);
         }
         result.map(|is_ready| !is_ready)
     }
@@ -76,7 +73,8 @@ impl Frontend<'_> {
             Ok(ordered) => ordered,
             Err(why) => return self.reply_error(connection, exec_abort(&why)),
         };
-        let Ordered { denied, protocols, .. } = &ordered;
+        let Ordered { denied, protocols, loaded_scripts, .. } = &ordered;
+        loaded_scripts.iter().for_each(|text| _ = self.coordinator.cache_script(self.raft, text));
         let mut routes = match self.route_transaction(database, &queued, denied) {
             Ok(routes) => routes,
             Err(error) => return self.reply_error(connection, error),

@@ -7,7 +7,7 @@
 
 use super::QueuedCommands;
 use super::advance::counts_keys;
-use super::conflicts::{Cause, Changes, ScriptGuard, Use, UsedKeys, refusal};
+use super::conflicts::{Cause, Changes, ScriptGuard, Subscriptions, Use, UsedKeys, refusal};
 use crate::commands::connection::Hello;
 use crate::commands::scripting::libraries_in_dump;
 use crate::frontend::Frontend;
@@ -42,6 +42,8 @@ pub(super) struct Ordered {
     pub(super) swaps: Vec<(usize, usize)>,
     /// The positions of the commands that count keys before a write, if no earlier command has an effect.
     pub(super) in_advance: Vec<usize>,
+    /// The scripts that an EVALSHA needs before their SCRIPT LOAD has run.
+    pub(super) loaded_scripts: Vec<Bytes>,
     /// The guards of the scripts that follow a command of the gateway, by position.
     pub(super) guards: BTreeMap<usize, Arc<dyn CallGuard>>,
 }
@@ -69,6 +71,8 @@ struct Earlier<'a> {
     /// The scripts that were loaded since the last flush.
     scripts: BTreeMap<Sha, &'a Bytes>,
     script_flush: Option<Cause>,
+    /// Those of them that an EVALSHA has called.
+    called_scripts: Vec<Bytes>,
     /// The libraries that have changed, each with its source, and the last command that has added any.
     libraries: BTreeMap<String, (Option<Bytes>, Cause)>,
     library_load: Option<Cause>,
@@ -77,6 +81,7 @@ struct Earlier<'a> {
     guarded: Vec<Changes>,
     events: Option<Cause>,
     encodings: Option<Cause>,
+    subscriptions: Subscriptions,
 }
 
 impl Frontend<'_> {
@@ -89,6 +94,7 @@ impl Frontend<'_> {
         let Some(client) = self.connections.at(connection) else { return Ok(Ordered::default()) };
         let (user, protocol, index) = (Arc::clone(&client.user), client.protocol, client.database);
         let mut earlier = Earlier { selected: (index, self.raft.database(index)), ..Earlier::default() };
+        let is_subscribed = client.subscribed;
         let (mut ordered, mut has_effects) = (Ordered::default(), false);
         let last_write = queued.commands.iter().rposition(|(spec, _)| may_write(spec));
         for (position, (spec, owned)) in queued.commands.iter().enumerate() {
@@ -105,6 +111,7 @@ impl Frontend<'_> {
             if matches!(spec.scope, Scope::Connection | Scope::Node) {
                 has_effects = true;
                 self.record_connection_effect(&mut earlier, &user, spec, &args);
+                earlier.subscriptions.record(spec, owned, is_subscribed);
                 self.record_script_effect(&mut earlier, spec, owned);
                 self.record_key_effect(&mut earlier, position, spec, &args);
                 let swap = self.record_database_effect(&mut earlier, spec, &args);
@@ -125,6 +132,7 @@ impl Frontend<'_> {
             }
         }
         ordered.end_swap_group(&mut earlier);
+        ordered.loaded_scripts = earlier.called_scripts;
         if !earlier.guarded.is_empty() {
             let used = Arc::new(earlier.used);
             for changes in earlier.guarded {
@@ -175,7 +183,7 @@ impl Frontend<'_> {
             id::EVALSHA | id::EVALSHA_RO => {
                 let sha = Sha::parse(name)?;
                 if let Some(text) = earlier.scripts.get(&sha) {
-                    self.coordinator.cache_script(self.raft, text);
+                    earlier.called_scripts.push(Bytes::clone(text));
                     return None;
                 }
                 earlier.script_flush.filter(|_| self.coordinator.script_source(self.raft, sha).is_some())
@@ -387,7 +395,6 @@ fn may_write(spec: &Spec) -> bool {
 
 /// Whether a command of the gateway may depend on which database an index has.
 pub(super) fn may_read_mapping(spec: &Spec, args: &[&[u8]]) -> bool {
-    let container = spec.name.split_once('|').map_or(spec.name, |(container, _)| container);
     match spec.id {
         id::SWAPDB => false,
         id::MIGRATE => true,
@@ -396,8 +403,8 @@ pub(super) fn may_read_mapping(spec: &Spec, args: &[&[u8]]) -> bool {
             spec.scope == Scope::Node
                 && spec.group != Group::PubSub
                 && !matches!(
-                    container,
-                    "acl" | "config" | "function" | "script" | "time" | "wait" | "waitaof"
+                    spec.container(),
+                    id::ACL | id::CONFIG | id::FUNCTION | id::SCRIPT | id::TIME | id::WAIT | id::WAITAOF
                 )
         }
     }
@@ -447,6 +454,7 @@ impl Earlier<'_> {
                 .collect(),
             events: self.events,
             encodings: self.encodings,
+            subscriptions: self.subscriptions.clone(),
         }
     }
 }

@@ -7,11 +7,12 @@ use super::RESEND_INTERVAL;
 use crate::connection::Client;
 use crate::frontend::Frontend;
 use base::{DatabaseId, MappingEpoch, Time};
-use catalog::state::databases::{is_available, is_consistent};
+use catalog::state::databases::{is_consistent, is_local};
 use command::spec::Group;
 use command::{Scope, Spec, id};
 use env::api::ClientId;
 use env::request::{ConnectionId, Waiter};
+use shard::errors::RequestError;
 use shard::op::Op;
 use std::collections::BTreeSet;
 
@@ -42,7 +43,7 @@ impl Frontend<'_> {
                 swaps.fenced().any(|it| it == selected || matches!(spec.id, id::MOVE | id::COPY))
             }
             Some(selected) => {
-                self.is_held_locally(selected) || !is_available(selected) && !hold.unfenced.is_empty()
+                self.is_held_locally(selected) || is_local(selected) && !hold.unfenced.is_empty()
             }
             None => {
                 swaps.open().is_some()
@@ -53,11 +54,39 @@ impl Frontend<'_> {
         is_concerned && !is_own && self.hold_for_swap(connection, since)
     }
 
+    /// True if a command must wait for a bound swap, which may have been acknowledged already. That is so
+    /// if no fence would reject it. An error is its reply.
+    pub(crate) fn must_wait_for_bound_swap(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> Result<bool, RequestError> {
+        let swaps = &self.raft.view().swaps;
+        let is_decided = swaps.open().is_some_and(|open| open.is_bound || open.is_partly_committed());
+        let Some(client) = self.connections.at(connection).filter(|it| is_decided && !self.has_swap(it.id))
+        else {
+            return Ok(false);
+        };
+        let takes_fenced = |spec: &Spec, args: &[&[u8]]| {
+            let index = match (spec.id, spec.group, spec.scope) {
+                (id::SELECT, ..) => self.index_selected_by_name(spec, args),
+                (id::DATABASE_SET, ..) => self.database_index_of(args[2]),
+                (id::JOB_START, ..) | (_, Group::Search, Scope::Node) => Some(client.database),
+                _ => None,
+            };
+            index.and_then(|it| self.raft.database(it)).is_some_and(|id| swaps.fenced().any(|it| it == id))
+        };
+        if !client.transaction.runs_any(spec, args, takes_fenced) {
+            return Ok(false);
+        }
+        self.hold_for_swap(connection, client.arrived).then_some(true).ok_or(RequestError::Swapped)
+    }
+
     /// Whether a database is local, and a transaction that swaps may have taken effect in part.
     pub(crate) fn is_held_locally(&self, database: DatabaseId) -> bool {
         let open = self.raft.view().swaps.open();
-        !is_consistent(database)
-            && !is_available(database)
+        is_local(database)
             && (self.state.swaps.by_client.values().any(|swap| swap.holds_local)
                 || open.is_some_and(|open| {
                     (open.is_bound || open.is_partly_committed())
@@ -86,10 +115,7 @@ impl Frontend<'_> {
     pub fn refresh_swap_hold(&mut self) {
         let (view, now) = (self.raft.view(), self.env.now());
         let is_unfenced = |(id, at): &(DatabaseId, MappingEpoch)| {
-            !is_consistent(*id)
-                && !is_available(*id)
-                && view.databases.contains(&Some(*id))
-                && self.local_fence(*id) < *at
+            is_local(*id) && view.databases.contains(&Some(*id)) && self.local_fence(*id) < *at
         };
         let unfenced: Vec<_> =
             view.swaps.moves().iter().map(|(id, at)| (*id, *at)).filter(is_unfenced).collect();

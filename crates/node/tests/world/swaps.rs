@@ -310,3 +310,52 @@ fn a_transaction_that_its_watch_aborts_releases_its_databases_at_once() {
         assert_eq!(replies, "+OK *-1 :1", "{change}");
     }
 }
+
+/// Like `cluster`, with the empty databases `x` and `y` at 20 and 21.
+fn cluster_with_names() -> (World, Connection, u32) {
+    let (mut world, client, follower) = cluster(1);
+    let create = "DATABASE CREATE x MODE consistent INDEX 20; DATABASE CREATE y MODE consistent INDEX 21";
+    assert_eq!(converse(&mut world, client, create), ":20 :21");
+    (world, client, follower)
+}
+
+#[test]
+fn a_gateway_that_has_missed_a_swap_selects_the_database_that_has_the_name() {
+    let (mut world, swapper, follower) = cluster_with_names();
+    converse(&mut world, swapper, "SELECT x; SET name x");
+    for (commands, replies) in
+        [("SELECT x; GET name", "+OK $1 x"), ("MULTI; SELECT x; EXEC; GET name", "+OK *1 +OK $1 x")]
+    {
+        let client = world.connect(follower);
+        world.member(follower).paused = true;
+        assert_eq!(world.call(swapper, "SWAPDB 20 21"), "+OK\r\n");
+        world.send(client, &pipeline(commands));
+        world.member(follower).drop_peer_frames();
+        world.member(follower).paused = false;
+        world.run_for(Duration::from_millis(700));
+        assert_eq!(receive_line(&mut world, client), replies);
+    }
+}
+
+#[test]
+fn a_gateway_that_cannot_commit_its_acknowledged_swap_resolves_no_name_by_the_old_mapping() {
+    let _left = base::marks::expect("swap_left_to_others");
+    let (mut world, _, follower) = cluster_with_names();
+    for rounds in 1.. {
+        let client = world.connect(follower);
+        converse(&mut world, client, "SELECT x; SET name x");
+        world.send(client, &pipeline("MULTI; INCR n; SWAPDB 20 21; EXEC"));
+        let is_over = (0..rounds).fold(false, |_, _| !world.round());
+        let mut replies = String::new();
+        with_fault(&mut world, follower, GatewayFault::Partition, |world| {
+            world.run_for(Duration::from_secs(5));
+            replies = converse(world, client, "SELECT x");
+        });
+        if replies.starts_with("+OK *2") && replies.ends_with(" +OK +OK") {
+            assert_eq!(converse(&mut world, client, "GET name"), "$1 x", "{rounds}: {replies}");
+        }
+        if is_over {
+            break;
+        }
+    }
+}

@@ -56,6 +56,8 @@ fn a_transaction_that_would_run_out_of_order_is_refused_before_any_effect() {
         "CONFIG SET notify-keyspace-events KEA; SET k 2",
         "CONFIG SET set-max-intset-entries 1; OBJECT ENCODING k",
         "AUTH reader secret; EVAL return·1 0",
+        "SUBSCRIBE c; EVAL return·redis.call('pubsub','numsub','c') 0",
+        "PSUBSCRIBE c*; EVAL return·redis.call('publish','c','m') 0",
     ] {
         let reply = converse(&mut world, client, &format!("MULTI; INCR k; {commands}; EXEC"));
         assert!(reply.starts_with("+OK -EXECABORT") && reply.contains("can't follow"), "{commands}: {reply}");
@@ -94,6 +96,11 @@ fn any_other_transaction_has_the_effect_of_its_order() {
             &format!("SCRIPT EXISTS {SHA}; SCRIPT LOAD return·1; EVALSHA {SHA} 0; EXEC"),
             &format!("*1 :0 $40 {SHA} :1"),
         ),
+        (
+            &format!("SCRIPT EXISTS {SHA}; SCRIPT LOAD return·1; EVALSHA {SHA} 0; SWAPDB 2 3; EXEC"),
+            &format!("*1 :0 $40 {SHA} :1 +OK"),
+        ),
+        ("PSUBSCRIBE d*; SUBSCRIBE d; EVAL return·redis.call('publish','c','m') 0; EXEC", ":0"),
         ("GET k; INFO keyspace; SET j 2; EXEC", "db1:keys=1,expires=0,avg_ttl=0  +OK"),
         ("SET j 2; INFO keyspace; GET k; EXEC", "db1:keys=2,expires=0,avg_ttl=0  $1 1"),
         ("SET j 2; INFO server; SET l 2; EXEC", "+OK"),

@@ -312,7 +312,7 @@ impl ScriptHost {
         protocol: Protocol,
         reply: &mut Vec<u8>,
     ) -> Result<(), Halt> {
-        if spec.id == id::INFO
+        if (spec.id == id::INFO || spec.group == command::spec::Group::PubSub)
             && let Ok(invocation) = self.invocation(spec, args, protocol)
         {
             self.check_order(&invocation)?;

@@ -171,6 +171,7 @@ impl AntiEntropy {
             }
             Repair::Entries { request_id, range, bytes } => {
                 if let Some(repair) = &mut self.repair {
+                    repair.extend_requests((from, request_id), now + config.range_timeout);
                     repair.handle_entries((from, request_id), range, bytes, out);
                 }
             }

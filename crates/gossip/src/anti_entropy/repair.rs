@@ -264,6 +264,14 @@ impl RangeRepair {
         out.push(Effect::DeliverRange { range, bytes });
     }
 
+    /// Restarts the timeouts of all requests to a peer that has answered one. On a narrow link their replies
+    /// have queued behind that one.
+    pub fn extend_requests(&mut self, (from, answered): (NodeId, u64), until: Time) {
+        if self.requests.contains_key(&answered) {
+            self.requests.values_mut().filter(|it| it.peer == from).for_each(|request| request.until = until);
+        }
+    }
+
     /// Removes and returns the request with this id, if it was sent to `from`.
     fn take_request(&mut self, from: NodeId, request_id: u64) -> Option<Request> {
         self.requests.get(&request_id).filter(|request| request.peer == from)?;

@@ -106,3 +106,16 @@ fn a_repair_ends_when_its_source_is_removed() {
     world.step(NodeId(2), gossip::Input::Members(vec![NodeId(2)]));
     assert_eq!(world.nodes[&NodeId(2)].gossip.progress(), None);
 }
+
+#[test]
+fn replies_that_queue_on_a_narrow_link_do_not_time_out() {
+    let mut full = Replica::new(16_384);
+    full.value_bytes = 1_000;
+    put(&mut full, Origin { node: NodeId(1), incarnation: 1 }, 8_000);
+    let mut world = World::new(1, 0);
+    world.network.bytes_per_second = Some(600_000);
+    world.start(NodeId(1), full);
+    world.start(NodeId(2), Replica::new(16_384));
+    world.announce_members();
+    world.run_until("they are equal", ms(20_000), World::all_equal);
+}

@@ -46,6 +46,10 @@ pub struct Network {
     pub delay_us: (u64, u64),
     /// Lost messages per thousand.
     pub lost: u64,
+    /// The bandwidth of each link, if it is limited.
+    pub bytes_per_second: Option<u64>,
+    /// When each link has sent its backlog.
+    busy_until: BTreeMap<(NodeId, NodeId), Time>,
 }
 
 pub struct Node {
@@ -113,7 +117,12 @@ impl World {
         let mut world = Self {
             now: Time::from_millis(1),
             rng: Rng::new(seed),
-            network: Network { delay_us: (200, 5_000), lost: 0 },
+            network: Network {
+                delay_us: (200, 5_000),
+                lost: 0,
+                bytes_per_second: None,
+                busy_until: BTreeMap::new(),
+            },
             nodes: BTreeMap::new(),
             events: BTreeMap::new(),
             next_event: 0,
@@ -258,7 +267,13 @@ impl World {
         }
         let (low, high) = self.network.delay_us;
         let delay = Duration::from_micros(self.rng.between(low, high + 1)) + self.nodes[&to].slowness;
-        self.schedule(self.now + delay, Event::Message { from, to, bytes });
+        let mut sent_at = self.now;
+        if let Some(rate) = self.network.bytes_per_second {
+            let busy_until = self.network.busy_until.entry((from, to)).or_default();
+            sent_at = sent_at.max(*busy_until) + Duration::from_micros(bytes.len() as u64 * 1_000_000 / rate);
+            *busy_until = sent_at;
+        }
+        self.schedule(sent_at + delay, Event::Message { from, to, bytes });
     }
 
     fn schedule(&mut self, at: Time, event: Event) {

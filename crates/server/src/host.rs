@@ -98,6 +98,11 @@ impl Host {
             // The other engines may still be transferring data, or may remain members.
             Ok(Exit::Removed { is_planned: true }) if number == 1 => Ok(()),
             Ok(Exit::Removed { .. }) if number == 1 => Err(node::REMOVED.into()),
+            Ok(Exit::RemovedWithData) if number == 1 => Err(node::REMOVED_WITH_DATA.into()),
+            Ok(Exit::RemovedWithData) => {
+                tracing::error!("{}", node::REMOVED_WITH_DATA);
+                Ok(())
+            }
             Ok(Exit::Removed { .. }) => {
                 tracing::warn!(
                     "this engine was removed from the cluster and has ended: delete {}",

@@ -49,6 +49,8 @@ pub(crate) enum Exit {
     Removed {
         is_planned: bool,
     },
+    /// It is no member any more, and may have the only copy of some data.
+    RemovedWithData,
 }
 
 /// The open ports.
@@ -192,6 +194,7 @@ fn exit_result(engine: &Engine<Node>, exit: Option<ExitReason>) -> Result<Exit, 
             Ok(if engine.status().removed { Exit::Removed { is_planned: true } } else { Exit::Stopped })
         }
         Some(ExitReason::Fatal(why)) if why == node::REMOVED => Ok(Exit::Removed { is_planned: false }),
+        Some(ExitReason::Fatal(why)) if why == node::REMOVED_WITH_DATA => Ok(Exit::RemovedWithData),
         Some(ExitReason::Fatal(why)) => Err(why),
         None => Err("the engine exited without reporting a reason".into()),
     }

@@ -19,6 +19,10 @@ const HANDOVER_REPORT_TIME: Duration = Duration::from_secs(1);
 pub const REMOVED: &str = "this node was removed from its cluster, or another one took its place: start it with an empty \
     directory to join anew";
 
+/// The exit message of a removed node that may have the only copy of some data.
+pub const REMOVED_WITH_DATA: &str = "this node was removed from its cluster, but no member has confirmed that it has \
+    all of this node's data: keep its directory, and start it again once it can reach a member";
+
 impl Node {
     /// If this node was removed, exits once its last replica has left and a peer has all its available data.
     pub(crate) fn tick_decommission(&mut self) {
@@ -63,12 +67,9 @@ impl Node {
                 .log(Level::Info, "this node was removed from its cluster, and has handed everything over");
             self.raft.stop(&self.env);
         } else if is_done || (self.raft.view().removed && is_alone()) {
-            if !is_handed_over {
-                let text = "no member has confirmed that it has this node's last writes to available databases: \
-                            start it again once it reaches one";
-                self.env.log(Level::Error, text);
-            }
-            self.env.fatal(REMOVED.to_string());
+            // A member tells only a node whose replicas no group needs.
+            let is_unneeded = is_done || is_handed_over && self.raft.removal_noticed_at().is_some();
+            self.env.fatal(if is_unneeded { REMOVED } else { REMOVED_WITH_DATA }.to_string());
         }
     }
 }

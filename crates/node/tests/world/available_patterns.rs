@@ -265,6 +265,17 @@ fn a_removed_node_that_restarts_at_once_learns_of_its_removal_again() {
 }
 
 #[test]
+fn a_removed_node_that_could_not_hand_over_its_writes_says_to_keep_its_directory() {
+    let (mut world, clients) = world(4);
+    world.isolate(4);
+    assert_replies(&mut world, clients[3], &[("SET only 1", "+OK")]);
+    world.inject(4, node::api::Input::Removed { by: base::NodeId(1) });
+    seconds(&mut world, 12);
+    let reason = world.member(4).exit_reason.clone().expect("it has exited");
+    assert!(reason.contains("keep its directory") && !reason.contains("empty"), "{reason}");
+}
+
+#[test]
 fn a_node_that_was_removed_during_a_partition_hands_over_its_writes() {
     for absence in [5, 150] {
         let (mut world, clients) = world(4);

@@ -51,7 +51,10 @@ pub enum Failure {
 impl Failure {
     /// The connection to `address` has broken.
     pub fn broken(address: &str, error: &io::Error) -> Self {
-        Self::Transient(format!("the connection to {address} broke: {error}"))
+        // A socket's timeout is reported as EAGAIN.
+        let is_timeout = error.kind() == io::ErrorKind::WouldBlock;
+        let cause = if is_timeout { "it didn't answer in time".into() } else { error.to_string() };
+        Self::Transient(format!("the connection to {address} broke: {cause}"))
     }
 
     /// The server at `address` has replied with `error`.

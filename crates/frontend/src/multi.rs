@@ -25,6 +25,7 @@ use smallvec::SmallVec;
 
 mod advance;
 mod conflicts;
+mod effects;
 mod exec;
 mod order;
 mod plan;

@@ -1,4 +1,4 @@
-//! Tells whether a command on keys depends on an earlier command of the gateway in its transaction. `order`
+//! Tells whether a command on keys depends on an earlier command of the gateway in its transaction. `effects`
 //! collects the facts. A script's commands are checked as it runs, which is still before the commit.
 
 use super::advance::counts_keys;
@@ -53,7 +53,7 @@ pub(super) struct ScriptGuard(pub(super) Changes, pub(super) Arc<UsedKeys>);
 pub(super) fn refusal(spec: &Spec, cause: Cause) -> String {
     format!(
         "'{}' can't follow '{cause}' in this transaction: commands on keys take effect first, and here the order \
-         matters. Send '{cause}' by itself, or put it last",
+         matters. Send them in a pipeline, or end the transaction with '{cause}'",
         spec.name
     )
 }

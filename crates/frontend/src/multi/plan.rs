@@ -21,6 +21,9 @@ use shard::op::{Args, Invocation, Transaction, Watched, args_of};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
+const SELECTS_OTHER_MODE: &str =
+    "ERR the other database is of another mode, and a transaction stays in one mode. SELECT it before MULTI";
+
 /// The placeholder group for the commands of an optimistic transaction. No shard has this id.
 pub(super) const OPTIMISTIC: GroupId = GroupId::META;
 
@@ -188,7 +191,7 @@ impl Frontend<'_> {
                     && let Some(selected) = self.raft.database(index)
                 {
                     if self.raft.database(database).is_some_and(|before| !have_same_mode(before, selected)) {
-                        return Err(exec_abort(&CROSS_MODE));
+                        return Err(exec_abort(&SELECTS_OTHER_MODE));
                     }
                     database = index;
                     if let Some(why) = self.available.initial_sync_error(self.env, selected) {

@@ -141,7 +141,7 @@ fn nothing_moves_between_modes() {
     for request in ["MULTI", "SET a 2", "SELECT 20", "SET a 3"] {
         world.call(client, request);
     }
-    assert!(world.call(client, "EXEC").contains("nothing moves between modes"));
+    assert!(world.call(client, "EXEC").contains("a transaction stays in one mode"));
     assert_eq!(world.call(client, "GET a"), "$1\r\n1\r\n");
     for request in ["WATCH a", "SELECT 20", "MULTI", "SET a 4"] {
         world.call(client, request);

@@ -1,0 +1,253 @@
+//! Works out the effects that the gateway's commands in a transaction will have, without running them.
+
+use super::conflicts::{Cause, Changes, Subscriptions, Use, UsedKeys};
+use crate::commands::connection::Hello;
+use crate::commands::scripting::libraries_in_dump;
+use crate::frontend::Frontend;
+use base::database::EventClasses;
+use base::{DatabaseId, DatabaseIndex};
+use bytes::Bytes;
+use catalog::acl::permissions::Access;
+use catalog::acl::{DEFAULT, User, rules};
+use catalog::state::setting::NOTIFY_KEYSPACE_EVENTS;
+use catalog::state::swaps::Pair;
+use command::args::{database_index, is};
+use command::families::migrate::Migrate;
+use command::{Spec, id};
+use resp::Protocol;
+use script::{Header, Sha};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The effects of the gateway's commands so far.
+#[derive(Default)]
+pub(super) struct Earlier<'a> {
+    /// The selected index, and the database that the transaction's plan takes for it.
+    pub(super) selected: (DatabaseIndex, Option<DatabaseId>),
+    /// The indexes that have changed, each with its database if that exists already.
+    pub(super) mapping: BTreeMap<DatabaseIndex, (Option<DatabaseId>, Cause)>,
+    /// Set once a SWAPDB has followed the creation or replacement of one of its databases.
+    pub(super) has_late_swap: bool,
+    /// The first of the SWAPDB commands that commit together.
+    pub(super) swap_group: usize,
+    pub(super) creation: Option<Cause>,
+    /// Whether a command may have changed what another counts.
+    pub(super) has_changes: bool,
+    /// Set while the selected database may be one that was just created.
+    pub(super) new_selection: Option<Cause>,
+    /// The users that have changed, and the connection's, if that has.
+    pub(super) users: BTreeMap<&'a [u8], User>,
+    pub(super) user: Option<(Arc<Access>, Cause)>,
+    pub(super) protocol: Option<Protocol>,
+    /// The scripts that were loaded since the last flush.
+    pub(super) scripts: BTreeMap<Sha, &'a Bytes>,
+    pub(super) script_flush: Option<Cause>,
+    /// Those of them that an EVALSHA has called.
+    pub(super) called_scripts: Vec<Bytes>,
+    /// The libraries that have changed, each with its source, and the last command that has added any.
+    pub(super) libraries: BTreeMap<String, (Option<Bytes>, Cause)>,
+    pub(super) library_load: Option<Cause>,
+    pub(super) used: UsedKeys,
+    /// The changes before each script that follows a command of the gateway.
+    pub(super) guarded: Vec<Changes>,
+    pub(super) events: Option<Cause>,
+    pub(super) encodings: Option<Cause>,
+    pub(super) subscriptions: Subscriptions,
+}
+
+impl Frontend<'_> {
+    pub(super) fn record_connection_effect<'a>(
+        &self,
+        earlier: &mut Earlier<'a>,
+        own: &Access,
+        spec: &Spec,
+        args: &[&'a [u8]],
+    ) {
+        let user_of = |name: &[u8]| {
+            earlier.users.get(name).or_else(|| Some(self.state.users.get(name)?.user())).cloned()
+        };
+        let access =
+            |name: &[u8], user| (Arc::new(Access::new(Bytes::copy_from_slice(name), user)), spec.name);
+        let (credentials, protocol) = match (spec.id, args) {
+            (id::AUTH, [_, password]) if user_of(DEFAULT).is_some_and(|it| !it.any_password) => {
+                (Some((DEFAULT, *password)), None)
+            }
+            (id::AUTH, [_, name, password]) => (Some((*name, *password)), None),
+            (id::HELLO, [_, options @ ..]) if let Ok(hello) = Hello::parse(options) => {
+                (hello.credentials, hello.protocol)
+            }
+            (id::ACL_SETUSER, [_, _, name, changes @ ..]) => {
+                let mut user = user_of(name).unwrap_or_default();
+                if rules::parse_all(changes).and_then(|rules| user.apply_all(&rules)).is_ok() {
+                    if earlier.user.as_ref().map_or(own, |(it, _)| it).name() == name {
+                        earlier.user = Some(access(name, user.clone()));
+                    }
+                    earlier.users.insert(name, user);
+                }
+                return;
+            }
+            _ => return,
+        };
+        if let Some((name, password)) = credentials {
+            let Some(user) = user_of(name).filter(|user| user.accepts(password)) else { return };
+            earlier.user = Some(access(name, user));
+        }
+        earlier.protocol = protocol.or(earlier.protocol);
+    }
+
+    pub(super) fn record_script_effect<'a>(&self, earlier: &mut Earlier<'a>, spec: &Spec, args: &'a [Bytes]) {
+        let loaded =
+            || self.raft.catalog().into_iter().flat_map(|it| it.scripts().libraries()).map(|it| &it.name);
+        let has_option = |option| args.iter().skip(2).any(|arg| is(arg, option));
+        if spec.id == id::FUNCTION_FLUSH || spec.id == id::FUNCTION_RESTORE && has_option("flush") {
+            earlier.libraries = loaded().map(|name| (name.clone(), (None, spec.name))).collect();
+            earlier.library_load = None;
+        }
+        let mut sources = Vec::new();
+        match (spec.id, args) {
+            (id::SCRIPT_LOAD, [_, _, text]) => _ = earlier.scripts.insert(Sha::of(text), text),
+            (id::SCRIPT_FLUSH, _) => {
+                (earlier.scripts, earlier.script_flush) = (BTreeMap::new(), Some(spec.name))
+            }
+            (id::FUNCTION_DELETE, [_, _, name]) => {
+                _ = earlier.libraries.insert(String::from_utf8_lossy(name).into(), (None, spec.name))
+            }
+            (id::FUNCTION_LOAD, [.., source]) => sources.push(source.clone()),
+            (id::FUNCTION_RESTORE, [_, _, dump, ..]) => sources = libraries_in_dump(dump).unwrap_or_default(),
+            _ => {}
+        }
+        for source in sources {
+            let Ok(Header { name, .. }) = Header::of_library(&source) else { continue };
+            let exists = earlier
+                .libraries
+                .get(&name)
+                .map_or_else(|| loaded().any(|it| *it == name), |it| it.0.is_some());
+            if !exists || has_option("replace") {
+                earlier.libraries.insert(name, (Some(source), spec.name));
+                earlier.library_load = Some(spec.name);
+            }
+        }
+    }
+
+    pub(super) fn record_key_effect(
+        &self,
+        earlier: &mut Earlier<'_>,
+        position: usize,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) {
+        let Some(database) = earlier.selected.1 else { return };
+        let mut record = |keys| earlier.used.insert(database, keys, position, spec.name);
+        match spec.id {
+            id::CLUSTER_COUNTKEYSINSLOT | id::CLUSTER_GETKEYSINSLOT => {
+                resp::number::parse_integer(args[2]).map(Use::Slot).into_iter().for_each(record)
+            }
+            id::CLUSTER_SLOT_STATS => record(Use::Prefix(Vec::new())),
+            id::FT_INFO => self
+                .index_prefixes(database, args[1])
+                .into_iter()
+                .flatten()
+                .cloned()
+                .map(Use::Prefix)
+                .for_each(record),
+            id::MIGRATE if let Ok(migrate) = Migrate::parse(args) => {
+                let kind = if migrate.copies { Use::Copied } else { Use::Moved };
+                args[migrate.keys].iter().for_each(|key| record(kind(key.to_vec())));
+            }
+            id::CONFIG_SET => {
+                for [name, value] in args[2..].as_chunks().0 {
+                    let (name, value) =
+                        (String::from_utf8_lossy(name).to_lowercase(), String::from_utf8_lossy(value));
+                    if name == NOTIFY_KEYSPACE_EVENTS
+                        && let Some(classes) = EventClasses::parse(&value)
+                    {
+                        earlier.events = (classes != self.raft.event_classes()).then_some(spec.name);
+                    } else if ["listpack", "ziplist", "intset"].iter().any(|form| name.contains(form))
+                        && self.raft.catalog().and_then(|it| it.setting(&name)) != Some(&value)
+                    {
+                        earlier.encodings = Some(spec.name);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the indexes of a valid SWAPDB.
+    pub(super) fn record_database_effect(
+        &self,
+        earlier: &mut Earlier<'_>,
+        spec: &Spec,
+        args: &[&[u8]],
+    ) -> Option<Pair> {
+        let database_at = |index| earlier.mapping.get(&index).map_or(self.raft.database(index), |it| it.0);
+        // A name moves with its database.
+        let index_of = |arg| {
+            database_index(arg).ok().or_else(|| {
+                let index = self.database_index_of(arg)?;
+                let moved = earlier
+                    .mapping
+                    .iter()
+                    .find(|(_, (id, _))| id.is_some() && *id == self.raft.database(index));
+                Some(moved.map_or(index, |(index, _)| *index))
+            })
+        };
+        let has_mode = |index, mode| {
+            database_at(index).is_some_and(|id| is(mode, catalog::state::databases::mode_name(id)))
+        };
+        let replaced = match (spec.id, args) {
+            (id::SWAPDB, _) => {
+                let pair @ Pair(a, b) = self.parse_swap(args).ok()??;
+                let (of_a, of_b) = database_at(a).zip(database_at(b))?;
+                earlier.mapping.extend([(a, (Some(of_b), spec.name)), (b, (Some(of_a), spec.name))]);
+                return Some(pair);
+            }
+            (id::SELECT, [_, arg]) => {
+                match self.database_index_of(arg).and_then(|it| self.raft.database(it)) {
+                    Some(planned) => {
+                        (earlier.selected, earlier.new_selection) = ((index_of(arg)?, Some(planned)), None)
+                    }
+                    None => earlier.new_selection = earlier.creation,
+                }
+                return None;
+            }
+            (id::DATABASE_CREATE, [_, _, _, options @ ..]) => {
+                earlier.creation = Some(spec.name);
+                let option =
+                    |name| options.as_chunks().0.iter().find(|[it, _]| is(it, name)).map(|[_, value]| *value);
+                let mode = option("mode")?;
+                database_index(option("index")?).ok().filter(|index| !has_mode(*index, mode))?
+            }
+            (id::DATABASE_DROP, [_, _, name, ..]) => index_of(name)?,
+            (id::DATABASE_MODE, [_, _, name, mode]) => {
+                index_of(name).filter(|index| !has_mode(*index, mode))?
+            }
+            _ => return None,
+        };
+        earlier.mapping.insert(replaced, (None, spec.name));
+        None
+    }
+}
+
+impl Earlier<'_> {
+    /// The changes so far. `planned` gives the database that the transaction's plan takes for an index.
+    pub(super) fn changes(
+        &self,
+        position: usize,
+        planned: impl Fn(DatabaseIndex) -> Option<DatabaseId>,
+    ) -> Changes {
+        let moved = |index, planned| self.mapping.get(&index).filter(|(id, _)| *id != planned).map(|it| it.1);
+        Changes {
+            position,
+            selection: self.new_selection.or(moved(self.selected.0, self.selected.1)),
+            replaced: self
+                .mapping
+                .keys()
+                .filter_map(|it| planned(*it).zip(moved(*it, planned(*it))))
+                .collect(),
+            events: self.events,
+            encodings: self.encodings,
+            subscriptions: self.subscriptions.clone(),
+        }
+    }
+}

@@ -407,15 +407,6 @@ impl Frontend<'_> {
                     self.continue_blocking(id);
                 }
             }
-            // After SWAPDB, its key may have another type. Only a woken attempt goes on waiting then.
-            Ok(reply)
-                if command.waited
-                    && !command.woken
-                    && command.final_reply.is_none()
-                    && reply.starts_with(b"-WRONGTYPE") =>
-            {
-                self.attempt_blocked(id, true)
-            }
             Ok(reply) => {
                 if command.client_is_gone(self.connections) {
                     self.requeue(id, &reply);
@@ -493,7 +484,6 @@ impl Frontend<'_> {
                 self.finish_after_attempt(id, Bytes::from_static(error));
                 continue;
             };
-            self.deregister_blocked(id);
             let Some(command) = self.state.blocked.commands.get_mut(&id) else { continue };
             let waiting = &mut self.state.blocked.waiting;
             if command.waited {
@@ -503,11 +493,7 @@ impl Frontend<'_> {
             if command.waited {
                 waiting.insert(id, command);
             }
-            if command.attempt_since.is_some() {
-                command.wakeup_pending = true;
-            } else {
-                self.attempt_blocked(id, false);
-            }
+            self.replace_registration(id);
         }
     }
 

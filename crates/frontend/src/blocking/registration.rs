@@ -47,6 +47,18 @@ impl Frontend<'_> {
         }
     }
 
+    /// Registers a command for its new database, if it is registered. It keeps its position, and the leader
+    /// wakes it if there is data.
+    pub(super) fn replace_registration(&mut self, id: u64) {
+        let Some(command) = self.state.blocked.commands.get(&id).filter(|it| it.registered) else { return };
+        if legacy::is_needed(self.env) {
+            // Such a leader would take it for a repetition.
+            self.deregister_blocked(id);
+            return self.register_blocked(id);
+        }
+        command.groups.clone().into_iter().for_each(|group| self.send_registration(id, group));
+    }
+
     /// Removes a command from the wait queues of its keys' leaders.
     pub(super) fn deregister_blocked(&mut self, id: u64) {
         let token = WaitToken { session: self.env.session(), id };

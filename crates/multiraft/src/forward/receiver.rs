@@ -85,7 +85,7 @@ impl Replica {
             None => {
                 let (session, queued) = (request.session, self.queued_of(request.session).map(VecDeque::len));
                 self.serve_in_order(cx, request);
-                // It may have been requeued.
+                // A read that has met a lock after all is back in the queue.
                 return self.queued_of(session).map(VecDeque::len) == queued;
             }
             Some(true) => {

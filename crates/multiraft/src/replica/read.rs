@@ -174,7 +174,7 @@ impl Replica {
         !self.quorum_reads.is_empty()
     }
 
-    /// Whether a read forwarded by `gateway` does.
+    /// Like `has_quorum_reads`, for the reads that `gateway` has forwarded.
     pub(crate) fn has_quorum_read_from(&self, gateway: NodeId) -> bool {
         self.quorum_reads.values().any(|read| read.gateway() == Some(gateway))
     }

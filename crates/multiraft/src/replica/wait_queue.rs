@@ -19,9 +19,11 @@ use leases::Leases;
 use shard::lock_set::DatabaseKey;
 use shard::wait::{Demand, WaitDigest, WaitRequest, WaitToken};
 use std::collections::BTreeMap;
+use swaps::SwapPause;
 
 mod key_waiters;
 mod leases;
+mod swaps;
 #[cfg(test)]
 mod tests;
 
@@ -40,6 +42,7 @@ pub(crate) struct WaitQueue {
     /// The consumers that are woken or served, with the time of their last wake-up.
     awake: BTreeMap<WaitToken, Time>,
     leases: Leases,
+    swap_pause: SwapPause,
     /// Counts the changes of awaited keys, to order them with the wake-ups.
     changes: u64,
 }
@@ -70,6 +73,10 @@ enum State {
 }
 
 impl Registration {
+    fn database(&self) -> Option<DatabaseId> {
+        self.request.key_names().next().map(|(database, _)| *database)
+    }
+
     /// The keys that its attempt may change.
     fn written_keys(&self) -> impl Iterator<Item = &DatabaseKey> {
         self.request.key_names().chain(&self.demand.destination)
@@ -187,9 +194,13 @@ impl WaitQueue {
         if self.waiters.get(&token).is_some_and(|known| known.request == request && known.demand == demand) {
             return None;
         }
-        let mut keys = self.remove(token);
-        keys.extend(request.key_names().cloned());
         let mut waiter = Registration { request, demand, state: State::Queued };
+        let databases = self.waiters.get(&token).and_then(Registration::database).zip(waiter.database());
+        if let Some((old, new)) = databases.filter(|(old, new)| old != new) {
+            [old, new].into_iter().for_each(|database| self.swap_pause.add(database, &self.waiters, now));
+        }
+        let mut keys = self.remove(token);
+        keys.extend(waiter.request.key_names().cloned());
         waiter.enqueue(token, &mut self.keys, &[]);
         self.waiters.insert(token, waiter);
         Some(keys)
@@ -206,12 +217,18 @@ impl WaitQueue {
     fn remove(&mut self, token: WaitToken) -> Vec<DatabaseKey> {
         let Some(mut waiter) = self.waiters.remove(&token) else { return Vec::new() };
         self.awake.remove(&token);
+        self.swap_pause.forget(token);
         let claimed = match waiter.state {
             State::Woken { claim, .. } => vec![waiter.request.keys[claim].0.clone()],
             State::Queued | State::Served => Vec::new(),
         };
         waiter.withdraw(token, &mut self.keys);
         claimed
+    }
+
+    /// Ends the pause after a swap if that is due, and returns the keys for which consumers may now be woken.
+    pub(crate) fn poll_swap_pause(&mut self, now: Time) -> Vec<DatabaseKey> {
+        self.swap_pause.poll(now).into_iter().flat_map(|database| self.keys.names_in(database)).collect()
     }
 
     /// Doubles the claim of a woken consumer, so that it outlasts the consumer.
@@ -245,7 +262,8 @@ impl WaitQueue {
         available: impl Fn(&WaitCondition) -> u64,
         now: Time,
     ) -> Vec<WaitToken> {
-        let conditions = self.keys.get(key.0, &key.1).map(|waiters| waiters.awaited_conditions());
+        let waiters = self.keys.get(key.0, &key.1).filter(|_| !self.swap_pause.contains(key.0));
+        let conditions = waiters.map(|waiters| waiters.awaited_conditions());
         let mut woken = Vec::new();
         for condition in conditions.unwrap_or_default() {
             let available = available(&condition);

@@ -230,7 +230,7 @@ impl Replica {
     }
 
     fn wake_consumers(&mut self, cx: &mut Context, keys: impl IntoIterator<Item = DatabaseKey>) {
-        for key in keys {
+        for key in self.wait_queue.poll_swap_pause(cx.env.now()).into_iter().chain(keys) {
             let Some(db) = view(&mut self.machine, key.0) else { return };
             let elements = |condition: &WaitCondition| available(&db, &key.1, condition);
             for token in self.wait_queue.wake_consumers(&key, elements, cx.env.now()) {

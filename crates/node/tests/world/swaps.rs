@@ -359,3 +359,27 @@ fn a_gateway_that_cannot_commit_its_acknowledged_swap_resolves_no_name_by_the_ol
         }
     }
 }
+
+#[test]
+fn blocked_clients_of_different_nodes_keep_their_order_across_a_swap() {
+    let (mut world, swapper, _) = cluster(1);
+    for nodes in [[1, 2, 3], [3, 2, 1], [2, 3, 1]] {
+        let blocked = nodes.map(|node| world.connect(node));
+        blocked.into_iter().for_each(|client| assert_eq!(converse(&mut world, client, "BLPOP q 0"), ""));
+        assert_eq!(converse(&mut world, swapper, "SELECT 1; RPUSH q 1 2; SWAPDB 0 1"), "+OK :2 +OK");
+        assert_eq!(converse(&mut world, swapper, "SELECT 0; RPUSH q 3"), "+OK :1");
+        let replies = blocked.map(|client| receive_line(&mut world, client));
+        assert_eq!(replies, [1, 2, 3].map(|element| format!("*2 $1 q $1 {element}")), "{nodes:?}");
+    }
+}
+
+#[test]
+fn a_stalled_gateway_does_not_keep_other_blocked_clients_from_following_a_swap() {
+    let (mut world, swapper, follower) = cluster(1);
+    let blocked = [world.connect(follower), world.connect(1)];
+    blocked.into_iter().for_each(|client| assert_eq!(converse(&mut world, client, "BLPOP q 0"), ""));
+    world.member(follower).paused = true;
+    world.send(swapper, &pipeline("SELECT 1; RPUSH q 1; SWAPDB 0 1"));
+    world.run_for(Duration::from_millis(500));
+    assert_eq!(world.take(blocked[1]), "*2\r\n$1\r\nq\r\n$1\r\n1\r\n");
+}

@@ -1,0 +1,50 @@
+//! Keeps the order of consumers that follow a SWAPDB. Each gateway registers its own for the other database
+//! when it learns of the swap, so the first to arrive must wait for the others.
+
+use super::{Registration, WAKEUP_TIMEOUT};
+use base::{DatabaseId, Time};
+use shard::wait::WaitToken;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The databases whose consumers aren't woken for now.
+#[derive(Debug, Default)]
+pub(super) struct SwapPause {
+    databases: BTreeSet<DatabaseId>,
+    /// The consumers that have yet to change their database.
+    awaited: BTreeSet<WaitToken>,
+    since: Time,
+}
+
+impl SwapPause {
+    /// Pauses a database that a waiter leaves or enters.
+    pub(super) fn add(
+        &mut self,
+        database: DatabaseId,
+        waiters: &BTreeMap<WaitToken, Registration>,
+        now: Time,
+    ) {
+        if self.databases.is_empty() {
+            self.since = now;
+        }
+        if self.databases.insert(database) {
+            let own =
+                waiters.iter().filter(|(_, it)| it.request.exclusive && it.database() == Some(database));
+            self.awaited.extend(own.map(|(token, _)| token));
+        }
+    }
+
+    pub(super) fn contains(&self, database: DatabaseId) -> bool {
+        self.databases.contains(&database)
+    }
+
+    /// Stops waiting for a consumer that has moved, or has gone.
+    pub(super) fn forget(&mut self, token: WaitToken) {
+        self.awaited.remove(&token);
+    }
+
+    /// Ends the pause if nobody is awaited or a gateway is late, and then returns its databases.
+    pub(super) fn poll(&mut self, now: Time) -> BTreeSet<DatabaseId> {
+        let is_over = self.awaited.is_empty() || now.since(self.since) > WAKEUP_TIMEOUT;
+        if is_over { std::mem::take(self).databases } else { BTreeSet::new() }
+    }
+}

@@ -42,9 +42,8 @@ pub(crate) struct AntiEntropy {
     last_summary: Option<(u64, Context, Digest)>,
     peers: BTreeMap<NodeId, PeerState>,
     repair: Option<RangeRepair>,
-    /// The last repair ended inconsistent. The next uses a single source, whose ranges are consistent once
-    /// writes pause.
-    was_inconsistent: bool,
+    /// How the last repair has ended, which the next adapts to.
+    last_end: Option<RepairEnd>,
     /// Compare with all live peers at the next flush.
     compare_all: bool,
     /// A delivery was rejected, so repair from the next peer that is ahead. `rejected_repair_at` limits the
@@ -171,7 +170,6 @@ impl AntiEntropy {
             }
             Repair::Entries { request_id, range, bytes } => {
                 if let Some(repair) = &mut self.repair {
-                    repair.extend_requests((from, request_id), now + config.range_timeout);
                     repair.handle_entries((from, request_id), range, bytes, out);
                 }
             }
@@ -203,9 +201,12 @@ impl AntiEntropy {
     /// Starts a range repair from `node`, unless one is running.
     pub fn start_repair(&mut self, node: NodeId, source: &dyn Source) {
         let Some(theirs) = self.peers.get(&node).filter(|_| self.repair.is_none()) else { return };
-        let lacks_much =
-            !self.was_inconsistent && source.digest(&Range::ALL).entries < theirs.digest.entries / 2;
-        self.repair = Some(RangeRepair::new(node, theirs, lacks_much, source.context()));
+        // The ranges of a single source are consistent once writes pause.
+        let lacks_much = self.last_end != Some(RepairEnd::Inconsistent)
+            && source.digest(&Range::ALL).entries < theirs.digest.entries / 2;
+        let mut repair = RangeRepair::new(node, theirs, lacks_much, source.context());
+        repair.is_serial = self.last_end == Some(RepairEnd::Stuck);
+        self.repair = Some(repair);
         self.repairs += 1;
         // Find other peers that are equally up to date and can share the load.
         self.compare_all = lacks_much;
@@ -260,7 +261,7 @@ impl AntiEntropy {
         }
         let repair = self.repair.as_mut();
         if let Some(end) = repair.and_then(|it| it.flush(config, now, &mut self.request_id, source, out)) {
-            (self.repair, self.was_inconsistent) = (None, end == RepairEnd::Inconsistent);
+            (self.repair, self.last_end) = (None, Some(end));
             // Compare again soon, to find anything still missing.
             self.compare_at = self.compare_at.min(now + config.rejoin_compare_every);
         }

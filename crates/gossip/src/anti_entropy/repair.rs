@@ -58,6 +58,8 @@ pub(crate) struct RangeRepair {
     sources: Vec<NodeId>,
     /// This node lacks most of the data, so more sources may join.
     is_bulk: bool,
+    /// Whether a source gets one request at a time. On a narrow link, several replies outlast their timeout.
+    pub is_serial: bool,
     /// Whether so many changes were missed that nearly all small ranges may differ.
     missed_many: bool,
     /// The dots that all sources had at the start.
@@ -129,6 +131,7 @@ impl RangeRepair {
         Self {
             sources: Vec::from([node]),
             is_bulk,
+            is_serial: false,
             missed_many: lag(ours, &theirs.context) > theirs.digest.entries / ENTRIES_PER_CHANGE,
             target: theirs.context.clone(),
             to_divide: VecDeque::from([Range::ALL]),
@@ -264,14 +267,6 @@ impl RangeRepair {
         out.push(Effect::DeliverRange { range, bytes });
     }
 
-    /// Restarts the timeouts of all requests to a peer that has answered one. On a narrow link their replies
-    /// have queued behind that one.
-    pub fn extend_requests(&mut self, (from, answered): (NodeId, u64), until: Time) {
-        if self.requests.contains_key(&answered) {
-            self.requests.values_mut().filter(|it| it.peer == from).for_each(|request| request.until = until);
-        }
-    }
-
     /// Removes and returns the request with this id, if it was sent to `from`.
     fn take_request(&mut self, from: NodeId, request_id: u64) -> Option<Request> {
         self.requests.get(&request_id).filter(|request| request.peer == from)?;
@@ -365,6 +360,7 @@ impl RangeRepair {
     fn free_source(&self, config: &Config) -> Option<NodeId> {
         let load = |node: NodeId| self.requests.values().filter(|request| request.peer == node).count();
         let (load, node) = self.sources.iter().map(|node| (load(*node), *node)).min()?;
-        (load < config.requests_to_one_max && self.requests.len() < config.requests_max).then_some(node)
+        let load_max = if self.is_serial { 1 } else { config.requests_to_one_max };
+        (load < load_max && self.requests.len() < config.requests_max).then_some(node)
     }
 }

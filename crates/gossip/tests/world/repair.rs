@@ -108,7 +108,7 @@ fn a_repair_ends_when_its_source_is_removed() {
 }
 
 #[test]
-fn replies_that_queue_on_a_narrow_link_do_not_time_out() {
+fn repair_that_times_out_on_a_narrow_link_goes_on_more_slowly() {
     let mut full = Replica::new(16_384);
     full.value_bytes = 1_000;
     put(&mut full, Origin { node: NodeId(1), incarnation: 1 }, 8_000);
@@ -117,5 +117,5 @@ fn replies_that_queue_on_a_narrow_link_do_not_time_out() {
     world.start(NodeId(1), full);
     world.start(NodeId(2), Replica::new(16_384));
     world.announce_members();
-    world.run_until("they are equal", ms(20_000), World::all_equal);
+    world.run_until("they are equal", ms(30_000), World::all_equal);
 }

@@ -28,8 +28,8 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// an element of a collection whole, however large.
 const LONG_CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The shorter timeout when the node that offered the snapshot is unreachable and all others say they don't
-/// have it. The group may have lost its leader and need this replica to continue from another snapshot.
+/// The shorter timeout when all reachable nodes say that they don't have the snapshot. The node that offered
+/// it has replaced it or is gone, and the group may need this replica to continue from another snapshot.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The outstanding chunks of one snapshot.
@@ -177,7 +177,7 @@ impl ChunkFetcher {
     }
 
     /// Retries late chunks from other sources. Returns false if the fetch has failed: all sources have denied
-    /// a chunk, or none has arrived for too long (sooner if the sender is unreachable).
+    /// a chunk, or none has arrived for too long (sooner if no reachable node has it).
     pub(super) fn tick(&mut self, env: &mut Env) -> bool {
         if self.in_flight.values().any(|pending| self.should_give_up(env, pending)) {
             return false;
@@ -210,7 +210,7 @@ impl ChunkFetcher {
     fn should_give_up(&self, env: &Env, pending: &PendingChunk) -> bool {
         let waited = env.now().since(pending.since.max(self.progress_at));
         let denies = |source: &NodeId| pending.denied.contains(source);
-        let is_orphan = self.sender.is_some_and(|sender| !env.is_connected(sender));
+        let is_orphan = self.sender.is_some_and(|sender| !env.is_connected(sender) || denies(&sender));
         let mut others = self.sources.iter().filter(|source| env.is_connected(**source)).peekable();
         (waited > FETCH_TIMEOUT && !pending.may_be_arriving(env))
             || self.sources.iter().all(denies)

@@ -99,6 +99,35 @@ fn transfer_stalled_after(limit: usize) -> (World, usize) {
     (world, total)
 }
 
+/// Node 3 has fetched part of a snapshot that only one node has, which is returned too.
+fn fetch_from_the_only_source() -> (World, u32) {
+    let (mut world, client) = node_with_snapshot();
+    world.join_ready();
+    world.join_ready();
+    world.isolate(3);
+    for round in 0..4 {
+        // A restarted node takes its next snapshot at a different index than the others.
+        if round == 2 {
+            world.crash(2);
+            world.restart(2);
+            world.until("the others go on", |world| world.status(2).ready);
+        }
+        for key in 0..KEYS {
+            let reply = world.call(client, &format!("SET r{round}k{key} {}", value(key)));
+            assert_eq!(reply, "+OK\r\n");
+        }
+    }
+    world.run_for(Duration::from_secs(3));
+    assert_ne!(files(&mut world, 1), files(&mut world, 2));
+    world.chunks = Some(ChunkTap { limit: Some(10), ..ChunkTap::of(SHARD) });
+    world.heal();
+    world.until("some pieces have come", |world| {
+        world.chunks.as_ref().is_some_and(|tap| tap.delivered.len() == 10)
+    });
+    let sender = chunks(&mut world).delivered[0].0.0;
+    (world, sender)
+}
+
 #[test]
 fn few_chunks_are_in_flight_at_a_time() {
     let (mut world, _) = node_with_snapshot();
@@ -175,30 +204,7 @@ fn dead_sender_is_replaced_by_another_replica() {
 /// sender's snapshot, and the group had no majority without it.
 #[test]
 fn fetch_is_abandoned_quickly_when_its_only_source_dies() {
-    let (mut world, client) = node_with_snapshot();
-    world.join_ready();
-    world.join_ready();
-    world.isolate(3);
-    for round in 0..4 {
-        // A restarted node takes its next snapshot at a different index than the others.
-        if round == 2 {
-            world.crash(2);
-            world.restart(2);
-            world.until("the others go on", |world| world.status(2).ready);
-        }
-        for key in 0..KEYS {
-            let reply = world.call(client, &format!("SET r{round}k{key} {}", value(key)));
-            assert_eq!(reply, "+OK\r\n");
-        }
-    }
-    world.run_for(Duration::from_secs(3));
-    assert_ne!(files(&mut world, 1), files(&mut world, 2));
-    world.chunks = Some(ChunkTap { limit: Some(10), ..ChunkTap::of(SHARD) });
-    world.heal();
-    world.until("some pieces have come", |world| {
-        world.chunks.as_ref().is_some_and(|tap| tap.delivered.len() == 10)
-    });
-    let sender = chunks(&mut world).delivered[0].0.0;
+    let (mut world, sender) = fetch_from_the_only_source();
     let other = 3 - sender;
     world.crash(sender);
     world.chunks = None;
@@ -206,6 +212,17 @@ fn fetch_is_abandoned_quickly_when_its_only_source_dies() {
     let crashed = world.now;
     assert_eq!(world.call(client, "SET after crash"), "+OK\r\n");
     assert!(world.now.since(crashed) < Duration::from_secs(3), "{:?}", world.now.since(crashed));
+}
+
+/// A dead member never says that it lacks the snapshot.
+#[test]
+fn fetch_is_abandoned_quickly_when_its_sender_has_lost_the_snapshot_and_another_member_is_dead() {
+    let (mut world, sender) = fetch_from_the_only_source();
+    world.crash(3 - sender);
+    corrupt_snapshot(&mut world, sender, true);
+    world.chunks = None;
+    world.run_for(Duration::from_secs(3));
+    assert_ne!(count_logs(&mut world, 3, "fetching a snapshot stopped"), 0);
 }
 
 /// Regression: a chunk that didn't fit on the disk was retried forever, and blocked the writes of all groups.

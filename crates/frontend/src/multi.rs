@@ -126,7 +126,7 @@ impl MultiState {
         self.commands.iter().flat_map(|queued| &queued.commands).any(|(spec, _)| predicate(spec))
     }
 
-    /// Whether a command satisfies a predicate, or for EXEC any queued one that isn't a plain command on keys.
+    /// Whether a command satisfies a predicate, or for EXEC any queued one but the plain commands on keys.
     pub(crate) fn runs_any(
         &self,
         spec: &Spec,

@@ -94,6 +94,10 @@ pub struct Bugs {
     pub exec_ignores_order: bool,
     /// A bound swap is aborted without asking for its transaction's receipt.
     pub swap_ignores_receipt: bool,
+    /// A removed node exits without waiting until a member has its available data.
+    pub removal_skips_handover: bool,
+    /// Only a rejected handshake tells a node of its removal.
+    pub removal_notice_is_sent_once: bool,
     /// WATCH only remembers that a key was missing.
     pub watch_skips_missing_keys: bool,
     /// Bugs in two-phase commit.

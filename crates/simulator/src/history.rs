@@ -399,6 +399,8 @@ pub struct AvailableHistory {
     pub every_second: bool,
     /// For each host: the time until which its disk hangs.
     pub hung_until: BTreeMap<usize, u64>,
+    /// The hosts whose node was removed, until their disks are erased.
+    pub removed_hosts: BTreeSet<usize>,
 }
 
 impl AvailableHistory {

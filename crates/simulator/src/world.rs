@@ -35,6 +35,8 @@ mod operator;
 pub mod program;
 /// The event queue.
 mod queue;
+/// The removal of a node.
+mod removal;
 /// The hash of all node inputs and effects.
 mod trace;
 

@@ -62,6 +62,10 @@ impl MultiRaft {
             }
         }
         for node in self.readmitted.keys() {
+            #[cfg(feature = "bugs")]
+            if io.env.config().bugs.removal_notice_is_sent_once {
+                break;
+            }
             // A removed node may be older than the cluster version.
             if io.env.peers().get(node).is_some_and(|peer| peer.version() >= RELEASE_0_4_VERSION) {
                 io.env.send(*node, &PeerMessage::MemberRemoved);

@@ -237,6 +237,12 @@ impl PoolWorkload for Available {
             Purpose::Op(number) => {
                 let AvailableOp { action, host, .. } = history.available.ops[number];
                 let disk_hangs = history.available.hung_until.get(&host).is_some_and(|until| now < *until);
+                if history.available.removed_hosts.contains(&host)
+                    && frame.error().is_some_and(|error| error.starts_with("READONLY"))
+                {
+                    history.available.ops[number].outcome = Outcome::Rejected;
+                    return Ok(false);
+                }
                 if let Some(error) = frame.error().filter(|error| !is_allowed_error(error, disk_hangs)) {
                     return Err(format!("an available database rejected {action:?}: {error}"));
                 }

@@ -211,6 +211,11 @@ impl<P: Program> World<P> {
         }
         self.end_process(host, false);
         self.workload.history.available.losses.push(LossWindow { host, from: 0, until: self.now });
+        self.erase(host);
+    }
+
+    /// Wipes the disks of a host without a process, and starts one.
+    pub(super) fn erase(&mut self, host: usize) {
         let this = &mut self.hosts[host];
         for device in &this.disks {
             device.wipe();

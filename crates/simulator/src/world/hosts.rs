@@ -39,6 +39,8 @@ pub(super) struct Host<P> {
     /// The cluster that it belongs to, or belonged to last.
     pub cluster: u128,
     pub process: Option<Process<P>>,
+    /// Set from its node's removal until its disks are erased.
+    pub removal: Option<super::removal::Removal>,
     /// Identifies the current boot or join. Events with an earlier token are ignored.
     pub token: u64,
     /// The nonce of the join in progress.
@@ -121,6 +123,7 @@ impl<P> Host<P> {
             token: 0,
             nonce: None,
             directory_id: None,
+            removal: None,
             promise: None,
             survey: None,
             next_target: 0,
@@ -446,14 +449,15 @@ impl<P: Program> World<P> {
 
     fn handle_stopped(&mut self, host: usize) {
         self.log(|| format!("host {host} has stopped"));
+        self.record_removed_exit(host, None);
         self.end_process(host, true);
         self.hosts[host].disks.iter().for_each(|device| device.inner.kill());
     }
 
     fn handle_fatal(&mut self, host: usize, why: &str) {
         self.log(|| format!("host {host} exits: {why}"));
-        let state = self.hosts[host].disk_state;
-        if !state.failing && !state.corrupted {
+        let (state, is_removed) = (self.hosts[host].disk_state, self.record_removed_exit(host, Some(why)));
+        if !state.failing && !state.corrupted && !is_removed {
             self.report(Violation::new(
                 "disk",
                 format!("host {host} exited although its disks were healthy: {why}"),
@@ -461,7 +465,9 @@ impl<P: Program> World<P> {
         }
         self.end_process(host, true);
         self.hosts[host].disks.iter().for_each(|device| device.inner.kill());
-        self.schedule_boot(host, self.now + 500 * MILLI);
+        if !is_removed {
+            self.schedule_boot(host, self.now + 500 * MILLI);
+        }
     }
 
     /// Removes the process; the caller deals with the disk. With `notify`, peers see their links break.

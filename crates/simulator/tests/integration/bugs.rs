@@ -358,6 +358,16 @@ fn split_applied_before_it_is_durable_is_detected() {
 }
 
 #[test]
+fn removed_node_that_exits_before_its_handover_is_detected() {
+    HANDOVER_SKIPPED.assert_detected_as(|violation| violation.checker == "available");
+}
+
+#[test]
+fn removed_node_that_takes_itself_for_a_member_is_detected() {
+    REMOVAL_FORGOTTEN.assert_detected_as(|violation| violation.checker == "removal");
+}
+
+#[test]
 fn mark_between_a_transaction_and_its_swap_is_detected() {
     MARK_BEFORE_SWAP.assert_detected_as(|violation| violation.checker == "backups");
 }

@@ -11,7 +11,8 @@ use simulator::workload::WorkloadSet;
 use simulator::world::{SECOND, Settings, World};
 
 /// The checkers of safety properties. Other violations, such as a late reply, don't prove a bug.
-const SAFETY_CHECKERS: [&str; 35] = [
+const SAFETY_CHECKERS: [&str; 36] = [
+    "removal",
     "swaps",
     "searches",
     "leaders",
@@ -478,6 +479,15 @@ pub const MARK_BEFORE_SWAP: Case = Case {
     ..SWAP_WITHOUT_RECEIPT
 };
 
+pub const HANDOVER_SKIPPED: Case = Case {
+    faults: Scripted(scripts::remove_an_isolated_node),
+    bug: |settings| settings.config.bugs.removal_skips_handover = true,
+    workloads: WorkloadSet { available: true, ..BASE_ONLY },
+};
+
+pub const REMOVAL_FORGOTTEN: Case =
+    Case { bug: |settings| settings.config.bugs.removal_notice_is_sent_once = true, ..HANDOVER_SKIPPED };
+
 pub const MISSING_KEY_UNWATCHED: Case =
     Case { bug: |settings| settings.config.bugs.watch_skips_missing_keys = true, ..OLD_MAPPING_ACCEPTED };
 
@@ -657,6 +667,9 @@ pub const ALL: &[(&str, Case)] = &[
     ("held-batch-overtaken", HELD_BATCH_OVERTAKEN),
     ("old-mapping-accepted", OLD_MAPPING_ACCEPTED),
     ("swap-without-receipt", SWAP_WITHOUT_RECEIPT),
+    ("mark-before-swap", MARK_BEFORE_SWAP),
+    ("handover-skipped", HANDOVER_SKIPPED),
+    ("removal-forgotten", REMOVAL_FORGOTTEN),
     ("exec-reordered", EXEC_REORDERED),
     ("missing-key-unwatched", MISSING_KEY_UNWATCHED),
     ("index-taken-for-revision", INDEX_TAKEN_FOR_REVISION),

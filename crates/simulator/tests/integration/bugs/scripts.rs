@@ -208,6 +208,19 @@ pub fn pause_the_gateways_of_bound_swaps(world: &mut Cluster) {
     }
 }
 
+/// A host has acknowledged writes to available databases that no other has when its node is removed.
+pub fn remove_an_isolated_node(world: &mut Cluster) {
+    run_for(world, 2_000);
+    let host = (world.settings().seed % 3) as usize;
+    let cut = isolate(world, host);
+    run_for(world, 3_000);
+    world.remove_node(host, (host + 1) % 3);
+    run_for(world, 3_000);
+    world.end_fault(cut);
+    world.finish_removal(host);
+    run_for(world, 2_000);
+}
+
 /// The leader reads old replies to its heartbeats when it resumes, and knows nothing of its successor.
 pub fn pause_the_leader_with_replies_in_flight(world: &mut Cluster) {
     delay_messages(world, 20);

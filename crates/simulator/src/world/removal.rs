@@ -1,0 +1,61 @@
+//! An operator removes a node, and then does what its exit message says.
+//!
+//! Its disk is erased only if it says so. So the checkers excuse the loss of none of its writes.
+
+use super::{MILLI, Program, SECOND, World};
+use crate::checkers::Violation;
+
+/// A removed node that reaches the members exits within this time.
+const EXIT_MAX: u64 = 20 * SECOND;
+
+/// How often it is started before its data must have been handed over.
+const STARTS_MAX: usize = 4;
+
+/// The state of a host whose node was removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Removal {
+    /// It may have data that no member has.
+    Pending,
+    /// It has said that its directory may be erased.
+    HandedOver,
+}
+
+impl<P: Program> World<P> {
+    /// Asks the node on another host to remove this host's.
+    pub fn remove_node(&mut self, host: usize, through: usize) {
+        self.hosts[host].removal = Some(Removal::Pending);
+        self.workload.history.available.removed_hosts.insert(host);
+        let command = format!("SIHAI REMOVE NODE {} FORCE", self.hosts[host].node.0);
+        self.log(|| format!("host {through} is sent {command}"));
+        self.request(through, &[command]);
+    }
+
+    /// Waits for a removed node's exit, and lets its host join anew. In between it is restarted at least
+    /// once, as a service manager would.
+    pub fn finish_removal(&mut self, host: usize) {
+        for start in 0..STARTS_MAX {
+            if !self.wait(EXIT_MAX, MILLI, |world| world.hosts[host].process.is_none()) {
+                break;
+            }
+            if self.hosts[host].removal.replace(Removal::Pending) == Some(Removal::HandedOver) && start > 0 {
+                self.hosts[host].removal = None;
+                self.workload.history.available.removed_hosts.remove(&host);
+                return self.erase(host);
+            }
+            self.restart(host);
+            self.wait(SECOND, MILLI, |world| world.hosts[host].process.is_some());
+        }
+        self.report(Violation::new("removal", format!("the removed node on host {host} hasn't left")));
+    }
+
+    /// Records an exit if it is that of a removed node, and returns whether it is. `why` is its error.
+    pub(super) fn record_removed_exit(&mut self, host: usize, why: Option<&str>) -> bool {
+        let Some(removal) = &mut self.hosts[host].removal else { return false };
+        match why {
+            None | Some(node::REMOVED) => *removal = Removal::HandedOver,
+            Some(node::REMOVED_WITH_DATA) => {}
+            Some(_) => return false,
+        }
+        true
+    }
+}

@@ -137,8 +137,11 @@ fn check_swapped(history: &History, moments: &[Moment]) -> Result<(), String> {
                 outcome: SwapOutcome::Done(*taken.end(), values.into()),
             }
         };
-        for moments in moments.chunks(READS_MAX) {
-            let reads: Vec<_> = moments.iter().map(read).collect();
+        let Some(span) = swaps::span_of(&history.swaps, round) else { continue };
+        // A read beyond the round could see swaps that are left out.
+        let is_within = |it: &&Moment| span.contains(it.taken.start()) && span.contains(it.taken.end());
+        for moments in moments.iter().filter(is_within).collect::<Vec<_>>().chunks(READS_MAX) {
+            let reads: Vec<_> = moments.iter().copied().map(read).collect();
             if let Some(text) = swaps::check_round(&history.swaps, round, &reads) {
                 return Err(format!("restored counters of swapped databases, {text}"));
             }

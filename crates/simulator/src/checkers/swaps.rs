@@ -5,6 +5,7 @@ use super::Violation;
 use super::linearizability::{self, Call, Model, Verdict};
 use crate::history::History;
 use crate::history::swaps::{Outcome, Request, Step};
+use std::ops::RangeInclusive;
 
 const CONFIGURATIONS_MAX: usize = 2_000_000;
 
@@ -55,14 +56,19 @@ pub(super) fn rounds(history: &History) -> usize {
     history.swaps.iter().map(|request| request.round + 1).max().unwrap_or(0)
 }
 
-/// Checks one round, together with further reads of its counters.
-pub(super) fn check_round(requests: &[Request], round: usize, reads: &[Request]) -> Option<String> {
-    let returned =
-        |request: &Request| if let Outcome::Done(at, _) = request.outcome { Some(at) } else { None };
+/// The time from a round's first request to its last reply.
+pub(super) fn span_of(requests: &[Request], round: usize) -> Option<RangeInclusive<u64>> {
     let own = || requests.iter().filter(|request| request.round == round);
-    let (began, ended) = (own().map(|request| request.called).min()?, own().filter_map(returned).max()?);
-    // A read beyond the round could see swaps that are left out.
-    let reads = reads.iter().filter(|it| it.called >= began && returned(it).is_some_and(|at| at <= ended));
+    Some(own().map(|request| request.called).min()?..=own().filter_map(returned).max()?)
+}
+
+fn returned(request: &Request) -> Option<u64> {
+    if let Outcome::Done(at, _) = request.outcome { Some(at) } else { None }
+}
+
+/// Checks one round, together with further reads of its counters within its span.
+pub(super) fn check_round(requests: &[Request], round: usize, reads: &[Request]) -> Option<String> {
+    let (began, ended) = span_of(requests, round)?.into_inner();
     let requests =
         requests.iter().filter(|it| it.called <= ended && returned(it).is_none_or(|at| at >= began));
     let mut calls = Vec::new();

@@ -30,6 +30,7 @@ mod exec;
 mod order;
 mod plan;
 mod reply;
+mod subscriptions;
 mod watch;
 
 pub(crate) use reply::ClosedInExec;

@@ -136,13 +136,20 @@ impl Subscriptions {
 
     /// A client's subscriptions of one kind.
     pub(crate) fn of(&self, client: ClientId, kind: Kind) -> Vec<Bytes> {
-        let Some(own) = self.by_client.get(&client) else { return Vec::new() };
-        let names = match kind {
+        self.names_of(client, kind).into_iter().flatten().cloned().collect()
+    }
+
+    /// Whether a client has this subscription.
+    pub(crate) fn contains(&self, client: ClientId, kind: Kind, name: &[u8]) -> bool {
+        self.names_of(client, kind).is_some_and(|names| names.contains(name))
+    }
+
+    fn names_of(&self, client: ClientId, kind: Kind) -> Option<&BTreeSet<Bytes>> {
+        self.by_client.get(&client).map(|own| match kind {
             Kind::Channel => &own.channels,
             Kind::Pattern => &own.patterns,
             Kind::Sharded => &own.sharded,
-        };
-        names.iter().cloned().collect()
+        })
     }
 
     /// A client's numbers of channels, patterns and sharded channels.

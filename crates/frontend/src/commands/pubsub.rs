@@ -17,24 +17,15 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> CommandResult {
         let bytes = |arg: &[u8]| Bytes::copy_from_slice(arg);
-        let action = match spec.id {
-            id::SUBSCRIBE => (Kind::Channel, true),
-            id::UNSUBSCRIBE => (Kind::Channel, false),
-            id::PSUBSCRIBE => (Kind::Pattern, true),
-            id::PUNSUBSCRIBE => (Kind::Pattern, false),
-            id::SSUBSCRIBE => (Kind::Sharded, true),
-            id::SUNSUBSCRIBE => (Kind::Sharded, false),
-            id::PUBLISH | id::SPUBLISH => {
+        match subscription_action(spec) {
+            Some((kind, true)) => self.subscribe(connection, spec, kind, &args[1..]),
+            Some((kind, false)) => self.unsubscribe(connection, spec, kind, &args[1..]),
+            None if spec.is_publish() => {
                 let (channel, message) = (bytes(args[1]), bytes(args[2]));
                 let sharded = spec.id == id::SPUBLISH;
                 self.broadcast(connection, BroadcastRequest::Publish { sharded, channel, message });
-                return Ok(());
             }
-            _ => return self.pubsub_introspect(connection, spec, &args[1..]),
-        };
-        match action {
-            (kind, true) => self.subscribe(connection, spec, kind, &args[1..]),
-            (kind, false) => self.unsubscribe(connection, spec, kind, &args[1..]),
+            None => return self.pubsub_introspect(connection, spec, &args[1..]),
         }
         Ok(())
     }
@@ -130,6 +121,19 @@ impl Frontend<'_> {
             None => reply.simple("PONG"),
         });
     }
+}
+
+/// The kind of subscription that a command changes, if any, and whether it subscribes.
+pub(crate) fn subscription_action(spec: &Spec) -> Option<(Kind, bool)> {
+    Some(match spec.id {
+        id::SUBSCRIBE => (Kind::Channel, true),
+        id::UNSUBSCRIBE => (Kind::Channel, false),
+        id::PSUBSCRIBE => (Kind::Pattern, true),
+        id::PUNSUBSCRIBE => (Kind::Pattern, false),
+        id::SSUBSCRIBE => (Kind::Sharded, true),
+        id::SUNSUBSCRIBE => (Kind::Sharded, false),
+        _ => return None,
+    })
 }
 
 /// The request for a subcommand of PUBSUB, if it takes these arguments.

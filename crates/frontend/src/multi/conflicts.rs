@@ -3,8 +3,8 @@
 
 use super::advance::counts_keys;
 use super::plan::exec_abort;
+use super::subscriptions::ChangedSubscriptions;
 use base::{DatabaseId, slot_of};
-use bytes::Bytes;
 use command::spec::Group;
 use command::{Scope, Spec, id};
 use shard::op::Invocation;
@@ -38,16 +38,15 @@ pub(super) struct Changes {
     pub(super) replaced: BTreeMap<DatabaseId, Cause>,
     pub(super) events: Option<Cause>,
     pub(super) encodings: Option<Cause>,
-    pub(super) subscriptions: Subscriptions,
 }
-
-/// The commands that have changed the connection's subscriptions, each with its channels or patterns.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Subscriptions(Vec<(&'static Spec, Arc<[Bytes]>)>);
 
 /// Checks the commands of one script.
 #[derive(Debug)]
-pub(super) struct ScriptGuard(pub(super) Changes, pub(super) Arc<UsedKeys>);
+pub(super) struct ScriptGuard {
+    pub(super) changes: Changes,
+    pub(super) subscriptions: ChangedSubscriptions,
+    pub(super) used: Arc<UsedKeys>,
+}
 
 /// The reason for refusing a transaction.
 pub(super) fn refusal(spec: &Spec, cause: Cause) -> String {
@@ -93,34 +92,6 @@ impl UsedKeys {
     }
 }
 
-impl Subscriptions {
-    pub(super) fn record(&mut self, spec: &'static Spec, args: &[Bytes], was_subscribed: bool) {
-        let ends_any =
-            was_subscribed && matches!(spec.id, id::UNSUBSCRIBE | id::PUNSUBSCRIBE | id::SUNSUBSCRIBE);
-        if ends_any || matches!(spec.id, id::SUBSCRIBE | id::PSUBSCRIBE | id::SSUBSCRIBE) {
-            self.0.push((spec, args[1..].into()));
-        }
-    }
-
-    /// The cause, if a script's PUBLISH or PUBSUB would count other subscribers.
-    fn conflict(&self, call: &Invocation<'_>) -> Option<Cause> {
-        let channels = match call.spec.short_name() {
-            "publish" | "spublish" => &call.args[1..2],
-            "numsub" | "shardnumsub" => &call.args[2..],
-            _ => return self.0.first().map(|(spec, _)| spec.name),
-        };
-        let is_counted = |(spec, names): &&(&Spec, Arc<[Bytes]>)| {
-            let is_pattern = matches!(spec.id, id::PSUBSCRIBE | id::PUNSUBSCRIBE);
-            let covers = |name: &Bytes| match is_pattern {
-                true => call.spec.id == id::PUBLISH && command::glob::matches(name, channels[0]),
-                false => channels.contains(&&name[..]),
-            };
-            names.is_empty() || names.iter().any(covers)
-        };
-        self.0.iter().find(is_counted).map(|(spec, _)| spec.name)
-    }
-}
-
 impl Changes {
     /// The cause, if a command depends on a change. `selection` is that of its own database; `target` is the
     /// other one, for MOVE and COPY.
@@ -145,14 +116,14 @@ impl Changes {
 
 impl CallGuard for ScriptGuard {
     fn check(&self, call: &Invocation<'_>, has_selected: bool) -> Result<(), String> {
-        let Self(changes, used) = self;
+        let Self { changes, subscriptions, used } = self;
         let selection =
             if has_selected { changes.replaced.get(&call.database).copied() } else { changes.selection };
         let cause = match call.spec.id {
             id::INFO => {
                 changes.replaced.values().next().copied().filter(|_| counts_keys(call.spec, &call.args))
             }
-            _ if call.spec.group == Group::PubSub => changes.subscriptions.conflict(call),
+            _ if call.spec.group == Group::PubSub => subscriptions.conflict(call),
             _ => changes.conflict(used, selection, [Some(call.database), call.target], call.spec, &call.args),
         };
         cause.map_or(Ok(()), |cause| Err(exec_abort(&refusal(call.spec, cause))))

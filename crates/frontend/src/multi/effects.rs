@@ -1,6 +1,7 @@
 //! Works out the effects that the gateway's commands in a transaction will have, without running them.
 
-use super::conflicts::{Cause, Changes, Subscriptions, Use, UsedKeys};
+use super::conflicts::{Cause, Changes, Use, UsedKeys};
+use super::subscriptions::ChangedSubscriptions;
 use crate::commands::connection::Hello;
 use crate::commands::scripting::libraries_in_dump;
 use crate::frontend::Frontend;
@@ -41,18 +42,18 @@ pub(super) struct Earlier<'a> {
     pub(super) protocol: Option<Protocol>,
     /// The scripts that were loaded since the last flush.
     pub(super) scripts: BTreeMap<Sha, &'a Bytes>,
-    pub(super) script_flush: Option<Cause>,
     /// Those of them that an EVALSHA has called.
     pub(super) called_scripts: Vec<Bytes>,
+    pub(super) script_flush: Option<Cause>,
     /// The libraries that have changed, each with its source, and the last command that has added any.
     pub(super) libraries: BTreeMap<String, (Option<Bytes>, Cause)>,
     pub(super) library_load: Option<Cause>,
     pub(super) used: UsedKeys,
     /// The changes before each script that follows a command of the gateway.
-    pub(super) guarded: Vec<Changes>,
+    pub(super) guarded: Vec<(Changes, ChangedSubscriptions)>,
     pub(super) events: Option<Cause>,
     pub(super) encodings: Option<Cause>,
-    pub(super) subscriptions: Subscriptions,
+    pub(super) subscriptions: ChangedSubscriptions,
 }
 
 impl Frontend<'_> {
@@ -247,7 +248,6 @@ impl Earlier<'_> {
                 .collect(),
             events: self.events,
             encodings: self.encodings,
-            subscriptions: self.subscriptions.clone(),
         }
     }
 }

@@ -52,7 +52,7 @@ impl Frontend<'_> {
         let Some(client) = self.connections.at(connection) else { return Ok(Ordered::default()) };
         let (user, protocol, index) = (Arc::clone(&client.user), client.protocol, client.database);
         let mut earlier = Earlier { selected: (index, self.raft.database(index)), ..Earlier::default() };
-        let is_subscribed = client.subscribed;
+        let client = client.id;
         let (mut ordered, mut has_effects) = (Ordered::default(), false);
         let last_write = queued.commands.iter().rposition(|(spec, _)| may_write(spec));
         for (position, (spec, owned)) in queued.commands.iter().enumerate() {
@@ -69,7 +69,7 @@ impl Frontend<'_> {
             if matches!(spec.scope, Scope::Connection | Scope::Node) {
                 has_effects = true;
                 self.record_connection_effect(&mut earlier, &user, spec, &args);
-                earlier.subscriptions.record(spec, owned, is_subscribed);
+                earlier.subscriptions.record(&self.state.subscriptions, client, spec, owned);
                 self.record_script_effect(&mut earlier, spec, owned);
                 self.record_key_effect(&mut earlier, position, spec, &args);
                 let swap = self.record_database_effect(&mut earlier, spec, &args);
@@ -93,8 +93,9 @@ impl Frontend<'_> {
         ordered.loaded_scripts = earlier.called_scripts;
         if !earlier.guarded.is_empty() {
             let used = Arc::new(earlier.used);
-            for changes in earlier.guarded {
-                ordered.guards.insert(changes.position, Arc::new(ScriptGuard(changes, Arc::clone(&used))));
+            for (changes, subscriptions) in earlier.guarded {
+                let guard = ScriptGuard { changes, subscriptions, used: Arc::clone(&used) };
+                ordered.guards.insert(guard.changes.position, Arc::new(guard));
             }
         }
         Ok(ordered)
@@ -112,7 +113,7 @@ impl Frontend<'_> {
         let (args, is_script) = (args_of(owned), spec.scope == Scope::Script);
         let changes = earlier.changes(position, |index| self.raft.database(index));
         let cause = if is_script {
-            earlier.guarded.push(changes);
+            earlier.guarded.push((changes, earlier.subscriptions.clone()));
             self.source_change(earlier, spec, &owned[1])
         } else {
             let target = spec.target(&args).ok().flatten().and_then(|index| self.raft.database(index));

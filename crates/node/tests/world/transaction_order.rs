@@ -119,6 +119,38 @@ fn any_other_transaction_has_the_effect_of_its_order() {
 }
 
 #[test]
+fn a_script_is_refused_only_if_it_counts_a_subscription_that_has_changed() {
+    let mut world = World::single();
+    let calls = [
+        "PUBLISH c m",
+        "SPUBLISH c m",
+        "PUBSUB NUMSUB b c",
+        "PUBSUB SHARDNUMSUB c",
+        "PUBSUB NUMPAT",
+        "PUBSUB CHANNELS",
+        "PUBSUB CHANNELS d*",
+        "PUBSUB SHARDCHANNELS",
+    ];
+    for (before, changes, expected) in [
+        ("PING", "SUBSCRIBE c", "PUBLISH c m; PUBSUB NUMSUB b c; PUBSUB CHANNELS"),
+        ("PING", "SSUBSCRIBE c", "SPUBLISH c m; PUBSUB SHARDNUMSUB c; PUBSUB SHARDCHANNELS"),
+        ("PING", "PSUBSCRIBE c*", "PUBLISH c m; PUBSUB NUMPAT"),
+        ("PING", "SUBSCRIBE c; UNSUBSCRIBE", ""),
+        ("SUBSCRIBE c", "SUBSCRIBE c; UNSUBSCRIBE d; PUNSUBSCRIBE", ""),
+        ("SUBSCRIBE c", "UNSUBSCRIBE; SUBSCRIBE c", ""),
+        ("SUBSCRIBE d", "UNSUBSCRIBE", "PUBSUB CHANNELS; PUBSUB CHANNELS d*"),
+    ] {
+        let client = world.connect(1);
+        let refused = calls.into_iter().filter(|call| {
+            let script = format!("EVAL return·redis.call(unpack(ARGV)) 0 {call}");
+            let commands = format!("RESET; HELLO 3; {before}; MULTI; {changes}; {script}; EXEC");
+            converse(&mut world, client, &commands).contains("-EXECABORT")
+        });
+        assert_eq!(refused.collect::<Vec<_>>().join("; "), expected, "{before}; {changes}");
+    }
+}
+
+#[test]
 fn the_messages_of_a_script_keep_their_place() {
     let (mut world, client) = prepared();
     let subscriber = world.connect(1);

@@ -63,14 +63,26 @@ impl Frontend<'_> {
         self.read(GroupId::META, Waiter::CatalogSync(id), &Op::Catalog(b""));
     }
 
-    /// True if a command names a job, or an unknown script, index or database, and must wait for a catalog
-    /// read barrier. It is then parsed again. An error is the command's reply.
-    pub(crate) fn must_sync_catalog(
+    /// True if a command must wait until the names and numbers that it uses are current. It is then parsed
+    /// again. An error is its reply.
+    pub(crate) fn must_wait_for_mapping(
         &mut self,
         connection: ConnectionId,
         spec: &'static Spec,
         args: &[&[u8]],
-    ) -> Result<bool, &'static str> {
+    ) -> Result<bool, Bytes> {
+        Ok(self.must_sync_catalog(connection, spec, args)?
+            || self.must_wait_for_bound_swap(connection, spec, args).map_err(|error| error.to_resp())?)
+    }
+
+    /// True if a command names a job, or an unknown script, index or database, and must wait for a catalog
+    /// read barrier.
+    fn must_sync_catalog(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+    ) -> Result<bool, Bytes> {
         let needs_current = self.needs_current(connection, spec, args);
         let Some(client) = self.connections.get(connection) else { return Ok(false) };
         let (id, mut lacks_index) = (client.id, false);
@@ -110,13 +122,17 @@ impl Frontend<'_> {
                 self.state.catalog_syncs.forget(id);
                 // An unknown script or database is an error anyway. But an old state of a job would pass for
                 // true, and programs create an index that they are told is missing.
-                return match ended {
-                    CatalogSync::TimedOut if spec.container() == id::JOB || needs_current && !lacks_index => {
-                        Err(CATALOG_LAGS)
+                let error = match ended {
+                    CatalogSync::Done => return Ok(false),
+                    _ if lacks_index => INDEX_UNCONFIRMED,
+                    CatalogSync::TimedOut if spec.container() == id::JOB || needs_current => CATALOG_LAGS,
+                    _ if !needs_current => return Ok(false),
+                    _ if self.raft.lacks_majority(self.env, GroupId::META) => {
+                        return Err(RequestError::NoQuorum(GroupId::META).to_resp());
                     }
-                    CatalogSync::TimedOut | CatalogSync::Failed if lacks_index => Err(INDEX_UNCONFIRMED),
-                    _ => Ok(false),
+                    _ => return Err(RequestError::TimedOut.to_resp()),
                 };
+                return Err(format!("-{error}\r\n").into());
             }
             Some(_) => {}
             None => {
@@ -142,15 +158,14 @@ impl Frontend<'_> {
                 _ => false,
             };
             let named = self.index_selected_by_name(spec, args).and_then(|index| self.raft.database(index));
-            matches!(spec.id, id::DATABASE_DROP | id::DATABASE_MODE | id::DATABASE_SET)
-                || named.is_some_and(is_consistent)
-                || uses_selected && self.needs_quorum(client)
+            let takes_number = matches!(spec.id, id::DATABASE_DROP | id::DATABASE_MODE | id::DATABASE_SET)
+                || uses_selected && self.needs_quorum(client);
+            // Without the catalog's quorum, a change fails by itself, and a read must not. A selection lasts.
+            named.is_some_and(is_consistent)
+                || takes_number && !self.raft.lacks_majority(self.env, GroupId::META)
         };
-        // Without the catalog's quorum, a change fails by itself, and a read must not. A transaction that has
-        // opened a swap has the current mapping.
-        client.transaction.runs_any(spec, args, needs_current)
-            && !self.raft.lacks_majority(self.env, GroupId::META)
-            && !self.has_swap(client.id)
+        // A transaction that has opened a swap has the current mapping.
+        client.transaction.runs_any(spec, args, needs_current) && !self.has_swap(client.id)
     }
 
     /// The index that a command selects, if it is a SELECT by name.

@@ -130,6 +130,18 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return true };
         let is_queued = client.transaction.in_multi() && !is_immediate(spec, args);
         client.end_answered_batch();
+        if client.unresolved_name.is_some() && !is_queued {
+            match self.must_resolve_selection(connection, untraced(spec, args).0) {
+                Ok(false) => {}
+                Ok(true) => return false,
+                Err(error) => {
+                    self.env.counters_mut().commands += 1;
+                    self.reject_for_catalog(connection, spec, args, &error);
+                    return true;
+                }
+            }
+        }
+        let Some(client) = self.connections.get(connection) else { return true };
         let (index, has_failed) = (client.database, client.failure().is_some());
         let is_repeated = client.reroute.has_backlog();
         if may_wait && !is_queued && self.must_wait_for_route(connection, spec, args) {
@@ -171,22 +183,22 @@ impl Frontend<'_> {
             self.skip_command_stats(connection);
             return true;
         }
-        match if may_wait && routed.is_none() {
+        let is_unresolved = match if may_wait && routed.is_none() {
             self.must_wait_for_catalog(connection, spec, args)
         } else {
             Ok(false)
         } {
-            Ok(false) => {}
+            Ok(false) => false,
             Ok(true) => {
                 self.env.counters_mut().commands -= 1;
                 return false;
             }
+            Err(_) if spec.id == id::SELECT => true,
             Err(error) => {
-                self.connections.reply_now(connection, |out| out.extend_from_slice(&error));
-                self.record_rejected(connection, spec);
+                self.reject_for_catalog(connection, spec, args, &error);
                 return true;
             }
-        }
+        };
         if !self.state.monitors.is_empty() && !is_repeated {
             self.feed_monitors(connection, spec, args);
         }
@@ -202,6 +214,9 @@ impl Frontend<'_> {
         } else {
             self.dispatch_keyless(connection, spec, args, path);
         }
+        if is_unresolved && let Some(client) = self.connections.get(connection) {
+            client.unresolved_name = Some(Bytes::copy_from_slice(args[1]));
+        }
         true
     }
 
@@ -216,24 +231,34 @@ impl Frontend<'_> {
             || self.must_wait_for_swap(connection, spec)
     }
 
-    /// True if a command must wait for a newer catalog, or for a swap. An error is its reply, and ends the
-    /// transaction of an EXEC.
+    /// True if a command must wait for a newer catalog, or for a swap. An error is its reply.
     fn must_wait_for_catalog(
         &mut self,
         connection: ConnectionId,
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> Result<bool, Bytes> {
-        let mut check = || {
-            Ok(self.must_sync_catalog(connection, spec, args).map_err(|error| format!("-{error}\r\n"))?
-                || self.must_wait_for_bound_swap(connection, spec, args).map_err(|error| error.to_resp())?
-                || spec.id == id::EXEC && self.must_prepare_exec(connection).map_err(|it| it.to_resp())?)
-        };
-        check().inspect_err(|_| {
-            if let Some(client) = self.connections.get(connection).filter(|_| spec.id == id::EXEC) {
-                client.transaction.discard();
-            }
-        })
+        let (executed, args) = untraced(spec, args);
+        Ok(self.must_wait_for_mapping(connection, executed, args)?
+            || spec.id == id::EXEC && self.must_prepare_exec(connection).map_err(|it| it.to_resp())?)
+    }
+
+    /// Rejects a command for which this node's catalog isn't good enough. That ends an EXEC's transaction.
+    #[cold]
+    fn reject_for_catalog(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+        error: &[u8],
+    ) {
+        if let Some(client) =
+            self.connections.get(connection).filter(|_| untraced(spec, args).0.id == id::EXEC)
+        {
+            client.transaction.discard();
+        }
+        self.connections.reply_now(connection, |out| out.extend_from_slice(error));
+        self.record_rejected(connection, spec);
     }
 
     fn dispatch_keyless(
@@ -536,4 +561,14 @@ fn portable_restore(spec: &Spec, args: &[&[u8]]) -> Option<Vec<Vec<u8>>> {
     let dump = keyspace::rdb::portable_dump(dump)?;
     let owned = |arg: &&[u8]| arg.to_vec();
     Some(args[..3].iter().map(owned).chain([dump]).chain(args[4..].iter().map(owned)).collect())
+}
+
+/// The command that a DEBUG JOURNEY traces, or any other itself.
+fn untraced<'a, 'b>(spec: &'static Spec, args: &'a [&'b [u8]]) -> (&'static Spec, &'a [&'b [u8]]) {
+    match args {
+        [_, journey, _, ..] if spec.id == id::DEBUG && command::args::is(journey, "journey") => {
+            command::resolve(&args[2..]).map_or((spec, args), |traced| (traced, &args[2..]))
+        }
+        _ => (spec, args),
+    }
 }

@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 mod abandoned;
 mod hold;
+mod selection;
 mod transaction;
 
 pub(crate) use hold::SwapHold;

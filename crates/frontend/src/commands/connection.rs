@@ -112,7 +112,7 @@ impl Frontend<'_> {
             });
         }
         if let Some(client) = self.connections.get(connection) {
-            client.database = index;
+            (client.database, client.unresolved_name) = (index, None);
         }
         self.reply_ok(connection)
     }
@@ -210,7 +210,7 @@ impl Frontend<'_> {
         let (user, open) = (self.state.users.default().clone(), self.is_passwordless());
         let Some(client) = self.connections.get(connection) else { return };
         client.protocol = Protocol::Resp2;
-        client.database = DatabaseIndex(0);
+        (client.database, client.unresolved_name) = (DatabaseIndex(0), None);
         client.name = Vec::new();
         client.set_user(user, open);
         client.reply_mode = ReplyMode::On;

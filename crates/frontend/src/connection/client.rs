@@ -7,6 +7,7 @@ use super::reroute::Reroute;
 use crate::diagnostics::traffic::Observed;
 use crate::multi::MultiState;
 use base::{DatabaseIndex, GroupId, Time};
+use bytes::Bytes;
 use catalog::acl::permissions::Access;
 use command::Spec;
 use env::api::ClientId;
@@ -41,6 +42,8 @@ pub(crate) struct Client {
     pub(crate) protocol: Protocol,
     /// The selected database.
     pub(crate) database: DatabaseIndex,
+    /// The name by which it was selected, if that may have had another number then.
+    pub(crate) unresolved_name: Option<Bytes>,
     /// CLIENT SETNAME.
     pub(crate) name: Vec<u8>,
     /// CLIENT SETINFO LIB-NAME and LIB-VER.
@@ -188,6 +191,7 @@ impl Client {
             last_command: "NULL",
             protocol: Protocol::Resp2,
             database: DatabaseIndex(0),
+            unresolved_name: None,
             name: Vec::new(),
             library: (Vec::new(), Vec::new()),
             authenticated,

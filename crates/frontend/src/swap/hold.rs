@@ -8,6 +8,7 @@ use crate::connection::Client;
 use crate::frontend::Frontend;
 use base::{DatabaseId, MappingEpoch, Time};
 use catalog::state::databases::{is_consistent, is_local};
+use catalog::state::swaps::OpenSwap;
 use command::spec::Group;
 use command::{Scope, Spec, id};
 use env::api::ClientId;
@@ -35,10 +36,7 @@ impl Frontend<'_> {
             return false;
         }
         let Some(client) = self.connections.at(connection) else { return false };
-        let uses_selected = matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster)
-            || spec.group == Group::Search
-            || matches!(spec.id, id::EXEC | id::WATCH | id::MIGRATE | id::JOB_START);
-        let is_concerned = match self.raft.database(client.database).filter(|_| uses_selected) {
+        let is_concerned = match self.raft.database(client.database).filter(|_| uses_selected(spec)) {
             Some(selected) if is_consistent(selected) => {
                 swaps.fenced().any(|it| it == selected || matches!(spec.id, id::MOVE | id::COPY))
             }
@@ -63,7 +61,7 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> Result<bool, RequestError> {
         let swaps = &self.raft.view().swaps;
-        let is_decided = swaps.open().is_some_and(|open| open.is_bound || open.is_partly_committed());
+        let is_decided = swaps.open().is_some_and(may_have_effects);
         let Some(client) = self.connections.at(connection).filter(|it| is_decided && !self.has_swap(it.id))
         else {
             return Ok(false);
@@ -89,9 +87,7 @@ impl Frontend<'_> {
         is_local(database)
             && (self.state.swaps.by_client.values().any(|swap| swap.holds_local)
                 || open.is_some_and(|open| {
-                    (open.is_bound || open.is_partly_committed())
-                        && open.moves(database)
-                        && self.raft.outage().is_none()
+                    may_have_effects(open) && open.moves(database) && self.raft.outage().is_none()
                 }))
     }
 
@@ -142,4 +138,16 @@ impl Frontend<'_> {
         let local = self.raft.replica(self.raft.view().local_group);
         local.map(|local| local.machine().mapping().of(database)).unwrap_or_default()
     }
+}
+
+/// Whether a command works on its connection's database.
+pub(super) fn uses_selected(spec: &Spec) -> bool {
+    matches!(spec.scope, Scope::Keys | Scope::Script | Scope::Cluster)
+        || spec.group == Group::Search
+        || matches!(spec.id, id::EXEC | id::WATCH | id::MIGRATE | id::JOB_START)
+}
+
+/// Whether a swap's transaction may have taken effect, at least in part.
+fn may_have_effects(swap: &OpenSwap) -> bool {
+    swap.is_bound || swap.is_partly_committed()
 }

@@ -338,6 +338,52 @@ fn a_gateway_that_has_missed_a_swap_selects_the_database_that_has_the_name() {
 }
 
 #[test]
+fn a_name_that_is_selected_without_a_majority_is_resolved_when_that_returns() {
+    let (mut world, swapper, follower) = cluster_with_names();
+    converse(&mut world, swapper, "SELECT x; SET name x; FT.CREATE i SCHEMA t TEXT");
+    let cases = [
+        ("GET name", "$1 x"),
+        ("APPEND name y; SET name x", ":2 +OK"),
+        ("MULTI; GET name; EXEC", "+OK *1 $1 x"),
+        ("EVAL return·redis.call('get','name') 0", "$1 x"),
+        ("DBSIZE", ":1"),
+        ("FT._LIST", "*1 $1 i"),
+        ("CLUSTER COUNTKEYSINSLOT 5798", ":1"),
+        ("SELECT 1; GET a", "+OK $2 10"),
+        ("RESET; GET a", "+RESET $1 1"),
+    ];
+    let clients = cases.map(|_| world.connect(follower));
+    with_fault(&mut world, follower, GatewayFault::Partition, |world| {
+        assert_eq!(world.call(swapper, "SWAPDB 20 21"), "+OK\r\n");
+        clients.into_iter().for_each(|client| assert_eq!(converse(world, client, "SELECT x"), "+OK"));
+    });
+    for (client, (commands, replies)) in clients.into_iter().zip(cases) {
+        assert_eq!(converse(&mut world, client, commands), replies, "{commands}");
+    }
+    // From then on the connection keeps its number, like any other.
+    assert_eq!(world.call(swapper, "SWAPDB 20 21"), "+OK\r\n");
+    assert_eq!(converse(&mut world, clients[0], "GET name"), "$-1");
+}
+
+#[test]
+fn no_command_uses_a_name_that_its_node_cannot_resolve() {
+    let (mut world, swapper, follower) = cluster_with_names();
+    let client = world.connect(follower);
+    with_fault(&mut world, follower, GatewayFault::Partition, |world| {
+        for commands in ["MULTI; SELECT x; EXEC", "SELECT x; FT._LIST", "SELECT x; SET k v"] {
+            let other = world.connect(follower);
+            let replies = converse(world, other, commands);
+            assert!(replies.starts_with("+OK -NOQUORUM"), "{commands}: {replies}");
+        }
+        assert_eq!(converse(world, swapper, "SWAPDB 20 21; DATABASE DROP x"), "+OK +OK");
+        assert_eq!(converse(world, client, "SELECT x"), "+OK");
+    });
+    let reply = converse(&mut world, client, "SET k v");
+    assert!(reply.starts_with("-ERR") && reply.contains("dropped"), "{reply}");
+    assert_eq!(converse(&mut world, client, "SELECT y; DBSIZE"), "+OK :0");
+}
+
+#[test]
 fn a_gateway_that_cannot_commit_its_acknowledged_swap_resolves_no_name_by_the_old_mapping() {
     let _left = base::marks::expect("swap_left_to_others");
     let (mut world, _, follower) = cluster_with_names();
@@ -351,9 +397,8 @@ fn a_gateway_that_cannot_commit_its_acknowledged_swap_resolves_no_name_by_the_ol
             world.run_for(Duration::from_secs(5));
             replies = converse(world, client, "SELECT x");
         });
-        if replies.starts_with("+OK *2") && replies.ends_with(" +OK +OK") {
-            assert_eq!(converse(&mut world, client, "GET name"), "$1 x", "{rounds}: {replies}");
-        }
+        assert!(replies.ends_with(" +OK"), "{rounds}: {replies}");
+        assert_eq!(converse(&mut world, client, "GET name"), "$1 x", "{rounds}: {replies}");
         if is_over {
             break;
         }

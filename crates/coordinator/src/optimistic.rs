@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `step_queue` | keeps a connection's requests in order, and chooses where they run |
 //! | `forward`, `receive` | send them to the leader of their first key's shard, exactly once |
-//! | [`batch`] | combines the short requests that meet at a node into one transaction |
+//! | [`batch`], `footprint` | combine the short requests that meet at a node into one transaction |
 //! | `key_queue` | orders the transactions that run alone |
 //! | `txn` | begins and ends a transaction |
 //! | `read_phase`, `local_read` | fetch what the local replicas can't supply |
@@ -46,6 +46,7 @@ pub mod batch;
 mod blocking;
 mod commit_phase;
 mod execute;
+mod footprint;
 mod forward;
 mod key_queue;
 mod local_read;

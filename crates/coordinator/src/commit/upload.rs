@@ -43,7 +43,10 @@ impl Coordinator {
         // What isn't uploaded must stay within the protocol's limit, however many shards there are.
         let bytes_max = bytes_max.min(config.operations_bytes_max / parts.len().max(1));
         let waiter = Waiter::Commit { id, client: None, since: io.env.now() };
-        let Some(uploads) = raft.upload_parts(io, waiter, parts, bytes_max) else { return false };
+        let holds_locks = matches!(kind, CommitKind::TakeOver { .. });
+        let Some(uploads) = raft.upload_parts(io, waiter, parts, bytes_max, holds_locks) else {
+            return false;
+        };
         self.commits
             .large
             .insert(id, LargeCommit { uploads, parts: std::mem::take(parts), kind, persistent });

@@ -2,11 +2,12 @@
 //! writes commit as one transaction (`docs/decisions/0020-batches-of-transactions.md`).
 //!
 //! Requests that probably share keys use the same *batch queue*, which has one batch in flight at a time. So
-//! they don't abort each other.
+//! they don't abort each other. A batch that must be repeated holds back only the requests on its own keys.
 //!
 //! Invariant: no request fails because of another. One that can't finish in a batch ends it, and runs alone.
 //! If a batch fails before it has taken effect, each of its requests runs alone.
 
+use super::footprint::Footprint;
 use super::txn::Run;
 use crate::coordinator::Coordinator;
 use base::{DatabaseId, Duration, GroupId, Slot, Time, slot_of};
@@ -54,8 +55,47 @@ pub(super) struct BatchQueues {
 #[derive(Debug, Default)]
 struct BatchQueue {
     waiting: VecDeque<Run>,
-    /// The batch in flight, and when it began.
+    /// The batch in its first attempt, and when it began.
     in_flight: Option<(u64, Time)>,
+    repeated: Vec<RepeatedBatch>,
+}
+
+/// A batch after its first attempt.
+#[derive(Debug)]
+struct RepeatedBatch {
+    id: u64,
+    since: Time,
+    /// The runs that wait for it, oldest first.
+    held: Vec<Run>,
+    /// Includes the held runs, so that none is overtaken on its own keys.
+    footprint: Footprint,
+}
+
+impl BatchQueue {
+    /// Takes the runs for the next batch.
+    fn take_runs(&mut self) -> Vec<Run> {
+        let (mut runs, mut steps) = (Vec::new(), 0);
+        while let Some(run) = self.waiting.pop_front_if(|_| steps < STEPS_MAX) {
+            if let Some(batch) = self.repeated.iter_mut().find(|it| it.footprint.overlaps(&run.steps)) {
+                batch.footprint.add(&run.steps);
+                batch.held.push(run);
+            } else {
+                steps += run.steps.len();
+                runs.push(run);
+            }
+        }
+        runs
+    }
+
+    /// Stops waiting for some batches, chosen by their id and start. Returns whether there were any.
+    fn release(&mut self, is_over: impl Fn(u64, Time) -> bool) -> bool {
+        let mut has_released = self.in_flight.take_if(|(id, since)| is_over(*id, *since)).is_some();
+        for batch in self.repeated.extract_if(.., |it| is_over(it.id, it.since)) {
+            batch.held.into_iter().rev().for_each(|run| self.waiting.push_front(run));
+            has_released = true;
+        }
+        has_released
+    }
 }
 
 impl BatchKey {
@@ -92,10 +132,20 @@ impl BatchQueues {
         runs.into_iter().rev().for_each(|run| queue.waiting.push_front(run));
     }
 
+    /// Records that a batch's first attempt has failed.
+    pub(super) fn record_retry(&mut self, key: BatchKey, id: u64, footprint: Footprint) {
+        if let Some(queue) = self.all.get_mut(&key)
+            && let Some((id, since)) = queue.in_flight.take_if(|(of, _)| *of == id)
+        {
+            queue.repeated.push(RepeatedBatch { id, since, held: Vec::new(), footprint });
+            self.is_due = true;
+        }
+    }
+
     /// Records that a batch has ended.
     pub(super) fn release(&mut self, key: BatchKey, id: u64) {
         if let Some(queue) = self.all.get_mut(&key) {
-            queue.in_flight.take_if(|(of, _)| *of == id);
+            queue.release(|of, _| of == id);
         }
         self.is_due = true;
     }
@@ -105,7 +155,7 @@ impl BatchQueues {
         let is_outage = !self.all.is_empty() && raft.leaderless_shards().next().is_some();
         let wait_max = if is_outage { OUTAGE_WAIT_MAX } else { SPLIT_AFTER };
         for queue in self.all.values_mut() {
-            self.is_due |= queue.in_flight.take_if(|(_, since)| now.since(*since) >= wait_max).is_some();
+            self.is_due |= queue.release(|_, since| now.since(since) >= wait_max);
         }
     }
 
@@ -122,16 +172,13 @@ impl Coordinator {
         }
         let mut batches = Vec::new();
         self.occ.batch_queues.all.retain(|key, queue| {
-            if queue.in_flight.is_none() && !queue.waiting.is_empty() {
-                let (mut count, mut steps) = (0, 0);
-                while let Some(run) = queue.waiting.get(count).filter(|_| steps < STEPS_MAX) {
-                    (count, steps) = (count + 1, steps + run.steps.len());
-                }
+            let runs = if queue.in_flight.is_none() { queue.take_runs() } else { Vec::new() };
+            if !runs.is_empty() {
                 self.occ.last_id += 1;
                 queue.in_flight = Some((self.occ.last_id, io.env.now()));
-                batches.push((self.occ.last_id, *key, queue.waiting.drain(..count).collect()));
+                batches.push((self.occ.last_id, *key, runs));
             }
-            queue.in_flight.is_some()
+            queue.in_flight.is_some() || !queue.repeated.is_empty()
         });
         for (id, key, runs) in batches {
             self.start_batch(io, raft, id, key, runs);

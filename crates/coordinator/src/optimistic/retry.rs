@@ -1,6 +1,7 @@
 //! Retries of optimistic transactions, with random exponential backoff, and their timeouts.
 
 use super::batch::SPLIT_AFTER;
+use super::footprint::Footprint;
 use super::txn::{OccTxn, Stage, TxnKind};
 use crate::coordinator::Coordinator;
 use base::Duration;
@@ -60,6 +61,9 @@ impl Coordinator {
         if is_over || now.since(txn.since) >= io.env.config().request_timeout {
             let error = if is_over { RequestError::Contention } else { txn.retries_error() };
             return self.fail_occ(io, raft, id, error);
+        }
+        if let (TxnKind::Batch(key), 1) = (txn.kind, txn.retries) {
+            self.occ.batch_queues.record_retry(key, id, Footprint::of(txn));
         }
         let backoffs = txn.retries.checked_sub(IMMEDIATE_RETRIES);
         self.end_occ_attempt(io.env, raft, id);

@@ -35,6 +35,9 @@ const LOCAL_PIECES_MAX: usize = 8;
 /// The pieces in flight to all groups, which may end up in one disk write. Each group may always have one.
 const PIECES_MAX: usize = 16;
 
+/// An upload under locks has priority for this long. By then the shards' recovery has released them.
+const PRIORITY_TIME: Duration = Duration::from_millis(300);
+
 /// The rate at which a slow machine executes an upload. The timeout of its last step is extended by that.
 const EXECUTED_BYTES_PER_MS: usize = 128 << 10;
 
@@ -73,8 +76,21 @@ struct Transfer {
 enum Purpose {
     /// The operation is executed, and the waiter gets its outcome.
     Execute { persistent: bool },
-    /// The waiter is notified, and commits the parts.
-    Prepare,
+    /// The waiter is notified, and commits the parts. It may hold locks on their keys already.
+    Prepare { holds_locks: bool },
+}
+
+impl Transfer {
+    /// Transfers of a lower rank go first, and equal ones take turns. Those under locks have priority, the
+    /// smallest first: they hold up other clients, and must start over if their locks expire.
+    fn rank(&self, now: Time) -> usize {
+        match self.purpose {
+            Purpose::Prepare { holds_locks: true } if now.since(self.since) < PRIORITY_TIME => {
+                self.senders.iter().map(Sender::total_bytes).sum()
+            }
+            _ => usize::MAX,
+        }
+    }
 }
 
 /// The pieces on their way to one group.
@@ -177,6 +193,7 @@ impl MultiRaft {
         waiter: Waiter,
         parts: &mut BTreeMap<GroupId, Part>,
         bytes_max: usize,
+        holds_locks: bool,
     ) -> Option<UploadedParts> {
         let mut senders = Vec::new();
         for (group, part) in parts.iter_mut().filter(|(_, part)| part_bytes(part) > bytes_max) {
@@ -191,7 +208,7 @@ impl MultiRaft {
         }
         let execution_time = execution_time(&senders);
         Some(UploadedParts {
-            transfer: self.begin_transfer(io, waiter, Purpose::Prepare, senders),
+            transfer: self.begin_transfer(io, waiter, Purpose::Prepare { holds_locks }, senders),
             execution_time,
         })
     }
@@ -231,13 +248,13 @@ impl MultiRaft {
         for id in complete.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.finish_uploading(io, id);
         }
-        while let Some((transfer, position)) = self.next_sender() {
+        while let Some((transfer, position)) = self.next_sender(io.env.now()) {
             self.send_piece(io, transfer, position);
         }
     }
 
     /// The transfer and the position of the upload whose turn it is, among those with room in their window.
-    fn next_sender(&self) -> Option<(u64, usize)> {
+    fn next_sender(&self, now: Time) -> Option<(u64, usize)> {
         let in_flight: usize = self.uploads.windows.values().map(|window| window.in_flight).sum();
         let has_room = |group| {
             let is_local = self.replica(group).is_some_and(|replica| replica.is_serving());
@@ -249,11 +266,12 @@ impl MultiRaft {
         let transfers = self.uploads.transfers.iter().filter(|(_, transfer)| !transfer.is_uploaded);
         transfers
             .flat_map(|(id, transfer)| {
-                transfer.senders.iter().enumerate().map(move |(at, sender)| (*id, at, sender))
+                let rank = transfer.rank(now);
+                transfer.senders.iter().enumerate().map(move |(at, sender)| ((*id, at), rank, sender))
             })
             .filter(|(_, _, sender)| sender.has_piece() && has_room(sender.group))
-            .min_by_key(|(_, _, sender)| sender.turn())
-            .map(|(id, position, _)| (id, position))
+            .min_by_key(|(_, rank, sender)| (*rank, sender.turn()))
+            .map(|(place, ..)| place)
     }
 
     fn send_piece(&mut self, io: &mut Io, transfer: u64, position: usize) {

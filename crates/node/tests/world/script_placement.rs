@@ -256,3 +256,63 @@ fn older_cluster_runs_scripts_at_their_gateway() {
         );
     }
 }
+
+const UPDATE_HOT: &str = "redis.call('SET', 'hot', (redis.call('GET', 'hot') or 0) + 1) return 1";
+
+/// One shard on three nodes, with clients at its leader that increment the key `hot` in every round.
+struct HotKey {
+    world: World,
+    leader: u32,
+    writers: [Connection; 8],
+}
+
+impl HotKey {
+    fn new(config: Config) -> Self {
+        let mut world = World::cluster_with(3, Config { shards: 1, ..config });
+        let leader = world.leader_of("hot");
+        let writers = std::array::from_fn(|_| world.connect(leader));
+        Self { world, leader, writers }
+    }
+
+    /// The number of rounds until a client's reply ends with 1, unless that takes two seconds.
+    fn rounds_until_done(&mut self, client: Connection) -> Option<usize> {
+        (0..400).find(|_| {
+            self.round();
+            self.world.take(client).ends_with(":1\r\n")
+        })
+    }
+
+    fn round(&mut self) {
+        self.writers.rotate_left(1);
+        self.world.send(self.writers[0], &request(&["INCR", "hot"]));
+        self.world.now = self.world.now + Duration::from_millis(5);
+        self.world.round();
+    }
+}
+
+#[test]
+fn a_repeated_batch_holds_back_only_the_scripts_that_may_share_its_keys() {
+    for (declared, later, overtakes) in
+        [("hot", "cold", true), ("hot", "{hot}a", false), ("a", "cold", false)]
+    {
+        let mut hot = HotKey::new(config());
+        let [first, second] = [(); 2].map(|()| hot.world.connect(hot.leader));
+        hot.world.send(first, &request(&["EVAL", UPDATE_HOT, "1", declared]));
+        hot.round();
+        hot.world.send(second, &request(&["EVAL", INCR, "1", later]));
+        assert!(hot.rounds_until_done(second).is_some());
+        assert_eq!(hot.world.take(first).is_empty(), overtakes, "{declared}, {later}");
+    }
+}
+
+#[test]
+fn a_large_script_commits_under_its_locks_beside_other_uploads() {
+    let mut hot = HotKey::new(Config { piece_bytes: 64, ..config() });
+    let [client, others @ ..] = [(); 13].map(|()| hot.world.connect(hot.leader));
+    for other in others {
+        hot.world.send(other, &request(&["SET", "other", &"v".repeat(50_000)]));
+    }
+    let script = format!("redis.call('SET', KEYS[2], string.rep('v', 3000)) {UPDATE_HOT}");
+    hot.world.send(client, &request(&["EVAL", &script, "2", "hot", "large"]));
+    assert!(hot.rounds_until_done(client).is_some());
+}

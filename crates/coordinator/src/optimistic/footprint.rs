@@ -1,0 +1,45 @@
+//! Estimates which requests would conflict with a batch that is being repeated. It goes by slots, so that a
+//! hash tag covers the keys that a script derives from its declared ones. Only speed depends on it.
+
+use super::txn::OccTxn;
+use base::{Slot, slot_of};
+use shard::scripting::step::Step;
+use std::collections::BTreeSet;
+
+/// The slots that some requests use.
+#[derive(Debug, Default)]
+pub(super) struct Footprint {
+    slots: BTreeSet<Slot>,
+    /// Whether a script has gone beyond the declared slots. Then other scripts probably do so too.
+    has_undeclared: bool,
+    /// Whether a script has listed a database, which any new key changes.
+    has_listed: bool,
+}
+
+impl Footprint {
+    /// That of a transaction's attempts so far.
+    pub(super) fn of(txn: &OccTxn) -> Self {
+        let mut footprint = Self { has_listed: !txn.listed.is_empty(), ..Self::default() };
+        footprint.add(&txn.steps);
+        for (_, key) in txn.read_plan.keys.keys() {
+            footprint.has_undeclared |= footprint.slots.insert(slot_of(key));
+        }
+        footprint
+    }
+
+    /// Adds the keys that steps name.
+    pub(super) fn add(&mut self, steps: &[Step]) {
+        self.slots.extend(steps.iter().flat_map(Step::keys).map(slot_of));
+    }
+
+    /// Whether steps may use one of its keys.
+    pub(super) fn overlaps(&self, steps: &[Step]) -> bool {
+        let overlaps = |step: &Step| {
+            let keys = step.keys();
+            keys.is_empty()
+                || self.has_undeclared && step.as_script().is_some()
+                || keys.iter().any(|key| self.slots.contains(&slot_of(key)))
+        };
+        self.has_listed || steps.iter().any(overlaps)
+    }
+}

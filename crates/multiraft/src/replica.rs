@@ -45,6 +45,7 @@ pub(crate) mod admission;
 mod apply;
 mod backlog;
 pub mod expiry;
+mod lag;
 pub(crate) mod linked;
 mod locks;
 mod long_operations;
@@ -104,6 +105,7 @@ pub struct Replica {
     sync_through: Index,
     /// The memory effects of pending operations.
     pub(crate) admission: Admission,
+    commit_history: lag::CommitHistory,
     inflight: VecDeque<Inflight>,
     /// Committed entries, the first of which takes several flushes to apply, or waits for its fork.
     pub(crate) unapplied: VecDeque<Entry>,
@@ -181,6 +183,7 @@ impl Replica {
             batch_needs_sync: false,
             sync_through: Index::ZERO,
             admission: Admission::default(),
+            commit_history: Default::default(),
             inflight: VecDeque::new(),
             unapplied: VecDeque::new(),
             pause: pause::Pause::Off,
@@ -465,6 +468,7 @@ impl Replica {
                 self.effects = effects;
             }
         }
+        self.record_commit(cx.env.now());
     }
 
     /// Whether the open batch waits for more commands: one entry for many is cheaper than many entries.

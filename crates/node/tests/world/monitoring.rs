@@ -360,3 +360,20 @@ fn client_that_is_sending_a_command_is_not_idle() {
     world.run_until_idle();
     assert_eq!(world.take(client), "+PONG\r\n");
 }
+
+#[test]
+fn a_leader_reports_a_voter_that_is_a_second_behind() {
+    let mut world = World::cluster_with(3, node::Config { shards: 1, ..crate::common::config() });
+    let leader = world.leader_of("k");
+    let (client, slow) = (world.connect(leader), leader % 3 + 1);
+    let behind = format!("the replica of shard 1 on node {slow} is a second or more behind");
+    world.run_for(Duration::from_secs(2));
+    world.member(slow).disk_hangs = true;
+    for tenths in 0..12 {
+        assert_eq!(world.status(leader).changes.contains(&behind), tenths >= 10, "{tenths}");
+        assert_eq!(world.call(client, "SET k v"), "+OK\r\n");
+        world.run_for(Duration::from_millis(100));
+    }
+    world.resume_disk(slow);
+    assert_eq!(world.status(leader).changes, [""; 0]);
+}

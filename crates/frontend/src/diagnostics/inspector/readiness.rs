@@ -87,6 +87,11 @@ impl Inspector<'_> {
 
     fn node_reasons(&self, meta: &Catalog) -> Vec<String> {
         let mut reasons = Vec::from_iter(self.starting_or_draining().map(String::from));
+        if self.raft.view().removed && self.raft.is_draining() {
+            reasons.push(
+                "this node was removed from its cluster, so its view is out of date: ask a member".into(),
+            );
+        }
         if let Some(awaited) = meta.awaited_members() {
             let joined = meta.hosts().engines.len();
             reasons
@@ -198,11 +203,19 @@ impl Inspector<'_> {
             ));
         }
         let Some(awaited) = wanted.replicas.iter().find(|replica| !voters.contains(replica)) else {
-            let is_behind = own.awaits_snapshot();
-            return is_behind
-                .then(|| (format!("this node's replica of {group} is catching up from a snapshot"), false));
+            return self.check_lag(group, own).map(|finding| (finding, false));
         };
         Some((format!("a replica of {group} is being built on node {}", awaited.node), is_joining))
+    }
+
+    /// A voter that lacks committed entries: this node's own, or one that it leads.
+    fn check_lag(&self, group: GroupId, own: &Replica) -> Option<String> {
+        if own.awaits_snapshot() {
+            return Some(format!("this node's replica of {group} is catching up from a snapshot"));
+        }
+        // A node that is down is reported as that.
+        let node = own.lagging_voters(self.env.now()).find(|node| self.env.is_in_contact(*node))?;
+        Some(format!("the replica of {group} on node {node} is a second or more behind"))
     }
 
     /// Whether this node should vote in a group, and only has itself to wait for. New voters are promoted

@@ -1,0 +1,54 @@
+//! Tells which voters are behind, by time: a count of entries says little, since rates differ. Only the leader
+//! knows, because a follower hears of commits as late as of the entries.
+
+use super::Replica;
+use base::{Duration, Index, NodeId, Time};
+use std::collections::VecDeque;
+
+/// A voter is behind if it lacks an entry of a period that began this long ago. The status promises a second,
+/// and clocks may drift by 5 %.
+const LAG_MAX: Duration = Duration::from_millis(950);
+
+/// The resolution of the history.
+const PERIOD: Duration = Duration::from_millis(50);
+
+/// A leader's recent commits: the start of each period that had any, and its last commit index.
+#[derive(Debug, Default)]
+pub(super) struct CommitHistory(VecDeque<(Time, Index)>);
+
+impl CommitHistory {
+    fn record(&mut self, now: Time, commit: Index) {
+        match self.0.back_mut() {
+            Some((start, last)) if *last == commit || now.since(*start) < PERIOD => *last = commit,
+            _ => {
+                self.0.push_back((now, commit));
+                while self.0.get(1).is_some_and(|(start, _)| now.since(*start) >= LAG_MAX) {
+                    self.0.pop_front();
+                }
+            }
+        }
+    }
+
+    /// The index that every voter should have by now.
+    fn due(&self, now: Time) -> Index {
+        self.0.iter().rfind(|(start, _)| now.since(*start) >= LAG_MAX).map_or(Index::ZERO, |(_, last)| *last)
+    }
+}
+
+impl Replica {
+    /// Records the commit index, at every flush.
+    pub(super) fn record_commit(&mut self, now: Time) {
+        if self.raft.is_leader() {
+            self.commit_history.record(now, self.raft.commit_index());
+        } else {
+            self.commit_history.0.clear();
+        }
+    }
+
+    /// As leader: the nodes whose voters lack entries that were committed a second ago.
+    pub fn lagging_voters(&self, now: Time) -> impl Iterator<Item = NodeId> {
+        let due = self.commit_history.due(now);
+        let voters = self.raft.progress().filter(|(id, _)| self.raft.membership().is_voter(*id));
+        voters.filter(move |(_, progress)| progress.matched() < due).map(|(id, _)| id.node)
+    }
+}

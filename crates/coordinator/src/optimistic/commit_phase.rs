@@ -71,6 +71,8 @@ impl Coordinator {
             return self.fail_occ(io, raft, id, RequestError::UnknownTime);
         }
         add_receipts(txn, &results, &remainder, &mut parts);
+        txn.attempt.is_large =
+            io.env.unsplit_bytes_max().is_some_and(|max| parts.values().any(|part| logged_bytes(part) > max));
         txn.round += 1;
         txn.stage = Stage::Committing(results, remainder);
         let (since, owner) = (txn.since, CommitOwner::Occ(id, txn.round));
@@ -119,6 +121,13 @@ impl Coordinator {
             (Err(error), _) => self.fail_occ(io, raft, id, error),
         }
     }
+}
+
+/// About the size of a part in its shard's log.
+fn logged_bytes(part: &SubTransaction) -> usize {
+    let versions = part.watched.iter().map(|(_, key, version)| key.len() + size_of_val(version));
+    let receipts = part.receipts.iter().map(|(id, results)| size_of_val(id) + results.len());
+    part.write_bytes() + versions.chain(receipts).sum::<usize>()
 }
 
 /// Adds a receipt for each forwarded run that has written. Executing any other again does no harm.

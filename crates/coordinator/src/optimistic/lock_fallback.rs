@@ -40,6 +40,8 @@ impl Coordinator {
                 .is_some_and(|workspace| workspace.listed_databases().next().is_some());
             txn.conflicts = match io.env.now().since(txn.attempt.since) {
                 _ if has_listed => CONFLICTS_MAX,
+                // Another upload without locks would be costly, and as likely to conflict.
+                _ if txn.attempt.is_large && txn.thread == Thread::Engine => CONFLICTS_MAX,
                 took if txn.thread == Thread::Engine || took <= ATTEMPT_TIME_MAX => txn.conflicts + 1,
                 _ => 0,
             };

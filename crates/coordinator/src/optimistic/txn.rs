@@ -150,6 +150,8 @@ pub(super) struct Attempt {
     /// The number of queries sent to leaders, and of the keys in them.
     pub(super) queries: usize,
     pub(super) queried_keys: usize,
+    /// Whether its commit is about large enough to be uploaded, which takes several rounds.
+    pub(super) is_large: bool,
 }
 
 #[derive(Debug)]

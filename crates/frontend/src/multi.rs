@@ -231,7 +231,7 @@ impl Frontend<'_> {
     pub(crate) fn queue_command(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
         // EXEC detects a shortage of memory on other nodes.
         self.raft.free_memory(&mut Io::new(self.env, self.connections));
-        let full = self.raft.memory().is_full()
+        let full = self.raft.is_out_of_memory()
             && (spec.flags.has(command::Flags::DENYOOM)
                 || spec.scope == Scope::Script
                     && self.coordinator.script_needs_memory(self.raft, spec, args[1]));

@@ -78,7 +78,7 @@ impl Memory {
 
     /// Whether `maxmemory` rejects a command that may add data, after eviction has been tried.
     #[inline]
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.limits.bytes != 0 && self.rejects(Limit::Node)
     }
 }

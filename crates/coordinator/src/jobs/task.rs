@@ -290,7 +290,7 @@ fn key_interval(raft: &MultiRaft, job: &Job) -> Duration {
 /// The job's user with its present rights, or the reason why no page can run.
 fn user_of(raft: &MultiRaft, job: &Job) -> Result<Access, String> {
     let definition = &job.definition;
-    if definition.writes() && !definition.flags.has(Flags::ALLOW_OOM) && raft.memory().is_full() {
+    if definition.writes() && !definition.flags.has(Flags::ALLOW_OOM) && raft.is_out_of_memory() {
         return Err(OUT_OF_MEMORY.into());
     }
     let name = &definition.spec.user;

@@ -177,7 +177,7 @@ impl Scripts {
             databases: databases
                 .map(|other| other.map(|other| (other, have_same_mode(database, other))))
                 .collect(),
-            memory_is_full: raft.memory().is_full(),
+            memory_is_full: raft.is_out_of_memory(),
             acked_replicas: raft.guaranteed_replicas(database),
             acked_disks: raft.acked_disks(env, database),
             lacks_replicas: raft.lacks_replicas(),

@@ -168,7 +168,7 @@ impl Frontend<'_> {
     /// Fails with OOM if memory is full after eviction: libraries take memory too.
     pub(crate) fn check_library_memory(&mut self) -> Result<(), std::borrow::Cow<'static, str>> {
         self.raft.free_memory(&mut Io::new(self.env, self.connections));
-        if self.raft.memory().is_full() { Err(OUT_OF_MEMORY.into()) } else { Ok(()) }
+        if self.raft.is_out_of_memory() { Err(OUT_OF_MEMORY.into()) } else { Ok(()) }
     }
 
     fn list_libraries(&mut self, connection: ConnectionId, options: &[&[u8]]) -> CommandResult {

@@ -131,7 +131,7 @@ impl Frontend<'_> {
         let mut scripts = queued.commands.iter().filter(|(spec, _)| spec.scope == Scope::Script).peekable();
         scripts.peek()?;
         self.raft.free_memory(&mut Io::new(self.env, self.connections));
-        let is_refused = self.raft.memory().is_full()
+        let is_refused = self.raft.is_out_of_memory()
             && scripts.any(|(spec, args)| self.coordinator.script_needs_memory(self.raft, spec, &args[1]));
         is_refused.then_some(OUT_OF_MEMORY)
     }

@@ -27,7 +27,7 @@ impl Frontend<'_> {
         spec: &'static Spec,
         args: &[&[u8]],
     ) -> CommandResult {
-        if spec.flags.has(command::Flags::DENYOOM) && self.raft.memory().is_full() {
+        if spec.flags.has(command::Flags::DENYOOM) && self.raft.is_out_of_memory() {
             return Err(OUT_OF_MEMORY.into());
         }
         let change = match spec.id {

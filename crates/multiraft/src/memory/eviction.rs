@@ -102,6 +102,20 @@ impl MultiRaft {
         self.shared.memory.next_growth = 0;
     }
 
+    /// Whether this node should refuse a command that may add data, without asking its shard's leader. A
+    /// follower can't evict, and is above its limit until the leader has done so.
+    #[inline]
+    pub fn is_out_of_memory(&self) -> bool {
+        let memory = &self.shared.memory;
+        let can_leader_evict = |victims: Victims| {
+            let has_database = |database| memory.is_among(victims, database);
+            let among = Among { volatile: victims.policy.volatile, has_database: &has_database };
+            let followers = self.replicas().filter(|replica| !replica.is_serving());
+            followers.filter_map(|it| it.machine.keyspace()).any(|keyspace| keyspace.candidates(among) > 0)
+        };
+        memory.is_full() && !memory.victims_of(Limit::Node).into_iter().any(can_leader_evict)
+    }
+
     fn evict(&mut self, io: &mut Io) {
         self.shared.memory.exceeded_since.get_or_insert(io.env.now());
         for limit in self.shared.memory.all_limits().collect::<Vec<_>>() {

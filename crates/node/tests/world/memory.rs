@@ -1,7 +1,7 @@
 //! `maxmemory`: a rejected command has no effect, only keys that the policy allows are evicted, and replicas
 //! agree on evictions.
 
-use crate::common::{Connection, World, assert_replies, config, request};
+use crate::common::{Connection, World, assert_replies, config, converse, request};
 use base::{Duration, GroupId, Rng};
 use node::Config;
 
@@ -427,4 +427,24 @@ fn memory_stats_count_keys_and_bytes() {
     };
     assert_eq!(field("keys.count"), 2);
     assert!((100_000..101_000).contains(&field("dataset.bytes")), "{stats}");
+}
+
+#[test]
+fn a_full_follower_refuses_nothing_while_its_leader_can_evict() {
+    let mut world = World::cluster_with(3, Config { shards: 1, ..config() });
+    let leader = world.leader_of("k");
+    let client = world.connect(leader % 3 + 1);
+    converse(&mut world, client, "EVAL for·i=1,500·do·redis.call('SET',i,i)end 0");
+    assert_eq!(world.call(client, "CONFIG SET maxmemory-policy allkeys-lru"), "+OK\r\n");
+    // The follower stays above the limit until the leader's eviction is committed.
+    for commands in [
+        "MULTI; SET k v; EXEC",
+        "EVAL #!lua\nreturn·redis.call('SET','k','v') 0",
+        "MULTI; EVAL return·redis.call('SET','k','v') 0; EXEC",
+    ] {
+        let bytes = used(&world, leader) - 1_000;
+        world.send(client, &request(&["CONFIG", "SET", "maxmemory", &bytes.to_string()]));
+        let replies = converse(&mut world, client, commands);
+        assert!(replies.ends_with("+OK") && !replies.contains('-'), "{commands}: {replies}");
+    }
 }

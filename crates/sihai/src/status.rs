@@ -196,7 +196,13 @@ fn shards(report: &Report) -> String {
             list(learners),
         ]
     });
-    table(["SHARDS", "LED BY", "COPIES ON", "CATCHING UP"], rows)
+    let advice = match by_placement.keys().any(|(.., is_planned)| *is_planned) {
+        true => {
+            "Where no copy answers, a removed node may still have the only one: start it with its directory.\n"
+        }
+        false => "",
+    };
+    table(["SHARDS", "LED BY", "COPIES ON", "CATCHING UP"], rows) + advice
 }
 
 /// Formats ascending numbers as ranges: `1-3 5 7-8`.

@@ -16,8 +16,12 @@ pub(super) fn run(id: u32, force: bool, wait: &Wait, credentials: &Credentials) 
         before.nodes.iter().partition(|node| node.id == id || node.host == id);
     let lost = local_keys(&before, &leaving);
     if !lost.is_empty() && !force {
+        let shards = match before.copies_wanted {
+            1 => ". Each shard has one copy, so the node must then keep running until it exits by itself",
+            _ => "",
+        };
         return Err(format!(
-            "{} would be lost: export them through that node, and add --force",
+            "{} would be lost: export them through that node, and add --force{shards}",
             lost.join(", and ")
         ));
     }
@@ -28,6 +32,7 @@ pub(super) fn run(id: u32, force: bool, wait: &Wait, credentials: &Credentials) 
     let handed_over = |own: &Endpoint| own.report(credentials).ok().map(|it| it.available?.handed_over);
     let first_report = own.as_ref().and_then(handed_over);
     let (own, mut has_handed_over) = (own.filter(|_| first_report.is_some()), first_report.flatten());
+    let unrelated = unrelated_outages(&before, &leaving, |node| endpoint(node).report(credentials).ok());
 
     let (named, number) = (Endpoint::named(asked, &before), id.to_string());
     let mut args: Vec<&[u8]> = vec![b"SIHAI", b"REMOVE", b"NODE", number.as_bytes()];
@@ -47,7 +52,17 @@ pub(super) fn run(id: u32, force: bool, wait: &Wait, credentials: &Credentials) 
         if report.epoch < before.epoch || member(&report, id).is_ok() {
             return Some(format!("node {} hasn't learned of the removal yet", report.node));
         }
-        moves(&report, |group| may_need_removed_node(&report, group)).or_else(|| {
+        let is_moving = |group: &Group| {
+            may_need_removed_node(&report, group)
+                && (group.leader.is_some() || !unrelated.contains(&group.group))
+        };
+        let advice = match report.groups.iter().any(|group| group.leader.is_none() && is_moving(group)) {
+            true => {
+                format!(". Node {id} may have the only copy: keep its directory, and start it if it is down")
+            }
+            false => String::new(),
+        };
+        moves(&report, is_moving).map(|line| line + &advice).or_else(|| {
             // The node exits once another has its writes. It stays in the meta group until it is silent.
             let is_running = || {
                 let is_in_meta =
@@ -75,6 +90,19 @@ pub(super) fn run(id: u32, force: bool, wait: &Wait, credentials: &Credentials) 
         );
     }
     Ok(())
+}
+
+/// The groups that have no leader already, and of which the leaving nodes themselves say that they have no
+/// replica.
+fn unrelated_outages(report: &Report, leaving: &[&Node], ask: impl Fn(&Node) -> Option<Report>) -> Vec<u32> {
+    let leaderless = report.groups.iter().filter(|group| group.leader.is_none() && !leaving.is_empty());
+    let mut groups: Vec<u32> = leaderless.map(|group| group.group).collect();
+    for node in leaving {
+        let own = (node.linked && !groups.is_empty()).then(|| ask(node)).flatten().filter(|it| !it.loading);
+        let is_absent = |it: &Group| it.own.is_none() && it.copies.iter().all(|copy| copy.node != node.id);
+        groups.retain(|id| own.iter().flat_map(|it| &it.groups).any(|it| it.group == *id && is_absent(it)));
+    }
+    groups
 }
 
 /// Names each copy of a local database on these nodes.

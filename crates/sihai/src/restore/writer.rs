@@ -20,7 +20,7 @@ use shard::state_machine::revisions::revision_floor;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The advice after a failure.
-pub(super) const RESUME: &str = "The restore is NOT complete: the same command resumes it";
+pub(super) const RESUME: &str = "The restore is NOT complete: the same command resumes it, and may overwrite what clients have written to its keys";
 const START_AGAIN: &str = "The restore is NOT complete: empty the database, and repeat it";
 
 /// The nodes' clocks may differ by this much.

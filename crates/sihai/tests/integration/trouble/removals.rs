@@ -49,6 +49,28 @@ fn remove_only_holder(log_bytes_max: u64) {
 }
 
 #[test]
+fn a_shard_that_is_down_holds_up_only_the_removal_of_its_own_node() {
+    let dir = Dir::in_memory("remove-beside-outage");
+    let first = &single(&dir, "1", 1);
+    let mut second = join(&dir, "2", first, &[]);
+    move_shard(first, &second);
+    let _others = ["3", "4", "5"].map(|name| join(&dir, name, first, &[]));
+    wait_for("the meta group has its voters", || {
+        first.status()?["groups"][0]["copies"]
+            .as_array()?
+            .iter()
+            .filter(|it| it["voter"] == true)
+            .nth(2)
+            .map(drop)
+    });
+    second.kill();
+    wait_for("the shard is down", || first.status()?["groups"][1]["leader"].is_null().then_some(()));
+    expect(0, &format!("node remove 5 --timeout 20s {}", addr(first)));
+    let stuck = expect(1, &format!("node remove 2 --force --timeout 2s {}", addr(first)));
+    assert_says(&stuck, "Node 2 may have the only copy");
+}
+
+#[test]
 fn a_removal_waits_for_writes_to_available_databases_or_warns_of_them() {
     let dir = Dir::in_memory("remove-available");
     let first = single(&dir, "1", 1);

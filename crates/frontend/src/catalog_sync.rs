@@ -19,6 +19,7 @@ use env::request::{ConnectionId, Waiter};
 use script::Sha;
 use shard::errors::RequestError;
 use shard::op::Op;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 const CATALOG_LAGS: &str =
@@ -88,6 +89,8 @@ impl Frontend<'_> {
         let (id, mut lacks_index) = (client.id, false);
         let knows = if spec.id == id::SELECT {
             self.knows_database(args[1])
+        } else if spec.id == id::SWAPDB {
+            !self.names_unknown_database(connection, spec, args)
         } else if spec.group == Group::Search {
             let index = client.database;
             lacks_index = !self.knows_index(index, spec, args) || needs_current && spec.is_write();
@@ -120,13 +123,15 @@ impl Frontend<'_> {
         match self.state.catalog_syncs.clients.get(&id).copied() {
             Some(ended @ (CatalogSync::Done | CatalogSync::TimedOut | CatalogSync::Failed)) => {
                 self.state.catalog_syncs.forget(id);
-                // An unknown script or database is an error anyway. But an old state of a job would pass for
-                // true, and programs create an index that they are told is missing.
+                // An unknown script is an error anyway. But an old state of a job would pass for true, programs
+                // create an index that they are told is missing, and a pipeline goes on behind an ERR.
                 let error = match ended {
                     CatalogSync::Done => return Ok(false),
                     _ if lacks_index => INDEX_UNCONFIRMED,
                     CatalogSync::TimedOut if spec.container() == id::JOB || needs_current => CATALOG_LAGS,
-                    _ if !needs_current => return Ok(false),
+                    _ if !needs_current && !self.names_unknown_database(connection, spec, args) => {
+                        return Ok(false);
+                    }
                     _ if self.raft.lacks_majority(self.env, GroupId::META) => {
                         return Err(RequestError::NoQuorum(GroupId::META).to_resp());
                     }
@@ -159,6 +164,7 @@ impl Frontend<'_> {
             };
             let named = self.index_selected_by_name(spec, args).and_then(|index| self.raft.database(index));
             let takes_number = matches!(spec.id, id::DATABASE_DROP | id::DATABASE_MODE | id::DATABASE_SET)
+                || matches!(spec.id, id::DATABASE_INFO | id::DATABASE_LIST) && self.env.just_resumed()
                 || uses_selected && self.needs_quorum(client);
             // Without the catalog's quorum, a change fails by itself, and a read must not. A selection lasts.
             named.is_some_and(is_consistent)
@@ -168,13 +174,22 @@ impl Frontend<'_> {
         client.transaction.runs_any(spec, args, needs_current) && !self.has_swap(client.id)
     }
 
+    fn names_unknown_database(&self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
+        let is_unknown = |spec: &Spec, args: &[&[u8]]| {
+            matches!(spec.id, id::SELECT | id::SWAPDB)
+                && !args[1..].iter().all(|arg| self.knows_database(arg))
+        };
+        self.connections.at(connection).is_some_and(|it| it.transaction.runs_any(spec, args, is_unknown))
+    }
+
     /// The index that a command selects, if it is a SELECT by name.
     pub(crate) fn index_selected_by_name(&self, spec: &Spec, args: &[&[u8]]) -> Option<DatabaseIndex> {
         let is_by_name = spec.id == id::SELECT && command::args::database_index(args[1]).is_err();
         is_by_name.then(|| self.database_index_of(args[1]))?
     }
 
-    fn knows_database(&self, arg: &[u8]) -> bool {
+    /// Whether this node's catalog has a database with this number or name.
+    pub(crate) fn knows_database(&self, arg: &[u8]) -> bool {
         let known = |index| self.raft.catalog().is_some_and(|meta| meta.databases().contains_key(&index));
         self.database_index_of(arg).is_some_and(|index| self.raft.database(index).is_some() || known(index))
     }
@@ -214,6 +229,17 @@ impl Frontend<'_> {
             if let Some(connection) = self.connections.find(*client) {
                 self.connections.resume(connection);
             }
+        }
+    }
+
+    /// Returns an index if this node has its database, and otherwise the error for the client.
+    pub(crate) fn check_database(&self, index: DatabaseIndex) -> Result<DatabaseIndex, Cow<'static, str>> {
+        if self.raft.database(index).is_some() {
+            Ok(index)
+        } else if self.raft.catalog().is_some_and(|meta| meta.databases().contains_key(&index)) {
+            Err(self.raft.missing_database_error(index))
+        } else {
+            Err(command::Error::DatabaseIndex.text().into_owned().into())
         }
     }
 

@@ -1,7 +1,7 @@
 //! Command dispatch: checks a parsed command, and sends it to a shard, to the coordinator, or to its handler
 //! on this node. Every node is a gateway for every key.
 
-use crate::connection::{Batch, ReplyState};
+use crate::connection::{Batch, Client, ReplyState};
 use crate::dispatch::order::Path;
 use crate::dispatch::route::Route;
 use crate::frontend::Frontend;
@@ -130,8 +130,8 @@ impl Frontend<'_> {
         let Some(client) = self.connections.get(connection) else { return true };
         let is_queued = client.transaction.in_multi() && !is_immediate(spec, args);
         client.end_answered_batch();
-        if client.unresolved_name.is_some() && !is_queued {
-            match self.must_resolve_selection(connection, untraced(spec, args).0) {
+        if client.unconfirmed.is_some() && !is_queued {
+            match self.must_confirm_selection(connection, untraced(spec, args).0) {
                 Ok(false) => {}
                 Ok(true) => return false,
                 Err(error) => {
@@ -183,7 +183,7 @@ impl Frontend<'_> {
             self.skip_command_stats(connection);
             return true;
         }
-        let is_unresolved = match if may_wait && routed.is_none() {
+        let is_unconfirmed = match if may_wait && routed.is_none() {
             self.must_wait_for_catalog(connection, spec, args)
         } else {
             Ok(false)
@@ -193,7 +193,7 @@ impl Frontend<'_> {
                 self.env.counters_mut().commands -= 1;
                 return false;
             }
-            Err(_) if spec.id == id::SELECT => true,
+            Err(_) if spec.id == id::SELECT && self.knows_database(args[1]) => true,
             Err(error) => {
                 self.reject_for_catalog(connection, spec, args, &error);
                 return true;
@@ -214,8 +214,8 @@ impl Frontend<'_> {
         } else {
             self.dispatch_keyless(connection, spec, args, path);
         }
-        if is_unresolved && let Some(client) = self.connections.get(connection) {
-            client.unresolved_name = Some(Bytes::copy_from_slice(args[1]));
+        if is_unconfirmed {
+            self.record_unconfirmed_selection(connection, args[1]);
         }
         true
     }
@@ -548,7 +548,13 @@ impl Frontend<'_> {
         let database = self.raft.database(index).filter(|database| is_available(*database))?;
         match self.raft.view().removed && !spec.is_readonly() {
             true => Some(self.available.removed_node_error(self.env, self.raft)),
-            false => self.available.initial_sync_error(self.env, database).map(Cow::Borrowed),
+            false => {
+                let error = self.available.initial_sync_error(self.env, database)?;
+                // In a transaction it is EXEC that fails, as EXECABORT.
+                let client = self.connections.get(connection).filter(|it| !it.transaction.in_multi());
+                client.into_iter().for_each(Client::record_loading);
+                Some(error.into())
+            }
         }
     }
 }

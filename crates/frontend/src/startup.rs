@@ -6,6 +6,7 @@
 //! Invariant: no such command is refused on a connection that stays open. Libraries ignore that error, and
 //! would go on in the wrong database, or outside their transaction.
 
+use crate::connection::Client;
 use crate::frontend::Frontend;
 use base::{Duration, GroupId, Time};
 use command::spec::Group;
@@ -90,6 +91,7 @@ impl Frontend<'_> {
             self.reply(connection, |reply| reply.null_array());
         } else {
             self.reply_error(connection, LOADING);
+            self.connections.get(connection).into_iter().for_each(Client::record_loading);
         }
         self.skip_command_stats(connection);
         if is_setup {

@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 mod abandoned;
 mod hold;
-mod selection;
+pub(crate) mod selection;
 mod transaction;
 
 pub(crate) use hold::SwapHold;
@@ -107,10 +107,11 @@ impl Frontend<'_> {
         let a = number(args[1]).ok_or("ERR invalid first DB index")?;
         let b = number(args[2]).ok_or("ERR invalid second DB index")?;
         let open = |number: i32| {
-            let index = DatabaseIndex(u32::try_from(number).ok()?);
-            self.raft.database(index).map(|_| index)
+            let index =
+                u32::try_from(number).map_err(|_| command::Error::DatabaseIndex.text().into_owned())?;
+            self.check_database(DatabaseIndex(index))
         };
-        let (a, b) = open(a).zip(open(b)).ok_or_else(|| command::Error::DatabaseIndex.text().into_owned())?;
+        let (a, b) = (open(a)?, open(b)?);
         if let Some(catalog) = self.raft.catalog() {
             catalog.check_swap(Pair(a, b)).map_err(|reason| format!("ERR {reason}"))?;
         }

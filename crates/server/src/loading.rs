@@ -1,5 +1,6 @@
 //! Serves the client port during bootstrap. A command gets LOADING at once, unless it sets up its connection:
-//! that one is held. Connections are handed to the engine when the node has started.
+//! that one is held. So are those that came with it, since the engine must know of an error in a pipeline.
+//! Connections are handed to the engine when the node has started.
 
 use crate::ports::Listener;
 use crate::tls::Establishing;
@@ -104,19 +105,16 @@ async fn serve_client(
                 return None;
             },
         }
-        let mut commands = 0;
-        loop {
-            match reader.next(&input) {
+        let (mut commands, mut rest) = (0, &input[..]);
+        while !is_held {
+            match reader.next(rest) {
                 Ok(Progress::Command { consumed }) => {
-                    is_held = node::sets_up_connection(&reader.args(&input).collect::<Vec<_>>());
-                    if is_held {
-                        break;
-                    }
+                    is_held = node::sets_up_connection(&reader.args(rest).collect::<Vec<_>>());
                     commands += 1;
-                    input.advance(consumed);
+                    rest.advance(consumed);
                 }
-                Ok(Progress::Empty { consumed }) => input.advance(consumed),
-                Ok(Progress::Incomplete { .. }) if input.len() > COMMAND_BYTES_MAX => return None,
+                Ok(Progress::Empty { consumed }) => rest.advance(consumed),
+                Ok(Progress::Incomplete { .. }) if rest.len() > COMMAND_BYTES_MAX => return None,
                 Ok(Progress::Incomplete { .. }) => break,
                 Err(error) => {
                     let _ = stream.write_all(format!("-ERR {error}\r\n").as_bytes()).await;
@@ -124,7 +122,8 @@ async fn serve_client(
                 }
             }
         }
-        if commands > 0 {
+        if !is_held {
+            input.advance(input.len() - rest.len());
             let lines = line.repeat(commands);
             tokio::select! {
                 written = stream.write_all(&lines) => written.ok()?,
@@ -142,7 +141,7 @@ mod tests {
     use tokio::runtime::{Builder, LocalOptions};
 
     #[test]
-    fn replies_loading_and_hands_over_from_a_held_command_on() {
+    fn replies_loading_and_hands_over_a_pipeline_with_a_held_command() {
         let runtime = Builder::new_current_thread()
             .enable_all()
             .build_local(LocalOptions::default())
@@ -155,14 +154,18 @@ mod tests {
                 reply_loading(&listener.into(), 10, "sihai is starting", started).await
             });
             let mut client = TcpStream::connect(address).await.expect("somebody listens");
-            client.write_all(b"PING\r\n*1\r\n$4\r\nPING\r\nSELECT 3\r\nGET k\r\n").await.expect("it is open");
+            client.write_all(b"PING\r\n*1\r\n$4\r\nPING\r\n").await.expect("it is open");
             let mut replies = vec![0; 2 * b"-LOADING sihai is starting\r\n".len()];
             client.read_exact(&mut replies).await.expect("both are answered");
             assert_eq!(replies, b"-LOADING sihai is starting\r\n".repeat(2));
+            let pipeline = b"SWAPDB 0 3\r\nSELECT 3\r\nFLUSHDB\r\n";
+            client.write_all(pipeline).await.expect("it is open");
+            let read = tokio::time::timeout(Duration::from_millis(300), client.read(&mut replies)).await;
+            assert!(read.is_err(), "nothing of it is answered");
             begin.send(true).expect("somebody waits for it");
             let early = answering.await.expect("it ends");
             assert_eq!(early.len(), 1);
-            assert_eq!(&early[0].bytes[..], b"SELECT 3\r\nGET k\r\n");
+            assert_eq!(&early[0].bytes[..], pipeline);
         });
     }
 }

@@ -103,16 +103,9 @@ impl Frontend<'_> {
             Some(index) => index,
             None => command::args::database_index(arg).map_err(|error| error.text().into_owned())?,
         };
-        if self.raft.database(index).is_none() {
-            let is_known = self.raft.catalog().is_some_and(|meta| meta.databases().contains_key(&index));
-            return Err(if is_known {
-                self.raft.missing_database_error(index)
-            } else {
-                Error::DatabaseIndex.text().into_owned().into()
-            });
-        }
+        self.check_database(index)?;
         if let Some(client) = self.connections.get(connection) {
-            (client.database, client.unresolved_name) = (index, None);
+            (client.database, client.unconfirmed) = (index, None);
         }
         self.reply_ok(connection)
     }
@@ -210,7 +203,7 @@ impl Frontend<'_> {
         let (user, open) = (self.state.users.default().clone(), self.is_passwordless());
         let Some(client) = self.connections.get(connection) else { return };
         client.protocol = Protocol::Resp2;
-        (client.database, client.unresolved_name) = (DatabaseIndex(0), None);
+        (client.database, client.unconfirmed) = (DatabaseIndex(0), None);
         client.name = Vec::new();
         client.set_user(user, open);
         client.reply_mode = ReplyMode::On;

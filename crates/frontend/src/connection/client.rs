@@ -6,8 +6,8 @@ use super::failure::Failure;
 use super::reroute::Reroute;
 use crate::diagnostics::traffic::Observed;
 use crate::multi::MultiState;
+use crate::swap::selection::UnconfirmedSelection;
 use base::{DatabaseIndex, GroupId, Time};
-use bytes::Bytes;
 use catalog::acl::permissions::Access;
 use command::Spec;
 use env::api::ClientId;
@@ -42,8 +42,8 @@ pub(crate) struct Client {
     pub(crate) protocol: Protocol,
     /// The selected database.
     pub(crate) database: DatabaseIndex,
-    /// The name by which it was selected, if that may have had another number then.
-    pub(crate) unresolved_name: Option<Bytes>,
+    /// Set if it was selected by a name that may have had another number then.
+    pub(crate) unconfirmed: Option<Box<UnconfirmedSelection>>,
     /// CLIENT SETNAME.
     pub(crate) name: Vec<u8>,
     /// CLIENT SETINFO LIB-NAME and LIB-VER.
@@ -191,7 +191,7 @@ impl Client {
             last_command: "NULL",
             protocol: Protocol::Resp2,
             database: DatabaseIndex(0),
-            unresolved_name: None,
+            unconfirmed: None,
             name: Vec::new(),
             library: (Vec::new(), Vec::new()),
             authenticated,

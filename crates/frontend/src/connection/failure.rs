@@ -1,9 +1,14 @@
-//! Stops a pipeline at TRYAGAIN, NOQUORUM or UNKNOWN. The commands that this node has read by the time it
-//! sends the error were written without knowledge of it, and must not take effect without the failed one.
+//! Stops a pipeline at TRYAGAIN, NOQUORUM, UNKNOWN or a starting node's LOADING. The commands that this node
+//! has read by the time it sends the error were written without knowledge of it, and must not take effect
+//! without the failed one.
 
 use super::{Batch, Client};
+use bytes::Bytes;
 use coordinator::commit::pipeline::{error_behind, stops_pipeline};
 use shard::errors::RequestError;
+
+const BEHIND_LOADING: &[u8] =
+    b"-LOADING not executed: an earlier command of its pipeline found this node starting; retry them in order\r\n";
 
 /// A connection's last such error, while commands behind it remain to be rejected.
 #[derive(Debug)]
@@ -45,6 +50,13 @@ impl Client {
         let is_in_log =
             matches!(self.batch(), Some(Batch::Alone | Batch::Local)) && sequence < self.last_write;
         is_in_log.then_some(RequestError::Unknown)
+    }
+
+    /// Records that the current command gets LOADING. A search's LOADING, during a build, stops nothing.
+    #[cold]
+    pub(crate) fn record_loading(&mut self) {
+        let error = RequestError::Other(Bytes::from_static(BEHIND_LOADING));
+        self.failure = Some(Box::new(Failure { error, extent: Extent::UntilSent(self.next_sequence()) }));
     }
 
     /// Moves the failure's extent past `bytes` of parsed input.

@@ -1,49 +1,73 @@
-//! Completes a SELECT by name that this node couldn't confirm: a swap that it has missed may have given the
-//! name another number.
+//! Confirms a SELECT by name for which this node couldn't read the current catalog: a swap that it has missed
+//! may have given the name another number.
 //!
-//! Such a SELECT succeeds, because a client that ignored its error would go on in the previous database. The
-//! first command that uses the selection resolves the name, or fails.
+//! Such a SELECT succeeds, because a client that ignored its error would go on in the previous database. No
+//! command uses the selection until it is confirmed. If its database has moved by then, it never is: a swap
+//! before the SELECT and one after it can't be told apart, and they lead to different databases.
 
 use super::hold::uses_selected;
 use crate::frontend::Frontend;
+use base::{DatabaseId, MappingEpoch};
 use bytes::Bytes;
 use command::{Spec, id};
 use env::request::ConnectionId;
 
-const DROPPED: &[u8] =
-    b"-ERR the database that this connection selected has been dropped; SELECT another\r\n";
+const MOVED: &[u8] =
+    b"-ERR not executed: this connection selected its database by name while this node was cut \
+                       off, and that database has been swapped or dropped. Send SELECT again\r\n";
+
+/// A selection by a catalog that may have been stale.
+#[derive(Clone, Debug)]
+pub(crate) struct UnconfirmedSelection {
+    name: Bytes,
+    database: DatabaseId,
+    epoch: MappingEpoch,
+}
 
 impl Frontend<'_> {
-    /// True if a command must wait until its connection's database is resolved. An error is its reply.
+    /// Records that a connection has just selected this name without a catalog read barrier.
+    pub(crate) fn record_unconfirmed_selection(&mut self, connection: ConnectionId, name: &[u8]) {
+        let database = self.database_index_of(name).and_then(|index| self.raft.database(index));
+        let Some((client, database)) = self.connections.get(connection).zip(database) else { return };
+        let (name, epoch) = (Bytes::copy_from_slice(name), self.raft.view().swaps.epoch());
+        client.unconfirmed = Some(Box::new(UnconfirmedSelection { name, database, epoch }));
+    }
+
+    /// True if a command must wait until its connection's selection is confirmed. An error is its reply.
     #[cold]
-    pub(crate) fn must_resolve_selection(
+    pub(crate) fn must_confirm_selection(
         &mut self,
         connection: ConnectionId,
         spec: &Spec,
     ) -> Result<bool, Bytes> {
-        let reads_slots = matches!(
-            spec.id,
-            id::CLUSTER_COUNTKEYSINSLOT | id::CLUSTER_GETKEYSINSLOT | id::CLUSTER_SLOT_STATS
-        );
+        let is_used = uses_selected(spec)
+            || matches!(
+                spec.id,
+                id::CLUSTER_COUNTKEYSINSLOT | id::CLUSTER_GETKEYSINSLOT | id::CLUSTER_SLOT_STATS
+            );
         // A command that is routed again came before the SELECT.
         let Some(client) = self.connections.at(connection).filter(|it| !it.reroute.has_backlog()) else {
             return Ok(false);
         };
-        let Some(name) = client.unresolved_name.clone().filter(|_| uses_selected(spec) || reads_slots) else {
+        // After the connection's own swap it would be too late.
+        let Some(selection) = client.unconfirmed.clone().filter(|_| is_used || spec.id == id::SWAPDB) else {
             return Ok(false);
         };
         if let Some(error) = client.failure() {
             // Otherwise each command of a pipeline would wait for a timeout of its own.
             return Err(error.to_resp());
         }
+        if self.raft.database(client.database) != Some(selection.database)
+            || self.raft.view().swaps.has_moved(selection.database, selection.epoch)
+        {
+            self.state.catalog_syncs.forget(client.id);
+            return if is_used { Err(MOVED.into()) } else { Ok(false) };
+        }
         let select = command::lookup(b"select").expect("SELECT is in the table");
-        if self.must_wait_for_mapping(connection, select, &[b"select", &name])? {
-            return Ok(true);
+        let must_wait = self.must_wait_for_mapping(connection, select, &[b"select", &selection.name])?;
+        if let Some(client) = self.connections.get(connection).filter(|_| !must_wait) {
+            client.unconfirmed = None;
         }
-        let index = self.database_index_of(&name).ok_or(DROPPED)?;
-        if let Some(client) = self.connections.get(connection) {
-            (client.database, client.unresolved_name) = (index, None);
-        }
-        Ok(false)
+        Ok(must_wait)
     }
 }

@@ -201,7 +201,8 @@ fn joining_node_stays_loading_while_partitioned_from_its_source() {
     let joiners = [world.join(), world.join()];
     let joiners = joiners.map(|node| (node, connect_available(&mut world, node)));
     for (node, client) in joiners {
-        assert!(world.call(client, "DBSIZE").starts_with("-LOADING"));
+        let replies = world.exchange(client, &crate::common::pipeline("DBSIZE; PUBLISH c m"));
+        assert_eq!(replies.matches("-LOADING").count(), 2, "it stops the pipeline: {replies}");
         world.member(node).disk_hangs = true;
     }
     world.run_for(Duration::from_millis(100));

@@ -27,6 +27,21 @@ fn starting_node_replies_loading_and_then_serves() {
 }
 
 #[test]
+fn nothing_takes_effect_behind_a_command_that_got_loading() {
+    let mut world = World::new(config());
+    world.member(1).disk_hangs = true;
+    let client = world.connect(1);
+    let sent = pipeline(&["SET a 1", "MULTI", "SET b 1", "EXEC", "SELECT 0", "SET c 1"]);
+    let mut replies = world.exchange(client, &sent);
+    world.resume_disk(1);
+    world.run_for(base::Duration::from_secs(1));
+    replies += &world.take(client);
+    let words: Vec<_> = replies.lines().filter_map(|line| line.split(' ').next()).collect();
+    assert_eq!(words, ["-LOADING", "+OK", "-LOADING", "-LOADING", "+OK", "-LOADING"]);
+    assert_eq!(world.call(client, "DBSIZE"), ":0\r\n");
+}
+
+#[test]
 fn pipeline_reads_its_own_writes() {
     let mut world = World::single();
     let client = world.connect(1);

@@ -338,9 +338,7 @@ fn a_gateway_that_has_missed_a_swap_selects_the_database_that_has_the_name() {
 }
 
 #[test]
-fn a_name_that_is_selected_without_a_majority_is_resolved_when_that_returns() {
-    let (mut world, swapper, follower) = cluster_with_names();
-    converse(&mut world, swapper, "SELECT x; SET name x; FT.CREATE i SCHEMA t TEXT");
+fn a_name_that_is_selected_without_a_majority_is_used_only_if_it_has_not_moved() {
     let cases = [
         ("GET name", "$1 x"),
         ("APPEND name y; SET name x", ":2 +OK"),
@@ -349,20 +347,46 @@ fn a_name_that_is_selected_without_a_majority_is_resolved_when_that_returns() {
         ("DBSIZE", ":1"),
         ("FT._LIST", "*1 $1 i"),
         ("CLUSTER COUNTKEYSINSLOT 5798", ":1"),
-        ("SELECT 1; GET a", "+OK $2 10"),
-        ("RESET; GET a", "+RESET $1 1"),
+        ("SWAPDB 20 21; DBSIZE", "+OK :0"),
     ];
-    let clients = cases.map(|_| world.connect(follower));
-    with_fault(&mut world, follower, GatewayFault::Partition, |world| {
-        assert_eq!(world.call(swapper, "SWAPDB 20 21"), "+OK\r\n");
-        clients.into_iter().for_each(|client| assert_eq!(converse(world, client, "SELECT x"), "+OK"));
-    });
-    for (client, (commands, replies)) in clients.into_iter().zip(cases) {
-        assert_eq!(converse(&mut world, client, commands), replies, "{commands}");
+    let swap = "SWAPDB 20 21";
+    for (before, after) in [("PING", "PING"), (swap, "PING"), ("PING", swap), (swap, swap)] {
+        let (mut world, swapper, follower) = cluster_with_names();
+        converse(&mut world, swapper, "SELECT x; SET name x; FT.CREATE i SCHEMA t TEXT");
+        let clients = cases.map(|_| world.connect(follower));
+        with_fault(&mut world, follower, GatewayFault::Partition, |world| {
+            world.call(swapper, before);
+            clients.into_iter().for_each(|client| assert_eq!(converse(world, client, "SELECT x"), "+OK"));
+        });
+        world.call(swapper, after);
+        for (client, (commands, replies)) in clients.into_iter().zip(cases) {
+            let expected = if [before, after].contains(&swap) { "Send SELECT again" } else { replies };
+            let received = converse(&mut world, client, commands);
+            assert!(received.ends_with(expected), "{before}, {after}, {commands}: {received}");
+        }
+        assert_eq!(converse(&mut world, clients[0], "SELECT x; GET name"), "+OK $1 x");
+        assert_eq!(converse(&mut world, clients[1], "RESET; GET a"), "+RESET $1 1");
     }
-    // From then on the connection keeps its number, like any other.
-    assert_eq!(world.call(swapper, "SWAPDB 20 21"), "+OK\r\n");
-    assert_eq!(converse(&mut world, clients[0], "GET name"), "$-1");
+}
+
+#[test]
+fn a_database_that_a_cut_off_node_does_not_know_stops_its_pipeline() {
+    let (mut world, other, follower) = cluster(1);
+    converse(&mut world, other, "DATABASE CREATE carts MODE available; SELECT carts; SET k v");
+    with_fault(&mut world, follower, GatewayFault::Partition, |world| {
+        assert_eq!(world.call(other, "DATABASE CREATE x MODE available INDEX 20"), ":20\r\n");
+        for commands in [
+            "SELECT x; FLUSHDB",
+            "SELECT 20; FLUSHDB",
+            "SWAPDB 16 20; FLUSHDB",
+            "MULTI; SELECT x; FLUSHDB; EXEC",
+        ] {
+            let client = world.connect(follower);
+            let replies = converse(world, client, &format!("SELECT carts; {commands}"));
+            assert!(replies.contains("+OK -NOQUORUM"), "{commands}: {replies}");
+            assert_eq!(converse(world, client, "GET k"), "$1 v", "{commands}");
+        }
+    });
 }
 
 #[test]
@@ -398,7 +422,8 @@ fn a_gateway_that_cannot_commit_its_acknowledged_swap_resolves_no_name_by_the_ol
             replies = converse(world, client, "SELECT x");
         });
         assert!(replies.ends_with(" +OK"), "{rounds}: {replies}");
-        assert_eq!(converse(&mut world, client, "GET name"), "$1 x", "{rounds}: {replies}");
+        let name = converse(&mut world, client, "GET name");
+        assert!(name == "$1 x" || name.ends_with("Send SELECT again"), "{rounds}: {replies} {name}");
         if is_over {
             break;
         }

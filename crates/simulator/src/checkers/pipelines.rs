@@ -10,7 +10,7 @@ use crate::history::pipelines::Observation;
 pub fn check(history: &History) -> Vec<Violation> {
     let sent = &history.pipelines.sent;
     let mut by_pipeline = vec![Vec::new(); sent.len()];
-    for observation in history.pipelines.observations.iter().filter(|seen| !sent[seen.write.0].met_loading) {
+    for observation in &history.pipelines.observations {
         by_pipeline[observation.write.0].push(*observation);
     }
     let mut violations = Vec::new();

@@ -17,10 +17,8 @@ pub struct Pipeline {
     pub called: u64,
     /// The key of each command that writes, by position.
     pub writes: Vec<Option<usize>>,
-    /// The position of each command that got TRYAGAIN or NOQUORUM.
+    /// The position of each command that got TRYAGAIN, NOQUORUM or LOADING.
     pub rejected: Vec<usize>,
-    /// A command got LOADING, which stops no pipeline.
-    pub met_loading: bool,
 }
 
 /// A command, by its pipeline's number and its position there.

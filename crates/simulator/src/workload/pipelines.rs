@@ -122,9 +122,8 @@ impl PoolWorkload for Pipelines {
         }
         let error = frame.error().unwrap_or_default();
         match error.split(' ').next() {
-            Some("TRYAGAIN" | "NOQUORUM") => pipeline.rejected.push(id.1),
+            Some("TRYAGAIN" | "NOQUORUM" | "LOADING") => pipeline.rejected.push(id.1),
             Some("UNKNOWN") => {}
-            Some("LOADING") => pipeline.met_loading = true,
             _ => return Err(format!("command {id:?} of a pipeline was answered {frame:?}")),
         }
         self.in_doubt.extend((id == write).then_some(id));

@@ -12,9 +12,12 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 /// The longest command that is buffered; a longer one closes the connection.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
+/// The size of a read. A pipeline should arrive whole, so that an error stops all of it.
+const READ_BYTES: usize = 64 << 10;
 /// How long accepting pauses when the process has no file descriptors left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -85,13 +88,15 @@ async fn serve_client(
     };
     let mut reader = Reader::default();
     let (mut input, mut is_held) = (BytesMut::new(), false);
+    let (mut hold_ends, mut is_open) = (Instant::now(), true);
     loop {
+        input.reserve(READ_BYTES);
         tokio::select! {
             () = wait_started(&mut started) => {
                 let stream = Box::pin(std::future::ready(Some(stream)));
-                return Some(EarlyClient { stream, address, bytes: input.freeze() });
+                return Some(EarlyClient { stream, address, bytes: Bytes::copy_from_slice(&input) });
             }
-            () = tokio::time::sleep(node::HOLD_TIMEOUT), if is_held => {
+            () = tokio::time::sleep_until(hold_ends), if is_held => {
                 // Unread input would reset the connection, and the reply with it.
                 let close = async {
                     stream.write_all(&line).await?;
@@ -101,10 +106,16 @@ async fn serve_client(
                 let _ = tokio::time::timeout(LINGER, close).await;
                 return None;
             }
-            read = stream.read_buf(&mut input), if !is_held => if read.ok()? == 0 {
-                return None;
-            },
+            read = stream.read_buf(&mut input), if is_open && input.len() <= COMMAND_BYTES_MAX => {
+                is_open = read.ok()? > 0;
+            }
         }
+        if is_held {
+            continue;
+        } else if !is_open {
+            return None;
+        }
+        hold_ends = Instant::now() + node::HOLD_TIMEOUT;
         let (mut commands, mut rest) = (0, &input[..]);
         while !is_held {
             match reader.next(rest) {
@@ -158,14 +169,16 @@ mod tests {
             let mut replies = vec![0; 2 * b"-LOADING sihai is starting\r\n".len()];
             client.read_exact(&mut replies).await.expect("both are answered");
             assert_eq!(replies, b"-LOADING sihai is starting\r\n".repeat(2));
-            let pipeline = b"SWAPDB 0 3\r\nSELECT 3\r\nFLUSHDB\r\n";
-            client.write_all(pipeline).await.expect("it is open");
-            let read = tokio::time::timeout(Duration::from_millis(300), client.read(&mut replies)).await;
-            assert!(read.is_err(), "nothing of it is answered");
+            let parts = ["SWAPDB 0 3\r\n".repeat(101) + "SELECT 3\r\n", "FLUSHDB\r\n".into()];
+            for part in &parts {
+                client.write_all(part.as_bytes()).await.expect("it is open");
+                let read = tokio::time::timeout(Duration::from_millis(300), client.read(&mut replies)).await;
+                assert!(read.is_err(), "nothing of it is answered");
+            }
             begin.send(true).expect("somebody waits for it");
             let early = answering.await.expect("it ends");
             assert_eq!(early.len(), 1);
-            assert_eq!(&early[0].bytes[..], pipeline);
+            assert_eq!(early[0].bytes, parts.concat());
         });
     }
 }

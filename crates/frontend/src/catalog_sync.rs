@@ -123,8 +123,8 @@ impl Frontend<'_> {
         match self.state.catalog_syncs.clients.get(&id).copied() {
             Some(ended @ (CatalogSync::Done | CatalogSync::TimedOut | CatalogSync::Failed)) => {
                 self.state.catalog_syncs.forget(id);
-                // An unknown script is an error anyway. But an old state of a job would pass for true, programs
-                // create an index that they are told is missing, and a pipeline goes on behind an ERR.
+                // An unknown script is an error anyway. But an old state of a job would pass for true,
+                // programs create an index that they are told is missing, and a pipeline goes on after ERR.
                 let error = match ended {
                     CatalogSync::Done => return Ok(false),
                     _ if lacks_index => INDEX_UNCONFIRMED,

@@ -175,12 +175,13 @@ pub(crate) fn nodes(report: &Report, peers: &PeerReports) -> String {
 /// Shards with the same leader and placement share a row.
 fn shards(report: &Report) -> String {
     type Placement = (Option<u32>, Vec<u32>, Vec<u32>, bool);
+    let is_member = |id| report.nodes.iter().any(|node| node.id == id);
     let mut by_placement: BTreeMap<Placement, Vec<u32>> = BTreeMap::new();
     for group in report.groups.iter().filter(|group| group.group > 0) {
         let on = |voter| {
             group.copies.iter().filter(|replica| replica.voter == voter).map(|replica| replica.node).collect()
         };
-        let is_planned = group.leader.is_none() && !group.knows_replicas();
+        let is_planned = !group.leader.is_some_and(is_member) && !group.knows_replicas();
         by_placement.entry((group.leader, on(true), on(false), is_planned)).or_default().push(group.group);
     }
     let list = |nodes: &[u32]| match nodes {
@@ -198,7 +199,7 @@ fn shards(report: &Report) -> String {
     });
     let advice = match by_placement.keys().any(|(.., is_planned)| *is_planned) {
         true => {
-            "Where no copy answers, a removed node may still have the only one: start it with its directory.\n"
+            "Where no copy answers, a removed node may still have the only one: it must run until it exits by itself.\n"
         }
         false => "",
     };

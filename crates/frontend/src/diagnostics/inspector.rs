@@ -228,7 +228,10 @@ impl<'a> Inspector<'a> {
         let members = own.raft().membership();
         if let Some(wanted) = placement.filter(|_| !members.voters.is_empty()) {
             status.is_settled = own.is_settled(wanted);
-            let arriving = wanted.replicas.iter().filter(|voter| !members.is_voter(**voter));
+            let arriving = wanted
+                .replicas
+                .iter()
+                .filter(|voter| !members.is_voter(**voter) && !own.stays_sole_voter(wanted));
             status.arriving = arriving.map(|voter| voter.node).collect();
             let leaving = members.voters.iter().filter(|voter| wanted.on_node(voter.node).is_none());
             status.leaving = leaving.map(|voter| voter.node).collect();

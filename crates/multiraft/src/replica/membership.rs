@@ -36,7 +36,17 @@ impl Replica {
             && !members.is_joint()
             && (members.voters.len(), members.learners.len())
                 == (wanted.replicas.len(), wanted.learners.len())
-            && wanted.replicas.iter().all(|voter| members.voters.contains(voter))
+            && (wanted.replicas.iter().all(|voter| members.voters.contains(voter))
+                || self.stays_sole_voter(wanted))
+    }
+
+    /// Whether it is the only voter, and `wanted` has only one, on this node. That has another generation if a
+    /// move was taken back, but nobody else could hold the data while it replaced this one.
+    pub fn stays_sole_voter(&self, wanted: &Placement) -> bool {
+        let members = self.raft.membership();
+        matches!(wanted.replicas[..], [only] if only.node == self.id().node)
+            && !members.is_joint()
+            && members.voters.iter().eq([&self.id()])
     }
 
     /// Whether `wanted` asks nothing of this replica.

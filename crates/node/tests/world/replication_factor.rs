@@ -150,3 +150,28 @@ fn a_node_that_was_removed_while_down_hands_over_the_only_replica() {
     assert_ne!(world.leader_of(&key), 3);
     assert_eq!(world.call(client, &format!("GET {key}")), "$1\r\nv\r\n");
 }
+
+#[test]
+fn the_only_replica_is_in_place_again_if_its_move_is_taken_back() {
+    let mut world = World::cluster(3);
+    let client = world.connect(1);
+    assert_eq!(world.call(client, "CONFIG SET replication-factor 1"), "+OK\r\n");
+    world.run_for(Duration::from_secs(15));
+    let key = world.key_led_by(3);
+    let shard = world.shard_of(&key).0.0;
+    assert_eq!(world.call(client, &format!("SET {key} v")), "+OK\r\n");
+    world.kill(3);
+    for nodes in ["3 2", "2 3"] {
+        assert!(!world.call(client, &format!("SIHAI MOVE {shard} {nodes}")).starts_with('-'));
+    }
+    world.restart(3);
+    world.run_for(Duration::from_secs(5));
+    let status = world.status(3);
+    assert_eq!((status.not_ready, status.changes), (vec![], vec![]));
+    assert!(status.groups[shard as usize].is_settled && status.groups[shard as usize].arriving.is_empty());
+    assert_eq!(world.call(client, "CONFIG SET replication-factor 3"), "+OK\r\n");
+    world.run_for(Duration::from_secs(15));
+    world.kill(3);
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(world.call(client, &format!("GET {key}")), "$1\r\nv\r\n");
+}

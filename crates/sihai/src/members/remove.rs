@@ -58,7 +58,7 @@ pub(super) fn run(id: u32, force: bool, wait: &Wait, credentials: &Credentials) 
         };
         let advice = match report.groups.iter().any(|group| group.leader.is_none() && is_moving(group)) {
             true => {
-                format!(". Node {id} may have the only copy: keep its directory, and start it if it is down")
+                format!(". Node {id} may have the only copy: keep its directory, and start it unless it has exited by itself")
             }
             false => String::new(),
         };

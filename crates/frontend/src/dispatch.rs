@@ -183,11 +183,31 @@ impl Frontend<'_> {
             self.skip_command_stats(connection);
             return true;
         }
-        let is_unconfirmed = match if may_wait && routed.is_none() {
-            self.must_wait_for_catalog(connection, spec, args)
-        } else {
-            Ok(false)
-        } {
+        let Some((route, key_slot)) = &routed else {
+            return self.sync_and_dispatch_keyless(connection, spec, args, path, may_wait);
+        };
+        if !self.state.monitors.is_empty() && !is_repeated {
+            self.feed_monitors(connection, spec, args);
+        }
+        self.count_accesses(index, *key_slot, spec, args);
+        match path {
+            Path::Collect => self.collect_keyed(connection, spec, args, route),
+            _ => self.dispatch_keyed(connection, spec, args, route),
+        }
+        true
+    }
+
+    /// The end of `dispatch_command` for a command without a route, which may need a current catalog.
+    fn sync_and_dispatch_keyless(
+        &mut self,
+        connection: ConnectionId,
+        spec: &'static Spec,
+        args: &[&[u8]],
+        path: Path,
+        may_wait: bool,
+    ) -> bool {
+        let must_wait = if may_wait { self.must_wait_for_catalog(connection, spec, args) } else { Ok(false) };
+        let is_unconfirmed = match must_wait {
             Ok(false) => false,
             Ok(true) => {
                 self.env.counters_mut().commands -= 1;
@@ -199,21 +219,13 @@ impl Frontend<'_> {
                 return true;
             }
         };
-        if !self.state.monitors.is_empty() && !is_repeated {
-            self.feed_monitors(connection, spec, args);
-        }
-        if spec.scope != Scope::Keys && !is_repeated {
+        if self.connections.at(connection).is_some_and(|client| !client.reroute.has_backlog()) {
+            if !self.state.monitors.is_empty() {
+                self.feed_monitors(connection, spec, args);
+            }
             self.audit(connection, spec, args);
         }
-        if let Some((route, key_slot)) = &routed {
-            self.count_accesses(index, *key_slot, spec, args);
-            match path {
-                Path::Collect => self.collect_keyed(connection, spec, args, route),
-                _ => self.dispatch_keyed(connection, spec, args, route),
-            }
-        } else {
-            self.dispatch_keyless(connection, spec, args, path);
-        }
+        self.dispatch_keyless(connection, spec, args, path);
         if is_unconfirmed {
             self.record_unconfirmed_selection(connection, args[1]);
         }

@@ -1,5 +1,5 @@
-//! Tells which voters are behind, by time: a count of entries says little, since rates differ. Only the leader
-//! knows, because a follower hears of commits as late as of the entries.
+//! Tells which voters are behind, by time: a count of entries says little, since rates differ. Only the
+//! leader knows, because a follower hears of commits as late as of the entries.
 
 use super::Replica;
 use base::{Duration, Index, NodeId, Time};

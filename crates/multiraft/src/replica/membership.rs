@@ -40,8 +40,8 @@ impl Replica {
                 || self.stays_sole_voter(wanted))
     }
 
-    /// Whether it is the only voter, and `wanted` has only one, on this node. That has another generation if a
-    /// move was taken back, but nobody else could hold the data while it replaced this one.
+    /// Whether it is the only voter, and `wanted` has only one, on this node. That has another generation if
+    /// a move was taken back, but nobody else could hold the data while it replaced this one.
     pub fn stays_sole_voter(&self, wanted: &Placement) -> bool {
         let members = self.raft.membership();
         matches!(wanted.replicas[..], [only] if only.node == self.id().node)

@@ -214,6 +214,10 @@ impl Inspector<'_> {
         if own.awaits_snapshot() {
             return Some(format!("this node's replica of {group} is catching up from a snapshot"));
         }
+        #[cfg(feature = "bugs")]
+        if self.env.config().bugs.overlooks_disk_stall {
+            return None;
+        }
         // A node that is down is reported as that.
         let node = own.lagging_voters(self.env.now()).find(|node| self.env.is_in_contact(*node))?;
         Some(format!("the replica of {group} on node {node} is a second or more behind"))

@@ -85,13 +85,10 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> Result<bool, Bytes> {
         let needs_current = self.needs_current(connection, spec, args);
+        let lacks_database = self.names_unknown_database(connection, spec, args);
         let Some(client) = self.connections.get(connection) else { return Ok(false) };
         let (id, mut lacks_index) = (client.id, false);
-        let knows = if spec.id == id::SELECT {
-            self.knows_database(args[1])
-        } else if spec.id == id::SWAPDB {
-            !self.names_unknown_database(connection, spec, args)
-        } else if spec.group == Group::Search {
+        let knows = if spec.group == Group::Search {
             let index = client.database;
             lacks_index = !self.knows_index(index, spec, args) || needs_current && spec.is_write();
             !lacks_index
@@ -106,16 +103,12 @@ impl Frontend<'_> {
             let (others, searches): (Vec<_>, Vec<_>) =
                 named.into_iter().partition(|(spec, _)| spec.group != Group::Search);
             lacks_index = !searches.iter().all(|(spec, name)| self.knows_index(index, spec, &[b"", name]));
-            !lacks_index
-                && others.iter().all(|(spec, name)| match spec.id {
-                    id::SELECT => self.knows_database(name),
-                    _ => self.knows_script(spec, name),
-                })
+            !lacks_index && others.iter().all(|(spec, name)| self.knows_script(spec, name))
         } else {
             // A job's state changes by itself, so only the meta group's leader knows it.
             spec.container() != id::JOB || matches!(spec.id, id::JOB | id::JOB_START | id::JOB_HELP)
         };
-        if knows && !needs_current {
+        if knows && !lacks_database && !needs_current {
             // A finished barrier must not be reused: the next unknown name may be newer.
             self.state.catalog_syncs.forget(id);
             return Ok(false);
@@ -129,9 +122,7 @@ impl Frontend<'_> {
                     CatalogSync::Done => return Ok(false),
                     _ if lacks_index => INDEX_UNCONFIRMED,
                     CatalogSync::TimedOut if spec.container() == id::JOB || needs_current => CATALOG_LAGS,
-                    _ if !needs_current && !self.names_unknown_database(connection, spec, args) => {
-                        return Ok(false);
-                    }
+                    _ if !needs_current && !lacks_database => return Ok(false),
                     _ if self.raft.lacks_majority(self.env, GroupId::META) => {
                         return Err(RequestError::NoQuorum(GroupId::META).to_resp());
                     }
@@ -179,7 +170,9 @@ impl Frontend<'_> {
             matches!(spec.id, id::SELECT | id::SWAPDB)
                 && !args[1..].iter().all(|arg| self.knows_database(arg))
         };
-        self.connections.at(connection).is_some_and(|it| it.transaction.runs_any(spec, args, is_unknown))
+        self.connections
+            .at(connection)
+            .is_some_and(|it| it.transaction.runs_any(spec, args, is_unknown) && !self.has_swap(it.id))
     }
 
     /// The index that a command selects, if it is a SELECT by name.
@@ -255,9 +248,7 @@ pub(crate) fn index_in(meta: &Catalog, arg: &[u8]) -> Option<DatabaseIndex> {
     by_number.or_else(|| meta.database_by_name(arg).map(|(index, _)| index))
 }
 
-/// Whether a command's first argument names a database, a script, a function or an index that it uses.
+/// Whether a command's first argument names a script, a function or an index that it uses.
 fn names_catalog_entry(spec: &Spec) -> bool {
-    spec.scope == Scope::Script
-        || spec.id == id::SELECT
-        || (spec.group, spec.scope) == (Group::Search, Scope::Cluster)
+    spec.scope == Scope::Script || (spec.group, spec.scope) == (Group::Search, Scope::Cluster)
 }

@@ -380,6 +380,7 @@ fn a_database_that_a_cut_off_node_does_not_know_stops_its_pipeline() {
             "SELECT 20; FLUSHDB",
             "SWAPDB 16 20; FLUSHDB",
             "MULTI; SELECT x; FLUSHDB; EXEC",
+            "MULTI; SWAPDB 16 20; FLUSHDB; EXEC",
         ] {
             let client = world.connect(follower);
             let replies = converse(world, client, &format!("SELECT carts; {commands}"));

@@ -487,6 +487,9 @@ pub struct Config {
     pub pipeline_order: PipelineOrder,
     /// The version in `sihai version` and INFO.
     pub version: &'static str,
+    /// The groups of a new cluster draw their first index and term up to this. The simulator raises it, so
+    /// that confusing two such numbers shows.
+    pub log_start_max: u64,
     /// Injected bugs, with which the simulator proves that it would detect them.
     pub bugs: Bugs,
 }
@@ -657,6 +660,7 @@ impl Default for Config {
             acl_log_length_max: 128,
             pipeline_order: PipelineOrder::Connection,
             version: env!("CARGO_PKG_VERSION"),
+            log_start_max: 1,
             bugs: Bugs::default(),
         }
     }

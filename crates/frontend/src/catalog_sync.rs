@@ -4,10 +4,12 @@
 //! another node. Before a client is told that it doesn't exist, this node reads the catalog's index from the
 //! meta group's leader, and waits until it has applied that index. So it does before it maps a database's
 //! number or name for a command that no shard would reject after a swap.
+//!
+//! Without that leader, any shard confirms a name: no database is swapped or dropped before all have a fence.
 
 use crate::frontend::Frontend;
 use crate::scripts::map_reduce::is_map_reduce;
-use base::{DatabaseIndex, GroupId, Index, Time};
+use base::{DatabaseIndex, GroupId, Index, Revision, Time};
 use bytes::Bytes;
 use catalog::state::databases::is_consistent;
 use catalog::{Catalog, Feature};
@@ -18,7 +20,7 @@ use env::request::{ConnectionId, Waiter};
 
 use script::Sha;
 use shard::errors::RequestError;
-use shard::op::Op;
+use shard::op::{Op, Transaction, Watched, args_of};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -28,6 +30,9 @@ const CATALOG_LAGS: &str =
 /// The error of a node that can't tell whether an index exists.
 pub(crate) const INDEX_UNCONFIRMED: &str =
     "TRYAGAIN not executed: this node can't confirm that its list of indexes is current; use another node";
+
+/// The keys that are tried in search of one whose shard has a majority.
+const PROBE_KEYS: u16 = 1_000;
 
 /// The clients whose command waits for a catalog read barrier.
 #[derive(Debug, Default)]
@@ -47,6 +52,8 @@ impl CatalogSyncs {
 enum CatalogSync {
     /// Asking the meta group's leader for its index.
     Querying,
+    /// Asking a shard whether it accepts this node's mapping.
+    Probing,
     /// Waiting until the local catalog has applied the leader's index, if any, at most until this time.
     Applying(Option<Index>, Time),
     /// The local catalog doesn't advance, as on a stalled disk.
@@ -62,6 +69,28 @@ impl Frontend<'_> {
     fn start_catalog_sync(&mut self, id: ClientId) {
         self.state.catalog_syncs.clients.insert(id, CatalogSync::Querying);
         self.read(GroupId::META, Waiter::CatalogSync(id), &Op::Catalog(b""));
+    }
+
+    /// Reads from a shard in each database that a command selects by name. Returns false if no shard has a
+    /// majority.
+    #[cold]
+    fn probe_mapping(&mut self, connection: ConnectionId, spec: &Spec, args: &[&[u8]]) -> bool {
+        let view = self.raft.view();
+        let mut keys = (0..PROBE_KEYS).map(u16::to_be_bytes).map(|key| (key, view.slots.group_of_key(&key)));
+        let served = keys.find(|(_, group)| !self.raft.lacks_majority(self.env, *group));
+        let Some(((key, group), client)) = served.zip(self.connections.at(connection)) else { return false };
+        let queued = client.transaction.commands().iter();
+        let watched = queued
+            .map(|(spec, args)| self.index_selected_by_name(spec, &args_of(args)))
+            .chain([self.index_selected_by_name(spec, args)])
+            .filter_map(|index| self.raft.database(index?).filter(|id| is_consistent(*id)))
+            .map(|database| Watched { database, key: &key, version: Revision::NONE })
+            .collect();
+        let (id, probe) =
+            (client.id(), Transaction { watched, epoch: view.swaps.epoch(), ..Default::default() });
+        self.state.catalog_syncs.clients.insert(id, CatalogSync::Probing);
+        self.read(group, Waiter::CatalogSync(id), &Op::Transaction(probe));
+        true
     }
 
     /// True if a command must wait until the names and numbers that it uses are current. It is then parsed
@@ -131,6 +160,10 @@ impl Frontend<'_> {
                 return Err(format!("-{error}\r\n").into());
             }
             Some(_) => {}
+            None if knows
+                && !lacks_database
+                && self.raft.lacks_majority(self.env, GroupId::META)
+                && self.probe_mapping(connection, spec, args) => {}
             None => {
                 base::mark!("catalog_sync_started");
                 self.start_catalog_sync(id);
@@ -208,10 +241,13 @@ impl Frontend<'_> {
         }
     }
 
-    /// Handles the leader's index. On an error the barrier ends at once.
+    /// Handles the leader's index, or a shard's reply to a probe. On an error the barrier ends at once.
     pub fn handle_catalog_index(&mut self, client: ClientId, reply: Result<Bytes, RequestError>) {
         let Some(sync) = self.state.catalog_syncs.clients.get_mut(&client) else { return };
-        let index = reply.ok().and_then(|reply| reply[..].try_into().ok()).map(u64::from_le_bytes);
+        let index = reply.ok().and_then(|reply| match sync {
+            CatalogSync::Probing => Some(0),
+            _ => reply[..].try_into().ok().map(u64::from_le_bytes),
+        });
         let until = self.env.now() + self.env.config().request_timeout / 2;
         *sync = CatalogSync::Applying(index.map(Index), until);
     }

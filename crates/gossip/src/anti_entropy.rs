@@ -192,6 +192,9 @@ impl AntiEntropy {
         let is_unequal = theirs.context == *source.context() && theirs.digest != source.digest(&Range::ALL);
         self.peers.insert(from, theirs);
         let was_rejected = !missing.is_empty() && core::mem::take(&mut self.has_rejected);
+        if was_rejected {
+            base::mark!("rejected_delta_repaired");
+        }
         if is_unequal || was_rejected || source.needs_repair(&missing) {
             self.start_repair(from, source);
         }

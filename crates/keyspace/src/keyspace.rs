@@ -252,6 +252,13 @@ impl Keyspace {
         entry.is_some_and(|entry| !entry.record.is_live(now))
     }
 
+    /// The earliest deadline of a key that is live at `now`, or of one of its stored fields.
+    pub fn first_deadline(&self, id: DatabaseId, key: &[u8], now: UnixMillis) -> Option<UnixMillis> {
+        let record = &self.stores[self.store(id)?].table.get(self.placement.of(key), key)?.record;
+        let deadlines = record.expires_at().into_iter().chain(record.field_expiry().first);
+        deadlines.min().filter(|_| record.is_live(now))
+    }
+
     /// Whether a key is stored, even if it has expired.
     pub fn contains(&self, id: DatabaseId, key: &[u8]) -> bool {
         self.store(id)

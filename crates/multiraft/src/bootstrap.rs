@@ -24,7 +24,7 @@ pub(crate) struct NewGroup {
 
 /// The initial disk operations of a node that creates a one-node cluster. The caller writes them with
 /// `Store::write_first` and then reopens the store. Every group starts from a snapshot of its initial
-/// state at index 1.
+/// state.
 pub fn bootstrap(config: &Config, cluster: u128) -> Vec<DiskOp> {
     let mut rng = Rng::new(config.seed ^ cluster as u64 ^ (cluster >> 64) as u64);
     let hash_key = [rng.next_u64(), rng.next_u64()];
@@ -41,7 +41,9 @@ pub fn bootstrap(config: &Config, cluster: u128) -> Vec<DiskOp> {
                 true => State::Catalog(Box::new(catalog.clone())),
                 false => State::Shard(Keyspace::new(hash_key)),
             };
-            ops.extend(NewGroup::bootstrap(*group, replica, state).ops);
+            let [index, term] = [(); 2].map(|()| 1 + rng.below(config.log_start_max));
+            let start = SnapshotId { index: Index(index), term: Term(term) };
+            ops.extend(NewGroup::bootstrap_at(*group, replica, state, start).ops);
         }
     }
     ops
@@ -56,7 +58,10 @@ pub fn join(cluster: u128, node: NodeId, peers: &[PeerAddress]) -> Vec<DiskOp> {
 impl NewGroup {
     /// Creates a group whose only voter is `replica`.
     pub(crate) fn bootstrap(group: GroupId, replica: ReplicaId, state: State) -> Self {
-        let snapshot = SnapshotId { index: Index(1), term: Term(1) };
+        Self::bootstrap_at(group, replica, state, SnapshotId { index: Index(1), term: Term(1) })
+    }
+
+    fn bootstrap_at(group: GroupId, replica: ReplicaId, state: State, snapshot: SnapshotId) -> Self {
         let mut machine = StateMachine::new(state);
         machine.set_applied(snapshot.index);
         machine.begin_snapshot();

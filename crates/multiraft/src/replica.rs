@@ -44,6 +44,7 @@ use wait_queue::WaitQueue;
 pub(crate) mod admission;
 mod apply;
 mod backlog;
+mod expiring_reads;
 pub mod expiry;
 mod lag;
 pub(crate) mod linked;

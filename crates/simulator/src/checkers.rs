@@ -5,6 +5,8 @@
 use crate::history::History;
 use std::fmt;
 
+/// An attached Redis ends with its node's data.
+pub mod attached;
 /// Available databases count every increment, and neither lose nor resurrect set members.
 pub mod available;
 /// Every moment of a backup restores the state of that instant.
@@ -119,6 +121,7 @@ pub fn check_history(history: &History) -> Vec<Violation> {
         swaps::check,
         commands::check,
         exports::check,
+        attached::check,
         users::check,
         progress::check,
     ];

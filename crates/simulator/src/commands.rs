@@ -15,7 +15,9 @@ pub use generator::{Generator, Program};
 pub use model::Model;
 pub use replies::{is_out_of_memory, render};
 
+use base::UnixMillis;
 use command::{Scope, Spec, id};
+use keyspace::rdb;
 use resp::Frame;
 use std::fmt;
 
@@ -182,4 +184,14 @@ impl Request {
         self.action.encode(&mut commands);
         commands
     }
+}
+
+/// The arguments of the RESTORE that writes this key.
+pub(crate) fn restore_command(
+    key: Vec<u8>,
+    value: &rdb::Value,
+    expires_at: Option<UnixMillis>,
+) -> Vec<Vec<u8>> {
+    let deadline = expires_at.map_or(0, |at| at.0).to_string();
+    vec!["RESTORE".into(), key, deadline.into(), rdb::write_dump(value), "REPLACE".into(), "ABSTTL".into()]
 }

@@ -4,7 +4,7 @@
 use crate::faults::Style;
 use crate::run::{settings, with_balancer};
 use crate::workload::WorkloadSet;
-use crate::world::{Distance, Past, Settings};
+use crate::world::{Distance, MILLI, Past, Settings};
 use base::Rng;
 use node::api::{AdmissionLimits, Config, PipelineOrder};
 
@@ -31,17 +31,19 @@ pub fn draw(seed: u64) -> Settings {
             version,
             ..Config::default()
         };
-        (settings.mirrors, settings.lossy) = (1, false);
+        (settings.mirrors, settings.lossy, settings.segment_bytes) = (1, false, 64 << 10);
     } else {
         settings = with_unusual_settings(settings, rng);
     }
     settings.past = match rng.below(8) {
-        0 | 1 => Past::Restored,
+        0 => Past::Restored,
+        1 => Past::RestoredBesideLiveData,
         2 => Past::Recovered,
         // Earlier releases don't withstand these faults.
         3 | 4 if !matches!(settings.style, Style::GreyFailures | Style::AllClocks) => {
             Past::Release(pick(rng, &RELEASES))
         }
+        5 => Past::Split,
         _ => Past::None,
     };
     if settings.engines.is_empty() && settings.hosts > 1 {
@@ -54,7 +56,13 @@ pub fn draw(seed: u64) -> Settings {
         }
     }
     settings.disk_slowness = pick(rng, &[1, 1, 1, 10]);
+    settings.turn_period = pick(rng, &[1, MILLI / 2, MILLI, MILLI]);
+    settings.config.log_start_max = pick(rng, &[1, 1 << 10, 1 << 20, 1 << 34]);
     settings.workloads = WorkloadSet::draw(rng);
+    settings.workloads.attached &= settings.hosts <= 3;
+    if settings.workloads.maxmemory {
+        settings.clients = 0;
+    }
     // A replaced node would take its local databases along.
     settings.config.seeds.dead_node_timeout_ms.take_if(|_| settings.workloads.local);
     if settings.config.pipeline_order == PipelineOrder::Shard
@@ -70,6 +78,10 @@ fn with_unusual_settings(mut settings: Settings, rng: &mut Rng) -> Settings {
     if settings.lossy && rng.chance(1, 2) {
         settings.config.admission = AdmissionLimits { min: 2, idle: 4, max: 8 };
     }
+    // With the shortest logs, snapshots take much of the time, and few replicas catch up from a log.
+    let scale = pick(rng, &[1, 8, 16]);
+    settings.config.log_bytes_max *= scale;
+    settings.segment_bytes *= scale;
     // Short enough for most faults to outlast it.
     settings.config.seeds.dead_node_timeout_ms = rng.chance(1, 3).then(|| rng.between(1_000, 2_500));
     // With none, a group that nothing wakes is never looked at.

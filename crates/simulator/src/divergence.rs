@@ -22,8 +22,7 @@ fn diverge_and_repair<P: Program>(world: &mut World<P>, victim: usize) -> Result
     world.set_tampering(Some((victim, TAMPERING)));
     for key in 0..8 {
         // Through the victim, so that only its followers' entries are changed.
-        call(
-            world,
+        world.call(
             victim,
             &[format!("SELECT {OWN_DATABASE}"), format!("SET tampered{key} {}", TAMPERING.0)],
         )?;
@@ -33,7 +32,7 @@ fn diverge_and_repair<P: Program>(world: &mut World<P>, victim: usize) -> Result
     for group in diverged {
         let others = || world.replicas_of(group).map(|(host, _)| host).filter(|host| *host != victim);
         let source = others().next().ok_or("there is no second replica")?;
-        call(world, source, &[format!("SIHAI LEADER {} {}", group.0, world.node_on(source))])?;
+        world.call(source, &[format!("SIHAI LEADER {} {}", group.0, world.node_on(source))])?;
         let leader = Some(world.node_on(source));
         wait(world, "the source leads", |world| {
             world
@@ -42,7 +41,7 @@ fn diverge_and_repair<P: Program>(world: &mut World<P>, victim: usize) -> Result
         })?;
         let replica_there = |world: &World<P>| world.replicas_of(group).find(|(host, _)| *host == victim);
         let old = replica_there(world).map(|(_, probe)| probe.replica);
-        call(world, victim, &[format!("SIHAI REBUILD {}", group.0)])?;
+        world.call(victim, &[format!("SIHAI REBUILD {}", group.0)])?;
         wait(world, "the replica is rebuilt", |world| {
             replica_there(world).is_some_and(|(_, new)| Some(new.replica) != old)
                 && world.not_ready().is_empty()
@@ -59,7 +58,7 @@ fn diverge_and_repair<P: Program>(world: &mut World<P>, victim: usize) -> Result
 fn compare<P: Program>(world: &mut World<P>, host: usize) -> Result<Vec<GroupId>, String> {
     wait(world, "the replicas converge", |world| world.unconverged().is_empty())?;
     let diverged = world.diverged_groups();
-    let Frame::Integer(request) = call(world, host, &["SIHAI VERIFY".into()])? else {
+    let Frame::Integer(request) = world.call(host, &["SIHAI VERIFY".into()])? else {
         return Err("SIHAI VERIFY has returned no number".into());
     };
     let result = |world: &World<P>| {
@@ -85,16 +84,6 @@ fn compare<P: Program>(world: &mut World<P>, host: usize) -> Result<Vec<GroupId>
         return Err(format!("the replicas of {diverged:?} differ, but the comparison says {found:?}"));
     }
     Ok(diverged)
-}
-
-fn call<P: Program>(world: &mut World<P>, host: usize, commands: &[String]) -> Result<Frame, String> {
-    let (request, mut replies) = (world.request(host, commands), None);
-    wait(world, "a reply", |world| {
-        replies = world.poll_replies(request);
-        replies.is_some()
-    })?;
-    let last = replies.and_then(|mut replies| replies.pop()).unwrap_or(Frame::Null);
-    last.error().map_or(Ok(last.clone()), |error| Err(format!("{commands:?}: {error}")))
 }
 
 fn wait<P: Program>(

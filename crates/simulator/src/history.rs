@@ -500,8 +500,10 @@ pub struct History {
     pub exports: Vec<exports::Export>,
     /// The ACL users.
     pub users: users::Users,
-    /// Whether some node still has an earlier cluster version.
-    pub is_upgrading: bool,
+    /// What an attached Redis has received, and what it must have in the end.
+    pub replication: Option<exports::Replication>,
+    /// The earlier cluster version, while some node still has it.
+    pub old_version: Option<u32>,
     /// The continuous backup.
     pub backups: backups::Backups,
     /// The time in which all clocks were wrong, if there was one.

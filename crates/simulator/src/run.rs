@@ -170,6 +170,7 @@ pub fn settings(seed: u64) -> Settings {
         past: Past::None,
         distance: Distance::NONE,
         disk_slowness: 1,
+        turn_period: 1,
         engines: if seed % 7 == 5 { [(3, 0), (4, seed as usize % 2)].into() } else { [].into() },
         clients: rng.between(6, 10) as usize,
         workloads: workloads(seed, config.pipeline_order),
@@ -340,10 +341,15 @@ fn heal_and_check<P: Program>(world: &mut World<P>) {
         check_leaders_rest(world);
     }
     check_time_is_right(world);
-    // A backup could take the changed value from the victim.
+    for check in [World::check_former_keys, World::finish_replication] {
+        if world.violations().is_empty() {
+            check(world).unwrap_or_else(|violation| world.report(violation));
+        }
+    }
     let Settings { inspects, seed, hosts, workloads, .. } = *world.settings();
-    if inspects && hosts >= 3 && !workloads.backups && seed.is_multiple_of(3) && world.violations().is_empty()
-    {
+    // A backup could take the changed value from the victim, and a full node would refuse it.
+    let may_tamper = inspects && hosts >= 3 && !workloads.backups && !workloads.maxmemory;
+    if may_tamper && seed.is_multiple_of(3) && world.violations().is_empty() {
         divergence::check(world, (seed / 3) as usize % hosts);
     }
 }
@@ -415,7 +421,8 @@ pub(crate) fn check_recovery<P: Program>(world: &mut World<P>) {
     let healed = world.now();
     let recovered = wait(world, RECOVERY_MAX, |world| {
         world.not_ready().is_empty()
-            && !world.workload.history.is_upgrading
+            && world.workload.history.old_version.is_none()
+            && !world.is_restoring()
             && world.workload.without_success_since(healed).is_empty()
     });
     if !recovered {

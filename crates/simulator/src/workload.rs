@@ -129,8 +129,8 @@ impl Workload {
             violations: Vec::new(),
         };
         (0..FAMILIES).for_each(|_| workload.add_family());
-        for (kind, needs_upgrade) in set.workloads(hosts) {
-            let pool = Pool::new(kind, needs_upgrade, workload.clients(), hosts, &mut rng);
+        for (kind, version_min) in set.workloads(hosts) {
+            let pool = Pool::new(kind, version_min, workload.clients(), hosts, &mut rng);
             workload.pools.push(pool);
         }
         workload
@@ -184,6 +184,7 @@ impl Workload {
         let write_once = (0..self.history.write_once.len() as u32).map(Final::WriteOnce);
         let mut last: Vec<Final> =
             families.chain([Final::Counter, Final::Fragments]).chain(write_once).collect();
+        last.retain(|_| !self.clients.is_empty());
         last.reverse();
         self.final_reads = Some(last);
         self.stopped = false;

@@ -7,6 +7,8 @@
 
 /// The store of the continuous backup.
 mod archive;
+/// The link of an attached Redis.
+mod attached;
 /// A host's monotonic and wall clocks.
 pub mod clock;
 /// Client connections.
@@ -19,6 +21,8 @@ mod exports;
 mod flood;
 /// Forming a cluster from a list of initial members.
 mod formation;
+/// The cluster whose disk or backup a run begins with.
+mod former;
 /// Faults after which a process still runs.
 mod grey_faults;
 /// Faults of a single host.
@@ -33,7 +37,7 @@ mod joins;
 mod links;
 /// Commands outside the workload, and recovery.
 mod operator;
-/// Restores, recoveries and upgrades.
+/// The kinds of past, and upgrades.
 mod past;
 /// The interface of the simulated program.
 pub mod program;
@@ -41,6 +45,8 @@ pub mod program;
 mod queue;
 /// The removal of a node.
 mod removal;
+/// The restore of a backup.
+mod restore;
 /// The hash of all node inputs and effects.
 mod trace;
 
@@ -94,6 +100,8 @@ pub struct Settings {
     pub distance: Distance,
     /// The factor by which the usual write of a healthy disk is slower than on a fast SSD.
     pub disk_slowness: u64,
+    /// A node takes a turn at most this often, in nanoseconds. On a busy machine, many inputs meet in one.
+    pub turn_period: u64,
     /// What has happened to the cluster before.
     pub past: Past,
     /// The number of base clients.
@@ -262,6 +270,11 @@ pub struct World<P: Program> {
     is_tampered: bool,
     /// The export in progress, and when it began.
     export: Option<(operator::Request, u64)>,
+    /// The connection of the attached Redis.
+    attached: Option<operator::Request>,
+    /// What the former cluster's keys must show here.
+    former_keys: Option<former::FormerKeys>,
+    restore: Option<restore::Restore>,
     floods: Vec<flood::Flood>,
     inspection: inspection::Inspection,
     violations: Vec<Violation>,
@@ -285,7 +298,7 @@ impl<P: Program> World<P> {
             workload.reply_max = crate::workload::SPLIT_REPLY_MAX;
         }
         workload.history.pubsub.is_lossy = settings.lossy;
-        workload.history.is_upgrading = settings.past.version().is_some();
+        workload.history.old_version = settings.past.version();
         let mut world = Self {
             now: 0,
             queue: Queue::default(),
@@ -300,7 +313,7 @@ impl<P: Program> World<P> {
             client_effects: Vec::new(),
             rngs,
             trace: Trace::default(),
-            last_id: 0,
+            last_id: rng.below(settings.config.log_start_max),
             elections: Elections::default(),
             logs: Logs::default(),
             splits: Splits::default(),
@@ -309,6 +322,9 @@ impl<P: Program> World<P> {
             digests: Digests::default(),
             is_tampered: false,
             export: None,
+            attached: None,
+            former_keys: None,
+            restore: None,
             floods: Vec::new(),
             inspection: inspection::Inspection::default(),
             violations: Vec::new(),
@@ -323,9 +339,7 @@ impl<P: Program> World<P> {
     }
 
     fn begin(&mut self) {
-        if self.settings.past == Past::Recovered {
-            self.inherit_recovered_disks();
-        }
+        self.inherit_from_former_cluster().unwrap_or_else(|why| self.report(Violation::new("past", why)));
         for host in 0..self.hosts.len() {
             let at = self.rngs.driver.below(500) * MILLI;
             self.schedule_boot(
@@ -492,6 +506,8 @@ impl<P: Program> World<P> {
         self.compare_replicas();
         self.observe_upgrade();
         self.poll_export();
+        self.poll_attached();
+        self.poll_restore();
     }
 
     /// Compares the digests of all replicas now.

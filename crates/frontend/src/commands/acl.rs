@@ -165,7 +165,10 @@ impl Frontend<'_> {
         if names.contains(&DEFAULT) {
             return Err("ERR The 'default' user cannot be removed".into());
         }
-        let names = names.iter().map(|name| Bytes::copy_from_slice(name)).collect();
+        let mut names: Vec<_> = names.iter().map(|name| Bytes::copy_from_slice(name)).collect();
+        if base::bug!(self.env.config().bugs.deluser_trusts_own_catalog) {
+            names.retain(|name| self.state.users.get(name).is_some());
+        }
         self.change_catalog(connection, args, &CatalogCommand::DeleteUsers { names });
         Ok(())
     }

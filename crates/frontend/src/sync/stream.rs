@@ -119,7 +119,10 @@ impl Exporter<'_> {
                 .find(|(group, _)| *group == change.group)
                 .is_none_or(|(_, index)| change.index > *index)
         };
-        let backlog = follower.take_backlog();
+        let mut backlog = follower.take_backlog();
+        if base::bug!(self.env.config().bugs.stream_drops_backlog) {
+            backlog.clear();
+        }
         let mut output = Output::new(None);
         for change in backlog.iter().filter(is_newer) {
             self.encode_change(change, &mut output)?;

@@ -50,6 +50,9 @@ impl Replica {
 
     /// Pauses expiry and eviction until `until`.
     pub(crate) fn pause_removals(&mut self, cx: &mut Context, until: Time) {
+        if until < self.backoff_until && self.machine.next_expiry().is_some() {
+            base::mark!("expiry_resumes_early");
+        }
         self.backoff_until = until;
         // The replica's timer may have to fire sooner.
         cx.shared.dirty.push(self.group);

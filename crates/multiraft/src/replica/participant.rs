@@ -156,6 +156,7 @@ impl Replica {
                 // The rejection must be logged, or a duplicate of the request could be accepted later.
                 prepare.operations = lock_set::rejection(&rejection.to_resp());
             }
+            self.lock_expiring_keys(cx.env, prepare);
             self.add_uploaded_locks(cx, prepare);
         }
         let span = if cx.env.tracer().is_on() { SpanId::of_request(&request.body) } else { None };
@@ -273,7 +274,7 @@ impl Replica {
             let key = TraceKey::Span(self.group, SpanId::Read(read));
             cx.env.trace(key, self.group, Kind::Holds, 0);
         }
-        Some(ReplyBody::Served { read, hold, result })
+        Some(ReplyBody::Served { read, hold: self.window_before_expiry(cx.env, query, time, hold), result })
     }
 
     /// Notifies the participant once everything proposed so far has been applied.

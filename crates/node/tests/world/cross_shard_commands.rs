@@ -1,6 +1,8 @@
 //! Commands that read keys of several shards at once are atomic, and behave as they do on a single shard.
 
-use crate::common::{Connection, RELEASE_0_1, World, assert_replies, config, request};
+use crate::common::{
+    Connection, RELEASE_0_1, World, assert_replies, config, converse, pipeline, receive_line, request,
+};
 use base::{Duration, Rng};
 use node::Config;
 
@@ -547,4 +549,36 @@ fn timed_out_read_is_not_reported_as_unknown() {
     world.exchange(client, b"MULTI\r\nGET a\r\nGET b\r\n");
     let received = world.call(client, "EXEC");
     assert!(received.starts_with("-TRYAGAIN not executed: one of its shards didn't answer"), "{received}");
+}
+
+/// The holder of a lease reaches only the lease's shard before that expires. Whoever then finds the lease
+/// gone comes after a holder who has found it alive.
+#[test]
+fn lease_does_not_expire_in_the_middle_of_a_transaction() {
+    let is_serial = |command: &str, has_bug| {
+        let mut config = config();
+        config.bugs.expiry_ignores_readers = has_bug;
+        let mut world = World::cluster_with(3, config);
+        world.run_for(Duration::from_secs(2));
+        let (lease, data) = (world.key_led_by(2), world.key_led_by(3));
+        let (holder, other) = (world.connect(1), world.connect(2));
+        assert_eq!(converse(&mut world, other, &format!("SET {data} 10; SET {lease} v PX 5")), "+OK +OK");
+        world.member(3).paused = true;
+        world.send(holder, &pipeline(&format!("MULTI; EXISTS {lease}; {command} {data}; EXEC")));
+        world.run_for(Duration::from_millis(6));
+        let is_gone = world.exchange(other, &pipeline(&format!("EXISTS {lease}"))) == ":0\r\n";
+        let writer = world.connect(3);
+        let held = world.member(3).take_peer_frames();
+        world.member(3).paused = false;
+        world.send(writer, &pipeline(&format!("INCRBY {data} 10")));
+        world.round();
+        held.into_iter().for_each(|frame| world.inject(3, frame));
+        world.run_for(Duration::from_secs(1));
+        let seen = receive_line(&mut world, holder);
+        assert!(seen.ends_with(":21") || seen.ends_with(" 20"), "{seen}");
+        !(is_gone && seen.contains("*2 :1 "))
+    };
+    for command in ["GET", "INCR"] {
+        assert_eq!([false, true].map(|has_bug| is_serial(command, has_bug)), [true, false], "{command}");
+    }
 }

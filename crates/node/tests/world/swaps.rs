@@ -454,3 +454,32 @@ fn a_stalled_gateway_does_not_keep_other_blocked_clients_from_following_a_swap()
     world.run_for(Duration::from_millis(500));
     assert_eq!(world.take(blocked[1]), "*2\r\n$1\r\nq\r\n$1\r\n1\r\n");
 }
+
+#[test]
+fn a_shard_confirms_a_name_while_the_meta_group_has_no_majority() {
+    for has_missed_swap in [false, true] {
+        let mut world = World::cluster_with(5, Config { shards: 1, seeds: Default::default(), ..config() });
+        let voters = |world: &World, group: usize| {
+            let replicas = &world.status(1).groups[group].replicas;
+            Vec::from_iter(replicas.iter().filter(|it| it.voter).map(|it| it.id.node.0))
+        };
+        world.until("five voters", |world| voters(world, 0).len() == 5);
+        let [gateway, other, _] = voters(&world, 1)[..] else { panic!("the shard has three voters") };
+        let admin = world.connect(other);
+        converse(&mut world, admin, "DATABASE CREATE x MODE consistent INDEX 20; SELECT x; SET name x");
+        if has_missed_swap {
+            world.isolate(gateway);
+            world.run_for(Duration::from_secs(2));
+            assert_eq!(converse(&mut world, admin, "SWAPDB 20 1"), "+OK");
+        }
+        (1..=5).filter(|node| ![gateway, other].contains(node)).for_each(|node| world.crash(node));
+        world.run_for(Duration::from_secs(2));
+        world.heal();
+        world.run_for(Duration::from_secs(3));
+        for commands in ["SELECT x; GET name", "MULTI; SELECT x; GET name; EXEC"] {
+            let client = world.connect(gateway);
+            let replies = converse(&mut world, client, commands);
+            assert!(replies.contains(if has_missed_swap { "-NOQUORUM" } else { "$1 x" }), "{replies}");
+        }
+    }
+}

@@ -13,7 +13,7 @@ use client::connection::{Connection, Credentials};
 use client::retry::{Failure, retry};
 use resp::Frame;
 use status::json::{Database, Report};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// The timeout for one reply.
@@ -121,18 +121,34 @@ impl Cluster {
 
     /// Raises the revisions of all shards, and of the local groups that get keys.
     pub(super) fn raise_revisions(&mut self, floor: u64, destinations: &[Destination]) -> Result<(), String> {
-        let shards = self.report.groups.iter().filter(|group| group.group > 0);
-        let shards = shards.map(|shard| (self.gateways.clone(), shard.group));
-        let locals = destinations.iter().filter(|it| !it.is_consistent).map(|it| (it.gateways.clone(), 0));
-        let floor = floor.to_string();
-        for (gateways, shard) in shards.chain(locals).collect::<Vec<_>>() {
-            let shard = shard.to_string();
-            self.call_via(
-                &gateways,
+        let raise = |this: &mut Self, gateways: &Gateways, shard: u32| {
+            let (shard, floor) = (shard.to_string(), floor.to_string());
+            this.call_via(
+                gateways,
                 &[&[b"SIHAI", b"RESTORE", b"REVISIONS", shard.as_bytes(), floor.as_bytes()]],
-            )?;
+            )
+        };
+        for local in destinations.iter().filter(|it| !it.is_consistent) {
+            raise(self, &local.gateways, 0)?;
         }
-        Ok(())
+        // A shard that was split off before its parent's turn has the old revisions.
+        let mut raised = BTreeSet::new();
+        loop {
+            let shards = Vec::from_iter(self.current_shards()?.into_iter().filter(|it| raised.insert(*it)));
+            if shards.is_empty() {
+                return Ok(());
+            }
+            for shard in shards {
+                raise(self, &self.gateways.clone(), shard)?;
+            }
+        }
+    }
+
+    fn current_shards(&mut self) -> Result<Vec<u32>, String> {
+        let reply = self.call(&[b"SIHAI", b"STATUS"])?;
+        let report =
+            query::parse(&self.address, &String::from_utf8_lossy(reply.as_bytes().unwrap_or_default()))?;
+        Ok(report.groups.iter().chain(&self.report.groups).map(|it| it.group).filter(|it| *it > 0).collect())
     }
 
     pub(super) fn change(&mut self, change: &BackupChange) -> Result<(), String> {

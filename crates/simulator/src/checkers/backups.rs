@@ -89,8 +89,9 @@ impl Archive for Backups {
     }
 }
 
+/// The log of a backup that is being read.
 #[derive(Default)]
-struct MemorySpool(BTreeMap<GroupId, Vec<Bytes>>);
+pub(crate) struct MemorySpool(BTreeMap<GroupId, Vec<Bytes>>);
 
 impl Spool for MemorySpool {
     fn push(&mut self, group: GroupId, run: &[u8]) -> Result<(), String> {

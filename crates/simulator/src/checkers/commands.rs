@@ -2,7 +2,7 @@
 //!
 //! The order respects real time and each pipeline, whose consecutive reads may swap. A request with an
 //! unknown outcome takes effect at any later time, or never. An EXEC may abort needlessly, but never commits
-//! after a change of its watched key.
+//! after a change of its watched key. A listing may or may not show a key that expires while it runs.
 
 use super::Violation;
 use crate::commands::{Model, Request, render};
@@ -45,7 +45,11 @@ pub fn check_round(round: &Round) -> Result<(), String> {
         Outcome::Rejected => true,
     };
     let done = 1 | search.mask(|_, call| has_no_effect(call));
-    if search.extend(State { model, done, intact: 0, waited: 0 }) { Ok(()) } else { Err(search.describe()) }
+    if search.extend(State { model, done, intact: 0, waited: 0, expired: Vec::new() }) {
+        Ok(())
+    } else {
+        Err(search.describe())
+    }
 }
 
 /// A prefix of a serial order. The masks have a bit for each call.
@@ -58,11 +62,13 @@ struct State {
     intact: u64,
     /// The blocking calls that have found nothing once.
     waited: u64,
+    /// The keys that have expired, each with the calls that may have been running then.
+    expired: Vec<(Vec<u8>, u64)>,
 }
 
 struct Search<'a> {
     calls: &'a [Call],
-    seen: BTreeSet<[u64; 4]>,
+    seen: BTreeSet<[u64; 5]>,
     order: Vec<usize>,
     longest: Option<(Vec<usize>, State)>,
 }
@@ -77,7 +83,9 @@ impl Search<'_> {
         if self.mask(|_, call| matches!(call.outcome, Outcome::Done(..))) & !state.done == 0 {
             return true;
         }
-        if !self.seen.insert([state.model.digest(), state.done, state.intact, state.waited]) {
+        let running =
+            state.expired.iter().fold(0, |all: u64, (_, calls)| all.rotate_left(21) ^ calls & !state.done);
+        if !self.seen.insert([state.model.digest(), state.done, state.intact, state.waited, running]) {
             return false;
         }
         if self.longest.as_ref().is_none_or(|(order, _)| order.len() < self.order.len()) {
@@ -92,7 +100,19 @@ impl Search<'_> {
                 self.order.pop();
             }
         }
-        state.model.removals().iter().any(|it| self.extend(self.execute(state.clone(), it, None).0))
+        state.model.removals().iter().any(|it| self.extend(self.remove(&state, it)))
+    }
+
+    /// The state after an expiry or an eviction.
+    fn remove(&self, state: &State, removal: &Request) -> State {
+        let mut next = self.execute(state.clone(), removal, None).0;
+        let ends_before = |time| self.mask(|_, it| matches!(it.outcome, Outcome::Done(end, _) if end < time));
+        let running = self.mask(|_, call| ends_before(call.called) & !state.done == 0);
+        let (before, after) = (state.model.short_lived(), next.model.short_lived());
+        next.expired.extend(
+            before.into_iter().filter(|it| !after.contains(it)).map(|(_, key)| (key.into(), running)),
+        );
+        next
     }
 
     /// The states in which this call is the next.
@@ -110,6 +130,10 @@ impl Search<'_> {
         for seed in 0..if is_open { CHOICES_MAX } else { 1 } {
             let mut next = state.clone();
             (next.model.seed, next.model.has_waited) = (seed, state.waited & 1 << at != 0);
+            let expired =
+                state.expired.iter().filter(|(_, running)| running & 1 << at != 0).map(|it| it.0.clone());
+            next.model.expiring =
+                state.model.short_lived().into_iter().map(|it| it.1.into()).chain(expired).collect();
             let (mut next, reply) = self.execute(next, request, seen);
             if request.action.blocks() && reply == Frame::Null {
                 successors.push(State { waited: next.waited | 1 << at, ..next.clone() });

@@ -4,7 +4,7 @@ use super::Violation;
 use super::moments::{self, Moment};
 use crate::history::History;
 use crate::history::exports::Export;
-use keyspace::rdb::file::{Item, Reader};
+use keyspace::rdb::file::{Item, Key, Reader};
 use std::collections::BTreeMap;
 
 /// Reads every file, and compares it with the history.
@@ -15,15 +15,24 @@ pub fn check(history: &History) -> Vec<Violation> {
 }
 
 fn read(Export { taken, file }: &Export) -> Result<Moment, String> {
-    let (mut reader, mut keys) = (Reader::new(), BTreeMap::new());
-    reader.feed(file);
-    reader.finish();
-    while let Some(item) = reader.next_item().map_err(|error| format!("the file of {taken:?} ns: {error}"))? {
-        if let Item::Key(key) = item
-            && let Some(value) = keys.insert((key.database, key.key), key.value)
-        {
+    let mut keys = BTreeMap::new();
+    for key in read_keys(file).map_err(|error| format!("the file of {taken:?} ns: {error}"))? {
+        if let Some(value) = keys.insert((key.database, key.key), key.value) {
             return Err(format!("a key is exported twice, first as {value:?}"));
         }
     }
     Ok(Moment::new(taken.clone(), &keys, |index| Some(index.into())))
+}
+
+/// The keys of an RDB file.
+pub(super) fn read_keys(file: &[u8]) -> Result<Vec<Key>, String> {
+    let (mut reader, mut keys) = (Reader::new(), Vec::new());
+    reader.feed(file);
+    reader.finish();
+    while let Some(item) = reader.next_item().map_err(|error| error.to_string())? {
+        if let Item::Key(key) = item {
+            keys.push(key);
+        }
+    }
+    Ok(keys)
 }

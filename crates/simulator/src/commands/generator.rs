@@ -19,6 +19,8 @@ pub struct Generator {
     reads: Vec<&'static str>,
     /// A few commands, so that the same ones meet in several forms.
     specs: Vec<&'static Spec>,
+    /// A key of the first database that lives only for milliseconds, if the clients treat it as a lease.
+    lease: Option<String>,
 }
 
 impl Generator {
@@ -41,13 +43,14 @@ impl Generator {
             .filter_map(|all| rng.pick(all).copied())
             .filter(|it| is_allowed(it))
             .collect();
-        Self { arguments: Arguments::new(rng, keys), family, reads, specs }
+        Self { arguments: Arguments::new(rng, keys), family, reads, specs, lease: None }
     }
 
     /// Deletes the keys of the round before, and fills most of its own. With `may_expire`, some live only for
     /// milliseconds.
     pub fn setup(&mut self, before: Option<&Keys>, may_expire: bool) -> Request {
         self.on_both_databases(|this, commands| {
+            let is_first = commands.is_empty();
             commands.extend(before.map(|keys| format!("UNLINK {}", keys.names().join(" "))));
             for key in this.arguments.keys.names() {
                 let rng = &mut this.arguments.rng;
@@ -59,7 +62,10 @@ impl Generator {
                 let digit = rng.between(2, 5).to_string();
                 commands.extend(fill.iter().map(|text| text.replace('#', &digit).replace('@', &key)));
                 match rng.below(12) {
-                    0 if may_expire => commands.push(format!("PEXPIRE {key} {}", rng.between(1, 80))),
+                    0 if may_expire => {
+                        commands.push(format!("PEXPIRE {key} {}", rng.between(1, 80)));
+                        this.lease = this.lease.take().or((is_first && rng.chance(1, 2)).then_some(key));
+                    }
                     1..3 => commands.push(format!("PEXPIRE {key} {}", this.arguments.lifetime_ms())),
                     _ => {}
                 }
@@ -78,6 +84,9 @@ impl Generator {
 
     /// One client's part of the burst.
     pub fn program(&mut self) -> Program {
+        if let Some(lease) = &self.lease {
+            return self.lease_program(Action::Plain(Command::parse(&format!("EXISTS {lease}"))));
+        }
         let database = self.arguments.database();
         let request = |action| Request { database, action };
         match self.arguments.rng.below(10) {
@@ -95,6 +104,18 @@ impl Generator {
             }
             _ => self.several(|this| vec![request(this.action())]).into(),
         }
+    }
+
+    /// Writes another key after each `check` of the lease: in the same transaction, or in the next request.
+    fn lease_program(&mut self, check: Action) -> Program {
+        let (database, is_holder) = (self.arguments.keys.databases[0], self.arguments.rng.chance(1, 2));
+        let other = self.arguments.keys.names().into_iter().find(|key| Some(key) != self.lease.as_ref());
+        let mut steps = || {
+            let (key, value) = (other.as_deref().unwrap_or_default(), self.arguments.rng.below(1_000));
+            let steps = vec![check.clone(), Action::Plain(Command::parse(&format!("GETSET {key} {value}")))];
+            if is_holder { vec![Action::Transaction(steps)] } else { steps }
+        };
+        [steps(), steps()].concat().into_iter().map(|action| vec![Request { database, action }]).collect()
     }
 
     fn action(&mut self) -> Action {

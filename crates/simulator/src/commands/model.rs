@@ -10,6 +10,7 @@ use catalog::memory::EvictionPolicy;
 use command::{Context, Flags, id, scatter};
 use keyspace::Keyspace;
 use resp::{Frame, Protocol, Writer};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// The seeds that are tried for a random reply. A round's collections are so small that one gives each.
@@ -28,6 +29,8 @@ pub struct Model {
     pub seed: u64,
     /// Whether a blocking command has waited, and so ignores keys of other types.
     pub has_waited: bool,
+    /// The keys that expire while the next request runs. KEYS, DBSIZE and RANDOMKEY may see them or not.
+    pub expiring: Vec<Vec<u8>>,
 }
 
 impl Model {
@@ -41,6 +44,7 @@ impl Model {
             policy,
             seed: 0,
             has_waited: false,
+            expiring: Vec::new(),
         }
     }
 
@@ -60,12 +64,15 @@ impl Model {
         ["DUMP", "PTTL"].map(|name| self.run(index, &Command::parse(&format!("{name} {key}")), 0, false))
     }
 
-    /// A deletion for each key that may vanish at any moment: it has only milliseconds to live, or the policy
-    /// may evict it.
+    /// The keys that have only milliseconds to live.
+    pub fn short_lived(&self) -> Vec<(DatabaseId, Box<[u8]>)> {
+        self.keyspace.expired(UnixMillis(EPOCH_MS + TIME_STEP_MS / 2), usize::MAX)
+    }
+
+    /// A deletion for each key that may vanish at any moment: it is short-lived, or the policy may evict it.
     pub fn removals(&mut self) -> Vec<Request> {
-        let evicts = self.policy.filter(|policy| policy.strategy.is_some());
-        let keys: Vec<(DatabaseId, Box<[u8]>)> = match evicts {
-            None => self.keyspace.expired(UnixMillis(EPOCH_MS + TIME_STEP_MS / 2), usize::MAX),
+        let keys = match self.policy.filter(|policy| policy.strategy.is_some()) {
+            None => self.short_lived(),
             Some(policy) if policy.volatile => self.keyspace.expired(UnixMillis(u64::MAX), usize::MAX),
             Some(_) => self.keys().map(|(id, key)| (id, key.into())).collect(),
         };
@@ -115,6 +122,11 @@ impl Model {
             id::WATCH => {}
             id::SWAPDB => self.ids.reverse(),
             id::SELECT => *index = command::args::database_index(&command.args[1]).expect("it is drawn").0,
+            id::KEYS | id::DBSIZE | id::RANDOMKEY
+                if let Some(seen) = seen.filter(|it| self.differs_by_expiry(*index, command, it)) =>
+            {
+                return seen.clone();
+            }
             _ => {
                 let run = |model: &mut Self, seed| {
                     normalize(command.spec, &model.run(*index, command, seed, in_script))
@@ -128,6 +140,28 @@ impl Model {
             }
         }
         Frame::Simple(b"OK".into())
+    }
+
+    /// Whether a listing's reply is the model's, apart from the keys that are expiring.
+    fn differs_by_expiry(&mut self, index: u32, command: &Command, seen: &Frame) -> bool {
+        if self.expiring.is_empty() {
+            return false;
+        }
+        let all = Command::parse("KEYS *");
+        let own = self.run(index, if command.spec.id == id::KEYS { command } else { &all }, 0, false);
+        let lasting = |keys: &Frame| -> BTreeSet<Vec<u8>> {
+            let keys = keys.elements().into_iter().flatten().filter_map(Frame::as_bytes).map(Vec::from);
+            keys.filter(|key| !self.expiring.contains(key)).collect()
+        };
+        let own = lasting(&own);
+        match seen {
+            Frame::Array(_) => lasting(seen) == own,
+            Frame::Integer(count) => {
+                (own.len()..=own.len() + self.expiring.len()).contains(&(*count as usize))
+            }
+            Frame::Bulk(key) => self.expiring.contains(key),
+            other => *other == Frame::Null && own.is_empty(),
+        }
     }
 
     fn run(&mut self, index: u32, command: &Command, seed: u64, in_script: bool) -> Frame {
@@ -158,6 +192,7 @@ impl Clone for Model {
         Self {
             keyspace: self.keyspace.fork(self.keys(), Revision(1)),
             names: Rc::clone(&self.names),
+            expiring: self.expiring.clone(),
             ..*self
         }
     }

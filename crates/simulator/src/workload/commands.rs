@@ -69,15 +69,19 @@ impl Commands {
     }
 
     fn declare_databases(&mut self, rng: &mut base::Rng) {
-        self.policy = rng.pick(&EvictionPolicy::ALL).copied().filter(|_| self.set.eviction);
+        // A CONFIG SET without a reply may take effect at any time, so the nodes keep their policy.
+        let drawn = rng.pick(&EvictionPolicy::ALL).copied().filter(|_| self.set.eviction);
+        self.policy = self.policy.filter(|_| self.set.maxmemory).or(drawn);
         for index in PAIRS[self.pair] {
             if self.set.local {
                 self.preparations.push_back(format!("DATABASE CREATE local{index} MODE local INDEX {index}"));
             }
             if let Some(EvictionPolicy { name, .. }) = self.policy {
                 let bytes = rng.between(400, 1_200);
-                self.preparations
-                    .push_back(format!("DATABASE SET {index} MAXMEMORY {bytes} MAXMEMORY-POLICY {name}"));
+                self.preparations.push_back(match self.set.maxmemory {
+                    true => format!("CONFIG SET maxmemory {} maxmemory-policy {name}", 3 * bytes),
+                    false => format!("DATABASE SET {index} MAXMEMORY {bytes} MAXMEMORY-POLICY {name}"),
+                });
             }
         }
     }
@@ -144,7 +148,11 @@ impl Commands {
             let deletions = keys.databases.map(|it| format!("SELECT {it};UNLINK {}", keys.names().join(" ")));
             self.preparations.push_back(deletions.join(";"));
         }
+        // An attached Redis is compared in the end, and a flush or a swap would make it start again.
+        let keeps_keys = self.set.attached && history.healthy_since.is_some();
+        self.has_leftovers |= keeps_keys;
         let is_allowed = |spec: &Spec| match spec.id {
+            id::FLUSHDB | id::SWAPDB if keeps_keys => false,
             id::DBSIZE | id::RANDOMKEY => !self.has_leftovers,
             // In local databases, a crash may part a swap from its transaction.
             id::SWAPDB if self.set.local => history.healthy_since.is_some(),
@@ -153,7 +161,7 @@ impl Commands {
         };
         let keys = Keys::draw(&mut out.rng, history.rounds.len() as u64, PAIRS[pair]);
         let generator = self.generator.insert(Generator::new(out.rng.fork(), keys.clone(), is_allowed));
-        let setup = generator.setup(before.map(|it| &it.keys), true);
+        let setup = generator.setup(before.filter(|_| !keeps_keys).map(|it| &it.keys), true);
         (self.programs, self.stage) = (vec![[vec![setup]].into()], Stage::Setup);
         history.rounds.push(Round { keys, policy: self.policy, calls: Vec::new() });
     }

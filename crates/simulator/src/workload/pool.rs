@@ -119,8 +119,8 @@ pub struct Context<'a> {
 #[derive(Debug)]
 pub struct Pool {
     workload: Box<dyn PoolWorkload>,
-    /// Whether it waits for the end of an upgrade.
-    needs_upgrade: bool,
+    /// At an earlier cluster version than this, it waits for the upgrade.
+    version_min: u32,
     /// The number of its first client.
     first: usize,
     hosts: usize,
@@ -148,7 +148,7 @@ impl Pool {
     /// A pool whose clients are numbered from `first`.
     pub fn new(
         workload: Box<dyn PoolWorkload>,
-        needs_upgrade: bool,
+        version_min: u32,
         first: usize,
         hosts: usize,
         rng: &mut Rng,
@@ -161,7 +161,7 @@ impl Pool {
             think_time: 0,
         };
         let workers = (0..workload.workers()).map(worker).collect();
-        Self { workload, needs_upgrade, first, hosts, workers, phase: Phase::Load }
+        Self { workload, version_min, first, hosts, workers, phase: Phase::Load }
     }
 
     /// The number of clients.
@@ -371,7 +371,7 @@ impl Pool {
             disconnect: None,
         };
         match self.phase {
-            _ if self.needs_upgrade && cx.history.is_upgrading => {}
+            _ if cx.history.old_version.is_some_and(|it| it < self.version_min) => {}
             Phase::Load => self.workload.next(worker, cx.now, cx.history, &mut out),
             _ => self.workload.next_final(worker, cx.now, cx.history, &mut out),
         }

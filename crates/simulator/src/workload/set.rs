@@ -49,10 +49,14 @@ pub struct WorkloadSet {
     pub commands: bool,
     /// True if their databases have a small memory limit, with any eviction policy.
     pub eviction: bool,
+    /// True if that limit is the nodes' `maxmemory`. No other workload may have keys then.
+    pub maxmemory: bool,
     /// True if their databases are local.
     pub local: bool,
     /// Exports.
     pub exports: bool,
+    /// An attached Redis. Every node must have every shard.
+    pub attached: bool,
     /// ACL users.
     pub users: bool,
 }
@@ -63,7 +67,10 @@ impl WorkloadSet {
         let mut set =
             Self { commands: rng.chance(1, 2), cross_shard_queues: rng.chance(1, 2), ..Self::default() };
         (set.eviction, set.local) = (set.commands && rng.chance(1, 4), set.commands && rng.chance(1, 6));
-        set.exports = rng.chance(1, 5);
+        (set.exports, set.attached) = (rng.chance(1, 5), rng.chance(1, 5));
+        if set.eviction && rng.chance(1, 2) {
+            return Self { maxmemory: true, users: true, gathers: rng.chance(1, 2), ..set };
+        }
         let count = rng.between(2, 4) - u64::from(set.commands);
         let mut others = vec![
             &mut set.queues,
@@ -89,31 +96,29 @@ impl WorkloadSet {
         Self { available: set.available || set.batches || set.patterns, ..set }
     }
 
-    /// The enabled workloads, each with whether it needs a later release than 0.1.0.
-    pub(super) fn workloads(self, hosts: usize) -> impl Iterator<Item = (Box<dyn PoolWorkload>, bool)> {
-        let kinds: [(bool, Box<dyn PoolWorkload>, bool); 19] = [
-            (self.queues, Box::new(queues::Queues { cross_shard: self.cross_shard_queues }), false),
-            (self.accounts, Box::new(accounts::Accounts::default()), false),
-            (self.cross_shard_accounts, Box::new(accounts::Accounts::cross_shard()), false),
-            (self.list_append, Box::new(list_append::ListAppend::default()), true),
-            (self.available, Box::new(available::Available::default()), false),
-            (self.locks, Box::new(locks::Locks::default()), true),
-            (self.leases, Box::new(leases::Leases::default()), false),
-            (self.subscribers, Box::new(subscribers::Subscribers::default()), true),
-            (self.available && self.batches, Box::new(batches::Batches::default()), false),
-            (self.jobs, Box::new(jobs::Jobs { hosts }), false),
-            (self.gathers, Box::new(gathers::Gathers::default()), true),
-            (self.pipelines, Box::new(pipelines::Pipelines::default()), false),
-            (self.keyspace_jobs, Box::new(keyspace_jobs::KeyspaceJobs::default()), true),
-            (self.backups, Box::new(backups::Backups::default()), true),
-            (self.available && self.patterns, Box::new(patterns::Patterns::default()), true),
-            (self.searches, Box::new(searches::Searches::default()), true),
-            (self.swaps, Box::new(swaps::Swaps::default()), true),
-            (self.commands, Box::new(commands::Commands::new(self)), true),
-            (self.users, Box::new(users::Users::default()), false),
+    /// The enabled workloads, each with the cluster version that its commands and guarantees need.
+    pub(super) fn workloads(self, hosts: usize) -> impl Iterator<Item = (Box<dyn PoolWorkload>, u32)> {
+        let kinds: [(bool, Box<dyn PoolWorkload>, u32); 19] = [
+            (self.queues, Box::new(queues::Queues { cross_shard: self.cross_shard_queues }), 8),
+            (self.accounts, Box::new(accounts::Accounts::default()), 8),
+            (self.cross_shard_accounts, Box::new(accounts::Accounts::cross_shard()), 8),
+            (self.list_append, Box::new(list_append::ListAppend::default()), 16),
+            (self.available, Box::new(available::Available::default()), 8),
+            (self.locks, Box::new(locks::Locks::default()), 16),
+            (self.leases, Box::new(leases::Leases::default()), 8),
+            (self.subscribers, Box::new(subscribers::Subscribers::default()), 25),
+            (self.available && self.batches, Box::new(batches::Batches::default()), 8),
+            (self.jobs, Box::new(jobs::Jobs { hosts }), 8),
+            (self.gathers, Box::new(gathers::Gathers::default()), 16),
+            (self.pipelines, Box::new(pipelines::Pipelines::default()), 8),
+            (self.keyspace_jobs, Box::new(keyspace_jobs::KeyspaceJobs::default()), 16),
+            (self.backups, Box::new(backups::Backups::default()), 25),
+            (self.available && self.patterns, Box::new(patterns::Patterns::default()), 26),
+            (self.searches, Box::new(searches::Searches::default()), 25),
+            (self.swaps, Box::new(swaps::Swaps::default()), 26),
+            (self.commands, Box::new(commands::Commands::new(self)), 26),
+            (self.users, Box::new(users::Users::default()), 8),
         ];
-        kinds
-            .into_iter()
-            .filter_map(|(enabled, kind, needs_upgrade)| enabled.then_some((kind, needs_upgrade)))
+        kinds.into_iter().filter_map(|(enabled, kind, version)| enabled.then_some((kind, version)))
     }
 }

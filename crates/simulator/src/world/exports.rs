@@ -4,11 +4,10 @@ use super::operator::Request;
 use super::{Program, SECOND, World};
 use crate::checkers::Violation;
 use crate::history::exports::Export;
-use resp::Frame;
 
 /// How long a file is awaited during the faults, and after them.
 const EXPORT_TIMEOUT: u64 = 3 * SECOND;
-const HEALTHY_EXPORT_MAX: u64 = 15 * SECOND;
+pub(super) const HEALTHY_EXPORT_MAX: u64 = 15 * SECOND;
 
 impl<P: Program> World<P> {
     /// Whether an export of the healed cluster is still due.
@@ -23,7 +22,7 @@ impl<P: Program> World<P> {
         if let Some((request, sent)) = self.export {
             return self.await_export(request, sent);
         }
-        if self.awaits_export() && !self.workload.history.is_upgrading && self.rngs.driver.chance(1, 4) {
+        if self.awaits_export() && self.rngs.driver.chance(1, 4) {
             let host = self.rngs.driver.below(self.hosts.len() as u64) as usize;
             self.export =
                 Some((self.request(host, &["REPLCONF rdb-only 1".into(), "SYNC".into()]), self.now));
@@ -35,7 +34,9 @@ impl<P: Program> World<P> {
         let is_late = self.now - sent > if is_healthy { HEALTHY_EXPORT_MAX } else { EXPORT_TIMEOUT };
         match parse_file(self.received(request)).or(is_late.then(|| Err("no reply".into()))) {
             None => return,
-            Some(Ok(file)) => self.workload.history.exports.push(Export { taken: sent..=self.now, file }),
+            Some(Ok((file, _))) => {
+                self.workload.history.exports.push(Export { taken: sent..=self.now, file })
+            }
             Some(Err(error)) if is_healthy => {
                 self.report(Violation::new("progress", format!("a healthy cluster's export got {error}")));
             }
@@ -46,11 +47,15 @@ impl<P: Program> World<P> {
     }
 }
 
+/// An RDB file, and the bytes behind it.
+type FileAndRest = (Vec<u8>, Vec<u8>);
+
 /// The file or the error, once it has arrived. Newlines come before a file, and no CRLF after it.
-fn parse_file(replies: &[u8]) -> Option<Result<Vec<u8>, String>> {
-    let reply = [replies.strip_prefix(b"+OK").unwrap_or(replies).trim_ascii_start(), b"\r\n"].concat();
-    match Frame::parse(&reply).ok()??.0 {
-        Frame::Bulk(file) => Some(Ok(file)),
-        other => Some(Err(other.error()?.to_string())),
-    }
+pub(super) fn parse_file(replies: &[u8]) -> Option<Result<FileAndRest, String>> {
+    let reply = replies.strip_prefix(b"+OK").unwrap_or(replies).trim_ascii_start();
+    let (line, rest) = reply.split_at(reply.iter().position(|byte| *byte == b'\n')? + 1);
+    let Some(length) = line.trim_ascii_end().strip_prefix(b"$").and_then(resp::number::parse_integer) else {
+        return Some(Err(line.escape_ascii().to_string()));
+    };
+    rest.split_at_checked(length as usize).map(|(file, rest)| Ok((file.into(), rest.into())))
 }

@@ -19,9 +19,9 @@ use storage::{DiskCompletion, DiskRequest, OpenError, Options, Recovery, Store};
 /// The most turns without input that a process may take in one second.
 const IDLE_TURNS_MAX: u32 = 20_000;
 
-/// Every turn with a multiple of this number runs the node's invariant check after each step. The check walks
-/// all of the node's state: in every turn it would take nine tenths of the time, only to detect the same bugs
-/// slightly earlier.
+/// Every turn with a multiple of this number ends with the node's invariant check. The check walks all of the
+/// node's state: in every turn it would take nine tenths of the time, only to detect the same bugs slightly
+/// earlier.
 pub(super) const CHECKED_TURNS: u64 = 100;
 
 /// The longest that one write takes on a slow disk. Two in a row still leave the node time to reply. Anything
@@ -104,6 +104,8 @@ pub(super) struct Process<P> {
     pub stopping: bool,
     /// The times of the marks that it was confirming after its last turn.
     pub marks: Vec<UnixMillis>,
+    /// Its replicas' states after that turn. Most turns change few of them.
+    probes: BTreeMap<GroupId, Probe>,
 }
 
 impl<P> Host<P> {
@@ -268,6 +270,7 @@ impl<P: Program> World<P> {
             removed: Vec::new(),
             stopping: false,
             marks: Vec::new(),
+            probes: BTreeMap::new(),
         });
         self.read_wall_clock(host, incarnation);
     }
@@ -301,7 +304,9 @@ impl<P: Program> World<P> {
         let token = self.last_id + 1;
         let this = &mut self.hosts[host];
         let Some(process) = &mut this.process else { return };
-        let at = this.grey.next_slice(at.max(process.busy_until));
+        // The hosts' periods differ a little, so that their turns interleave in every order.
+        let period = self.settings.turn_period + self.settings.turn_period * host as u64 / 64;
+        let at = this.grey.next_slice(at.max(process.busy_until).next_multiple_of(period));
         if process.turn.is_none_or(|(planned, _)| planned > at) {
             process.turn = Some((at, token));
             self.last_id = token;
@@ -352,9 +357,6 @@ impl<P: Program> World<P> {
                 peer_bytes += bytes.len() as u64;
             }
             process.program.step(now, input, &mut out);
-            if checks {
-                process.program.check();
-            }
         }
         process.program.flush(now, &mut out);
         if checks {
@@ -378,8 +380,10 @@ impl<P: Program> World<P> {
         let incarnation = process.incarnation;
         let (elections, logs, violations) = (&mut self.elections, &mut self.logs, &mut self.violations);
         process.program.probe(&mut |probe: Probe| {
-            violations.extend(logs.observe(incarnation, &probe));
-            violations.extend(elections.observe(&probe));
+            if process.probes.insert(probe.group, probe) != Some(probe) {
+                violations.extend(logs.observe(incarnation, &probe));
+                violations.extend(elections.observe(&probe));
+            }
             violations.extend(self.splits.observe(&probe));
         });
         let effects: Vec<Effect> = out.drain().collect();

@@ -2,8 +2,7 @@
 
 use super::clock::DRIFT_PPM_MAX;
 use super::disk::SimDisk;
-use super::{MILLI, Program, World};
-use crate::workload::codec;
+use super::{MILLI, Program, SECOND, World};
 use base::{NodeId, UnixMillis};
 use node::api::{ClientId, Input};
 use recovery::{Options, Plan, Survivors};
@@ -13,24 +12,49 @@ use storage::Store;
 /// The most that two hosts' wall clocks differ without a fault.
 const WALL_SKEW_MS_MAX: u64 = 200;
 
+/// How long `call` waits.
+const CALL_TIMEOUT: u64 = 20 * SECOND;
+
 /// A database that no workload uses.
 pub(crate) const OWN_DATABASE: u32 = 12;
 
 /// Commands that were sent on a connection of their own.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Request {
-    host: usize,
+    pub(super) host: usize,
     connection: u64,
     commands: usize,
+}
+
+impl Request {
+    /// Its connection, as its node knows it.
+    pub(super) fn client(self) -> ClientId {
+        ClientId(self.connection)
+    }
 }
 
 impl<P: Program> World<P> {
     /// Sends commands, whose words are separated by spaces, straight to a host's process.
     pub(crate) fn request(&mut self, host: usize, commands: &[String]) -> Request {
+        self.request_args(host, commands.iter().map(|it| it.split(' ').map(Vec::from).collect()).collect())
+    }
+
+    /// Like `request`, but waits for the last reply, which must be no error.
+    pub(crate) fn call(&mut self, host: usize, commands: &[String]) -> Result<Frame, String> {
+        let (request, mut replies) = (self.request(host, commands), None);
+        self.wait(CALL_TIMEOUT, 20 * MILLI, |world| {
+            replies = world.poll_replies(request);
+            replies.is_some()
+        });
+        let last =
+            replies.and_then(|mut all| all.pop()).ok_or_else(|| format!("{commands:?} got no reply"))?;
+        last.error().map_or(Ok(last.clone()), |error| Err(format!("{commands:?}: {error}")))
+    }
+
+    /// Like `request`, with any bytes as arguments.
+    pub(super) fn request_args(&mut self, host: usize, commands: Vec<Vec<Vec<u8>>>) -> Request {
         let (connection, mut bytes) = (self.next_id(), Vec::new());
-        for command in commands {
-            codec::put(&mut bytes, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-        }
+        commands.iter().for_each(|args| resp::push_command(&mut bytes, args));
         self.connections.operator.insert(connection, Vec::new());
         let client = ClientId(connection);
         self.inject(

@@ -489,3 +489,33 @@ fn balancer_that_never_stops_is_detected() {
     };
     assert_eq!((checkers(Some(-1.0)), checkers(None)), (vec!["balance"], vec![]));
 }
+
+#[test]
+#[ignore = "second tier"]
+fn lost_update_among_all_commands_is_detected() {
+    COMMAND_ON_STALE_VALUE.assert_detected_as(|violation| violation.checker == "commands");
+}
+
+#[test]
+#[ignore = "second tier"]
+fn expiry_within_a_transaction_is_detected() {
+    EXPIRY_WITHIN_TRANSACTION.assert_detected_as(|violation| violation.checker == "commands");
+}
+
+#[test]
+#[ignore = "second tier"]
+fn user_who_outlives_deletion_is_detected() {
+    USER_NOT_DELETED.assert_detected_as(|violation| violation.checker == "users");
+}
+
+#[test]
+#[ignore = "second tier"]
+fn export_of_a_lagging_replica_is_detected() {
+    EXPORT_OF_LAGGING_REPLICA.assert_detected_as(|violation| violation.checker == "exports");
+}
+
+#[test]
+#[ignore = "second tier"]
+fn change_that_an_attached_redis_misses_is_detected() {
+    BACKLOG_NOT_STREAMED.assert_detected_as(|violation| violation.checker == "attached");
+}

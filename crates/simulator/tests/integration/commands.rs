@@ -104,3 +104,13 @@ fn key_without_a_ttl_vanishes_only_under_a_policy_for_all_keys() {
         assert_eq!(fits(Some(policy), &[call(10, "EXISTS k1", 0)]), policy.name.starts_with("allkeys"));
     }
 }
+
+#[test]
+fn only_a_listing_that_runs_while_a_key_expires_may_still_count_it() {
+    let mut slow = call(15, "DBSIZE", 2);
+    slow.outcome = Outcome::Done(50, Frame::Integer(2));
+    let counts = |listing| {
+        fits(None, &[call(7, "PEXPIRE k1 5", 1), call(20, "EXISTS k1", 0), call(30, "INCR k2", 1), listing])
+    };
+    assert!(counts(slow) && !counts(call(40, "DBSIZE", 2)));
+}

@@ -383,8 +383,8 @@ fn workers_that_contend_for_jobs_get_no_error() {
 #[test]
 fn messages_are_delivered_once_and_in_order_over_lossy_links() {
     let workloads = WorkloadSet { subscribers: true, ..WorkloadSet::default() };
-    let settings = simulator::world::Settings { lossy: true, workloads, ..simulator::run::settings(100_001) };
-    assert_eq!(simulator::run::run_world::<Node>(settings).violations, []);
+    let plan = repeated(|round| vec![fault(0, 1_500, Fault::SlowLinks(round % 3, 30))]);
+    assert_safe([Settings { hosts: 3, clients: 1, lossy: true, workloads, ..world(1) }], &plan);
 }
 
 /// Regression in the fault plan: the first leader survived a short partition, so no election followed and all
@@ -445,42 +445,36 @@ fn crdt_metadata_stays_bounded_over_a_long_run() {
     );
 }
 
-/// Regression: an incarnation received its number while a log entry was open, and its timer wasn't rearmed
-/// for the keys that could expire from then on.
-#[test]
-fn expiry_timer_is_armed_after_incarnation_allocation() {
+fn three_available_nodes() -> Settings {
     let workloads = WorkloadSet { available: true, ..WorkloadSet::default() };
-    let settings = Settings { workloads, clients: 2, ..settings(2_000_302) };
-    assert_eq!(simulator::run::run_world::<Node>(settings).violations, []);
+    Settings { hosts: 3, clients: 1, workloads, ..world(1) }
+}
+
+/// A restarted node waits for its incarnation's number, here over slow links. Until then it may write nothing,
+/// also not for a dropped database's expired keys. Afterwards its timer must be armed for those that expire.
+#[test]
+fn incarnation_removes_keys_only_once_it_has_its_number() {
+    let _marks = ["fence_waits_for_final_origin", "expiry_resumes_early"].map(base::marks::expect);
+    let plan = repeated(|round| {
+        let (host, other) = (round % 3, (round + 1) % 3);
+        vec![
+            fault(0, 1_200, Fault::Kill(vec![host])),
+            fault(900, 1, Fault::Operation(other, "DATABASE DROP anything FORCE".into())),
+            fault(1_200, 600, Fault::SlowLinks(host, 10 * round as u64)),
+        ]
+    });
+    assert_safe([three_available_nodes()], &plan);
 }
 
 /// Regression: two clocks were years ahead at once. The values written then were rewritten, but the original
 /// deltas were requested and rejected forever.
 #[test]
 fn delta_from_the_future_is_accepted_once_clocks_are_corrected() {
-    let workloads = WorkloadSet { available: true, ..WorkloadSet::default() };
-    let settings = Settings { workloads, clients: 2, ..settings(3_000_177) };
-    assert_eq!(simulator::run::run_world::<Node>(settings).violations, []);
-}
-
-/// Regression: a database was dropped while a node was starting. Applying the fence removed an expired key
-/// under the provisional id that the incarnation was about to exchange for a number, and all replicas kept
-/// both ids.
-#[test]
-fn incarnation_writes_nothing_under_its_provisional_id() {
-    let _passed = base::marks::expect("fence_waits_for_final_origin");
-    let workloads = WorkloadSet { available: true, ..WorkloadSet::default() };
-    let settings = Settings { workloads, clients: 2, ..settings(5_200_360) };
-    assert_eq!(simulator::run::run_world::<Node>(settings).violations, []);
-}
-
-/// Regression: a pipelined APPEND hit a lock and was retried after the GET behind it had been answered, so
-/// the GET missed it.
-#[test]
-fn write_retried_after_a_lock_precedes_the_read_behind_it() {
-    let workloads = WorkloadSet { available: true, batches: true, ..WorkloadSet::default() };
-    let settings = Settings { workloads, clients: 2, ..settings(7_300_349) };
-    assert_eq!(simulator::run::run_world::<Node>(settings).violations, []);
+    const YEAR_MS: i64 = 365 * 86_400_000;
+    let _mark = base::marks::expect("rejected_delta_repaired");
+    let ahead = |host| fault(0, 1_500, Fault::WallClock(host, (2 + host as i64) * YEAR_MS));
+    let plan = repeated(|_| vec![ahead(3), ahead(4)]);
+    assert_safe([Settings { hosts: 5, ..three_available_nodes() }], &plan);
 }
 
 /// In each round one node is partitioned while the others write and then restart, so that no deltas are

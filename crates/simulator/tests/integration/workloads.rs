@@ -64,6 +64,8 @@ cases! {
     eviction with commands: |it| it.rounds.len() - 1,
     local with commands: |it| it.rounds.len() - 1,
     exports with cross_shard_accounts: |it| it.exports.len(),
+    maxmemory: false,
+    attached: false,
     users: |it| it.users.exist.iter().flatten().count(),
     swaps: |it| it.swaps.len(),
 }

@@ -118,7 +118,12 @@ impl Member {
 
     /// Loses the peers' messages that it hasn't read yet.
     pub fn drop_peer_frames(&mut self) {
-        self.inbox.retain(|input| !matches!(input, Input::Peer { .. }));
+        self.take_peer_frames();
+    }
+
+    /// Removes those messages, so that they can be delivered later.
+    pub fn take_peer_frames(&mut self) -> Vec<Input> {
+        self.inbox.extract_if(.., |input| matches!(input, Input::Peer { .. })).collect()
     }
 }
 

@@ -11,7 +11,9 @@ use simulator::workload::WorkloadSet;
 use simulator::world::{SECOND, Settings, World};
 
 /// The checkers of safety properties. Other violations, such as a late reply, don't prove a bug.
-const SAFETY_CHECKERS: [&str; 39] = [
+const SAFETY_CHECKERS: [&str; 41] = [
+    "attached",
+    "past",
     "commands",
     "exports",
     "users",
@@ -79,8 +81,10 @@ pub const BASE_ONLY: WorkloadSet = WorkloadSet {
     swaps: false,
     commands: false,
     eviction: false,
+    maxmemory: false,
     local: false,
     exports: false,
+    attached: false,
     users: false,
 };
 
@@ -150,7 +154,7 @@ impl Case {
             || self.workloads.pipelines
             || self.workloads.searches
             || self.workloads.keyspace_jobs;
-        if self.workloads.pipelines {
+        if self.workloads.pipelines || self.workloads.commands {
             settings.config.pipeline_order = node::api::PipelineOrder::Connection;
         }
         settings.config.shards = if several { 2 } else { 1 };
@@ -610,6 +614,36 @@ pub const BARRIER_WITHOUT_PAUSE: Case = Case {
 pub const ALL_PREPARED_COMMITTED: Case =
     Case { bug: |settings| settings.config.bugs.mark_commits_all_prepared = true, ..BARRIER_WITHOUT_PAUSE };
 
+pub const COMMAND_ON_STALE_VALUE: Case = Case {
+    faults: Random(Style::Mixed),
+    bug: |settings| settings.config.bugs.runs_ignore_versions = true,
+    workloads: WorkloadSet { commands: true, ..BASE_ONLY },
+};
+
+pub const EXPIRY_WITHIN_TRANSACTION: Case = Case {
+    faults: Scripted(scripts::delay_one_host),
+    bug: |settings| (settings.config.shards, settings.config.bugs.expiry_ignores_readers) = (3, true),
+    workloads: WorkloadSet { commands: true, ..BASE_ONLY },
+};
+
+pub const USER_NOT_DELETED: Case = Case {
+    faults: Random(Style::Restarts),
+    bug: |settings| settings.config.bugs.deluser_trusts_own_catalog = true,
+    workloads: WorkloadSet { users: true, ..BASE_ONLY },
+};
+
+pub const EXPORT_OF_LAGGING_REPLICA: Case = Case {
+    faults: Scripted(scripts::delay_one_disk),
+    bug: |settings| settings.config.bugs.export_ignores_lag = true,
+    workloads: WorkloadSet { exports: true, ..BASE_ONLY },
+};
+
+pub const BACKLOG_NOT_STREAMED: Case = Case {
+    faults: Scripted(scripts::restart_all_on_slow_disks),
+    bug: |settings| settings.config.bugs.stream_drops_backlog = true,
+    workloads: WorkloadSet { attached: true, ..BASE_ONLY },
+};
+
 /// Every case, by name.
 #[allow(dead_code, reason = "only the benchmark lists the cases")]
 pub const ALL: &[(&str, Case)] = &[
@@ -681,6 +715,11 @@ pub const ALL: &[(&str, Case)] = &[
     ("exec-reordered", EXEC_REORDERED),
     ("missing-key-unwatched", MISSING_KEY_UNWATCHED),
     ("index-taken-for-revision", INDEX_TAKEN_FOR_REVISION),
+    ("command-on-stale-value", COMMAND_ON_STALE_VALUE),
+    ("expiry-within-transaction", EXPIRY_WITHIN_TRANSACTION),
+    ("user-not-deleted", USER_NOT_DELETED),
+    ("export-of-lagging-replica", EXPORT_OF_LAGGING_REPLICA),
+    ("backlog-not-streamed", BACKLOG_NOT_STREAMED),
     ("copy-accepted", COPY_ACCEPTED),
     ("divergence-overlooked", DIVERGENCE_OVERLOOKED),
     ("step-back-without-jump", STEP_BACK_WITHOUT_JUMP),

@@ -31,6 +31,25 @@ pub fn no_faults(world: &mut Cluster) {
     run_for(world, 8_000);
 }
 
+/// A transaction reaches its shards at different times.
+pub fn delay_one_host(world: &mut Cluster) {
+    world.start_fault(Fault::SlowLinks(0, 40), UNTIL_ENDED);
+    run_for(world, 40_000);
+}
+
+/// One host's replicas lag.
+pub fn delay_one_disk(world: &mut Cluster) {
+    world.start_fault(Fault::SlowDisk(1, 500), UNTIL_ENDED);
+    run_for(world, 10_000);
+}
+
+/// Every connection ends, and the next snapshots take long.
+pub fn restart_all_on_slow_disks(world: &mut Cluster) {
+    (0..3).for_each(|host| _ = world.start_fault(Fault::SlowDisk(host, 50), UNTIL_ENDED));
+    world.start_fault(Fault::Kill(vec![0, 1, 2]), 50 * MILLI);
+    run_for(world, 4_000);
+}
+
 /// One fault lasts until well after it must have been reported.
 pub fn outlast_detection(world: &mut Cluster, fault: Fault) {
     world.start_fault(fault, DETECTION_TIME + 4 * SECOND);

@@ -1,0 +1,73 @@
+//! Orders a key's expiry after the cross-shard transactions that have read the key.
+//!
+//! A shared lock keeps a key from being deleted, but not from being hidden at its deadline. Another client
+//! could see it gone, and then reach the transaction's other shard before the transaction does.
+
+use super::Replica;
+use base::{DatabaseId, Duration, UnixMillis};
+use env::Env;
+use shard::lock_set;
+use shard::op::Op;
+use twophase::{Lock, Locks, Mode, Prepare};
+
+impl Replica {
+    /// Makes a Prepare's locks exclusive on the keys that may expire before it is decided.
+    pub(super) fn lock_expiring_keys(&self, env: &Env, prepare: &mut Prepare) {
+        let timeout = env.config().request_timeout;
+        let is_expiring = |lock: &Lock| {
+            let key = lock.key.as_deref().filter(|_| lock.mode == Mode::Shared);
+            self.time_left(env, lock.database, key, self.machine.time()).is_some_and(|left| left < timeout)
+        };
+        if !self.has_expiry_within(env, timeout) || !prepare.locks.iter().any(is_expiring) {
+            return;
+        }
+        // The owner of a part that only takes locks has yet to read the keys.
+        let reads = lock_set::decode(&prepare.operations)
+            .is_some_and(|(_, part)| !part.commands.is_empty() || !part.watched.is_empty());
+        if reads || !prepare.checks.is_empty() {
+            base::mark!("expiring_key_locked");
+            let mode_of = |lock: &Lock| if is_expiring(lock) { Mode::Exclusive } else { lock.mode };
+            prepare.locks =
+                Locks::new(prepare.locks.iter().map(|it| Lock { mode: mode_of(it), ..it.clone() }));
+        }
+    }
+
+    /// Shortens the window of a read at shard time `read_at`, so that none of its keys expires within it.
+    pub(super) fn window_before_expiry(
+        &self,
+        env: &Env,
+        query: &[u8],
+        read_at: UnixMillis,
+        mut window: Duration,
+    ) -> Duration {
+        if self.has_expiry_within(env, window)
+            && let Some((_, part)) = lock_set::decode(query)
+        {
+            lock_set::visit_locks(&Op::Transaction(part), &mut |database, key, _| {
+                window = window.min(self.time_left(env, database, key, read_at).unwrap_or(window));
+                true
+            });
+        }
+        window
+    }
+
+    fn has_expiry_within(&self, env: &Env, span: Duration) -> bool {
+        self.machine
+            .next_expiry()
+            .is_some_and(|first| Duration::from_millis(self.time(env).until(first)) <= span)
+            && !base::bug!(self.machine.bugs().expiry_ignores_readers)
+    }
+
+    /// The least time for which a key stays as it was at `read_at`, if it has a deadline.
+    fn time_left(
+        &self,
+        env: &Env,
+        database: DatabaseId,
+        key: Option<&[u8]>,
+        read_at: UnixMillis,
+    ) -> Option<Duration> {
+        let deadline = self.machine.keyspace()?.first_deadline(database, key?, read_at)?;
+        // The current millisecond may be almost over.
+        Some(Duration::from_millis(self.time(env).plus(1).until(deadline)))
+    }
+}

@@ -247,8 +247,11 @@ impl Frontend<'_> {
                 (Some((index, record)), Some(closing)) => {
                     let holders =
                         self.raft.catalog().map(|catalog| catalog.holders(record)).unwrap_or_default();
+                    let split =
+                        self.raft.view().split.filter(|_| catalog::state::databases::is_consistent(id));
+                    let child = split.map(|it| format!("{}, which is being split off", it.child));
                     let pending: Vec<String> =
-                        holders.difference(&closing.acked).map(ToString::to_string).collect();
+                        holders.difference(&closing.acked).map(ToString::to_string).chain(child).collect();
                     let error = format!(
                         "-UNKNOWN database {} is being closed; that completes as soon as these have answered: {}{}. There is no need to retry; DATABASE INFO shows the progress\r\n",
                         index.0,

@@ -453,8 +453,11 @@ impl Forwarder {
             base::mark!("stale_attempt_reply_ignored");
             return;
         }
+        // This node's own replica doesn't announce a long read, but gets the requests in order.
+        let began_in_order =
+            self.pending[pos].is_started || from == cx.env.me() && self.pending[pos].attempt == 0;
         let outcome = match outcome {
-            Outcome::Done(_) if self.pending[pos].overtaken_by_read && !self.pending[pos].is_started => {
+            Outcome::Done(_) if self.pending[pos].overtaken_by_read && !began_in_order => {
                 Outcome::Rejected(RequestError::Overtaken)
             }
             Outcome::Done(reply) => {

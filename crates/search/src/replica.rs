@@ -234,31 +234,30 @@ impl Indexes {
         now: UnixMillis,
     ) -> Result<Answer, Box<Work>> {
         self.follow(keyspace);
-        let Some(local) = self.locals.iter().find(|local| local.id == question.index) else {
-            return Ok(Answer::Retry);
-        };
-        let (pin, args, statistics) = match question.subject {
-            Subject::Status(expected) | Subject::Keys(expected)
+        let local = self.local(question.index);
+        let (pin, args, statistics) = match (question.subject, local) {
+            (Subject::Statistics(pin, args), _) => (pin, args, None),
+            (Subject::Rows(pin, args, statistics), _) => (pin, args, Some(statistics)),
+            (_, None) => return Ok(Answer::Retry),
+            (Subject::Status(expected) | Subject::Keys(expected), _)
                 if last.is_some_and(|last| last != expected) =>
             {
                 return Ok(Answer::Retry);
             }
-            Subject::Status(_) => return Ok(Answer::Status(local.status(keyspace, now))),
-            Subject::Keys(_) if local.has_all_keys() => return Ok(Answer::Keys(local.some_keys())),
-            Subject::Keys(_) => return Ok(Answer::Status(local.status(keyspace, now))),
-            Subject::Statistics(pin, args) => (pin, args, None),
-            Subject::Rows(pin, args, statistics) => (pin, args, Some(statistics)),
+            (Subject::Keys(_), Some(local)) if local.has_all_keys() => {
+                return Ok(Answer::Keys(local.some_keys()));
+            }
+            (_, Some(local)) => return Ok(Answer::Status(local.status(keyspace, now))),
         };
-        let pinned = self.pins.get(&pin.token).filter(|it| it.stamp == pin.stamp && it.index == local.id);
+        // A fork outlives a change of its index.
+        let pinned =
+            self.pins.get(&pin.token).filter(|it| it.stamp == pin.stamp && it.index == question.index);
         let Some(fork) = pinned.map(|pinned| pinned.fork.clone()) else {
-            return Ok(if local.is_complete() {
-                Answer::Retry
-            } else {
-                Answer::Status(local.status(keyspace, now))
-            });
+            let building = local.filter(|local| !local.is_complete());
+            return Ok(building.map_or(Answer::Retry, |local| Answer::Status(local.status(keyspace, now))));
         };
         let request =
-            match Request::parse(&local.index.schema, &args.iter().map(|arg| &arg[..]).collect::<Vec<_>>()) {
+            match Request::parse(&fork.index.schema, &args.iter().map(|arg| &arg[..]).collect::<Vec<_>>()) {
                 Ok(request) => Arc::new(request),
                 Err(error) => return Ok(Answer::Failed(error.to_string())),
             };

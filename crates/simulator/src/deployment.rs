@@ -56,6 +56,10 @@ pub fn draw(seed: u64) -> Settings {
         }
     }
     settings.disk_slowness = pick(rng, &[1, 1, 1, 10]);
+    // A leader reads four appends from its log at a time. If those are tiny, no follower catches up.
+    if settings.disk_slowness > 1 {
+        settings.config.append_bytes_max = settings.config.append_bytes_max.max(4_000);
+    }
     settings.turn_period = pick(rng, &[1, MILLI / 2, MILLI, MILLI]);
     settings.config.log_start_max = pick(rng, &[1, 1 << 10, 1 << 20, 1 << 34]);
     settings.workloads = WorkloadSet::draw(rng);

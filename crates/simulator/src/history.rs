@@ -502,6 +502,8 @@ pub struct History {
     pub users: users::Users,
     /// What an attached Redis has received, and what it must have in the end.
     pub replication: Option<exports::Replication>,
+    /// When a group last got a new leader.
+    pub elected_at: u64,
     /// The earlier cluster version, while some node still has it.
     pub old_version: Option<u32>,
     /// The continuous backup.

@@ -320,6 +320,7 @@ fn heal_and_check<P: Program>(world: &mut World<P>) {
     world.heal();
     let healed = world.now();
     check_recovery(world);
+    check_time_is_right(world);
     while world.workload.history.commands < COMMANDS_MIN
         && world.violations().is_empty()
         && world.now() < 2 * LOAD
@@ -340,7 +341,6 @@ fn heal_and_check<P: Program>(world: &mut World<P>) {
     if world.settings().inspects {
         check_leaders_rest(world);
     }
-    check_time_is_right(world);
     for check in [World::check_former_keys, World::finish_replication] {
         if world.violations().is_empty() {
             check(world).unwrap_or_else(|violation| world.report(violation));

@@ -153,7 +153,11 @@ impl std::fmt::Display for Settings {
             config.shards,
             enabled.join(" ")
         )?;
-        write!(f, "{distance:?}, lossy {lossy}, pieces of {} bytes", config.piece_bytes)
+        write!(
+            f,
+            "{distance:?}, lossy {lossy}, pieces of {} bytes, appends of {}, disks x{}",
+            config.piece_bytes, config.append_bytes_max, self.disk_slowness
+        )
     }
 }
 

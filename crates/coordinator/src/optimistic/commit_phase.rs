@@ -14,7 +14,7 @@ use shard::lock_set::CommitCondition;
 use shard::op::Transaction;
 use shard::scripting::step::StepResult;
 use shard::workspace::{SubTransaction, write_set_too_large};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Coordinator {
     /// Commits the writes of the steps that have `results`, or validates that their reads were consistent.
@@ -85,7 +85,10 @@ impl Coordinator {
         if condition == CommitCondition::NoErrors {
             return self.commit_two_phase(io, raft, owner, since, condition, parts);
         }
-        let is_read = |database, key: &[u8]| workspace.has_key(database, key);
+        // The workspace lacks the keys that are only watched.
+        let watched = BTreeSet::from_iter(txn.conditions.watched.iter().map(|(id, key, _)| (*id, &key[..])));
+        let is_read =
+            |database, key: &[u8]| workspace.has_key(database, key) || watched.contains(&(database, key));
         match (has_writes && parts.len() > 1)
             .then(|| raft.validate_for_one_phase(io, &parts, &is_read))
             .flatten()

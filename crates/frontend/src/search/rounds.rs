@@ -41,6 +41,7 @@ use std::sync::Arc;
 const LONG_AFTER: Duration = Duration::from_millis(10);
 /// After this long, a client that has closed its input is taken to be gone, as a blocked one is.
 const ABANDONED_AFTER: Duration = Duration::from_secs(1);
+const CHANGED: &str = "TRYAGAIN not executed: the index or a shard's leader changed meanwhile; retry";
 const TIMED_OUT: &[u8] = b"-ERR Timeout limit was reached\r\n";
 
 /// The searches in progress, with the layers that they use. It sees no other feature's state.
@@ -374,7 +375,7 @@ impl Searcher<'_> {
                 Ok(Answer::Statistics(more)) => statistics.get_or_insert_with(Statistics::default).add(&more),
                 Ok(Answer::Rows(more)) => rows.push(more),
                 Ok(Answer::Keys(more)) => keys.push((*group, more)),
-                Ok(Answer::Retry) => return self.pause(search, false, RequestError::LeaderChanged.to_resp()),
+                Ok(Answer::Retry) => return self.pause(search, false, error_reply(CHANGED)),
                 Ok(Answer::Failed(error)) => return reply_with(error_reply(error)),
                 Err(_) => return reply_with(RequestError::UnknownReply.to_resp()),
             }
@@ -414,7 +415,8 @@ impl Searcher<'_> {
             let error = String::from_utf8_lossy(&error);
             let reason = error
                 .split_once(' ')
-                .map_or("", |(_, reason)| reason.trim().trim_start_matches("not executed: "));
+                .map_or("", |(_, reason)| reason.trim().trim_start_matches("not executed: "))
+                .trim_end_matches("; retry");
             return reply_with(error_reply(format_args!(
                 "ERR the transaction was executed, except for this search: {reason}"
             )));

@@ -70,6 +70,8 @@ pub(super) struct Export {
     /// The highest database index with an exported key.
     database_max: u64,
     barrier: Barrier,
+    /// How often it has begun again, because a snapshot was lost.
+    restarts: u32,
     stall: Stall,
     parts: Vec<ExportPart>,
     /// The part being sent; `next_chunk` is its next chunk.
@@ -154,7 +156,7 @@ impl Export {
                         Stage::OnDisk { id, chunks: replica.snapshot().chunks.len() as u32 };
                 } else if !replica.is_writing_snapshot(id) {
                     return Err(format!(
-                        "the snapshot of {group} was abandoned, for lack of disk space or for one from its leader; retry"
+                        "the snapshot of {group} was abandoned, for a flush, for lack of disk space or for one from its leader; retry"
                     ));
                 }
             }
@@ -281,6 +283,7 @@ impl Exporter<'_> {
             databases: BTreeMap::new(),
             database_max: 0,
             barrier: Barrier::default(),
+            restarts: 0,
             stall: Stall::new(self.env.now()),
             parts: groups.into_iter().map(ExportPart::pending).collect(),
             part_index: 0,
@@ -356,22 +359,8 @@ impl Exporter<'_> {
             return Ok(());
         };
         let waiting = client.output_bytes();
-        for at in export.part_index..export.parts.len() {
-            let group = export.parts[at].group;
-            let is_local = group == self.raft.view().local_group;
-            let is_here = self.raft.replica(group).is_some_and(|replica| !replica.is_loading());
-            if matches!(export.barrier, Barrier::Waiting { .. }) {
-                export.parts[at].is_remote = !is_here && !is_local;
-            }
-            if !is_here || export.parts[at].is_remote {
-                export.check_remote_part(at, self.env)?;
-                continue;
-            }
-            self.raft.keep_snapshot(group, self.env.now());
-            if let Some(replica) = self.raft.replica(group) {
-                export.check_local_part(at, replica)?;
-            }
-        }
+        self.check_parts(export_id).or_else(|why| self.restart_export(export_id, why))?;
+        let Some(export) = self.exports.get(&export_id) else { return Ok(()) };
         if matches!(export.barrier, Barrier::Waiting { .. }) {
             self.request_barrier(export_id);
             return Ok(());
@@ -396,6 +385,28 @@ impl Exporter<'_> {
             Barrier::Captured => self.read_from_memory(export_id),
             _ => self.read_next_chunk(export_id),
         }
+    }
+
+    /// Fails if a part that isn't sent yet has lost its snapshot or its replica.
+    fn check_parts(&mut self, export_id: u64) -> Result<(), String> {
+        let Some(export) = self.exports.get_mut(&export_id) else { return Ok(()) };
+        for at in export.part_index..export.parts.len() {
+            let group = export.parts[at].group;
+            let is_local = group == self.raft.view().local_group;
+            let is_here = self.raft.replica(group).is_some_and(|replica| !replica.is_loading());
+            if matches!(export.barrier, Barrier::Waiting { .. }) {
+                export.parts[at].is_remote = !is_here && !is_local;
+            }
+            if !is_here || export.parts[at].is_remote {
+                export.check_remote_part(at, self.env)?;
+                continue;
+            }
+            self.raft.keep_snapshot(group, self.env.now());
+            if let Some(replica) = self.raft.replica(group) {
+                export.check_local_part(at, replica)?;
+            }
+        }
+        Ok(())
     }
 
     /// Chooses the version and sends everything that precedes the keys. Functions come first, as Redis writes

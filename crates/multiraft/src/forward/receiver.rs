@@ -354,13 +354,13 @@ impl Replica {
                 let is_next = *sequence == frontier + 1
                     && *sequence >= state.watermark
                     && !state.rejected.contains_key(sequence);
-                is_next.then(|| self.lock_wait(env.now(), op, true, true))?
+                is_next.then(|| self.lock_wait(env, op, true, true))?
             }
             ForwardOp::Read { after, is_retry, query } => {
                 let in_order = *after <= frontier && (*is_retry || *after >= state.last);
                 let ordered = self.needs_log_position(env, request.session, query)
                     || self.last_placed_read(request.session.node).is_some();
-                in_order.then(|| self.lock_wait(env.now(), query, false, ordered && !self.is_idle()))?
+                in_order.then(|| self.lock_wait(env, query, false, ordered && !self.is_idle()))?
             }
         }
     }

@@ -241,3 +241,13 @@ fn read_after_a_completed_write_ignores_older_replies() {
     forwarder.handle_reply(&mut node.context(), next, resent[1].id, done("+new\r\n"));
     assert_eq!(node.output(), "+OK\r\n+new\r\n");
 }
+
+#[test]
+fn long_read_of_the_local_replica_may_end_after_a_later_one() {
+    let (mut node, mut forwarder, me) = (Gateway::new(), Forwarder::new(GROUP), NodeId(1));
+    (0..2).for_each(|_| read(&mut node, &mut forwarder, 1));
+    forwarder.poll_requests(&mut node.context(), Some(me));
+    forwarder.handle_reply(&mut node.context(), me, 2, done("+short\r\n"));
+    forwarder.handle_reply(&mut node.context(), me, 1, done("+long\r\n"));
+    assert_eq!(node.output(), "+long\r\n+short\r\n");
+}

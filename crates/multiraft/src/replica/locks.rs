@@ -21,8 +21,11 @@ use std::collections::VecDeque;
 use twophase::participant::Input;
 use twophase::{Lock, Locks, Mode};
 
-/// A forwarding session waits for a lock only if it is younger than this.
+/// A forwarding session waits for a lock only if it is younger than this, plus `LOCK_ROUND_TRIPS`.
 const YOUNG_LOCK_AGE: Duration = Duration::from_millis(100);
+
+/// Without a fault, a transaction is decided within this many round trips to the farthest node.
+const LOCK_ROUND_TRIPS: u32 = 6;
 
 /// The maximum number of local commands waiting for locks. Further ones are rejected.
 const PARKED_MAX: usize = 10_000;
@@ -196,7 +199,7 @@ impl Replica {
 
     /// Checks a forwarded request: `None` if no lock blocks it, otherwise whether the lock is young enough
     /// for its session to wait.
-    pub(crate) fn lock_wait(&self, now: Time, payload: &[u8], is_write: bool, ordered: bool) -> Option<bool> {
+    pub(crate) fn lock_wait(&self, env: &Env, payload: &[u8], is_write: bool, ordered: bool) -> Option<bool> {
         if self.txns.lock_free {
             return None;
         }
@@ -216,6 +219,12 @@ impl Replica {
             oldest = [oldest, since].into_iter().flatten().min();
             true
         });
-        Some(is_known && oldest.is_none_or(|since| now.since(since) < YOUNG_LOCK_AGE))
+        Some(is_known && oldest.is_none_or(|since| env.now().since(since) < young_lock_age(env)))
     }
+}
+
+fn young_lock_age(env: &Env) -> Duration {
+    let farthest = env.peers().values().filter(|peer| peer.is_up()).filter_map(|peer| peer.rtt()).max();
+    // The session's other requests must not time out meanwhile.
+    YOUNG_LOCK_AGE + (farthest.unwrap_or_default() * LOCK_ROUND_TRIPS).min(env.config().request_timeout / 5)
 }

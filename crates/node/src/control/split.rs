@@ -28,11 +28,13 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// This node's part in splits.
 #[derive(Debug, Default)]
 pub(crate) struct Splitter {
-    /// The split that the next four fields are about.
+    /// The split that the next five fields are about.
     open: Option<OpenSplit>,
     attempt: Option<Attempt>,
     failures: u32,
     next_attempt: Time,
+    /// Whether the next attempt gets more time than the last.
+    has_more_time: bool,
     next_report: Time,
     /// The attempt for which this gateway holds commands.
     held_for: Option<u64>,
@@ -116,7 +118,11 @@ impl Node {
         let is_ready = parent.is_some_and(|parent| parent.can_split(&self.env));
         // Under load this is often so for a moment. It delays an attempt, but must not end one.
         let is_applying = parent.is_some_and(|parent| parent.is_applying());
-        if self.splitter.attempt.is_none() && is_ready && !is_applying && now >= self.splitter.next_attempt {
+        // A database that is being dropped or replaced stays closed until the split has ended.
+        let is_urgent = self.raft.view().has_closing_database && self.splitter.has_more_time;
+        let is_due = is_urgent || now >= self.splitter.next_attempt;
+        if self.splitter.attempt.is_none() && is_ready && !is_applying && is_due {
+            self.splitter.has_more_time = false;
             self.begin_attempt(open);
         }
         let is_last = self.splitter.failures >= FAILURES_MAX;
@@ -141,6 +147,7 @@ impl Node {
             self.end_attempt();
             self.splitter.next_attempt = now + held * BACKOFF_FACTOR;
         } else if attempt.is_proposed || now >= attempt.until {
+            self.splitter.has_more_time = !is_last;
             self.splitter.failures = FAILURES_MAX.min(self.splitter.failures + 1);
             self.end_attempt();
         } else if attempt.awaited.is_empty() {

@@ -1,7 +1,7 @@
 //! One-phase commit: a node that is the only replica of all of a transaction's shards commits it atomically
 //! with one disk write.
 
-use crate::common::{World, request};
+use crate::common::{World, converse, pipeline, receive_line, request};
 use base::Duration;
 
 /// The numbers of one-phase and two-phase transactions.
@@ -138,4 +138,18 @@ fn full_disk_admits_no_part() {
     disk.set_capacity(None);
     world.run_for(Duration::from_secs(2));
     assert_eq!(world.take(client), "*2\r\n:1\r\n:1\r\n");
+}
+
+#[test]
+fn pending_write_to_a_key_that_is_only_watched_aborts_the_transaction() {
+    for command in ["RENAME a b", "EVAL redis.call('DEL','a') 0"] {
+        let mut world = World::single();
+        let (watcher, writer) = (world.connect(1), world.connect(1));
+        converse(&mut world, watcher, "MSET a 1 w 1; WATCH w");
+        world.send(watcher, &pipeline(&format!("MULTI; {command}; EXEC")));
+        world.send(writer, &pipeline("MULTI; INCR w; EXISTS a; EXEC"));
+        world.run_for(Duration::from_millis(100));
+        assert_eq!(receive_line(&mut world, writer), "+OK *2 :2 :1");
+        assert_eq!(receive_line(&mut world, watcher), "+OK *-1", "{command}");
+    }
 }

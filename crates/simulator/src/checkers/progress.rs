@@ -7,8 +7,11 @@ use crate::world::MILLI;
 use resp::{ErrorKind, Frame};
 
 /// Errors of searches that faults may cause, though their first word doesn't say so.
-const SEARCH_FAILURES: [&str; 2] =
-    ["ERR Timeout", "ERR the transaction was executed, except for this search"];
+const SEARCH_TIMEOUT: &str = "ERR Timeout";
+const SEARCH_IN_TRANSACTION: &str = "ERR the transaction was executed, except for this search";
+
+/// In a healthy cluster, every node has a changed index within this time.
+const INDEX_CHANGE_MAX: u64 = 500 * MILLI;
 
 /// Records the first such error. The run goes on, or this would hide what the checkers of safety find.
 pub fn observe(history: &mut History, client: usize, sent: u64, reply: &Frame) {
@@ -27,7 +30,10 @@ fn unexcused_error(history: &History, sent: u64, reply: &Frame) -> Option<String
     let Some(error) = reply.error() else {
         return reply.elements()?.iter().find_map(|part| unexcused_error(history, sent, part));
     };
-    let is_of_faults =
-        ErrorKind::of(&error).is_transient() || SEARCH_FAILURES.iter().any(|it| error.starts_with(it));
+    // A search in a transaction can't start again, and `docs/search.md` says what makes it fail.
+    let has_met_change = history.elected_at >= sent || history.searches.defined_at + INDEX_CHANGE_MAX >= sent;
+    let is_of_faults = ErrorKind::of(&error).is_transient()
+        || error.starts_with(SEARCH_TIMEOUT)
+        || error.starts_with(SEARCH_IN_TRANSACTION) && !has_met_change;
     is_of_faults.then(|| format!("a healthy cluster has answered {error}"))
 }

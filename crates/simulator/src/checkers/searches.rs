@@ -92,6 +92,7 @@ mod tests {
                 Search { called: *called, returned: called + 1, follows: None, total: versions.len(), found }
             };
             let searches = Searches {
+                defined_at: 0,
                 writes: writes.to_vec(),
                 reads: searches.iter().map(search).collect(),
                 keys_max: 0,

@@ -14,6 +14,8 @@ pub struct Searches {
     pub reads: Vec<Search>,
     /// The most keys that the workload has written.
     pub keys_max: usize,
+    /// When the index was last asked to change.
+    pub defined_at: u64,
 }
 
 /// A transaction that gives some of a writer's documents a new version, and deletes the others.

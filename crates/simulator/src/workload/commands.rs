@@ -70,7 +70,8 @@ impl Commands {
 
     fn declare_databases(&mut self, rng: &mut base::Rng) {
         // A CONFIG SET without a reply may take effect at any time, so the nodes keep their policy.
-        let drawn = rng.pick(&EvictionPolicy::ALL).copied().filter(|_| self.set.eviction);
+        let drawn =
+            rng.pick(&EvictionPolicy::ALL).copied().filter(|_| self.set.eviction || self.set.maxmemory);
         self.policy = self.policy.filter(|_| self.set.maxmemory).or(drawn);
         for index in PAIRS[self.pair] {
             if self.set.local {
@@ -99,7 +100,8 @@ impl Commands {
         self.in_flight -= 1;
         match reply.error() {
             Some(error) if ErrorKind::of(&error).is_transient() => Ok(false),
-            // An attempt without a reply may have created the database.
+            // An attempt without a reply may have created the database, or still be at it.
+            Some(error) if error.contains("is being closed") => Ok(false),
             Some(error) if !error.contains("already") => Err(format!("{} got {error}", self.preparations[0])),
             _ => Ok(self.preparations.pop_front().is_some()),
         }

@@ -105,7 +105,10 @@ impl PoolWorkload for Searches {
         match self.has_begun.get_mut(worker).map(std::mem::take) {
             Some(false) => self.begin(worker, now, out),
             Some(true) => self.commit(worker, now, history, out),
-            None if !self.is_defined || out.rng.chance(1, 100) => self.define(worker, now, out),
+            None if !self.is_defined || out.rng.chance(1, 100) => {
+                history.searches.defined_at = now;
+                self.define(worker, now, out)
+            }
             None => {
                 let query = random_query(out);
                 self.put(&search(query), (worker, Purpose::Search(query), now), out);

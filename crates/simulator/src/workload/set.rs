@@ -49,7 +49,7 @@ pub struct WorkloadSet {
     pub commands: bool,
     /// True if their databases have a small memory limit, with any eviction policy.
     pub eviction: bool,
-    /// True if that limit is the nodes' `maxmemory`. No other workload may have keys then.
+    /// True if the nodes have such a limit instead. No other workload may have keys then.
     pub maxmemory: bool,
     /// True if their databases are local.
     pub local: bool,

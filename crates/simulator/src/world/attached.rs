@@ -31,6 +31,8 @@ impl<P: Program> World<P> {
         let link = self.attached.ok_or_else(|| failure("drops its attached Redis"))?;
         let export = Some(self.request(link.host, &[format!("{HANDSHAKE} rdb-only 1"), "SYNC".into()]));
         self.wait(HEALTHY_EXPORT_MAX, 50 * MILLI, |world| received(world, export).is_some());
+        // The export has left out the expired keys, whose deletions follow.
+        self.run_until(self.now + 500 * MILLI);
         let ((snapshot, stream), (export, _)) = received(self, Some(link))
             .zip(received(self, export))
             .ok_or_else(|| failure("gives no snapshot"))?;

@@ -380,7 +380,11 @@ impl<P: Program> World<P> {
         let incarnation = process.incarnation;
         let (elections, logs, violations) = (&mut self.elections, &mut self.logs, &mut self.violations);
         process.program.probe(&mut |probe: Probe| {
-            if process.probes.insert(probe.group, probe) != Some(probe) {
+            let before = process.probes.insert(probe.group, probe);
+            if probe.leads && before.is_some_and(|it| !it.leads) {
+                self.workload.history.elected_at = self.now;
+            }
+            if before != Some(probe) {
                 violations.extend(logs.observe(incarnation, &probe));
                 violations.extend(elections.observe(&probe));
             }

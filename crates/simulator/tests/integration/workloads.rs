@@ -8,11 +8,12 @@ use simulator::faults::{Fault, LeaderFault, PlannedFault};
 use simulator::history::History;
 use simulator::run::{run_script, settings};
 use simulator::workload::WorkloadSet;
-use simulator::world::{SECOND, Settings};
+use simulator::world::{Past, SECOND, Settings};
 
 /// `count` tells from the history how much the workload has done.
 fn assert_safe(workloads: WorkloadSet, count: fn(&History) -> usize) {
-    let mut settings = Settings { hosts: 3, clients: 1, mirrors: 1, lossy: false, workloads, ..settings(1) };
+    let clients = usize::from(!workloads.maxmemory);
+    let mut settings = Settings { hosts: 3, clients, mirrors: 1, lossy: false, workloads, ..settings(1) };
     (settings.config.shards, settings.config.pipeline_order) = (2, PipelineOrder::Connection);
     let fault = |at, shard, kind| PlannedFault {
         at: at * SECOND,
@@ -64,8 +65,17 @@ cases! {
     eviction with commands: |it| it.rounds.len() - 1,
     local with commands: |it| it.rounds.len() - 1,
     exports with cross_shard_accounts: |it| it.exports.len(),
-    maxmemory: false,
-    attached: false,
+    maxmemory with commands: |it| it.rounds.len() - 1,
+    attached with commands: |it| it.rounds.len() - 1,
     users: |it| it.users.exist.iter().flatten().count(),
     swaps: |it| it.swaps.len(),
+}
+
+#[test]
+fn a_former_clusters_keys_and_revisions_outlive_it() {
+    for past in [Past::Restored, Past::Recovered] {
+        let mut settings = Settings { hosts: 1, clients: 1, past, workloads: NONE, ..settings(1) };
+        settings.config.log_start_max = 1 << 34;
+        assert_eq!(run_script::<Node>(settings, Vec::new(), |world| world.run_until(SECOND)).violations, []);
+    }
 }

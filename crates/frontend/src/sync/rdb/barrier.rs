@@ -15,6 +15,9 @@ use twophase::{Lock, Locks, Mode, TxId};
 /// The delay between two attempts, so that writers make progress.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// An export fails once it has lost this many snapshots, as to flushes that come faster than one is written.
+const RESTARTS_MAX: u32 = 8;
+
 /// The longest that the barrier blocks writers for a lagging replica.
 const HOLD_MAX: Duration = Duration::from_millis(250);
 
@@ -104,7 +107,12 @@ impl Exporter<'_> {
         {
             return self.fail_export(export_id, &RequestError::NoQuorum(group).to_resp());
         }
-        if !parts.iter().all(|part| self.is_part_ready(part)) {
+        // Its snapshots would replace the other's.
+        let is_behind_another = self
+            .exports
+            .values()
+            .any(|it| !matches!(it.barrier, Barrier::Waiting { .. } | Barrier::Diskless));
+        if is_behind_another || !parts.iter().all(|part| self.is_part_ready(part)) {
             return;
         }
         let lock_database = |database: DatabaseId| Lock { database, key: None, mode: Mode::Shared };
@@ -199,6 +207,20 @@ impl Exporter<'_> {
                 Some(_) => {}
             }
         }
+    }
+
+    /// Begins an export again that has lost a snapshot before its first byte. Otherwise fails with `why`.
+    pub(super) fn restart_export(&mut self, export_id: u64, why: String) -> Result<(), String> {
+        let may_restart = |export: &&mut Export| {
+            export.barrier.transaction().is_some()
+                && !export.has_begun()
+                && export.restarts < RESTARTS_MAX
+                && !self.env.disk().lacks_space()
+        };
+        self.exports.get_mut(&export_id).filter(may_restart).ok_or(why)?.restarts += 1;
+        base::mark!("export_restarted");
+        self.restart_barrier(export_id, Barrier::Waiting { not_before: self.env.now() + RETRY_DELAY });
+        Ok(())
     }
 
     /// Abandons the snapshots that have begun, releases the barrier, and continues in state `next`.

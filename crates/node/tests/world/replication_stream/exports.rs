@@ -1,7 +1,7 @@
 //! An export needs no disk space on a single node, and ends with an error if it can't be produced.
 
 use super::{attach_replica, snapshot_range, streamed_commands};
-use crate::common::{Connection, World, request};
+use crate::common::{Connection, World, converse, request};
 use base::Duration;
 use keyspace::rdb::file::{Item, Reader};
 
@@ -91,4 +91,24 @@ fn an_export_through_a_node_whose_disk_hangs_names_the_disk() {
     let client = request_rdb(&mut world, 1);
     let error = error_within_20_s(&mut world, client);
     assert!(error.contains("this node's disk is full or hangs; export through another node"), "{error:?}");
+}
+
+#[test]
+fn export_outlasts_a_flush_or_another_export_at_any_of_its_steps() {
+    let _mark = base::marks::expect("export_restarted");
+    let mut world = World::cluster_with(
+        3,
+        node::Config { shards: 2, snapshot_chunk_bytes: 60_000, ..crate::common::config() },
+    );
+    let admin = world.connect(1);
+    fill(&mut world, admin);
+    for (rounds, command) in (0..12).flat_map(|rounds| [(rounds, "FLUSHDB"), (rounds, "SYNC")]) {
+        let other = world.connect(1);
+        converse(&mut world, other, "SELECT 1; MSET a 1 b 1 c 1; REPLCONF rdb-only 1");
+        let client = request_rdb(&mut world, 1);
+        (0..rounds).for_each(|_| _ = world.round());
+        world.send(other, &request(&[command]));
+        world.run_for(Duration::from_secs(2));
+        assert!(snapshot_range(&world.client(client).bytes).is_some(), "{command}: {}", world.take(client));
+    }
 }

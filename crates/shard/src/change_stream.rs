@@ -254,6 +254,9 @@ fn propagate(
             } else if keyspace.is_expired(database, key, now) {
                 can_rewrite = false;
                 keys.insert((database, key));
+            } else if invocation.spec.name == "xreadgroup" {
+                // It changes its groups, though Redis flags its keys as read-only.
+                keys.insert((database, key));
             }
         }
         can_rewrite &= rewritten.is_some() && !written.iter().any(|key| sent_as_state.contains(key));

@@ -502,6 +502,9 @@ pub struct History {
     pub users: users::Users,
     /// What an attached Redis has received, and what it must have in the end.
     pub replication: Option<exports::Replication>,
+    /// Whether a woken client may wait for locks without a bound: between regions, or beside scripts that
+    /// lock a whole database.
+    pub has_long_lock_waits: bool,
     /// When a group last got a new leader.
     pub elected_at: u64,
     /// The earlier cluster version, while some node still has it.

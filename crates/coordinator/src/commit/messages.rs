@@ -158,6 +158,10 @@ impl Coordinator {
                 }
                 self.commits.coordinator.step(now, Input::Reply(reply), &mut self.commits.effects);
             }
+            // A watermark holds for every incarnation.
+            TxnMessage::Reply { reply: reply @ Reply { body: ReplyBody::Watermark { .. }, .. }, .. } => {
+                self.commits.coordinator.step(now, Input::Reply(reply), &mut self.commits.effects);
+            }
             TxnMessage::Reply { .. } => {}
         }
     }

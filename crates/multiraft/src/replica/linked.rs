@@ -53,12 +53,13 @@ impl Replica {
 
 impl MultiRaft {
     /// Whether a request to `group` goes straight to its local replica, which commits once the local disk has
-    /// the entry.
+    /// the entry. A shard that is being split may reject it then, when those behind it are executed already.
     #[inline]
     pub fn commits_alone(&self, group: GroupId) -> bool {
         self.replica(group)
             .is_some_and(|replica| replica.raft.commits_alone(HEADROOM_BYTES) && replica.is_serving())
             && self.forwarders[group.0 as usize].is_empty()
+            && self.view.split.is_none_or(|split| split.parent != group)
     }
 
     /// Makes the shards' open batches, and what joins them, take effect together.

@@ -21,8 +21,9 @@ use std::collections::VecDeque;
 use twophase::participant::Input;
 use twophase::{Lock, Locks, Mode};
 
-/// A forwarding session waits for a lock only if it is younger than this, plus `LOCK_ROUND_TRIPS`.
-const YOUNG_LOCK_AGE: Duration = Duration::from_millis(100);
+/// A forwarding session waits for a lock only if it is younger than this, plus `LOCK_ROUND_TRIPS`. That
+/// leaves time to resend a Prepare that has met the transfer of a leadership.
+const YOUNG_LOCK_AGE: Duration = Duration::from_millis(300);
 
 /// Without a fault, a transaction is decided within this many round trips to the farthest node.
 const LOCK_ROUND_TRIPS: u32 = 6;

@@ -6,8 +6,7 @@ use super::{Inflight, Replica};
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::shared::Context;
 use base::codec::Encode;
-use base::{Duration, GroupId, Outbox, Time};
-use env::Io;
+use base::{Duration, GroupId, Outbox, SessionId, Time};
 use env::events::NodeEvent;
 use env::request::{Outcome, Waiter};
 use env::stats::TransactionStats;
@@ -15,6 +14,7 @@ use env::trace::TraceKey;
 use env::trace::propagation::SpanId;
 use env::trace::record::Kind;
 use env::wire::TxnMessage;
+use env::{Env, Io};
 use shard::errors::RequestError;
 use shard::op::{Op, decode_op};
 use shard::{StateMachine, lock_set};
@@ -22,7 +22,7 @@ use std::collections::VecDeque;
 use twophase::participant::{Effect, Input};
 use twophase::{
     Operation, Participant, ParticipantConfig, PendingTxn, ReadId, Rejection, Reply, ReplyBody, RequestBody,
-    TxnStatus,
+    Requester, TxnStatus,
 };
 
 /// How long no read window may open while a leadership transfer is waiting.
@@ -367,10 +367,26 @@ impl MultiRaft {
     /// Passes the wall clock, which orders transactions, to the serving participants.
     pub(crate) fn set_participant_clocks(&mut self, io: &mut Io) {
         let wall = io.env.wall();
+        self.announce_watermark(io.env);
         for replica in self.replicas.iter_mut().filter_map(ReplicaState::active_mut) {
             if replica.is_serving() {
                 replica.step_participant(&mut self.shared.context(io), Input::WallClock(wall));
             }
+        }
+    }
+
+    /// Lets all coordinators catch up with a watermark that a wrong clock has raised. Below it, a shard can't
+    /// tell a new transaction from one that it has forgotten.
+    fn announce_watermark(&mut self, env: &Env) {
+        let led = self.replicas().filter(|replica| replica.is_serving());
+        let highest = led.map(|replica| (replica.machine.txns().low_watermark(), replica.group)).max();
+        let Some((low, from)) = highest.filter(|(low, _)| low.millis() > env.wall()) else { return };
+        base::mark!("watermark_announced");
+        let watermark = low.plus_millis(ParticipantConfig::new(from).watermark_lag.as_millis() as u64);
+        for node in env.active_peers().chain([env.me()]) {
+            let to = Requester::Coordinator(SessionId { node, incarnation: 0 });
+            let reply = Reply { from, body: ReplyBody::Watermark { watermark } };
+            self.queue_txn_message(TxnMessage::Reply { to, reply });
         }
     }
 

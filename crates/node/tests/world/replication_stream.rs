@@ -6,7 +6,7 @@ mod exports;
 /// Clients that attach as Redis and Valkey servers do.
 mod servers;
 
-use crate::common::{Connection, World, request};
+use crate::common::{Connection, World, converse, request};
 use base::{Duration, Rng};
 
 /// The start and end of the length-prefixed snapshot in `bytes`, once it is complete.
@@ -459,4 +459,19 @@ fn replica_that_does_not_read_is_disconnected_at_the_limit_of_its_class() {
         world.run_until_idle();
         assert_eq!(world.client(client).closed, is_closed, "{bytes} bytes");
     }
+}
+
+#[test]
+fn xreadgroup_is_streamed_beside_a_command_that_is_sent_by_value() {
+    let mut world = World::single();
+    let client = world.connect(1);
+    converse(&mut world, client, "XADD {k}s 1-0 f v; XGROUP CREATE {k}s g 0");
+    let replica = attach_replica(&mut world, 1);
+    converse(
+        &mut world,
+        client,
+        "MULTI; XREADGROUP GROUP g c STREAMS {k}s >; XADD {k}x NOMKSTREAM * f v; EXEC",
+    );
+    let streamed = streamed_commands(&mut world, replica).join("; ");
+    assert!(streamed.contains("{k}s"), "{streamed}");
 }

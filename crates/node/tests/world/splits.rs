@@ -1,6 +1,6 @@
 //! Shards are split while the cluster serves.
 
-use crate::common::{Connection, World, assert_replies, config, receive, request};
+use crate::common::{Connection, World, assert_replies, config, converse, pipeline, receive, request};
 use base::{Duration, GroupId};
 use node::Config;
 
@@ -349,4 +349,26 @@ fn a_job_reports_its_progress_across_a_split() {
         status.split("percent\r\n:").skip(1).map(|rest| rest.lines().next().unwrap().parse().unwrap());
     let percents: Vec<u32> = percents.collect();
     assert!(percents.len() == 3 && percents.iter().all(|percent| (1..70).contains(percent)), "{percents:?}");
+}
+
+#[test]
+fn pipeline_stays_in_order_on_a_single_node_that_restarts_during_a_split() {
+    for (before, after) in (0..8).flat_map(|before| (0..8).map(move |after| (before, after))) {
+        let mut world = World::with(Config { shards: 1, ..config() });
+        let client = world.connect(1);
+        world.send(client, &pipeline("SIHAI SPLIT 1"));
+        (0..before).for_each(|_| _ = world.round());
+        world.kill(1);
+        world.restart(1);
+        (0..after).for_each(|_| _ = world.round());
+        let client = world.connect(1);
+        world.send(client, &pipeline(&format!("SET {HIGH} 1; SET {LOW} 1")));
+        world.run_for(Duration::from_secs(1));
+        let replies = world.take(client);
+        assert_ne!(
+            converse(&mut world, client, &format!("EXISTS {HIGH}; EXISTS {LOW}")),
+            ":0 :1",
+            "{replies}"
+        );
+    }
 }

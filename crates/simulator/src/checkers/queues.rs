@@ -129,7 +129,8 @@ impl Checker<'_> {
     /// No client waits for long on a queue that has an element. Links that drop frames never heal, and the
     /// retries that they cause have no bound.
     fn check_wakeups(&self) -> Result<(), String> {
-        let Some(healthy) = self.history.healthy_since.filter(|_| !self.history.pubsub.is_lossy) else {
+        let is_bounded = !self.history.pubsub.is_lossy && !self.history.has_long_lock_waits;
+        let Some(healthy) = self.history.healthy_since.filter(|_| is_bounded) else {
             return Ok(());
         };
         let long_waits = self.calls.iter().enumerate();

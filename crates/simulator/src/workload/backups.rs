@@ -56,7 +56,7 @@ impl PoolWorkload for Backups {
     }
 
     fn final_reads_done(&self, _: &History) -> bool {
-        true
+        !self.is_reading
     }
 
     fn handle_reply(

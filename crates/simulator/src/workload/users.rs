@@ -9,11 +9,15 @@ use resp::{ErrorKind, Frame};
 
 const WORKERS: usize = 3;
 
+/// A node whose own catalog lags acknowledges a change at `request-timeout`, without knowing it yet.
+const LATE_REPLY: u64 = 4_000 * MILLI;
+
 /// The workload of ACL users. A command's id is its worker.
 #[derive(Debug, Default)]
 pub struct Users {
     /// Each worker's step, and the number of its user.
     workers: [(Step, usize); WORKERS],
+    sent_at: [u64; WORKERS],
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,7 +37,7 @@ impl PoolWorkload for Users {
         WORKERS
     }
 
-    fn next(&mut self, worker: usize, _: u64, history: &mut History, out: &mut Submission) {
+    fn next(&mut self, worker: usize, now: u64, history: &mut History, out: &mut Submission) {
         let ((step, number), exist) = (&mut self.workers[worker], &mut history.users.exist);
         let command = match step {
             Step::Create => {
@@ -53,6 +57,7 @@ impl PoolWorkload for Users {
         };
         resp::push_command(&mut out.bytes, &Vec::from_iter(command.replace('@', &name(*number)).split(' ')));
         out.commands.push(worker);
+        self.sent_at[worker] = now;
         out.think_time = out.rng.between(1, 300) * MILLI;
     }
 
@@ -71,7 +76,7 @@ impl PoolWorkload for Users {
         &mut self,
         worker: usize,
         frame: Frame,
-        _: u64,
+        now: u64,
         history: &mut History,
     ) -> Result<bool, String> {
         let ((step, number), users) = (&mut self.workers[worker], &mut history.users);
@@ -79,7 +84,7 @@ impl PoolWorkload for Users {
             _ if frame.error_kind().is_some_and(ErrorKind::is_transient) => return Ok(false),
             (Step::Create, Frame::Simple(_)) => {
                 users.exist[*number] = Some(true);
-                Step::LogIn
+                if now - self.sent_at[worker] < LATE_REPLY { Step::LogIn } else { Step::Delete }
             }
             (Step::LogIn, Frame::Simple(_)) => Step::ReadOwn,
             (Step::ReadOwn, Frame::Null) => Step::ReadOther,
@@ -95,7 +100,9 @@ impl PoolWorkload for Users {
                 users.listings.insert(worker, names.collect());
                 Step::List
             }
-            _ => return Err(format!("{step:?} of {} got {frame:?}", name(*number))),
+            _ => {
+                return Err(format!("{step:?} of {} got {}", name(*number), crate::commands::render(&frame)));
+            }
         };
         Ok(true)
     }

@@ -450,8 +450,8 @@ fn three_available_nodes() -> Settings {
     Settings { hosts: 3, clients: 1, workloads, ..world(1) }
 }
 
-/// A restarted node waits for its incarnation's number, here over slow links. Until then it may write nothing,
-/// also not for a dropped database's expired keys. Afterwards its timer must be armed for those that expire.
+/// A restarted node waits for its incarnation's number, here over slow links. Until then it may write
+/// nothing, also not for a dropped database's expired keys. Then its timer must be armed for expiry.
 #[test]
 fn incarnation_removes_keys_only_once_it_has_its_number() {
     let _marks = ["fence_waits_for_final_origin", "expiry_resumes_early"].map(base::marks::expect);

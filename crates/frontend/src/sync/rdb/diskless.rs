@@ -8,7 +8,6 @@
 use super::barrier::Barrier;
 use super::{Export, ExportPart, READ_AHEAD_BYTES, Stage, database_numbers};
 use crate::sync::Exporter;
-use multiraft::replica::Replica;
 
 impl Exporter<'_> {
     /// Whether this node leads every shard, as its only voter.
@@ -51,15 +50,21 @@ impl Exporter<'_> {
         Ok(())
     }
 
+    /// Whether a part's replica has no transaction in flight, and none whose swap the catalog lacks.
+    pub(super) fn is_settled(&self, part: &ExportPart) -> bool {
+        let epoch = self.raft.view().swaps.epoch();
+        self.raft
+            .replica(part.group)
+            .is_some_and(|it| it.is_quiescent() && it.machine().last_swap_receipt() <= epoch)
+    }
+
     fn capture_in_memory(&mut self, export_id: u64) {
         // The view lacks the new shard of an unfinished split.
         let is_split = |open: catalog::state::splits::OpenSplit| self.raft.replica(open.child).is_some();
         let is_busy = self.is_exporting() || self.raft.view().split.is_some_and(is_split);
-        let Some(export) = self.exports.get_mut(&export_id).filter(|_| !is_busy) else { return };
-        let replica_of = |part: &ExportPart| self.raft.replica(part.group);
-        if !export.parts.iter().all(|part| replica_of(part).is_some_and(Replica::is_quiescent)) {
-            return;
-        }
+        let is_ready =
+            self.exports.get(&export_id).is_some_and(|it| it.parts.iter().all(|it| self.is_settled(it)));
+        let Some(export) = self.exports.get_mut(&export_id).filter(|_| is_ready && !is_busy) else { return };
         for part in &mut export.parts {
             self.raft.begin_diskless_snapshot(self.env, part.group);
             let Some(replica) = self.raft.replica(part.group) else { continue };

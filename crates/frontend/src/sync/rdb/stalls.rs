@@ -59,10 +59,7 @@ impl Exporter<'_> {
         let replica_of = |part: &ExportPart| self.raft.replica(part.group);
         match export.barrier {
             Barrier::Diskless => {
-                let part = export
-                    .parts
-                    .iter()
-                    .find(|part| replica_of(part).is_none_or(|replica| !replica.is_quiescent()))?;
+                let part = export.parts.iter().find(|part| !self.is_settled(part))?;
                 let why =
                     format!("a transaction on {} can't finish while the disk is full or hangs", part.group);
                 return Some((timeout, why));

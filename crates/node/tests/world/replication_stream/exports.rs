@@ -1,9 +1,9 @@
 //! An export needs no disk space on a single node, and ends with an error if it can't be produced.
 
 use super::{attach_replica, snapshot_range, streamed_commands};
-use crate::common::{Connection, World, converse, request};
+use crate::common::{Connection, World, converse, pipeline, receive_line, request};
 use base::Duration;
-use keyspace::rdb::file::{Item, Reader};
+use keyspace::rdb::file::{Item, Key, Reader};
 
 const KEYS: usize = 40;
 
@@ -23,6 +23,10 @@ fn request_rdb(world: &mut World, node: u32) -> Connection {
 
 fn count_exported_keys(world: &mut World) -> usize {
     let client = request_rdb(world, 1);
+    exported_keys(world, client).len()
+}
+
+fn exported_keys(world: &mut World, client: Connection) -> Vec<Key> {
     world.until_closed(client);
     let bytes = std::mem::take(&mut world.client(client).bytes);
     let (begin, end) = snapshot_range(&bytes).expect("the file is whole");
@@ -30,7 +34,7 @@ fn count_exported_keys(world: &mut World) -> usize {
     reader.feed(&bytes[begin..end]);
     reader.finish();
     let items = std::iter::from_fn(|| reader.next_item().expect("it is an RDB file"));
-    items.filter(|item| matches!(item, Item::Key(_))).count()
+    items.filter_map(|item| if let Item::Key(key) = item { Some(key) } else { None }).collect()
 }
 
 #[test]
@@ -110,5 +114,22 @@ fn export_outlasts_a_flush_or_another_export_at_any_of_its_steps() {
         world.send(other, &request(&[command]));
         world.run_for(Duration::from_secs(2));
         assert!(snapshot_range(&world.client(client).bytes).is_some(), "{command}: {}", world.take(client));
+    }
+}
+
+#[test]
+fn export_from_memory_never_parts_a_transaction_from_its_swap() {
+    let mut world = World::single();
+    let admin = world.connect(1);
+    for rounds in 0..10 {
+        converse(&mut world, admin, "FLUSHALL");
+        let client = world.connect(1);
+        converse(&mut world, client, "REPLCONF rdb-only 1");
+        world.send(admin, &pipeline("MULTI; SET a 1; SWAPDB 0 1; EXEC"));
+        (0..rounds).for_each(|_| _ = world.round());
+        world.send(client, &request(&["SYNC"]));
+        assert!(exported_keys(&mut world, client).iter().all(|key| key.database == 1), "{rounds}");
+        world.run_for(Duration::from_millis(500));
+        assert_eq!(receive_line(&mut world, admin), "+OK *2 +OK +OK");
     }
 }

@@ -44,6 +44,7 @@ use wait_queue::WaitQueue;
 pub(crate) mod admission;
 mod apply;
 mod backlog;
+mod entry_bounds;
 mod expiring_reads;
 pub mod expiry;
 mod lag;
@@ -102,6 +103,8 @@ pub struct Replica {
     batch_reads: Vec<PlacedRead>,
     /// The open batch must be fsynced before it is acknowledged.
     batch_needs_sync: bool,
+    /// Whether a client reads a revision in the open batch.
+    batch_shows_revision: bool,
     /// The last proposed entry that must be fsynced.
     sync_through: Index,
     /// The memory effects of pending operations.
@@ -182,6 +185,7 @@ impl Replica {
             batch_waiters: Vec::new(),
             batch_reads: Vec::new(),
             batch_needs_sync: false,
+            batch_shows_revision: false,
             sync_through: Index::ZERO,
             admission: Admission::default(),
             commit_history: Default::default(),
@@ -358,6 +362,7 @@ impl Replica {
         let reads = std::mem::take(&mut self.batch_reads);
         let barriers = std::mem::take(&mut self.txns.barriers);
         let memory = std::mem::take(&mut self.admission.batch);
+        self.batch_shows_revision = false;
         let needs_sync = std::mem::take(&mut self.batch_needs_sync);
         let has_maintenance = std::mem::take(&mut self.batch_has_maintenance);
         match self.raft.propose(batch.clone()) {

@@ -101,10 +101,10 @@ pub struct Bugs {
     pub watch_skips_missing_keys: bool,
     /// Other clients see a key expire while a transaction that has read it is undecided.
     pub expiry_ignores_readers: bool,
-    /// ACL DELUSER leaves out the users that its node doesn't know yet.
-    pub deluser_trusts_own_catalog: bool,
-    /// An export takes a replica's snapshot before that has reached the barrier.
-    pub export_ignores_lag: bool,
+    /// ACL DELUSER replies before its change is committed.
+    pub deluser_replies_early: bool,
+    /// An export takes a replica's last snapshot instead of a new one.
+    pub export_reuses_snapshot: bool,
     /// An attached Redis misses the changes that were applied while its snapshot was written.
     pub stream_drops_backlog: bool,
     /// Bugs in two-phase commit.

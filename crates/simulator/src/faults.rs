@@ -195,6 +195,11 @@ impl Injector {
         self.plan.iter().enumerate().map(|(number, planned)| (number, planned.at)).collect()
     }
 
+    /// Whether all faults are healed.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.stopped
+    }
+
     /// The number of faults injected so far.
     pub fn injected(&self) -> usize {
         self.injected

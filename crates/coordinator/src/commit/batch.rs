@@ -115,8 +115,10 @@ impl Coordinator {
         let is_plain = |part: &Transaction<'_>| {
             part.watched.is_empty() && part.write_set.is_none() && part.receipts.is_empty()
         };
+        // All members of a batch would get the same revision.
         let can_batch = parts.values().all(is_plain)
-            && commands().all(|command| command.spec.scope == Scope::Keys)
+            && commands()
+                .all(|it| it.spec.scope == Scope::Keys && it.spec.id != command::id::OBJECT_REVISION)
             && commands().any(|command| command.spec.is_write());
         let bytes = commands().map(|command| bytes_of(&command.args)).sum();
         let quorums =

@@ -165,9 +165,12 @@ impl Frontend<'_> {
         if names.contains(&DEFAULT) {
             return Err("ERR The 'default' user cannot be removed".into());
         }
-        let mut names: Vec<_> = names.iter().map(|name| Bytes::copy_from_slice(name)).collect();
-        if base::bug!(self.env.config().bugs.deluser_trusts_own_catalog) {
-            names.retain(|name| self.state.users.get(name).is_some());
+        let names = names.iter().map(|name| Bytes::copy_from_slice(name)).collect();
+        if base::bug!(self.env.config().bugs.deluser_replies_early) {
+            let change = base::codec::Encode::to_bytes(&CatalogCommand::DeleteUsers { names });
+            self.write(base::GroupId::META, env::request::Waiter::None, &shard::op::Op::Catalog(&change));
+            self.reply(connection, |reply| reply.count(1));
+            return Ok(());
         }
         self.change_catalog(connection, args, &CatalogCommand::DeleteUsers { names });
         Ok(())

@@ -8,7 +8,6 @@
 //! whose other parts are visible already.
 
 use super::Replica;
-use super::linked::HEADROOM_BYTES;
 use crate::forward::without_attempt;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::indexes::inline_steps;
@@ -27,7 +26,7 @@ use search::task::Task;
 use search::wire::Question;
 use shard::StateMachine;
 use shard::errors::RequestError;
-use shard::op::{DigestRequest, Op, decode_op};
+use shard::op::DigestRequest;
 
 /// A shorter pause fits into `request-timeout`.
 const HELD_UP_AFTER: Duration = Duration::from_secs(1);
@@ -39,28 +38,6 @@ impl Replica {
         let is_forked =
             self.is_applying() && self.pause != super::pause::Pause::Blocking && !self.split.awaits_disk;
         is_forked && now.since(self.forked_at) >= HELD_UP_AFTER
-    }
-
-    /// Proposes the open batch if `op` is long, since only an entry's first operation can be forked.
-    #[inline]
-    pub(super) fn end_batch_before(&mut self, cx: &mut Context, op: &Op<'_>) {
-        // A rejected batch is forwarded, and `op` would overtake it.
-        if !self.batch.is_empty()
-            && self.machine.is_long_write(op, cx.env.config().inline_work_bytes_max)
-            && self.raft.accepts(HEADROOM_BYTES)
-        {
-            base::mark!("long_write_begins_an_entry");
-            self.propose(cx);
-        }
-    }
-
-    /// Like `end_batch_before`, for an encoded operation.
-    pub(super) fn end_batch_before_encoded(&mut self, cx: &mut Context, mut op: &[u8]) {
-        if !self.batch.is_empty()
-            && let Ok(op) = decode_op(&mut op)
-        {
-            self.end_batch_before(cx, &op);
-        }
     }
 
     /// Starts the long write that begins `entry`, if there is one. Returns whether the entry must wait.

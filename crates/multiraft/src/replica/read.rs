@@ -154,6 +154,7 @@ impl Replica {
             return last.reads.push((last.waiters.len(), read));
         }
         if !self.batch.is_empty() {
+            self.record_placed_read(&read.query);
             self.batch_reads.push((self.batch_waiters.len(), read));
         } else if let Some(last) = self.inflight.back_mut() {
             last.reads.push((last.waiters.len(), read));

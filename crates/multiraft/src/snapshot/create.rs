@@ -97,7 +97,7 @@ impl Replica {
     /// Returns the id of a snapshot of the current state, beginning one if necessary. `None` if that isn't
     /// possible now, for example while the state has uncommitted changes.
     pub(crate) fn ensure_current_snapshot(&mut self, env: &mut Env) -> Option<SnapshotId> {
-        if self.has_current_snapshot() {
+        if self.has_current_snapshot() || base::bug!(env.config().bugs.export_reuses_snapshot) {
             return Some(self.snapshots.newest.id());
         }
         let has_advanced = self.machine.applied() > self.raft.snapshot_index();

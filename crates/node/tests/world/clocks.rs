@@ -209,13 +209,9 @@ fn first_transaction_of_a_node_succeeds_after_another_nodes_clock_was_ahead() {
     assert_eq!(world.call(early, "MSET a 1 b 1"), "+OK\r\n");
     for ahead_ms in [3_600_000, 0] {
         world.member(2).clock_ahead_ms = ahead_ms;
-        world.inject(2, node::api::Input::WallClock(world.wall().plus(ahead_ms)));
         world.run_for(Duration::from_secs(2));
     }
     assert_eq!(world.call(early, "MSET a 2 b 2"), "+OK\r\n");
-    for _ in 0..15 {
-        (1..=3).for_each(|node| world.inject(node, node::api::Input::WallClock(world.wall())));
-        world.run_for(Duration::from_secs(1));
-    }
+    world.run_for(Duration::from_secs(15));
     assert_eq!(world.call(other, "MSET a 3 b 3"), "+OK\r\n");
 }

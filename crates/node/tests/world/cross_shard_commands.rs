@@ -1,7 +1,7 @@
 //! Commands that read keys of several shards at once are atomic, and behave as they do on a single shard.
 
 use crate::common::{
-    Connection, RELEASE_0_1, World, assert_replies, config, converse, pipeline, receive_line, request,
+    Connection, RELEASE_0_1, World, assert_replies, config, pipeline, receive_line, request,
 };
 use base::{Duration, Rng};
 use node::Config;
@@ -562,7 +562,8 @@ fn lease_does_not_expire_in_the_middle_of_a_transaction() {
         world.run_for(Duration::from_secs(2));
         let (lease, data) = (world.key_led_by(2), world.key_led_by(3));
         let (holder, other) = (world.connect(1), world.connect(2));
-        assert_eq!(converse(&mut world, other, &format!("SET {data} 10; SET {lease} v PX 5")), "+OK +OK");
+        assert_eq!(world.call(other, &format!("SET {data} 10")), "+OK\r\n");
+        assert_eq!(world.call(other, &format!("SET {lease} v PX 5")), "+OK\r\n");
         world.member(3).paused = true;
         world.send(holder, &pipeline(&format!("MULTI; EXISTS {lease}; {command} {data}; EXEC")));
         world.run_for(Duration::from_millis(6));

@@ -352,21 +352,21 @@ fn a_job_reports_its_progress_across_a_split() {
 }
 
 #[test]
-fn pipeline_stays_in_order_on_a_single_node_that_restarts_during_a_split() {
-    for (before, after) in (0..8).flat_map(|before| (0..8).map(move |after| (before, after))) {
+fn pipeline_stays_in_order_on_a_single_node_whose_split_outlasts_the_hold() {
+    for writes in 0..5 {
         let mut world = World::with(Config { shards: 1, ..config() });
-        let client = world.connect(1);
-        world.send(client, &pipeline("SIHAI SPLIT 1"));
-        (0..before).for_each(|_| _ = world.round());
-        world.kill(1);
-        world.restart(1);
-        (0..after).for_each(|_| _ = world.round());
-        let client = world.connect(1);
-        world.send(client, &pipeline(&format!("SET {HIGH} 1; SET {LOW} 1")));
+        let (admin, client) = (world.connect(1), world.connect(1));
         world.run_for(Duration::from_secs(1));
-        let replies = world.take(client);
+        world.member(1).disk_budget = Some(writes);
+        world.exchange(admin, &pipeline("SIHAI SPLIT 1"));
+        world.send(client, &pipeline(&format!("SET {HIGH} 1; SET {LOW} 1")));
+        world.run_for(Duration::from_millis(3_500));
+        world.member(1).disk_budget = None;
+        world.resume_disk(1);
+        world.run_for(Duration::from_secs(1));
+        let (replies, reader) = (world.take(client), world.connect(1));
         assert_ne!(
-            converse(&mut world, client, &format!("EXISTS {HIGH}; EXISTS {LOW}")),
+            converse(&mut world, reader, &format!("EXISTS {HIGH}; EXISTS {LOW}")),
             ":0 :1",
             "{replies}"
         );

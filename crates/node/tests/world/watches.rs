@@ -72,3 +72,24 @@ fn a_script_loses_no_update_of_its_log_entry_after_revisions_were_raised() {
         [":1", ":2", "+OK *1 :3"]
     );
 }
+
+#[test]
+fn concurrent_holders_of_a_lock_get_different_fencing_tokens() {
+    for nodes in [1, 3] {
+        let mut world = World::cluster(nodes);
+        for commands in [
+            "MULTI; SET a v; OBJECT REVISION a; EXEC",
+            "MULTI; MSET a v b v; OBJECT REVISION a; EXEC",
+            "SET a v; OBJECT REVISION a; SET a v; OBJECT REVISION a",
+        ] {
+            let count = if commands.starts_with("MULTI") { 8 } else { 1 };
+            let clients = Vec::from_iter((0..count).map(|nth| world.connect(1 + nth % nodes as u32)));
+            clients.iter().for_each(|client| world.send(*client, &crate::common::pipeline(commands)));
+            world.run_for(base::Duration::from_secs(1));
+            let replies: String = clients.iter().map(|client| world.take(*client)).collect();
+            let tokens =
+                std::collections::BTreeSet::from_iter(replies.lines().filter(|it| it.starts_with(':')));
+            assert_eq!(tokens.len(), clients.len().max(2), "{commands} on {nodes} nodes: {replies}");
+        }
+    }
+}

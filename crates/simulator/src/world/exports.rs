@@ -22,7 +22,9 @@ impl<P: Program> World<P> {
         if let Some((request, sent)) = self.export {
             return self.await_export(request, sent);
         }
-        if self.awaits_export() && self.rngs.driver.chance(1, 4) {
+        // A split waits for exports, and the recovery waits for the split.
+        let is_recovering = self.injector.is_stopped() && self.workload.history.healthy_since.is_none();
+        if self.awaits_export() && !is_recovering && self.rngs.driver.chance(1, 4) {
             let host = self.rngs.driver.below(self.hosts.len() as u64) as usize;
             self.export =
                 Some((self.request(host, &["REPLCONF rdb-only 1".into(), "SYNC".into()]), self.now));

@@ -510,8 +510,8 @@ fn user_who_outlives_deletion_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
-fn export_of_a_lagging_replica_is_detected() {
-    EXPORT_OF_LAGGING_REPLICA.assert_detected_as(|violation| violation.checker == "exports");
+fn stale_export_is_detected() {
+    STALE_EXPORT.assert_detected_as(|violation| violation.checker == "exports");
 }
 
 #[test]

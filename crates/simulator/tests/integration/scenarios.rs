@@ -466,15 +466,13 @@ fn incarnation_removes_keys_only_once_it_has_its_number() {
     assert_safe([three_available_nodes()], &plan);
 }
 
-/// Regression: two clocks were years ahead at once. The values written then were rewritten, but the original
-/// deltas were requested and rejected forever.
+/// Of two nodes, neither can correct its clock. The values that one writes a year ahead are rewritten later,
+/// and the original deltas must not be requested and rejected forever.
 #[test]
 fn delta_from_the_future_is_accepted_once_clocks_are_corrected() {
-    const YEAR_MS: i64 = 365 * 86_400_000;
     let _mark = base::marks::expect("rejected_delta_repaired");
-    let ahead = |host| fault(0, 1_500, Fault::WallClock(host, (2 + host as i64) * YEAR_MS));
-    let plan = repeated(|_| vec![ahead(3), ahead(4)]);
-    assert_safe([Settings { hosts: 5, ..three_available_nodes() }], &plan);
+    let plan = repeated(|_| vec![fault(0, 1_500, Fault::WallClock(1, 365 * 86_400_000))]);
+    assert_safe([Settings { hosts: 2, clients: 0, ..three_available_nodes() }], &plan);
 }
 
 /// In each round one node is partitioned while the others write and then restart, so that no deltas are

@@ -185,7 +185,7 @@ impl Exporter<'_> {
                 let is_held = self.raft.replica(part.group).is_some_and(|replica| {
                     own || (replica.machine().has_prepared(id) && !replica.has_snapshot_lease(now))
                 });
-                if (is_held || base::bug!(self.env.config().bugs.export_ignores_lag))
+                if is_held
                     && let Some(begun) = self.raft.ensure_current_snapshot(self.env, part.group)
                     && let Some(replica) = self.raft.replica(part.group)
                 {

@@ -1,7 +1,7 @@
 //! An export needs no disk space on a single node, and ends with an error if it can't be produced.
 
 use super::{attach_replica, snapshot_range, streamed_commands};
-use crate::common::{Connection, World, converse, pipeline, receive_line, request};
+use crate::common::{Connection, World, converse, pipeline, request};
 use base::Duration;
 use keyspace::rdb::file::{Item, Key, Reader};
 
@@ -119,17 +119,18 @@ fn export_outlasts_a_flush_or_another_export_at_any_of_its_steps() {
 
 #[test]
 fn export_from_memory_never_parts_a_transaction_from_its_swap() {
-    let mut world = World::single();
-    let admin = world.connect(1);
-    for rounds in 0..10 {
-        converse(&mut world, admin, "FLUSHALL");
-        let client = world.connect(1);
-        converse(&mut world, client, "REPLCONF rdb-only 1");
-        world.send(admin, &pipeline("MULTI; SET a 1; SWAPDB 0 1; EXEC"));
-        (0..rounds).for_each(|_| _ = world.round());
-        world.send(client, &request(&["SYNC"]));
-        assert!(exported_keys(&mut world, client).iter().all(|key| key.database == 1), "{rounds}");
-        world.run_for(Duration::from_millis(500));
-        assert_eq!(receive_line(&mut world, admin), "+OK *2 +OK +OK");
+    let mut databases = Vec::new();
+    for writes in 0..10 {
+        let mut world = World::with(node::Config { shards: 1, ..crate::common::config() });
+        let admin = world.connect(1);
+        world.run_for(Duration::from_secs(1));
+        world.member(1).disk_budget = Some(writes);
+        world.exchange(admin, &pipeline("MULTI; SET a 1; SWAPDB 0 1; EXEC"));
+        let client = request_rdb(&mut world, 1);
+        world.run_for(Duration::from_secs(7));
+        world.member(1).disk_budget = None;
+        world.resume_disk(1);
+        databases.extend(exported_keys(&mut world, client).iter().map(|key| key.database));
     }
+    assert!(databases.contains(&1) && !databases.contains(&0), "{databases:?}");
 }

@@ -628,13 +628,13 @@ pub const EXPIRY_WITHIN_TRANSACTION: Case = Case {
 
 pub const USER_NOT_DELETED: Case = Case {
     faults: Random(Style::Restarts),
-    bug: |settings| settings.config.bugs.deluser_trusts_own_catalog = true,
+    bug: |settings| settings.config.bugs.deluser_replies_early = true,
     workloads: WorkloadSet { users: true, ..BASE_ONLY },
 };
 
-pub const EXPORT_OF_LAGGING_REPLICA: Case = Case {
-    faults: Scripted(scripts::delay_one_disk),
-    bug: |settings| settings.config.bugs.export_ignores_lag = true,
+pub const STALE_EXPORT: Case = Case {
+    faults: Random(Style::Mixed),
+    bug: |settings| settings.config.bugs.export_reuses_snapshot = true,
     workloads: WorkloadSet { exports: true, ..BASE_ONLY },
 };
 
@@ -718,7 +718,7 @@ pub const ALL: &[(&str, Case)] = &[
     ("command-on-stale-value", COMMAND_ON_STALE_VALUE),
     ("expiry-within-transaction", EXPIRY_WITHIN_TRANSACTION),
     ("user-not-deleted", USER_NOT_DELETED),
-    ("export-of-lagging-replica", EXPORT_OF_LAGGING_REPLICA),
+    ("stale-export", STALE_EXPORT),
     ("backlog-not-streamed", BACKLOG_NOT_STREAMED),
     ("copy-accepted", COPY_ACCEPTED),
     ("divergence-overlooked", DIVERGENCE_OVERLOOKED),

@@ -37,12 +37,6 @@ pub fn delay_one_host(world: &mut Cluster) {
     run_for(world, 40_000);
 }
 
-/// One host's replicas lag.
-pub fn delay_one_disk(world: &mut Cluster) {
-    world.start_fault(Fault::SlowDisk(1, 500), UNTIL_ENDED);
-    run_for(world, 10_000);
-}
-
 /// Every connection ends, and the next snapshots take long.
 pub fn restart_all_on_slow_disks(world: &mut Cluster) {
     (0..3).for_each(|host| _ = world.start_fault(Fault::SlowDisk(host, 50), UNTIL_ENDED));

@@ -106,18 +106,21 @@ fn the_demo_serves_four_nodes_and_cleans_up_after_sigterm() {
 #[test]
 fn a_cut_reaches_a_node_that_was_paused_or_killed() {
     let demo = Demo::start(Ports::for_demo());
-    let apply = |forms: &[&str]| {
+    let apply = |forms: &[&str], told: [&[bool]; 2]| {
         for form in forms {
             let response = demo.request("POST /demo/fault", form);
             assert!(!response.contains("notice"), "{form}: {response}");
         }
-        (demo.drop_commands(1, 4), demo.drop_commands(4, 1))
+        // A node writes its log on another thread, perhaps after its reply.
+        let logged = || [demo.drop_commands(1, 4), demo.drop_commands(4, 1)];
+        wait_for("the log lines", || (logged().concat().len() >= told.concat().len()).then_some(()));
+        assert_eq!(logged(), told, "{forms:?}");
     };
-    assert_eq!(apply(&["verb=pause&node=4", "verb=cut&node=1&peer=4"]), (vec![true], vec![]));
-    assert_eq!(apply(&["verb=start&node=4"]).1, [true]);
-    assert_eq!(apply(&["verb=kill&node=4", "verb=start&node=4"]).1, [true, true]);
-    assert_eq!(apply(&["verb=kill&node=4", "verb=heal&node=1&peer=4"]).0, [true, false]);
-    assert_eq!(apply(&["verb=start&node=4"]).1, [true, true]);
+    apply(&["verb=pause&node=4", "verb=cut&node=1&peer=4"], [&[true], &[]]);
+    apply(&["verb=start&node=4"], [&[true], &[true]]);
+    apply(&["verb=kill&node=4", "verb=start&node=4"], [&[true], &[true, true]]);
+    apply(&["verb=kill&node=4", "verb=heal&node=1&peer=4"], [&[true, false], &[true, true]]);
+    apply(&["verb=start&node=4"], [&[true, false], &[true, true]]);
 }
 
 #[test]

@@ -110,18 +110,14 @@ impl Stream {
 }
 
 impl WriteHalf {
-    /// Writes without blocking.
+    /// Writes without blocking. It bypasses tokio, which takes a socket for full until its runtime has polled
+    /// it.
     pub(crate) fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        write_with(self.tls.as_ref(), slices, |slices| match slices {
-            [one] => self.socket.try_write(one),
-            several => self.socket.try_write_vectored(several),
-        })
-    }
-
-    /// Writes without blocking, whatever tokio believes about the socket's readiness.
-    pub(crate) fn write_past_runtime(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let socket = socket2::SockRef::from(self.socket.as_ref());
-        write_with(self.tls.as_ref(), slices, |slices| socket.send_vectored(slices))
+        write_with(self.tls.as_ref(), slices, |slices| match slices {
+            [one] => socket.send(one),
+            several => socket.send_vectored(several),
+        })
     }
 }
 

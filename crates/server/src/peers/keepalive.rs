@@ -65,5 +65,5 @@ fn send_keepalive(output: &Output) {
     queue.push_keepalive();
     // Tokio's view of the socket's readiness is as stalled as the engine, which meets an error again in its
     // next write.
-    let _ = queue.write(&mut Vec::new(), |slices| socket.write_past_runtime(slices));
+    let _ = queue.write(&mut Vec::new(), |slices| socket.try_write(slices));
 }

@@ -71,6 +71,16 @@ fn the_engine_stops_only_after_the_last_replies_are_written() {
     });
 }
 
+#[test]
+fn a_socket_takes_output_before_its_thread_has_polled_it() {
+    run(async {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+        let _client = std::net::TcpStream::connect(listener.local_addr().expect("it is bound"));
+        let stream = crate::stream::Stream::plain(listener.accept().await.expect("it has a client").0);
+        assert_eq!(stream.write.try_write(&[std::io::IoSlice::new(b"last")]).ok(), Some(4));
+    });
+}
+
 async fn timeout<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(WAIT_TIMEOUT, future).await.expect("it doesn't hang")
 }

@@ -1,7 +1,7 @@
 //! The cost of a command follows its change, and not the size of the data. Work is counted, never timed: as
 //! allocated bytes, written bytes and log entries.
 
-use crate::common::allocations::allocated_bytes;
+use crate::allocations::allocated_bytes;
 use crate::common::{Connection, World, config, request};
 use base::Duration;
 use node::Config;

@@ -5,6 +5,8 @@
 mod acl;
 /// Admission control.
 mod admission;
+/// Counts allocated bytes, for `costs`.
+mod allocations;
 /// Log lines for destructive commands.
 mod audit;
 /// Available databases.

@@ -2,8 +2,6 @@
 //! the test advances. Inputs are processed in the order of submission, so every run of a test is identical.
 #![allow(dead_code, reason = "every test binary uses a part of it")]
 
-pub mod allocations;
-
 use base::codec::{Decode, Decoder, Encode};
 use base::{Core, Duration, GroupId, Index, NodeId, Outbox, Rng, Time, UnixMillis};
 use bytes::Bytes;

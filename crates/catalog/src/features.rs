@@ -104,6 +104,10 @@ features! {
     LoggedWatches = 26,
     /// The TTL of a hash field in an available database is an element of its own.
     FieldTtls = 26,
+    /// A Prepare may have locks beside those of its upload.
+    LocksBesideUploads = 26,
+    /// The elements that are rewritten after clocks were ahead name their originals.
+    ElementCopies = 26,
     /// A job's start can load its library.
     JobLoad = 26,
     /// A backup takes marks while a split is open, since the shard's leader knows when to refuse.

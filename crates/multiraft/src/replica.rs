@@ -24,6 +24,7 @@ use base::{
     UnixMillis,
 };
 use bytes::Bytes;
+use entry_bounds::BatchEnd;
 use env::Env;
 use env::api::{Config, Level};
 use env::events::NodeEvent;
@@ -103,8 +104,7 @@ pub struct Replica {
     batch_reads: Vec<PlacedRead>,
     /// The open batch must be fsynced before it is acknowledged.
     batch_needs_sync: bool,
-    /// Whether a client reads a revision in the open batch.
-    batch_shows_revision: bool,
+    batch_end: BatchEnd,
     /// The last proposed entry that must be fsynced.
     sync_through: Index,
     /// The memory effects of pending operations.
@@ -185,7 +185,7 @@ impl Replica {
             batch_waiters: Vec::new(),
             batch_reads: Vec::new(),
             batch_needs_sync: false,
-            batch_shows_revision: false,
+            batch_end: BatchEnd::Open,
             sync_through: Index::ZERO,
             admission: Admission::default(),
             commit_history: Default::default(),
@@ -362,11 +362,11 @@ impl Replica {
         let reads = std::mem::take(&mut self.batch_reads);
         let barriers = std::mem::take(&mut self.txns.barriers);
         let memory = std::mem::take(&mut self.admission.batch);
-        self.batch_shows_revision = false;
+        let is_valid = std::mem::take(&mut self.batch_end) != BatchEnd::Missed;
         let needs_sync = std::mem::take(&mut self.batch_needs_sync);
         let has_maintenance = std::mem::take(&mut self.batch_has_maintenance);
-        match self.raft.propose(batch.clone()) {
-            Ok(index) => {
+        match is_valid.then(|| self.raft.propose(batch.clone())) {
+            Some(Ok(index)) => {
                 if needs_sync {
                     self.sync_through = index;
                 }
@@ -393,7 +393,7 @@ impl Replica {
                     is_overdue: false,
                 });
             }
-            Err(_) => {
+            Some(Err(_)) | None => {
                 self.admission.release(memory);
                 self.requeue_batch(cx, &batch, waiters, reads);
                 // Reattach the barriers to the entries still in flight.

@@ -212,9 +212,12 @@ impl Replica {
     }
 
     /// Whether a read must follow the proposals so far. The applied state of a busy key may never be free of
-    /// locks, but a position in the log is.
+    /// locks, but a position in the log is. A read that awaits an entry's time must wait for the locks at that
+    /// position: confirming it again and again would never end on a sole voter.
     fn needs_log_position(&self, env: &Env, session: SessionId, query: &[u8]) -> bool {
-        self.has_pending_writes(env, session) || self.blocks_query(query, false)
+        self.has_pending_writes(env, session)
+            || self.blocks_query(query, false)
+            || self.blocks_query(query, true) && (self.must_apply_first() || self.is_past_time_bound(env))
     }
 
     /// Puts a read at the head of its session again. It has met a lock since its session let it pass.

@@ -6,15 +6,31 @@
 use super::linked::HEADROOM_BYTES;
 use super::{BATCH_BYTES, Replica};
 use crate::shared::Context;
+use shard::op::upload::UploadOp;
 use shard::op::{Op, decode_op};
+
+/// Whether the open batch takes more operations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum BatchEnd {
+    /// It does.
+    #[default]
+    Open,
+    /// It ends with the read of a revision.
+    Due,
+    /// Raft had no room when it should have ended, so it is returned to its waiters.
+    Missed,
+}
 
 impl Replica {
     /// Proposes the open batch, unless `op` may join it. `op` must be added next.
     #[inline]
     pub(super) fn end_batch_before(&mut self, cx: &mut Context, op: &Op<'_>) {
         // Raft must have room: a rejected batch is forwarded, and `op` would overtake it.
-        if self.batch_shows_revision && self.raft.accepts(2 * BATCH_BYTES) {
+        if self.batch_end == BatchEnd::Due && self.raft.accepts(2 * BATCH_BYTES) {
             self.propose(cx);
+        } else if self.batch_end != BatchEnd::Open {
+            self.batch_end = BatchEnd::Missed;
+            return;
         } else if !self.batch.is_empty()
             && self.machine.is_long_write(op, cx.env.config().inline_work_bytes_max)
             && self.raft.accepts(HEADROOM_BYTES)
@@ -22,7 +38,9 @@ impl Replica {
             base::mark!("long_write_begins_an_entry");
             self.propose(cx);
         }
-        self.batch_shows_revision |= reads_revision(op);
+        if may_read_revision(op) {
+            self.batch_end = BatchEnd::Due;
+        }
     }
 
     /// Like `end_batch_before`, for an encoded operation.
@@ -33,13 +51,21 @@ impl Replica {
     }
 
     /// Records a read that is placed at the end of the open batch.
-    pub(super) fn record_placed_read(&mut self, mut query: &[u8]) {
-        self.batch_shows_revision |= decode_op(&mut query).is_ok_and(|op| reads_revision(&op));
+    pub(super) fn record_placed_read(&mut self, query: &[u8]) {
+        if self.batch_end == BatchEnd::Open && queries_revision(query) {
+            self.batch_end = BatchEnd::Due;
+        }
     }
+}
+
+/// Whether a read asks for a revision, and so may only be placed at the end of an entry.
+pub(super) fn queries_revision(mut query: &[u8]) -> bool {
+    decode_op(&mut query).is_ok_and(|op| may_read_revision(&op))
 }
 
 /// A Prepare needn't count: its locks keep other changes out of its entry.
 #[inline]
-fn reads_revision(op: &Op<'_>) -> bool {
-    op.commands().iter().any(|command| command.spec.id == command::id::OBJECT_REVISION)
+fn may_read_revision(op: &Op<'_>) -> bool {
+    matches!(op, Op::Upload(UploadOp::Execute(_)))
+        || op.commands().iter().any(|command| command.spec.id == command::id::OBJECT_REVISION)
 }

@@ -156,8 +156,8 @@ impl Replica {
                 // The rejection must be logged, or a duplicate of the request could be accepted later.
                 prepare.operations = lock_set::rejection(&rejection.to_resp());
             }
-            self.lock_expiring_keys(cx.env, prepare);
             self.add_uploaded_locks(cx, prepare);
+            self.lock_expiring_keys(cx.env, prepare);
         }
         let span = if cx.env.tracer().is_on() { SpanId::of_request(&request.body) } else { None };
         let key = span.map(|span_id| TraceKey::Span(self.group, span_id));
@@ -214,7 +214,7 @@ impl Replica {
                         cx.env.trace(key, self.group, Kind::Locks, locks);
                         cx.env.tracer_mut().alias(key, TraceKey::Proposal(self.group, token));
                     }
-                    let operation = super::upload::without_uploaded_locks(operation);
+                    let operation = self.without_uploaded_locks(operation);
                     self.write(cx, Waiter::Participant(token), &Op::Txn(&operation.to_bytes()));
                 }
                 Effect::Reply { to, reply } => {

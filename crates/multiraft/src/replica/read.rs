@@ -2,11 +2,13 @@
 //! one, or at a position in the log if it must follow its client's earlier commands.
 
 use super::Replica;
+use super::entry_bounds::queries_revision;
 use super::long_operations::{answer_search, start_long_read};
 use super::wakeup::ATTEMPT_REPLY;
 use crate::shared::{Context, DeferredRead};
 use base::{GroupId, Index, NodeId, UnixMillis};
 use bytes::Bytes;
+use env::Env;
 use env::api::LongWork;
 use env::request::{Outcome, Request, Waiter};
 use env::trace::record::Kind;
@@ -66,16 +68,20 @@ impl Replica {
         if self.must_apply_first() {
             return None;
         }
-        let wall = self.time(cx.env);
-        let volatile = self.machine.next_expiry().is_some();
-        if volatile && wall > self.machine.time_bound() {
+        if self.is_past_time_bound(cx.env) {
             self.propose_tick(cx);
             return None;
         }
         let proposed = self.inflight.front().map_or(self.machine.time_bound(), |first| first.time);
-        let time = wall.min(self.machine.time_bound()).min(proposed).max(self.machine.time());
+        let time = self.time(cx.env).min(self.machine.time_bound()).min(proposed).max(self.machine.time());
         self.last_time = self.last_time.max(time);
         Some(time)
+    }
+
+    /// Whether a key may have expired since the logged upper bound of the time.
+    #[inline]
+    pub(crate) fn is_past_time_bound(&self, env: &Env) -> bool {
+        self.machine.next_expiry().is_some() && self.time(env) > self.machine.time_bound()
     }
 
     /// Whether reads wait for an entry. A committed one that isn't applied may be a split, whose new shard
@@ -128,7 +134,10 @@ impl Replica {
             cx.complete(self.group, read.waiter, Outcome::NotLeader(Some(Request::Read(read.query))));
         } else if self.blocks_query(&read.query, is_placed) {
             self.handle_locked_read(cx, read);
-        } else if let Some((entry, pos)) = earlier.filter(|_| self.raft.lease_read(cx.env.now()).is_ok()) {
+        } else if let Some((entry, pos)) = earlier
+            && self.raft.lease_read(cx.env.now()).is_ok()
+            && !queries_revision(&read.query)
+        {
             // Place it right after that read, not after everything since, or the reads of a busy session
             // would wait for each other forever.
             let reads = self.inflight.get_mut(entry).map_or(&mut self.batch_reads, |entry| &mut entry.reads);

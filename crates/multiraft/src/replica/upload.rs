@@ -54,14 +54,18 @@ impl Replica {
             self.propose_tick(cx);
         }
     }
-}
 
-/// Removes what `add_uploaded_locks` has added, before the operation is logged.
-pub(super) fn without_uploaded_locks(mut operation: Operation) -> Operation {
-    if let Operation::Prepare(prepare) = &mut operation
-        && UploadId::of_part(&prepare.operations).is_some()
-    {
-        prepare.locks = Locks::default();
+    /// Removes what `add_uploaded_locks` has added, before the operation is logged.
+    pub(super) fn without_uploaded_locks(&self, mut operation: Operation) -> Operation {
+        if let Operation::Prepare(prepare) = &mut operation
+            && let Some(id) = UploadId::of_part(&prepare.operations)
+        {
+            let uploaded = self.machine.uploads().part(id).map(|part| part.locks).unwrap_or_default();
+            // `lock_expiring_keys` changes only modes, so the positions are equal.
+            let stronger =
+                prepare.locks.iter().zip(uploaded.iter()).filter(|(own, its)| own.mode != its.mode);
+            prepare.locks = Locks::new(stronger.map(|(own, _)| own.clone()));
+        }
+        operation
     }
-    operation
 }

@@ -555,8 +555,8 @@ fn timed_out_read_is_not_reported_as_unknown() {
 /// gone comes after a holder who has found it alive.
 #[test]
 fn lease_does_not_expire_in_the_middle_of_a_transaction() {
-    let is_serial = |command: &str, has_bug| {
-        let mut config = config();
+    let is_serial = |command: &str, padding: usize, has_bug| {
+        let mut config = Config { piece_bytes: 64, ..config() };
         config.bugs.expiry_ignores_readers = has_bug;
         let mut world = World::cluster_with(3, config);
         world.run_for(Duration::from_secs(2));
@@ -565,7 +565,8 @@ fn lease_does_not_expire_in_the_middle_of_a_transaction() {
         assert_eq!(world.call(other, &format!("SET {data} 10")), "+OK\r\n");
         assert_eq!(world.call(other, &format!("SET {lease} v PX 5")), "+OK\r\n");
         world.member(3).paused = true;
-        world.send(holder, &pipeline(&format!("MULTI; EXISTS {lease}; {command} {data}; EXEC")));
+        let absent = format!("{{{lease}}}{}", "x".repeat(padding));
+        world.send(holder, &pipeline(&format!("MULTI; EXISTS {lease} {absent}; {command} {data}; EXEC")));
         world.run_for(Duration::from_millis(6));
         let is_gone = world.exchange(other, &pipeline(&format!("EXISTS {lease}"))) == ":0\r\n";
         let writer = world.connect(3);
@@ -579,7 +580,26 @@ fn lease_does_not_expire_in_the_middle_of_a_transaction() {
         assert!(seen.ends_with(":21") || seen.ends_with(" 20"), "{seen}");
         !(is_gone && seen.contains("*2 :1 "))
     };
-    for command in ["GET", "INCR"] {
-        assert_eq!([false, true].map(|has_bug| is_serial(command, has_bug)), [true, false], "{command}");
+    // The last is uploaded.
+    for (command, padding) in [("GET", 0), ("INCR", 0), ("INCR", 400)] {
+        assert_eq!(
+            [false, true].map(|has_bug| is_serial(command, padding, has_bug)),
+            [true, false],
+            "{command} {padding}"
+        );
     }
+}
+
+/// A sole voter confirms a read at once. It must not do so over and over while the read can't be served.
+#[test]
+fn forwarded_read_waits_for_a_prepare_on_a_slow_disk() {
+    let mut world = World::cluster_with(2, Config { lease_reads: false, ..config() });
+    let (writer, reader) = (world.connect(1), world.connect(2));
+    assert_eq!(world.call(writer, "SET a 1 EX 100"), "+OK\r\n");
+    world.run_for(Duration::from_secs(1));
+    world.member(1).disk_hangs = true;
+    assert_eq!(world.exchange(writer, &pipeline("MSET a 2 b 2")), "");
+    assert_eq!(world.exchange(reader, &pipeline("GET a")), "");
+    world.resume_disk(1);
+    assert_eq!(receive_line(&mut world, reader), "$1 2");
 }

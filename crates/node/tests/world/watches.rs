@@ -93,3 +93,16 @@ fn concurrent_holders_of_a_lock_get_different_fencing_tokens() {
         }
     }
 }
+
+#[test]
+fn uploaded_transactions_get_different_fencing_tokens() {
+    use crate::common::{config, pipeline, receive_line};
+    let mut world = World::cluster_with(3, node::Config { shards: 1, piece_bytes: 64, ..config() });
+    let follower = 1 + world.leader_of("a") % 3;
+    let clients = [(); 4].map(|()| world.connect(follower));
+    let uploaded = format!("MULTI; SET a {}; OBJECT REVISION a; EXEC", "x".repeat(400));
+    clients.iter().for_each(|client| world.send(*client, &pipeline(&uploaded)));
+    world.run_for(base::Duration::from_secs(1));
+    let replies = clients.map(|client| receive_line(&mut world, client));
+    assert_eq!(std::collections::BTreeSet::from(replies.clone()).len(), 4, "{replies:?}");
+}

@@ -144,7 +144,8 @@ impl Uploads {
         let Some(id) = UploadId::of_part(&prepare.operations) else { return };
         match self.part(id) {
             Some(Part { locks, checks, operations }) => {
-                (prepare.locks, prepare.checks, prepare.operations) = (locks, checks, operations);
+                prepare.locks = twophase::Locks::new(locks.iter().chain(prepare.locks.iter()).cloned());
+                (prepare.checks, prepare.operations) = (checks, operations);
             }
             None => prepare.operations = lock_set::rejection(UPLOAD_LOST),
         }

@@ -71,7 +71,8 @@ impl OpenSwap {
         self.databases.values().any(|id| *id == database)
     }
 
-    fn remaining(&self) -> &[Pair] {
+    /// The pairs that it has yet to exchange.
+    pub fn remaining(&self) -> &[Pair] {
         &self.pairs[self.committed as usize..]
     }
 }

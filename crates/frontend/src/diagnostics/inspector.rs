@@ -9,6 +9,7 @@ use catalog::Catalog;
 use catalog::backup::RESTORE_KEY;
 use catalog::settings::{balance, upgrade};
 use catalog::state::databases::is_available;
+use catalog::state::swaps::Pair;
 use coordinator::Coordinator;
 use env::Env;
 use env::faults::Fault;
@@ -119,12 +120,27 @@ impl<'a> Inspector<'a> {
                 .warnings
                 .push("a restore is running, or was interrupted: the same command resumes it".into());
         }
+        status.warnings.extend(self.stuck_swap_warning());
         status.notes = self.placement_notes(meta);
         status.primary = self.raft.primary(self.env);
         (status.not_ready, status.changes) = self.assess_readiness(meta);
         status.ready = status.not_ready.is_empty();
         status.is_empty = self.is_empty(meta, &status);
         status
+    }
+
+    /// Names the databases of a swap that can't end, although their shards may serve.
+    fn stuck_swap_warning(&self) -> Option<String> {
+        let swaps = &self.raft.view().swaps;
+        let is_stuck =
+            swaps.fenced().next().is_some() && self.raft.lacks_majority(self.env, base::GroupId::META);
+        let pairs = swaps.open().filter(|_| is_stuck)?.remaining().iter();
+        let databases = Vec::from_iter(pairs.map(|Pair(a, b)| format!("{} and {}", a.0, b.0))).join(", ");
+        Some(format!(
+            "databases {databases} can't be used through node {} until it reaches a majority of the meta group, \
+             which must end their SWAPDB",
+            self.env.me()
+        ))
     }
 
     /// Whether a local replica holds the record of a restore, or release 0.2.0 has left one.

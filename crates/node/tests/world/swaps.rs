@@ -483,3 +483,20 @@ fn a_shard_confirms_a_name_while_the_meta_group_has_no_majority() {
         }
     }
 }
+
+#[test]
+fn the_status_names_a_swap_that_waits_for_the_meta_group() {
+    let mut stuck = 0;
+    for rounds in (2..20).step_by(3) {
+        let (mut world, client, _) = cluster(1);
+        world.send(client, &pipeline("SWAPDB 0 1"));
+        (0..rounds).for_each(|_| _ = world.round());
+        world.isolate(1);
+        world.run_for(Duration::from_secs(3));
+        let warnings = world.status(1).warnings;
+        stuck += warnings.iter().filter(|it| it.starts_with("databases 0 and 1 can't be used")).count();
+        world.heal();
+        world.until("the swap has ended", |world| world.status(1).warnings.is_empty());
+    }
+    assert!(stuck > 0);
+}

@@ -90,6 +90,11 @@ impl Exporter<'_> {
         })
     }
 
+    /// Whether an export has requested or taken snapshots, which those of another would replace.
+    fn has_export_past_waiting(&self) -> bool {
+        self.exports.values().any(|it| !matches!(it.barrier, Barrier::Waiting { .. } | Barrier::Diskless))
+    }
+
     /// Starts the barrier transaction, if a replica of every shard is ready.
     pub(super) fn request_barrier(&mut self, export_id: u64) {
         let now = self.env.now();
@@ -107,12 +112,7 @@ impl Exporter<'_> {
         {
             return self.fail_export(export_id, &RequestError::NoQuorum(group).to_resp());
         }
-        // Its snapshots would replace the other's.
-        let is_behind_another = self
-            .exports
-            .values()
-            .any(|it| !matches!(it.barrier, Barrier::Waiting { .. } | Barrier::Diskless));
-        if is_behind_another || !parts.iter().all(|part| self.is_part_ready(part)) {
+        if self.has_export_past_waiting() || !parts.iter().all(|part| self.is_part_ready(part)) {
             return;
         }
         let lock_database = |database: DatabaseId| Lock { database, key: None, mode: Mode::Shared };

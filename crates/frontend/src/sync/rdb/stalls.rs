@@ -83,6 +83,9 @@ impl Exporter<'_> {
         {
             return Some((timeout, format!("{group} has no leader")));
         }
+        if matches!(export.barrier, Barrier::Waiting { .. }) && self.is_exporting() {
+            return None;
+        }
         let unready = export.parts.iter().find(|part| !self.is_part_ready(part));
         let Some(part) = unready.filter(|_| matches!(export.barrier, Barrier::Waiting { .. })) else {
             let why = export.stall.last_failure.as_deref().unwrap_or("not all shards have answered");
@@ -90,11 +93,7 @@ impl Exporter<'_> {
         };
         let group = part.group;
         match replica_of(part).filter(|_| !part.is_remote) {
-            Some(replica)
-                if self.is_exporting() || replica.is_snapshotting() || replica.has_snapshot_lease(now) =>
-            {
-                None
-            }
+            Some(replica) if replica.is_snapshotting() || replica.has_snapshot_lease(now) => None,
             Some(_) => Some((
                 timeout,
                 format!("this node's replica of {group} is catching up, or waits for a transaction"),

@@ -38,6 +38,8 @@ pub struct Bugs {
     pub bitmaps_are_one_value: bool,
     /// The deletion of a bitmap leaves no mark for a concurrent compaction.
     pub compaction_survives_deletion: bool,
+    /// A copy that was made after a clock was ahead stays, although its original was deleted.
+    pub copies_outlive_originals: bool,
     /// The contexts of merged ranges aren't recorded.
     pub no_range_contexts: bool,
     /// A repair commits even if some ranges include batches that others lack.

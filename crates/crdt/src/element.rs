@@ -176,6 +176,8 @@ const IS_FOREIGN: u8 = 1 << 4;
 const HAS_BASE: u8 = 1 << 5;
 const HAS_BASELINE: u8 = 1 << 6;
 const HAS_LABEL: u8 = 1 << 7;
+/// Begins the prefix of a copy, which names its original. No member is foreign, so no payload begins so.
+const COPY: u8 = IS_FOREIGN;
 
 /// Enough bytes for most counter payloads.
 const COUNTER_BYTES: usize = 64;
@@ -198,10 +200,25 @@ pub(crate) fn take_origin(rest: &mut &[u8]) -> Result<Origin, DecodeError> {
     Ok(Origin { node: NodeId(node), incarnation: take_u64(rest)? })
 }
 
-/// Whether an encoded payload is a counter.
+/// Takes the prefix of a copy, if there is one, and returns the dot of its original.
 #[inline]
-pub(crate) fn is_counter(payload: &[u8]) -> bool {
-    payload.first().is_some_and(|head| head & KIND == COUNTER)
+fn take_original(rest: &mut &[u8]) -> Result<Option<Dot>, DecodeError> {
+    let Some(prefix) = rest.strip_prefix(&[COPY]) else { return Ok(None) };
+    *rest = prefix;
+    Ok(Some(Dot { origin: take_origin(rest)?, sequence: varint(rest)? }))
+}
+
+/// An encoded payload without the prefix of a copy.
+#[inline]
+fn body(mut payload: &[u8]) -> &[u8] {
+    take_original(&mut payload).expect("elements are validated on input");
+    payload
+}
+
+/// Whether a payload that begins with these bytes may be a counter.
+#[inline]
+pub(crate) fn may_be_counter(header: &[u8]) -> bool {
+    header.first().is_some_and(|head| head & KIND == COUNTER || *head == COPY)
 }
 
 /// The dots of these elements.
@@ -259,6 +276,7 @@ impl<'a> Payload<'a> {
     /// The inverse of `Payload::encode`.
     pub(crate) fn decode(mut bytes: &'a [u8], dot_origin: Origin) -> Result<Self, DecodeError> {
         let rest = &mut bytes;
+        take_original(rest)?;
         if rest.is_empty() {
             return Ok(Self { ttl: Ttl::default(), content: Content::Member });
         }
@@ -347,6 +365,20 @@ impl Element {
         Self { dot, payload: payload.encode(dot.origin) }
     }
 
+    /// Like `Element::new`, for a copy of the element that had the dot `original`.
+    pub(crate) fn copy(dot: Dot, original: Dot, payload: &Payload<'_>) -> Self {
+        let mut prefix = Vec::from([COPY]);
+        put_origin(&mut prefix, original.origin);
+        put_varint(&mut prefix, original.sequence);
+        Self { dot, payload: InlineBytes::concat(&prefix, &payload.encode(dot.origin)) }
+    }
+
+    /// The dot of its original, if it is a copy.
+    #[inline]
+    pub(crate) fn original(&self) -> Option<Dot> {
+        take_original(&mut &self.payload[..]).expect("elements are validated on input")
+    }
+
     /// Decodes the payload, which was validated on input.
     pub(crate) fn decode(&self) -> Payload<'_> {
         Payload::decode(&self.payload, self.dot.origin).expect("elements are validated on input")
@@ -355,7 +387,7 @@ impl Element {
     /// The first payload byte. It is enough for most checks, and counters are slow to decode.
     #[inline]
     fn head(&self) -> u8 {
-        self.payload.first().copied().unwrap_or(0)
+        body(&self.payload).first().copied().unwrap_or(0)
     }
 
     /// Whether it has a key or field deadline.
@@ -367,14 +399,20 @@ impl Element {
     /// Its deadlines and its label.
     #[inline]
     pub(crate) fn ttl(&self) -> Ttl {
-        let Some((head, mut rest)) = self.payload.split_first() else { return Ttl::default() };
+        let Some((head, mut rest)) = body(&self.payload).split_first() else { return Ttl::default() };
         Ttl::decode(*head, &mut rest).expect("elements are validated on input")
     }
 
-    /// The later of its stamp and its label's time, or 0.
+    /// The writer's hybrid logical clock, if it is a register, or 0. The stamp of a copy only identifies it.
+    #[inline]
+    pub(crate) fn clock(&self) -> u64 {
+        self.register().filter(|_| self.original().is_none()).map_or(0, |register| register.stamp.time)
+    }
+
+    /// The later of that clock and its label's time.
     #[inline]
     pub(crate) fn time_ms(&self) -> u64 {
-        let stamped = self.register().map_or(0, |register| register.stamp.time >> 16);
+        let stamped = self.clock() >> 16;
         self.label().map_or(stamped, |label| label.written_ms.max(stamped))
     }
 
@@ -421,7 +459,7 @@ impl Element {
     /// Whether it is a counter.
     #[inline]
     pub(crate) fn is_counter(&self) -> bool {
-        is_counter(&self.payload)
+        self.head() & KIND == COUNTER
     }
 
     /// Whether it is a counter of which some or all increments were deleted.
@@ -458,6 +496,16 @@ mod tests {
     fn counter_without_increment_or_baseline_is_rejected() {
         assert_eq!(Payload::decode(&[COUNTER, 5, 0, 0], A), Err(DecodeError::Invalid("an empty counter")));
         assert!(Payload::decode(&[COUNTER, 5, 1, 0], A).is_ok());
+    }
+
+    #[test]
+    fn encoding_of_a_copy_is_stable() {
+        let payload = Payload { ttl: Ttl::of_key(Deadline(300)), content: Content::Member };
+        let original = Dot { origin: B, sequence: 5 };
+        let copy = Element::copy(Dot { origin: A, sequence: 7 }, original, &payload);
+        assert_eq!(hex(&copy.payload), "10 ac020900000000000000 05 04 ac02".replace(' ', ""));
+        assert_eq!((copy.original(), copy.ttl(), copy.decode()), (Some(original), payload.ttl, payload));
+        assert!(Payload::decode(&copy.payload[..4], A).is_err());
     }
 
     #[test]

@@ -52,7 +52,7 @@
 //! | `generation`, `expiry`, `field_ttl`, `field_expiry`, `bitmap` | TTLs, and changes of single bits |
 //! | `batch`, `encoding`, `merge`, `materialize` | producing and merging deltas |
 //! | `repair`, `range_contexts`, `staged`, `deferred` | anti-entropy |
-//! | `collect`, `inherit`, `retire`, `rewind` | garbage collection, and clock correction |
+//! | `collect`, `inherit`, `retire`, `rewind`, `copies` | garbage collection, and clock correction |
 //! | `snapshot`, `rules` | persistence, and behaviour that depends on the cluster version |
 //! | `annotations`, `prefetch`, `name_map` | memory and speed |
 //!
@@ -79,6 +79,8 @@ pub mod bugs;
 mod cell;
 /// Garbage collection of what all replicas have seen.
 mod collect;
+/// Copies of elements that were written under a wrong clock.
+mod copies;
 /// The elements of one database, with digests and expiry indexes.
 mod data;
 /// Flushes that wait for their causal dependencies.
@@ -137,6 +139,7 @@ pub use collect::{Garbage, Stable};
 pub use materialize::MaterializedView;
 pub use merge::{MergeError, MergeOutcome};
 pub use prefetch::Prefetch;
+pub use rewind::Rewrite;
 pub use rules::Rule;
 pub use snapshot::BadChunk;
 pub use store::{CrdtStats, Store};

@@ -4,6 +4,7 @@
 
 use crate::batch::VERSION;
 use crate::cell;
+use crate::copies;
 use crate::data::{FULL_RANGE, Location, Position};
 use crate::element::{Element, Elements};
 use crate::encoding::{Item, Part, Reader, take_fixed_origin};
@@ -143,6 +144,12 @@ impl Store {
             return MergeOutcome::Duplicate;
         }
         let locs: Vec<Option<Location<'_>>> = items.iter().map(|item| self.location_of(item)).collect();
+        let mut outdated = Vec::new();
+        for item in &items {
+            if let Item::Part { database, key, part, new, .. } = item {
+                outdated.extend(self.outdated_copies((*database, key, *part), new, keyspace));
+            }
+        }
         let (mut touched, mut flushes, mut evicted) = (Vec::new(), Vec::new(), Vec::new());
         for (index, item) in items.into_iter().enumerate() {
             if index % PREFETCH_BATCH_MAX == 0 {
@@ -179,6 +186,7 @@ impl Store {
         }
         self.pending_flushes.extend(flushes);
         self.advance_context();
+        self.remove_copies(outdated, &mut touched, keyspace);
         self.finish_merge(touched, keyspace);
         for (database, key) in evicted {
             keyspace.with(database, &mut |keyspace| self.report_eviction(key, keyspace));
@@ -259,14 +267,12 @@ impl Store {
     ) {
         new.retain(|element| !self.has_seen(loc.database, loc.at, element.dot));
         self.mark_removed(removed);
-        for register in new.iter().filter_map(Element::register) {
-            self.clock = self.clock.max(register.stamp.time);
-        }
+        self.clock = new.iter().map(|element| copies::clock_of(element, loc.part)).fold(self.clock, u64::max);
         for label in new.iter().filter_map(Element::label) {
             self.rules.has_generations = true;
             self.observe_time(label.written_ms);
         }
-        self.rules.has_field_ttls |= field_ttl::has_ttls(&new);
+        self.rules.has_field_ttls |= field_ttl::has_ttls(&new) || copies::has_copies(&new);
         if self.dropped.contains(&loc.database) || (new.is_empty() && removed.is_empty()) {
             return;
         }

@@ -191,7 +191,10 @@ impl Store {
         self.check_own_retirement(seen, keyspace);
         let remote: BTreeSet<Dot> = fetched.elements().map(|element| element.dot).collect();
         let is_removed = |element: &Element| seen.contains(element.dot) && !remote.contains(&element.dot);
-        let mut touched = Vec::new();
+        let (mut touched, mut outdated) = (Vec::new(), Vec::new());
+        for (database, key, part, new) in parts {
+            outdated.extend(self.outdated_copies((*database, key, *part), new, keyspace));
+        }
         let databases: Vec<DatabaseId> = self.databases.keys().copied().collect();
         for database in databases {
             self.remove_in_range(database, (first, last), is_removed, &mut touched, keyspace);
@@ -206,6 +209,7 @@ impl Store {
                 self.merge_part(loc, &[], new.clone(), &mut touched, keyspace);
             }
         }
+        self.remove_copies(outdated, &mut touched, keyspace);
         touched
     }
 

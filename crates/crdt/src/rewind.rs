@@ -1,7 +1,8 @@
 //! Recovery after a node's time ran ahead, which happens if its clock is wrong while it has no contact with
-//! other nodes.
+//! other nodes, or if most clocks are wrong.
 
 use crate::cell::{Edit, Source};
+use crate::copies;
 use crate::data::{FULL_RANGE, Location};
 use crate::element::{
     Content, Counter, Deadline, Element, Elements, ExpiryContent, Payload, Register, Stamp, Ttl,
@@ -10,12 +11,33 @@ use crate::encoding::Part;
 use crate::field_ttl::{self, FieldTtl};
 use crate::generation::{Generation, Label};
 use crate::materialize::MaterializedView;
+use crate::rules::Rule;
 use crate::store::{PartName, Store};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use base::database::Kind;
 use base::{DatabaseId, UnixMillis};
+
+/// How the elements from the future are replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rewrite {
+    /// By new writes, which is right only if no other replica has them. For logs and clusters below cluster
+    /// version 26.
+    Restamp,
+    /// By copies that name their originals.
+    Copy,
+}
+
+impl Rewrite {
+    /// The latest time in an element that must not lie in the future, as a hybrid logical clock.
+    fn time_of(self, element: &Element, part: Part<'_>) -> u64 {
+        match self {
+            Self::Restamp => time_of(element),
+            Self::Copy => copies::clock_of(element, part).max(element.time_ms() << 16),
+        }
+    }
+}
 
 /// The stamp of a register, or of a counter's base.
 fn stamp_of(element: &Element) -> Option<Stamp> {
@@ -41,29 +63,39 @@ fn shifted(until: Deadline, written_ms: u64, now: UnixMillis) -> Deadline {
 
 impl Store {
     /// Sets the time back to `now`. Values stamped so far ahead that other replicas reject them are rewritten
-    /// with current stamps, keeping their order and their TTLs. Keys that only seemed expired become visible
+    /// at the current time, keeping their order and their TTLs. Keys that only seemed expired become visible
     /// again, unless they were removed. The changes are returned by the next `Store::take_delta`.
-    pub fn rewind(&mut self, now: UnixMillis, keyspace: &mut dyn MaterializedView) {
+    pub fn rewind(&mut self, now: UnixMillis, rewrite: Rewrite, keyspace: &mut dyn MaterializedView) {
         base::invariant!("no batch is open when the time is set back", self.batch.is_none());
         // Staged data may lie in the future now.
         self.abort_repair();
+        if rewrite == Rewrite::Copy {
+            // Without it, a change of a TTL would write a copy's stamp as a new one.
+            self.enable(Rule::FieldTtls);
+        }
         let latest = now.plus(Self::AHEAD_MS_MAX).0 << 16 | 0xffff;
         let mut future: Vec<(DatabaseId, Box<[u8]>, PartName)> = Vec::new();
         self.clock = now.0 << 16;
         for (database, data) in &self.databases {
             for (_, key, part, elements) in data.parts(FULL_RANGE, keyspace) {
-                let newest = elements.iter().map(time_of).max().unwrap_or(0);
-                if newest > latest {
+                let times = elements.iter().map(|element| rewrite.time_of(element, part));
+                let is_future = times.clone().any(|time| time > latest);
+                if is_future {
                     future.push((*database, key.into(), PartName::of(part)));
-                } else {
-                    self.clock = self.clock.max(newest);
+                }
+                if !is_future || rewrite == Rewrite::Copy {
+                    self.clock = times.filter(|time| *time <= latest).fold(self.clock, u64::max);
                 }
             }
         }
         for (database, key, part) in &future {
             let loc = self.locate(*database, key, part.part());
             keyspace.with(*database, &mut |keyspace| self.unpack(loc, keyspace));
-            self.restamp(now, latest, loc);
+            let ahead = self.elements(loc).iter().filter(|it| rewrite.time_of(it, loc.part) > latest);
+            match rewrite {
+                Rewrite::Restamp => self.restamp(now, latest, loc),
+                Rewrite::Copy => self.write_copies(now, loc, ahead.cloned().collect()),
+            }
         }
         let mut stale: Vec<(DatabaseId, Box<[u8]>)> =
             future.into_iter().map(|(database, key, _)| (database, key)).collect();
@@ -89,6 +121,33 @@ impl Store {
         }
     }
 
+    /// The TTL of an element from `written_ms`, as if it were written at `now`.
+    pub(crate) fn shifted_ttl(
+        &self,
+        element: &Element,
+        part: Part<'_>,
+        written_ms: u64,
+        now: UnixMillis,
+    ) -> Ttl {
+        let ttl = element.ttl();
+        let label = match (ttl.label, element.register()) {
+            (Some(label), _) if element.is_field_ttl() => {
+                Some(label.generation.min(Generation::born_at(now.0)))
+            }
+            (Some(label), _) => Some(label.generation),
+            // Its TTLs know the value by its old stamp.
+            (None, Some(value)) if self.rules.has_generations && part == Part::String => {
+                Some(Generation(value.stamp.time))
+            }
+            (None, _) => None,
+        };
+        Ttl {
+            key: shifted(ttl.key, written_ms, now),
+            field: shifted(ttl.field, written_ms, now),
+            label: label.map(|generation| Label { written_ms: now.0, generation }),
+        }
+    }
+
     /// Rewrites the elements of a part that are stamped later than `latest`.
     fn restamp(&mut self, now: UnixMillis, latest: u64, loc: Location<'_>) {
         let elements = Elements::from(self.elements(loc));
@@ -106,24 +165,8 @@ impl Store {
         for (element, sources) in
             elements.iter().zip(&sources).filter(|(element, _)| time_of(element) > latest)
         {
-            let Payload { ttl, content } = element.decode();
-            let (stamp, written_ms) = (future(element).map(|before| stamps[&before]), time_of(element) >> 16);
-            let label = match (ttl.label, element.register()) {
-                (Some(label), _) if element.is_field_ttl() => {
-                    Some(label.generation.min(Generation::born_at(now.0)))
-                }
-                (Some(label), _) => Some(label.generation),
-                // Its TTLs know the value by its old stamp.
-                (None, Some(value)) if self.rules.has_generations && loc.part == Part::String => {
-                    Some(Generation(value.stamp.time))
-                }
-                (None, _) => None,
-            };
-            let ttl = Ttl {
-                key: shifted(ttl.key, written_ms, now),
-                field: shifted(ttl.field, written_ms, now),
-                label: label.map(|generation| Label { written_ms: now.0, generation }),
-            };
+            let ttl = self.shifted_ttl(element, loc.part, time_of(element) >> 16, now);
+            let (content, stamp) = (element.decode().content, future(element).map(|before| stamps[&before]));
             let content = match (content, stamp) {
                 (Content::Register(register), Some(stamp)) => {
                     Content::Register(Register { stamp, ..register })

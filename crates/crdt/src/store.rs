@@ -306,9 +306,15 @@ impl Store {
             }
             new.push(element);
         }
-        batch.record(|writer| writer.part((loc.database, loc.key), loc.part, &edit.removed, &new));
-        self.mark_removed_locally(&edit.removed);
-        self.edit(loc, |elements| replace(elements, &edit.removed, &mut new));
+        self.write_elements(loc, &edit.removed, new);
+    }
+
+    /// Like `Store::write`, for elements that have their dots from the open batch.
+    #[inline]
+    pub(crate) fn write_elements(&mut self, loc: Location<'_>, removed: &[Dot], mut new: Elements) {
+        self.batch().record(|writer| writer.part((loc.database, loc.key), loc.part, removed, &new));
+        self.mark_removed_locally(removed);
+        self.edit(loc, |elements| replace(elements, removed, &mut new));
     }
 
     /// Adds removed dots to the context, except those of the open batch.

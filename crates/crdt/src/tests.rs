@@ -21,6 +21,8 @@ mod annotations;
 mod bitmaps;
 /// Counterexamples to simpler merge rules.
 mod cases;
+/// Clocks that were ahead on several replicas.
+mod copies;
 /// TTLs under `Rule::FieldTtls`.
 mod field_ttls;
 /// Golden encodings of deltas, ranges and snapshots.

@@ -1,7 +1,7 @@
 //! Known bugs that the simulator can re-inject, to prove that its checkers find them.
 
 /// Known bugs, each of which a checker of the simulator must find.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bugs {
     /// Bugs in Raft.
     pub raft: raft::bugs::Bugs,

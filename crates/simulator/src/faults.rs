@@ -402,6 +402,7 @@ fn apply<P: Program>(world: &mut World<P>, fault: &Fault, duration: u64) {
             world.set_wall_clock(*host, *error_ms)
         }
         Fault::AllClocks(error_ms) => {
+            world.workload.history.patterns.had_wrong_clock = true;
             world.workload.history.wrong_clocks = Some(WrongClocks { until, are_ahead: *error_ms > 0 });
             (0..world.host_count()).for_each(|host| world.set_wall_clock(host, *error_ms));
         }

@@ -208,8 +208,7 @@ pub fn for_style(mut settings: Settings) -> Settings {
         Style::GreyFailures => settings.config.admission = AdmissionLimits { min: 16, idle: 32, max: 256 },
         // Their checkers rely on a majority of the clocks.
         Style::AllClocks => {
-            settings.workloads =
-                WorkloadSet { leases: false, available: false, backups: false, ..settings.workloads }
+            settings.workloads = WorkloadSet { leases: false, backups: false, ..settings.workloads }
         }
         _ => {}
     }

@@ -4,7 +4,7 @@
 
 use super::{put_element, take_element};
 use crate::data::Location;
-use crate::element::{Deadline, Element, Register, Ttl, is_counter};
+use crate::element::{Deadline, Element, Register, Ttl, may_be_counter};
 use crate::materialize::to_expiry;
 use crate::store::Store;
 use base::database::annotations::{ANNOTATED_BYTES_MAX, Annotated};
@@ -20,7 +20,7 @@ impl Store {
         }
         let Some(mut annotated) = keyspace.annotated(loc.at.key(), loc.key) else { return Some(None) };
         let (dot, header, _) = take_element(&mut annotated.annotation).ok()?;
-        (annotated.annotation.is_empty() && !is_counter(header)).then_some(Some(dot))
+        (annotated.annotation.is_empty() && !may_be_counter(header)).then_some(Some(dot))
     }
 
     /// `Store::put` of an unexpired string, followed by materialization. Returns false if the fast path

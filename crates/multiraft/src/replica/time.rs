@@ -11,7 +11,7 @@ use env::api::Level;
 use env::clock::GROSS_SKEW_MS;
 use env::request::Waiter;
 use shard::op::{Invocation, Op, TimeChange};
-use shard::state_machine::crdt::CrdtOp;
+use shard::state_machine::crdt::{CrdtOp, Rewrite};
 
 /// How long a shard's time must be far ahead of a majority's clocks before it steps back.
 const STEP_BACK_AFTER: Duration = Duration::from_secs(10);
@@ -151,7 +151,8 @@ impl Replica {
     /// Sets the local group's time back to `now`, after it had run ahead.
     pub(crate) fn rewind(&mut self, cx: &mut Context, now: UnixMillis) {
         self.last_time = now;
-        self.write(cx, Waiter::None, &Op::Crdt(&CrdtOp::RewindClock(now).to_bytes()));
+        let rewrite = if cx.env.supports(Feature::ElementCopies) { Rewrite::Copy } else { Rewrite::Restamp };
+        self.write(cx, Waiter::None, &Op::Crdt(&CrdtOp::RewindClock(now, rewrite).to_bytes()));
     }
 
     /// Whether a step back of the time is proposed but not yet applied.

@@ -26,6 +26,7 @@ mod op;
 #[cfg(test)]
 mod tests;
 
+pub use crdt::Rewrite;
 pub use op::CrdtOp;
 
 /// The changes of one entry are split into several deltas once they reach this size.
@@ -268,8 +269,8 @@ impl CrdtState {
                 self.has_origin = true;
                 return;
             }
-            CrdtOp::RewindClock(now) => {
-                self.store.rewind(now, &mut view);
+            CrdtOp::RewindClock(now, rewrite) => {
+                self.store.rewind(now, rewrite, &mut view);
                 return self.end_batch();
             }
             CrdtOp::Synced => {
@@ -337,7 +338,7 @@ impl StateMachine {
     /// Decodes and applies a `CrdtOp`.
     pub(super) fn apply_crdt_op(&mut self, op: &[u8]) -> Result<(), BadBatch> {
         let op = CrdtOp::from_bytes(Bytes::copy_from_slice(op)).map_err(|_| BadBatch("a CRDT operation"))?;
-        if let CrdtOp::RewindClock(now) = op {
+        if let CrdtOp::RewindClock(now, _) = op {
             (self.time, self.time_bound) = (now, now.plus(TIME_BOUND_AHEAD_MS));
         }
         if let (State::Shard(keyspace), Some(available)) = (&mut self.state, &mut self.available) {

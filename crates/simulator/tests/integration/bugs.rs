@@ -394,6 +394,12 @@ fn cart_that_vanishes_at_the_heal_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn deletion_undone_by_a_corrected_clock_is_detected() {
+    COPY_OUTLIVES_ORIGINAL.assert_detected_as(is_unsafe);
+}
+
+#[test]
+#[ignore = "second tier"]
 fn lost_bit_is_detected() {
     BITMAP_AS_ONE_VALUE.assert_detected_as(|violation| violation.checker == "bitmap");
 }

@@ -475,6 +475,15 @@ fn delta_from_the_future_is_accepted_once_clocks_are_corrected() {
     assert_safe([Settings { hosts: 2, clients: 0, ..three_available_nodes() }], &plan);
 }
 
+/// All three nodes follow the median, and each copies the data from the future when that goes back.
+#[test]
+fn nothing_returns_after_most_clocks_were_ahead() {
+    let _mark = base::marks::expect("copy_of_deleted_element_removed");
+    let ahead = |host| fault(0, 1_500, Fault::WallClock(host, (2 + host as i64) * 365 * 86_400_000));
+    let plan = repeated(|_| vec![ahead(1), ahead(2)]);
+    assert_safe([Settings { clients: 0, ..three_available_nodes() }], &plan);
+}
+
 /// In each round one node is partitioned while the others write and then restart, so that no deltas are
 /// retained and it needs range repair. It returns over slow links and is soon partitioned again. The first
 /// two nodes are also killed once in the middle of a repair. Returns the violations.

@@ -3,7 +3,7 @@
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use base::{Context, Digest, NodeId, Origin, Range, Retirement, UnixMillis};
 use bytes::Bytes;
-use crdt::{Garbage, Rule, Stable};
+use crdt::{Garbage, Rewrite, Rule, Stable};
 
 /// The tags of the ops that carry data from peers.
 const DELTA: u8 = 2;
@@ -20,7 +20,7 @@ pub enum CrdtOp {
     /// used before.
     Begin(Origin),
     /// The group's time had run ahead of the majority's clocks, and is reset to this.
-    RewindClock(UnixMillis),
+    RewindClock(UnixMillis, Rewrite),
     /// The initial sync is complete. From now on the node serves available databases, whichever peers it
     /// reaches.
     Synced,
@@ -86,8 +86,8 @@ impl Encode for CrdtOp {
                 }
                 context.encode(to);
             }
-            CrdtOp::RewindClock(now) => {
-                to.u8(5);
+            CrdtOp::RewindClock(now, rewrite) => {
+                to.u8(if *rewrite == Rewrite::Copy { 18 } else { 5 });
                 to.u64(now.0);
             }
             CrdtOp::Synced => to.u8(6),
@@ -137,7 +137,7 @@ impl Decode for CrdtOp {
                 }
                 CrdtOp::Compare { number, parts, context: Context::decode(from)? }
             }
-            5 => CrdtOp::RewindClock(UnixMillis(from.u64()?)),
+            5 => CrdtOp::RewindClock(UnixMillis(from.u64()?), Rewrite::Restamp),
             6 => CrdtOp::Synced,
             7 => CrdtOp::TakeOver((0..from.u32()?).map(|_| Origin::decode(from)).collect::<Result<_, _>>()?),
             8 => CrdtOp::Compact(Range::decode(from)?),
@@ -150,6 +150,7 @@ impl Decode for CrdtOp {
             15 => CrdtOp::Enable(Rule::Generations),
             COLLECT => CrdtOp::Collect(Stable::decode(from)?, from.list()?),
             17 => CrdtOp::Enable(Rule::FieldTtls),
+            18 => CrdtOp::RewindClock(UnixMillis(from.u64()?), Rewrite::Copy),
             _ => return Err(DecodeError::Invalid("a CRDT operation's kind")),
         })
     }

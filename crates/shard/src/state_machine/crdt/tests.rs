@@ -219,7 +219,8 @@ fn crdt_op_encoding_is_stable() {
     let digest = Digest { entries: 1, sum: 2 };
     for (op, golden) in [
         (CrdtOp::Begin(Origin { node: NodeId(3), incarnation: 4 }), "01 03000000 0400000000000000"),
-        (CrdtOp::RewindClock(UnixMillis(5)), "05 0500000000000000"),
+        (CrdtOp::RewindClock(UnixMillis(5), crdt::Rewrite::Restamp), "05 0500000000000000"),
+        (CrdtOp::RewindClock(UnixMillis(5), crdt::Rewrite::Copy), "12 0500000000000000"),
         (CrdtOp::Synced, "06"),
         (CrdtOp::Enable(Rule::Annotations), "0a"),
         (CrdtOp::Enable(Rule::StageRanges), "0b"),

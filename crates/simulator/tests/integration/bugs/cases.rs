@@ -551,6 +551,12 @@ pub const BITMAP_AS_ONE_VALUE: Case = Case {
     ..TTL_FORGOTTEN_AT_EXPIRY
 };
 
+pub const COPY_OUTLIVES_ORIGINAL: Case = Case {
+    faults: Scripted(scripts::set_most_clocks_ahead),
+    bug: |settings| settings.config.bugs.crdt.copies_outlive_originals = true,
+    ..TTL_FORGOTTEN_AT_EXPIRY
+};
+
 pub const MOVED_KEY_SERVED: Case = Case {
     faults: Random(Style::Splits),
     bug: |settings| settings.config.bugs.parent_ignores_range = true,
@@ -691,6 +697,7 @@ pub const ALL: &[(&str, Case)] = &[
     ("hexpire-rewrites-data", HEXPIRE_REWRITES_DATA),
     ("late-write-expired", LATE_WRITE_EXPIRED),
     ("bitmap-as-one-value", BITMAP_AS_ONE_VALUE),
+    ("copy-outlives-original", COPY_OUTLIVES_ORIGINAL),
     ("moved-key-served", MOVED_KEY_SERVED),
     ("parent-compacted-early", PARENT_COMPACTED_EARLY),
     ("split-while-prepared", SPLIT_WHILE_PREPARED),

@@ -162,6 +162,17 @@ pub fn isolate_each_host_for_long(world: &mut Cluster) {
     }
 }
 
+/// Two of three clocks are years ahead, and the hosts hear late of each other when they are corrected.
+pub fn set_most_clocks_ahead(world: &mut Cluster) {
+    const YEAR_MS: i64 = 365 * 86_400_000;
+    delay_messages(world, 40);
+    for _ in 0..5 {
+        world.start_fault(Fault::WallClock(1, 3 * YEAR_MS), 1_500 * MILLI);
+        world.start_fault(Fault::WallClock(2, 4 * YEAR_MS), 1_500 * MILLI);
+        run_for(world, 3_000);
+    }
+}
+
 /// Replies to forwarded requests are lost.
 pub fn break_slow_links(world: &mut Cluster) {
     delay_messages(world, 10);

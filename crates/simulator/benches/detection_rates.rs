@@ -56,6 +56,10 @@ fn main() {
 fn detect_in_mixed_seed(case: &cases::Case, seed: u64) -> Option<&'static str> {
     let mut settings = draw(seed);
     (case.bug)(&mut settings);
-    let violation = run_world::<Node>(settings).violations.into_iter().find(cases::is_unsafe)?;
-    run_world::<Node>(draw(seed)).violations.is_empty().then_some(violation.checker)
+    let violation = run_world::<Node>(settings.clone()).violations.into_iter().find(cases::is_unsafe)?;
+    // A bug of the node may come with other settings, which the run without it needs too.
+    if std::mem::take(&mut settings.config.bugs) == Default::default() {
+        settings = draw(seed);
+    }
+    run_world::<Node>(settings).violations.is_empty().then_some(violation.checker)
 }

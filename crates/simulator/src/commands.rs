@@ -12,7 +12,7 @@ mod replies;
 
 pub use families::{EXCUSED, is_drawn};
 pub use generator::{Generator, Program};
-pub use model::Model;
+pub use model::{Model, StoredKey};
 pub use replies::{is_out_of_memory, render};
 
 use base::UnixMillis;

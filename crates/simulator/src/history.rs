@@ -500,12 +500,12 @@ pub struct History {
     pub exports: Vec<exports::Export>,
     /// The ACL users.
     pub users: users::Users,
-    /// What an attached Redis has received, and what it must have in the end.
+    /// The stream of an attached Redis, and the export that it must match.
     pub replication: Option<exports::Replication>,
     /// Whether a woken client may wait for locks without a bound: between regions, or beside scripts that
     /// lock a whole database.
     pub has_long_lock_waits: bool,
-    /// When a group last got a new leader.
+    /// When a shard last got a new leader.
     pub elected_at: u64,
     /// The earlier cluster version, while some node still has it.
     pub old_version: Option<u32>,

@@ -276,7 +276,7 @@ pub struct World<P: Program> {
     export: Option<(operator::Request, u64)>,
     /// The connection of the attached Redis.
     attached: Option<operator::Request>,
-    /// What the former cluster's keys must show here.
+    /// The former cluster's keys, until they are compared.
     former_keys: Option<former::FormerKeys>,
     restore: Option<restore::Restore>,
     floods: Vec<flood::Flood>,

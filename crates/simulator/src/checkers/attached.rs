@@ -14,7 +14,7 @@ use keyspace::rdb::{self, Value};
 use resp::{Frame, Protocol, Writer};
 use std::collections::BTreeSet;
 
-/// What expires before this, by any clock of a run, may have done so between the export and the stream's end.
+/// An earlier deadline may pass between the export and the stream's end, by some clock of the run.
 const SOON: UnixMillis = UnixMillis(EPOCH_MS + 2 * 86_400_000);
 
 /// Replays the last link, and compares the result with the export.
@@ -37,7 +37,7 @@ fn compare(Replication { snapshot, stream, export }: &Replication) -> Result<(),
     for (database, key) in &replica.keys | &source.keys {
         let [found, expected] = [&mut replica, &mut source].map(|it| it.content(database, &key));
         let (found, expected) = (found?, expected?);
-        if found != expected && !(expected.as_ref().is_some_and(expires_soon) && is_less(&found, &expected)) {
+        if found != expected && !expected.as_ref().is_some_and(|it| may_expire_to(it, found.as_ref())) {
             let (name, commands) = (key.escape_ascii(), about(&commands, &key));
             return Err(format!(
                 "{name} in {database:?} is {found:?}, not {expected:?}, after\n  {commands}"
@@ -54,17 +54,16 @@ fn args_of(command: &Frame) -> Vec<&[u8]> {
 /// A value and its deadline.
 type Content = (Value, Option<UnixMillis>);
 
-fn expires_soon((value, deadline): &Content) -> bool {
+/// Whether expiry alone can have made `found` of this content.
+fn may_expire_to((value, deadline): &Content, found: Option<&Content>) -> bool {
     let is_soon = |deadline: Option<UnixMillis>| deadline.is_some_and(|at| at < SOON);
-    is_soon(*deadline)
-        || matches!(value, Value::Hash(fields) if fields.iter().any(|it| is_soon(it.expires_at)))
-}
-
-/// Whether expiry alone can have made `found` of `expected`.
-fn is_less(found: &Option<Content>, expected: &Option<Content>) -> bool {
-    match (found, expected) {
-        (Some((Value::Hash(left), _)), Some((Value::Hash(all), _))) => left.iter().all(|it| all.contains(it)),
-        _ => found.is_none(),
+    match (value, found) {
+        (_, None) if is_soon(*deadline) => true,
+        (Value::Hash(all), None) => all.iter().all(|it| is_soon(it.expires_at)),
+        (Value::Hash(all), Some((Value::Hash(left), until))) => {
+            until == deadline && all.iter().filter(|it| left.contains(it) || !is_soon(it.expires_at)).eq(left)
+        }
+        _ => false,
     }
 }
 

@@ -5,7 +5,7 @@
 //! after a change of its watched key. A listing may or may not show a key that expires while it runs.
 
 use super::Violation;
-use crate::commands::{Model, Request, render};
+use crate::commands::{Model, Request, StoredKey, render};
 use crate::history::History;
 use crate::history::commands::{Call, Outcome, Round};
 use resp::Frame;
@@ -63,7 +63,7 @@ struct State {
     /// The blocking calls that have found nothing once.
     waited: u64,
     /// The keys that have expired, each with the calls that may have been running then.
-    expired: Vec<(Vec<u8>, u64)>,
+    expired: Vec<(StoredKey, u64)>,
 }
 
 struct Search<'a> {
@@ -109,9 +109,7 @@ impl Search<'_> {
         let ends_before = |time| self.mask(|_, it| matches!(it.outcome, Outcome::Done(end, _) if end < time));
         let running = self.mask(|_, call| ends_before(call.called) & !state.done == 0);
         let (before, after) = (state.model.short_lived(), next.model.short_lived());
-        next.expired.extend(
-            before.into_iter().filter(|it| !after.contains(it)).map(|(_, key)| (key.into(), running)),
-        );
+        next.expired.extend(before.into_iter().filter(|it| !after.contains(it)).map(|key| (key, running)));
         next
     }
 
@@ -132,8 +130,7 @@ impl Search<'_> {
             (next.model.seed, next.model.has_waited) = (seed, state.waited & 1 << at != 0);
             let expired =
                 state.expired.iter().filter(|(_, running)| running & 1 << at != 0).map(|it| it.0.clone());
-            next.model.expiring =
-                state.model.short_lived().into_iter().map(|it| it.1.into()).chain(expired).collect();
+            next.model.expiring = state.model.short_lived().into_iter().chain(expired).collect();
             let (mut next, reply) = self.execute(next, request, seen);
             if request.action.blocks() && reply == Frame::Null {
                 successors.push(State { waited: next.waited | 1 << at, ..next.clone() });

@@ -30,8 +30,11 @@ pub struct Model {
     /// Whether a blocking command has waited, and so ignores keys of other types.
     pub has_waited: bool,
     /// The keys that expire while the next request runs. KEYS, DBSIZE and RANDOMKEY may see them or not.
-    pub expiring: Vec<Vec<u8>>,
+    pub expiring: Vec<StoredKey>,
 }
+
+/// A key with the id of its database, which a swap leaves unchanged.
+pub type StoredKey = (DatabaseId, Box<[u8]>);
 
 impl Model {
     /// Two empty databases.
@@ -65,7 +68,7 @@ impl Model {
     }
 
     /// The keys that have only milliseconds to live.
-    pub fn short_lived(&self) -> Vec<(DatabaseId, Box<[u8]>)> {
+    pub fn short_lived(&self) -> Vec<StoredKey> {
         self.keyspace.expired(UnixMillis(EPOCH_MS + TIME_STEP_MS / 2), usize::MAX)
     }
 
@@ -76,7 +79,7 @@ impl Model {
             Some(policy) if policy.volatile => self.keyspace.expired(UnixMillis(u64::MAX), usize::MAX),
             Some(_) => self.keys().map(|(id, key)| (id, key.into())).collect(),
         };
-        let deletion = |(id, key): (DatabaseId, Box<[u8]>)| Request {
+        let deletion = |(id, key): StoredKey| Request {
             database: self.indexes[usize::from(id == self.ids[1])],
             action: Action::Plain(Command::parse(&format!("DEL {}", key.escape_ascii()))),
         };
@@ -144,22 +147,23 @@ impl Model {
 
     /// Whether a listing's reply is the model's, apart from the keys that are expiring.
     fn differs_by_expiry(&mut self, index: u32, command: &Command, seen: &Frame) -> bool {
-        if self.expiring.is_empty() {
+        let id = self.ids[usize::from(index == self.indexes[1])];
+        let expiring =
+            BTreeSet::from_iter(self.expiring.iter().filter(|it| it.0 == id).map(|it| it.1.to_vec()));
+        if expiring.is_empty() {
             return false;
         }
         let all = Command::parse("KEYS *");
         let own = self.run(index, if command.spec.id == id::KEYS { command } else { &all }, 0, false);
         let lasting = |keys: &Frame| -> BTreeSet<Vec<u8>> {
             let keys = keys.elements().into_iter().flatten().filter_map(Frame::as_bytes).map(Vec::from);
-            keys.filter(|key| !self.expiring.contains(key)).collect()
+            keys.filter(|key| !expiring.contains(key)).collect()
         };
         let own = lasting(&own);
         match seen {
             Frame::Array(_) => lasting(seen) == own,
-            Frame::Integer(count) => {
-                (own.len()..=own.len() + self.expiring.len()).contains(&(*count as usize))
-            }
-            Frame::Bulk(key) => self.expiring.contains(key),
+            Frame::Integer(count) => (own.len()..=own.len() + expiring.len()).contains(&(*count as usize)),
+            Frame::Bulk(key) => expiring.contains(key),
             other => *other == Frame::Null && own.is_empty(),
         }
     }

@@ -21,6 +21,10 @@ const ROUND_REQUESTS: usize = 40;
 /// A round ends, or the swaps pause, at this many unknown outcomes: each doubles the checker's work.
 const UNKNOWN_MAX: usize = 3;
 
+/// Each swap has a script over two shards begin again, and nothing bounds how often. After this many swaps it
+/// may time out.
+const STARVING_SWAPS_MIN: usize = 6;
+
 const INCREMENT_ALL: &str =
     "local all = {} for i, key in ipairs(KEYS) do all[i] = redis.call('INCR', key) end return all";
 
@@ -180,6 +184,7 @@ impl PoolWorkload for Swaps {
             }
             Purpose::Other => return Ok(false),
         };
+        let is_starved = frame.error().is_some_and(|it| it.contains("swapped")) && is_starved(history, at);
         let (request, mut results) = (&mut history.swaps[at], Vec::new());
         let is_healthy = history.healthy_since.is_some_and(|since| since <= request.called);
         let error = collect_numbers(&frame, &mut results).err();
@@ -188,6 +193,7 @@ impl PoolWorkload for Swaps {
             Ok(()) => Outcome::Done(now, results),
             Err(Some("EXECABORT")) if !is_healthy || request.steps[0] == Step::Swap => Outcome::Rejected,
             Err(Some("TRYAGAIN" | "NOQUORUM" | "LOADING")) if !is_healthy => Outcome::Rejected,
+            Err(Some("TRYAGAIN")) if is_starved => Outcome::Rejected,
             Err(Some("UNKNOWN")) if !is_healthy => Outcome::Unknown,
             Err(_) => return Err(format!("{request:?} was answered {}", error.unwrap_or_default())),
         };
@@ -223,6 +229,15 @@ impl PoolWorkload for Swaps {
 /// The keys of a round's counters.
 pub fn counter_keys(round: usize) -> [String; 2] {
     [format!("hits{round}"), format!("misses{round}")]
+}
+
+/// Whether a request on both counters has met one swap after another.
+fn is_starved(history: &History, at: usize) -> bool {
+    let Request { steps, called, .. } = &history.swaps[at];
+    let is_later =
+        |it: &&Request| it.may_swap() && matches!(it.outcome, Outcome::Done(end, _) if end > *called);
+    matches!(steps[..], [Step::Increment(..), Step::Increment(..)])
+        && history.swaps.iter().filter(is_later).count() >= STARVING_SWAPS_MIN
 }
 
 /// Whether the checker can take another swap.

@@ -26,7 +26,10 @@ impl<P: Program> World<P> {
             return Ok(());
         }
         let failure = |what| Violation::new("progress", format!("a healthy cluster {what}"));
-        let received = |world: &Self, link: Option<Request>| parse_file(world.received(link?))?.ok();
+        let received = |world: &Self, link: Option<Request>| {
+            let (file, rest) = parse_file(world.received(link?))?.ok()?;
+            Some((file.to_vec(), rest.to_vec()))
+        };
         self.wait(HEALTHY_EXPORT_MAX, 50 * MILLI, |world| received(world, world.attached).is_some());
         let link = self.attached.ok_or_else(|| failure("drops its attached Redis"))?;
         let export = Some(self.request(link.host, &[format!("{HANDSHAKE} rdb-only 1"), "SYNC".into()]));

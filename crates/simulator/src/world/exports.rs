@@ -37,6 +37,7 @@ impl<P: Program> World<P> {
         match parse_file(self.received(request)).or(is_late.then(|| Err("no reply".into()))) {
             None => return,
             Some(Ok((file, _))) => {
+                let file = file.to_vec();
                 self.workload.history.exports.push(Export { taken: sent..=self.now, file })
             }
             Some(Err(error)) if is_healthy => {
@@ -50,14 +51,14 @@ impl<P: Program> World<P> {
 }
 
 /// An RDB file, and the bytes behind it.
-type FileAndRest = (Vec<u8>, Vec<u8>);
+type FileAndRest<'a> = (&'a [u8], &'a [u8]);
 
 /// The file or the error, once it has arrived. Newlines come before a file, and no CRLF after it.
-pub(super) fn parse_file(replies: &[u8]) -> Option<Result<FileAndRest, String>> {
+pub(super) fn parse_file(replies: &[u8]) -> Option<Result<FileAndRest<'_>, String>> {
     let reply = replies.strip_prefix(b"+OK").unwrap_or(replies).trim_ascii_start();
     let (line, rest) = reply.split_at(reply.iter().position(|byte| *byte == b'\n')? + 1);
     let Some(length) = line.trim_ascii_end().strip_prefix(b"$").and_then(resp::number::parse_integer) else {
         return Some(Err(line.escape_ascii().to_string()));
     };
-    rest.split_at_checked(length as usize).map(|(file, rest)| Ok((file.into(), rest.into())))
+    rest.split_at_checked(length as usize).map(Ok)
 }

@@ -43,15 +43,17 @@ impl<P: Program> World<P> {
     pub(super) fn handle_flood(&mut self) {
         let mut floods = std::mem::take(&mut self.floods);
         for Flood { host, since, requests } in &mut floods {
-            let is_judged = !self.settings.lossy
-                && !self.settings.workloads.maxmemory
-                && self.injector.sole_fault_since().is_some_and(|at| at <= *since);
+            let is_judged =
+                !self.settings.lossy && self.injector.sole_fault_since().is_some_and(|at| at <= *since);
             for (client, request) in requests.iter_mut().enumerate() {
                 let Some(replies) = request.map_or(Some(Vec::new()), |request| self.poll_replies(request))
                 else {
                     continue;
                 };
-                if let Some(error) = replies.iter().find_map(|reply| reply.error()).filter(|_| is_judged) {
+                // The errors behind the first only say that the pipeline has stopped.
+                if let Some(error) = replies.iter().find_map(|reply| reply.error()).filter(|_| is_judged)
+                    && !(self.settings.workloads.maxmemory && error.starts_with("OOM"))
+                {
                     self.report(Violation::new(
                         "overload",
                         format!("host {host} is only overloaded, but says {error}"),

@@ -17,7 +17,7 @@ const READS: &str = "GET old:a;PEXPIRETIME old:a;LRANGE old:b 0 -1;HGETALL old:c
     ZSCORE old:e m;XRANGE old:f - +;XINFO GROUPS old:f;JSON.GET old:g;BF.EXISTS old:h 1";
 const CHANGE: &str = "INCR old:i;OBJECT REVISION old:i";
 
-/// What a cluster says about those keys.
+/// The replies to `READS`, and the revision of `CHANGE`.
 #[derive(Debug)]
 pub(super) struct FormerKeys {
     values: Frame,
@@ -34,6 +34,12 @@ impl<P: Program> World<P> {
             Past::RestoredBesideLiveData => Some(self.rngs.driver.between(3 * SECOND, 20 * SECOND)),
         };
         let mut former = self.former_cluster(restore_at.is_some());
+        let result = self.inherit_from(&mut former, restore_at);
+        self.violations.extend(former.violations());
+        result
+    }
+
+    fn inherit_from(&mut self, former: &mut Self, restore_at: Option<u64>) -> Result<(), String> {
         // Afterwards, neither the shards' nor the databases' ids follow their order.
         former.call(0, &["SIHAI SPLIT 1".into()])?;
         former.call(0, &[format!("SWAPDB 0 {OWN_DATABASE}")])?;
@@ -45,7 +51,6 @@ impl<P: Program> World<P> {
         let written = former.now;
         former.run_until(written + 300 * MILLI);
         former.wait(20 * SECOND, 100 * MILLI, |it| it.is_backed_up_since(written));
-        self.violations.extend(former.violations());
         if let Some(at) = restore_at {
             self.restore = Some(Restore::of(&former.workload.history.backups, at)?);
         } else {
@@ -99,6 +104,10 @@ impl<P: Program> World<P> {
 
     fn transact(&mut self, commands: &str) -> Result<Frame, String> {
         let all = format!("SELECT {OWN_DATABASE};MULTI;{commands};EXEC");
-        self.call(0, &Vec::from_iter(all.split(';').map(String::from)))
+        let reply = self.call(0, &Vec::from_iter(all.split(';').map(String::from)))?;
+        match reply.elements().into_iter().flatten().find_map(Frame::error) {
+            Some(error) => Err(format!("{commands} got {error}")),
+            None => Ok(reply),
+        }
     }
 }

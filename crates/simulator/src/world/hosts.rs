@@ -381,7 +381,7 @@ impl<P: Program> World<P> {
         let (elections, logs, violations) = (&mut self.elections, &mut self.logs, &mut self.violations);
         process.program.probe(&mut |probe: Probe| {
             let before = process.probes.insert(probe.group, probe);
-            if probe.leads && before.is_some_and(|it| !it.leads) {
+            if probe.leads && !probe.group.is_meta() && before.is_some_and(|it| !it.leads) {
                 self.workload.history.elected_at = self.now;
             }
             if before != Some(probe) {

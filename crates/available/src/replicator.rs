@@ -252,7 +252,7 @@ impl Replicator {
                 Effect::Alive(_) => continue,
             };
             // Dropped data is fetched again by anti-entropy.
-            if io.env.disk().is_full() {
+            if io.env.disk().is_full() || awaits_rewind(io.env, raft) {
                 continue;
             }
             if let Some(error) = self.validate_crdt_op(io.env, raft, &op) {
@@ -333,4 +333,12 @@ impl Replicator {
             env.log(Level::Warn, format!("available databases: {reason}"));
         }
     }
+}
+
+/// Whether the local group's time may be far ahead, and be set back once the others' clocks are known. By
+/// that time, their TTLs would seem to have ended before this node's writes.
+fn awaits_rewind(env: &Env, raft: &MultiRaft) -> bool {
+    let latest = env.agreed_wall().plus(crdt::Store::AHEAD_MS_MAX);
+    env.peers().values().any(|peer| peer.is_up() && peer.is_clock_offset_outdated())
+        || !env.clock_agreement().differ && local_machine(raft).is_some_and(|machine| machine.time() > latest)
 }

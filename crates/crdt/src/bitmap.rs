@@ -185,6 +185,10 @@ impl Store {
     pub(crate) fn compact_block(&mut self, loc: Location<'_>, seen: &Context) {
         let Some(entry) = self.entry_of(loc).filter(|entry| deleted_through(entry).is_none()) else { return };
         let (elements, base) = (self.elements(loc), base_of(entry));
+        // Each copy of a change has its own stamp. One that was left out would count as a later change.
+        if elements.iter().any(|element| element.original().is_some() && !seen.contains(element.dot)) {
+            return;
+        }
         let stable = elements.iter().filter(|element| seen.contains(element.dot));
         let Some(through) = stable.map(|element| Change::of(element).0).max() else { return };
         let older = elements.iter().filter(|element| Change::of(element).0 <= through);

@@ -6,12 +6,13 @@
 //! meets.
 //!
 //! Invariant: a copy is removed only with its data, or in the same step in which it is copied again. If
-//! duplicates were dropped, a replica that lacks the remaining one would take the original for deleted.
+//! duplicates were just dropped, a replica that lacks the remaining one would take the original for deleted.
 
 use crate::bitmap;
 use crate::data::Location;
-use crate::element::{Content, Element, Elements, Payload, Register};
+use crate::element::{Content, Deadline, Element, Elements, Payload, Register, Ttl, dots};
 use crate::encoding::Part;
+use crate::field_ttl;
 use crate::generation::Label;
 use crate::materialize::MaterializedView;
 use crate::merge::Touched;
@@ -19,8 +20,8 @@ use crate::store::Store;
 use alloc::vec::Vec;
 use base::{DatabaseId, Dot, UnixMillis};
 
-/// The copies in one part whose originals were deleted.
-pub(crate) type Outdated<'a> = (Location<'a>, Vec<Dot>);
+/// A part that is getting copies, and those of them whose originals were deleted.
+pub(crate) type IncomingCopies<'a> = (Location<'a>, Vec<Dot>);
 
 #[inline]
 pub(crate) fn has_copies(elements: &[Element]) -> bool {
@@ -43,13 +44,29 @@ fn identity(element: &Element) -> Dot {
 }
 
 impl Store {
-    /// Replaces these elements of a part with copies that are written at `now`.
+    /// Deletes the key or the field of a part if it had expired by `time`. It would return otherwise.
+    pub(crate) fn remove_expired_by(&mut self, time: UnixMillis, loc: Location<'_>) {
+        let has_passed = |deadline: Deadline| deadline.time().is_some_and(|at| at <= time);
+        if self.entry_of(loc).is_some_and(|entry| has_passed(entry.key_deadline())) {
+            self.remove_expired_key(loc.string());
+        } else if matches!(loc.part, Part::Field(_)) && has_passed(field_ttl::deadline(self.elements(loc))) {
+            self.remove(loc.database, loc.key, loc.part);
+        }
+    }
+
+    /// Replaces these elements of a part with copies. Their deadlines stay: those may have been right, and
+    /// `now` may be the time that is wrong.
     pub(crate) fn write_copies(&mut self, now: UnixMillis, loc: Location<'_>, mut originals: Elements) {
+        if originals.is_empty() {
+            return;
+        }
         originals.sort_by_key(|element| clock_of(element, loc.part));
         let (own, mut copies) = (self.origin, Elements::new());
         for element in &originals {
-            let mut ttl = self.shifted_ttl(element, loc.part, element.time_ms(), now);
-            ttl.label.get_or_insert(Label { written_ms: now.0, ..Label::default() });
+            // However late data is copied, it must not count as written after a deadline.
+            let written_ms = if element.is_expiry() { now.0 } else { 0 };
+            let generation = self.generation_at(element, loc.part, now).unwrap_or_default();
+            let ttl = Ttl { label: Some(Label { written_ms, generation }), ..element.ttl() };
             let content = match (element.decode().content, loc.part) {
                 (Content::Register(bits), Part::Bits(_)) => {
                     Content::Register(Register { stamp: self.stamp(now), ..bits })
@@ -59,18 +76,18 @@ impl Store {
             let dot = self.batch().next_dot(own);
             copies.push(Element::copy(dot, identity(element), &Payload { ttl, content }));
         }
-        self.write_elements(loc, &Vec::from_iter(originals.iter().map(|element| element.dot)), copies);
+        self.write_elements(loc, &Vec::from_iter(dots(&originals)), copies);
     }
 
     /// Finds the incoming copies whose originals were deleted here. Call it before the merge removes
     /// anything, since that includes the originals.
     #[inline]
-    pub(crate) fn outdated_copies<'a>(
+    pub(crate) fn incoming_copies<'a>(
         &self,
         (database, key, part): (DatabaseId, &'a [u8], Part<'a>),
         new: &[Element],
         keyspace: &dyn MaterializedView,
-    ) -> Option<Outdated<'a>> {
+    ) -> Option<IncomingCopies<'a>> {
         if !has_copies(new) || self.dropped.contains(&database) {
             return None;
         }
@@ -80,25 +97,47 @@ impl Store {
         let present: Vec<Dot> =
             stored.flat_map(|(.., all)| Vec::from_iter(all.iter().map(identity))).collect();
         let has_seen = |dot| self.has_seen(database, loc.at, dot);
-        let is_outdated =
-            |it: &&Element| !has_seen(it.dot) && has_seen(identity(it)) && !present.contains(&identity(it));
-        let dots = Vec::from_iter(new.iter().filter(is_outdated).map(|element| element.dot));
-        (!dots.is_empty() && !base::bug!(self.bugs.copies_outlive_originals)).then_some((loc, dots))
+        let mut copies = new.iter().filter(|it| it.original().is_some() && !has_seen(it.dot)).peekable();
+        copies.peek()?;
+        let is_deleted = |original| {
+            has_seen(original)
+                && !present.contains(&original)
+                && !base::bug!(self.bugs.copies_outlive_originals)
+        };
+        Some((loc, copies.filter(|it| is_deleted(identity(it))).map(|it| it.dot).collect()))
     }
 
-    /// Removes those copies, once they are merged.
+    /// After the merge, removes those copies, and the duplicates among the others.
     #[inline]
-    pub(crate) fn remove_copies(
+    pub(crate) fn settle_copies(
         &mut self,
-        outdated: Vec<Outdated<'_>>,
+        incoming: Vec<IncomingCopies<'_>>,
         touched: &mut Vec<Touched>,
         keyspace: &mut dyn MaterializedView,
     ) {
-        for (loc, dots) in outdated {
-            base::mark!("copy_of_deleted_element_removed");
+        for (loc, deleted) in incoming {
             keyspace.with(loc.database, &mut |keyspace| self.unpack(loc, keyspace));
-            self.write_elements(loc, &dots, Elements::new());
+            if !deleted.is_empty() {
+                base::mark!("copy_of_deleted_element_removed");
+                self.write_elements(loc, &deleted, Elements::new());
+            }
+            self.unite_copies(loc);
             touched.push(Touched::at(loc));
+        }
+    }
+
+    /// Replaces the copies of one original with a single one. Of their nodes only the lowest does that, or it
+    /// would never end.
+    fn unite_copies(&mut self, loc: Location<'_>) {
+        let (own, mut all) = (self.origin, self.elements(loc).to_vec());
+        all.sort_unstable_by_key(|element| (identity(element), element.dot.origin.node, element.dot));
+        for same in all.chunk_by(|one, other| identity(one) == identity(other)) {
+            if let [first, _, ..] = same
+                && let Some(original) = first.original().filter(|_| first.dot.origin.node == own.node)
+            {
+                let copy = Element::copy(self.batch().next_dot(own), original, &first.decode());
+                self.write_elements(loc, &Vec::from_iter(dots(same)), [copy].into());
+            }
         }
     }
 }

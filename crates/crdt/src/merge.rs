@@ -144,10 +144,10 @@ impl Store {
             return MergeOutcome::Duplicate;
         }
         let locs: Vec<Option<Location<'_>>> = items.iter().map(|item| self.location_of(item)).collect();
-        let mut outdated = Vec::new();
+        let mut incoming = Vec::new();
         for item in &items {
             if let Item::Part { database, key, part, new, .. } = item {
-                outdated.extend(self.outdated_copies((*database, key, *part), new, keyspace));
+                incoming.extend(self.incoming_copies((*database, key, *part), new, keyspace));
             }
         }
         let (mut touched, mut flushes, mut evicted) = (Vec::new(), Vec::new(), Vec::new());
@@ -186,7 +186,7 @@ impl Store {
         }
         self.pending_flushes.extend(flushes);
         self.advance_context();
-        self.remove_copies(outdated, &mut touched, keyspace);
+        self.settle_copies(incoming, &mut touched, keyspace);
         self.finish_merge(touched, keyspace);
         for (database, key) in evicted {
             keyspace.with(database, &mut |keyspace| self.report_eviction(key, keyspace));

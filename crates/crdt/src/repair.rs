@@ -191,9 +191,9 @@ impl Store {
         self.check_own_retirement(seen, keyspace);
         let remote: BTreeSet<Dot> = fetched.elements().map(|element| element.dot).collect();
         let is_removed = |element: &Element| seen.contains(element.dot) && !remote.contains(&element.dot);
-        let (mut touched, mut outdated) = (Vec::new(), Vec::new());
+        let (mut touched, mut incoming) = (Vec::new(), Vec::new());
         for (database, key, part, new) in parts {
-            outdated.extend(self.outdated_copies((*database, key, *part), new, keyspace));
+            incoming.extend(self.incoming_copies((*database, key, *part), new, keyspace));
         }
         let databases: Vec<DatabaseId> = self.databases.keys().copied().collect();
         for database in databases {
@@ -209,7 +209,7 @@ impl Store {
                 self.merge_part(loc, &[], new.clone(), &mut touched, keyspace);
             }
         }
-        self.remove_copies(outdated, &mut touched, keyspace);
+        self.settle_copies(incoming, &mut touched, keyspace);
         touched
     }
 

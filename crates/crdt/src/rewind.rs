@@ -22,8 +22,8 @@ use base::{DatabaseId, UnixMillis};
 /// How the elements from the future are replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rewrite {
-    /// By new writes, which is right only if no other replica has them. For logs and clusters below cluster
-    /// version 26.
+    /// By new writes whose TTLs begin again, which is right only if no other replica has them. For logs and
+    /// clusters below cluster version 26.
     Restamp,
     /// By copies that name their originals.
     Copy,
@@ -62,10 +62,15 @@ fn shifted(until: Deadline, written_ms: u64, now: UnixMillis) -> Deadline {
 }
 
 impl Store {
-    /// Sets the time back to `now`. Values stamped so far ahead that other replicas reject them are rewritten
-    /// at the current time, keeping their order and their TTLs. Keys that only seemed expired become visible
-    /// again, unless they were removed. The changes are returned by the next `Store::take_delta`.
-    pub fn rewind(&mut self, now: UnixMillis, rewrite: Rewrite, keyspace: &mut dyn MaterializedView) {
+    /// Sets the time back from `before` to `now`, and rewrites the elements that are so far ahead that other
+    /// replicas reject them. Earlier keys that only seemed expired become visible again, unless they were
+    /// removed. The changes are returned by the next `Store::take_delta`.
+    pub fn rewind(
+        &mut self,
+        (before, now): (UnixMillis, UnixMillis),
+        rewrite: Rewrite,
+        keyspace: &mut dyn MaterializedView,
+    ) {
         base::invariant!("no batch is open when the time is set back", self.batch.is_none());
         // Staged data may lie in the future now.
         self.abort_repair();
@@ -91,10 +96,13 @@ impl Store {
         for (database, key, part) in &future {
             let loc = self.locate(*database, key, part.part());
             keyspace.with(*database, &mut |keyspace| self.unpack(loc, keyspace));
-            let ahead = self.elements(loc).iter().filter(|it| rewrite.time_of(it, loc.part) > latest);
             match rewrite {
                 Rewrite::Restamp => self.restamp(now, latest, loc),
-                Rewrite::Copy => self.write_copies(now, loc, ahead.cloned().collect()),
+                Rewrite::Copy => {
+                    self.remove_expired_by(before, loc);
+                    let ahead = self.elements(loc).iter().filter(|it| rewrite.time_of(it, loc.part) > latest);
+                    self.write_copies(now, loc, ahead.cloned().collect());
+                }
             }
         }
         let mut stale: Vec<(DatabaseId, Box<[u8]>)> =
@@ -121,16 +129,14 @@ impl Store {
         }
     }
 
-    /// The TTL of an element from `written_ms`, as if it were written at `now`.
-    pub(crate) fn shifted_ttl(
+    /// The generation of an element that is rewritten at `now`.
+    pub(crate) fn generation_at(
         &self,
         element: &Element,
         part: Part<'_>,
-        written_ms: u64,
         now: UnixMillis,
-    ) -> Ttl {
-        let ttl = element.ttl();
-        let label = match (ttl.label, element.register()) {
+    ) -> Option<Generation> {
+        match (element.label(), element.register()) {
             (Some(label), _) if element.is_field_ttl() => {
                 Some(label.generation.min(Generation::born_at(now.0)))
             }
@@ -140,11 +146,6 @@ impl Store {
                 Some(Generation(value.stamp.time))
             }
             (None, _) => None,
-        };
-        Ttl {
-            key: shifted(ttl.key, written_ms, now),
-            field: shifted(ttl.field, written_ms, now),
-            label: label.map(|generation| Label { written_ms: now.0, generation }),
         }
     }
 
@@ -165,8 +166,14 @@ impl Store {
         for (element, sources) in
             elements.iter().zip(&sources).filter(|(element, _)| time_of(element) > latest)
         {
-            let ttl = self.shifted_ttl(element, loc.part, time_of(element) >> 16, now);
-            let (content, stamp) = (element.decode().content, future(element).map(|before| stamps[&before]));
+            let Payload { ttl, content } = element.decode();
+            let (stamp, written_ms) = (future(element).map(|before| stamps[&before]), time_of(element) >> 16);
+            let label = self.generation_at(element, loc.part, now);
+            let ttl = Ttl {
+                key: shifted(ttl.key, written_ms, now),
+                field: shifted(ttl.field, written_ms, now),
+                label: label.map(|generation| Label { written_ms: now.0, generation }),
+            };
             let content = match (content, stamp) {
                 (Content::Register(register), Some(stamp)) => {
                     Content::Register(Register { stamp, ..register })

@@ -199,14 +199,22 @@ impl Peer {
         self.rtt = Some(self.rtt.map_or(sample, smoothed));
     }
 
-    /// Records how far its clock seemed ahead in a heartbeat. Returns whether that was the first sample.
+    /// Records how far its clock seemed ahead in a heartbeat. Returns whether that was the first sample, or
+    /// has shown that its clock was set back by far.
     pub fn record_clock_sample(&mut self, ahead_ms: i64) -> bool {
         if self.clock_samples.len() == CLOCK_SAMPLES {
             self.clock_samples.pop_front();
         }
         self.clock_samples.push_back(ahead_ms);
+        let was_outdated = self.is_clock_offset_outdated();
         self.estimate_clock_offset();
-        self.clock_samples.len() == 1
+        self.clock_samples.len() == 1 || was_outdated && !self.is_clock_offset_outdated()
+    }
+
+    /// Whether its last heartbeat was far behind the estimate of its clock, which follows only after several.
+    pub fn is_clock_offset_outdated(&self) -> bool {
+        let both = self.clock_ahead_ms.zip(self.clock_samples.back());
+        both.is_some_and(|(estimate, last)| estimate.saturating_sub(*last) > GROSS_SKEW_MS as i64)
     }
 
     /// Corrects the offsets for a jump of this node's own clock.

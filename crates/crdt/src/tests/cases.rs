@@ -609,7 +609,7 @@ fn rewind_restamps_future_writes() {
     assert!(matches!(b.try_merge(&ahead), Err(MergeError::ClockAhead(_))));
     assert!(b.store.check_delta(&ahead.bytes, b.materialized.now).is_err());
     a.materialized.now = right;
-    a.store.rewind(right, crate::Rewrite::Restamp, &mut a.materialized);
+    a.store.rewind((right, right), crate::Rewrite::Restamp, &mut a.materialized);
     let again = a.store.take_delta().expect("something was written again");
     assert_eq!(
         (a.call("GET old"), a.call("GET k"), a.call("TTL k")),

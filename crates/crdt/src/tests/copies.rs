@@ -13,9 +13,9 @@ const DATA: [(&[&str], &str, &str); 7] = [
     (&["SET k 10", "INCR k"], "GET k", "$2 11"),
     (&["INCRBY k 11"], "GET k", "$2 11"),
     (&["HSET k f 10", "HINCRBY k f 1"], "HGET k f", "$2 11"),
-    (&["HSET k f 1", "HEXPIRE k 50 FIELDS 1 f"], "HTTL k FIELDS 1 f", "*1 :50"),
+    (&["HSET k f 1", "HEXPIRE k 50 FIELDS 1 f"], "HPEXPIRETIME k FIELDS 1 f", "*1 :1700172850001"),
     (&["ZADD k 10 m", "ZINCRBY k 1 m"], "ZSCORE k m", "$2 11"),
-    (&["SADD k m", "EXPIRE k 50"], "TTL k", ":50"),
+    (&["SADD k m", "EXPIRE k 50"], "PEXPIRETIME k", ":1700172850001"),
     (&["SET k a", "BITFIELD k SET u8 0 98", "SETBIT k 7 1"], "GET k", "$1 c"),
 ];
 
@@ -28,8 +28,8 @@ fn ahead(bugs: Bugs, writes: &[&str]) -> [Replica; 3] {
 }
 
 fn rewind(replica: &mut Replica, to: UnixMillis) -> Option<Delta> {
-    replica.materialized.now = to;
-    replica.store.rewind(to, Rewrite::Copy, &mut replica.materialized);
+    let before = core::mem::replace(&mut replica.materialized.now, to);
+    replica.store.rewind((before, to), Rewrite::Copy, &mut replica.materialized);
     replica.store.take_delta()
 }
 
@@ -48,11 +48,13 @@ fn repair(all: &mut [Replica]) {
 }
 
 #[test]
-fn data_and_ttls_stay_whole_also_for_a_new_replica() {
+fn data_and_deadlines_stay_whole_also_for_a_new_replica() {
     for (writes, read, reply) in DATA {
         let mut all = Vec::from(ahead(Bugs::default(), writes));
+        let elements = all[0].store.stats().elements;
         let deltas = rewind_all(&mut all, START.plus(DAY_MS));
         converge(&mut all, deltas);
+        assert_eq!(all[0].store.stats().elements, elements);
         assert_all(&mut all, read, reply);
         rewind_all(&mut all, START);
         all.push(Replica::with_generations(4));
@@ -103,5 +105,84 @@ fn increments_count_once_on_both_sides_of_the_correction() {
         }
         repair(&mut all);
         assert_all(&mut all, "GET k", "$2 17");
+    }
+}
+
+#[test]
+fn a_ttl_from_after_the_correction_holds_for_later_copies() {
+    for writes in [&["SET k v"][..], &["SET k v EX 9000"], &["SADD k m"], &["SADD k m", "EXPIRE k 9000"]] {
+        for (delay_ms, reply) in [(1_000, ":299"), (400_000, ":-2")] {
+            let mut all = ahead(Bugs::default(), writes);
+            rewind(&mut all[0], START);
+            all[0].run_batch(&["EXPIRE k 300"]);
+            all[0].wait(delay_ms - 1);
+            rewind_all(&mut all[1..], START.plus(delay_ms));
+            repair(&mut all);
+            assert_all(&mut all, "TTL k", reply);
+        }
+    }
+}
+
+#[test]
+fn expired_data_stays_gone_although_a_stopped_replica_copies_it() {
+    let writes = ["SET a v EX 10", "SADD b m", "EXPIRE b 10", "HSET c f 1 g 1", "HEXPIRE c 10 FIELDS 1 f"];
+    let mut all = ahead(Bugs::default(), &writes);
+    wait(&mut all[..2], 20_000);
+    let deltas = rewind_all(&mut all, START);
+    converge(&mut all, deltas);
+    assert_all(&mut all, "EXISTS a b", ":0");
+    assert_all(&mut all, "HKEYS c", "*1 $1 g");
+}
+
+#[test]
+fn a_later_copy_of_a_block_hides_no_compacted_change() {
+    let mut all = ahead(Bugs::default(), &["SETBIT k 0 1", "SETBIT k 1 1", "SETBIT k 2 1"]);
+    let deltas = all[0].collect(None);
+    converge(&mut all, deltas);
+    rewind(&mut all[0], START);
+    all[0].run_batch(&["SETBIT k 0 0", "SETBIT k 1 0"]);
+    let stable = Stable { seen: all[0].store.context().clone(), time: START, absent_since: None };
+    rewind_all(&mut all[1..], START.plus(100));
+    repair(&mut all);
+    let Replica { store, materialized } = &mut all[0];
+    store.collect(&stable, &store.find_garbage(&stable, START, &|_| true, 10), materialized);
+    let deltas = Vec::from_iter(store.take_delta());
+    converge(&mut all, deltas);
+    assert_all(&mut all, "BITCOUNT k", ":1");
+}
+
+/// Deltas are lost, repeated and reordered, while each replica sets its time back at a moment of its own.
+#[test]
+fn counters_and_sets_are_exact_in_random_schedules() {
+    for seed in 0..300 {
+        let (mut all, mut rng) = (ahead(Bugs::default(), &["SET n 0", "SADD s kept"]), base::Rng::new(seed));
+        let (mut deltas, mut count, mut members) = (Vec::<Delta>::new(), 0, 1);
+        let mut removed = alloc::collections::BTreeSet::new();
+        for _ in 0..80 {
+            all.swap(0, rng.below(3) as usize);
+            let [replica, other, _] = &mut all;
+            match rng.below(12) {
+                0 => deltas.extend(rewind(replica, START)),
+                1 => count += u64::from(replica.call("INCR n").starts_with(':')),
+                2 => members += u64::from(replica.call(&format!("SADD s {members}")) == ":1"),
+                3 | 4 => {
+                    let member = rng.below(members);
+                    removed.extend((replica.call(&format!("SREM s {member}")) == ":1").then_some(member));
+                }
+                5 if other.materialized.now <= replica.materialized.now => {
+                    deltas.extend(replica.fetch(&Range::ALL, other))
+                }
+                // One from the future is rejected.
+                _ if !deltas.is_empty() => {
+                    _ = replica.try_merge(&deltas[rng.below(deltas.len() as u64) as usize])
+                }
+                _ => {}
+            }
+            deltas.extend(replica.store.take_delta());
+        }
+        rewind_all(&mut all, START);
+        repair(&mut all);
+        assert_all(&mut all, "SCARD s", &format!(":{}", members - removed.len() as u64));
+        assert_eq!(all[0].call("INCR n"), format!(":{}", count + 1), "seed {seed}");
     }
 }

@@ -214,7 +214,7 @@ fn a_field_keeps_its_ttl_when_the_clock_is_set_back() {
         a.materialized.now = START.plus(2 * Store::AHEAD_MS_MAX);
         a.run_batch(&[write, &[ONE_SECOND]].concat());
         a.materialized.now = START;
-        a.store.rewind(START, crate::Rewrite::Restamp, &mut a.materialized);
+        a.store.rewind((START, START), crate::Rewrite::Restamp, &mut a.materialized);
         a.store.take_delta();
         b.fetch(&Range::ALL, &a);
         assert_all(&mut [a, b], "HPTTL k FIELDS 1 f", "*1 :1000");

@@ -192,7 +192,7 @@ fn rewind_aborts_repair() {
     a.change_all("SADD", 0);
     b.repair_range(&Range::ALL, &a);
     assert!(b.store.is_repairing());
-    b.store.rewind(START, crate::Rewrite::Restamp, &mut b.materialized);
+    b.store.rewind((START, START), crate::Rewrite::Restamp, &mut b.materialized);
     assert!(!b.store.is_repairing());
 }
 

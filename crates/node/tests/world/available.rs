@@ -448,6 +448,26 @@ fn future_timestamp_of_an_isolated_node_does_not_win_forever() {
 }
 
 #[test]
+fn a_node_that_was_cut_off_when_all_clocks_went_back_undoes_no_ttl() {
+    let (mut world, clients) = world(3);
+    let set_clocks = |world: &mut World, ahead_ms| {
+        (1..=3).for_each(|node| world.member(node).clock_ahead_ms = ahead_ms);
+        world.run_for(Duration::from_secs(3));
+    };
+    set_clocks(&mut world, 5 * 3_600_000);
+    assert_eq!(world.call(clients[0], "SADD k m"), ":1\r\n");
+    assert_converges(&mut world, &clients, "SCARD k", ":1\r\n");
+    world.isolate(3);
+    world.run_for(Duration::from_secs(3));
+    set_clocks(&mut world, 0);
+    let deadline = world.wall().plus(300_000).0;
+    assert_eq!(world.call(clients[0], &format!("PEXPIREAT k {deadline}")), ":1\r\n");
+    world.heal();
+    world.run_for(Duration::from_secs(15));
+    assert_converges(&mut world, &clients, "PEXPIRETIME k", &format!(":{deadline}\r\n"));
+}
+
+#[test]
 fn expired_keys_disappear_on_all_nodes() {
     let (mut world, clients) = world(3);
     assert_eq!(world.call(clients[0], "SET a 1 PX 400"), "+OK\r\n");

@@ -269,8 +269,8 @@ impl CrdtState {
                 self.has_origin = true;
                 return;
             }
-            CrdtOp::RewindClock(now, rewrite) => {
-                self.store.rewind(now, rewrite, &mut view);
+            CrdtOp::RewindClock(to, rewrite) => {
+                self.store.rewind((now, to), rewrite, &mut Materialized { now: to, ..view });
                 return self.end_batch();
             }
             CrdtOp::Synced => {
@@ -338,11 +338,12 @@ impl StateMachine {
     /// Decodes and applies a `CrdtOp`.
     pub(super) fn apply_crdt_op(&mut self, op: &[u8]) -> Result<(), BadBatch> {
         let op = CrdtOp::from_bytes(Bytes::copy_from_slice(op)).map_err(|_| BadBatch("a CRDT operation"))?;
+        let time = self.time;
         if let CrdtOp::RewindClock(now, _) = op {
             (self.time, self.time_bound) = (now, now.plus(TIME_BOUND_AHEAD_MS));
         }
         if let (State::Shard(keyspace), Some(available)) = (&mut self.state, &mut self.available) {
-            available.apply(op, keyspace, self.time);
+            available.apply(op, keyspace, time);
         }
         Ok(())
     }

@@ -104,7 +104,7 @@ pub enum Input {
         /// Bytes not yet taken by the socket.
         bytes: usize,
     },
-    /// The client has half-closed its connection. [`Effect::Close`] follows once its pending replies are
+    /// The client has half-closed its connection. [`Effect::Finish`] follows once its pending replies are
     /// sent.
     ReadClosed {
         /// The connection.
@@ -195,7 +195,12 @@ pub enum Effect {
         /// Replies, in order.
         bytes: Bytes,
     },
-    /// Close the connection once its output is flushed.
+    /// Close the connection once its output is flushed, however slowly its client reads.
+    Finish {
+        /// The connection.
+        client: ClientId,
+    },
+    /// Close the connection once its output is flushed, or else after a few seconds.
     Close {
         /// The connection.
         client: ClientId,

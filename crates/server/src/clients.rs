@@ -9,6 +9,7 @@
 
 mod accept;
 pub mod in_process;
+mod read_ahead;
 mod sockets;
 mod writer;
 
@@ -23,6 +24,7 @@ use crate::outgoing::Outgoing;
 use base::Duration;
 use bytes::Bytes;
 use node::api::{ClientId, Input};
+use read_ahead::ReadAhead;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
@@ -34,6 +36,8 @@ use tokio::time::timeout;
 
 /// How long a client that is being disconnected may take to read its last replies.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// One that is simply done has as long as it needs, unless it reads nothing for this long.
+const FINAL_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long further input is then discarded, so that a TCP reset doesn't destroy those replies.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -64,6 +68,8 @@ pub(crate) struct Client {
     pub(crate) dirty: Cell<bool>,
     reading: Cell<bool>,
     closing: Cell<bool>,
+    /// Whether `FINAL_WRITE_TIMEOUT` applies.
+    must_close_soon: Cell<bool>,
     /// The client has shut down its sending side. It may still be waiting for replies, so the node closes the
     /// connection once they are sent.
     read_closed: Cell<bool>,
@@ -82,13 +88,19 @@ impl Client {
     }
 
     /// Closes the connection once the queued output is written.
-    pub(crate) fn close(&self) {
+    pub(crate) fn finish(&self) {
         self.closing.set(true);
         self.wake();
     }
 
+    /// Like `finish`, but doesn't wait for a slow reader.
+    pub(crate) fn close(&self) {
+        self.must_close_soon.set(true);
+        self.finish();
+    }
+
     pub(crate) fn set_reading(&self, on: bool) {
-        if self.reading.replace(on) != on && on {
+        if self.reading.replace(on) != on && (on || self.backlog.get() > 0) {
             self.wake();
         }
     }
@@ -163,6 +175,7 @@ pub(crate) fn spawn<H: ClientHost>(
         dirty: Cell::new(false),
         reading: Cell::new(true),
         closing: Cell::new(false),
+        must_close_soon: Cell::new(false),
         read_closed: Cell::new(false),
         broken: Cell::new(false),
         backlog: Cell::new(0),
@@ -178,7 +191,9 @@ async fn serve(
     mut read: impl AsyncRead + Unpin,
     permit: Permit,
 ) {
-    let end = poll_fn(|context| poll_client(&*host, &client, &mut read, context)).await;
+    let mut ahead = ReadAhead::default();
+    let end = poll_fn(|context| poll_client(&*host, &client, &mut read, &mut ahead, context)).await;
+    drop(ahead);
     // The client counts as connected until its socket is fully closed.
     match end {
         CloseReason::Broken => {}
@@ -194,6 +209,7 @@ fn poll_client(
     host: &impl ClientHost,
     client: &Client,
     read: &mut (impl AsyncRead + Unpin),
+    ahead: &mut ReadAhead,
     context: &mut Context<'_>,
 ) -> Poll<CloseReason> {
     if client.broken.get() {
@@ -209,7 +225,10 @@ fn poll_client(
         host.report_output(client);
     }
     while client.reading.get() && !client.read_closed.get() && host.has_room(client) {
-        let Poll::Ready(received) = poll_read(host.sockets(), read, context) else { break };
+        let held = ahead.pop().map(|bytes| Poll::Ready(Ok((bytes, true))));
+        let Poll::Ready(received) = held.unwrap_or_else(|| poll_read(host.sockets(), read, context)) else {
+            break;
+        };
         match received {
             Ok((bytes, _)) if bytes.is_empty() => {
                 client.read_closed.set(true);
@@ -225,6 +244,15 @@ fn poll_client(
             }
             Err(_) => return Poll::Ready(CloseReason::Broken),
         }
+    }
+    if !client.reading.get()
+        && client.backlog.get() > 0
+        && ahead.wants_more()
+        && let Poll::Ready(received) = poll_read(host.sockets(), read, context)
+    {
+        let Ok((bytes, _)) = received else { return Poll::Ready(CloseReason::Broken) };
+        ahead.push(&bytes);
+        context.waker().wake_by_ref();
     }
     client.register_waker(context);
     Poll::Pending
@@ -250,19 +278,32 @@ fn poll_read(
     })
 }
 
+/// Writes the last replies, and returns whether the socket has taken them in time.
+async fn write_rest(sockets: &Sockets, client: &Client) -> bool {
+    let mut written = poll_fn(|context| {
+        let result = sockets.with_scratch(|scratch| client.poll_write(scratch, context));
+        if result.is_ok() && !client.outgoing.borrow().is_empty() {
+            return Poll::Pending;
+        }
+        Poll::Ready(result)
+    });
+    let mut stalled = Duration::ZERO;
+    while stalled < FINAL_STALL_TIMEOUT {
+        let before = client.written();
+        match timeout(FINAL_WRITE_TIMEOUT, &mut written).await {
+            Ok(result) => return result.is_ok(),
+            Err(_) if client.must_close_soon.get() => return false,
+            Err(_) if client.written() == before => stalled += FINAL_WRITE_TIMEOUT,
+            Err(_) => stalled = Duration::ZERO,
+        }
+    }
+    tracing::warn!("client {} is disconnected: it has read nothing for {} s", client.id.0, stalled.as_secs());
+    false
+}
+
 /// Closes without losing the last replies: writes them, shuts down the sending side, and drains the input.
 async fn close_gracefully(sockets: &Sockets, client: &Client, read: &mut (impl AsyncRead + Unpin)) {
-    let written = timeout(
-        FINAL_WRITE_TIMEOUT,
-        poll_fn(|context| {
-            let result = sockets.with_scratch(|scratch| client.poll_write(scratch, context));
-            if result.is_ok() && !client.outgoing.borrow().is_empty() {
-                return Poll::Pending;
-            }
-            Poll::Ready(result)
-        }),
-    );
-    if !matches!(written.await, Ok(Ok(()))) {
+    if !write_rest(sockets, client).await {
         return;
     }
     if poll_fn(|context| client.writer.borrow_mut().poll_shutdown(context)).await.is_err() {

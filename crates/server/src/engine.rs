@@ -339,6 +339,7 @@ impl<C: NodeCore> Engine<C> {
     fn apply_effect(self: &Rc<Self>, effect: Effect) {
         match effect {
             Effect::Send { client, bytes } => self.output(client, Output::Send(bytes)),
+            Effect::Finish { client } => self.output(client, Output::Finish),
             Effect::Close { client } => self.output(client, Output::Close),
             Effect::SetReading { client, on } => self.output(client, Output::SetReading(on)),
             Effect::Peer { to, bytes } => {

@@ -60,8 +60,10 @@ impl Connections {
                 }
             }
             let overfull = overfull || client.backlog > output_bytes_max + client.oversized_bytes;
-            if overfull || client.is_done() {
+            if overfull || client.is_done() && self.is_closing {
                 out.push(Effect::Close { client: client.id });
+            } else if client.is_done() {
+                out.push(Effect::Finish { client: client.id });
             }
             if overfull {
                 client.closing = true;

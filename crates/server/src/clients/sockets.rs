@@ -22,6 +22,8 @@ pub enum Output {
     /// Send these bytes.
     Send(Bytes),
     /// Close it after its output.
+    Finish,
+    /// The same, but soon.
     Close,
     /// Pause or resume reading.
     SetReading(bool),
@@ -78,6 +80,7 @@ impl Sockets {
         let Some(client) = self.get(id) else { return };
         match output {
             Output::Send(bytes) => client.send(bytes),
+            Output::Finish => client.finish(),
             Output::Close => client.close(),
             Output::SetReading(on) => client.set_reading(on),
         }

@@ -267,6 +267,49 @@ fn a_slow_reader_is_reported_until_it_has_caught_up() {
 }
 
 #[test]
+fn a_paused_client_may_send_all_before_it_reads() {
+    run(async {
+        let fixture = Fixture::new(1, "", 100).await;
+        let (mut socket, client) = (fixture.connect().await, ClientId(1));
+        fixture.wait_input("connected 1 true").await;
+        let bytes = Bytes::from(Vec::from_iter(0..251).repeat(100_000));
+        fixture.emit(vec![
+            Effect::Send { client, bytes: bytes.clone() },
+            Effect::SetReading { client, on: false },
+        ]);
+        fixture.engine.flushed().await;
+        let sent = tokio::time::timeout(WAIT_TIMEOUT, socket.write_all(&bytes)).await;
+        sent.expect("it doesn't hang").expect("it stays open");
+        assert!(read(&mut socket, bytes.len()).await == bytes);
+        fixture.emit(vec![Effect::SetReading { client, on: true }]);
+        assert!(read(&mut socket, bytes.len()).await == bytes, "the echo is whole and in order");
+    });
+}
+
+#[test]
+fn only_a_client_that_is_done_may_read_its_last_replies_slowly() {
+    let client = ClientId(1);
+    for (end, pause_s, is_whole) in [
+        (Effect::Finish { client }, 30, true),
+        (Effect::Finish { client }, 300, false),
+        (Effect::Close { client }, 30, false),
+    ] {
+        run(async {
+            let fixture = Fixture::new(1, "", 100).await;
+            let (mut socket, mut received) = (fixture.connect().await, Vec::new());
+            fixture.wait_input("connected 1 true").await;
+            fixture.emit(vec![Effect::Send { client, bytes: Bytes::from(vec![0; 32 << 20]) }, end]);
+            fixture.engine.flushed().await;
+            tokio::time::pause();
+            tokio::time::sleep(Duration::from_secs(pause_s)).await;
+            tokio::time::resume();
+            socket.read_to_end(&mut received).await.expect("it is closed in order");
+            assert_eq!(received.len() == 32 << 20, is_whole, "{pause_s}");
+        });
+    }
+}
+
+#[test]
 fn a_paused_client_is_not_read() {
     run(async {
         let fixture = Fixture::new(1, "", 100).await;

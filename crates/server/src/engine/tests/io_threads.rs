@@ -8,6 +8,7 @@ fn connections_behave_as_on_the_engine() {
     IO_THREADS.set(2);
     each_connection_gets_exactly_one_closed_input();
     a_slow_reader_is_reported_until_it_has_caught_up();
+    a_paused_client_may_send_all_before_it_reads();
 }
 
 #[test]

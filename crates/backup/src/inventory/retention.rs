@@ -9,6 +9,9 @@ use base::UnixMillis;
 /// A backup counts as interrupted, and a continuous one as stopped, once nothing was added for this long.
 const ABANDONED_AFTER_MS: u64 = 3_600_000;
 
+/// The clocks of a cluster and of whoever reads its backups may differ by this much.
+const AHEAD_MS_MAX: u64 = 600_000;
+
 /// The backups that retention applies to.
 #[derive(Clone, Copy, Debug)]
 pub enum Scope {
@@ -39,6 +42,7 @@ impl Inventory {
             let is_running = series.segments.last().is_some_and(|last| is_recent(&last.object));
             let peers = self.series.iter().filter(|other| {
                 scope.contains(other)
+                    && !other.is_ahead_of(now)
                     && (other.is_continuous || !is_running)
                     && (other.name == series.name
                         || other.cluster.is_some() && other.cluster == series.cluster)
@@ -69,6 +73,11 @@ impl Inventory {
 }
 
 impl Series {
+    /// Whether its last moment is dated in the future. A clock was wrong, so it may be older than all others.
+    pub fn is_ahead_of(&self, now: UnixMillis) -> bool {
+        self.newest().is_some_and(|point| now.until(point.time) > AHEAD_MS_MAX)
+    }
+
     /// The time of its last moment whose full backup is known to be sound, and the time of that one.
     fn newest_sound(&self) -> Option<(UnixMillis, UnixMillis)> {
         let full = self.fulls.iter().rfind(|full| full.condition == Condition::Sound)?;

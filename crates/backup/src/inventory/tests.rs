@@ -162,3 +162,9 @@ fn a_backup_that_lacks_a_database_does_not_replace_one_that_has_it() {
     assert_eq!(with("once-60-whole/full-60-0").expired(Scope::All, 99, LATE), [1, 2]);
     assert_eq!(with("once-60-partial/full-60-0").expired(Scope::All, 99, LATE), NOTHING);
 }
+
+#[test]
+fn a_backup_that_is_dated_in_the_future_replaces_no_other() {
+    let store = Store::without(&[]).with_full("once-9000000000-0c/full-9000000000-0", WHOLE);
+    assert_eq!(store.expired(Scope::All, 9_000_000, 9_000_000), [1, 2, 3, 4, 5, 6, 7, 12]);
+}

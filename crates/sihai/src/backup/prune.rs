@@ -26,7 +26,7 @@ pub(super) fn run(location: &Location, keep: Keep, is_dry_run: bool) -> Result<E
         None => println!("Keeping every complete backup."),
     }
     if !inventory.expired(Scope::All, cutoff, now).is_empty() {
-        check_newest(&store, &mut inventory)?;
+        check_newest(&store, &mut inventory, now)?;
     }
     let expired = inventory.expired(Scope::All, cutoff, now);
     let mut folders: BTreeMap<&str, Vec<&Listed>> = BTreeMap::new();
@@ -67,9 +67,9 @@ fn amount(objects: &[&Listed]) -> String {
 
 /// Reads the newest single and the newest continuous full backup of each cluster, down to the first whose
 /// checksums are right, and marks the others as faulty.
-fn check_newest(store: &Store, inventory: &mut Inventory) -> Result<(), String> {
+fn check_newest(store: &Store, inventory: &mut Inventory, now: UnixMillis) -> Result<(), String> {
     let mut fulls = Vec::new();
-    for series in &mut inventory.series {
+    for series in inventory.series.iter_mut().filter(|series| !series.is_ahead_of(now)) {
         let sound = series.fulls.iter_mut().filter(|full| full.condition == Condition::Sound);
         fulls.extend(sound.map(|full| ((series.cluster, series.is_continuous), full)));
     }

@@ -59,6 +59,9 @@ pub(super) fn choose<'a>(
     {
         return Ok(resumed);
     }
+    if arguments.at.is_none() {
+        check_dates(inventory, clock::wall())?;
+    }
     match (inventory.fault_at(wanted), point) {
         (None, Some(point)) => Ok(point),
         (Some(fault), Some(point)) => Err(format!(
@@ -75,6 +78,20 @@ pub(super) fn choose<'a>(
             })
         }
     }
+}
+
+/// Fails if a wrong clock has left it open which series is the newest.
+fn check_dates(inventory: &Inventory, now: UnixMillis) -> Result<(), String> {
+    let [Some(future), Some(past)] = [true, false].map(|is_ahead| {
+        let series = inventory.series.iter().filter(|series| series.is_ahead_of(now) == is_ahead);
+        series.filter_map(|series| Some(series.newest()?.time)).max().map(moment::format)
+    }) else {
+        return Ok(());
+    };
+    Err(format!(
+        "a backup is dated in the future, so a clock is or was wrong, and it may not be the newest. Nothing was \
+         changed. Choose it with --at {future}, or the newest other one with --at {past}"
+    ))
 }
 
 /// Says which moment is restored.

@@ -22,6 +22,7 @@ pub(crate) fn banner(viewer: &Viewer, cluster: &Cluster) -> Markup {
     let checks = [
         starting,
         leaderless,
+        meta_group_lost,
         faults,
         divergence,
         capacity,
@@ -115,10 +116,7 @@ fn leaderless(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
             ),
         });
     }
-    let remedy = match names(viewer, &absent(cluster)) {
-        names if names.is_empty() => tr!(language, "Restore the links.", "请恢复链路。"),
-        names => tr!(language, "Restart or reconnect {names}.", "请重启或重新连接{names}。"),
-    };
+    let remedy = remedy(viewer, cluster);
     Some(Finding {
         tone: Tone::Bad,
         headline: tr!(
@@ -147,6 +145,29 @@ fn faults(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
         headline: tr!(language, "There is a fault on {name}.", "{name}出现故障。"),
         advice: tr!(language, "It reports: {text}.", "节点报告：{text}。"),
     })
+}
+
+fn meta_group_lost(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {
+    let (language, meta) = (viewer.language, cluster.groups.first()?);
+    let remedy = remedy(viewer, cluster);
+    (meta.leader.is_none() && spare_voters(cluster, meta) < 0).then(|| Finding {
+        tone: Tone::Bad,
+        headline: tr!(language, "The meta group has no majority.", "元数据组失去多数派。"),
+        advice: tr!(
+            language,
+            "{remedy} Until then, no setting, user or database can change, and the databases of an unfinished SWAPDB can't be used.",
+            "{remedy}在此之前无法更改设置、用户和数据库，未完成的 SWAPDB 所涉及的数据库也不可用。"
+        ),
+    })
+}
+
+/// How to get a majority back.
+fn remedy(viewer: &Viewer, cluster: &Cluster) -> String {
+    let language = viewer.language;
+    match names(viewer, &absent(cluster)) {
+        names if names.is_empty() => tr!(language, "Restore the links.", "请恢复链路。"),
+        names => tr!(language, "Restart or reconnect {names}.", "请重启或重新连接{names}。"),
+    }
 }
 
 fn divergence(viewer: &Viewer, cluster: &Cluster) -> Option<Finding> {

@@ -212,8 +212,8 @@ impl Replica {
     }
 
     /// Whether a read must follow the proposals so far. The applied state of a busy key may never be free of
-    /// locks, but a position in the log is. A read that awaits an entry's time must wait for the locks at that
-    /// position: confirming it again and again would never end on a sole voter.
+    /// locks, but a position in the log is. A read that awaits an entry's time must wait for the locks at
+    /// that position: confirming it again and again would never end on a sole voter.
     fn needs_log_position(&self, env: &Env, session: SessionId, query: &[u8]) -> bool {
         self.has_pending_writes(env, session)
             || self.blocks_query(query, false)

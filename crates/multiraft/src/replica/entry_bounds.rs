@@ -22,15 +22,23 @@ pub(super) enum BatchEnd {
 }
 
 impl Replica {
+    /// Whether the next operation would be returned with the open batch. Ending a batch takes room in Raft:
+    /// a rejected one is forwarded, and that operation would overtake it.
+    #[inline]
+    pub(super) fn misses_batch_end(&self) -> bool {
+        self.batch_end == BatchEnd::Missed
+            || self.batch_end == BatchEnd::Due && !self.raft.accepts(2 * BATCH_BYTES)
+    }
+
     /// Proposes the open batch, unless `op` may join it. `op` must be added next.
     #[inline]
     pub(super) fn end_batch_before(&mut self, cx: &mut Context, op: &Op<'_>) {
-        // Raft must have room: a rejected batch is forwarded, and `op` would overtake it.
-        if self.batch_end == BatchEnd::Due && self.raft.accepts(2 * BATCH_BYTES) {
-            self.propose(cx);
-        } else if self.batch_end != BatchEnd::Open {
+        if self.misses_batch_end() {
             self.batch_end = BatchEnd::Missed;
             return;
+        }
+        if self.batch_end == BatchEnd::Due {
+            self.propose(cx);
         } else if !self.batch.is_empty()
             && self.machine.is_long_write(op, cx.env.config().inline_work_bytes_max)
             && self.raft.accepts(HEADROOM_BYTES)

@@ -56,9 +56,9 @@ impl MultiRaft {
     /// the entry. A shard that is being split may reject it then, when those behind it are executed already.
     #[inline]
     pub fn commits_alone(&self, group: GroupId) -> bool {
-        self.replica(group)
-            .is_some_and(|replica| replica.raft.commits_alone(HEADROOM_BYTES) && replica.is_serving())
-            && self.forwarders[group.0 as usize].is_empty()
+        self.replica(group).is_some_and(|replica| {
+            replica.raft.commits_alone(HEADROOM_BYTES) && replica.is_serving() && !replica.misses_batch_end()
+        }) && self.forwarders[group.0 as usize].is_empty()
             && self.view.split.is_none_or(|split| split.parent != group)
     }
 

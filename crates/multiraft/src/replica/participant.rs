@@ -319,7 +319,8 @@ impl Replica {
             decode_op(&mut &op[..])
                 .is_ok_and(|op| !self.blocks_write(&op) && self.machine.routing_error(&op).is_none())
         };
-        let is_alone = self.raft.commits_alone(self.batch.len() + op.len() + ENTRY_OVERHEAD_BYTES);
+        let is_alone = self.raft.commits_alone(self.batch.len() + op.len() + ENTRY_OVERHEAD_BYTES)
+            && !self.misses_batch_end();
         let is_alone = is_alone
             || base::bug!(self.machine.bugs().one_phase_at_any_leader)
                 && self.raft.transferring_to().is_none();

@@ -31,6 +31,15 @@ impl<P: Program> World<P> {
         }
     }
 
+    /// Whether the balancer has taken a replica away in the middle of an export. `sihai export` then starts
+    /// again.
+    fn names_moved_replica(&self, host: usize, error: &str) -> bool {
+        let mut groups = self.status_of(host).into_iter().flat_map(|status| status.groups);
+        groups.any(|it| {
+            it.local.is_none() && error.contains(&format!("no replica of {} at the moment", it.group))
+        })
+    }
+
     fn await_export(&mut self, request: Request, sent: u64) {
         let is_healthy = self.workload.history.healthy_since.is_some_and(|since| since <= sent);
         let is_late = self.now - sent > if is_healthy { HEALTHY_EXPORT_MAX } else { EXPORT_TIMEOUT };
@@ -40,7 +49,7 @@ impl<P: Program> World<P> {
                 let file = file.to_vec();
                 self.workload.history.exports.push(Export { taken: sent..=self.now, file })
             }
-            Some(Err(error)) if is_healthy => {
+            Some(Err(error)) if is_healthy && !self.names_moved_replica(request.host, &error) => {
                 self.report(Violation::new("progress", format!("a healthy cluster's export got {error}")));
             }
             Some(Err(_)) => {}

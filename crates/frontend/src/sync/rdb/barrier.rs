@@ -212,7 +212,7 @@ impl Exporter<'_> {
     /// Begins an export again that has lost a snapshot before its first byte. Otherwise fails with `why`.
     pub(super) fn restart_export(&mut self, export_id: u64, why: String) -> Result<(), String> {
         let may_restart = |export: &&mut Export| {
-            export.barrier.transaction().is_some()
+            matches!(export.barrier, Barrier::Requested { .. } | Barrier::Held { .. } | Barrier::Released(_))
                 && !export.has_begun()
                 && export.restarts < RESTARTS_MAX
                 && !self.env.disk().lacks_space()

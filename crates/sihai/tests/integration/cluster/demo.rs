@@ -106,15 +106,15 @@ fn the_demo_serves_four_nodes_and_cleans_up_after_sigterm() {
 #[test]
 fn a_cut_reaches_a_node_that_was_paused_or_killed() {
     let demo = Demo::start(Ports::for_demo());
-    let apply = |forms: &[&str], told: [&[bool]; 2]| {
+    let apply = |forms: &[&str], expected: [&[bool]; 2]| {
         for form in forms {
             let response = demo.request("POST /demo/fault", form);
             assert!(!response.contains("notice"), "{form}: {response}");
         }
         // A node writes its log on another thread, perhaps after its reply.
         let logged = || [demo.drop_commands(1, 4), demo.drop_commands(4, 1)];
-        wait_for("the log lines", || (logged().concat().len() >= told.concat().len()).then_some(()));
-        assert_eq!(logged(), told, "{forms:?}");
+        wait_for("the log lines", || (logged().concat().len() >= expected.concat().len()).then_some(()));
+        assert_eq!(logged(), expected, "{forms:?}");
     };
     apply(&["verb=pause&node=4", "verb=cut&node=1&peer=4"], [&[true], &[]]);
     apply(&["verb=start&node=4"], [&[true], &[true]]);

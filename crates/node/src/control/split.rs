@@ -22,17 +22,22 @@ const FAILURES_MAX: u32 = 4;
 /// The pause after an attempt, in multiples of its time.
 const BACKOFF_FACTOR: u32 = 4;
 
+/// The shortest pause, in which the gateways dispatch the commands that they have held. Those would otherwise
+/// be held through all attempts, until their time is up.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+
 /// The interval at which the child's leader repeats its report to the catalog.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// This node's part in splits.
 #[derive(Debug, Default)]
 pub(crate) struct Splitter {
-    /// The split that the next five fields are about.
+    /// The split that the next six fields are about.
     open: Option<OpenSplit>,
     attempt: Option<Attempt>,
     failures: u32,
     next_attempt: Time,
+    released_at: Time,
     /// Whether the next attempt gets more time than the last.
     has_more_time: bool,
     next_report: Time,
@@ -120,7 +125,8 @@ impl Node {
         let is_applying = parent.is_some_and(|parent| parent.is_applying());
         // A database that is being dropped or replaced stays closed until the split has ended.
         let is_urgent = self.raft.view().has_closing_database && self.splitter.has_more_time;
-        let is_due = is_urgent || now >= self.splitter.next_attempt;
+        let is_due =
+            is_urgent && now >= self.splitter.released_at + PAUSE_MIN || now >= self.splitter.next_attempt;
         if self.splitter.attempt.is_none() && is_ready && !is_applying && is_due {
             self.splitter.has_more_time = false;
             self.begin_attempt(open);
@@ -172,6 +178,7 @@ impl Node {
     fn end_attempt(&mut self) {
         let Some(Attempt { id, .. }) = self.splitter.attempt.take() else { return };
         base::mark!("split_attempt_given_up");
+        self.splitter.released_at = self.env.now();
         self.splitter.next_attempt = self.env.now() + self.attempt_time() * BACKOFF_FACTOR;
         self.gateways().into_iter().for_each(|node| self.send_split_step(node, id, SplitStep::Release));
     }

@@ -75,6 +75,7 @@ impl MultiRaft {
         };
         if skewed != env.clock_skewed() {
             env.set_clock_skewed(skewed);
+            self.update_timers(env);
             self.request_heartbeat(env);
             let text = if skewed {
                 format!(

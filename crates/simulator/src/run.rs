@@ -404,7 +404,7 @@ fn check_time_is_right<P: Program>(world: &mut World<P>) {
         {
             right_since = world.now();
         }
-        world.now() >= right_since + STEADY
+        world.now() >= right_since.max(world.workload.history.elected_at) + STEADY
     });
     if !is_right {
         world.report(Violation::new("progress", "a shard's time stays ahead of the clocks"));

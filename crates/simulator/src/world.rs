@@ -288,6 +288,8 @@ pub struct World<P: Program> {
     pub turns: u64,
     /// The number of node starts so far.
     pub incarnations: u64,
+    /// When a node last removed a replica that had moved.
+    replica_removed_at: u64,
 }
 
 impl<P: Program> World<P> {
@@ -338,6 +340,7 @@ impl<P: Program> World<P> {
             log: VecDeque::new(),
             turns: 0,
             incarnations: 0,
+            replica_removed_at: 0,
             settings,
         };
         world.begin();

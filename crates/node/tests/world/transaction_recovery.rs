@@ -274,6 +274,8 @@ fn pipelined_read_waits_for_a_lock_that_is_taken_while_it_is_confirmed() {
         ];
         for rounds in (0..4).flat_map(|rounds| [rounds; 2]) {
             sends.reverse();
+            // The bound on the shard's time passes, so a confirmed read must follow the Prepare.
+            world.run_for(Duration::from_millis(300));
             for (client, commands, _) in &sends {
                 world.send(*client, &pipeline(commands));
                 (0..rounds).for_each(|_| _ = world.round());

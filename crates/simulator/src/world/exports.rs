@@ -9,6 +9,9 @@ use crate::history::exports::Export;
 const EXPORT_TIMEOUT: u64 = 3 * SECOND;
 pub(super) const HEALTHY_EXPORT_MAX: u64 = 15 * SECOND;
 
+/// The errors of an export from under which the balancer has moved a replica. `sihai export` starts again.
+const REPLICA_GONE: [&str; 2] = ["has no replica of", "a chunk of a snapshot"];
+
 impl<P: Program> World<P> {
     /// Whether an export of the healed cluster is still due.
     pub(crate) fn awaits_export(&self) -> bool {
@@ -31,15 +34,6 @@ impl<P: Program> World<P> {
         }
     }
 
-    /// Whether the balancer has taken a replica away in the middle of an export. `sihai export` then starts
-    /// again.
-    fn names_moved_replica(&self, host: usize, error: &str) -> bool {
-        let mut groups = self.status_of(host).into_iter().flat_map(|status| status.groups);
-        groups.any(|it| {
-            it.local.is_none() && error.contains(&format!("no replica of {} at the moment", it.group))
-        })
-    }
-
     fn await_export(&mut self, request: Request, sent: u64) {
         let is_healthy = self.workload.history.healthy_since.is_some_and(|since| since <= sent);
         let is_late = self.now - sent > if is_healthy { HEALTHY_EXPORT_MAX } else { EXPORT_TIMEOUT };
@@ -49,7 +43,9 @@ impl<P: Program> World<P> {
                 let file = file.to_vec();
                 self.workload.history.exports.push(Export { taken: sent..=self.now, file })
             }
-            Some(Err(error)) if is_healthy && !self.names_moved_replica(request.host, &error) => {
+            Some(Err(error))
+                if self.replica_removed_at >= sent && REPLICA_GONE.iter().any(|it| error.contains(it)) => {}
+            Some(Err(error)) if is_healthy => {
                 self.report(Violation::new("progress", format!("a healthy cluster's export got {error}")));
             }
             Some(Err(_)) => {}

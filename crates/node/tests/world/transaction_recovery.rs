@@ -264,6 +264,8 @@ fn pipelined_read_waits_for_a_lock_that_is_taken_while_it_is_confirmed() {
     let _requeued = base::marks::expect("forwarded_read_requeued");
     for lease_reads in [false, true] {
         let mut world = World::cluster_with(3, Config { shards: 4, lease_reads, ..config() });
+        // Let leader balancing finish.
+        world.run_for(Duration::from_secs(5));
         let Placement { key, leader, .. } = placements(&world).remove(0);
         let other = placements(&world).remove(1).key;
         let (reader, writer) = (world.connect(leader % 3 + 1), world.connect(leader));
@@ -272,10 +274,17 @@ fn pipelined_read_waits_for_a_lock_that_is_taken_while_it_is_confirmed() {
             (reader, format!("GET {key}; GET {{{key}}}n; DEL {{{key}}}n"), "$1 v $-1 :0"),
             (writer, format!("MSET {key} v {other} v"), "+OK"),
         ];
+        // The bound on the shard's time passes, so the confirmed read must follow the Prepare.
+        world.run_for(Duration::from_millis(300));
+        for ((client, commands, _), pauses_leader) in sends.iter().zip([true, false]) {
+            (1..=3).for_each(|node| world.member(node).paused = (node == leader) == pauses_leader);
+            world.run_until_idle();
+            assert_eq!(world.exchange(*client, &pipeline(commands)), "");
+        }
+        (1..=3).for_each(|node| world.member(node).paused = false);
+        sends.iter().for_each(|(client, _, replies)| assert_eq!(receive_line(&mut world, *client), *replies));
         for rounds in (0..4).flat_map(|rounds| [rounds; 2]) {
             sends.reverse();
-            // The bound on the shard's time passes, so a confirmed read must follow the Prepare.
-            world.run_for(Duration::from_millis(300));
             for (client, commands, _) in &sends {
                 world.send(*client, &pipeline(commands));
                 (0..rounds).for_each(|_| _ = world.round());

@@ -104,11 +104,6 @@ pub(crate) fn is_valid(name: &[u8], value: &[u8]) -> bool {
     name.len() == 4 && start_of(name) < BLOCKS_MAX * BLOCK_BYTES && Change::decode(value).is_ok_and(fits)
 }
 
-/// The stamp of an element of a block.
-pub(crate) fn stamp_of(element: &Element) -> Stamp {
-    Change::of(element).0
-}
-
 /// The offset of a block in its string.
 pub(crate) fn start_of(name: &[u8]) -> usize {
     name.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)) * BLOCK_BYTES

@@ -8,7 +8,6 @@
 //! Invariant: a copy is removed only with its data, or in the same step in which it is copied again. If
 //! duplicates were just dropped, a replica that lacks the remaining one would take the original for deleted.
 
-use crate::bitmap;
 use crate::data::Location;
 use crate::element::{Content, Deadline, Element, Elements, Payload, Register, Ttl, dots};
 use crate::encoding::Part;
@@ -33,9 +32,15 @@ pub(crate) fn has_copies(elements: &[Element]) -> bool {
 #[inline]
 pub(crate) fn clock_of(element: &Element, part: Part<'_>) -> u64 {
     match part {
-        Part::Bits(_) => bitmap::stamp_of(element).time,
+        Part::Bits(_) => element.register().map_or(0, |change| change.stamp.time),
         _ => element.clock(),
     }
+}
+
+/// The latest time to which an element advances the clock of a replica that merges it.
+#[inline]
+pub(crate) fn time_ms_of(element: &Element, part: Part<'_>) -> u64 {
+    (clock_of(element, part) >> 16).max(element.label().map_or(0, |label| label.written_ms))
 }
 
 /// The dot that an element shares with all its copies.
@@ -44,9 +49,11 @@ fn identity(element: &Element) -> Dot {
 }
 
 impl Store {
-    /// Deletes the key or the field of a part if it had expired by `time`. It would return otherwise.
+    /// Deletes what had expired by `time` in a part's key, or else in its field. It would return otherwise.
     pub(crate) fn remove_expired_by(&mut self, time: UnixMillis, loc: Location<'_>) {
         let has_passed = |deadline: Deadline| deadline.time().is_some_and(|at| at <= time);
+        // Writes from after the deadline stay.
+        self.separate_ended(loc.string(), None, time);
         if self.entry_of(loc).is_some_and(|entry| has_passed(entry.key_deadline())) {
             self.remove_expired_key(loc.string());
         } else if matches!(loc.part, Part::Field(_)) && has_passed(field_ttl::deadline(self.elements(loc))) {

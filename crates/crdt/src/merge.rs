@@ -224,7 +224,7 @@ impl Store {
     fn is_duplicate(&self, dots: Dots, items: &[Item<'_>]) -> bool {
         if base::bug!(self.bugs.batches_have_no_dot) {
             let mut new = items.iter().flat_map(new_elements).peekable();
-            return new.peek().is_some() && new.all(|element| self.context.contains(element.dot));
+            return new.peek().is_some() && new.all(|(element, _)| self.context.contains(element.dot));
         }
         let _ = items;
         let first = Dot { origin: dots.origin, sequence: dots.first };
@@ -242,10 +242,11 @@ impl Store {
     /// Rejects stamps that are more than `AHEAD_MS_MAX` in the future.
     pub(crate) fn check_time<'a>(
         &self,
-        new: impl Iterator<Item = &'a Element>,
+        new: impl Iterator<Item = (&'a Element, Part<'a>)>,
         now: UnixMillis,
     ) -> Result<(), MergeError> {
-        let ahead = new.map(Element::time_ms).max().unwrap_or(0).saturating_sub(now.0);
+        let latest = new.map(|(element, part)| copies::time_ms_of(element, part)).max();
+        let ahead = latest.unwrap_or(0).saturating_sub(now.0);
         if ahead > Self::AHEAD_MS_MAX { Err(MergeError::ClockAhead(ahead)) } else { Ok(()) }
     }
 
@@ -476,11 +477,12 @@ impl Store {
     }
 }
 
-fn new_elements<'a>(item: &'a Item<'_>) -> impl Iterator<Item = &'a Element> {
-    match item {
-        Item::Part { new, .. } => new.iter(),
-        _ => [].iter(),
-    }
+fn new_elements<'a>(item: &'a Item<'_>) -> impl Iterator<Item = (&'a Element, Part<'a>)> {
+    let (new, part) = match item {
+        Item::Part { new, part, .. } => (&new[..], *part),
+        _ => (&[][..], Part::String),
+    };
+    new.iter().map(move |element| (element, part))
 }
 
 /// Decodes a delta's header and returns its dots.
@@ -503,7 +505,7 @@ pub(crate) fn read_delta(mut bytes: &[u8]) -> Result<(Dots, Vec<Item<'_>>), Deco
     // Most items have one new element.
     let mut items = Vec::with_capacity(dots.count().min(ITEMS_EXPECTED_MAX) as usize);
     while let Some(item) = reader.next()? {
-        let is_own = |element: &Element| {
+        let is_own = |(element, _): (&Element, _)| {
             element.dot.origin == dots.origin
                 && dots.first < element.dot.sequence
                 && element.dot.sequence <= dots.last

@@ -189,7 +189,7 @@ impl Store {
         base::invariant!("no batch is open during a merge", self.batch.is_none());
         let FetchedRange { first, last, ref seen, ref parts } = *fetched;
         self.check_own_retirement(seen, keyspace);
-        let remote: BTreeSet<Dot> = fetched.elements().map(|element| element.dot).collect();
+        let remote: BTreeSet<Dot> = fetched.elements().map(|(element, _)| element.dot).collect();
         let is_removed = |element: &Element| seen.contains(element.dot) && !remote.contains(&element.dot);
         let (mut touched, mut incoming) = (Vec::new(), Vec::new());
         for (database, key, part, new) in parts {
@@ -269,8 +269,8 @@ pub(crate) struct FetchedRange<'a> {
 }
 
 impl FetchedRange<'_> {
-    fn elements(&self) -> impl Iterator<Item = &Element> {
-        self.parts.iter().flat_map(|(.., new)| new)
+    fn elements(&self) -> impl Iterator<Item = (&Element, Part<'_>)> {
+        self.parts.iter().flat_map(|(.., part, new)| new.iter().map(|element| (element, *part)))
     }
 }
 

@@ -19,6 +19,8 @@ use alloc::vec::Vec;
 use base::database::Kind;
 use base::{DatabaseId, UnixMillis};
 
+type NamedPart = (DatabaseId, Box<[u8]>, PartName);
+
 /// How the elements from the future are replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rewrite {
@@ -79,34 +81,23 @@ impl Store {
             self.enable(Rule::FieldTtls);
         }
         let latest = now.plus(Self::AHEAD_MS_MAX).0 << 16 | 0xffff;
-        let mut future: Vec<(DatabaseId, Box<[u8]>, PartName)> = Vec::new();
-        self.clock = now.0 << 16;
-        for (database, data) in &self.databases {
-            for (_, key, part, elements) in data.parts(FULL_RANGE, keyspace) {
-                let times = elements.iter().map(|element| rewrite.time_of(element, part));
-                let is_future = times.clone().any(|time| time > latest);
-                if is_future {
-                    future.push((*database, key.into(), PartName::of(part)));
-                }
-                if !is_future || rewrite == Rewrite::Copy {
-                    self.clock = times.filter(|time| *time <= latest).fold(self.clock, u64::max);
-                }
-            }
+        let mut expired = Vec::new();
+        if rewrite == Rewrite::Copy {
+            // This may write more elements at the wrong time.
+            expired = self.find_future(latest, rewrite, keyspace).0;
+            self.each_part(&expired, keyspace, |store, loc| store.remove_expired_by(before, loc));
         }
-        for (database, key, part) in &future {
-            let loc = self.locate(*database, key, part.part());
-            keyspace.with(*database, &mut |keyspace| self.unpack(loc, keyspace));
-            match rewrite {
-                Rewrite::Restamp => self.restamp(now, latest, loc),
-                Rewrite::Copy => {
-                    self.remove_expired_by(before, loc);
-                    let ahead = self.elements(loc).iter().filter(|it| rewrite.time_of(it, loc.part) > latest);
-                    self.write_copies(now, loc, ahead.cloned().collect());
-                }
+        let (future, clock) = self.find_future(latest, rewrite, keyspace);
+        self.clock = clock.max(now.0 << 16);
+        self.each_part(&future, keyspace, |store, loc| match rewrite {
+            Rewrite::Restamp => store.restamp(now, latest, loc),
+            Rewrite::Copy => {
+                let ahead = store.elements(loc).iter().filter(|it| rewrite.time_of(it, loc.part) > latest);
+                store.write_copies(now, loc, ahead.cloned().collect());
             }
-        }
+        });
         let mut stale: Vec<(DatabaseId, Box<[u8]>)> =
-            future.into_iter().map(|(database, key, _)| (database, key)).collect();
+            expired.into_iter().chain(future).map(|(database, key, _)| (database, key)).collect();
         for (database, data) in &self.databases {
             let due = [&data.indexes().keys, &data.indexes().parts]
                 .into_iter()
@@ -126,6 +117,43 @@ impl Store {
                 keyspace.remove(&key);
                 self.materialize(self.locate(database, &key, Part::String), keyspace);
             });
+        }
+    }
+
+    /// The parts with a time after `latest`, and the latest of the times that won't be rewritten.
+    fn find_future(
+        &self,
+        latest: u64,
+        rewrite: Rewrite,
+        keyspace: &dyn MaterializedView,
+    ) -> (Vec<NamedPart>, u64) {
+        let (mut future, mut clock) = (Vec::new(), 0);
+        for (database, data) in &self.databases {
+            for (_, key, part, elements) in data.parts(FULL_RANGE, keyspace) {
+                let times = elements.iter().map(|element| rewrite.time_of(element, part));
+                let is_future = times.clone().any(|time| time > latest);
+                if is_future {
+                    future.push((*database, key.into(), PartName::of(part)));
+                }
+                if !is_future || rewrite == Rewrite::Copy {
+                    clock = times.filter(|time| *time <= latest).fold(clock, u64::max);
+                }
+            }
+        }
+        (future, clock)
+    }
+
+    /// Unpacks each part, and has it changed.
+    fn each_part(
+        &mut self,
+        parts: &[NamedPart],
+        keyspace: &mut dyn MaterializedView,
+        change: impl Fn(&mut Self, Location<'_>),
+    ) {
+        for (database, key, part) in parts {
+            let loc = self.locate(*database, key, part.part());
+            keyspace.with(*database, &mut |keyspace| self.unpack(loc, keyspace));
+            change(self, loc);
         }
     }
 

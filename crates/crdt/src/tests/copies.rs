@@ -186,3 +186,31 @@ fn counters_and_sets_are_exact_in_random_schedules() {
         assert_eq!(all[0].call("INCR n"), format!(":{}", count + 1), "seed {seed}");
     }
 }
+
+#[test]
+fn a_write_from_after_a_deadline_survives_the_correction() {
+    for (first, late, read, reply) in
+        [("SADD k m", "SADD k late", "SMEMBERS k", "*1 $4 late"), ("INCRBY k 5", "INCR k", "GET k", "$1 1")]
+    {
+        let mut all = ahead(Bugs::default(), &[first]);
+        all[0].run_batch(&["EXPIRE k 10"]);
+        // The second replica's clock is further on, and it doesn't know of the deadline.
+        all[1].wait(11_000);
+        let late = all[1].run_batch(&[late]);
+        all[0].try_merge(&late).expect("the skew is small");
+        all[0].materialized.now = all[1].materialized.now;
+        rewind_all(&mut all, START);
+        repair(&mut all);
+        assert_all(&mut all, read, reply);
+    }
+}
+
+#[test]
+fn copied_bits_from_the_future_are_postponed() {
+    let mut all = replicas::<2>(Bugs::default());
+    share(&mut all, &["SET k a"]);
+    all[0].wait(2 * DAY_MS);
+    all[0].run_batch(&["SETBIT k 6 1"]);
+    let still_ahead = rewind(&mut all[0], START.plus(DAY_MS)).expect("the change is copied");
+    assert!(matches!(all[1].try_merge(&still_ahead), Err(crate::MergeError::ClockAhead(_))));
+}

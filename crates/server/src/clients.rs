@@ -247,7 +247,7 @@ fn poll_client(
     }
     if !client.reading.get()
         && client.backlog.get() > 0
-        && ahead.wants_more()
+        && ahead.poll_room(context).is_ready()
         && let Poll::Ready(received) = poll_read(host.sockets(), read, context)
     {
         let Ok((bytes, _)) = received else { return Poll::Ready(CloseReason::Broken) };

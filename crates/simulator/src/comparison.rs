@@ -19,6 +19,10 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const LEFT_OUT: &str = "spop srandmember hrandfield zrandmember randomkey object|encoding object|refcount \
     pfcount pfdebug xinfo|stream";
 
+/// A round leaves out one of these lists: a lexicographical range is unspecified over different scores.
+const LEFT_OUT_IN_TURN: [&str; 2] =
+    ["zrangebylex zrevrangebylex zremrangebylex zlexcount", "zadd zincrby zunionstore zinterstore"];
+
 /// The connections of each client: to a node, and to Redis.
 pub struct Comparison {
     clients: Vec<[Connection; 2]>,
@@ -69,7 +73,8 @@ impl Comparison {
     fn draw(&self, seed: u64) -> Vec<(usize, Vec<Request>)> {
         let mut rng = Rng::new(seed);
         let is_allowed = |spec: &Spec| {
-            self.known.contains(spec.name.as_bytes()) && !LEFT_OUT.split(' ').any(|it| it == spec.name)
+            let mut left_out = LEFT_OUT.split(' ').chain(LEFT_OUT_IN_TURN[seed as usize % 2].split(' '));
+            self.known.contains(spec.name.as_bytes()) && !left_out.any(|it| it == spec.name)
         };
         let mut generator = Generator::new(rng.fork(), Keys::draw(&mut rng, seed, [1, 2]), is_allowed);
         let mut order = vec![(0, vec![generator.setup(None, false)])];
@@ -78,7 +83,11 @@ impl Comparison {
             let client = rng.below(CLIENTS as u64) as usize;
             order.extend(programs[client].pop_front().map(|pipeline| (client, pipeline)));
         }
-        order.iter_mut().for_each(|(_, pipeline)| pipeline.retain(|it| !it.action.any(&is_from_valkey)));
+        let mut requests = order.iter().flat_map(|(_, pipeline)| pipeline);
+        let has_watch = requests.any(|it| it.action.any(&|it| it.spec.name == "watch"));
+        // In Redis, even an LTRIM that removes nothing aborts a WATCH.
+        let differs = |it: &Command| is_from_valkey(it) || has_watch && it.spec.name == "ltrim";
+        order.iter_mut().for_each(|(_, pipeline)| pipeline.retain(|it| !it.action.any(&differs)));
         order.push((
             1,
             vec![

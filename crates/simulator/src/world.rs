@@ -272,8 +272,7 @@ pub struct World<P: Program> {
     digests: Digests,
     /// Whether replicas were made to differ, so that their digests may.
     is_tampered: bool,
-    /// The export in progress, and when it began.
-    export: Option<(operator::Request, u64)>,
+    export: Option<exports::PendingExport>,
     /// The connection of the attached Redis.
     attached: Option<operator::Request>,
     /// The former cluster's keys, until they are compared.
@@ -288,8 +287,6 @@ pub struct World<P: Program> {
     pub turns: u64,
     /// The number of node starts so far.
     pub incarnations: u64,
-    /// When a node last removed a replica that had moved.
-    replica_removed_at: u64,
 }
 
 impl<P: Program> World<P> {
@@ -340,7 +337,6 @@ impl<P: Program> World<P> {
             log: VecDeque::new(),
             turns: 0,
             incarnations: 0,
-            replica_removed_at: 0,
             settings,
         };
         world.begin();

@@ -147,7 +147,7 @@ impl Model {
 
     /// Whether a listing's reply is the model's, apart from the keys that are expiring.
     fn differs_by_expiry(&mut self, index: u32, command: &Command, seen: &Frame) -> bool {
-        let id = self.ids[usize::from(index == self.indexes[1])];
+        let id = self.id_of(index);
         let expiring =
             BTreeSet::from_iter(self.expiring.iter().filter(|it| it.0 == id).map(|it| it.1.to_vec()));
         if expiring.is_empty() {
@@ -168,10 +168,14 @@ impl Model {
         }
     }
 
+    fn id_of(&self, index: u32) -> DatabaseId {
+        self.ids[usize::from(index == self.indexes[1])]
+    }
+
     fn run(&mut self, index: u32, command: &Command, seed: u64, in_script: bool) -> Frame {
         let (args, mut bytes, seed) = (command.words(), Vec::new(), base::Rng::new(seed).next_u64());
-        let id_of = |index: u32| self.ids[usize::from(index == self.indexes[1])];
-        let (id, target) = (id_of(index), command.spec.target(&args).ok().flatten().map(|it| id_of(it.0)));
+        let (id, target) =
+            (self.id_of(index), command.spec.target(&args).ok().flatten().map(|it| self.id_of(it.0)));
         let mut view = self.keyspace.database(id, UnixMillis(EPOCH_MS));
         let mut reply = Writer::new(&mut bytes, Protocol::Resp2);
         match command.spec.id {

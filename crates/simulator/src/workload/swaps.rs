@@ -38,6 +38,8 @@ pub struct Swaps {
     /// The workers that watch another key. That has their next script fetch its keys from their leaders.
     watch_others: [bool; WORKERS],
     has_raised_revisions: bool,
+    /// The positions in the history of the scripts on both counters.
+    two_key_scripts: Vec<usize>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -111,11 +113,14 @@ impl Swaps {
             14..=17 => (vec![vec!["GETDEL", a]], false, vec![Take(db, 0)]),
             18..=20 => (vec![vec!["GET", a]], false, vec![Get(db, 0)]),
             21 => (vec![vec!["MGET", a, b]], false, vec![Get(db, 0), Get(db, 1)]),
-            22 => (
-                vec![vec!["EVAL", INCREMENT_ALL, "2", a, b]],
-                false,
-                vec![Increment(db, 0), Increment(db, 1)],
-            ),
+            22 => {
+                self.two_key_scripts.push(history.swaps.len());
+                (
+                    vec![vec!["EVAL", INCREMENT_ALL, "2", a, b]],
+                    false,
+                    vec![Increment(db, 0), Increment(db, 1)],
+                )
+            }
             23 => (vec![vec!["INCR", a], vec!["INCR", b]], true, vec![Increment(db, 0), Increment(db, 1)]),
             24 => (vec![vec!["GET", a], swap], true, vec![Get(db, 0), Swap]),
             25 => (vec![swap, vec!["GET", a]], true, vec![Swap, Get(db, 0)]),
@@ -184,7 +189,9 @@ impl PoolWorkload for Swaps {
             }
             Purpose::Other => return Ok(false),
         };
-        let is_starved = frame.error().is_some_and(|it| it.contains("swapped")) && is_starved(history, at);
+        let is_starved = frame.error().is_some_and(|it| it.contains("swapped"))
+            && self.two_key_scripts.contains(&at)
+            && is_starved(history, at);
         let (request, mut results) = (&mut history.swaps[at], Vec::new());
         let is_healthy = history.healthy_since.is_some_and(|since| since <= request.called);
         let error = collect_numbers(&frame, &mut results).err();
@@ -231,13 +238,12 @@ pub fn counter_keys(round: usize) -> [String; 2] {
     [format!("hits{round}"), format!("misses{round}")]
 }
 
-/// Whether a request on both counters has met one swap after another.
+/// Whether a request has met one swap after another.
 fn is_starved(history: &History, at: usize) -> bool {
-    let Request { steps, called, .. } = &history.swaps[at];
+    let called = history.swaps[at].called;
     let is_later =
-        |it: &&Request| it.may_swap() && matches!(it.outcome, Outcome::Done(end, _) if end > *called);
-    matches!(steps[..], [Step::Increment(..), Step::Increment(..)])
-        && history.swaps.iter().filter(is_later).count() >= STARVING_SWAPS_MIN
+        |it: &&Request| it.may_swap() && matches!(it.outcome, Outcome::Done(end, _) if end > called);
+    history.swaps.iter().filter(is_later).count() >= STARVING_SWAPS_MIN
 }
 
 /// Whether the checker can take another swap.

@@ -4,6 +4,8 @@ use super::operator::Request;
 use super::{Program, SECOND, World};
 use crate::checkers::Violation;
 use crate::history::exports::Export;
+use base::{GroupId, ReplicaId};
+use std::collections::BTreeSet;
 
 /// How long a file is awaited during the faults, and after them.
 const EXPORT_TIMEOUT: u64 = 3 * SECOND;
@@ -11,6 +13,14 @@ pub(super) const HEALTHY_EXPORT_MAX: u64 = 15 * SECOND;
 
 /// The errors of an export from under which the balancer has moved a replica. `sihai export` starts again.
 const REPLICA_GONE: [&str; 2] = ["has no replica of", "a chunk of a snapshot"];
+
+/// An export in progress.
+pub(super) struct PendingExport {
+    request: Request,
+    sent: u64,
+    /// The replicas that have existed since then.
+    replicas: BTreeSet<(GroupId, ReplicaId)>,
+}
 
 impl<P: Program> World<P> {
     /// Whether an export of the healed cluster is still due.
@@ -22,35 +32,47 @@ impl<P: Program> World<P> {
 
     /// Begins an export now and then, or looks whether it has ended.
     pub(super) fn poll_export(&mut self) {
-        if let Some((request, sent)) = self.export {
-            return self.await_export(request, sent);
+        if let Some(export) = self.export.take() {
+            return self.await_export(export);
         }
         // A split waits for exports, and the recovery waits for the split.
         let is_recovering = self.injector.is_stopped() && self.workload.history.healthy_since.is_none();
         if self.awaits_export() && !is_recovering && self.rngs.driver.chance(1, 4) {
             let host = self.rngs.driver.below(self.hosts.len() as u64) as usize;
-            self.export =
-                Some((self.request(host, &["REPLCONF rdb-only 1".into(), "SYNC".into()]), self.now));
+            let request = self.request(host, &["REPLCONF rdb-only 1".into(), "SYNC".into()]);
+            self.export = Some(PendingExport { request, sent: self.now, replicas: self.running_replicas() });
         }
     }
 
-    fn await_export(&mut self, request: Request, sent: u64) {
+    fn running_replicas(&self) -> BTreeSet<(GroupId, ReplicaId)> {
+        let mut all = BTreeSet::new();
+        for process in self.hosts.iter().filter_map(|host| host.process.as_ref()) {
+            process.program.probe(&mut |probe| _ = all.insert((probe.group, probe.replica)));
+        }
+        all
+    }
+
+    fn await_export(&mut self, mut export: PendingExport) {
+        let (request, sent, running) = (export.request, export.sent, self.running_replicas());
+        export.replicas.extend(&running);
         let is_healthy = self.workload.history.healthy_since.is_some_and(|since| since <= sent);
         let is_late = self.now - sent > if is_healthy { HEALTHY_EXPORT_MAX } else { EXPORT_TIMEOUT };
         match parse_file(self.received(request)).or(is_late.then(|| Err("no reply".into()))) {
-            None => return,
+            None => {
+                self.export = Some(export);
+                return;
+            }
             Some(Ok((file, _))) => {
                 let file = file.to_vec();
                 self.workload.history.exports.push(Export { taken: sent..=self.now, file })
             }
             Some(Err(error))
-                if self.replica_removed_at >= sent && REPLICA_GONE.iter().any(|it| error.contains(it)) => {}
+                if export.replicas != running && REPLICA_GONE.iter().any(|it| error.contains(it)) => {}
             Some(Err(error)) if is_healthy => {
                 self.report(Violation::new("progress", format!("a healthy cluster's export got {error}")));
             }
             Some(Err(_)) => {}
         }
-        self.export = None;
         self.hang_up(request);
     }
 }

@@ -432,12 +432,7 @@ impl<P: Program> World<P> {
                 }
                 Effect::LongOperation(operation) => self.start_long_operation(host, operation),
                 Effect::Archive(request) => self.send_to_archive(host, request),
-                Effect::Log(level, text) => {
-                    if text.contains("is wanted no longer") {
-                        self.replica_removed_at = self.now;
-                    }
-                    self.log_node_line(host, level, &text)
-                }
+                Effect::Log(level, text) => self.log_node_line(host, level, &text),
                 Effect::PurgeMemory => {}
                 Effect::Stopped => return self.handle_stopped(host),
                 Effect::Fatal(why) => return self.handle_fatal(host, &why),

@@ -217,7 +217,7 @@ impl Replica {
     fn needs_log_position(&self, env: &Env, session: SessionId, query: &[u8]) -> bool {
         self.has_pending_writes(env, session)
             || self.blocks_query(query, false)
-            || self.blocks_query(query, true) && (self.must_apply_first() || self.is_past_time_bound(env))
+            || (self.must_apply_first() || self.is_past_time_bound(env)) && self.blocks_query(query, true)
     }
 
     /// Puts a read at the head of its session again. It has met a lock since its session let it pass.

@@ -70,6 +70,15 @@ impl Inventory {
         }
         expired
     }
+
+    /// The newest moment that is dated in the future and the newest other one, if there are both.
+    pub fn ambiguous_newest(&self, now: UnixMillis) -> Option<[UnixMillis; 2]> {
+        let newest = |is_ahead| {
+            let series = self.series.iter().filter(|series| series.is_ahead_of(now) == is_ahead);
+            series.filter_map(|series| Some(series.newest()?.time)).max()
+        };
+        Some([newest(true)?, newest(false)?])
+    }
 }
 
 impl Series {

@@ -167,4 +167,7 @@ fn a_backup_that_lacks_a_database_does_not_replace_one_that_has_it() {
 fn a_backup_that_is_dated_in_the_future_replaces_no_other() {
     let store = Store::without(&[]).with_full("once-9000000000-0c/full-9000000000-0", WHOLE);
     assert_eq!(store.expired(Scope::All, 9_000_000, 9_000_000), [1, 2, 3, 4, 5, 6, 7, 12]);
+    let ambiguous_at = |now| Inventory::read(&store).unwrap().ambiguous_newest(UnixMillis(now));
+    assert_eq!(ambiguous_at(9_000_000), Some([9_000_000_000, 50].map(UnixMillis)));
+    assert_eq!(ambiguous_at(9_000_000_000), None);
 }

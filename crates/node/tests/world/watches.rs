@@ -96,7 +96,6 @@ fn concurrent_holders_of_a_lock_get_different_fencing_tokens() {
 
 #[test]
 fn uploaded_transactions_get_different_fencing_tokens() {
-    use crate::common::{config, pipeline, receive_line};
     let mut world = World::cluster_with(3, node::Config { shards: 1, piece_bytes: 64, ..config() });
     let follower = 1 + world.leader_of("a") % 3;
     let clients = [(); 4].map(|()| world.connect(follower));
@@ -105,4 +104,16 @@ fn uploaded_transactions_get_different_fencing_tokens() {
     world.run_for(base::Duration::from_secs(1));
     let replies = clients.map(|client| receive_line(&mut world, client));
     assert_eq!(std::collections::BTreeSet::from(replies.clone()).len(), 4, "{replies:?}");
+}
+
+#[test]
+fn a_forwarded_pipeline_gets_a_revision_for_each_write() {
+    let mut world = World::cluster(3);
+    let client = world.connect(1 + world.leader_of("a") % 3);
+    world.send(client, &pipeline(&["SET a v; OBJECT REVISION a"; 4].join("; ")));
+    world.run_for(base::Duration::from_secs(1));
+    let replies = world.take(client);
+    let revisions =
+        Vec::from_iter(replies.lines().filter_map(|it| it.strip_prefix(':')?.parse::<u64>().ok()));
+    assert!(revisions.len() == 4 && revisions.is_sorted_by(|one, next| one < next), "{replies}");
 }

@@ -82,12 +82,8 @@ pub(super) fn choose<'a>(
 
 /// Fails if a wrong clock has left it open which series is the newest.
 fn check_dates(inventory: &Inventory, now: UnixMillis) -> Result<(), String> {
-    let [Some(future), Some(past)] = [true, false].map(|is_ahead| {
-        let series = inventory.series.iter().filter(|series| series.is_ahead_of(now) == is_ahead);
-        series.filter_map(|series| Some(series.newest()?.time)).max().map(moment::format)
-    }) else {
-        return Ok(());
-    };
+    let Some(moments) = inventory.ambiguous_newest(now) else { return Ok(()) };
+    let [future, past] = moments.map(moment::format);
     Err(format!(
         "a backup is dated in the future, so a clock is or was wrong, and it may not be the newest. Nothing was \
          changed. Choose it with --at {future}, or the newest other one with --at {past}"

@@ -254,6 +254,9 @@ impl<'a> Reader<'a> {
                     if bytes.len() > length || offset > length - bytes.len() {
                         return Err(BadChunk("a fragment that extends beyond its value"));
                     }
+                    if length == 0 {
+                        return Err(BadChunk("a fragment of an empty string"));
+                    }
                     Body::Fragment { length, offset, bytes }
                 }
                 TAG_PART => {

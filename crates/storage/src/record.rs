@@ -330,7 +330,10 @@ impl Body {
             Self::HardState(_, found) => state(found),
             Self::Snapshot { record, .. } => snapshot(record),
             Self::Mirrors(ids) => mirrors(ids),
-            Self::Create(_) | Self::Drop | Self::Append(_) | Self::Settled | Self::Nothing => true,
+            Self::Append(Append { previous_term, entries }) => {
+                previous_term.0 < SANE_MAX && entries.iter().all(|it| in_range(it.index, it.term))
+            }
+            Self::Create(_) | Self::Drop | Self::Settled | Self::Nothing => true,
         }
     }
 }
@@ -470,6 +473,11 @@ mod tests {
             Body::decode(&header(kind), Bytes::from(bytes))
         };
         let chunk = |bytes| crate::op::ChunkInfo { bytes, crc: 0 };
+        let append = |previous_term, term, to: &mut Encoder<'_>| {
+            to.u64(previous_term);
+            Entry { term: Term(term), index: Index(5), payload: base::Payload::Command(Bytes::new()) }
+                .encode(to);
+        };
         for (number, is_sane) in [(7, true), (u64::MAX, false)] {
             let state = HardState { term: Term(number), vote: None, commit: Index(1) };
             let snapshot =
@@ -487,6 +495,8 @@ mod tests {
                     to.bool(false);
                     snapshot.encode(to);
                 }),
+                decode(Kind::Append, &|to| append(number, 1, to)),
+                decode(Kind::Append, &|to| append(1, number, to)),
                 decode(Kind::Segment, &|to| start.encode(to)),
                 decode(Kind::Mirrors, &|to| encode_mirrors(&start.mirrors, to)),
             ];

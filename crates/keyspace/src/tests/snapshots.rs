@@ -198,6 +198,14 @@ fn digest_covers_all_state() {
 }
 
 #[test]
+fn a_fragment_of_an_empty_string_is_rejected() {
+    let (database, fragment) = ([1; 9], [&[3][..], &[0; 32]].concat());
+    let mut chunk = [b"SHKC", &1u16.to_le_bytes()[..], &[0; 8], &database, &fragment].concat();
+    chunk.extend(crc64(&chunk).to_le_bytes());
+    assert_eq!(Keyspace::new(HASH_KEY).load_chunk(&chunk), Err(BadChunk("a fragment of an empty string")));
+}
+
+#[test]
 fn corrupt_chunks_are_rejected() {
     let mut keyspace = small_state();
     keyspace.begin_snapshot();

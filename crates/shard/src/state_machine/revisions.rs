@@ -17,6 +17,9 @@ const MARGIN: u64 = 1 << 40;
 /// The highest floor. Lua and JavaScript hold integers exactly up to twice as much.
 pub const REVISION_FLOOR_MAX: u64 = 1 << 52;
 
+/// The highest index of a snapshot. No log reaches it, and the revisions after it still fit a key's 56 bits.
+pub const INDEX_MAX: Index = Index(1 << 55);
+
 /// A revision above all that a cluster can have issued until `now`, if `highest` is the highest that is
 /// known. It grows with time, so it also exceeds those of an earlier restore of the same backup.
 pub fn revision_floor(highest: Revision, now: UnixMillis) -> Revision {

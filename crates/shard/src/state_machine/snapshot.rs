@@ -4,7 +4,7 @@
 use super::jobs::ShardJobs;
 use super::mapping::MappingFences;
 use super::receipts::Receipts;
-use super::revisions::REVISION_FLOOR_MAX;
+use super::revisions::{INDEX_MAX, REVISION_FLOOR_MAX};
 use super::sessions::Session;
 use super::time::Jumps;
 use super::uploads::{UPLOAD_CHUNK, Uploads};
@@ -158,6 +158,9 @@ impl StateMachine {
         }
         let (applied, time, time_bound) =
             (Index(from.u64()?), UnixMillis(from.u64()?), UnixMillis(from.u64()?));
+        if applied > INDEX_MAX {
+            return Err(DecodeError::Invalid("a snapshot's index"));
+        }
         let mut sessions = BTreeMap::new();
         for _ in 0..from.u32()? {
             let node = NodeId(from.u32()?);

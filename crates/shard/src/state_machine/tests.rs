@@ -29,6 +29,15 @@ fn snapshot_chunk_newer_than_its_header_is_rejected() {
     assert!(mixed.load_chunk(&later[1]).is_err(), "the next entry would break an invariant");
 }
 
+#[test]
+fn a_snapshot_whose_index_leaves_no_revisions_is_rejected() {
+    let mut machine = StateMachine::new(State::Shard(Keyspace::new([1, 2])));
+    machine.begin_snapshot();
+    let mut header = machine.next_chunk(1_000).expect("there is a header");
+    header[1..9].copy_from_slice(&(1u64 << 56).to_le_bytes());
+    assert!(StateMachine::from_header(Bytes::from(header)).is_err());
+}
+
 fn put(keyspace: &mut Keyspace) {
     use base::database::{Database, Expiry};
     keyspace.database(DatabaseId(1), UnixMillis(0)).put_string(b"key", b"value", Expiry::Clear);

@@ -2,11 +2,10 @@
 //! a snapshot round trip.
 #![no_main]
 
-use base::Index;
 use bytes::Bytes;
 use fuzz::keyspace_chunk;
 use libfuzzer_sys::fuzz_target;
-use shard::{StateMachine};
+use shard::StateMachine;
 
 fuzz_target!(|input: (&[u8], Vec<(u8, &[u8])>)| {
     let (header, chunks) = input;
@@ -19,9 +18,9 @@ fuzz_target!(|input: (&[u8], Vec<(u8, &[u8])>)| {
     if machine.keyspace().is_some_and(|keyspace| keyspace.memory_bytes() > 16 << 20) {
         return;
     }
-    // Raft rejects snapshots beyond this index.
-    if machine.applied().0 < 1 << 60 {
-        machine.apply_empty(Index(machine.applied().0 + 1));
+    machine.apply_empty(machine.applied().next());
+    if machine.applied() > shard::state_machine::revisions::INDEX_MAX {
+        return;
     }
     let digest = machine.digest();
     machine.begin_snapshot();

@@ -5,18 +5,21 @@
 #[path = "../../crates/node/tests/world/common/mod.rs"]
 mod common;
 
+use base::codec::Encode;
 use base::{Duration, NodeId};
 use bytes::Bytes;
 use common::{World, config, request_of};
+use fuzz::commands::Command;
 use libfuzzer_sys::arbitrary::{self, Arbitrary};
 use libfuzzer_sys::fuzz_target;
 use node::Input;
 use node::api::{Addresses, JoinRequest};
+use node::wire::PeerMessage;
 
 #[derive(Arbitrary, Debug)]
 enum Step<'a> {
     Raw(&'a [u8]),
-    Command(Vec<&'a [u8]>),
+    Command(Command<'a>),
     Peer(&'a [u8]),
     Wait(u16),
 }
@@ -31,10 +34,14 @@ fuzz_target!(|steps: Vec<Step<'_>>| {
     world.run_until_idle();
     world.inject(1, Input::PeerUp { node: NodeId(2) });
     let fuzzed = world.connect(1);
+    world.exchange(fuzzed, &Vec::from_iter(Command::setup().flat_map(|command| request_of(&command.args))));
     for step in steps.iter().take(64) {
         match step {
             Step::Raw(bytes) => drop(world.exchange(fuzzed, bytes)),
-            Step::Command(args) => drop(world.exchange(fuzzed, &request_of(args))),
+            // These are meant to stop the service.
+            Step::Command(command) if matches!(command.spec.name, "shutdown" | "client|pause") => {}
+            Step::Peer(bytes) if bytes.starts_with(&PeerMessage::MemberRemoved.to_bytes()) => {}
+            Step::Command(command) => drop(world.exchange(fuzzed, &request_of(&command.args))),
             Step::Peer(bytes) => {
                 world.inject(1, Input::Peer { from: NodeId(2), bytes: Bytes::copy_from_slice(bytes) });
                 world.run_until_idle();

@@ -3,36 +3,33 @@
 #![no_main]
 
 use base::{DatabaseId, Index, UnixMillis};
-use command::CommandId;
+use catalog::Catalog;
+use fuzz::commands::Command;
 use keyspace::Keyspace;
 use libfuzzer_sys::arbitrary::{self, Arbitrary};
 use libfuzzer_sys::fuzz_target;
-use shard::state_machine::{State};
-use shard::{StateMachine};
-use catalog::{Catalog};
-use shard::op::{Args, BatchReader, BatchWriter, Invocation, Op};
 use resp::{Frame, Protocol};
+use shard::StateMachine;
+use shard::op::{Args, BatchReader, BatchWriter, Invocation, Op};
+use shard::state_machine::State;
 
 #[derive(Arbitrary, Debug)]
 enum Entry<'a> {
     Raw(&'a [u8]),
-    Command { id: u16, database: u8, target: Option<u8>, resp3: bool, args: Vec<&'a [u8]>, time: u32 },
+    Command { command: Command<'a>, database: u8, target: Option<u8>, resp3: bool, time: u32 },
 }
 
 fn batch_of(entry: &Entry<'_>) -> Option<Vec<u8>> {
-    let (id, database, target, resp3, args, time) = match entry {
+    let (Command { spec, args }, database, target, resp3, time) = match entry {
         Entry::Raw(bytes) => return Some(bytes.to_vec()),
-        Entry::Command { id, database, target, resp3, args, time } => {
-            (id, database, target, resp3, args, time)
-        }
+        Entry::Command { command, database, target, resp3, time } => (command, database, target, resp3, time),
     };
-    let spec = command::by_id(CommandId(id % 512))?;
-    if args.is_empty() || !spec.accepts_argc(args.len()) {
+    if !spec.accepts_argc(args.len()) {
         return None;
     }
     let invocation = Invocation {
         spec,
-        database: DatabaseId(u64::from(database % 3) + 1),
+        database: DatabaseId(u64::from(database / 224) + 1),
         target: target.map(|target| DatabaseId(u64::from(target % 3) + 1)),
         epoch: base::MappingEpoch::FIRST,
         protocol: if *resp3 { Protocol::Resp3 } else { Protocol::Resp2 },
@@ -56,12 +53,20 @@ fn read_back(batch: &[u8]) {
 }
 
 fuzz_target!(|entries: Vec<Entry<'_>>| {
+    let setup = Command::setup().map(|command| Entry::Command {
+        command,
+        database: 1,
+        target: None,
+        resp3: false,
+        time: 0,
+    });
+    let setup: Vec<Entry<'_>> = setup.collect();
     let config = node::Config { shards: 4, ..node::Config::default() };
     let catalog = State::Catalog(Box::new(Catalog::bootstrap(&config.initial_cluster(), 1, [1, 2])));
     for state in [State::Shard(Keyspace::new([1, 2])), catalog] {
         let is_shard = matches!(state, State::Shard(_));
         let mut machine = StateMachine::new(state);
-        for entry in &entries {
+        for entry in setup.iter().filter(|_| is_shard).chain(&entries) {
             let Some(batch) = batch_of(entry) else { continue };
             // Raw bytes may decode as a transaction, whose result goes to the coordinator and isn't RESP.
             let is_command = matches!(entry, Entry::Command { .. });

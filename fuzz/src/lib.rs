@@ -1,6 +1,8 @@
 //! Helpers shared by the fuzz targets: valid checksums for arbitrary input, so that the fuzzer gets past
 //! them, and a way to run a future without a runtime.
 
+pub mod commands;
+
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 

@@ -193,10 +193,12 @@ impl Replicator {
 
     fn find_work(&mut self, env: &Env, raft: &MultiRaft, stable: Stable) -> Step {
         let Some(store) = local_store(raft) else { return Step::Idle };
-        // Nodes that reach different members don't agree on who does what.
+        // Nodes that reach different members don't agree on who does what. One that can't lead, for its
+        // clock or its disk, may not do its share.
         let reach = env.active_peers().count();
+        let mut peers = env.active_peers().map(|node| &env.peers()[&node]);
         let is_shared = stable.absent_since.is_none()
-            && env.active_peers().all(|node| env.peers()[&node].active_peers().len() == reach);
+            && peers.all(|peer| peer.can_lead() && peer.active_peers().len() == reach);
         let is_own = |key: &[u8]| !is_shared || env.owns_key(key);
         let work = store.find_garbage(&stable, self.collection.first_deadline(), &is_own, ROUND_KEYS_MAX);
         let is_partial = work.len() >= ROUND_KEYS_MAX;

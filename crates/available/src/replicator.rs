@@ -35,6 +35,9 @@ const TIME_AHEAD_MS_MAX: u64 = 60_000;
 /// After a rejected merge, incoming data is validated before it is logged for this long.
 const STRICT_PERIOD: Duration = Duration::from_secs(60);
 
+/// The most bytes of deltas that wait for the time to be set back.
+const HELD_BYTES_MAX: usize = 16 << 20;
+
 /// If a store rule isn't in force this long after it was proposed, the operation may have been lost.
 const RULE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -57,6 +60,9 @@ pub struct Replicator {
     pub(crate) handovers: BTreeMap<NodeId, Time>,
     gossip: Gossip,
     effects: Outbox<Effect>,
+    /// The deltas that wait for the time to be set back, and their size. Gossip would ask for dropped ones
+    /// only after seconds, and later deltas would overtake them.
+    held: (Vec<Delta>, usize),
     members: Vec<NodeId>,
     /// The local group's term in which this incarnation got its origin.
     origin_term: Term,
@@ -90,6 +96,7 @@ impl Replicator {
             handovers: BTreeMap::new(),
             gossip: Gossip::new(Config::new(me, seed)),
             effects: Outbox::new(),
+            held: (Vec::new(), 0),
             members: Vec::new(),
             origin_term: Term(0),
             rule_retry_at: Time::ZERO,
@@ -132,9 +139,9 @@ impl Replicator {
             && replica.machine().time() > agreed.plus(TIME_AHEAD_MS_MAX)
         {
             base::mark!("local_group_time_rewound");
-            let days = agreed.until(replica.machine().time()) / 86_400_000;
+            let step_s = agreed.until(replica.machine().time()) / 1000;
             raft.rewind_local_group(io, agreed);
-            let reason = format!("their time had run ahead of most clocks ({days} days), and was set back");
+            let reason = format!("their time had run ahead of most clocks, and was set back by {step_s} s");
             return io.env.log(Level::Warn, format!("available and local databases: {reason}"));
         }
         let Some(available) = replica.machine().available() else { return };
@@ -178,7 +185,8 @@ impl Replicator {
 
         let due = self.gossip.deadline().is_some_and(|at| at <= now);
         let members_changed = self.members != raft.view().gossip_members;
-        if events.is_empty() && self.effects.is_empty() && !due && !members_changed {
+        if events.is_empty() && self.effects.is_empty() && self.held.0.is_empty() && !due && !members_changed
+        {
             return;
         }
         let Some(machine) = local_machine(raft) else { return };
@@ -230,10 +238,17 @@ impl Replicator {
     /// Executes gossip's effects: sends its messages, and proposes remote changes to the local group.
     fn drain_gossip(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         let mut effects = std::mem::take(&mut self.effects);
-        for effect in effects.drain() {
+        let must_wait = awaits_rewind(io.env, raft);
+        let released = if must_wait { Vec::new() } else { std::mem::take(&mut self.held).0 };
+        for effect in released.into_iter().map(Effect::Deliver).chain(effects.drain()) {
             let op = match effect {
                 Effect::Send { to, message } => {
                     io.env.send(to, &PeerMessage::Gossip(message));
+                    continue;
+                }
+                Effect::Deliver(delta) if must_wait && self.held.1 < HELD_BYTES_MAX => {
+                    self.held.1 += size_of::<Delta>() + delta.bytes.len();
+                    self.held.0.push(delta);
                     continue;
                 }
                 Effect::Deliver(Delta { bytes, .. }) => CrdtOp::Delta(bytes),
@@ -252,7 +267,7 @@ impl Replicator {
                 Effect::Alive(_) => continue,
             };
             // Dropped data is fetched again by anti-entropy.
-            if io.env.disk().is_full() || awaits_rewind(io.env, raft) {
+            if io.env.disk().is_full() || must_wait {
                 continue;
             }
             if let Some(error) = self.validate_crdt_op(io.env, raft, &op) {

@@ -81,11 +81,11 @@ impl Store {
             self.enable(Rule::FieldTtls);
         }
         let latest = now.plus(Self::AHEAD_MS_MAX).0 << 16 | 0xffff;
-        let mut expired = Vec::new();
+        let mut checked = Vec::new();
         if rewrite == Rewrite::Copy {
             // This may write more elements at the wrong time.
-            expired = self.find_future(latest, rewrite, keyspace).0;
-            self.each_part(&expired, keyspace, |store, loc| store.remove_expired_by(before, loc));
+            checked = self.find_future(latest, rewrite, keyspace).0;
+            self.each_part(&checked, keyspace, |store, loc| store.remove_expired_by(before, loc));
         }
         let (future, clock) = self.find_future(latest, rewrite, keyspace);
         self.clock = clock.max(now.0 << 16);
@@ -97,7 +97,7 @@ impl Store {
             }
         });
         let mut stale: Vec<(DatabaseId, Box<[u8]>)> =
-            expired.into_iter().chain(future).map(|(database, key, _)| (database, key)).collect();
+            checked.into_iter().chain(future).map(|(database, key, _)| (database, key)).collect();
         for (database, data) in &self.databases {
             let due = [&data.indexes().keys, &data.indexes().parts]
                 .into_iter()

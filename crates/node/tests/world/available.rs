@@ -447,13 +447,14 @@ fn future_timestamp_of_an_isolated_node_does_not_win_forever() {
     assert_eq!(world.call(clients[1], "WAIT 2 1000"), ":2\r\n", "nothing of it is missed for ever");
 }
 
+fn set_clocks(world: &mut World, ahead_ms: u64) {
+    (1..=3).for_each(|node| world.member(node).clock_ahead_ms = ahead_ms);
+    world.run_for(Duration::from_secs(3));
+}
+
 #[test]
 fn a_node_that_was_cut_off_when_all_clocks_went_back_undoes_no_ttl() {
     let (mut world, clients) = world(3);
-    let set_clocks = |world: &mut World, ahead_ms| {
-        (1..=3).for_each(|node| world.member(node).clock_ahead_ms = ahead_ms);
-        world.run_for(Duration::from_secs(3));
-    };
     set_clocks(&mut world, 5 * 3_600_000);
     assert_eq!(world.call(clients[0], "SADD k m"), ":1\r\n");
     assert_converges(&mut world, &clients, "SCARD k", ":1\r\n");
@@ -465,6 +466,37 @@ fn a_node_that_was_cut_off_when_all_clocks_went_back_undoes_no_ttl() {
     world.heal();
     world.run_for(Duration::from_secs(15));
     assert_converges(&mut world, &clients, "PEXPIRETIME k", &format!(":{deadline}\r\n"));
+}
+
+#[test]
+fn a_node_that_was_cut_off_when_all_clocks_went_back_soon_has_the_new_value() {
+    let (mut world, clients) = world(3);
+    set_clocks(&mut world, 5 * 3_600_000);
+    assert_eq!(world.call(clients[1], "SET k old"), "+OK\r\n");
+    assert_converges(&mut world, &clients, "GET k", "$3\r\nold\r\n");
+    world.isolate(3);
+    world.run_for(Duration::from_secs(3));
+    set_clocks(&mut world, 0);
+    assert_eq!(world.call(clients[0], "SET k new"), "+OK\r\n");
+    world.heal();
+    for _ in 0..300 {
+        assert_eq!(world.call(clients[2], "EXISTS k"), ":1\r\n");
+        world.run_for(Duration::from_millis(10));
+    }
+    assert_eq!(world.call(clients[2], "GET k"), "$3\r\nnew\r\n");
+}
+
+#[test]
+fn the_others_collect_and_report_the_share_of_a_node_with_a_wrong_clock() {
+    let (mut world, clients) = world(3);
+    world.member(3).clock_ahead_ms = 2_000;
+    world.call(clients[0], "CONFIG SET notify-keyspace-events Ex");
+    world.call(clients[1], "PSUBSCRIBE *:expired");
+    world.run_for(Duration::from_secs(3));
+    (0..30).for_each(|nth| assert_eq!(world.call(clients[0], &format!("SET k{nth} v PX 500")), "+OK\r\n"));
+    world.run_for(Duration::from_secs(5));
+    assert_eq!([1, 2, 3].map(|node| world.status(node).available.map(|all| all.elements)), [Some(0); 3]);
+    assert_eq!(world.take(clients[1]).matches("pmessage").count(), 30);
 }
 
 #[test]

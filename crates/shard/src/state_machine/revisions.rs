@@ -8,6 +8,10 @@ use base::{Index, Revision, UnixMillis};
 /// The time from which floors count: the beginning of 2026.
 const EPOCH: UnixMillis = UnixMillis(1_767_225_600_000);
 
+/// The floor at that time. Before 0.4.0, each restore added about a quarter of this. Floors stay below 10^14,
+/// from where Lua prints numbers rounded, for twenty years.
+const EPOCH_FLOOR: u64 = 1 << 44;
+
 /// More entries than a shard commits in a millisecond.
 const ENTRIES_PER_MS: u64 = 128;
 
@@ -21,10 +25,13 @@ pub const REVISION_FLOOR_MAX: u64 = 1 << 52;
 pub const INDEX_MAX: Index = Index(1 << 55);
 
 /// A revision above all that a cluster can have issued until `now`, if `highest` is the highest that is
-/// known. It grows with time, so it also exceeds those of an earlier restore of the same backup.
+/// known. With correct clocks it depends on the time alone, so it also exceeds those of all earlier restores,
+/// of any backup.
 pub fn revision_floor(highest: Revision, now: UnixMillis) -> Revision {
     let by_time = EPOCH.until(now).saturating_mul(ENTRIES_PER_MS);
-    Revision(highest.0.saturating_add(MARGIN).saturating_add(by_time).min(REVISION_FLOOR_MAX))
+    let is_behind = highest.0.saturating_sub(by_time) >= EPOCH_FLOOR;
+    let start = if is_behind { highest.0.saturating_add(MARGIN) } else { EPOCH_FLOOR };
+    Revision(start.saturating_add(by_time).min(REVISION_FLOOR_MAX))
 }
 
 impl StateMachine {
@@ -46,5 +53,29 @@ impl StateMachine {
             let base = floor.0.min(REVISION_FLOOR_MAX).saturating_sub(self.applied.0);
             self.revision_base = self.revision_base.max(base);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY_MS: u64 = 86_400_000;
+
+    fn floor_on(day: u64, highest: Revision) -> Revision {
+        revision_floor(highest, EPOCH.plus(day * DAY_MS))
+    }
+
+    #[test]
+    fn an_old_backup_is_restored_above_all_restores_since() {
+        let latest = (400..500).fold(Revision(9), |highest, day| floor_on(day, Revision(highest.0 + 1000)));
+        assert!(floor_on(500, Revision(9)).0 > latest.0 + DAY_MS);
+    }
+
+    #[test]
+    fn a_clock_that_is_behind_leaves_a_margin() {
+        let highest = floor_on(400, Revision(9));
+        assert!(floor_on(0, highest).0 >= highest.0 + MARGIN);
+        assert!(floor_on(2, highest) > floor_on(1, highest));
     }
 }

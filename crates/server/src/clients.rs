@@ -303,22 +303,31 @@ async fn write_rest(sockets: &Sockets, client: &Client) -> bool {
 
 /// Closes without losing the last replies: writes them, shuts down the sending side, and drains the input.
 async fn close_gracefully(sockets: &Sockets, client: &Client, read: &mut (impl AsyncRead + Unpin)) {
-    if !write_rest(sockets, client).await {
+    // A client may send all its commands before it reads.
+    let discarding = async {
+        discard_input(sockets, read).await;
+        std::future::pending().await
+    };
+    let is_written = tokio::select! {
+        biased;
+        is_written = write_rest(sockets, client) => is_written,
+        never = discarding => never,
+    };
+    if !is_written {
         return;
     }
     if poll_fn(|context| client.writer.borrow_mut().poll_shutdown(context)).await.is_err() {
         return;
     }
     // Closing a socket with unread input sends a reset, which makes the client lose the replies it hasn't
-    // read yet.
-    let drained = timeout(LINGER, async {
-        loop {
-            match poll_fn(|context| poll_read(sockets, read, context)).await {
-                Ok((bytes, _)) if !bytes.is_empty() => tokio::task::yield_now().await,
-                _ => return,
-            }
-        }
-    });
-    // A client that keeps sending is cut off at the timeout.
-    let _ = drained.await;
+    // read yet. A client that keeps sending is cut off at the timeout.
+    let _ = timeout(LINGER, discard_input(sockets, read)).await;
+}
+
+/// Reads to the end of the input.
+async fn discard_input(sockets: &Sockets, read: &mut (impl AsyncRead + Unpin)) {
+    while poll_fn(|context| poll_read(sockets, read, context)).await.is_ok_and(|(bytes, _)| !bytes.is_empty())
+    {
+        tokio::task::yield_now().await;
+    }
 }

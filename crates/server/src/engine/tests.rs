@@ -287,6 +287,21 @@ fn a_paused_client_may_send_all_before_it_reads() {
 }
 
 #[test]
+fn a_client_that_is_done_may_send_the_rest_before_it_reads() {
+    run(async {
+        let fixture = Fixture::new(1, "", 100).await;
+        let (mut socket, client) = (fixture.connect().await, ClientId(1));
+        fixture.wait_input("connected 1 true").await;
+        let bytes = Bytes::from(vec![7; 32 << 20]);
+        fixture.emit(vec![Effect::Send { client, bytes: bytes.clone() }, Effect::Finish { client }]);
+        fixture.engine.flushed().await;
+        let sent = tokio::time::timeout(WAIT_TIMEOUT, socket.write_all(&bytes)).await;
+        sent.expect("it doesn't hang").expect("it stays open");
+        assert!(read(&mut socket, bytes.len()).await == bytes);
+    });
+}
+
+#[test]
 fn only_a_client_that_is_done_may_read_its_last_replies_slowly() {
     let client = ClientId(1);
     for (end, pause_s, is_whole) in [

@@ -140,7 +140,7 @@ impl Cli {
         };
         settings.style = self.style.unwrap_or(settings.style);
         let workloads = match self.only {
-            None => return settings,
+            None => return run::for_style(settings),
             Some(Only::Available) => WorkloadSet { available: true, batches: true, ..WorkloadSet::default() },
             Some(Only::Patterns) => WorkloadSet { available: true, patterns: true, ..WorkloadSet::default() },
             Some(Only::Transactions) => {
@@ -166,7 +166,7 @@ impl Cli {
                 ..WorkloadSet::default()
             },
         };
-        Settings { workloads, clients: 2, ..settings }
+        run::for_style(Settings { workloads, clients: 2, ..settings })
     }
 
     /// The command that replays this seed.
@@ -214,7 +214,7 @@ fn run_one(cli: &Cli, seed: u64) -> ExitCode {
         eprintln!("{}", cli.settings(seed));
     }
     let outcome = run::run_world::<Node>(cli.settings(seed));
-    println!("trace {:016x}", outcome.trace);
+    println!("trace {:016x}, {} violations", outcome.trace, outcome.violations.len());
     if cli.verbose {
         eprintln!("{}", outcome.stats);
     }

@@ -107,8 +107,8 @@ impl fmt::Display for Stats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} virtual seconds, {} commands ({} answered, {} rejected, {} unknown), {} scans, {} faults, {} turns, {} \
-             states compared, {} verdicts checked",
+            "{} virtual seconds, {} commands, {} checked replies, {} rejections, {} unknown outcomes, {} scans, \
+             {} faults, {} turns, {} states compared, {} verdicts checked",
             self.seconds,
             self.commands,
             self.answered,

@@ -247,6 +247,10 @@ fuzz_target!(|input: (bool, bool, u32, Vec<Edit<'_>>)| {
     let Ok((mut store, recovery)) = Store::open(handles(), options(salt)) else { return };
     read_everything(&mut store, &recovery);
     drop(store);
+    if used.iter().any(|disk| disk.content("log-7fffffff").is_some()) {
+        // That start has used the last segment number.
+        return;
+    }
     let (store, again) = Store::open(handles(), options(salt.wrapping_add(1))).expect("it opened before");
     assert_eq!(again.groups, recovery.groups);
     drop(store);

@@ -70,6 +70,12 @@ impl<D: Disk> Store<D> {
 
     /// Starts this incarnation's first segment, then cleans up.
     fn start(&mut self, seal: Option<Seal>, batch: u64, last_batch: Option<u64>) -> Result<(), WriteError> {
+        if let Some(Seal { segment, .. }) = seal {
+            // Mirrors whose repair has failed are still here if there was no other.
+            self.mirrors.each("looking for the last segment", |mirror| {
+                mirror.segments.get(&segment).map(drop).ok_or(io::ErrorKind::NotFound.into())
+            })?;
+        }
         if let Some(mirror) = self.mirrors.good.first() {
             for (number, file) in &mirror.segments {
                 let length = file.len().map_err(|error| WriteError::Fatal(error.to_string()))?;
@@ -96,7 +102,7 @@ impl<D: Disk> Store<D> {
             format::write(&mirror.disk, format)
         })?;
         // Truncate the previous segment at its seal. One that is entirely unreadable is left as it is.
-        if let Some(seal) = seal.filter(|seal| seal.offset > 0 && self.segments.contains_key(&seal.segment)) {
+        if let Some(seal) = seal.filter(|seal| seal.offset > 0) {
             self.mirrors
                 .each("ending a segment", |mirror| mirror.segments[&seal.segment].set_len(seal.offset))?;
             self.segments.insert(seal.segment, seal.offset);
@@ -111,9 +117,6 @@ impl<D: Disk> Store<D> {
     /// the sync, or because the sync failed. The batch would then be only in the page cache, possibly marked
     /// clean, while all later writes depend on it.
     fn rewrite_last_batch(&mut self, seal: Seal, from: u64) -> Result<(), WriteError> {
-        if !self.segments.contains_key(&seal.segment) {
-            return Ok(());
-        }
         self.mirrors.each("rewriting the last batch", |mirror| {
             let file = &mirror.segments[&seal.segment];
             let (mut at, mut buffer) = (from, vec![0; COPY_BYTES.min((seal.offset - from) as usize)]);

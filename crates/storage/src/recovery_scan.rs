@@ -135,6 +135,11 @@ impl<D: Disk> Candidate<D> {
         self.segments.contains(&segment) && !self.failed.contains_key(&segment)
     }
 
+    fn fail_repair(&mut self, segment: u32, error: &io::Error) -> Warning {
+        self.faulty = true;
+        Warning(format!("{}: segment {segment} can't be repaired ({error})", self.disk.name()))
+    }
+
     fn take_read_error(&mut self, segment: u32) -> Option<OpenError> {
         let error = self.failed.remove(&segment)?;
         Some(io_error(&self.disk, "reading a segment of the log", error))
@@ -351,6 +356,9 @@ pub fn replay_into<D: Disk>(
         if let (Some((_, scan)), true) = (&scanned, members.len() > 1) {
             repair_segment(members, number, &images, scan, repair, warnings);
         }
+        if repair {
+            copy_unrepaired(members, number, &images, warnings);
+        }
         let content = scanned.as_ref().map(|(head, scan)| (*head, scan));
         replay.segment(Segment { number, content, seal, is_last });
     }
@@ -397,15 +405,31 @@ fn repair_segment<D: Disk>(
             )));
             continue;
         }
-        match write_repairs(member, number, &mine, scan, longest) {
+        match write_repairs(member, number, &mine, &scan.merged, longest) {
             Ok(()) => warnings.push(Warning(format!(
                 "{name}: {records} records of segment {number} were missing or corrupt; they were repaired from another \
                  mirror"
             ))),
-            Err(error) => {
-                warnings.push(Warning(format!("{name}: segment {number} can't be repaired ({error})")));
-                member.faulty = true;
-            }
+            Err(error) => warnings.push(member.fail_repair(number, &error)),
+        }
+    }
+}
+
+/// Copies a segment that has no intact record to the mirrors that lack it. All must have the same segments.
+fn copy_unrepaired<D: Disk>(
+    members: &mut [Candidate<D>],
+    number: u32,
+    images: &[&[u8]],
+    warnings: &mut Vec<Warning>,
+) {
+    let Some(source) = members.iter().position(|member| member.can_read(number)) else { return };
+    let image = images[source];
+    for (nth, member) in
+        members.iter_mut().enumerate().filter(|(_, it)| !it.faulty && !it.segments.contains(&number))
+    {
+        let whole = Repair { member: nth, offset: 0, bytes: 0..image.len() };
+        if let Err(error) = write_repairs(member, number, &[&whole], image, image.len() as u64) {
+            warnings.push(member.fail_repair(number, &error));
         }
     }
 }
@@ -414,7 +438,7 @@ fn write_repairs<D: Disk>(
     member: &mut Candidate<D>,
     number: u32,
     repairs: &[&Repair],
-    scan: &Scan,
+    source: &[u8],
     length: u64,
 ) -> io::Result<()> {
     let name = segment_name(number);
@@ -427,7 +451,7 @@ fn write_repairs<D: Disk>(
         member.disk.open(&name)?
     };
     for repair in repairs {
-        file.write_at(repair.offset, &scan.merged[repair.bytes.clone()])?;
+        file.write_at(repair.offset, &source[repair.bytes.clone()])?;
     }
     file.sync_data()?;
     if is_new {

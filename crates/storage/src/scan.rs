@@ -82,6 +82,7 @@ struct Reader<'i> {
     images: &'i [&'i [u8]],
     segment: u32,
     salt: u32,
+    first_batch: u64,
     longest: usize,
 }
 
@@ -96,6 +97,10 @@ impl Reader<'_> {
                 continue;
             }
             let Some(header) = Header::get(window) else { continue };
+            // A repair must not replace the head by which the segment is read.
+            if header.kind == Kind::Segment && header.batch != self.first_batch {
+                continue;
+            }
             let rank = |header: &Header| (header.batch, header.kind != Kind::End);
             if best.as_ref().is_none_or(|known| rank(&header) > rank(known)) {
                 best = Some(header);
@@ -154,7 +159,7 @@ pub fn scan(images: &[&[u8]], segment: u32, head: &SegmentHead, limit: Option<u6
     let longest = images.iter().map(|image| image.len()).max().unwrap_or(0);
     let longest = limit.map_or(longest, |limit| longest.min(limit as usize));
     let clipped: Vec<&[u8]> = images.iter().map(|image| &image[..image.len().min(longest)]).collect();
-    let reader = Reader { images: &clipped, segment, salt: head.salt, longest };
+    let reader = Reader { images: &clipped, segment, salt: head.salt, first_batch: head.batch, longest };
     let mut scan =
         Scan { items: Vec::new(), end: 0, clean: false, mark: None, gaps: Vec::new(), merged: Vec::new() };
     let (mut offset, mut batch) = (0, head.batch);

@@ -6,7 +6,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::WriteError;
 use crate::mirror::{as_sync_failure, is_full, recreate, segment_name};
 use crate::op::{Op, Options};
-use crate::record::{HEADER_BYTES, Kind, Seal, SegmentStart, aligned};
+use crate::record::{HEADER_BYTES, Kind, SANE_NUMBER_MAX, Seal, SegmentStart, aligned};
 use crate::store::{Current, Store, must_not_be_full};
 use base::codec::Encode;
 use base::{GroupId, Index, Term};
@@ -74,6 +74,11 @@ impl<D: Disk> Store<D> {
         entries: &[Op],
     ) -> Result<(), WriteError> {
         let number = self.current.segment + 1;
+        if number >= SANE_NUMBER_MAX {
+            // The next start would ignore such a segment.
+            let last = segment_name(self.current.segment);
+            return Err(WriteError::Fatal(format!("no segment can follow {last}; was that file renamed?")));
+        }
         let mut at = Current { segment: number, offset: 0, batch: self.current.batch + 1 };
         self.checkpoint(seal);
         let salt = self.options.salt;

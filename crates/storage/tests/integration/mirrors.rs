@@ -5,7 +5,7 @@ use base::{Index, NodeId, Rng, Term};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use storage::memory::MemoryDisk;
-use storage::{Disk, Identity, Op, OpenError, SnapshotId, Store, UncertainTail, WriteError, check};
+use storage::{Disk, DiskFile, Identity, Op, OpenError, SnapshotId, Store, UncertainTail, WriteError, check};
 
 fn pair() -> [MemoryDisk; 2] {
     [MemoryDisk::new("a"), MemoryDisk::new("b")]
@@ -235,4 +235,28 @@ fn a_mirror_whose_repair_was_cut_short_opens_alone() {
             );
         }
     }
+}
+
+#[test]
+fn an_unreadable_segment_on_one_mirror_alone_degrades_neither() {
+    for holder in 0..2 {
+        let disks = pair();
+        open_all(&disks).0.write(&[create(G1), append(G1, &[entry(1, 1, "on both")])]).unwrap();
+        disks[holder].create("log-00000002").unwrap().write_at(0, &[7; 5000]).unwrap();
+        for _ in 0..2 {
+            let (mut store, recovery) = open_all(&disks);
+            assert_eq!(recovery.groups[&G1].entries.len(), 1);
+            assert_eq!(store.write(&[]).unwrap().degraded, [""; 0], "{:?}", recovery.warnings);
+            assert!(files(&disks[0]) == files(&disks[1]));
+        }
+    }
+}
+
+#[test]
+fn a_stray_file_with_the_last_segment_number_is_named() {
+    let disks = pair();
+    drop(open_all(&disks));
+    disks[0].create("log-7fffffff").unwrap();
+    let error = Store::open(vec![disks[0].handle(), disks[1].handle()], options()).unwrap_err();
+    assert!(error.to_string().contains("no segment can follow log-7fffffff"), "{error}");
 }

@@ -483,8 +483,8 @@ impl Decode for CatalogCommand {
             15 => CatalogCommand::FlushScripts,
             16 => {
                 let (name, mode) = (from.string()?, Mode::decode(from)?);
-                let (chosen, index) = (from.bool()?, DatabaseIndex(from.u32()?));
-                CatalogCommand::CreateDatabase { name, mode, index: chosen.then_some(index) }
+                let index = decode_padded_option(from, Decoder::u32)?.map(DatabaseIndex);
+                CatalogCommand::CreateDatabase { name, mode, index }
             }
             17 => CatalogCommand::DropDatabase { id: DatabaseId(from.u64()?), force: from.bool()? },
             18 => CatalogCommand::ChangeMode { id: DatabaseId(from.u64()?), mode: Mode::decode(from)? },
@@ -514,7 +514,11 @@ impl Decode for CatalogCommand {
             35 => CatalogCommand::AddLocalDatabase {
                 name: from.string()?,
                 node: NodeId::decode(from)?,
-                index: from.option::<u64>()?.map(|index| DatabaseIndex(index as u32)),
+                index: (from
+                    .option::<u64>()?
+                    .map(|index| u32::try_from(index).map(DatabaseIndex))
+                    .transpose())
+                .map_err(|_| DecodeError::Invalid("a database's number"))?,
             },
             36 => CatalogCommand::SetDatabaseOptions { id: DatabaseId(from.u64()?), changes: from.list()? },
             37 => CatalogCommand::Index(IndexChange::decode(from)?),
@@ -532,10 +536,21 @@ impl Encode for Setting {
     }
 }
 
+/// Decodes a flag, and a value that is the default unless the flag is set.
+pub(crate) fn decode_padded_option<T: Default + PartialEq>(
+    from: &mut Decoder,
+    value: fn(&mut Decoder) -> Result<T, DecodeError>,
+) -> Result<Option<T>, DecodeError> {
+    match (from.bool()?, value(from)?) {
+        (true, value) => Ok(Some(value)),
+        (false, padding) if padding == T::default() => Ok(None),
+        (false, _) => Err(DecodeError::Invalid("an absent value")),
+    }
+}
+
 impl Decode for Setting {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        let (key, is_set, value) = (from.string()?, from.bool()?, from.string()?);
-        Ok(Self { key, value: is_set.then_some(value) })
+        Ok(Self { key: from.string()?, value: decode_padded_option(from, Decoder::string)? })
     }
 }
 

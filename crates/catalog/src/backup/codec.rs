@@ -66,12 +66,19 @@ impl Decode for BackupChange {
             6 => Self::RestoreAccess(decode_table(from)?, decode_table(from)?),
             7 => {
                 let (plan, progress) = (from.u64()?, BackupProgress::decode(from)?);
-                Self::Report(plan, Box::new(BackupProgress { findings: Findings::decode(from)?, ..progress }))
+                let findings = Findings::decode(from)?;
+                if findings.is_empty() {
+                    return Err(DecodeError::Invalid("a backup report's findings"));
+                }
+                Self::Report(plan, Box::new(BackupProgress { findings, ..progress }))
             }
             8 => Self::FailJobs(DatabaseIndex(from.u32()?)),
             9 => {
                 let (plan, progress) = (from.u64()?, BackupProgress::decode(from)?);
                 let (findings, coverage) = (Findings::decode(from)?, Coverage::decode(from)?);
+                if coverage.is_empty() {
+                    return Err(DecodeError::Invalid("a backup report's coverage"));
+                }
                 Self::Report(plan, Box::new(BackupProgress { findings, coverage, ..progress }))
             }
             _ => return Err(DecodeError::Invalid("a backup change's kind")),

@@ -124,7 +124,9 @@ impl Encode for Counts {
 impl Decode for Counts {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
         // Bounded so that no sum overflows.
-        let mut count = || from.u64().map(|count| count.min(1 << 48));
+        let mut count = || {
+            Some(from.u64()?).filter(|count| *count <= 1 << 48).ok_or(DecodeError::Invalid("a job's count"))
+        };
         Ok(Self {
             pages: count()?,
             total: count()?,

@@ -1,5 +1,6 @@
 //! Function libraries and loaded scripts, stored in the catalog so that every node can run them.
 
+use crate::command::decode_padded_option;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use bytes::Bytes;
 use script::{Flags, Function, Library, Sha};
@@ -198,10 +199,10 @@ impl Decode for LibraryRecord {
         let (name, code) = (from.string()?, owned(from.bytes()?));
         let mut functions = Vec::new();
         for _ in 0..from.u32()? {
-            let (name, described, description) = (from.string()?, from.bool()?, from.bytes()?);
+            let (name, description) =
+                (from.string()?, decode_padded_option(from, Decoder::bytes)?.map(|text| text.to_vec()));
             let flags =
                 Flags::from_bits(from.u8()?).ok_or(DecodeError::Invalid("the flags of a function"))?;
-            let description = described.then(|| description.to_vec());
             functions.push(Function { name, description, flags });
         }
         Ok(Self { name, code, functions })

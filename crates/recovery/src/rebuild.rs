@@ -35,7 +35,9 @@ impl<D: Disk> Survivors<D> {
         progress: Progress<'_>,
     ) -> Result<NodeId, Error> {
         let reports = || plan.shards.values().flatten().chain(&plan.local_groups);
-        let floor = revision_floor(reports().map(|report| report.revision).max().unwrap_or_default(), now);
+        let highest = reports().map(|report| report.revision).max().unwrap_or_default();
+        // A group's time can be older than its last revision.
+        let floor = revision_floor((highest, now), now);
         let local = plan.local_groups.iter().flat_map(|own| plan.local_databases(own.node)).collect();
         let mut catalog = plan.catalog.clone();
         let node = catalog.recover(cluster, plan.survivor, &local);

@@ -24,14 +24,14 @@ pub const REVISION_FLOOR_MAX: u64 = 1 << 52;
 /// The highest index of a snapshot. No log reaches it, and the revisions after it still fit a key's 56 bits.
 pub const INDEX_MAX: Index = Index(1 << 55);
 
-/// A revision above all that a cluster can have issued until `now`, if `highest` is the highest that is
-/// known. With correct clocks it depends on the time alone, so it also exceeds those of all earlier restores,
-/// of any backup.
-pub fn revision_floor(highest: Revision, now: UnixMillis) -> Revision {
-    let by_time = EPOCH.until(now).saturating_mul(ENTRIES_PER_MS);
-    let is_behind = highest.0.saturating_sub(by_time) >= EPOCH_FLOOR;
-    let start = if is_behind { highest.0.saturating_add(MARGIN) } else { EPOCH_FLOOR };
-    Revision(start.saturating_add(by_time).min(REVISION_FLOOR_MAX))
+/// A revision above all that a cluster can have issued until `now`, if `highest` was its highest at
+/// `known_at`. With correct clocks it depends on the time alone, so it also exceeds those of all earlier
+/// restores, of any backup. Revisions that were ahead of their time keep their lead, however late `now` is.
+pub fn revision_floor((highest, known_at): (Revision, UnixMillis), now: UnixMillis) -> Revision {
+    let by_time = |time| EPOCH.until(time).saturating_mul(ENTRIES_PER_MS);
+    let is_ahead = highest.0.saturating_sub(by_time(known_at.min(now))) >= EPOCH_FLOOR;
+    let start = if is_ahead { highest.0.saturating_add(MARGIN) } else { EPOCH_FLOOR };
+    Revision(start.saturating_add(by_time(now)).min(REVISION_FLOOR_MAX))
 }
 
 impl StateMachine {
@@ -63,7 +63,17 @@ mod tests {
     const DAY_MS: u64 = 86_400_000;
 
     fn floor_on(day: u64, highest: Revision) -> Revision {
-        revision_floor(highest, EPOCH.plus(day * DAY_MS))
+        let now = EPOCH.plus(day * DAY_MS);
+        revision_floor((highest, now), now)
+    }
+
+    #[test]
+    fn each_restore_of_one_backup_is_above_the_last() {
+        for highest in [Revision(9), floor_on(399, Revision(9)), floor_on(450, Revision(9))] {
+            let backup = (highest, EPOCH.plus(400 * DAY_MS));
+            let floors = (400..600).map(|day| revision_floor(backup, EPOCH.plus(day * DAY_MS)).0);
+            assert!(floors.is_sorted_by(|earlier, later| earlier + DAY_MS < *later), "{highest:?}");
+        }
     }
 
     #[test]

@@ -134,8 +134,8 @@ impl<'a> Writer<'a> {
     }
 
     fn write_parts(&mut self, destinations: &[Destination], cluster: &mut Cluster) -> Result<(), String> {
-        cluster
-            .raise_revisions(revision_floor(self.restore.mark().revision, cluster.now()).0, destinations)?;
+        let mark = self.restore.mark();
+        cluster.raise_revisions(revision_floor((mark.revision, mark.time), cluster.now()).0, destinations)?;
         for (number, part) in self.restore.manifest().parts.iter().enumerate().skip(1) {
             let is_due = |destination: &&Destination| {
                 self.restore.holds(part, destination.mode)

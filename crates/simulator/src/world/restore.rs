@@ -14,8 +14,8 @@ const ATTEMPT_TIMEOUT: u64 = 6 * SECOND;
 /// A restore that hasn't ended.
 #[derive(Debug)]
 pub(super) struct Restore {
-    /// The backup's highest revision.
-    revision: Revision,
+    /// The backup's highest revision, and its time.
+    revision: (Revision, UnixMillis),
     /// A RESTORE command for each key.
     keys: Vec<Vec<Vec<u8>>>,
     /// When the next attempt is due.
@@ -36,7 +36,7 @@ impl Restore {
                 Ok(())
             })?;
         }
-        Ok(Self { revision: backup.mark().revision, keys, due, attempt: None })
+        Ok(Self { revision: (backup.mark().revision, backup.mark().time), keys, due, attempt: None })
     }
 }
 

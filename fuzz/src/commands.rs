@@ -62,12 +62,14 @@ impl<'a> Command<'a> {
     }
 }
 
+/// The key of the group's type three times in four, or else any key, or a missing one.
 fn key(group: Group, choice: u8) -> &'static str {
     let own = SETUP.iter().find(|(of, _)| *of == group && choice < 192);
     let chosen = own.or(SETUP.get(usize::from(choice % 16)));
     chosen.and_then(|(_, text)| text.split(' ').nth(1)).unwrap_or("missing")
 }
 
+/// `1` one time in four, since most commands accept it. Otherwise an extreme value, or seldom raw bytes.
 fn value<'a>(input: &mut Unstructured<'a>) -> Result<&'a [u8]> {
     match input.arbitrary::<u8>()? {
         0..64 => Ok(b"1"),
@@ -83,6 +85,7 @@ impl<'a> Arbitrary<'a> for Command<'a> {
         let spec = *input.choose(&SPECS)?;
         let mut command = Self { spec, args: spec.name.split('|').map(str::as_bytes).collect() };
         syntax::arguments(spec).iter().try_for_each(|argument| command.add(argument, input))?;
+        // About one command in ten gets too many or too few arguments.
         loop {
             match input.arbitrary::<u8>()? {
                 224..240 => command.args.push(value(input)?),

@@ -60,9 +60,10 @@ pub struct Replicator {
     pub(crate) handovers: BTreeMap<NodeId, Time>,
     gossip: Gossip,
     effects: Outbox<Effect>,
-    /// The deltas that wait for the time to be set back, and their size. Gossip would ask for dropped ones
-    /// only after seconds, and later deltas would overtake them.
-    held: (Vec<Delta>, usize),
+    /// The deltas that wait for the time to be set back. Gossip would ask for dropped ones only after seconds,
+    /// and later deltas would overtake them.
+    held: Vec<Delta>,
+    held_bytes: usize,
     members: Vec<NodeId>,
     /// The local group's term in which this incarnation got its origin.
     origin_term: Term,
@@ -96,7 +97,8 @@ impl Replicator {
             handovers: BTreeMap::new(),
             gossip: Gossip::new(Config::new(me, seed)),
             effects: Outbox::new(),
-            held: (Vec::new(), 0),
+            held: Vec::new(),
+            held_bytes: 0,
             members: Vec::new(),
             origin_term: Term(0),
             rule_retry_at: Time::ZERO,
@@ -185,8 +187,7 @@ impl Replicator {
 
         let due = self.gossip.deadline().is_some_and(|at| at <= now);
         let members_changed = self.members != raft.view().gossip_members;
-        if events.is_empty() && self.effects.is_empty() && self.held.0.is_empty() && !due && !members_changed
-        {
+        if events.is_empty() && self.effects.is_empty() && self.held.is_empty() && !due && !members_changed {
             return;
         }
         let Some(machine) = local_machine(raft) else { return };
@@ -239,16 +240,21 @@ impl Replicator {
     fn drain_gossip(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         let mut effects = std::mem::take(&mut self.effects);
         let must_wait = awaits_rewind(io.env, raft);
-        let released = if must_wait { Vec::new() } else { std::mem::take(&mut self.held).0 };
+        let released = if must_wait {
+            Vec::new()
+        } else {
+            self.held_bytes = 0;
+            std::mem::take(&mut self.held)
+        };
         for effect in released.into_iter().map(Effect::Deliver).chain(effects.drain()) {
             let op = match effect {
                 Effect::Send { to, message } => {
                     io.env.send(to, &PeerMessage::Gossip(message));
                     continue;
                 }
-                Effect::Deliver(delta) if must_wait && self.held.1 < HELD_BYTES_MAX => {
-                    self.held.1 += size_of::<Delta>() + delta.bytes.len();
-                    self.held.0.push(delta);
+                Effect::Deliver(delta) if must_wait && self.held_bytes < HELD_BYTES_MAX => {
+                    self.held_bytes += size_of::<Delta>() + delta.bytes.len();
+                    self.held.push(delta);
                     continue;
                 }
                 Effect::Deliver(Delta { bytes, .. }) => CrdtOp::Delta(bytes),

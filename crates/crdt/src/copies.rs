@@ -37,10 +37,11 @@ pub(crate) fn clock_of(element: &Element, part: Part<'_>) -> u64 {
     }
 }
 
-/// The latest time to which an element advances the clock of a replica that merges it.
+/// The latest time to which an element advances the hybrid logical clock of a replica that merges it.
 #[inline]
-pub(crate) fn time_ms_of(element: &Element, part: Part<'_>) -> u64 {
-    (clock_of(element, part) >> 16).max(element.label().map_or(0, |label| label.written_ms))
+pub(crate) fn latest_clock_of(element: &Element, part: Part<'_>) -> u64 {
+    let written_ms = element.label().map_or(0, |label| label.written_ms);
+    clock_of(element, part).max(written_ms.saturating_mul(1 << 16))
 }
 
 /// The dot that an element shares with all its copies.

@@ -245,7 +245,7 @@ impl Store {
         new: impl Iterator<Item = (&'a Element, Part<'a>)>,
         now: UnixMillis,
     ) -> Result<(), MergeError> {
-        let latest = new.map(|(element, part)| copies::time_ms_of(element, part)).max();
+        let latest = new.map(|(element, part)| copies::latest_clock_of(element, part) >> 16).max();
         let ahead = latest.unwrap_or(0).saturating_sub(now.0);
         if ahead > Self::AHEAD_MS_MAX { Err(MergeError::ClockAhead(ahead)) } else { Ok(()) }
     }

@@ -36,7 +36,7 @@ impl Rewrite {
     fn time_of(self, element: &Element, part: Part<'_>) -> u64 {
         match self {
             Self::Restamp => time_of(element),
-            Self::Copy => copies::clock_of(element, part).max(element.time_ms() << 16),
+            Self::Copy => copies::latest_clock_of(element, part),
         }
     }
 }

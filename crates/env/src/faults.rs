@@ -21,13 +21,15 @@ pub enum Fault {
     Contradicted(GroupId),
     /// This shard, which it leads, has a time far ahead of the clocks.
     TimeAhead(GroupId),
+    /// Its wall clock differs from the others'.
+    ClockSkewed,
     /// A kind that a later release reports.
     Other,
 }
 
 impl Fault {
     /// The names of all kinds.
-    pub const NAMES: [&str; 7] = [
+    pub const NAMES: [&str; 8] = [
         "disk_stalled",
         "directory_gone",
         "slow",
@@ -35,6 +37,7 @@ impl Fault {
         "shard_unreachable",
         "contradicted",
         "shard_time_ahead",
+        "clock_skewed",
     ];
 
     /// The faults with which a node can't store anything.
@@ -52,7 +55,12 @@ impl Fault {
             Self::DirectoryGone => Some("this node's data directory was deleted"),
             Self::Unreachable(_) => Some("this node's links don't reach the leader of a shard"),
             Self::Contradicted(GroupId::META) => Some("this node's catalog no longer follows its cluster's"),
-            Self::Slow | Self::Unheard(_) | Self::Contradicted(_) | Self::TimeAhead(_) | Self::Other => None,
+            Self::Slow
+            | Self::Unheard(_)
+            | Self::Contradicted(_)
+            | Self::TimeAhead(_)
+            | Self::ClockSkewed
+            | Self::Other => None,
         }
     }
 
@@ -98,6 +106,10 @@ impl Fault {
                 "the time of {group} is far ahead of the clock of node {node}, so it takes no new TTL. If the clocks had \
                  jumped ahead, it steps back after 10 s. Otherwise they may be behind: set them"
             ),
+            Self::ClockSkewed => format!(
+                "the clock of node {node} differs from the others', so that node leaves leaderships and expiry to them. \
+                 Synchronize the clocks"
+            ),
             Self::Other => format!("node {node} reports a fault that this release doesn't know: see its log"),
         }
     }
@@ -111,6 +123,7 @@ impl Fault {
             Self::Unreachable(group) => (5, group.0),
             Self::Contradicted(group) => (6, group.0),
             Self::TimeAhead(group) => (7, group.0),
+            Self::ClockSkewed => (8, 0),
             Self::Other => (u8::MAX, 0),
         }
     }
@@ -176,6 +189,7 @@ impl Decode for Fault {
             (5, group) => Self::Unreachable(GroupId(group)),
             (6, group) => Self::Contradicted(GroupId(group)),
             (7, group) => Self::TimeAhead(GroupId(group)),
+            (8, _) => Self::ClockSkewed,
             _ => Self::Other,
         })
     }

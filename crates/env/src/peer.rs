@@ -405,9 +405,7 @@ impl Env {
     /// Whether this node counts and reports what happens to a key that all nodes have. While they are in
     /// contact, exactly one of them does. A node with a wrong clock expires no keys, and so owns none.
     pub fn owns_key(&self, key: &[u8]) -> bool {
-        // A peer says only that it can't lead. It measures its offset with the opposite delay.
-        let is_far = |ms: i64| u128::from(ms.unsigned_abs()) > self.config().clock_skew_max.as_millis() / 2;
-        let is_skewed = |peer: &Peer| !peer.can_lead && peer.clock_ahead_ms.is_some_and(is_far);
+        let is_skewed = |peer: &Peer| peer.faults.contains(&Fault::ClockSkewed);
         let owners = self.peers.iter().filter(|(_, peer)| self.is_active(peer) && !is_skewed(peer));
         let rank = owners.clone().filter(|(node, _)| **node < self.me()).count();
         !self.clock_skewed() && usize::from(base::slot_of(key).number()) % (owners.count() + 1) == rank

@@ -35,6 +35,7 @@ impl MultiRaft {
         let is_gone = env.disk().is_directory_gone() || env.system_stats().is_directory_gone;
         let faults: Vec<Fault> = (is_gone.then_some(Fault::DirectoryGone).into_iter())
             .chain(self.detector.starvation.is_slow(now).then_some(Fault::Slow))
+            .chain(env.clock_skewed().then_some(Fault::ClockSkewed))
             .chain(self.quarantined.first().map(|group| Fault::Contradicted(*group)))
             .chain(confirmed.map(|(fault, _)| *fault))
             .collect();

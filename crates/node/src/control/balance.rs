@@ -11,6 +11,7 @@ use catalog::Feature;
 use catalog::balance::{self, Measurements, NodeLoad, ShardLoad};
 use catalog::state::placement::Placement;
 use catalog::view::CatalogView;
+use env::faults::Fault;
 use env::wire::PeerMessage;
 use env::wire::load::Load;
 use std::collections::{BTreeMap, BTreeSet};
@@ -123,7 +124,8 @@ impl Node {
     /// Whether all living members serve, and no replica is in doubt. A move could destroy the right one.
     fn is_sound(&self, catalog: &Catalog) -> bool {
         let is_fit = |node: &NodeId| {
-            self.raft.serves_clients(&self.env, *node) && self.env.faults_of(*node).is_empty()
+            self.raft.serves_clients(&self.env, *node)
+                && self.env.faults_of(*node).iter().all(|it| *it == Fault::ClockSkewed)
         };
         self.balancer.history.members.keys().all(is_fit)
             && catalog.awaited_members().is_none()

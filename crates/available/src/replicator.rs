@@ -60,8 +60,8 @@ pub struct Replicator {
     pub(crate) handovers: BTreeMap<NodeId, Time>,
     gossip: Gossip,
     effects: Outbox<Effect>,
-    /// The deltas that wait for the time to be set back. Gossip would ask for dropped ones only after seconds,
-    /// and later deltas would overtake them.
+    /// The deltas that wait for the time to be set back. Gossip would ask for dropped ones only after
+    /// seconds, and later deltas would overtake them.
     held: Vec<Delta>,
     held_bytes: usize,
     members: Vec<NodeId>,

@@ -403,7 +403,9 @@ fn apply<P: Program>(world: &mut World<P>, fault: &Fault, duration: u64) {
         }
         Fault::AllClocks(error_ms) => {
             world.workload.history.patterns.had_wrong_clock = true;
-            world.workload.history.wrong_clocks = Some(WrongClocks { until, are_ahead: *error_ms > 0 });
+            let believed_since = (-world.downtime_ms()..0).contains(error_ms).then(|| world.now());
+            world.workload.history.wrong_clocks =
+                Some(WrongClocks { until, are_ahead: *error_ms > 0, believed_since });
             (0..world.host_count()).for_each(|host| world.set_wall_clock(host, *error_ms));
         }
         Fault::Starve(host) => world.set_starved(*host, true),

@@ -434,6 +434,9 @@ pub struct WrongClocks {
     pub until: u64,
     /// Whether they were ahead, or else behind.
     pub are_ahead: bool,
+    /// Its start, if they were behind by less than the cluster was once down. That looks like the correction
+    /// of clocks that were ahead since its restart, so shards follow them (decision 4).
+    pub believed_since: Option<u64>,
 }
 
 /// All client operations of a run.

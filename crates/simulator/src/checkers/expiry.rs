@@ -35,6 +35,11 @@ fn check_key(number: usize, key: &TtlKey, wrong_clocks: Option<WrongClocks>) -> 
         Some((until, false)) => (early, late.max(until)),
         _ => (early, late),
     };
+    // A TTL that began by the wrong time ends when the clocks are set forward.
+    let believed = wrong_clocks.filter(|wrong| {
+        wrong.believed_since.is_some_and(|since| since < key.returned && key.called < wrong.until + TOLERANCE)
+    });
+    let too_early = believed.map_or(too_early, |wrong| too_early.min(wrong.until));
     let mut gone: Option<u64> = None;
     let mut reads = key.reads.clone();
     reads.sort_unstable();

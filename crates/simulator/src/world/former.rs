@@ -25,6 +25,11 @@ pub(super) struct FormerKeys {
 }
 
 impl<P: Program> World<P> {
+    /// How long its shards were down before the run.
+    pub(crate) fn downtime_ms(&self) -> i64 {
+        if self.settings.past == Past::Recovered { AGE_MS } else { 0 }
+    }
+
     /// Runs the former cluster, if the past has one.
     pub(super) fn inherit_from_former_cluster(&mut self) -> Result<(), String> {
         let restore_at = match self.settings.past {

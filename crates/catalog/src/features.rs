@@ -100,6 +100,8 @@ features! {
     Search = 25,
     /// SWAPDB fences the old mapping in every shard.
     FencedSwaps = 26,
+    /// A blocking pop that must queue learns whether its keys have elements.
+    QueuedReplies = 26,
     /// The WATCH of a missing key is logged.
     LoggedWatches = 26,
     /// The TTL of a hash field in an available database is an element of its own.

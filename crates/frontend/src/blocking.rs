@@ -28,7 +28,7 @@ use registration::GroupWaits;
 use requeue::Requeue;
 use resp::Protocol;
 use shard::errors::RequestError;
-use shard::nil::{NIL_REPLY, is_nil};
+use shard::nil::{NIL_REPLY, QUEUED_REPLY, is_nil};
 use shard::op::{Invocation, Op, args_of};
 use shard::wait::{WaitToken, awaited_keys};
 use shard::workspace::OwnedInvocation;
@@ -96,6 +96,8 @@ struct BlockedCommand {
     woken: bool,
     /// At least one attempt has returned nil.
     waited: bool,
+    /// The last one did so only because other consumers came first.
+    has_yielded: bool,
     /// The reply that ends the command once the attempt in flight is over. Empty if the client has
     /// disconnected.
     final_reply: Option<Bytes>,
@@ -243,6 +245,7 @@ impl Frontend<'_> {
             wakeup_pending: false,
             woken: false,
             waited: false,
+            has_yielded: false,
             final_reply,
         };
         if self.env.tracer().is_on() {
@@ -388,6 +391,7 @@ impl Frontend<'_> {
         let since = command.attempt_since.take().unwrap_or(now);
         match reply {
             Ok(reply) if is_nil(&reply) => {
+                command.has_yielded = reply == QUEUED_REPLY;
                 if !std::mem::replace(&mut command.waited, true) {
                     take_resolved_args(command, reply);
                     if !command.abandoned {

@@ -12,7 +12,6 @@ use base::{GroupId, UnixMillis};
 use bytes::Bytes;
 use env::request::{Outcome, Request, Waiter};
 use env::{Env, Io};
-use shard::nil::NIL_REPLY;
 use shard::op::{Invocation, Op, encode_op};
 
 mod one_phase;
@@ -49,8 +48,10 @@ impl MultiRaft {
             if io.env.disk().is_full() {
                 let error = io.env.disk().refusal();
                 self.shared.context(io).complete(group, waiter, Outcome::Rejected(error));
-            } else if matches!(op, Op::Command(invocation) if replica.must_queue(invocation)) {
-                self.shared.context(io).complete(group, waiter, Outcome::Done(Bytes::from_static(NIL_REPLY)));
+            } else if let Op::Command(invocation) = op
+                && let Some(reply) = replica.queueing_reply(io.env, invocation)
+            {
+                self.shared.context(io).complete(group, waiter, Outcome::Done(Bytes::from_static(reply)));
             } else if self.shared.needs_admission(io.env)
                 && let Err(rejection) = replica.admit(&mut self.shared.context(io), op)
             {

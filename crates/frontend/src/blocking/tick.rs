@@ -133,11 +133,15 @@ impl Frontend<'_> {
         }
     }
 
-    /// Ends a command with its nil reply.
+    /// Ends a command with its nil reply. If its timeout may have been too short for a wake-up, and its keys
+    /// may never have been empty, it gets an attempt first.
     pub(super) fn time_out_blocked(&mut self, id: u64) {
-        let Some(nil) = self.state.blocked.commands.get(&id).map(BlockedCommand::timeout_reply) else {
-            return;
-        };
+        let Some(command) = self.state.blocked.commands.get(&id) else { return };
+        if command.has_yielded && self.env.now().since(command.began) < self.env.config().request_timeout {
+            base::mark!("queued_pop_attempted_at_timeout");
+            return self.attempt_blocked(id, true);
+        }
+        let nil = command.timeout_reply();
         self.reply_to_blocked(id, &nil);
         if let Some(command) = self.state.blocked.remove(id).filter(|command| command.spec.is_write()) {
             if self.state.blocked.timed_out.len() == TIMED_OUT_MAX {

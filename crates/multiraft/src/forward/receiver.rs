@@ -14,7 +14,6 @@ use env::request::{Outcome, Waiter};
 use env::trace::record::Kind;
 use env::wire::{ForwardOp, ForwardRequest};
 use shard::errors::RequestError;
-use shard::nil::NIL_REPLY;
 use shard::op::{Op, RequestId, decode_op, encode_op};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -306,9 +305,11 @@ impl Replica {
         }
         let op = decode_op(&mut &op[..]).ok()?;
         self.record_attempt(cx, &op);
-        if matches!(&op, Op::Command(invocation) if self.must_queue(invocation)) {
+        if let Op::Command(invocation) = &op
+            && let Some(reply) = self.queueing_reply(cx.env, invocation)
+        {
             // The command blocks at its gateway until it is woken.
-            return Some(Outcome::Done(Bytes::from_static(NIL_REPLY)));
+            return Some(Outcome::Done(Bytes::from_static(reply)));
         }
         self.admit(cx, &op).err().map(Outcome::Rejected)
     }

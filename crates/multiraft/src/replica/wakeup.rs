@@ -7,13 +7,14 @@ use crate::shared::Context;
 use base::database::{Database, Kind};
 use base::{DatabaseId, GroupId, NodeId, SessionId};
 use bytes::Bytes;
+use catalog::Feature;
 use command::blocking::WaitCondition;
 use command::spec::Group;
-use env::Io;
 use env::wire::PeerMessage;
 use env::wire::wait::WaitMessage;
+use env::{Env, Io};
 use shard::lock_set::DatabaseKey;
-use shard::nil::{NIL_REPLY, is_nil};
+use shard::nil::{NIL_REPLY, QUEUED_REPLY, is_nil};
 use shard::op::{BatchReader, Invocation, Op, WriteSet, decode_op};
 use shard::state_machine::ApplyResult;
 use shard::wait::{Demand, WaitDigest, WaitRequest, WaitToken, available, awaited_keys, wait_conditions};
@@ -127,9 +128,22 @@ impl Replica {
         self.wake_consumers(cx, key);
     }
 
+    /// The reply to a blocking pop that must queue instead of being executed.
+    #[inline]
+    pub(crate) fn queueing_reply(&mut self, env: &Env, invocation: &Invocation<'_>) -> Option<&'static [u8]> {
+        if !self.must_queue(invocation) {
+            return None;
+        }
+        let Invocation { spec, database, ref args, .. } = *invocation;
+        let db = view(&mut self.machine, database)?;
+        let mut awaited = awaited_keys(spec, args).into_iter().zip(wait_conditions(spec, args));
+        let has_elements = awaited.any(|(key, condition)| available(&db, key, &condition) > 0);
+        Some(if has_elements && env.supports(Feature::QueuedReplies) { QUEUED_REPLY } else { NIL_REPLY })
+    }
+
     /// Whether a blocking pop must queue behind consumers that already wait for its keys. It doesn't if a key
     /// has the wrong type: the client must get that error.
-    pub(crate) fn must_queue(&mut self, invocation: &Invocation<'_>) -> bool {
+    fn must_queue(&mut self, invocation: &Invocation<'_>) -> bool {
         let Invocation { spec, database, ref args, .. } = *invocation;
         if self.wait_queue.is_empty()
             || !spec.is_write()
@@ -159,7 +173,7 @@ impl Replica {
         let Ok(Op::Wakeup { invocation, .. }) = decode_op(&mut query) else { return None };
         invocation.spec.is_write().then(|| {
             let leads = self.is_serving() && self.raft.lease_read(cx.env.now()).is_ok();
-            if leads && self.must_queue(&invocation) { NIL_REPLY } else { ATTEMPT_REPLY }
+            self.queueing_reply(cx.env, &invocation).filter(|_| leads).unwrap_or(ATTEMPT_REPLY)
         })
     }
 

@@ -191,7 +191,17 @@ impl Model {
                 );
             }
         }
-        Frame::parse(&bytes).ok().flatten().expect("a command writes one reply").0
+        let (reply, _) = Frame::parse(&bytes).ok().flatten().expect("a command writes one reply");
+        if in_script { through_lua(reply) } else { reply }
+    }
+}
+
+/// As in Redis, an integer that Lua rounds up to 2^63 leaves a script as the least one.
+fn through_lua(reply: Frame) -> Frame {
+    match reply {
+        Frame::Integer(number) if number as f64 >= i64::MAX as f64 => Frame::Integer(i64::MIN),
+        Frame::Array(parts) => Frame::Array(parts.into_iter().map(through_lua).collect()),
+        other => other,
     }
 }
 

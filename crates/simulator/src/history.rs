@@ -505,8 +505,8 @@ pub struct History {
     pub users: users::Users,
     /// The stream of an attached Redis, and the export that it must match.
     pub replication: Option<exports::Replication>,
-    /// Whether a woken client may wait for locks without a bound: between regions, or beside scripts that
-    /// lock a whole database.
+    /// Whether a woken client may wait for locks without a bound: between regions, beside scripts that lock a
+    /// whole database, or where cross-shard pops are uploaded to slow disks.
     pub has_long_lock_waits: bool,
     /// When a shard last got a new leader.
     pub elected_at: u64,

@@ -297,12 +297,14 @@ impl<P: Program> World<P> {
         let mut hosts_rng = rng.fork();
         let links = Links::new(&settings, &mut rng.fork());
         let mut workload = Workload::new(rng.fork(), settings.clients, settings.hosts, settings.workloads);
-        if settings.config.piece_bytes < node::Config::default().piece_bytes {
+        let has_uploads = settings.config.piece_bytes < node::Config::default().piece_bytes;
+        if has_uploads {
             workload.reply_max = crate::workload::SPLIT_REPLY_MAX;
         }
         workload.history.pubsub.is_lossy = settings.lossy;
-        workload.history.has_long_lock_waits =
-            settings.workloads.locks || settings.distance == Distance::REGIONS;
+        workload.history.has_long_lock_waits = settings.workloads.locks
+            || settings.distance == Distance::REGIONS
+            || has_uploads && settings.disk_slowness > 1 && settings.workloads.cross_shard_queues;
         workload.history.old_version = settings.past.version();
         let mut world = Self {
             now: 0,

@@ -16,7 +16,8 @@ pub struct Mirror<D: Disk> {
     pub disk: D,
     /// Its mirror id, which is never reused.
     pub id: u32,
-    /// The open log segments.
+    /// The open log segments. One without any intact record may exist on other mirrors only: a copy of it
+    /// could make this mirror unreadable, too.
     pub segments: BTreeMap<u32, D::File>,
     /// The open snapshot files.
     pub snapshots: BTreeMap<(GroupId, SnapshotId), D::File>,

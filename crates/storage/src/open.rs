@@ -5,7 +5,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::{OpenError, ReadError, WriteError};
 use crate::format::{self, Format};
 use crate::index::Contents;
-use crate::mirror::{Mirror, Mirrors, recreate, segment_name, segment_of_name};
+use crate::mirror::{Mirror, Mirrors, as_sync_failure, recreate, segment_name, segment_of_name};
 use crate::op::{Op, Options, RecoveredGroup, Recovery, Warning};
 use crate::record::Seal;
 use crate::recovery_scan::{self, Candidate, RecoveryScan};
@@ -15,7 +15,7 @@ use crate::snapshot;
 use crate::store::{Current, Store};
 use crate::unsynced::UNSYNCED_FILE;
 use base::{GroupId, Index};
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::io;
 
 /// The buffer size for copying.
@@ -70,16 +70,9 @@ impl<D: Disk> Store<D> {
 
     /// Starts this incarnation's first segment, then cleans up.
     fn start(&mut self, seal: Option<Seal>, batch: u64, last_batch: Option<u64>) -> Result<(), WriteError> {
-        if let Some(Seal { segment, .. }) = seal {
-            // Mirrors whose repair has failed are still here if there was no other.
-            self.mirrors.each("looking for the last segment", |mirror| {
-                mirror.segments.get(&segment).map(drop).ok_or(io::ErrorKind::NotFound.into())
-            })?;
-        }
-        if let Some(mirror) = self.mirrors.good.first() {
-            for (number, file) in &mirror.segments {
-                let length = file.len().map_err(|error| WriteError::Fatal(error.to_string()))?;
-                self.segments.insert(*number, length);
+        for (number, file) in self.mirrors.good.iter().flat_map(|mirror| &mirror.segments) {
+            if let Entry::Vacant(length) = self.segments.entry(*number) {
+                length.insert(file.len().map_err(|error| WriteError::Fatal(error.to_string()))?);
             }
         }
         let last = self.segments.last_key_value().map_or(0, |(number, _)| *number);
@@ -103,8 +96,9 @@ impl<D: Disk> Store<D> {
         })?;
         // Truncate the previous segment at its seal. One that is entirely unreadable is left as it is.
         if let Some(seal) = seal.filter(|seal| seal.offset > 0) {
-            self.mirrors
-                .each("ending a segment", |mirror| mirror.segments[&seal.segment].set_len(seal.offset))?;
+            self.mirrors.each("ending a segment", |mirror| {
+                mirror.segments.get(&seal.segment).map_or(Ok(()), |file| file.set_len(seal.offset))
+            })?;
             self.segments.insert(seal.segment, seal.offset);
         }
         self.remove_orphans()?;
@@ -118,7 +112,7 @@ impl<D: Disk> Store<D> {
     /// clean, while all later writes depend on it.
     fn rewrite_last_batch(&mut self, seal: Seal, from: u64) -> Result<(), WriteError> {
         self.mirrors.each("rewriting the last batch", |mirror| {
-            let file = &mirror.segments[&seal.segment];
+            let Some(file) = mirror.segments.get(&seal.segment) else { return Ok(()) };
             let (mut at, mut buffer) = (from, vec![0; COPY_BYTES.min((seal.offset - from) as usize)]);
             while at < seal.offset {
                 let wanted = buffer.len().min((seal.offset - at) as usize);
@@ -129,9 +123,8 @@ impl<D: Disk> Store<D> {
                 file.write_at(at, &buffer[..count])?;
                 at += count as u64;
             }
-            Ok(())
-        })?;
-        self.mirrors.sync_each("syncing the log", |mirror| &mirror.segments[&seal.segment])
+            file.sync_data().map_err(as_sync_failure)
+        })
     }
 
     /// Takes the valid entries out of a partly unreadable last batch. They must be written again, because the

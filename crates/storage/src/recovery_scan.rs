@@ -356,9 +356,6 @@ pub fn replay_into<D: Disk>(
         if let (Some((_, scan)), true) = (&scanned, members.len() > 1) {
             repair_segment(members, number, &images, scan, repair, warnings);
         }
-        if repair {
-            copy_unrepaired(members, number, &images, warnings);
-        }
         let content = scanned.as_ref().map(|(head, scan)| (*head, scan));
         replay.segment(Segment { number, content, seal, is_last });
     }
@@ -411,25 +408,6 @@ fn repair_segment<D: Disk>(
                  mirror"
             ))),
             Err(error) => warnings.push(member.fail_repair(number, &error)),
-        }
-    }
-}
-
-/// Copies a segment that has no intact record to the mirrors that lack it. All must have the same segments.
-fn copy_unrepaired<D: Disk>(
-    members: &mut [Candidate<D>],
-    number: u32,
-    images: &[&[u8]],
-    warnings: &mut Vec<Warning>,
-) {
-    let Some(source) = members.iter().position(|member| member.can_read(number)) else { return };
-    let image = images[source];
-    for (nth, member) in
-        members.iter_mut().enumerate().filter(|(_, it)| !it.faulty && !it.segments.contains(&number))
-    {
-        let whole = Repair { member: nth, offset: 0, bytes: 0..image.len() };
-        if let Err(error) = write_repairs(member, number, &[&whole], image, image.len() as u64) {
-            warnings.push(member.fail_repair(number, &error));
         }
     }
 }

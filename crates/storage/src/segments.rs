@@ -199,13 +199,17 @@ impl<D: Disk> Store<D> {
             }
             // Previously written blocks sync faster than new ones, so a recycled segment even replaces a
             // fresh spare.
-            let mut files = self.mirrors.good.iter().filter_map(|mirror| mirror.segments.get(&oldest));
-            let recycle =
-                length == self.segment_bytes() && !self.uses_reserve() && !files.any(DiskFile::is_shared);
+            let mut files = self.mirrors.good.iter().map(|mirror| mirror.segments.get(&oldest));
+            let recycle = length == self.segment_bytes()
+                && !self.uses_reserve()
+                && files.all(|file| file.is_some_and(|file| !file.is_shared()));
             let name = segment_name(oldest);
             self.mirrors.each("freeing a segment", |mirror| {
-                mirror.segments.remove(&oldest);
-                if recycle { mirror.disk.rename(&name, SPARE) } else { mirror.disk.remove(&name) }
+                match mirror.segments.remove(&oldest).is_some() {
+                    true if recycle => mirror.disk.rename(&name, SPARE),
+                    true => mirror.disk.remove(&name),
+                    false => Ok(()),
+                }
             })?;
             self.segments.remove(&oldest);
             self.contents.forget_segment(oldest);

@@ -239,24 +239,35 @@ fn a_mirror_whose_repair_was_cut_short_opens_alone() {
 
 #[test]
 fn an_unreadable_segment_on_one_mirror_alone_degrades_neither() {
-    for holder in 0..2 {
+    let lengths = [0, 5000, options().segment_bytes as usize];
+    for (holder, length) in (0..2).flat_map(|holder| lengths.map(|length| (holder, length))) {
         let disks = pair();
         open_all(&disks).0.write(&[create(G1), append(G1, &[entry(1, 1, "on both")])]).unwrap();
-        disks[holder].create("log-00000002").unwrap().write_at(0, &[7; 5000]).unwrap();
-        for _ in 0..2 {
+        disks[holder].create("log-00000002").unwrap().write_at(0, &vec![7; length]).unwrap();
+        for frees_it in [false, true] {
             let (mut store, recovery) = open_all(&disks);
             assert_eq!(recovery.groups[&G1].entries.len(), 1);
-            assert_eq!(store.write(&[]).unwrap().degraded, [""; 0], "{:?}", recovery.warnings);
-            assert!(files(&disks[0]) == files(&disks[1]));
+            assert!(disks[1 - holder].content("log-00000002").is_none());
+            let ops = if frees_it { snapshot(G1, 1, 1, &["all"], true) } else { Vec::new() };
+            assert_eq!(store.write(&ops).unwrap().degraded, [""; 0], "{:?}", recovery.warnings);
         }
+        assert_eq!(open_all(&disks).0.write(&[]).unwrap().degraded, [""; 0]);
+        assert!(files(&disks[0]) == files(&disks[1]));
     }
 }
 
 #[test]
-fn a_stray_file_with_the_last_segment_number_is_named() {
-    let disks = pair();
-    drop(open_all(&disks));
-    disks[0].create("log-7fffffff").unwrap();
-    let error = Store::open(vec![disks[0].handle(), disks[1].handle()], options()).unwrap_err();
-    assert!(error.to_string().contains("no segment can follow log-7fffffff"), "{error}");
+fn a_stray_file_with_the_last_segment_number_is_named_and_harms_nothing() {
+    for holder in 0..2 {
+        let disks = pair();
+        open_all(&disks).0.write(&[create(G1), append(G1, &[entry(1, 1, "on both")])]).unwrap();
+        disks[holder].create("log-7fffffff").unwrap();
+        for _ in 0..2 {
+            let error = Store::open(vec![disks[0].handle(), disks[1].handle()], options()).unwrap_err();
+            assert!(error.to_string().contains("no segment can follow log-7fffffff"), "{error}");
+        }
+        disks[holder].remove("log-7fffffff").unwrap();
+        let (_, recovery) = open_all(&disks);
+        assert_eq!((recovery.warnings, recovery.groups[&G1].entries.len()), (vec![], 1));
+    }
 }

@@ -15,10 +15,11 @@ const DIFFERENCES: &[(&str, &str)] = &[
     ("bitfield", "`OVERFLOW SAT` saturates at the type's limits even where a 64-bit sum would wrap."),
     (
         "blpop",
-        "For all blocking commands: a pop in flight is awaited past the timeout, and `UNKNOWN` is sent only \
-         without a quorum. An element popped for a client that has disconnected or got `UNKNOWN` is \
-         requeued with the key's TTL; a failed requeue is logged. Under heavy contention the reply may be \
-         nil at the timeout although a key has elements. A hexadecimal timeout is rejected.",
+        "For all blocking commands: a pop in flight is awaited past the timeout, also that of an earlier \
+         client, and `UNKNOWN` is sent only without a quorum. An element popped for a client that has \
+         disconnected or got `UNKNOWN` is requeued with the key's TTL; a failed requeue is logged. Under \
+         heavy contention the reply may be nil at the timeout although a key has elements. A hexadecimal \
+         timeout is rejected.",
     ),
     (
         "client",

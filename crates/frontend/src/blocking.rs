@@ -258,30 +258,34 @@ impl Frontend<'_> {
             .blocked
             .periodic
             .extend(interval.map(Duration::from_millis).map(|it| (id, (now + it, it))));
-        if cross_shard || !self.probe_blocked(id, invocation) {
+        if !cross_shard && self.is_likely_to_queue(invocation) {
+            self.probe_blocked(id);
+        } else {
             self.attempt_blocked(id, false);
         }
         true
     }
 
-    /// Sends a probe for a new single-shard command, if it is likely to queue. Returns whether it did.
-    fn probe_blocked(&mut self, id: u64, invocation: &Invocation<'_>) -> bool {
+    fn is_likely_to_queue(&self, invocation: &Invocation<'_>) -> bool {
+        let is_awaited = |key: &[u8]| self.state.blocked.waiting.has_key(invocation.database, key);
+        invocation.spec.is_write()
+            && !legacy::is_needed(self.env)
+            && awaited_keys(invocation.spec, &invocation.args).into_iter().any(is_awaited)
+    }
+
+    /// Asks the leader whether a single-shard pop must queue.
+    fn probe_blocked(&mut self, id: u64) {
         let (now, blocked) = (self.env.now(), &mut self.state.blocked);
-        let is_awaited = |key: &[u8]| blocked.waiting.has_key(invocation.database, key);
-        if !invocation.spec.is_write()
-            || legacy::is_needed(self.env)
-            || !awaited_keys(invocation.spec, &invocation.args).into_iter().any(is_awaited)
-        {
-            return false;
-        }
-        let Some(command) = blocked.commands.get_mut(&id) else { return false };
-        let Some(group) = command.groups.first().copied() else { return false };
+        let Some(command) = blocked.commands.get_mut(&id) else { return };
+        let Some(group) = command.groups.first().copied() else { return };
         (command.attempt_since, command.probing) = (Some(now), true);
         blocked.busy.insert(id);
         let waiter = Waiter::Blocked { id, client: command.ticket.client(), since: now, writes: false };
         let token = WaitToken { session: self.env.session(), id };
-        self.read(group, waiter, &Op::Wakeup { token, invocation: invocation.clone() });
-        true
+        let (&BlockedCommand { spec, database, protocol, .. }, owned) = (&*command, command.args.clone());
+        let (epoch, dialect, args) = (self.raft.mapping_epoch(database), self.env.dialect(), args_of(&owned));
+        let invocation = Invocation { spec, database, target: None, epoch, protocol, dialect, args };
+        self.read(group, waiter, &Op::Wakeup { token, invocation });
     }
 
     /// For the slow log only the successful attempt counts: the waiting was intended.
@@ -386,7 +390,8 @@ impl Frontend<'_> {
         let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
         if std::mem::take(&mut command.probing) && !reply.as_ref().is_ok_and(|reply| is_nil(reply)) {
             let is_gone = command.client_is_gone(self.connections);
-            return if is_gone { self.finish_blocked(id, b"") } else { self.attempt_blocked(id, false) };
+            let woken = command.wakeup_pending && command.registered;
+            return if is_gone { self.finish_blocked(id, b"") } else { self.attempt_blocked(id, woken) };
         }
         let since = command.attempt_since.take().unwrap_or(now);
         match reply {
@@ -405,7 +410,7 @@ impl Frontend<'_> {
                 let Some(command) = self.state.blocked.commands.get_mut(&id) else { return };
                 if let Some(last) = command.final_reply.take() {
                     self.finish_blocked(id, &last);
-                } else if command.deadline.is_some_and(|at| at <= now) {
+                } else if command.has_timed_out(now, self.env.config().request_timeout) {
                     self.time_out_blocked(id);
                 } else {
                     self.continue_blocking(id);

@@ -18,8 +18,13 @@ const TIMED_OUT_MAX: usize = 4096;
 impl BlockedCommand {
     /// A command that has never seen its keys empty gets at least `request-timeout`, since nil could be a
     /// wrong reply.
-    fn has_timed_out(&self, now: Time, request_timeout: Duration) -> bool {
-        self.deadline.is_some_and(|at| at <= now) && (self.waited || now.since(self.began) >= request_timeout)
+    pub(super) fn has_timed_out(&self, now: Time, request_timeout: Duration) -> bool {
+        let has_seen_empty = self.waited && !self.has_yielded;
+        self.is_overdue(now) && (has_seen_empty || now.since(self.began) >= request_timeout)
+    }
+
+    fn is_overdue(&self, now: Time) -> bool {
+        self.deadline.is_some_and(|at| at <= now)
     }
 
     /// True if, judging by the arguments, this command can use a wake-up that was meant for `other`.
@@ -50,6 +55,10 @@ impl Frontend<'_> {
                 self.tick_attempt(id, limit);
             } else if command.has_timed_out(now, limit) {
                 self.time_out_blocked(id);
+            } else if command.has_yielded && command.is_overdue(now) && !command.cross_shard {
+                // It keeps its place until it is woken, or the consumers before it have taken everything.
+                base::mark!("queued_pop_probes_at_timeout");
+                self.probe_blocked(id);
             } else if command.waited {
                 self.register_blocked(id);
             } else {
@@ -133,15 +142,11 @@ impl Frontend<'_> {
         }
     }
 
-    /// Ends a command with its nil reply. If its timeout may have been too short for a wake-up, and its keys
-    /// may never have been empty, it gets an attempt first.
+    /// Ends a command with its nil reply.
     pub(super) fn time_out_blocked(&mut self, id: u64) {
-        let Some(command) = self.state.blocked.commands.get(&id) else { return };
-        if command.has_yielded && self.env.now().since(command.began) < self.env.config().request_timeout {
-            base::mark!("queued_pop_attempted_at_timeout");
-            return self.attempt_blocked(id, true);
-        }
-        let nil = command.timeout_reply();
+        let Some(nil) = self.state.blocked.commands.get(&id).map(BlockedCommand::timeout_reply) else {
+            return;
+        };
         self.reply_to_blocked(id, &nil);
         if let Some(command) = self.state.blocked.remove(id).filter(|command| command.spec.is_write()) {
             if self.state.blocked.timed_out.len() == TIMED_OUT_MAX {

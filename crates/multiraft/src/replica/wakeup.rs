@@ -128,28 +128,15 @@ impl Replica {
         self.wake_consumers(cx, key);
     }
 
-    /// The reply to a blocking pop that must queue instead of being executed.
-    #[inline]
+    /// The reply to a blocking pop that must queue behind consumers that already wait for its keys. It
+    /// doesn't if a key has the wrong type: the client must get that error.
     pub(crate) fn queueing_reply(&mut self, env: &Env, invocation: &Invocation<'_>) -> Option<&'static [u8]> {
-        if !self.must_queue(invocation) {
-            return None;
-        }
-        let Invocation { spec, database, ref args, .. } = *invocation;
-        let db = view(&mut self.machine, database)?;
-        let mut awaited = awaited_keys(spec, args).into_iter().zip(wait_conditions(spec, args));
-        let has_elements = awaited.any(|(key, condition)| available(&db, key, &condition) > 0);
-        Some(if has_elements && env.supports(Feature::QueuedReplies) { QUEUED_REPLY } else { NIL_REPLY })
-    }
-
-    /// Whether a blocking pop must queue behind consumers that already wait for its keys. It doesn't if a key
-    /// has the wrong type: the client must get that error.
-    fn must_queue(&mut self, invocation: &Invocation<'_>) -> bool {
         let Invocation { spec, database, ref args, .. } = *invocation;
         if self.wait_queue.is_empty()
             || !spec.is_write()
             || command::blocking::timeout_ms(spec, args).is_none()
         {
-            return false;
+            return None;
         }
         let wanted = match spec.group {
             Group::List => Kind::List,
@@ -158,13 +145,17 @@ impl Replica {
         };
         let in_flight = self.inflight.iter().map(|entry| entry.waiters.len()).sum::<usize>();
         let spare = BACKLOG_MIN + (in_flight + self.batch_waiters.len()) as u64;
-        let Some(db) = view(&mut self.machine, database) else { return false };
-        let is_contended = |(key, condition): (&[u8], WaitCondition)| {
-            self.wait_queue
-                .is_contended((database, key), &condition, spare, || available(&db, key, &condition))
-        };
-        awaited_keys(spec, args).into_iter().zip(wait_conditions(spec, args)).any(is_contended)
-            && spec.keys(args).iter().all(|key| db.kind(key).is_none_or(|kind| kind == wanted))
+        let db = view(&mut self.machine, database)?;
+        let awaited = Vec::from_iter(awaited_keys(spec, args).into_iter().zip(wait_conditions(spec, args)));
+        let is_contended = awaited.iter().any(|(key, condition)| {
+            self.wait_queue.is_contended((database, key), condition, spare, || available(&db, key, condition))
+        });
+        if !is_contended || spec.keys(args).iter().any(|key| db.kind(key).is_some_and(|kind| kind != wanted))
+        {
+            return None;
+        }
+        let has_elements = awaited.iter().any(|(key, condition)| available(&db, key, condition) > 0);
+        Some(if has_elements && env.supports(Feature::QueuedReplies) { QUEUED_REPLY } else { NIL_REPLY })
     }
 
     /// The reply to `query` if it is a probe: a blocking pop that only asks whether it must queue. Without a
@@ -173,7 +164,7 @@ impl Replica {
         let Ok(Op::Wakeup { invocation, .. }) = decode_op(&mut query) else { return None };
         invocation.spec.is_write().then(|| {
             let leads = self.is_serving() && self.raft.lease_read(cx.env.now()).is_ok();
-            self.queueing_reply(cx.env, &invocation).filter(|_| leads).unwrap_or(ATTEMPT_REPLY)
+            leads.then(|| self.queueing_reply(cx.env, &invocation)).flatten().unwrap_or(ATTEMPT_REPLY)
         })
     }
 

@@ -531,17 +531,32 @@ fn every_blocking_command_survives_failover_and_is_served_once() {
 }
 
 #[test]
-fn a_short_pop_behind_a_slow_consumer_does_not_miss_the_elements() {
-    for is_at_leader in [true, false] {
-        let mut world = World::cluster_with(3, Config { shards: 1, ..config() });
-        let leader = world.leader_of("l");
-        let slow = leader % 3 + 1;
-        let first = blocked_client(&mut world, slow, &["BLPOP", "l", "0"]);
-        world.member(slow).paused = true;
-        let second = world.connect(if is_at_leader { leader } else { slow % 3 + 1 });
-        world.call(second, "RPUSH l x x");
-        assert_eq!(world.call(second, "BLPOP l 0.02"), POPPED);
-        world.member(slow).paused = false;
-        assert_eq!(receive_soon(&mut world, first), POPPED);
+fn a_short_pop_behind_a_slow_consumer_keeps_its_place() {
+    for (elements, expected) in [("x", "*-1\r\n".into()), ("x y", POPPED.replace('x', "y"))] {
+        for is_at_leader in [true, false] {
+            let mut world = World::cluster_with(3, Config { shards: 1, ..config() });
+            let leader = world.leader_of("l");
+            let slow = leader % 3 + 1;
+            let first = blocked_client(&mut world, slow, &["BLPOP", "l", "0"]);
+            world.member(slow).paused = true;
+            let second = world.connect(if is_at_leader { leader } else { slow % 3 + 1 });
+            world.call(second, &format!("RPUSH l {elements}"));
+            world.send(second, &request(&["BLPOP", "l", "0.02"]));
+            world.run_for(Duration::from_millis(200));
+            world.member(slow).paused = false;
+            assert_eq!(receive_soon(&mut world, first), POPPED);
+            assert_eq!(receive_soon(&mut world, second), expected);
+        }
     }
+}
+
+#[test]
+fn a_short_pop_gets_the_element_of_a_consumer_that_never_takes_it() {
+    let mut world = World::cluster_with(3, Config { shards: 1, ..config() });
+    let leader = world.leader_of("l");
+    blocked_client(&mut world, leader % 3 + 1, &["BLPOP", "l", "0"]);
+    world.member(leader % 3 + 1).paused = true;
+    let second = world.connect(leader);
+    world.call(second, "RPUSH l x");
+    assert_eq!(world.call(second, "BLPOP l 0.02"), POPPED);
 }

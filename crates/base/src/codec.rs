@@ -225,6 +225,18 @@ impl Decoder {
         if self.bool()? { T::decode(self).map(Some) } else { Ok(None) }
     }
 
+    /// 0 and the default value, or 1 and any value.
+    pub fn padded_option<T: Default + PartialEq>(
+        &mut self,
+        value: fn(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Option<T>, DecodeError> {
+        match (self.bool()?, value(self)?) {
+            (true, value) => Ok(Some(value)),
+            (false, padding) if padding == T::default() => Ok(None),
+            (false, _) => Err(DecodeError::Invalid("an absent value")),
+        }
+    }
+
     /// A count and that many values. Memory grows with the values decoded, not with the declared count.
     pub fn list<T: Decode>(&mut self) -> Result<Vec<T>, DecodeError> {
         let count = self.u32()? as usize;

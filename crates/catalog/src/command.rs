@@ -483,7 +483,7 @@ impl Decode for CatalogCommand {
             15 => CatalogCommand::FlushScripts,
             16 => {
                 let (name, mode) = (from.string()?, Mode::decode(from)?);
-                let index = decode_padded_option(from, Decoder::u32)?.map(DatabaseIndex);
+                let index = from.padded_option(Decoder::u32)?.map(DatabaseIndex);
                 CatalogCommand::CreateDatabase { name, mode, index }
             }
             17 => CatalogCommand::DropDatabase { id: DatabaseId(from.u64()?), force: from.bool()? },
@@ -536,21 +536,9 @@ impl Encode for Setting {
     }
 }
 
-/// Decodes a flag, and a value that is the default unless the flag is set.
-pub(crate) fn decode_padded_option<T: Default + PartialEq>(
-    from: &mut Decoder,
-    value: fn(&mut Decoder) -> Result<T, DecodeError>,
-) -> Result<Option<T>, DecodeError> {
-    match (from.bool()?, value(from)?) {
-        (true, value) => Ok(Some(value)),
-        (false, padding) if padding == T::default() => Ok(None),
-        (false, _) => Err(DecodeError::Invalid("an absent value")),
-    }
-}
-
 impl Decode for Setting {
     fn decode(from: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(Self { key: from.string()?, value: decode_padded_option(from, Decoder::string)? })
+        Ok(Self { key: from.string()?, value: from.padded_option(Decoder::string)? })
     }
 }
 

@@ -1,6 +1,5 @@
 //! Function libraries and loaded scripts, stored in the catalog so that every node can run them.
 
-use crate::command::decode_padded_option;
 use base::codec::{Decode, DecodeError, Decoder, Encode, Encoder};
 use bytes::Bytes;
 use script::{Flags, Function, Library, Sha};
@@ -200,7 +199,7 @@ impl Decode for LibraryRecord {
         let mut functions = Vec::new();
         for _ in 0..from.u32()? {
             let (name, description) =
-                (from.string()?, decode_padded_option(from, Decoder::bytes)?.map(|text| text.to_vec()));
+                (from.string()?, from.padded_option(Decoder::bytes)?.map(|text| text.to_vec()));
             let flags =
                 Flags::from_bits(from.u8()?).ok_or(DecodeError::Invalid("the flags of a function"))?;
             functions.push(Function { name, description, flags });

@@ -1,7 +1,7 @@
 //! One keyspace that executes commands in turn, with no Raft, routing, workspace or Lua. It shares only the
 //! commands' handlers with a node. Its clock stands still.
 
-use super::replies::{TIME_STEP_MS, is_out_of_memory, normalize};
+use super::replies::{TIME_STEP_MS, is_out_of_memory, normalize, through_lua};
 use super::{Action, Command, Keys, Request};
 use crate::world::clock::EPOCH_MS;
 use base::database::Database;
@@ -192,16 +192,7 @@ impl Model {
             }
         }
         let (reply, _) = Frame::parse(&bytes).ok().flatten().expect("a command writes one reply");
-        if in_script { through_lua(reply) } else { reply }
-    }
-}
-
-/// As in Redis, an integer that Lua rounds up to 2^63 leaves a script as the least one.
-fn through_lua(reply: Frame) -> Frame {
-    match reply {
-        Frame::Integer(number) if number as f64 >= i64::MAX as f64 => Frame::Integer(i64::MIN),
-        Frame::Array(parts) => Frame::Array(parts.into_iter().map(through_lua).collect()),
-        other => other,
+        if in_script { through_lua(&reply) } else { reply }
     }
 }
 

@@ -38,6 +38,11 @@ pub(super) fn normalize(spec: &Spec, reply: &Frame) -> Frame {
     reply
 }
 
+/// As in Redis, an integer that Lua rounds up to 2^63 leaves a script as the least one.
+pub(super) fn through_lua(reply: &Frame) -> Frame {
+    map_integers(reply, &|number| if number as f64 >= i64::MAX as f64 { i64::MIN } else { number })
+}
+
 fn map_integers(reply: &Frame, map: &dyn Fn(i64) -> i64) -> Frame {
     match reply {
         Frame::Integer(number) => Frame::Integer(map(*number)),

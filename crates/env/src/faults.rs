@@ -23,13 +23,15 @@ pub enum Fault {
     TimeAhead(GroupId),
     /// Its wall clock differs from the others'.
     ClockSkewed,
+    /// Its wall clock differs from that of the only other host, so either may be wrong.
+    ClocksDiffer,
     /// A kind that a later release reports.
     Other,
 }
 
 impl Fault {
     /// The names of all kinds.
-    pub const NAMES: [&str; 8] = [
+    pub const NAMES: [&str; 9] = [
         "disk_stalled",
         "directory_gone",
         "slow",
@@ -38,6 +40,7 @@ impl Fault {
         "contradicted",
         "shard_time_ahead",
         "clock_skewed",
+        "clocks_differ",
     ];
 
     /// The faults with which a node can't store anything.
@@ -60,6 +63,7 @@ impl Fault {
             | Self::Contradicted(_)
             | Self::TimeAhead(_)
             | Self::ClockSkewed
+            | Self::ClocksDiffer
             | Self::Other => None,
         }
     }
@@ -72,6 +76,11 @@ impl Fault {
     /// Whether the node can't store anything.
     pub fn is_of_disk(self) -> bool {
         Self::OF_DISK.contains(&self)
+    }
+
+    /// Whether it concerns only the node's wall clock.
+    pub fn is_of_clock(self) -> bool {
+        matches!(self, Self::ClockSkewed | Self::ClocksDiffer)
     }
 
     /// A sentence for the operator.
@@ -110,6 +119,10 @@ impl Fault {
                 "the clock of node {node} differs from the others', so that node leaves leaderships and expiry to them. \
                  Synchronize the clocks"
             ),
+            Self::ClocksDiffer => format!(
+                "the clock of node {node} differs from that of the only other node, so keys may expire early or late. \
+                 Synchronize the clocks"
+            ),
             Self::Other => format!("node {node} reports a fault that this release doesn't know: see its log"),
         }
     }
@@ -124,6 +137,7 @@ impl Fault {
             Self::Contradicted(group) => (6, group.0),
             Self::TimeAhead(group) => (7, group.0),
             Self::ClockSkewed => (8, 0),
+            Self::ClocksDiffer => (9, 0),
             Self::Other => (u8::MAX, 0),
         }
     }
@@ -190,6 +204,7 @@ impl Decode for Fault {
             (6, group) => Self::Contradicted(GroupId(group)),
             (7, group) => Self::TimeAhead(GroupId(group)),
             (8, _) => Self::ClockSkewed,
+            (9, _) => Self::ClocksDiffer,
             _ => Self::Other,
         })
     }

@@ -36,6 +36,7 @@ impl MultiRaft {
         let faults: Vec<Fault> = (is_gone.then_some(Fault::DirectoryGone).into_iter())
             .chain(self.detector.starvation.is_slow(now).then_some(Fault::Slow))
             .chain(env.clock_skewed().then_some(Fault::ClockSkewed))
+            .chain(env.clock_agreement().differ.then_some(Fault::ClocksDiffer))
             .chain(self.quarantined.first().map(|group| Fault::Contradicted(*group)))
             .chain(confirmed.map(|(fault, _)| *fault))
             .collect();
@@ -43,7 +44,8 @@ impl MultiRaft {
             return;
         }
         let former = env.replace_faults(faults.clone());
-        for fault in faults.iter().filter(|fault| !former.contains(fault)) {
+        // `check_clock_skew` has logged a wrong clock, with its offset.
+        for fault in faults.iter().filter(|fault| !former.contains(fault) && !fault.is_of_clock()) {
             env.log(if fault.is_grave() { Level::Error } else { Level::Warn }, fault.describe(me));
         }
         for fault in former.iter().filter(|fault| !faults.contains(fault)) {

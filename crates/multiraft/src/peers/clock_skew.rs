@@ -77,17 +77,15 @@ impl MultiRaft {
             env.set_clock_skewed(skewed);
             self.update_timers(env);
             self.request_heartbeat(env);
-            let text = if skewed {
-                format!(
+            if skewed {
+                let text = format!(
                     "this node's clock is {} ms {} {reference}: it transfers its leaderships and expires no keys \
                      until the clock is right",
                     median.abs(),
                     if median > 0 { "behind" } else { "ahead of" }
-                )
-            } else {
-                "this node's clock agrees with the majority's again".to_string()
-            };
-            env.log(if skewed { Level::Error } else { Level::Info }, text);
+                );
+                env.log(Level::Error, text);
+            }
         }
     }
 

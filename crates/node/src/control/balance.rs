@@ -11,7 +11,6 @@ use catalog::Feature;
 use catalog::balance::{self, Measurements, NodeLoad, ShardLoad};
 use catalog::state::placement::Placement;
 use catalog::view::CatalogView;
-use env::faults::Fault;
 use env::wire::PeerMessage;
 use env::wire::load::Load;
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,11 +120,12 @@ impl Node {
         }
     }
 
-    /// Whether all living members serve, and no replica is in doubt. A move could destroy the right one.
+    /// Whether all living members serve, and no replica is in doubt. A move could destroy the right one. A
+    /// wrong clock puts none in doubt.
     fn is_sound(&self, catalog: &Catalog) -> bool {
         let is_fit = |node: &NodeId| {
             self.raft.serves_clients(&self.env, *node)
-                && self.env.faults_of(*node).iter().all(|it| *it == Fault::ClockSkewed)
+                && self.env.faults_of(*node).iter().all(|it| it.is_of_clock())
         };
         self.balancer.history.members.keys().all(is_fit)
             && catalog.awaited_members().is_none()

@@ -89,15 +89,17 @@ fn the_time_waits_for_clocks_that_are_behind() {
 
 #[test]
 fn every_node_reports_a_wrong_clock_until_it_is_right() {
-    let mut world = World::cluster(3);
-    for (offset_ms, expected) in [(2000, &["clock_skewed"][..]), (0, &[])] {
-        world.member(3).clock_ahead_ms = offset_ms;
-        let wall = world.wall().plus(offset_ms);
-        world.inject(3, node::Input::WallClock(wall));
-        world.run_for(Duration::from_secs(3));
-        for status in (1..=3).map(|node| world.status(node)) {
-            let faults = status.nodes.iter().flat_map(|node| &node.faults);
-            assert_eq!(Vec::from_iter(faults.map(|fault| fault.name())), expected);
+    for (nodes, wrong) in [(2, &["clocks_differ"; 2][..]), (3, &["clock_skewed"]), (4, &["clock_skewed"])] {
+        let mut world = World::cluster(u64::from(nodes));
+        for (offset_ms, expected) in [(2000, wrong), (0, &[])] {
+            world.member(nodes).clock_ahead_ms = offset_ms;
+            let wall = world.wall().plus(offset_ms);
+            world.inject(nodes, node::Input::WallClock(wall));
+            world.run_for(Duration::from_secs(3));
+            for status in (1..=nodes).map(|node| world.status(node)) {
+                let faults = status.nodes.iter().flat_map(|node| &node.faults);
+                assert_eq!(Vec::from_iter(faults.map(|fault| fault.name())), expected);
+            }
         }
     }
 }

@@ -110,6 +110,10 @@ features! {
     LocksBesideUploads = 26,
     /// The elements that are rewritten after clocks were ahead name their originals.
     ElementCopies = 26,
+    /// A forwarded request may have several steps.
+    ContinuedSteps = 26,
+    /// A forwarded read may pass the writes of its gateway's other clients.
+    IndependentReads = 26,
     /// A job's start can load its library.
     JobLoad = 26,
     /// A backup takes marks while a split is open, since the shard's leader knows when to refuse.

@@ -89,7 +89,7 @@ const DIFFERENCES: &[(&str, &str)] = &[
     (
         "info",
         "Has the sections and fields that apply here, plus `Transactions` and `Sihai`. Keys and memory are \
-         those of this node's replicas. Reads by scripts and by commands that combine several shards aren't \
+         those of this node's replicas. Reads by scripts aren't \
          counted in `keyspace_hits` and `keyspace_misses`. \
          `keysizes` isn't a default section, and above 20,000 keys in a database it is estimated from that many.",
     ),

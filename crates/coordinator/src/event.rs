@@ -2,6 +2,7 @@
 //! before the flush ends.
 
 use crate::commit::batch::BatchedTxn;
+use crate::commit::pipeline::Pipeline;
 use crate::commit::{CommitOwner, CommitResult, replies_of};
 use crate::optimistic::{OccOwner, QuestionId};
 use crate::split::Replies;
@@ -52,6 +53,8 @@ pub enum Event {
         /// The commands' results, or none if a watched key had changed; or an error.
         result: Result<Vec<StepResult>, RequestError>,
     },
+    /// These requests of a pipeline have committed optimistically, with a result for each of their parts.
+    PipelineExecuted(Box<Pipeline>, Vec<StepResult>),
     /// The scripts of a client that caches keys have accessed these. Their transaction validates them next.
     ScriptAccesses {
         /// The client.

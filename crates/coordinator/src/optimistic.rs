@@ -9,8 +9,9 @@
 //! | module | role |
 //! |---|---|
 //! | `step_queue` | keeps a connection's requests in order, and chooses where they run |
+//! | `pipeline` | makes steps of the requests that a connection has sent together |
 //! | `forward`, `receive` | send them to the leader of their first key's shard, exactly once |
-//! | [`batch`], `footprint` | combine the short requests that meet at a node into one transaction |
+//! | `batch`, `footprint` | combine the short requests that meet at a node into one transaction |
 //! | `key_queue` | orders the transactions that run alone |
 //! | `txn` | begins and ends a transaction |
 //! | `read_phase`, `local_read` | fetch what the local replicas can't supply |
@@ -39,10 +40,10 @@ use shard::scripting::step::CallGuard;
 use shard::workspace::{Layout, OwnedInvocation};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use step_queue::StepQueues;
+use step_queue::{Requests, StepQueues};
 use txn::OccTxn;
 
-pub mod batch;
+mod batch;
 mod blocking;
 mod commit_phase;
 mod execute;
@@ -52,6 +53,7 @@ mod key_queue;
 mod local_read;
 mod lock_fallback;
 mod page;
+mod pipeline;
 mod read_phase;
 mod receive;
 mod retry;
@@ -133,6 +135,8 @@ pub(crate) struct OccTable {
     /// TIME has returned only earlier microseconds to scripts.
     next_script_micros: u64,
     backoffs: BTreeSet<(Time, u64)>,
+    /// Until then, short pipelines with scripts are divided from the start.
+    divides_until: Time,
 }
 
 impl OccOwner {
@@ -185,8 +189,10 @@ impl Coordinator {
         let mut steps: Vec<_> = steps.collect();
         guards.into_iter().for_each(|(position, guard)| steps[position].set_guard(guard));
         let id = self.occ.next_id();
-        let alone = (!can_batch).then_some(txn::Conditions { watched, is_tracking, receipt });
-        Some(self.occ.step_queues.push(id, since, owner, steps, alone))
+        let conditions = txn::Conditions { watched, is_tracking, receipt };
+        let requests = if can_batch { Requests::Single } else { Requests::Alone(conditions) };
+        self.occ.step_queues.push(id, since, owner, steps, requests);
+        Some(id)
     }
 
     /// Dispatches, batches and executes the requests that have arrived or resumed in this flush iteration.

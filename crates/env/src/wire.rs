@@ -285,6 +285,8 @@ pub enum ForwardOp {
         /// Whether it was sent before. Later writes may then have been applied; the gateway ensures that none
         /// of them is from the same client.
         is_retry: bool,
+        /// Whether it may pass the writes that the gateway still awaits, because none is from its client.
+        is_independent: bool,
         /// An encoded query.
         query: Bytes,
     },

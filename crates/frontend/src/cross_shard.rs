@@ -86,9 +86,12 @@ impl Frontend<'_> {
     fn reply_to_commit(&mut self, owner: CommitOwner, replies: Result<Option<Replies<'_>>, &RequestError>) {
         match (owner, replies) {
             (CommitOwner::Exec(ticket), replies) => self.finish_exec(ticket, replies),
+            (CommitOwner::Pipeline(pipeline), Ok(Some(mut replies))) => {
+                self.finish_pipeline(*pipeline, |group| replies.next(group), Vec::new())
+            }
             // A pipeline has no version checks that could fail.
             (CommitOwner::Pipeline(pipeline), replies) => {
-                self.finish_pipeline(*pipeline, replies.and_then(|all| all.ok_or(&RequestError::ShardsBusy)))
+                self.fail_pipeline(&pipeline, replies.err().unwrap_or(&RequestError::ShardsBusy))
             }
             (
                 CommitOwner::Command { ticket, spec, protocol, groups, merge: strategy },

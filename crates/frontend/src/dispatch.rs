@@ -150,7 +150,8 @@ impl Frontend<'_> {
         let routed =
             (spec.scope == Scope::Keys && !is_queued).then(|| self.route_with_slot(index, spec, args));
         let route = routed.as_ref().map(|(route, _)| route);
-        let path = if is_queued { Path::Direct } else { self.choose_path(connection, spec, args, route) };
+        let path =
+            if is_queued { Path::Direct } else { self.choose_path(connection, spec, args, route, may_wait) };
         if path == Path::Wait {
             self.connections.suspend(connection);
             return false;
@@ -279,10 +280,11 @@ impl Frontend<'_> {
         path: Path,
     ) {
         match spec.scope {
+            Scope::Script => self.dispatch_script(connection, spec, args, path),
+            _ if path == Path::Collect && spec.id == id::EXEC => self.collect_exec(connection),
             _ if path == Path::Collect => self.collect_message(connection, spec, args),
             _ if spec.group == Group::Transactions => self.transaction_command(connection, spec, args),
             Scope::Keys => unreachable!("it has a route"),
-            Scope::Script => self.dispatch_script(connection, spec, args),
             Scope::Cluster if spec.group == Group::Search => self.run_node_command(connection, spec, args),
             Scope::Cluster => self.scatter(connection, spec, args),
             Scope::Connection | Scope::Node => self.run_node_command(connection, spec, args),
@@ -368,14 +370,17 @@ impl Frontend<'_> {
     }
 
     /// Dispatches a script or function call, or a map-reduce.
-    fn dispatch_script(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
+    fn dispatch_script(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]], path: Path) {
         if is_map_reduce(spec, args) {
             return self.call_map_reduce(connection, spec, args);
         }
         if let Some(index) = self.connections.get(connection).map(|client| client.database()) {
             self.record_key_accesses(index, spec, args);
         }
-        self.dispatch_optimistic(connection, spec, args)
+        match path {
+            Path::Collect => self.collect_script(connection, spec, args),
+            _ => self.dispatch_optimistic(connection, spec, args),
+        }
     }
 
     /// The connection's user, unless it is unrestricted.
@@ -401,15 +406,7 @@ impl Frontend<'_> {
             && self.track_read(connection, spec, args);
         let ticket = self.connections.ticket(connection, None);
         let can_batch = self.can_batch_script(connection, spec, args);
-        let batches = is_script && can_batch;
-        if let Some(client) = self.connections.get(connection) {
-            // Later commands wait for it: by suspension, or in the connection's script queue.
-            if batches {
-                client.continue_in_batch(Batch::Scripts);
-            } else {
-                client.suspend_without_batch();
-            }
-        }
+        self.connections.get(connection).into_iter().for_each(Client::suspend_without_batch);
         let requests = vec![OwnedInvocation::of(&invocation)];
         let user = self.restricted_user(connection);
         let plan = Plan {

@@ -6,6 +6,7 @@
 //! - Otherwise each shard gets its commands, and the coordinator commits them by two-phase commit.
 //! - If a command is a script or must see keys of several shards at once, all commands run on the gateway as
 //!   one optimistic transaction.
+//! - A small one without WATCH may instead be a part of its connection's pipeline (`collect`).
 //!
 //! Commands that need no shard (PING, CLIENT …) run on the gateway after the transaction has committed, one
 //! after the other. `order` refuses a transaction for which that isn't the same as the queued order.
@@ -24,6 +25,7 @@ use shard::errors::OUT_OF_MEMORY;
 use smallvec::SmallVec;
 
 mod advance;
+mod collect;
 mod conflicts;
 mod effects;
 mod exec;
@@ -33,7 +35,7 @@ mod reply;
 mod subscriptions;
 mod watch;
 
-pub(crate) use reply::ClosedInExec;
+pub(crate) use reply::{ClosedInExec, exec_error};
 
 /// The most commands that a transaction can queue. It keeps short commands, which take far more memory than
 /// their arguments, from evading the limit on a transaction's size.
@@ -53,8 +55,20 @@ pub(crate) struct MultiState {
     executing: Option<PendingExec>,
     /// The EXEC whose reply waits for a command that runs on this node.
     paused: Option<Box<reply::PausedReply>>,
-    /// The EXEC that waits to be routed again.
-    rejected: Option<Box<PendingExec>>,
+}
+
+/// What an EXEC needs in order to be dispatched again.
+#[derive(Debug, Default)]
+pub(crate) struct KeptTransaction {
+    commands: Option<QueuedCommands>,
+    watched: Vec<WatchedKey>,
+}
+
+impl KeptTransaction {
+    /// The total size of its commands' arguments.
+    pub(crate) fn bytes(&self) -> usize {
+        self.commands.as_ref().map_or(0, |queued| queued.bytes)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -163,16 +177,10 @@ impl MultiState {
         self.executing.is_some() || self.paused.is_some()
     }
 
-    /// Returns to the state before an EXEC that is routed again, if there is one.
-    pub(crate) fn restore_rejected_exec(&mut self) {
-        if let Some(rejected) = self.rejected.take() {
-            (self.commands, self.watched) = (Some(rejected.queued), rejected.watched);
-        }
-    }
-
-    /// Drops such an EXEC instead.
-    pub(crate) fn forget_rejected_exec(&mut self) {
-        self.rejected = None;
+    /// Exchanges the queued commands and the watched keys with kept ones.
+    pub(crate) fn exchange(&mut self, kept: &mut KeptTransaction) {
+        std::mem::swap(&mut self.commands, &mut kept.commands);
+        std::mem::swap(&mut self.watched, &mut kept.watched);
     }
 
     /// Drops the queued commands and the watched keys, as DISCARD does.

@@ -21,7 +21,7 @@ use base::{Duration, GroupId, NodeId, Time};
 use bytes::Bytes;
 use env::Env;
 use env::api::ClientId;
-use env::request::{Outcome, Request, Waiter};
+use env::request::{Outcome, ReplyTicket, Request, Waiter};
 use env::trace::TraceKey;
 use env::trace::propagation::SpanId;
 use env::trace::record::Kind;
@@ -164,7 +164,12 @@ impl Forwarder {
                 self.next_sequence += 1;
                 ForwardOp::Write { sequence, is_retry: false, op }
             }
-            Request::Read(query) => ForwardOp::Read { after: self.next_sequence - 1, is_retry: false, query },
+            Request::Read(query) => ForwardOp::Read {
+                after: self.next_sequence - 1,
+                is_retry: false,
+                is_independent: false,
+                query,
+            },
         };
         self.pending.push_back(PendingRequest {
             id: self.next_id,
@@ -181,6 +186,25 @@ impl Forwarder {
             is_started: false,
         });
         self.next_id += 1;
+    }
+
+    /// Lets the read that was just queued pass other clients' writes, unless it must follow one of its own
+    /// client. `has_pending`: that client has earlier commands at this group.
+    pub(crate) fn check_independence(&mut self, ticket: ReplyTicket, has_pending: bool) {
+        let mut queued = self.pending.iter_mut().rev();
+        if let Some(PendingRequest {
+            waiter: Waiter::Client(last),
+            body: ForwardOp::Read { is_independent, .. },
+            ..
+        }) = queued.next()
+            && *last == ticket
+        {
+            let mut own = queued.filter(|it| it.waiter.client() == Some(ticket.client()));
+            *is_independent = !has_pending
+                || own
+                    .next()
+                    .is_some_and(|it| matches!(it.body, ForwardOp::Read { is_independent: true, .. }));
+        }
     }
 
     /// Makes the last queued write persistent.

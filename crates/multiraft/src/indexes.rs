@@ -85,7 +85,7 @@ impl MultiRaft {
         let fork = |(slots, group): (routing::SlotRange, GroupId)| {
             let replica = local_leader(&mut self.replicas, &self.forwarders, group)
                 .filter(|replica| replica.machine.accepts_epoch(definition.database, epoch))?;
-            let time = replica.read_time(&mut self.shared.context(io))?;
+            let time = replica.read_time(&mut self.shared.context(io), || true)?;
             replica.machine.fork_index(definition.database, definition.id, slots.last, time)
         };
         ranges.into_iter().map(fork).collect()

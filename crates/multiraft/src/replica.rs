@@ -55,7 +55,7 @@ mod long_operations;
 mod membership;
 mod participant;
 mod pause;
-mod read;
+pub(crate) mod read;
 mod split;
 mod time;
 mod upload;

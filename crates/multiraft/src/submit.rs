@@ -8,8 +8,10 @@
 use crate::forward::Forwarder;
 use crate::groups::{MultiRaft, ReplicaState};
 use crate::replica::Replica;
+use crate::replica::read::shows_time;
 use base::{GroupId, UnixMillis};
 use bytes::Bytes;
+use catalog::Feature;
 use env::request::{Outcome, Request, Waiter};
 use env::{Env, Io};
 use shard::op::{Invocation, Op, encode_op};
@@ -99,6 +101,11 @@ impl MultiRaft {
             replica.read(&mut self.shared.context(io), waiter, query, ordered);
         } else {
             self.forward(io.env, group, waiter, Request::Read(query));
+            if let Waiter::Client(ticket) = waiter
+                && io.env.supports(Feature::IndependentReads)
+            {
+                self.forwarders[group.0 as usize].check_independence(ticket, ordered);
+            }
         }
     }
 
@@ -133,7 +140,9 @@ impl MultiRaft {
             *yields = true;
             return None;
         }
-        replica.read_time(&mut self.shared.context(io)).map(|time| LeaseRead { group, time })
+        replica
+            .read_time(&mut self.shared.context(io), || shows_time(invocation.spec))
+            .map(|time| LeaseRead { group, time })
     }
 
     /// Executes a read that `lease_read` has just permitted, and appends its reply to `out`.

@@ -69,6 +69,10 @@ pub struct Bugs {
     pub forks_are_not_joined: bool,
     /// Pipelined commands on different shards run concurrently.
     pub pipelines_skip_order: bool,
+    /// Every forwarded read counts as independent of the writes before it.
+    pub reads_pass_own_writes: bool,
+    /// A batch of scripts may end between the commands of a pipelined EXEC.
+    pub batch_ends_inside_exec: bool,
     /// The commands behind a failed one in a pipeline are executed.
     pub pipelines_ignore_failures: bool,
     /// A job's cursor is logged in an entry of its own, after the page's writes.

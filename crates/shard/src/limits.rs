@@ -20,3 +20,6 @@ pub fn write_bytes_max(cluster_version: u32) -> usize {
 
 /// A command with more work than this, as `command::work` measures it, doesn't run on the engine's thread.
 pub const INLINE_WORK_BYTES_MAX: u64 = 1 << 20;
+
+/// A hash with a field that expires within this time is read only at its shard's own time.
+pub(crate) const FIELD_EXPIRY_MARGIN_MS: u64 = 60_000;

@@ -10,7 +10,8 @@
 //!
 //! A workspace knows nothing of nodes, clients or rounds, and can be sent to another thread.
 
-use crate::limits::INLINE_WORK_BYTES_MAX;
+use crate::keyspace_events::record_lookups;
+use crate::limits::{FIELD_EXPIRY_MARGIN_MS, INLINE_WORK_BYTES_MAX};
 use crate::lock_set::DatabaseKey;
 use crate::op::{FetchLevel, Invocation, seed_of};
 use base::database::EventClass;
@@ -18,6 +19,7 @@ use base::database::{Database, EventClasses};
 use base::{DatabaseId, GroupId, Revision, UnixMillis};
 use bytes::Bytes;
 use catalog::modes;
+use command::spec::Group;
 use command::{Error, Flags, Scope, id, work};
 use keys::KeyTable;
 use keyspace::{Encodings, Keyspace, SharedValue};
@@ -385,6 +387,23 @@ impl Workspace {
         fetched
             .filter_map(|fetched| Some((fetched.key.clone(), fetched.content.as_ref()?.expires_at?)))
             .collect()
+    }
+
+    /// The numbers of keys that a read has just found and missed.
+    pub(crate) fn count_lookups(&mut self, read: &Invocation<'_>) -> [u64; 2] {
+        let ExecutionState { keyspace, now, .. } = &mut self.execution;
+        record_lookups(&mut keyspace.database(read.database, *now), read.spec, &read.args);
+        keyspace.take_lookups()
+    }
+
+    /// Whether a command changes a hash that was loaded with a field that expires soon.
+    pub(crate) fn writes_expiring_hash(&self, command: &OwnedInvocation) -> bool {
+        let soon = self.execution.now.plus(FIELD_EXPIRY_MARGIN_MS);
+        let loaded = || self.keys.get(command.database, &command.args[1])?.fetched.content.as_ref();
+        command.spec.group == Group::Hash
+            && command.spec.is_write()
+            && loaded()
+                .is_some_and(|it| it.first_expiry.is_some_and(|at| at < soon && Some(at) != it.expires_at))
     }
 
     /// The number of mutations so far.

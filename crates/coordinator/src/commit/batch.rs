@@ -14,17 +14,19 @@ use crate::event::{Committed, Event};
 use crate::split::Split;
 use base::{Duration, GroupId, Time};
 use bytes::Bytes;
+use catalog::acl::permissions::Access;
 use command::{Scope, Spec};
 use env::linger::Linger;
 use env::request::{ReplyTicket, Waiter};
 use env::{Env, Io};
 use multiraft::{MultiRaft, Parts};
 use shard::errors::RequestError;
-use shard::lock_set::{CommitCondition, write_part};
+use shard::lock_set::{CommitCondition, read_part, write_part};
 use shard::op::{Invocation, Op, Transaction, begin_transaction, decode_op, encode_invocation};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 use twophase::coordinator::Input;
 
 /// A batch is full at this many command bytes, and a larger transaction is never batched: others would wait
@@ -157,13 +159,30 @@ impl Coordinator {
         Some(self.commits.batches.add(io.env.now(), quorums, member))
     }
 
-    /// Commits a connection's consecutive commands as one transaction, in a batch if they span shards.
-    pub fn commit_pipeline(&mut self, io: &mut Io, raft: &mut MultiRaft, pipeline: Pipeline) {
-        let (since, bytes) = (pipeline.since(), pipeline.commands.bytes.len());
-        let spans_shards = pipeline.only_shard().is_none();
+    /// Commits a connection's consecutive requests as one transaction, in a batch if they write to several
+    /// shards. Their timeout has begun at `since`, and `user` restricts their scripts.
+    pub fn commit_pipeline(
+        &mut self,
+        io: &mut Io,
+        raft: &mut MultiRaft,
+        mut pipeline: Pipeline,
+        since: Time,
+        user: Option<Arc<Access>>,
+    ) {
+        (pipeline.since, pipeline.user) = (since, user);
+        if pipeline.has_optimistic() {
+            let pieces = if self.can_mix(io.env, raft, &pipeline) {
+                vec![pipeline]
+            } else {
+                pipeline.divide_by_kind()
+            };
+            let pieces = pieces.into_iter().map(|piece| BatchedTxn::of_pipeline(piece, since));
+            return self.commit_next(io, raft, pieces.collect(), since);
+        }
+        let bytes = pipeline.commands.bytes.len();
+        let may_batch = pipeline.only_shard().is_none() && !pipeline.is_read_only();
         let member = BatchedTxn::of_pipeline(pipeline, since);
-        let quorums =
-            spans_shards.then(|| self.quorums_for_batch(io.env, raft, member.groups(), bytes, since));
+        let quorums = may_batch.then(|| self.quorums_for_batch(io.env, raft, member.groups(), bytes, since));
         let Some(mut quorums) = quorums.flatten() else {
             return self.commit_next(io, raft, VecDeque::from([member]), since);
         };
@@ -257,7 +276,8 @@ impl Coordinator {
             submit_part(io, raft, group, Waiter::Commit { id, client, since }, &parts[&group]);
             return id;
         }
-        if raft.can_commit_one_phase(io, &parts) {
+        let reads = members.iter().all(|member| member.pipeline().is_some_and(Pipeline::is_read_only));
+        if !reads && raft.can_commit_one_phase(io, &parts) {
             let id = self.begin_commit(io.env, CommitOwner::Batch { members, queued }, parts.len());
             raft.commit_one_phase(io, Waiter::Commit { id, client: None, since }, &parts);
             return id;
@@ -266,18 +286,12 @@ impl Coordinator {
             members.len() > 1 || members[0].pipeline().is_some_and(|pipeline| pipeline.len() > 1);
         let condition = if is_divisible { CommitCondition::Batch } else { CommitCondition::Always };
         let parts = parts.iter().map(|(group, part)| match decode_op(&mut &part[..]) {
+            Ok(Op::Transaction(part)) if reads => (*group, read_part(part)),
             Ok(Op::Transaction(part)) => (*group, write_part(condition, part)),
             _ => unreachable!("the parts were written here"),
         });
-        let parts = parts.collect();
-        self.begin_two_phase(
-            io,
-            raft,
-            CommitOwner::Batch { members, queued },
-            since,
-            CommitKind::Write,
-            parts,
-        )
+        let (kind, parts) = (if reads { CommitKind::Read } else { CommitKind::Write }, parts.collect());
+        self.begin_two_phase(io, raft, CommitOwner::Batch { members, queued }, since, kind, parts)
     }
 
     /// Forces stalled batches to an outcome: most of their members may be unaffected by the cause.
@@ -325,7 +339,7 @@ impl Coordinator {
 
     /// Commits the first of one connection's transactions, which the others follow. As for any pipelined
     /// command, the timeout counts from the connection's last progress, at `since`.
-    fn commit_next(
+    pub(crate) fn commit_next(
         &mut self,
         io: &mut Io,
         raft: &mut MultiRaft,
@@ -334,6 +348,12 @@ impl Coordinator {
     ) {
         while let Some(mut next) = queued.pop_front() {
             next.since = next.since.max(since);
+            if let CommitOwner::Pipeline(pipeline) = &mut next.owner {
+                pipeline.since = next.since;
+                if pipeline.has_optimistic() {
+                    return self.start_optimistic_pipeline(io.env, raft, std::mem::take(pipeline), queued);
+                }
+            }
             if next.commands().parts.is_empty() {
                 // A piece of a pipeline that only publishes.
                 let done = Committed::batch(vec![next], Ok(Some(BTreeMap::new())));
@@ -449,7 +469,7 @@ impl BatchedTxn {
         Self { owner, since, commands }
     }
 
-    fn of_pipeline(pipeline: Pipeline, since: Time) -> Self {
+    pub(crate) fn of_pipeline(pipeline: Pipeline, since: Time) -> Self {
         Self { owner: CommitOwner::Pipeline(Box::new(pipeline)), since, commands: Commands::default() }
     }
 

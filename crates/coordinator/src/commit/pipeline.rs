@@ -1,89 +1,107 @@
-//! Commands that one connection has sent together, committed as one transaction so that they take effect in
-//! order at the cost of one round (`docs/decisions/0033-pipeline-order.md`).
-//!
-//! The client asked for order, not for atomicity. So a pipeline that is rejected because of some of its
-//! commands is divided, and the pieces are committed one after the other.
+//! Requests that one connection has sent together, committed as one transaction so that they take effect in
+//! order at the cost of one round (`docs/decisions/0033-pipeline-order.md`). That transaction is optimistic
+//! if one of them must be. `divide` cuts it into pieces, and `results` builds its replies.
 
 use super::batch::Commands;
-use crate::split::{Merge, Replies, Split, merge};
+use crate::split::{Merge, Split};
 use base::{GroupId, Time};
 use bytes::Bytes;
+use catalog::acl::permissions::Access;
 use command::{Flags, Spec, id};
 use env::request::ReplyTicket;
 use env::wire::broadcast::BroadcastRequest;
 use resp::Protocol;
 use shard::errors::RequestError;
-use shard::op::Invocation;
+use shard::op::{Invocation, Op, decode_op};
 use smallvec::SmallVec;
+use std::sync::Arc;
 
-/// A pipeline is full at this many bytes, and a larger command joins none.
+mod divide;
+mod results;
+
+pub use results::RequestResult;
+
+/// The placeholder group for the commands of an optimistic transaction. No shard has this id.
+pub const OPTIMISTIC: GroupId = GroupId::META;
+
+/// A pipeline is full at this many bytes, and a larger request joins none.
 pub const BYTES_MAX: usize = 1 << 20;
 
-/// A pipeline is full at this many commands: a shard executes its part without a pause.
-const COMMANDS_MAX: usize = 4096;
+/// A pipeline is full at this many commands, and a longer EXEC joins none: a shard executes its part without
+/// a pause.
+pub const COMMANDS_MAX: usize = 4096;
 
 /// A pipeline is full at this many commands that may return data, such as reads and pops. Every replica
 /// computes their replies, and they travel in one message.
 const RETURNING_MAX: usize = 512;
 
-/// A connection's consecutive commands.
+/// A connection's consecutive requests.
 #[derive(Debug, Default)]
 pub struct Pipeline {
-    steps: Vec<Step>,
-    /// One part for each command and shard, in the order of `steps`.
+    requests: Vec<Request>,
+    /// One part for each command and shard, in the order of `requests`.
     pub(super) commands: Commands,
     /// The number of parts on each shard, in shard order.
     pub(super) shards: SmallVec<[(GroupId, usize); 16]>,
+    /// The number of commands, with those of each EXEC.
+    command_count: usize,
     /// The number of commands that may return data.
     returning: usize,
     /// The total size of the messages to publish.
     message_bytes: usize,
+    /// The ACL that restricts its scripts, unless the user is unrestricted.
+    pub(crate) user: Option<Arc<Access>>,
+    /// When the requests before it had ended.
+    pub(crate) since: Time,
 }
 
-/// One command.
+/// A command, or an EXEC. It takes effect whole or not at all.
 #[derive(Debug)]
-struct Step {
+struct Request {
     ticket: ReplyTicket,
     /// The number of its parts in `Pipeline::commands`.
     parts: usize,
-    kind: StepKind,
+    /// Whether it needs an optimistic transaction.
+    is_optimistic: bool,
+    kind: Kind,
 }
 
 #[derive(Debug)]
-enum StepKind {
-    /// A command on one shard.
+enum Kind {
+    /// A command with one part.
     Whole(&'static Spec),
     /// A command that is split by shard.
-    Split(&'static Spec, Box<(Protocol, Merge)>),
+    Split(Box<Merged>),
+    /// The commands of an EXEC.
+    Exec(Box<[Merged]>),
     /// A message, which is published once the commands before it have committed.
     Publish(Box<(Protocol, BroadcastRequest)>),
 }
 
-/// The result of one command of a pipeline.
+/// A command whose reply is merged from those of its parts.
 #[derive(Debug)]
-pub enum StepResult<'a> {
-    /// The command has ended.
-    Reply {
-        /// The client's reply.
-        reply: &'a [u8],
-        /// The command in log encoding, if it was executed on one shard.
-        command: Option<&'a [u8]>,
-    },
-    /// The message is due.
-    Publish(Protocol, BroadcastRequest),
+pub struct Merged {
+    /// The command.
+    pub spec: &'static Spec,
+    /// The client's protocol.
+    pub protocol: Protocol,
+    /// The number of its parts.
+    pub parts: usize,
+    /// How their replies are combined.
+    pub merge: Merge,
 }
 
 impl Pipeline {
-    /// Whether it has no command.
+    /// Whether it has no request.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.steps.is_empty()
+        self.requests.is_empty()
     }
 
-    /// Whether it takes no more commands.
+    /// Whether it takes no more requests.
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.steps.len() >= COMMANDS_MAX
+        self.command_count >= COMMANDS_MAX
             || self.returning >= RETURNING_MAX
             || self.commands.bytes.len() + self.message_bytes >= BYTES_MAX
     }
@@ -94,32 +112,85 @@ impl Pipeline {
         if let [(group, _)] = self.shards[..] { Some(group) } else { None }
     }
 
-    /// The ticket, shard and log encoding of its command, if that is a single one on one shard.
-    pub fn only_command(&self) -> Option<(ReplyTicket, GroupId, &[u8])> {
-        let [Step { ticket, kind: StepKind::Whole(_), .. }] = self.steps[..] else { return None };
-        Some((ticket, self.only_shard()?, &self.commands.bytes))
+    /// The ticket, shard and log encoding of its request, if that is a single write on one shard.
+    pub fn only_write(&self) -> Option<(ReplyTicket, GroupId, &[u8])> {
+        let [Request { ticket, kind: Kind::Whole(spec), is_optimistic: false, .. }] = self.requests[..]
+        else {
+            return None;
+        };
+        Some((ticket, self.only_shard().filter(|_| spec.is_write())?, &self.commands.bytes))
     }
 
-    /// Whether every command has its keys on one shard, and none publishes.
+    /// Whether every request is an ordinary command with its keys on one shard.
     pub fn is_plain(&self) -> bool {
-        self.steps.iter().all(|step| matches!(step.kind, StepKind::Whole(_)))
+        self.requests.iter().all(|it| matches!(it.kind, Kind::Whole(_)) && !it.is_optimistic)
     }
 
-    /// Appends a command whose keys are on one shard.
-    pub fn push(&mut self, ticket: ReplyTicket, group: GroupId, invocation: &Invocation<'_>) {
-        self.push_step(Step { ticket, parts: 1, kind: StepKind::Whole(invocation.spec) });
-        self.commands.add(group, std::slice::from_ref(invocation));
-        self.count_part(group);
+    /// Whether a request needs an optimistic transaction.
+    pub fn has_optimistic(&self) -> bool {
+        self.optimistic_flags().any(|is_optimistic| is_optimistic)
+    }
+
+    /// Whether a request on keys needs none.
+    pub(crate) fn has_ordinary(&self) -> bool {
+        self.optimistic_flags().any(|is_optimistic| !is_optimistic)
+    }
+
+    /// For each request on keys, whether it needs one.
+    pub(crate) fn optimistic_flags(&self) -> impl Iterator<Item = bool> {
+        self.requests.iter().filter(|request| request.parts > 0).map(|request| request.is_optimistic)
+    }
+
+    /// Whether all its commands only read.
+    pub(super) fn is_read_only(&self) -> bool {
+        self.requests.iter().all(|it| !it.is_optimistic && !it.specs().any(Spec::is_write))
+    }
+
+    /// The ticket of the first request.
+    pub fn first_ticket(&self) -> Option<ReplyTicket> {
+        self.requests.first().map(|request| request.ticket)
+    }
+
+    /// When the requests before it had ended.
+    pub fn since(&self) -> Time {
+        self.since
+    }
+
+    /// Appends a command that isn't split. If it `is_optimistic`, `group` is `OPTIMISTIC` or the local group.
+    pub fn push(
+        &mut self,
+        ticket: ReplyTicket,
+        is_optimistic: bool,
+        group: GroupId,
+        invocation: &Invocation<'_>,
+    ) {
+        self.push_request(Request { ticket, parts: 1, is_optimistic, kind: Kind::Whole(invocation.spec) });
+        self.push_part(group, invocation);
     }
 
     /// Appends a command that is split by shard.
     pub fn push_split(&mut self, ticket: ReplyTicket, invocation: &Invocation<'_>, split: &Split<'_>) {
-        let kind = StepKind::Split(invocation.spec, Box::new((invocation.protocol, split.merge.clone())));
-        self.push_step(Step { ticket, parts: split.groups().count(), kind });
-        for (group, part) in split.parts(invocation) {
-            self.commands.add(group, &[part]);
-            self.count_part(group);
-        }
+        let (&Invocation { spec, protocol, .. }, parts) = (invocation, split.groups().count());
+        let kind = Kind::Split(Box::new(Merged { spec, protocol, parts, merge: split.merge.clone() }));
+        self.push_request(Request { ticket, parts, is_optimistic: false, kind });
+        split.parts(invocation).for_each(|(group, part)| self.push_part(group, &part));
+    }
+
+    /// Appends an EXEC with these commands, and their parts in order.
+    pub fn push_exec(
+        &mut self,
+        ticket: ReplyTicket,
+        is_optimistic: bool,
+        commands: Vec<Merged>,
+        parts: &[(GroupId, &Invocation<'_>)],
+    ) {
+        self.push_request(Request {
+            ticket,
+            parts: parts.len(),
+            is_optimistic,
+            kind: Kind::Exec(commands.into()),
+        });
+        parts.iter().for_each(|(group, part)| self.push_part(*group, part));
     }
 
     /// Appends a PUBLISH or SPUBLISH.
@@ -127,95 +198,44 @@ impl Pipeline {
         if let BroadcastRequest::Publish { channel, message, .. } = &request {
             self.message_bytes += channel.len() + message.len();
         }
-        self.push_step(Step { ticket, parts: 0, kind: StepKind::Publish(Box::new((protocol, request))) });
+        let kind = Kind::Publish(Box::new((protocol, request)));
+        self.push_request(Request { ticket, parts: 0, is_optimistic: false, kind });
     }
 
-    /// Visits each command in order, given the shards' replies or the error that they all share.
-    pub fn for_each_result(
-        self,
-        mut replies: Result<Replies<'_>, &RequestError>,
-        mut visit: impl FnMut(ReplyTicket, StepResult<'_>),
-    ) {
-        let (mut parts, mut merged) = (self.commands.parts(), Vec::new());
-        for Step { ticket, parts: count, kind } in self.steps {
-            let replies = match &mut replies {
-                Ok(replies) => replies,
-                Err(error) => {
-                    visit(ticket, StepResult::Reply { reply: &error.to_resp(), command: None });
-                    continue;
-                }
-            };
-            match kind {
-                StepKind::Whole(_) => {
-                    let (group, command) = parts.next().expect("every command has its parts");
-                    visit(ticket, StepResult::Reply { reply: replies.next(group), command: Some(command) });
-                }
-                StepKind::Split(spec, how) => {
-                    let own = parts.by_ref().take(count).map(|(group, _)| (group, replies.next(group)));
-                    merged.clear();
-                    merge(&how.1, spec, how.0, &own.collect::<SmallVec<[_; 16]>>(), 0, &mut merged);
-                    visit(ticket, StepResult::Reply { reply: &merged, command: None });
-                }
-                StepKind::Publish(message) => visit(ticket, StepResult::Publish(message.0, message.1)),
-            }
-        }
+    /// The number of requests.
+    pub(crate) fn len(&self) -> usize {
+        self.requests.len()
     }
 
-    /// The number of commands.
-    pub(super) fn len(&self) -> usize {
-        self.steps.len()
+    /// The number of their parts.
+    pub(crate) fn part_count(&self) -> usize {
+        self.shards.iter().map(|(_, count)| count).sum()
     }
 
-    /// The ticket of the first command.
-    pub(super) fn first_ticket(&self) -> Option<ReplyTicket> {
-        self.steps.first().map(|step| step.ticket)
+    /// Each part, and whether its request continues with the next.
+    pub(crate) fn invocations(&self) -> impl Iterator<Item = (Invocation<'_>, bool)> {
+        let continues = self.requests.iter().flat_map(|it| (1..=it.parts).map(|nth| nth < it.parts));
+        let parts = self.commands.parts().map(|(_, mut part)| match decode_op(&mut part) {
+            Ok(Op::Command(invocation)) => invocation,
+            _ => unreachable!("the part was encoded here"),
+        });
+        parts.zip(continues)
     }
 
-    /// When the first command arrived.
-    pub(super) fn since(&self) -> Time {
-        self.first_ticket().map_or(Time::ZERO, |ticket| ticket.since())
-    }
-
-    /// Divides a pipeline that wasn't executed into the commands that get `error` as their reply, and the
-    /// pieces to commit in its place.
-    pub(super) fn divide(self, error: &RequestError) -> (Option<Self>, Vec<Self>) {
-        let grows = |step: &Step| step.spec().is_some_and(|spec| spec.flags.has(Flags::DENYOOM));
-        // As in Redis, the commands that add no data are executed when memory is full.
-        if error.is_out_of_memory() && self.steps.iter().any(grows) {
-            let (rejected, rest) = self.partition(|_, step| grows(step));
-            return (Some(rejected), Some(rest).into_iter().filter(|rest| !rest.is_empty()).collect());
-        }
-        if self.len() == 1 || !concerns_some_commands(error) {
-            return (Some(self), Vec::new());
-        }
-        base::mark!("pipeline_halved");
-        let half = self.len() / 2;
-        (None, <[Self; 2]>::from(self.partition(|position, _| position < half)).into())
-    }
-
-    /// The commands that satisfy the predicate, and the others.
-    fn partition(self, predicate: impl Fn(usize, &Step) -> bool) -> (Self, Self) {
-        let (mut chosen, mut others) = (Self::default(), Self::default());
-        let mut parts = self.commands.parts();
-        for (position, step) in self.steps.into_iter().enumerate() {
-            let to = if predicate(position, &step) { &mut chosen } else { &mut others };
-            for (group, command) in parts.by_ref().take(step.parts) {
-                to.commands.add_encoded(group, command);
-                to.count_part(group);
-            }
-            to.push_step(step);
-        }
-        (chosen, others)
-    }
-
-    fn push_step(&mut self, step: Step) {
-        if self.steps.is_empty() {
+    fn push_request(&mut self, request: Request) {
+        if self.requests.is_empty() {
             // Room for a typical pipeline, which would otherwise take ten reallocations.
-            self.steps.reserve(16);
+            self.requests.reserve(16);
             self.commands.reserve(16, 1 << 10);
         }
-        self.returning += usize::from(step.spec().is_some_and(may_return_data));
-        self.steps.push(step);
+        self.command_count += request.specs().count().max(1);
+        self.returning += request.specs().filter(|spec| may_return_data(spec)).count();
+        self.requests.push(request);
+    }
+
+    fn push_part(&mut self, group: GroupId, part: &Invocation<'_>) {
+        self.commands.add(group, std::slice::from_ref(part));
+        self.count_part(group);
     }
 
     fn count_part(&mut self, group: GroupId) {
@@ -226,13 +246,16 @@ impl Pipeline {
     }
 }
 
-impl Step {
-    /// The command, unless it publishes.
-    fn spec(&self) -> Option<&'static Spec> {
-        match self.kind {
-            StepKind::Whole(spec) | StepKind::Split(spec, _) => Some(spec),
-            StepKind::Publish(_) => None,
-        }
+impl Request {
+    /// Its commands on keys.
+    fn specs(&self) -> impl Iterator<Item = &'static Spec> {
+        let (single, queued) = match &self.kind {
+            Kind::Whole(spec) => (Some(*spec), &[][..]),
+            Kind::Split(command) => (Some(command.spec), &[][..]),
+            Kind::Exec(commands) => (None, &commands[..]),
+            Kind::Publish(_) => (None, &[][..]),
+        };
+        single.into_iter().chain(queued.iter().map(|command| command.spec))
     }
 }
 
@@ -263,17 +286,5 @@ fn may_return_data(spec: &Spec) -> bool {
         matches!(spec.id, id::GETSET | id::LMOVE | id::RPOPLPUSH | id::SORT)
     } else {
         !matches!(spec.id, id::DEL | id::UNLINK | id::EXPIRE | id::PEXPIRE)
-    }
-}
-
-/// Whether a rejection may be due to only some of the commands, or to the size of all their replies.
-fn concerns_some_commands(error: &RequestError) -> bool {
-    match error {
-        RequestError::DatabaseGone
-        | RequestError::LeaderDiskFull
-        | RequestError::MajorityDisksFull
-        | RequestError::UnknownTime => true,
-        RequestError::Other(_) => error.is_retryable(),
-        _ => false,
     }
 }

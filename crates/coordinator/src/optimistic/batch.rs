@@ -18,11 +18,8 @@ use shard::scripting::step::{Step, StepKind};
 use shard::wait::awaited_keys;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The maximum number of one connection's scripts that are dispatched before the first is answered.
-pub const SCRIPTS_MAX: usize = 256;
-
-/// A batch takes no further run once it has this many steps.
-const STEPS_MAX: usize = 1024;
+/// A batch takes no further run, and a run no further request, once it has this many steps.
+pub(super) const STEPS_MAX: usize = 1024;
 
 /// A batch that hasn't reached its commit after this long is split: one of its requests may need a shard that
 /// doesn't respond. The next batch of its batch queue doesn't wait longer for it.

@@ -5,7 +5,7 @@
 //! Only liveness depends on the locks. Versions are validated as usual, so locks that time out because the
 //! transaction or its node was slow do no harm.
 
-use super::txn::{Stage, Thread, TxnKind};
+use super::txn::{Remainder, Stage, Thread, TxnKind};
 use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
 use base::{Duration, GroupId};
@@ -30,6 +30,9 @@ const LOCK_TIMEOUT: Duration = Duration::from_millis(600);
 impl Coordinator {
     /// Retries a transaction whose keys changed before it could commit.
     pub(super) fn handle_occ_conflict(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
+        if self.return_short_pipelines(io, id) {
+            return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
+        }
         if let Some(txn) = self.occ.txns.get_mut(&id) {
             txn.has_lacked_shard = false;
             // Any new key conflicts with KEYS, SCAN or DBSIZE, so they lock at once.

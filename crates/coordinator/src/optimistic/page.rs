@@ -58,7 +58,7 @@ impl Coordinator {
             dialect: io.env.dialect(),
             args,
         };
-        let steps = vec![Step { request, kind: StepKind::Page(Box::new(page)) }];
+        let steps = vec![Step { request, continues: false, kind: StepKind::Page(Box::new(page)) }];
         let run = Run { origin: Origin::Job(id), since: io.env.now(), steps };
         let mut txn = OccTxn::new(TxnKind::Page { locks }, vec![run], io.env);
         (txn.thread, txn.read_plan.keys) = (Thread::Worker, keys);

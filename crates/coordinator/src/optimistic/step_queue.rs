@@ -1,5 +1,5 @@
-//! The requests of this node's clients, until they have their results. A connection's consecutive scripts
-//! form one step queue; any other request is a step queue of its own.
+//! The requests of this node's clients, until they have their results. A step queue holds one request, or
+//! those of a pipeline.
 //!
 //! A step queue hands out one *run* of steps at a time: to the leader of their shard, to a local batch, or to
 //! a transaction of their own. The run comes back with the results of its first steps.
@@ -8,21 +8,21 @@
 //! with them.
 
 use super::OccOwner;
-use super::batch::{BatchKey, SCRIPTS_MAX, queue_of};
+use super::batch::{BatchKey, STEPS_MAX, queue_of};
+use super::pipeline::{DIVIDE_FOR, PendingPipeline};
 use super::txn::{Conditions, Origin, Remainder, Run};
-use crate::commit::pipeline::{error_behind, stops_pipeline};
 use crate::coordinator::Coordinator;
 use crate::event::Event;
 use base::{GroupId, Time};
-use env::Io;
-use env::api::ClientId;
+use catalog::Feature;
 use env::trace::TraceKey;
 use env::trace::propagation::SpanId;
+use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::op::RequestId;
 use shard::scripting::step::{Step, StepResult};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 /// After a run was forwarded this often without a result, it is executed here.
 const FORWARDS_MAX: u32 = 2;
@@ -31,8 +31,6 @@ const FORWARDS_MAX: u32 = 2;
 #[derive(Debug, Default)]
 pub(super) struct StepQueues {
     all: BTreeMap<u64, StepQueue>,
-    /// The step queues that a connection's next script joins.
-    by_client: BTreeMap<ClientId, u64>,
     /// Those that can hand out a run.
     ready: Vec<u64>,
     /// Those that wait for a transaction that runs alone, each with the newest id when it began to wait.
@@ -41,14 +39,13 @@ pub(super) struct StepQueues {
 
 #[derive(Debug)]
 struct StepQueue {
-    /// One for each step without a result, including those handed out. An EXEC has one for all.
-    owners: VecDeque<OccOwner>,
+    /// For a pipeline, that of its first request.
+    owner: OccOwner,
+    requests: Requests,
     /// The steps that aren't handed out.
     steps: Vec<Step>,
     /// When its first step began to wait. The timeout counts from the connection's last progress.
     since: Time,
-    /// Set if its one request can never be batched.
-    alone: Option<Conditions>,
     /// Whether its next step has failed in a batch.
     is_next_alone: bool,
     forwards: u32,
@@ -59,30 +56,53 @@ struct StepQueue {
     txn: Option<u64>,
 }
 
+/// What the steps of a step queue stand for.
+#[derive(Debug)]
+pub(super) enum Requests {
+    /// One command that may be batched.
+    Single,
+    /// One request that can never be batched.
+    Alone(Conditions),
+    Pipeline(Box<PendingPipeline>),
+}
+
+impl StepQueue {
+    /// The first `count` steps, and the rest of the last one's request.
+    fn first_steps(&self, count: usize) -> &[Step] {
+        let last = (count - 1..self.steps.len()).find(|nth| !self.steps[*nth].continues);
+        last.map_or(&self.steps, |last| &self.steps[..=last])
+    }
+
+    /// Whether its next request must stay out of batches. A batch has the deadline of its oldest member, and
+    /// waits for the shards of all.
+    fn runs_alone(&self, env: &Env, raft: &MultiRaft, leaderless: &[GroupId]) -> bool {
+        let needs_leaderless = |step: &Step| {
+            step.keys()
+                .iter()
+                .any(|key| leaderless.contains(&raft.view().group_of(step.request.database, key)))
+        };
+        matches!(self.requests, Requests::Alone(_))
+            || self.is_next_alone
+            || env.now().since(self.since) >= env.config().request_timeout / 2
+            || !leaderless.is_empty() && self.first_steps(STEPS_MAX).iter().any(needs_leaderless)
+    }
+}
+
 impl StepQueues {
-    /// Adds a request, and returns the id of its step queue: `id`, unless it joins one.
+    /// Adds a step queue.
     pub(super) fn push(
         &mut self,
         id: u64,
         since: Time,
         owner: OccOwner,
         steps: Vec<Step>,
-        alone: Option<Conditions>,
-    ) -> u64 {
-        if let (OccOwner::Client(ticket), None) = (owner, &alone) {
-            let known = *self.by_client.entry(ticket.client()).or_insert(id);
-            if let Some(queue) = self.all.get_mut(&known) {
-                queue.owners.push_back(owner);
-                queue.steps.extend(steps);
-                return known;
-            }
-        }
-        let owners = VecDeque::from([owner]);
+        requests: Requests,
+    ) {
         let queue = StepQueue {
-            owners,
+            owner,
+            requests,
             steps,
             since,
-            alone,
             is_next_alone: false,
             forwards: 0,
             has_waited: false,
@@ -91,7 +111,6 @@ impl StepQueues {
         };
         self.all.insert(id, queue);
         self.ready.push(id);
-        id
     }
 
     pub(super) fn has_ready(&self) -> bool {
@@ -115,7 +134,7 @@ impl StepQueues {
     /// The key under which a run would be traced.
     pub(super) fn trace_key_of(&self, origin: Origin) -> Option<TraceKey> {
         match origin {
-            Origin::Queue(id) => Some(self.all.get(&id)?.owners.back()?.trace_key()),
+            Origin::Queue(id) => Some(self.all.get(&id)?.owner.trace_key()),
             Origin::Gateway(group, RequestId { session, sequence, .. }) => {
                 Some(TraceKey::Span(group, SpanId::Run { session, sequence }))
             }
@@ -126,13 +145,6 @@ impl StepQueues {
     /// The last transaction that has taken a run of a step queue. It may have ended.
     pub(super) fn txn_of(&self, id: u64) -> Option<u64> {
         self.all.get(&id)?.txn
-    }
-
-    fn remove(&mut self, id: u64, client: ClientId) {
-        self.all.remove(&id);
-        if self.by_client.get(&client) == Some(&id) {
-            self.by_client.remove(&client);
-        }
     }
 }
 
@@ -174,46 +186,45 @@ impl Coordinator {
         let Some(queue) = self.occ.step_queues.all.get_mut(&id).filter(|queue| !queue.is_handed_out) else {
             return;
         };
-        let owner = queue.owners[0];
-        let count = queue.steps.len().min(SCRIPTS_MAX);
-        let needs_leaderless = |step: &Step| {
-            step.keys()
-                .iter()
-                .any(|key| leaderless.contains(&raft.view().group_of(step.request.database, key)))
-        };
+        let owner = queue.owner;
         if owner.is_blocked() && queue.has_waited {
             // The command's own timeout covers the wait for other transactions.
             queue.since = now;
         }
-        // A batch has the deadline of its oldest member, and waits for the shards of all.
-        let is_alone = queue.alone.is_some()
-            || queue.is_next_alone
-            || now.since(queue.since) >= io.env.config().request_timeout / 2
-            || !leaderless.is_empty() && queue.steps[..count].iter().any(needs_leaderless);
-        if !is_alone
-            && !std::mem::replace(&mut queue.has_waited, true)
-            && self.occ.key_queues.blocks(&queue.steps, newest)
-        {
+        let is_alone = queue.runs_alone(io.env, raft, leaderless);
+        let is_blocked = |steps: &[Step]| !is_alone && self.occ.key_queues.blocks(steps, newest);
+        if let Requests::Pipeline(pipeline) = &mut queue.requests {
+            if (is_alone || is_blocked(&queue.steps))
+                && let Some(count) = pipeline.defer_ordinary()
+            {
+                queue.steps.truncate(count);
+                self.occ.divides_until = now + DIVIDE_FOR;
+            }
+            if queue.steps.is_empty() {
+                return self.commit_later_pieces(io, raft, id);
+            }
+        }
+        if !std::mem::replace(&mut queue.has_waited, true) && is_blocked(&queue.steps) {
             // Otherwise a stream of short scripts would abort a long one for ever.
             base::mark!("batch_waits_for_long_transaction");
             return self.occ.step_queues.held.push((id, newest));
         }
-        let count = match queue.alone {
-            Some(_) => queue.steps.len(),
-            None if is_alone => 1,
-            None => count,
+        let (count, conditions) = match &mut queue.requests {
+            Requests::Alone(conditions) => (queue.steps.len(), std::mem::take(conditions)),
+            _ => (queue.first_steps(if is_alone { 1 } else { STEPS_MAX }).len(), Conditions::default()),
         };
         let rest = queue.steps.split_off(count);
         let steps = std::mem::replace(&mut queue.steps, rest);
         let run = Run { origin: Origin::Queue(id), since: queue.since, steps };
         (queue.is_handed_out, queue.is_next_alone, queue.has_waited) = (true, false, false);
         if is_alone {
-            let conditions = queue.alone.take().unwrap_or_default();
             return self.start_alone(io, raft, run, owner, conditions);
         }
         let home = home_of(raft, &run.steps);
+        let can_forward =
+            io.env.supports(Feature::ContinuedSteps) || !run.steps.iter().any(|step| step.continues);
         let leader = home
-            .filter(|_| queue.forwards < FORWARDS_MAX)
+            .filter(|_| can_forward && queue.forwards < FORWARDS_MAX)
             .and_then(|home| Some((home, Self::executor_of(io.env, raft, home)?)));
         match leader {
             Some((home, leader)) => {
@@ -221,6 +232,15 @@ impl Coordinator {
                 self.forward_run(io.env, raft, (home, leader), run, owner.is_blocked());
             }
             None => self.occ.batch_queues.push(BatchKey::of(raft, home, &run), run),
+        }
+    }
+
+    /// Ends the step queue of a pipeline that has no step left.
+    fn commit_later_pieces(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
+        if let Some(StepQueue { requests: Requests::Pipeline(pipeline), since, .. }) =
+            self.occ.step_queues.all.remove(&id)
+        {
+            self.commit_next(io, raft, pipeline.into_later(), since);
         }
     }
 
@@ -234,36 +254,28 @@ impl Coordinator {
         remainder: Remainder,
     ) {
         let Some(queue) = self.occ.step_queues.all.get_mut(&id) else { return };
-        let (last_owner, since) = (queue.owners[queue.owners.len() - 1], queue.since);
-        if let OccOwner::Exec(_) = last_owner {
-            let result = if let Remainder::Failed(error) = remainder { Err(error) } else { Ok(results) };
-            self.events.push_back(Event::Executed { owner: last_owner, request: None, since, result });
-            return self.occ.step_queues.remove(id, last_owner.client());
-        }
-        let mut outcomes: Vec<_> =
-            results.into_iter().take(steps.len()).map(|result| Ok(vec![result])).collect();
-        if let Remainder::Failed(error) = &remainder {
-            outcomes.resize_with(steps.len(), || Err(error.clone()));
-        }
+        let StepQueue { owner, since, .. } = *queue;
+        let (count, is_exec) = (steps.len(), matches!(owner, OccOwner::Exec(_)));
         steps.append(&mut queue.steps);
-        // Later steps may rely on one that is missing, or whose outcome its client will never learn.
-        if let Remainder::Failed(error) = &remainder
-            && let reply = error.to_resp()
-            && stops_pipeline(&reply)
-        {
-            outcomes.resize_with(steps.len(), || Err(error_behind(&reply)));
-        } else if last_owner.is_gone(io) {
-            outcomes.resize_with(steps.len(), || Err(RequestError::Interrupted));
-        }
-        if !outcomes.is_empty() {
-            (queue.since, queue.forwards) = (io.env.now(), 0);
-        }
-        let ended = steps.drain(..outcomes.len()).zip(queue.owners.drain(..outcomes.len()));
-        for ((step, owner), result) in ended.zip(outcomes) {
-            self.events.push_back(Event::Executed { owner, request: Some(step.request), since, result });
-        }
-        if steps.is_empty() {
-            return self.occ.step_queues.remove(id, last_owner.client());
+        if let Requests::Pipeline(pipeline) = &mut queue.requests {
+            let left = pipeline.report((count, since), results, &remainder, &mut self.events);
+            if steps.drain(..steps.len() - left).count() > 0 {
+                (queue.since, queue.forwards) = (io.env.now(), 0);
+            }
+            // Later requests may rely on one whose outcome its client will never learn.
+            if owner.is_gone(io) {
+                pipeline.abandon(&RequestError::Interrupted, &mut self.events);
+                steps.clear();
+            }
+        } else if let Some(result) = match &remainder {
+            Remainder::Failed(error) => Some(Err(error.clone())),
+            _ if is_exec || !results.is_empty() => Some(Ok(results)),
+            _ => owner.is_gone(io).then_some(Err(RequestError::Interrupted)),
+        } {
+            let request = steps.pop().filter(|_| !is_exec).map(|step| step.request);
+            self.events.push_back(Event::Executed { owner, request, since, result });
+            self.occ.step_queues.all.remove(&id);
+            return;
         }
         (queue.steps, queue.is_handed_out) = (steps, false);
         queue.is_next_alone = remainder == Remainder::Alone;

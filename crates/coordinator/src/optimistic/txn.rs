@@ -263,17 +263,26 @@ impl OccTxn {
         env: &mut Env,
         must_return: impl Fn(&Env, GroupId, RequestId, Time) -> bool,
     ) -> bool {
-        for run in self.take_runs() {
-            if let Origin::Gateway(group, request) = run.origin
-                && must_return(env, group, request, run.since)
-            {
+        let is_chosen = |run: &Run| match run.origin {
+            Origin::Gateway(group, id) => must_return(env, group, id, run.since),
+            _ => false,
+        };
+        for run in self.take_runs_if(is_chosen) {
+            if let Origin::Gateway(group, request) = run.origin {
                 reply_to_run(env, group, request, &[], &Remainder::Again);
-            } else {
-                self.members.push(Member { origin: run.origin, since: run.since, count: run.steps.len() });
-                self.steps.extend(run.steps);
             }
         }
         self.members.is_empty()
+    }
+
+    /// Takes some runs out.
+    pub(super) fn take_runs_if(&mut self, is_chosen: impl Fn(&Run) -> bool) -> Vec<Run> {
+        let (chosen, others): (Vec<Run>, _) = self.take_runs().partition(is_chosen);
+        for Run { origin, since, steps } in others {
+            self.members.push(Member { origin, since, count: steps.len() });
+            self.steps.extend(steps);
+        }
+        chosen
     }
 
     /// Takes all runs out.
@@ -437,6 +446,10 @@ impl Coordinator {
     ) {
         self.end_occ_attempt(io.env, raft, id);
         let Some(mut txn) = self.occ.txns.remove(&id) else { return };
+        for [hits, misses] in results.iter().map(|result| result.lookups) {
+            io.env.counters_mut().keyspace_hits += hits;
+            io.env.counters_mut().keyspace_misses += misses;
+        }
         let (mut results, mut runs) = (results.into_iter(), txn.take_runs());
         for run in runs.by_ref() {
             let own: Vec<StepResult> = results.by_ref().take(run.steps.len()).collect();

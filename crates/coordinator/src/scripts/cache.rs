@@ -245,7 +245,7 @@ impl Coordinator {
                 }
             },
         };
-        Step { request, kind }
+        Step { request, kind, continues: false }
     }
 }
 

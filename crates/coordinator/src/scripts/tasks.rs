@@ -97,6 +97,7 @@ impl Coordinator {
             allows_oom: false,
         };
         let steps = vec![Step {
+            continues: false,
             request,
             kind: StepKind::Script(Box::new(Script { code, call, user: None, guard: None })),
         }];

@@ -371,8 +371,8 @@ impl Encode for ForwardRequest {
                 to.bool(*is_retry);
                 to.bytes(op);
             }
-            ForwardOp::Read { after, is_retry, query } => {
-                to.u8(2);
+            ForwardOp::Read { after, is_retry, is_independent, query } => {
+                to.u8(if *is_independent { 3 } else { 2 });
                 to.u64(*after);
                 to.bool(*is_retry);
                 to.bytes(query);
@@ -387,7 +387,12 @@ impl Decode for ForwardRequest {
         let (id, watermark) = (from.u64()?, from.u64()?);
         let body = match from.u8()? {
             1 => ForwardOp::Write { sequence: from.u64()?, is_retry: from.bool()?, op: from.bytes()? },
-            2 => ForwardOp::Read { after: from.u64()?, is_retry: from.bool()?, query: from.bytes()? },
+            kind @ (2 | 3) => ForwardOp::Read {
+                after: from.u64()?,
+                is_retry: from.bool()?,
+                is_independent: kind == 3,
+                query: from.bytes()?,
+            },
             _ => return Err(DecodeError::Invalid("a request")),
         };
         Ok(Self { group, session, id, watermark, body })

@@ -136,7 +136,11 @@ mod tests {
             args,
         };
         let (step, mut steps) = (
-            Step { request: OwnedInvocation::of(&get), kind: StepKind::Attempt { has_waited: true } },
+            Step {
+                request: OwnedInvocation::of(&get),
+                kind: StepKind::Attempt { has_waited: true },
+                continues: false,
+            },
             Vec::new(),
         );
         step.encode(false, &mut Encoder::new(&mut steps));

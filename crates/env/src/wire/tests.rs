@@ -75,8 +75,22 @@ fn examples() -> Vec<(PeerMessage, &'static str)> {
             leak(format!("03 {header} 0600000000000000 01 0700000000000000 00 01000000 77")),
         ),
         (
-            request(ForwardOp::Read { after: 7, is_retry: true, query: Bytes::from_static(b"r") }),
+            request(ForwardOp::Read {
+                after: 7,
+                is_retry: true,
+                is_independent: false,
+                query: Bytes::from_static(b"r"),
+            }),
             leak(format!("03 {header} 0600000000000000 02 0700000000000000 01 01000000 72")),
+        ),
+        (
+            request(ForwardOp::Read {
+                after: 7,
+                is_retry: false,
+                is_independent: true,
+                query: Bytes::from_static(b"r"),
+            }),
+            leak(format!("03 {header} 0600000000000000 03 0700000000000000 00 01000000 72")),
         ),
         (reply(ForwardResult::Done(Bytes::from_static(b"+"))), leak(format!("04 {header} 01 01000000 2b"))),
         (reply(ForwardResult::NotLeader(None)), leak(format!("04 {header} 02 00000000"))),

@@ -69,7 +69,7 @@ pub(crate) struct Client {
     pub(super) closing: bool,
     /// The client has closed its sending side. The connection closes once all its commands are answered.
     pub(super) input_closed: bool,
-    /// Parsing waits for the pending commands. Only `order` changes this field and the next three.
+    /// Parsing waits for the pending commands. Only `order` changes this field and the next four.
     suspended: bool,
     /// The batch that orders all pending commands, if their shards don't.
     batch: Option<Batch>,
@@ -77,6 +77,8 @@ pub(crate) struct Client {
     has_more: bool,
     /// Its last pipeline had commands that `Batch::Alone` and `Batch::Local` can't take.
     prefers_pipeline: bool,
+    /// A message has had to wait behind `Batch::Reads` since its last pipeline.
+    collects_reads: bool,
     /// The sequence number of its last write.
     pub(super) last_write: u64,
     pub(super) failure: Option<Box<Failure>>,
@@ -193,6 +195,7 @@ impl Client {
             batch: None,
             has_more: false,
             prefers_pipeline: false,
+            collects_reads: false,
             last_write: 0,
             failure: None,
             reroute: Reroute::default(),

@@ -101,6 +101,14 @@ impl Connections {
         self.stats.record_rejected(spec);
     }
 
+    /// Counts a command of an EXEC whose reply is built in one piece.
+    pub(crate) fn record_queued(&mut self, exec: ReplyTicket, spec: &'static Spec, reply: &[u8]) {
+        let (clock, now) = (self.clock, self.now);
+        count_error(&mut self.errors, reply);
+        self.stats
+            .record_call(spec, now.since(exec.since()), reply.first() == Some(&b'-'), || clock.read(now));
+    }
+
     fn record_part(&mut self, parts: &MultipartReply, spec: &'static Spec, failed: bool) {
         let (clock, now) = (self.clock, self.now);
         self.stats.record_call(spec, parts.took, failed, || clock.read(now));

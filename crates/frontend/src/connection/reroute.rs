@@ -8,6 +8,7 @@
 
 use super::{Batch, Client, QueuedReply, ReplyMode, ReplyState};
 use crate::frontend::Frontend;
+use crate::multi::KeptTransaction;
 use crate::swap::selection::Selection;
 use base::compact::{put_slice, slice};
 use base::{DatabaseId, DatabaseIndex, MappingEpoch, Time};
@@ -32,6 +33,8 @@ pub(crate) struct Reroute {
     /// The commands since the reply queue was last empty, and their arguments.
     kept: Vec<Kept>,
     args: Vec<u8>,
+    /// The transactions of those that are an EXEC, by sequence number.
+    transactions: BTreeMap<u64, KeptTransaction>,
     /// Those that were rejected, by sequence number, and when each has arrived.
     rejected: BTreeMap<u64, Time>,
     /// The part of the old reply queue that isn't rebuilt yet.
@@ -48,7 +51,13 @@ struct Kept {
 #[derive(Debug)]
 enum Step {
     Reply(QueuedReply),
-    Command { index: DatabaseIndex, args: Vec<u8>, spec: &'static Spec, muted: bool },
+    Command {
+        index: DatabaseIndex,
+        args: Vec<u8>,
+        spec: &'static Spec,
+        muted: bool,
+        transaction: KeptTransaction,
+    },
 }
 
 impl Reroute {
@@ -69,18 +78,21 @@ impl Reroute {
         self.rejected.contains_key(&ticket.sequence())
     }
 
-    /// Rules out that a command is repeated, whatever its reply says.
-    pub(crate) fn forget(&mut self, ticket: ReplyTicket) {
-        self.kept.retain(|kept| kept.sequence != ticket.sequence());
+    /// Keeps the transaction of a pending EXEC.
+    pub(crate) fn keep_transaction(&mut self, exec: ReplyTicket, transaction: KeptTransaction) {
+        self.transactions.insert(exec.sequence(), transaction);
     }
 
     /// The memory of the kept commands.
     pub(super) fn bytes(&self) -> usize {
-        self.args.len() + size_of_val(&self.kept[..])
+        self.args.len()
+            + size_of_val(&self.kept[..])
+            + self.transactions.values().map(KeptTransaction::bytes).sum::<usize>()
     }
 
     #[inline]
     pub(super) fn clear(&mut self) {
+        self.transactions.clear();
         if self.bytes() > IDLE_BYTES_MAX {
             (self.kept, self.args) = Default::default();
         }
@@ -128,6 +140,16 @@ impl Client {
         is_taken
     }
 
+    /// Exchanges its transaction with that of the backlog's first command, behind which a MULTI may have
+    /// begun. A WATCH was the last to be dispatched, and adds to the connection's own.
+    fn exchange_transactions(&mut self) {
+        if let Some(Step::Command { spec, transaction, .. }) = self.reroute.backlog.front_mut()
+            && spec.id != id::WATCH
+        {
+            self.transaction.exchange(transaction);
+        }
+    }
+
     /// Moves the reply queue to the front of the backlog. Its pending commands are all rejected.
     fn detach_queue(&mut self) {
         let end = self.next_sequence();
@@ -143,7 +165,8 @@ impl Client {
                 let pushes = QueuedReply::Ready { reply: pushes.into(), tracked: false, continues: false };
                 self.reroute.backlog.push_front(Step::Reply(pushes));
             }
-            self.reroute.backlog.push_front(Step::Command { index, args, spec, muted });
+            let transaction = self.reroute.transactions.remove(&self.next_sequence()).unwrap_or_default();
+            self.reroute.backlog.push_front(Step::Command { index, args, spec, muted, transaction });
         }
         // Late replies to the old tickets are ignored.
         (self.first, self.tracked) = (end, 0);
@@ -177,6 +200,17 @@ impl Frontend<'_> {
         true
     }
 
+    /// Replies to a request that has committed, and so must not be repeated. A script may return any error.
+    #[inline]
+    pub(crate) fn reply_executed(&mut self, ticket: ReplyTicket, reply: &[u8]) {
+        if reply.starts_with(b"-TRYAGAIN")
+            && let Some(client) = self.connections.of(ticket)
+        {
+            client.reroute.kept.retain(|kept| kept.sequence != ticket.sequence());
+        }
+        self.connections.reply(ticket, reply);
+    }
+
     /// Routes a connection's rejected commands again. Returns whether none is left.
     #[inline]
     pub(super) fn reroute_commands(&mut self, connection: ConnectionId) -> bool {
@@ -207,7 +241,6 @@ impl Frontend<'_> {
             return false;
         }
         let Some(client) = self.connections.get(connection) else { return false };
-        client.transaction.forget_rejected_exec();
         client.reroute.clear();
         let (id, error) = (client.id, RequestError::Swapped.to_resp());
         for (sequence, since) in std::mem::take(&mut client.reroute.rejected) {
@@ -242,20 +275,16 @@ impl Frontend<'_> {
     /// false if it must wait.
     fn dispatch_next_step(&mut self, connection: ConnectionId) -> bool {
         let Some(client) = self.connections.get(connection) else { return false };
-        let Some(Step::Command { index, args, spec, muted }) = client.reroute.backlog.front() else {
+        let Some(Step::Command { index, args, spec, muted, .. }) = client.reroute.backlog.front() else {
             return true;
         };
         let (args, mode) = (args.clone(), if *muted { ReplyMode::Off } else { ReplyMode::On });
-        // These two were the last to be dispatched. Behind any other, a MULTI may have begun.
-        let is_last = matches!(spec.id, id::EXEC | id::WATCH);
-        let later = (!is_last).then(|| {
-            (
-                std::mem::replace(&mut client.selection, Selection::new(*index)),
-                std::mem::take(&mut client.transaction),
-            )
-        });
+        // An EXEC may change the selection, but then nothing was dispatched behind it.
+        let keeps_selection = matches!(spec.id, id::EXEC | id::WATCH) && *index == client.database();
+        let later =
+            (!keeps_selection).then(|| std::mem::replace(&mut client.selection, Selection::new(*index)));
         let mode = std::mem::replace(&mut client.reply_mode, mode);
-        client.transaction.restore_rejected_exec();
+        client.exchange_transactions();
         let (mut rest, has_more) = (&args[..], client.reroute.backlog.len() > 1);
         let args: Args<'_> = std::iter::from_fn(|| slice(&mut rest).ok()).collect();
         let is_taken = self.process_command(connection, &args, has_more);
@@ -263,8 +292,9 @@ impl Frontend<'_> {
         *counted = counted.saturating_sub(is_taken.into());
         if let Some(client) = self.connections.get(connection) {
             client.reply_mode = mode;
+            client.exchange_transactions();
             if let Some(later) = later {
-                (client.selection, client.transaction) = later;
+                client.selection = later;
             }
         }
         is_taken

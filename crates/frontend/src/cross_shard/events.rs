@@ -37,6 +37,7 @@ impl Frontend<'_> {
                 }
                 self.handle_executed(owner, result);
             }
+            Event::PipelineExecuted(pipeline, results) => self.finish_optimistic_pipeline(*pipeline, results),
             Event::ScriptAccesses { client, read, written } => {
                 self.track_script_accesses(client, read, written)
             }
@@ -49,12 +50,7 @@ impl Frontend<'_> {
         let ticket = match (owner, &mut result) {
             (OccOwner::Client(ticket), Ok(results)) => {
                 let reply = results.first().map_or(&[][..], |result| &result.reply);
-                // A script may return any error, also after it has written.
-                if let Some(client) = self.connections.of(ticket).filter(|_| reply.starts_with(b"-TRYAGAIN"))
-                {
-                    client.reroute.forget(ticket);
-                }
-                self.connections.reply(ticket, reply);
+                self.reply_executed(ticket, reply);
                 ticket
             }
             (OccOwner::Client(ticket), Err(error)) => {

@@ -8,10 +8,8 @@ use crate::frontend::Frontend;
 use base::GroupId;
 use command::{Flags, Scope, Spec, id};
 use coordinator::commit::pipeline::BYTES_MAX;
-use coordinator::split::Split;
 use env::api::PipelineOrder;
 use env::request::ConnectionId;
-use shard::lock_set::CommitCondition;
 
 /// How a command proceeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +23,8 @@ pub(super) enum Path {
 }
 
 impl Frontend<'_> {
-    /// Chooses the path of a command outside MULTI. `route` is that of a command with keys.
+    /// Chooses the path of a command outside MULTI. `route` is that of a command with keys. One that may not
+    /// wait is traced by DEBUG JOURNEY, and stays by itself.
     #[inline]
     pub(super) fn choose_path(
         &mut self,
@@ -33,6 +32,7 @@ impl Frontend<'_> {
         spec: &Spec,
         args: &[&[u8]],
         route: Option<&Route<'_>>,
+        may_wait: bool,
     ) -> Path {
         let is_ordered = self.env.config().pipeline_order == PipelineOrder::Connection;
         let is_ordered = is_ordered && !base::bug!(self.env.config().bugs.pipelines_skip_order);
@@ -40,23 +40,36 @@ impl Frontend<'_> {
             return self.choose_keyed_path(connection, spec, args, route);
         }
         let Some(client) = self.connections.get(connection) else { return Path::Direct };
+        let (batch, has_more, has_pending) = (client.batch(), client.has_more(), client.pending() > 0);
         client.isolate_nested_command();
-        if client.pending() == 0 {
-            return Path::Direct;
-        }
-        if is_ordered && spec.is_publish() && !client.subscribed() {
-            let open = &self.state.pipeline;
-            if matches!(client.batch(), Some(Batch::Alone | Batch::Local)) {
-                client.prefer_pipeline();
+        let is_open = !self.state.pipeline.is_empty();
+        // Without a batch, only messages are pending, and they have left.
+        let is_first = !has_pending || is_ordered && batch.is_none();
+        let joins = if is_ordered && spec.is_publish() && !client.subscribed() {
+            if is_first {
+                return Path::Direct;
             }
-            return match client.batch() {
-                // A node's messages stay in order.
-                None => Path::Direct,
-                Some(_) if !open.is_empty() && !open.is_full() && is_small(args) => Path::Collect,
-                Some(_) => Path::Wait,
-            };
+            client.record_waiting_message();
+            is_open && !self.state.pipeline.is_full() && is_small(args)
+        } else if is_ordered && spec.id == id::EXEC {
+            // Even as the only request of a pipeline, one with a script can share a batch with other clients.
+            let opens = has_more || may_wait && client.transaction.contains(|it| it.scope == Scope::Script);
+            (is_open || is_first && opens) && self.exec_joins_pipeline(connection)
+        } else if spec.scope == Scope::Script && self.env.config().pipeline_order != PipelineOrder::Strict {
+            (is_open || is_first && has_more) && self.joins_pipeline(connection, spec, args, None)
+        } else {
+            let waits = has_pending && self.must_wait_for_pipeline(connection, spec, args);
+            return if waits { Path::Wait } else { Path::Direct };
+        };
+        let Some(client) = self.connections.get(connection) else { return Path::Direct };
+        if joins {
+            client.join_batch(Batch::Pipeline);
+            return Path::Collect;
         }
-        if self.must_wait_for_pipeline(connection, spec, args) { Path::Wait } else { Path::Direct }
+        if matches!(batch, Some(Batch::Alone | Batch::Local)) {
+            client.prefer_pipeline();
+        }
+        if has_pending { Path::Wait } else { Path::Direct }
     }
 
     #[inline]
@@ -69,15 +82,15 @@ impl Frontend<'_> {
     ) -> Path {
         let Some(client) = self.connections.get(connection) else { return Path::Direct };
         let (current, has_more, has_pending) = (client.batch(), client.has_more(), client.pending() > 0);
-        let collects = has_more && client.prefers_pipeline() && current.is_none();
+        let collects = has_more && client.prefers_pipeline(spec.is_write()) && current.is_none();
         let is_plain = is_small(args)
             && !(spec.flags.has(Flags::BLOCKING) && command::blocking::timeout_ms(spec, args).is_some());
         if !self.state.pipeline.is_empty() {
-            let joins = is_plain && self.joins_pipeline(connection, spec, route);
+            let joins = is_plain && self.joins_pipeline(connection, spec, args, Some(route));
             return if joins { Path::Collect } else { Path::Wait };
         }
         let batch = match *route {
-            Route::One(_) if !is_plain || (collects && spec.is_write()) => Batch::Pipeline,
+            Route::One(_) if !is_plain || collects => Batch::Pipeline,
             Route::One(group) if group == self.raft.view().local_group => Batch::Local,
             Route::One(_) if !spec.is_write() && current != Some(Batch::Alone) => Batch::Reads,
             // With several engines, the next command might be on another's shard, and would have to wait.
@@ -86,9 +99,12 @@ impl Frontend<'_> {
             }
             _ => Batch::Pipeline,
         };
-        let opens = batch == Batch::Pipeline && has_more && is_plain && spec.is_write();
+        let is_lease_read = !spec.is_write()
+            && !has_pending
+            && matches!(route, Route::Split(split) if split.groups().all(|it| self.raft.is_serving(it)));
+        let opens = batch == Batch::Pipeline && has_more && is_plain && !is_lease_read;
         let path = match current {
-            None if opens && self.joins_pipeline(connection, spec, route) => Path::Collect,
+            None if opens && self.joins_pipeline(connection, spec, args, Some(route)) => Path::Collect,
             None if has_pending && !matches!(route, Route::One(_)) => Path::Wait,
             None => Path::Direct,
             Some(current) if current == batch && batch != Batch::Pipeline => Path::Direct,
@@ -99,7 +115,7 @@ impl Frontend<'_> {
         }
         let Some(client) = self.connections.get(connection) else { return path };
         if path == Path::Wait {
-            if current == Some(Batch::Alone) && matches!(route, Route::Split(_)) {
+            if current == Some(Batch::Alone) && !matches!(route, Route::One(_)) {
                 client.prefer_pipeline();
             }
             return path;
@@ -112,8 +128,17 @@ impl Frontend<'_> {
     }
 
     /// Whether a small command that doesn't block can join the pipeline that is being collected, or open one.
-    fn joins_pipeline(&mut self, connection: ConnectionId, spec: &Spec, route: &Route<'_>) -> bool {
-        let Some(id) = self.connections.get(connection).map(|client| client.id()) else { return false };
+    /// A script has no route.
+    pub(crate) fn joins_pipeline(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+        route: Option<&Route<'_>>,
+    ) -> bool {
+        let Some((id, index)) = self.connections.at(connection).map(|it| (it.id(), it.database())) else {
+            return false;
+        };
         let (open, local) = (&self.state.pipeline, self.raft.view().local_group);
         // The local group takes no part in cross-shard transactions. And NOLOOP must know the author of a
         // change, which those don't record.
@@ -125,17 +150,17 @@ impl Frontend<'_> {
         // A transaction hides the access times that OBJECT reports.
         !open.is_full()
             && spec.container() != id::OBJECT
-            && match route {
-                Route::One(group) if is_confined || *group == local => {
+            && match route.filter(|route| !route.is_optimistic(spec)) {
+                Some(Route::One(group)) if is_confined || *group == local => {
                     open.is_empty() || open.only_shard() == Some(*group)
                 }
-                Route::One(group) => has_leader(*group),
-                Route::Split(split) => {
-                    !is_confined
-                        && Split::condition(spec) == CommitCondition::Always
-                        && split.groups().all(has_leader)
+                Some(Route::One(group)) => has_leader(*group),
+                Some(Route::Split(split)) => !is_confined && split.groups().all(has_leader),
+                Some(Route::Optimistic) | None => {
+                    (open.is_empty() || is_confined == self.raft.local_group_at(index).is_some())
+                        && self.can_batch_script(connection, spec, args)
+                        && self.knows_script(spec, args[1])
                 }
-                Route::Optimistic => false,
             }
     }
 

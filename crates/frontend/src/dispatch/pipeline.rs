@@ -1,19 +1,22 @@
-//! Collects the commands that a connection has sent together, submits them as one transaction, and replies
+//! Collects the requests that a connection has sent together, submits them as one transaction, and replies
 //! to each.
 //!
 //! Invariant: a pipeline is submitted when its connection's input has been parsed, so at most one is open.
 
 use super::route::Route;
 use crate::frontend::Frontend;
+use crate::multi::exec_error;
+use base::GroupId;
 use bytes::Bytes;
 use command::{Spec, id};
-use coordinator::commit::pipeline::{Pipeline, StepResult};
-use coordinator::split::Replies;
+use coordinator::commit::pipeline::{OPTIMISTIC, Pipeline, RequestResult};
 use env::Io;
 use env::request::{ConnectionId, Waiter};
 use env::wire::broadcast::BroadcastRequest;
 use shard::errors::RequestError;
 use shard::op::{Op, decode_op};
+use shard::scripting::effects::ScriptEffects;
+use shard::scripting::step::StepResult;
 
 impl Frontend<'_> {
     /// Adds a command with keys to the open pipeline.
@@ -29,11 +32,21 @@ impl Frontend<'_> {
             !self.state.tracking.is_empty() && !spec.is_write() && self.track_read(connection, spec, args);
         let ticket = self.connections.ticket(connection, None);
         match route {
-            Route::One(group) => self.state.pipeline.push(ticket, *group, &invocation),
-            Route::Split(split) => self.state.pipeline.push_split(ticket, &invocation, split),
-            Route::Optimistic => unreachable!("such a command joins no pipeline"),
+            Route::One(group) => self.state.pipeline.push(ticket, false, *group, &invocation),
+            Route::Split(split) if !route.is_optimistic(spec) => {
+                self.state.pipeline.push_split(ticket, &invocation, split)
+            }
+            _ => self.state.pipeline.push(ticket, true, OPTIMISTIC, &invocation),
         }
         self.track_cross_shard(connection, spec, args, tracked);
+    }
+
+    /// Adds a script to the open pipeline.
+    pub(super) fn collect_script(&mut self, connection: ConnectionId, spec: &'static Spec, args: &[&[u8]]) {
+        let Some(invocation) = self.invocation(connection, spec, args) else { return };
+        let group = self.raft.view().local_group_of(invocation.database).unwrap_or(OPTIMISTIC);
+        let ticket = self.connections.ticket(connection, None);
+        self.state.pipeline.push(ticket, true, group, &invocation);
     }
 
     /// Adds a PUBLISH or SPUBLISH to the open pipeline.
@@ -48,36 +61,63 @@ impl Frontend<'_> {
     /// Submits the open pipeline, if there is one.
     #[inline]
     pub(crate) fn submit_pipeline(&mut self, connection: ConnectionId) {
-        if self.state.pipeline.is_empty() {
-            return;
-        }
+        let Some(first) = self.state.pipeline.first_ticket() else { return };
         let pipeline = std::mem::take(&mut self.state.pipeline);
         if let Some(client) = self.connections.get(connection) {
             client.record_pipeline(pipeline.is_plain());
         }
-        if let Some((ticket, group, mut command)) = pipeline.only_command() {
+        if let Some((ticket, group, mut command)) = pipeline.only_write() {
             let op = decode_op(&mut command).expect("the command was encoded here");
             return self.write(group, Waiter::Client(ticket), &op);
         }
-        self.coordinator.commit_pipeline(&mut Io::new(self.env, self.connections), self.raft, pipeline);
+        let since =
+            if pipeline.has_optimistic() { self.connections.timeout_start(first) } else { first.since() };
+        let user = self.restricted_user(connection);
+        self.coordinator.commit_pipeline(
+            &mut Io::new(self.env, self.connections),
+            self.raft,
+            pipeline,
+            since,
+            user,
+        );
     }
 
-    /// Replies to a pipeline's commands, and publishes its messages if it has committed.
-    pub(crate) fn finish_pipeline(
+    /// Gives all requests of a pipeline the same error.
+    pub(crate) fn fail_pipeline(&mut self, pipeline: &Pipeline, error: &RequestError) {
+        for (ticket, is_exec) in pipeline.tickets() {
+            self.connections.reply(ticket, &if is_exec { exec_error(error) } else { error.to_resp() });
+        }
+    }
+
+    /// Like `finish_pipeline`, given the results of an optimistic transaction.
+    pub(crate) fn finish_optimistic_pipeline(&mut self, pipeline: Pipeline, results: Vec<StepResult>) {
+        let (replies, effects): (Vec<_>, _) = results.into_iter().map(|it| (it.reply, it.effects)).unzip();
+        let mut replies = replies.iter();
+        self.finish_pipeline(pipeline, |_| replies.next().expect("each part has a result"), effects);
+    }
+
+    /// Replies to the requests of a pipeline that has committed, and publishes its messages. `effects` are
+    /// those of its parts, if it was optimistic.
+    pub(crate) fn finish_pipeline<'a>(
         &mut self,
         pipeline: Pipeline,
-        replies: Result<Replies<'_>, &RequestError>,
+        next_reply: impl FnMut(GroupId) -> &'a [u8],
+        effects: Vec<ScriptEffects>,
     ) {
-        pipeline.for_each_result(replies, |ticket, result| match result {
-            StepResult::Reply { reply, command } => {
-                if self.is_slow(self.env.now().since(ticket.since()))
+        let (since, mut effects) = (pipeline.since(), effects.into_iter());
+        let is_slow = self.is_slow(self.env.now().since(since));
+        pipeline.for_each_result(next_reply, |ticket, result| match result {
+            RequestResult::Reply { reply, command, parts } => {
+                if is_slow
                     && let Some(Ok(Op::Command(slow))) = command.map(|mut command| decode_op(&mut command))
                 {
-                    self.record_slow_reply(ticket, ticket.since(), slow.spec, &slow.args);
+                    self.record_slow_reply(ticket, since, slow.spec, &slow.args);
                 }
-                self.connections.reply(ticket, reply);
+                self.reply_executed(ticket, reply);
+                effects.by_ref().take(parts).for_each(|own| self.emit_script_effects(Some(ticket), own));
             }
-            StepResult::Publish(protocol, request) => self.broadcast_for(ticket, protocol, request),
+            RequestResult::Queued(spec, reply) => self.connections.record_queued(ticket, spec, reply),
+            RequestResult::Publish(protocol, request) => self.broadcast_for(ticket, protocol, request),
         });
     }
 }

@@ -4,10 +4,10 @@ use crate::connection::Batch;
 use crate::frontend::Frontend;
 use base::{DatabaseIndex, GroupId, Slot};
 use command::{Scope, Spec, id};
-use coordinator::optimistic::batch::SCRIPTS_MAX;
 use coordinator::split::Split;
 use env::api::PipelineOrder;
 use env::request::ConnectionId;
+use shard::lock_set::CommitCondition;
 
 /// Where a command goes.
 #[derive(Debug)]
@@ -19,6 +19,18 @@ pub(crate) enum Route<'a> {
     /// To an optimistic transaction, because it must see keys of several shards at once. It may be
     /// forwarded to the leader of its first key.
     Optimistic,
+}
+
+impl Route<'_> {
+    /// Whether the command can share only an optimistic transaction with others, because one shard's result
+    /// decides another shard's action.
+    pub(crate) fn is_optimistic(&self, spec: &Spec) -> bool {
+        match self {
+            Self::One(_) => false,
+            Self::Split(_) => Split::condition(spec) != CommitCondition::Always,
+            Self::Optimistic => true,
+        }
+    }
 }
 
 impl Frontend<'_> {
@@ -77,16 +89,13 @@ impl Frontend<'_> {
         args: &[&[u8]],
     ) -> bool {
         let Some(client) = self.connections.get(connection) else { return false };
-        let (index, batch, since, pending) =
-            (client.database(), client.batch(), client.arrived(), client.pending());
+        let (index, batch, since, is_subscribed) =
+            (client.database(), client.batch(), client.arrived(), client.subscribed());
         // The previous message has waited for all other commands, and a node's messages stay in order.
-        let continues_publishing = client.current().is_publish() && spec.is_publish() && !client.subscribed();
+        let continues_publishing = client.current().is_publish() && spec.is_publish() && !is_subscribed;
         match spec.scope {
             _ if self.env.config().pipeline_order == PipelineOrder::Strict => true,
             _ if is_pipeline_barrier(spec) => !continues_publishing,
-            Scope::Script if batch == Some(Batch::Scripts) && pending < SCRIPTS_MAX => {
-                !(self.knows_script(spec, args[1]) && self.can_batch_script(connection, spec, args))
-            }
             Scope::Cluster | Scope::Script => true,
             Scope::Keys
                 if args.len() > 2
@@ -95,7 +104,9 @@ impl Frontend<'_> {
             {
                 !matches!(batch, Some(Batch::Transactions(batch)) if self.coordinator.joins_batch(self.env, self.raft, batch, since, spec, args))
             }
-            Scope::Connection => matches!(batch, Some(Batch::Scripts | Batch::Transactions(_))),
+            // A pending script may publish to this client.
+            Scope::Connection if batch == Some(Batch::Pipeline) => is_subscribed,
+            Scope::Connection => matches!(batch, Some(Batch::Transactions(_))),
             Scope::Keys | Scope::Node => batch.is_some(),
         }
     }

@@ -1,7 +1,7 @@
 //! EXEC: checks and submits a transaction.
 
 use super::order::Ordered;
-use super::plan::{ExecPlan, OPTIMISTIC, exec_abort};
+use super::plan::{ExecPlan, exec_abort};
 use super::{PendingExec, QueuedCommands, ReplyPart, WatchedKey};
 use crate::frontend::Frontend;
 use base::{DatabaseIndex, GroupId};
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use catalog::Feature;
 use command::{Scope, Spec, id};
 use coordinator::commit::has_writes;
+use coordinator::commit::pipeline::OPTIMISTIC;
 use coordinator::optimistic::{OccOwner, Plan};
 use coordinator::split::Replies;
 use env::Io;
@@ -56,8 +57,7 @@ impl Frontend<'_> {
             return;
         }
         if let Some(why) = self.shortage(&queued) {
-            return self
-                .reply_error(connection, format_args!("EXECABORT Transaction discarded because of: {why}"));
+            return self.reply_error(connection, why);
         }
         // A swap counts as a change of the watched keys, also if another has undone it.
         let is_same_database = |key: &WatchedKey| {
@@ -124,16 +124,17 @@ impl Frontend<'_> {
 
     /// The error if a transaction lacks replicas, or memory for a script. Its shards check the memory for its
     /// other commands.
-    fn shortage(&mut self, queued: &QueuedCommands) -> Option<&'static str> {
+    pub(super) fn shortage(&mut self, queued: &QueuedCommands) -> Option<String> {
+        let abort = |why| format!("EXECABORT Transaction discarded because of: {why}");
         if self.raft.lacks_replicas() && queued.commands.iter().any(|(spec, _)| spec.is_write()) {
-            return Some(NO_REPLICAS);
+            return Some(abort(NO_REPLICAS));
         }
         let mut scripts = queued.commands.iter().filter(|(spec, _)| spec.scope == Scope::Script).peekable();
         scripts.peek()?;
         self.raft.free_memory(&mut Io::new(self.env, self.connections));
         let is_refused = self.raft.is_out_of_memory()
             && scripts.any(|(spec, args)| self.coordinator.script_needs_memory(self.raft, spec, &args[1]));
-        is_refused.then_some(OUT_OF_MEMORY)
+        is_refused.then(|| abort(OUT_OF_MEMORY))
     }
 
     /// Replaces the parts of those commands of the gateway that don't simply run at their turn.

@@ -13,19 +13,16 @@ use catalog::acl::permissions::Denied;
 use catalog::modes::CROSS_MODE;
 use catalog::state::databases::have_same_mode;
 use command::{Scope, Spec, id};
+use coordinator::commit::pipeline::OPTIMISTIC;
 use coordinator::split::{Merge, Split};
 use env::request::ConnectionId;
 use resp::Protocol;
-use shard::lock_set::CommitCondition;
 use shard::op::{Args, Invocation, Transaction, Watched, args_of};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
 const SELECTS_OTHER_MODE: &str =
     "ERR the other database is of another mode, and a transaction stays in one mode. SELECT it before MULTI";
-
-/// The placeholder group for the commands of an optimistic transaction. No shard has this id.
-pub(super) const OPTIMISTIC: GroupId = GroupId::META;
 
 /// The shards' sub-transactions of an EXEC, and the parts of its reply.
 pub(super) struct ExecPlan<'a> {
@@ -85,10 +82,7 @@ impl Frontend<'_> {
                 .map_err(|error| error.text().into_owned()),
             Scope::Keys => match self.route(index, spec, args) {
                 Route::One(group) => Ok(ExecRoute::One(group)),
-                // One shard's result decides another shard's action.
-                Route::Split(_) if Split::condition(spec) != CommitCondition::Always => {
-                    Ok(ExecRoute::Optimistic)
-                }
+                route if route.is_optimistic(spec) => Ok(ExecRoute::Optimistic),
                 Route::Split(split) => Ok(ExecRoute::Split(split)),
                 Route::Optimistic => Ok(ExecRoute::Optimistic),
             },

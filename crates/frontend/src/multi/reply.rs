@@ -3,14 +3,14 @@
 
 use super::advance::cached_source;
 use super::order::may_read_mapping;
-use super::plan::OPTIMISTIC;
-use super::{MultiState, PendingExec, QueuedCommands, ReplyPart};
+use super::{KeptTransaction, MultiState, PendingExec, QueuedCommands, ReplyPart};
 use crate::auth::log::Context;
 use crate::connection::multipart::MultipartReply;
 use crate::frontend::Frontend;
 use base::{DatabaseId, GroupId};
 use bytes::Bytes;
 use command::{Scope, Spec, id};
+use coordinator::commit::pipeline::OPTIMISTIC;
 use coordinator::commit::replies_of;
 use coordinator::split::{Merge, Replies, merge};
 use env::api::ClientId;
@@ -171,16 +171,14 @@ impl Frontend<'_> {
                 Writer::new(&mut reply, client.protocol()).null_array();
                 self.connections.reply(ticket, &reply);
             }
-            Err(error) if error.is_out_of_memory() => {
-                let error =
-                    [b"-EXECABORT Transaction discarded because of: ", &error.to_resp()[1..]].concat();
-                self.connections.reply(ticket, &error);
-            }
             Err(error) => {
-                self.connections.reply(ticket, &error.to_resp());
+                self.connections.reply(ticket, &exec_error(error));
                 if let Some(client) = self.connections.of(ticket).filter(|it| it.reroute.is_rejected(ticket))
                 {
-                    client.transaction.rejected = Some(Box::new(executing));
+                    let PendingExec { queued, watched, .. } = executing;
+                    client
+                        .reroute
+                        .keep_transaction(ticket, KeptTransaction { commands: Some(queued), watched });
                 }
             }
         }
@@ -295,5 +293,15 @@ impl Frontend<'_> {
                 self.invalidate_read(connection, spec, &args_of(owned));
             }
         }
+    }
+}
+
+/// The reply to an EXEC that has failed as a whole.
+pub(crate) fn exec_error(error: &RequestError) -> Bytes {
+    match error.to_resp() {
+        reply if error.is_out_of_memory() => {
+            [b"-EXECABORT Transaction discarded because of: ", &reply[1..]].concat().into()
+        }
+        reply => reply,
     }
 }

@@ -125,6 +125,7 @@ impl Replica {
     }
 
     fn serve_in_order(&mut self, cx: &mut Context, request: ForwardRequest) {
+        let ordered = self.needs_log_position(cx.env, &request);
         let ForwardRequest { session, id, watermark, body, .. } = request;
         let waiter = Waiter::Forwarded { session, id };
         let state = self.sessions.get_mut(&session.node).expect("the session exists");
@@ -181,7 +182,7 @@ impl Replica {
                 None if sequence > self.machine.last_sequence(session) => {}
                 None => cx.complete(self.group, waiter, Outcome::Unknown),
             },
-            ForwardOp::Read { after, is_retry, query } => {
+            ForwardOp::Read { after, is_retry, query, .. } => {
                 // Frames can arrive out of order: reject a read if an earlier write is missing, or a later
                 // request has overtaken it.
                 if after > frontier || (!is_retry && (after < state.last || id <= state.last_read)) {
@@ -191,7 +192,6 @@ impl Replica {
                 if !is_retry {
                     state.last_read = id;
                 }
-                let ordered = self.needs_log_position(cx.env, session, &query);
                 self.read(cx, waiter, query, ordered);
             }
         }
@@ -203,9 +203,9 @@ impl Replica {
         self.has_quorum_read_from(request.session.node)
             && match &request.body {
                 ForwardOp::Write { .. } => true,
-                ForwardOp::Read { query, .. } => {
+                ForwardOp::Read { .. } => {
                     self.raft.lease_read(env.now()).is_ok()
-                        || !self.is_idle() && self.needs_log_position(env, request.session, query)
+                        || !self.is_idle() && self.needs_log_position(env, request)
                 }
             }
     }
@@ -213,8 +213,12 @@ impl Replica {
     /// Whether a read must follow the proposals so far. The applied state of a busy key may never be free of
     /// locks, but a position in the log is. A read that awaits an entry's time must wait for the locks at
     /// that position: confirming it again and again would never end on a sole voter.
-    fn needs_log_position(&self, env: &Env, session: SessionId, query: &[u8]) -> bool {
-        self.has_pending_writes(env, session)
+    fn needs_log_position(&self, env: &Env, request: &ForwardRequest) -> bool {
+        let ForwardOp::Read { is_independent, query, .. } = &request.body else { return false };
+        // The writes below the watermark may have got UNKNOWN, and a client reads to learn their outcome.
+        let is_independent = *is_independent || base::bug!(env.config().bugs.reads_pass_own_writes);
+        let through = if is_independent { request.watermark.saturating_sub(1) } else { u64::MAX };
+        self.has_pending_writes(env, request.session, through)
             || self.blocks_query(query, false)
             || (self.must_apply_first() || self.is_past_time_bound(env)) && self.blocks_query(query, true)
     }
@@ -227,17 +231,17 @@ impl Replica {
         };
         base::mark!("forwarded_read_requeued");
         // Its order is checked already.
-        let body = ForwardOp::Read { after: 0, is_retry: true, query };
+        let body = ForwardOp::Read { after: 0, is_retry: true, is_independent: false, query };
         state.queued.push_front(ForwardRequest { group: self.group, session, id, watermark: 0, body });
     }
 
-    /// Whether this session's clients may have writes in flight here that their reads must see. Always true
+    /// Whether this session's clients may have writes in flight here, up to sequence `through`. Always true
     /// for this node's own session: local clients write without forwarding when they can, and those writes
     /// carry no session.
-    fn has_pending_writes(&self, env: &Env, session: SessionId) -> bool {
+    fn has_pending_writes(&self, env: &Env, session: SessionId, through: u64) -> bool {
         let state = self.sessions.get(&session.node);
         session == env.session()
-            || state.is_some_and(|state| state.last > self.machine.last_sequence(session))
+            || state.is_some_and(|state| state.last.min(through) > self.machine.last_sequence(session))
     }
 
     fn queued_of(&self, session: SessionId) -> Option<&VecDeque<ForwardRequest>> {
@@ -360,9 +364,9 @@ impl Replica {
                     && !state.rejected.contains_key(sequence);
                 is_next.then(|| self.lock_wait(env, op, true, true))?
             }
-            ForwardOp::Read { after, is_retry, query } => {
+            ForwardOp::Read { after, is_retry, query, .. } => {
                 let in_order = *after <= frontier && (*is_retry || *after >= state.last);
-                let ordered = self.needs_log_position(env, request.session, query)
+                let ordered = self.needs_log_position(env, request)
                     || self.last_placed_read(request.session.node).is_some();
                 in_order.then(|| self.lock_wait(env, query, false, ordered && !self.is_idle()))?
             }

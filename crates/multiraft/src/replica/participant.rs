@@ -225,7 +225,7 @@ impl Replica {
                 }
                 Effect::Barrier { token } => {
                     // Advance the shard's time to the read's, or the read would see expired keys.
-                    self.shard_time(cx);
+                    self.shard_time(cx, || true);
                     self.barrier(cx, token);
                 }
                 Effect::Serve { to, read, query, hold } => {
@@ -260,7 +260,7 @@ impl Replica {
             // The read is retried through the log, which returns the actual error.
             return Some(ReplyBody::ReadRejected { read, rejection: Rejection::Busy });
         }
-        let Some(time) = self.shard_time(cx) else {
+        let Some(time) = self.shard_time(cx, || true) else {
             // Commits are so slow that the time's upper bound has passed by the time they finish. The read
             // can still go through the log.
             return Some(ReplyBody::ReadRejected { read, rejection: Rejection::Busy });

@@ -8,6 +8,7 @@ use super::wakeup::ATTEMPT_REPLY;
 use crate::shared::{Context, DeferredRead};
 use base::{GroupId, Index, NodeId, UnixMillis};
 use bytes::Bytes;
+use command::{Scope, Spec};
 use env::Env;
 use env::api::LongWork;
 use env::request::{Outcome, Request, Waiter};
@@ -46,9 +47,14 @@ impl Read {
 }
 
 impl Replica {
-    /// The shard time for an immediate lease read, or `None` if the read must wait.
+    /// The shard time for an immediate lease read, or `None` if the read must wait. `shows_time` is as for
+    /// `shard_time`.
     #[inline]
-    pub(crate) fn read_time(&mut self, cx: &mut Context) -> Option<UnixMillis> {
+    pub(crate) fn read_time(
+        &mut self,
+        cx: &mut Context,
+        shows_time: impl FnOnce() -> bool,
+    ) -> Option<UnixMillis> {
         if !self.is_serving() {
             return None;
         }
@@ -58,17 +64,24 @@ impl Replica {
         self.raft.lease_read(cx.env.now()).ok()?;
         self.requests += 1;
         cx.env.counters_mut().lease_reads += 1;
-        self.shard_time(cx)
+        self.shard_time(cx, shows_time)
     }
 
     /// The shard time for a read. It never exceeds the logged upper bound or the time of an unapplied
     /// proposal, so that no client sees a key expired and then alive. `None` if an entry must be applied
-    /// first, such as one that raises the bound.
-    pub(super) fn shard_time(&mut self, cx: &mut Context) -> Option<UnixMillis> {
+    /// first, such as one that raises the bound. An old bound will do until a key expires, unless the
+    /// reply `shows_time`.
+    pub(super) fn shard_time(
+        &mut self,
+        cx: &mut Context,
+        shows_time: impl FnOnce() -> bool,
+    ) -> Option<UnixMillis> {
         if self.must_apply_first() {
             return None;
         }
-        if self.is_past_time_bound(cx.env) {
+        if self.is_past_time_bound(cx.env)
+            && (self.machine.next_expiry().is_some_and(|first| first <= self.time(cx.env)) || shows_time())
+        {
             self.propose_tick(cx);
             return None;
         }
@@ -254,7 +267,11 @@ impl Replica {
         if self.blocks_query(&read.query, false) {
             return self.handle_locked_confirmed_read(cx, read);
         }
-        let Some(time) = self.shard_time(cx) else {
+        let query_shows_time = || match decode_op(&mut &read.query[..]) {
+            Ok(Op::Command(command)) => shows_time(command.spec),
+            _ => true,
+        };
+        let Some(time) = self.shard_time(cx, query_shows_time) else {
             // An entry in the open batch or in flight raises the time's upper bound.
             if self.is_idle() {
                 self.write(cx, Waiter::None, &Op::Tick);
@@ -275,6 +292,15 @@ impl Replica {
             cx.complete(self.group, read.waiter, Outcome::NotLeader(Some(Request::Read(read.query))));
         }
     }
+}
+
+/// Whether a read's reply may depend on the time, even while nothing expires.
+pub(crate) fn shows_time(spec: &Spec) -> bool {
+    spec.scope != Scope::Keys
+        || matches!(
+            spec.name.split('|').next(),
+            Some("ttl" | "pttl" | "httl" | "hpttl" | "object" | "xinfo" | "xpending")
+        )
 }
 
 /// Whether the read's client is suspended, so that none of its later commands is dispatched before the reply.

@@ -138,7 +138,7 @@ fn a_pipeline_of_scripts_takes_few_rounds_and_keeps_its_order() {
     let expected: Vec<String> = (1..=600).chain([600, 601]).map(|n| format!(":{n}")).collect();
     assert_eq!(lines(&mut world, client, 602), expected);
     let leader = world.leader_of("a");
-    assert_eq!(transactions_begun(&world, leader), 3);
+    assert_eq!(transactions_begun(&world, leader), 2);
     assert_eq!(world.member(leader).script_runs, 0, "none has needed a worker");
 }
 

@@ -723,7 +723,8 @@ fn broken_link_skips_the_randomized_election_delay() {
 /// value than the first.
 #[test]
 fn reads_of_one_connection_are_monotonic() {
-    let mut world = World::cluster(3);
+    // In later versions, such a read waits only behind a write that has timed out.
+    let mut world = World::cluster_with(3, Config { cluster_version_max: 25, ..config() });
     let key = world.key_led_by(2);
     world.run_for(Duration::from_secs(2));
     let (reader, neighbour, writer) = (world.connect(1), world.connect(1), world.connect(2));

@@ -87,6 +87,8 @@ mod rebuilds;
 mod replication_factor;
 /// The Redis replication stream.
 mod replication_stream;
+/// The round trips of requests that are sent together.
+mod rounds;
 /// Scripts.
 mod script_placement;
 /// `script-timeout`.

@@ -1,6 +1,6 @@
 //! A pipeline takes effect in order, in few rounds, and stops at a failure.
 
-use crate::common::{Connection, World, config, request};
+use crate::common::{Connection, World, config, converse, pipeline, request};
 use base::Duration;
 use node::Config;
 use node::api::PipelineOrder;
@@ -328,4 +328,93 @@ fn transaction_takes_more_than_100_000_commands() {
     world.exchange(client, format!("MULTI\r\n{}", "INCR a\r\n".repeat(100_001)).as_bytes());
     let received = world.exchange(client, b"EXEC\r\n");
     assert!(received.starts_with("*100001\r\n") && received.ends_with(":100001\r\n"));
+}
+
+const INCR: &str = "EVAL return·redis.call('INCR',KEYS[1]) 1";
+/// Too long for a batch.
+const LONG: &str = "EVAL for·i=1,2000000·do·end·return·7 0";
+
+#[test]
+fn requests_of_all_kinds_get_the_replies_that_they_get_one_by_one() {
+    let text = format!(
+        "SET a 1; {INCR} a; GET a; GET none; MULTI; INCR a; LPUSH a x; MSET b 1 c 2 d 3; MGET d c b; EXEC; PUBLISH news m; \
+         RENAME a e; MSETNX a 5 b 5; SELECT 1; {INCR} a; MULTI; {INCR} a; GET a; EXEC; MULTI; NOPE; EXEC; SELECT 0; \
+         MULTI; INCR b; {LONG}; INCR b; EXEC; DEL b c d; {LONG}; PUBLISH news m; EVALSHA 00 0; GET e; MULTI; EXEC; PING"
+    );
+    for (nodes, cluster_version_max) in [(1, 26), (3, 26), (3, 25)] {
+        let [together, one_by_one] =
+            [PipelineOrder::Connection, PipelineOrder::Strict].map(|pipeline_order| {
+                let mut world =
+                    World::cluster_with(nodes, Config { pipeline_order, cluster_version_max, ..config() });
+                let client = world.connect(nodes as u32);
+                let replies = converse(&mut world, client, &text);
+                let info = world.call(client, "INFO commandstats errorstats");
+                let counts = info
+                    .lines()
+                    .filter(|it| it.contains("stat_"))
+                    .map(|it| it.split(',').next().unwrap().to_string());
+                let misses: u64 =
+                    (1..=nodes as u32).map(|node| world.status(node).counters.keyspace_misses).sum();
+                (replies, Vec::from_iter(counts), misses)
+            });
+        assert!(together.0.ends_with("$1 3 +OK *0 +PONG"), "{together:?}");
+        assert_eq!(together, one_by_one, "{nodes} nodes");
+    }
+}
+
+#[test]
+fn a_batch_never_ends_inside_an_exec() {
+    for gateway in 1..=3 {
+        let mut world = World::cluster_with(3, Config { shards: 1, ..config() });
+        let (client, reader) = (world.connect(gateway), world.connect(1));
+        world.member(gateway).held_operations = Some(Vec::new());
+        let text = format!("{INCR} a; MULTI; INCR b; {LONG}; EXEC; INCR c");
+        assert_eq!(converse(&mut world, client, &text), ":1 +OK");
+        assert_eq!(converse(&mut world, reader, "EXISTS b c"), ":0");
+        world
+            .member(gateway)
+            .held_operations
+            .take()
+            .unwrap()
+            .into_iter()
+            .for_each(|it| world.inject(gateway, it));
+        assert_eq!(converse(&mut world, client, "PING"), "*2 :1 :7 :1 +PONG");
+    }
+}
+
+#[test]
+fn messages_of_commands_and_scripts_keep_their_order() {
+    let mut world = World::cluster(3);
+    let (client, subscriber) = (world.connect(1), world.connect(2));
+    world.call(subscriber, "SUBSCRIBE c");
+    let publish = "EVAL redis.call('PUBLISH','c',ARGV[1]) 0";
+    converse(
+        &mut world,
+        client,
+        &format!("PUBLISH c m1; {publish} m2; PUBLISH c m3; {LONG}; PUBLISH c m4; {publish} m5"),
+    );
+    let received = world.take(subscriber);
+    assert_eq!(
+        Vec::from_iter(received.lines().filter(|it| it.len() == 2 && it.starts_with('m'))),
+        ["m1", "m2", "m3", "m4", "m5"]
+    );
+}
+
+#[test]
+fn pipelined_transactions_are_routed_again_after_a_swap() {
+    for command in ["INCR", INCR] {
+        let mut world = World::cluster_with(3, Config { shards: 1, ..config() });
+        let leader = world.leader_of("k");
+        let gateway = leader % 3 + 1;
+        let (admin, client) = (world.connect(leader), world.connect(gateway));
+        converse(&mut world, admin, "SET k 10; SELECT 1; SET k 20");
+        world.isolate(gateway);
+        assert_eq!(converse(&mut world, admin, "SWAPDB 0 1"), "+OK");
+        let exec = format!("MULTI; {command} k; EXEC");
+        world.send(client, &pipeline(&format!("{exec}; {exec}; SELECT 1; {exec}; MULTI; GET k")));
+        world.run_until_idle();
+        world.heal();
+        world.run_for(Duration::from_secs(1));
+        assert_eq!(converse(&mut world, client, "EXEC"), "+OK *1 :21 +OK *1 :22 +OK +OK *1 :11 +OK *1 $2 11");
+    }
 }

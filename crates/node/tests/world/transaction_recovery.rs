@@ -271,7 +271,7 @@ fn pipelined_read_waits_for_a_lock_that_is_taken_while_it_is_confirmed() {
         let (reader, writer) = (world.connect(leader % 3 + 1), world.connect(leader));
         converse(&mut world, writer, &format!("SET {key} v; SET {{{key}}}volatile v EX 1000"));
         let mut sends = [
-            (reader, format!("GET {key}; GET {{{key}}}n; DEL {{{key}}}n"), "$1 v $-1 :0"),
+            (reader, format!("TTL {key}; GET {{{key}}}n; DEL {{{key}}}n"), ":-1 $-1 :0"),
             (writer, format!("MSET {key} v {other} v"), "+OK"),
         ];
         // The bound on the shard's time passes, so the confirmed read must follow the Prepare.

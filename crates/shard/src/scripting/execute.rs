@@ -1,10 +1,12 @@
 //! Runs a transaction's steps in order on its workspace.
 //!
-//! Invariant: the write set holds exactly the mutations of the steps that have a result.
+//! Invariant: the write set holds exactly the mutations of the steps that have a result, and those end with
+//! a whole request.
 
 use super::ScriptRunner;
 use super::host::{ScriptContext, ScriptHost};
 use super::step::{Script, Step, StepKind, StepResult};
+use crate::lock_set::BATCH_REPLIES_BYTES_MAX;
 use crate::nil::is_nil;
 use crate::op::Invocation;
 use crate::state_machine::push_args;
@@ -70,10 +72,12 @@ impl ScriptRunner {
                 (context.inline_instructions_max, INLINE_MEMORY_BYTES_MAX);
         }
         let (mut missing, mut writes, mut reply_bytes, spent_before) = (Needs::default(), 0, 0, self.spent);
-        for (nth, Step { request, kind }) in steps.iter_mut().enumerate() {
+        // The results and mutations of the requests that have ended.
+        let (mut whole_results, mut whole_writes) = (0, 0);
+        for (nth, Step { request, kind, continues }) in steps.iter_mut().enumerate() {
             let is_full = self.spent - spent_before > BATCH_INSTRUCTIONS_MAX
                 || reply_bytes + workspace.write_bytes() > BATCH_BYTES_MAX;
-            if context.is_batch && is_full {
+            if context.is_batch && is_full && execution.results.len() == whole_results {
                 break;
             }
             let result = match kind {
@@ -82,7 +86,14 @@ impl ScriptRunner {
                 StepKind::Rejected(reply) => {
                     Ok(StepResult { reply: reply.to_vec(), ..StepResult::default() })
                 }
-                StepKind::Command => run_step(&mut workspace, request, None, place, &mut missing),
+                StepKind::Command => {
+                    run_step(&mut workspace, request, None, place, &mut missing).and_then(|result| {
+                        // A receipt logs the replies, and no version tells that a field has expired.
+                        let is_unfit = reply_bytes + result.reply.len() > BATCH_REPLIES_BYTES_MAX
+                            || workspace.writes_expiring_hash(request);
+                        if context.is_batch && is_unfit { Err(Halt::TooLong) } else { Ok(result) }
+                    })
+                }
                 StepKind::Attempt { has_waited } => {
                     run_step(&mut workspace, request, Some(*has_waited), place, &mut missing)
                 }
@@ -111,9 +122,13 @@ impl ScriptRunner {
                     reply_bytes += result.reply.len();
                     execution.results.push(result);
                     if is_discarded {
+                        whole_results = execution.results.len();
                         break;
                     }
                     writes = workspace.write_count();
+                    if !*continues {
+                        (whole_results, whole_writes) = (execution.results.len(), writes);
+                    }
                     if context.is_batch {
                         workspace.keep_writes();
                     }
@@ -135,7 +150,8 @@ impl ScriptRunner {
         if let Some(Halt::Missing(needs)) = &mut execution.halt {
             *needs = missing;
         }
-        workspace.truncate_writes(writes);
+        execution.results.truncate(whole_results);
+        workspace.truncate_writes(whole_writes);
         (workspace, execution)
     }
 
@@ -186,6 +202,8 @@ fn run_step(
     place.satisfy(workspace, missing, |_| {}, run)?;
     if has_waited.is_some() {
         finish_attempt(workspace, &invocation, &mut result);
+    } else if invocation.spec.is_readonly() {
+        result.lookups = workspace.count_lookups(&invocation);
     }
     Ok(result)
 }

@@ -12,6 +12,9 @@ use command::Scope;
 use script::{Call, CallMode, Limits, Sha, Source};
 use std::sync::Arc;
 
+/// Precedes the kind of an encoded step that `continues`.
+const CONTINUES: u8 = 5;
+
 /// One command or script of a transaction.
 #[derive(Clone, Debug)]
 pub struct Step {
@@ -19,6 +22,8 @@ pub struct Step {
     pub request: OwnedInvocation,
     /// How it is run.
     pub kind: StepKind,
+    /// Whether the next step belongs to the same request, so that a batch has both or neither.
+    pub continues: bool,
 }
 
 /// How a step is run.
@@ -80,6 +85,8 @@ pub struct StepResult {
     pub effects: ScriptEffects,
     /// For an attempt: the expiry times of its keys, which a requeue restores.
     pub expiries: Vec<(Bytes, UnixMillis)>,
+    /// The keys that an ordinary read has found and missed. The node that executes it counts them.
+    pub lookups: [u64; 2],
     /// Whether it has added to the write set.
     pub has_written: bool,
     /// Whether it is an attempt that has found nothing.
@@ -108,7 +115,11 @@ impl Step {
             limits: limits.clone(),
             mode: CallMode::Client,
         };
-        Self { request, kind: StepKind::Script(Box::new(Script { code, call, user, guard: None })) }
+        Self {
+            request,
+            kind: StepKind::Script(Box::new(Script { code, call, user, guard: None })),
+            continues: false,
+        }
     }
 
     /// The script, if it is one.
@@ -149,6 +160,9 @@ impl Step {
         }
         encode_invocation(&mut encoded, &invocation);
         to.bytes(&encoded);
+        if self.continues {
+            to.u8(CONTINUES);
+        }
         match &self.kind {
             StepKind::Command => to.u8(1),
             StepKind::Attempt { has_waited } => {
@@ -184,7 +198,11 @@ impl Step {
             return Err(DecodeError::Invalid("a step's command"));
         };
         let request = OwnedInvocation::of(&invocation);
-        let kind = match (from.u8()?, request.spec.scope) {
+        let (continues, tag) = match from.u8()? {
+            CONTINUES => (true, from.u8()?),
+            tag => (false, tag),
+        };
+        let kind = match (tag, request.spec.scope) {
             (1, Scope::Keys) => StepKind::Command,
             (2, Scope::Keys) => StepKind::Attempt { has_waited: from.bool()? },
             (3, Scope::Script) => {
@@ -193,14 +211,15 @@ impl Step {
                 let source = source_of(Sha(sha), from.option()?);
                 let function = Some(from.string()?).filter(|name| !name.is_empty());
                 let (is_read_only, allows_oom) = (from.bool()?, from.bool()?);
-                return Ok(source.map(|source| {
-                    script(request, ScriptCode { source, function, is_read_only, allows_oom })
+                return Ok(source.map(|source| Self {
+                    continues,
+                    ..script(request, ScriptCode { source, function, is_read_only, allows_oom })
                 }));
             }
             (4, _) => StepKind::Rejected(from.bytes()?),
             _ => return Err(DecodeError::Invalid("a kind of step")),
         };
-        Ok(Some(Self { request, kind }))
+        Ok(Some(Self { request, kind, continues }))
     }
 }
 

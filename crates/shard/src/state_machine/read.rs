@@ -4,6 +4,7 @@ use super::execute::{Attached, run_command, run_transaction};
 use super::indexes::{is_pin, run_pin};
 use super::{State, StateMachine};
 use crate::keyspace_events::notify_misses;
+use crate::limits::FIELD_EXPIRY_MARGIN_MS;
 use crate::op::{FetchKey, Invocation, Op, Transaction};
 use crate::state_machine::fences::DATABASE_GONE;
 use crate::whole_shard::{count_slots, run_part};
@@ -13,9 +14,6 @@ use command::Error;
 use keyspace::Keyspace;
 use resp::Writer;
 use twophase::Mode;
-
-/// A hash with a field that expires within this time is read only at its shard's own time.
-const FIELD_EXPIRY_MARGIN_MS: u64 = 60_000;
 
 /// A shard whose time is further ahead of a transaction's is read only at its own time: the transaction's
 /// TTLs would be too short there.

@@ -298,6 +298,18 @@ fn pipeline_continued_after_a_failure_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn batch_that_ends_inside_an_exec_is_detected() {
+    EXEC_CUT_BY_BATCH.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
+fn read_that_passes_its_own_write_is_detected() {
+    READ_PASSES_OWN_WRITE.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
 fn job_cursor_in_an_entry_of_its_own_is_detected() {
     CURSOR_IN_OWN_ENTRY.assert_detected();
 }

@@ -8,7 +8,7 @@
 //!   until they are answered, and is rejected if one has failed.
 //!
 //! With `pipeline-order shard`, commands on one shard need neither: only that shard orders them.
-//! `has_more` and `prefers_pipeline` choose among batches, and affect only speed.
+//! `has_more`, `prefers_pipeline` and `collects_reads` choose among batches, and affect only speed.
 
 use super::{Client, ReplyState};
 
@@ -17,8 +17,6 @@ use super::{Client, ReplyState};
 pub(crate) enum Batch {
     /// The transaction batch with this id.
     Transactions(u64),
-    /// The connection's script queue, which runs them in order.
-    Scripts,
     /// One transaction, or a single command.
     Pipeline,
     /// Reads, each on one shard.
@@ -88,7 +86,8 @@ impl Client {
     /// Forgets the batch if all its commands are answered.
     #[inline]
     pub(crate) fn end_answered_batch(&mut self) {
-        if self.pending() == 0 {
+        let has_read = || self.pending_by_group.iter().any(|(_, count)| *count > 0);
+        if self.pending() == 0 || self.batch == Some(Batch::Reads) && !has_read() {
             self.batch = None;
         }
     }
@@ -111,11 +110,16 @@ impl Client {
         self.has_more = false;
     }
 
-    /// Whether writes should be collected into a pipeline even where `Batch::Alone` or `Batch::Local` could
-    /// take them.
+    /// Whether a write or a read should open a pipeline, even where another batch could take it.
     #[inline]
-    pub(crate) fn prefers_pipeline(&self) -> bool {
-        self.prefers_pipeline
+    pub(crate) fn prefers_pipeline(&self, is_write: bool) -> bool {
+        if is_write { self.prefers_pipeline } else { self.collects_reads }
+    }
+
+    /// Records a message behind pending commands. Only a pipeline orders it behind reads without a wait.
+    #[inline]
+    pub(crate) fn record_waiting_message(&mut self) {
+        self.collects_reads |= self.batch == Some(Batch::Reads);
     }
 
     /// Records that a command had to wait behind `Batch::Alone` or `Batch::Local`, where a pipeline would
@@ -128,6 +132,6 @@ impl Client {
     /// Records a submitted pipeline. `is_plain`: those two batches could have taken all its commands.
     #[inline]
     pub(crate) fn record_pipeline(&mut self, is_plain: bool) {
-        self.prefers_pipeline = !is_plain;
+        (self.prefers_pipeline, self.collects_reads) = (!is_plain, false);
     }
 }

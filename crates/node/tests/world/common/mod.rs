@@ -177,6 +177,10 @@ pub struct World {
     /// The monotonic clock, shared by all nodes.
     pub now: Time,
     pub members: BTreeMap<NodeId, Member>,
+    /// How long a frame takes from one node to another.
+    pub link_delay: Duration,
+    /// The frames on their way: time of arrival, sender, receiver and bytes.
+    in_transit: Vec<(Time, NodeId, NodeId, Bytes)>,
     links: BTreeSet<(NodeId, NodeId)>,
     cuts: BTreeSet<(NodeId, NodeId)>,
     join_replies: BTreeMap<u64, JoinReply>,
@@ -282,6 +286,8 @@ impl World {
             skips_checks: false,
             now: Time::from_millis(1_000),
             members: BTreeMap::new(),
+            link_delay: Duration::ZERO,
+            in_transit: Vec::new(),
             links: BTreeSet::new(),
             cuts: BTreeSet::new(),
             join_replies: BTreeMap::new(),
@@ -628,9 +634,16 @@ impl World {
     fn advance(&mut self, end: Time) {
         let running =
             self.members.values().filter(|member| !member.paused).filter_map(|member| member.node.as_ref());
-        let next = running.filter_map(Node::deadline).min().unwrap_or(end);
+        let next = running
+            .filter_map(Node::deadline)
+            .chain(self.in_transit.first().map(|(at, ..)| *at))
+            .min()
+            .unwrap_or(end);
         self.now =
             next.clamp(self.now + Duration::from_micros(1), end.max(self.now + Duration::from_micros(1)));
+        for (_, from, to, bytes) in self.in_transit.extract_if(.., |(at, ..)| *at <= self.now) {
+            self.members.get_mut(&to).expect("a member").inbox.push(Input::Peer { from, bytes });
+        }
         if self.now >= self.next_wall {
             self.next_wall = self.now + Duration::from_secs(1);
             let wall = self.wall();
@@ -774,7 +787,10 @@ impl World {
                     && !(self.drops_replies && bytes.is_empty())
                     && let Some(peer) = self.members.get_mut(&to)
                 {
-                    peer.inbox.push(Input::Peer { from: id, bytes });
+                    match self.link_delay {
+                        Duration::ZERO => peer.inbox.push(Input::Peer { from: id, bytes }),
+                        delay => self.in_transit.push((self.now + delay, id, to, bytes)),
+                    }
                 }
             }
             Effect::SetPeers(peers) => {
@@ -837,6 +853,7 @@ impl World {
         if !self.links.remove(&pair(a, b)) {
             return;
         }
+        self.in_transit.retain(|(_, from, to, _)| pair(*from, *to) != pair(a, b));
         for (one, other) in [(a, b), (b, a)] {
             if let Some(member) = self.members.get_mut(&one).filter(|member| member.node.is_some()) {
                 member.inbox.retain(|input| !matches!(input, Input::Peer { from, .. } if *from == other));

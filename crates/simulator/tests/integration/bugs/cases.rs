@@ -470,6 +470,23 @@ pub const PIPELINE_REORDERED: Case = Case {
 pub const PIPELINE_CONTINUED: Case =
     Case { bug: |settings| settings.config.bugs.pipelines_ignore_failures = true, ..PIPELINE_REORDERED };
 
+pub const EXEC_CUT_BY_BATCH: Case = Case {
+    faults: Random(Style::FallingLeaders),
+    bug: |settings| {
+        (settings.config.bugs.batch_ends_inside_exec, settings.config.inline_instructions_max) = (true, 1)
+    },
+    workloads: WorkloadSet { commands: true, ..BASE_ONLY },
+};
+
+pub const READ_PASSES_OWN_WRITE: Case = Case {
+    faults: Random(Style::FallingLeaders),
+    bug: |settings| {
+        settings.config.bugs.reads_pass_own_writes = true;
+        settings.config.pipeline_order = node::api::PipelineOrder::Shard;
+    },
+    workloads: BASE_ONLY,
+};
+
 pub const OLD_MAPPING_ACCEPTED: Case = Case {
     faults: Random(Style::Mixed),
     bug: |settings| settings.config.bugs.shards_accept_old_mappings = true,
@@ -691,6 +708,8 @@ pub const ALL: &[(&str, Case)] = &[
     ("stale-report", STALE_REPORT),
     ("pipeline-reordered", PIPELINE_REORDERED),
     ("pipeline-continued", PIPELINE_CONTINUED),
+    ("exec-cut-by-batch", EXEC_CUT_BY_BATCH),
+    ("read-passes-own-write", READ_PASSES_OWN_WRITE),
     ("cursor-in-own-entry", CURSOR_IN_OWN_ENTRY),
     ("ttl-forgotten-at-expiry", TTL_FORGOTTEN_AT_EXPIRY),
     ("expire-rewrites-data", EXPIRE_REWRITES_DATA),

@@ -1,0 +1,90 @@
+//! Cuts a pipeline into pieces, which are committed one after the other. The client asked for order, not for
+//! atomicity, so no request may fail or starve because of another.
+
+use super::{Pipeline, Request};
+use command::Flags;
+use shard::errors::RequestError;
+
+impl Pipeline {
+    /// Divides a pipeline that wasn't executed into the requests that get `error` as their reply, and the
+    /// pieces to commit in its place.
+    pub(in crate::commit) fn divide(mut self, error: &RequestError) -> (Option<Self>, Vec<Self>) {
+        let grows = |request: &Request| request.specs().any(|spec| spec.flags.has(Flags::DENYOOM));
+        // As in Redis, the commands that add no data are executed when memory is full.
+        if error.is_out_of_memory() && self.requests.iter().any(grows) {
+            let mut pieces = self.partition(|_, request| usize::from(!grows(request)));
+            return (Some(pieces.remove(0)), pieces);
+        }
+        if self.len() == 1 || !concerns_some_commands(error) {
+            return (Some(self), Vec::new());
+        }
+        base::mark!("pipeline_halved");
+        (None, vec![self.take_front(self.len() / 2), self])
+    }
+
+    /// Divides it into pieces of ordinary requests, and pieces of optimistic ones on one database.
+    pub(crate) fn divide_by_kind(self) -> Vec<Self> {
+        let databases: Vec<_> = self.invocations().map(|(part, _)| part.database).collect();
+        let (mut part, mut piece, mut last_kind) = (0, 0, None);
+        self.partition(|_, request| {
+            if request.parts > 0 {
+                let kind = request.is_optimistic.then(|| databases[part]);
+                piece += usize::from(last_kind.replace(kind).is_some_and(|last| last != kind));
+                part += request.parts;
+            }
+            piece
+        })
+    }
+
+    /// Takes the requests of the first `count` parts, and the messages that follow them.
+    pub(crate) fn take_parts(&mut self, count: usize) -> Self {
+        let mut end = 0;
+        let within = self.requests.iter().take_while(|request| {
+            end += request.parts;
+            end <= count
+        });
+        self.take_front(within.count())
+    }
+
+    /// Takes the first `count` requests.
+    pub(crate) fn take_front(&mut self, count: usize) -> Self {
+        if count == 0 {
+            return Self::default();
+        }
+        let all = std::mem::take(self);
+        if count >= all.len() {
+            return all;
+        }
+        let mut pieces = all.partition(|position, _| usize::from(position >= count));
+        *self = pieces.remove(1);
+        pieces.remove(0)
+    }
+
+    /// Moves each request to the piece that `piece_of` chooses, given its position.
+    fn partition(self, mut piece_of: impl FnMut(usize, &Request) -> usize) -> Vec<Self> {
+        let (mut pieces, mut parts) = (Vec::new(), self.commands.parts());
+        for (position, request) in self.requests.into_iter().enumerate() {
+            let nth = piece_of(position, &request);
+            let empty = || Self { user: self.user.clone(), since: self.since, ..Self::default() };
+            pieces.resize_with(pieces.len().max(nth + 1), empty);
+            for (group, command) in parts.by_ref().take(request.parts) {
+                pieces[nth].commands.add_encoded(group, command);
+                pieces[nth].count_part(group);
+            }
+            pieces[nth].push_request(request);
+        }
+        pieces
+    }
+}
+
+/// Whether a rejection may be due to only some of the commands, or to the size of all their replies.
+fn concerns_some_commands(error: &RequestError) -> bool {
+    match error {
+        RequestError::DatabaseGone
+        | RequestError::LeaderDiskFull
+        | RequestError::MajorityDisksFull
+        | RequestError::UnknownTime => true,
+        RequestError::Other(_) => error.is_retryable(),
+        _ => false,
+    }
+}

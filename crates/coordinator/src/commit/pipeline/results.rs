@@ -1,0 +1,74 @@
+//! Builds the replies to a pipeline's requests from those of their parts.
+
+use super::{Kind, Merged, Pipeline, Request};
+use crate::split::merge;
+use base::GroupId;
+use command::Spec;
+use env::request::ReplyTicket;
+use env::wire::broadcast::BroadcastRequest;
+use resp::{Protocol, Writer};
+use smallvec::SmallVec;
+
+/// A result of one request of a pipeline.
+#[derive(Debug)]
+pub enum RequestResult<'a> {
+    /// The request has ended.
+    Reply {
+        /// The client's reply.
+        reply: &'a [u8],
+        /// The command in log encoding, unless it was split or is an EXEC.
+        command: Option<&'a [u8]>,
+        /// The number of its parts.
+        parts: usize,
+    },
+    /// A command of an EXEC has had this reply. The EXEC's own follows.
+    Queued(&'static Spec, &'a [u8]),
+    /// The message is due.
+    Publish(Protocol, BroadcastRequest),
+}
+
+impl Pipeline {
+    /// Each request's ticket, and whether it is an EXEC.
+    pub fn tickets(&self) -> impl Iterator<Item = (ReplyTicket, bool)> {
+        self.requests.iter().map(|request| (request.ticket, matches!(request.kind, Kind::Exec(_))))
+    }
+
+    /// Visits the results in order. `next_reply` gives the reply to the next part, which is on this shard.
+    pub fn for_each_result<'a>(
+        self,
+        mut next_reply: impl FnMut(GroupId) -> &'a [u8],
+        mut visit: impl FnMut(ReplyTicket, RequestResult<'_>),
+    ) {
+        let mut replies = self.commands.parts().map(|(group, command)| ((group, next_reply(group)), command));
+        let mut merged = Vec::new();
+        for Request { ticket, parts, kind, .. } in self.requests {
+            merged.clear();
+            let mut append = |command: &Merged, to: &mut Vec<u8>| {
+                let own: SmallVec<[_; 16]> =
+                    replies.by_ref().take(command.parts).map(|(reply, _)| reply).collect();
+                merge(&command.merge, command.spec, command.protocol, &own, 0, to);
+            };
+            let result = match kind {
+                Kind::Whole(_) => {
+                    let ((_, reply), command) = replies.next().expect("every command has its parts");
+                    RequestResult::Reply { reply, command: Some(command), parts }
+                }
+                Kind::Split(command) => {
+                    append(&command, &mut merged);
+                    RequestResult::Reply { reply: &merged, command: None, parts }
+                }
+                Kind::Exec(commands) => {
+                    Writer::new(&mut merged, Protocol::Resp2).array(commands.len());
+                    for command in &commands {
+                        let start = merged.len();
+                        append(command, &mut merged);
+                        visit(ticket, RequestResult::Queued(command.spec, &merged[start..]));
+                    }
+                    RequestResult::Reply { reply: &merged, command: None, parts }
+                }
+                Kind::Publish(message) => RequestResult::Publish(message.0, message.1),
+            };
+            visit(ticket, result);
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! A pipeline with a script or another optimistic request. Its ordinary commands become steps too, so that
+//! all take one round.
+//!
+//! Invariant: an ordinary request is optimistic only in a batch. Where a step would run alone or wait, the
+//! pipeline is divided, and such requests go to their shards. So they never fail for a conflict.
+
+use super::OccOwner;
+use super::step_queue::Requests;
+use super::txn::{Remainder, Run};
+use crate::commit::CommitOwner;
+use crate::commit::batch::BatchedTxn;
+use crate::commit::pipeline::{Pipeline, error_behind, stops_pipeline};
+use crate::coordinator::Coordinator;
+use crate::event::{Committed, Event};
+use base::database::EventClass;
+use base::{Duration, Time};
+use command::Scope;
+use env::{Env, Io};
+use multiraft::MultiRaft;
+use shard::errors::RequestError;
+use shard::scripting::step::{Step, StepResult};
+use shard::workspace::OwnedInvocation;
+use std::collections::VecDeque;
+
+/// Under contention, an optimistic transaction takes about this many rounds. A pipeline of fewer pieces is
+/// faster if it is divided.
+const CONTENDED_ROUNDS: usize = 8;
+
+/// After a pipeline had to be divided, its gateway divides such short ones from the start for this long.
+pub(super) const DIVIDE_FOR: Duration = Duration::from_secs(1);
+
+/// The requests of a pipeline that have no result yet.
+#[derive(Debug)]
+pub(super) struct PendingPipeline {
+    /// Those whose parts are the steps of its step queue.
+    requests: Pipeline,
+    /// The pieces that follow them.
+    later: VecDeque<BatchedTxn>,
+}
+
+impl PendingPipeline {
+    /// If there are ordinary requests, keeps only the optimistic ones before them, and returns the number of
+    /// their steps.
+    pub(super) fn defer_ordinary(&mut self) -> Option<usize> {
+        if !self.requests.has_ordinary() {
+            return None;
+        }
+        base::mark!("mixed_pipeline_divided");
+        let mut pieces = VecDeque::from(std::mem::take(&mut self.requests).divide_by_kind());
+        self.requests = pieces.pop_front_if(|first| first.has_optimistic()).unwrap_or_default();
+        for piece in pieces.into_iter().rev() {
+            self.later.push_front(BatchedTxn::of_pipeline(piece, Time::ZERO));
+        }
+        Some(self.requests.part_count())
+    }
+
+    /// Reports the outcome of a run of `count` steps that began at `since`. Returns how many steps are left.
+    pub(super) fn report(
+        &mut self,
+        (count, since): (usize, Time),
+        results: Vec<StepResult>,
+        remainder: &Remainder,
+        events: &mut VecDeque<Event>,
+    ) -> usize {
+        self.requests.since = since;
+        let unanswered = count.saturating_sub(results.len());
+        self.succeed(results, events);
+        match remainder {
+            Remainder::Failed(error) if stops_pipeline(&error.to_resp()) => {
+                events.push_back(failure(self.requests.take_parts(unanswered), error));
+                self.abandon(&error_behind(&error.to_resp()), events);
+            }
+            // Only a request that runs alone gets another error. The messages behind it are due.
+            Remainder::Failed(error) => {
+                events.push_back(failure(self.requests.take_front(1), error));
+                self.succeed(Vec::new(), events);
+            }
+            Remainder::Again | Remainder::Alone => {}
+        }
+        self.requests.part_count()
+    }
+
+    /// Fails all requests, as not executed.
+    pub(super) fn abandon(&mut self, error: &RequestError, events: &mut VecDeque<Event>) {
+        events.push_back(failure(std::mem::take(&mut self.requests), error));
+        events.push_back(Event::Committed(Committed::batch(
+            self.later.drain(..).collect(),
+            Err(error.clone()),
+        )));
+    }
+
+    /// The pieces that follow its steps.
+    pub(super) fn into_later(self) -> VecDeque<BatchedTxn> {
+        self.later
+    }
+
+    fn succeed(&mut self, results: Vec<StepResult>, events: &mut VecDeque<Event>) {
+        let ended = self.requests.take_parts(results.len());
+        if !ended.is_empty() {
+            events.push_back(Event::PipelineExecuted(Box::new(ended), results));
+        }
+    }
+}
+
+fn failure(requests: Pipeline, error: &RequestError) -> Event {
+    Event::Committed(Committed::single(CommitOwner::Pipeline(Box::new(requests)), Err(error.clone())))
+}
+
+/// Whether scripts and other requests alternate in a run, but only a few times.
+fn is_short_and_mixed(run: &Run) -> bool {
+    let requests = run.steps.split_inclusive(|step| !step.continues);
+    let kinds = requests.map(|steps| steps.iter().any(|step| step.request.spec.scope == Scope::Script));
+    has_few_pieces(kinds)
+}
+
+/// Given for each request whether it is optimistic, whether they form several pieces, but few.
+fn has_few_pieces(kinds: impl Iterator<Item = bool>) -> bool {
+    let mut last = None;
+    (2..CONTENDED_ROUNDS).contains(&kinds.filter(|kind| last.replace(*kind) != Some(*kind)).count())
+}
+
+impl Coordinator {
+    /// Whether a pipeline's ordinary commands should share the workspace of its scripts. Write sets merge
+    /// differently in available databases, and only a shard refuses single commands for memory, or reports
+    /// missing keys.
+    pub(crate) fn can_mix(&self, env: &Env, raft: &MultiRaft, pipeline: &Pipeline) -> bool {
+        pipeline.only_shard() != Some(raft.view().local_group)
+            && !raft.is_out_of_memory()
+            && !raft.event_classes().has(EventClass::KeyMiss)
+            && (env.now() >= self.occ.divides_until || !has_few_pieces(pipeline.optimistic_flags()))
+    }
+
+    /// After a batch's conflict, returns the runs that are faster divided. Returns whether no step is left.
+    pub(super) fn return_short_pipelines(&mut self, io: &mut Io, id: u64) -> bool {
+        let Some(txn) = self.occ.txns.get_mut(&id).filter(|txn| txn.is_batch()) else { return false };
+        let (short, is_empty) = (txn.take_runs_if(is_short_and_mixed), txn.members.is_empty());
+        short.into_iter().for_each(|run| self.return_run(io, run, Vec::new(), Remainder::Alone));
+        is_empty
+    }
+
+    /// Queues the requests as steps. The `later` pieces are committed after them.
+    pub(crate) fn start_optimistic_pipeline(
+        &mut self,
+        env: &mut Env,
+        raft: &MultiRaft,
+        requests: Pipeline,
+        later: VecDeque<BatchedTxn>,
+    ) {
+        let owner = OccOwner::Client(requests.first_ticket().expect("it has an optimistic request"));
+        let mut steps = Vec::with_capacity(requests.part_count());
+        for (part, continues) in requests.invocations() {
+            let continues = continues && !base::bug!(env.config().bugs.batch_ends_inside_exec);
+            steps.push(Step {
+                continues,
+                ..self.step_of(env, raft, OwnedInvocation::of(&part), owner, &requests.user)
+            });
+        }
+        let (id, since) = (self.occ.next_id(), requests.since);
+        self.occ.step_queues.push(
+            id,
+            since,
+            owner,
+            steps,
+            Requests::Pipeline(Box::new(PendingPipeline { requests, later })),
+        );
+    }
+}

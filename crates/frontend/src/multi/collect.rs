@@ -1,0 +1,91 @@
+//! An EXEC as one request of its connection's pipeline. It has only scripts and commands on keys, and watches
+//! nothing, so the connection can go on while it is pending.
+
+use super::plan::ExecPlan;
+use super::{KeptTransaction, QueuedCommands, ReplyPart};
+use crate::frontend::Frontend;
+use base::DatabaseIndex;
+use command::Scope;
+use coordinator::commit::pipeline::{BYTES_MAX, COMMANDS_MAX, Merged, OPTIMISTIC};
+use env::request::{ConnectionId, ReplyTicket};
+use resp::Protocol;
+use shard::op::args_of;
+use std::collections::BTreeMap;
+
+impl Frontend<'_> {
+    /// Whether a client's EXEC can join the pipeline that is being collected, or open one.
+    pub(crate) fn exec_joins_pipeline(&mut self, connection: ConnectionId) -> bool {
+        let Some(client) = self.connections.get(connection) else { return false };
+        let is_simple =
+            client.transaction.watched.is_empty() && self.state.tracking.of(client.id()).is_none();
+        let fits = |it: &mut QueuedCommands| {
+            is_simple
+                && !it.aborted
+                && it.bytes <= BYTES_MAX
+                && (1..=COMMANDS_MAX).contains(&it.commands.len())
+        };
+        let Some(queued) = client.transaction.commands.take_if(fits) else { return false };
+        let index = client.database();
+        let joins = queued.commands.iter().all(|(spec, args)| {
+            let args = args_of(args);
+            let route = (spec.scope == Scope::Keys).then(|| self.route(index, spec, &args));
+            matches!(spec.scope, Scope::Keys | Scope::Script)
+                && self.acl_denial(connection, spec, &args).is_none()
+                && self.joins_pipeline(connection, spec, &args, route.as_ref())
+        });
+        if let Some(client) = self.connections.get(connection) {
+            client.transaction.commands = Some(queued);
+        }
+        joins
+    }
+
+    /// Adds such an EXEC to the open pipeline.
+    pub(crate) fn collect_exec(&mut self, connection: ConnectionId) {
+        let Some(client) = self.connections.get(connection) else { return };
+        let Some(queued) = client.transaction.commands.take() else { return };
+        let (index, protocol) = (client.database(), client.protocol());
+        match self.push_exec(connection, index, protocol, &queued) {
+            Ok(ticket) => {
+                if let Some(client) = self.connections.get(connection) {
+                    client.reroute.keep_transaction(
+                        ticket,
+                        KeptTransaction { commands: Some(queued), watched: Vec::new() },
+                    );
+                }
+            }
+            Err(error) => self.reply_error(connection, error),
+        }
+    }
+
+    /// The error is the client's reply.
+    fn push_exec(
+        &mut self,
+        connection: ConnectionId,
+        index: DatabaseIndex,
+        protocol: Protocol,
+        queued: &QueuedCommands,
+    ) -> Result<ReplyTicket, String> {
+        self.shortage(queued).map_or(Ok(()), Err)?;
+        let (denied, protocols) = (vec![None; queued.commands.len()], vec![protocol; queued.commands.len()]);
+        let routes = self.route_transaction(index, queued, &denied)?;
+        let ExecPlan { shards, parts: layout, .. } =
+            self.plan_transaction(queued, &denied, &routes, &[], index, &protocols)?;
+        let mut by_shard: BTreeMap<_, _> =
+            shards.iter().map(|(group, part)| (*group, part.commands.iter())).collect();
+        let (local, mut commands, mut parts) = (self.raft.local_group_at(index), Vec::new(), Vec::new());
+        for (part, (_, args)) in layout.into_iter().zip(&queued.commands) {
+            let ReplyPart::Shard(spec, _, groups, merge) = part else {
+                unreachable!("all commands are on keys")
+            };
+            self.record_key_accesses(index, spec, &args_of(args));
+            commands.push(Merged { spec, protocol, parts: groups.len(), merge });
+            for group in groups {
+                let part = by_shard.get_mut(&group).and_then(Iterator::next).expect("the plan has each part");
+                parts.push((local.unwrap_or(group), part));
+            }
+        }
+        let ticket = self.connections.ticket(connection, None);
+        self.state.pipeline.push_exec(ticket, shards.contains_key(&OPTIMISTIC), commands, &parts);
+        Ok(ticket)
+    }
+}

@@ -1,0 +1,163 @@
+//! The round trips of small requests don't grow with their number, whatever their kinds.
+
+use crate::common::{Connection, World, config, pipeline};
+use base::Duration;
+use node::Config;
+
+const ROUND_TRIP: Duration = Duration::from_millis(20);
+const SCRIPT: &str = "EVAL return·redis.call('INCR',KEYS[1]) 1 s#";
+const EXEC: &str = "MULTI; INCR e#; EXPIRE e# 3600; EXEC";
+const MGET: &str = "MGET a b c d k#";
+
+/// One request of each kind. `#` stands for its number.
+const KINDS: [&str; 10] = [
+    "GET k#",
+    "SET k# 1",
+    MGET,
+    "MSET a 1 b 2 k# 3",
+    "SUNIONSTORE u# v w x",
+    "PUBLISH news m",
+    SCRIPT,
+    EXEC,
+    "MULTI; GET a; GET k#; EXEC",
+    "MULTI; SET k# 1; EVAL return·redis.call('GET',KEYS[1]) 1 k#; EXEC",
+];
+
+/// Three distant nodes, with a client at the leader of the key `a`, and one at a follower.
+fn distant(shards: u32) -> (World, [Connection; 2]) {
+    let mut world = World::cluster_with(3, Config { shards, ..config() });
+    (world.link_delay, world.skips_checks) = (ROUND_TRIP / 2, true);
+    world.run_for(Duration::from_secs(5));
+    let leader = world.leader_of("a");
+    let clients = [leader, leader % 3 + 1].map(|node| world.connect(node));
+    (world, clients)
+}
+
+fn send(world: &mut World, client: Connection, count: usize, requests: &str) {
+    let all: String = (0..count).map(|nth| requests.replace('#', &nth.to_string()) + "; ").collect();
+    world.send(client, &pipeline(&(all + "ECHO end")));
+}
+
+/// The round trips until a client has all its replies, none of which is an error.
+fn await_replies(world: &mut World, client: Connection) -> u32 {
+    let mut replies = String::new();
+    world.run_for(ROUND_TRIP / 4);
+    for rounds in 0..1000 {
+        replies += &world.take(client);
+        if replies.ends_with("end\r\n") {
+            assert!(!replies.lines().any(|line| line.starts_with('-')), "{replies}");
+            return rounds;
+        }
+        world.run_for(ROUND_TRIP);
+    }
+    panic!("the replies end with {replies}");
+}
+
+/// The round trips for `count` times these requests, sent together to a quiet cluster.
+fn rounds(world: &mut World, client: Connection, count: usize, requests: &str) -> u32 {
+    world.run_for(ROUND_TRIP * 4);
+    send(world, client, count, requests);
+    await_replies(world, client)
+}
+
+#[test]
+fn mixed_requests_take_one_round_at_the_leader() {
+    let (mut world, [leader, _]) = distant(1);
+    for requests in [EXEC, &format!("{SCRIPT}; GET k#; SET k# 1"), "PUBLISH news m; GET k#"] {
+        assert_eq!(rounds(&mut world, leader, 30, requests), 1, "{requests}");
+    }
+}
+
+#[test]
+fn reads_of_spread_shards_take_two_rounds() {
+    let (mut world, [client, _]) = distant(4);
+    assert!((1..=2).contains(&rounds(&mut world, client, 10, MGET)));
+}
+
+#[test]
+fn no_pair_of_kinds_takes_a_round_for_each_request() {
+    let mut slow = Vec::new();
+    for (shards, limits) in [(1, [2, 4]), (4, [5, 5])] {
+        let (mut world, clients) = distant(shards);
+        for (client, limit) in clients.into_iter().zip(limits) {
+            for (first, second) in KINDS.iter().flat_map(|first| KINDS.map(|second| (first, second))) {
+                let taken = rounds(&mut world, client, 20, &format!("{first}; {second}"));
+                slow.extend((taken > limit).then(|| format!("{taken} > {limit}: {first}; {second}")));
+            }
+        }
+    }
+    assert!(slow.is_empty(), "{slow:#?}");
+}
+
+#[test]
+fn a_single_node_syncs_at_most_twice_for_any_pair_of_kinds() {
+    let mut world = World::single();
+    world.skips_checks = true;
+    for (first, second) in KINDS.iter().flat_map(|first| KINDS.map(|second| (first, second))) {
+        let (client, before) = (world.connect(1), world.status(1).counters.disk_writes);
+        send(&mut world, client, 20, &format!("{first}; {second}"));
+        await_replies(&mut world, client);
+        let syncs = world.status(1).counters.disk_writes - before;
+        assert!(syncs <= 2, "{syncs}: {first}; {second}");
+    }
+}
+
+#[test]
+fn many_clients_on_one_key_share_their_rounds() {
+    let (mut world, _) = distant(1);
+    let clients = Vec::from_iter((0..30).map(|nth| world.connect(1 + nth % 3)));
+    for kind in KINDS {
+        clients.iter().for_each(|client| send(&mut world, *client, 1, kind));
+        world.run_for(ROUND_TRIP * 5);
+        assert!(clients.iter().all(|client| world.take(*client).ends_with("end\r\n")), "{kind}");
+    }
+}
+
+#[test]
+fn a_read_at_a_follower_passes_the_writes_of_other_clients() {
+    let (mut world, [_, reader]) = distant(1);
+    let writer = world.connect(world.leader_of("a") % 3 + 1);
+    send(&mut world, writer, 1, "SET other 1");
+    send(&mut world, reader, 5, "GET k#");
+    assert_eq!(await_replies(&mut world, reader), 1);
+}
+
+#[test]
+fn a_read_of_a_quiet_shard_takes_no_round_until_a_key_expires() {
+    let (mut world, [client, _]) = distant(1);
+    world.call(client, "DEBUG SET-ACTIVE-EXPIRE 0");
+    world.call(client, "SET a 1 EX 10");
+    world.run_for(Duration::from_secs(4));
+    assert_eq!(rounds(&mut world, client, 1, "GET a; GET b"), 0);
+    assert_eq!(world.call(client, "TTL a"), ":6\r\n");
+    world.run_for(Duration::from_secs(6));
+    assert_eq!(world.call(client, "GET a"), "$-1\r\n");
+}
+
+#[test]
+fn a_pipeline_with_a_script_keeps_its_pace_beside_writers_of_its_other_key() {
+    const ROUNDS: usize = 200;
+    for (shards, pairs) in [(1, 1), (1, 10), (4, 1), (4, 10)] {
+        let (mut world, [client, _]) = distant(shards);
+        let requests = format!("{SCRIPT}; INCR a");
+        let one_by_one =
+            pairs as u32 * (rounds(&mut world, client, 1, SCRIPT) + rounds(&mut world, client, 1, "INCR a"));
+        let writers = [(); 4].map(|()| world.connect(world.leader_of("a")));
+        let (mut sent, mut replies) = (0, String::new());
+        for writer in writers.into_iter().cycle().take(4 * ROUNDS) {
+            world.send(writer, &pipeline("INCR a"));
+            replies += &world.take(client);
+            if replies.matches("end").count() == sent {
+                send(&mut world, client, pairs, &requests);
+                sent += 1;
+            }
+            world.run_for(ROUND_TRIP / 4);
+        }
+        assert!(!replies.contains('-'), "{replies}");
+        // It tries a single transaction again once a second.
+        assert!(
+            sent * one_by_one as usize >= ROUNDS * 9 / 10,
+            "{shards} shards: {sent} of {one_by_one} rounds"
+        );
+    }
+}

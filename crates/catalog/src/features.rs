@@ -114,6 +114,8 @@ features! {
     ContinuedSteps = 26,
     /// A forwarded read may pass the writes of its gateway's other clients.
     IndependentReads = 26,
+    /// An optimistic transaction takes update locks, and renews them.
+    RenewedLocks = 26,
     /// A job's start can load its library.
     JobLoad = 26,
     /// A backup takes marks while a split is open, since the shard's leader knows when to refuse.

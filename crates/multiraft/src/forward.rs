@@ -555,9 +555,11 @@ impl Forwarder {
             ),
             _ => false,
         };
+        // A write that times out on its way gets UNKNOWN.
+        let round_trip = request.sent_at.map_or(Duration::ZERO, |at| env.now().since(at));
         !behind
             && !request.overtaken
-            && env.now().since(request.since) + LOCK_BACKOFF < env.config().request_timeout
+            && env.now().since(request.since) + LOCK_BACKOFF + round_trip * 2 < env.config().request_timeout
     }
 
     /// Appends the lock retries that are due.

@@ -43,6 +43,8 @@ pub(crate) struct Shared {
     /// Whether `completions` holds requests that a local replica couldn't propose. They must be resubmitted
     /// before newer ones.
     pub(crate) has_requeued: bool,
+    /// When the last renewal of a long freeze ends.
+    pub(crate) long_locks_until: base::Time,
     /// The new shards that depend on local replicas.
     pub(crate) children: crate::groups::children::Children,
     /// Groups that must be flushed.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use shard::StateMachine;
 use shard::op::{BadBatch, BatchReader, Op};
 use std::collections::{BTreeMap, BTreeSet};
-use twophase::{Decision, Mode, Operation, Participants, Timestamp, TxId, TxnStatus};
+use twophase::{Decision, Operation, Participants, Timestamp, TxId, TxnStatus};
 
 /// A transaction that has taken effect on some shards and may be missing on others.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -143,7 +143,7 @@ impl History {
             match Operation::from_bytes(Bytes::copy_from_slice(operation)) {
                 Ok(Operation::Prepare(prepare)) => {
                     self.has_uploaded_prepare |= prepare.locks.is_empty();
-                    let written = prepare.locks.iter().filter(|lock| lock.mode == Mode::Exclusive);
+                    let written = prepare.locks.iter().filter(|lock| shard::lock_set::is_write_lock(lock));
                     let keys = written.map(|lock| (lock.database, lock.key.as_deref().map(<[u8]>::to_vec)));
                     let keys = (!prepare.locks.is_empty()).then(|| keys.collect());
                     let record = self.record(prepare.id, prepare.participants);

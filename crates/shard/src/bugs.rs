@@ -71,6 +71,8 @@ pub struct Bugs {
     pub pipelines_skip_order: bool,
     /// Every forwarded read counts as independent of the writes before it.
     pub reads_pass_own_writes: bool,
+    /// The locks of a long script lapse while it runs.
+    pub locks_are_not_renewed: bool,
     /// A batch of scripts may end between the commands of a pipelined EXEC.
     pub batch_ends_inside_exec: bool,
     /// The commands behind a failed one in a pipeline are executed.

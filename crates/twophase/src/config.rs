@@ -19,6 +19,8 @@ pub struct ParticipantConfig {
     /// Recovery starts querying the other participants once a lock is this old, since the coordinator may
     /// have crashed.
     pub query_after: Duration,
+    /// How long a renewal puts recovery off.
+    pub renewal_lease: Duration,
     /// The interval between recovery queries.
     pub query_every: Duration,
     /// Recovery sends `TryAbort` once a lock is this old. Longer than `wait_max`, so that a transaction that
@@ -76,6 +78,7 @@ impl ParticipantConfig {
             read_wait_max: Duration::from_millis(25),
             waiting_max: 10_000,
             query_after: Duration::from_millis(300),
+            renewal_lease: Duration::from_millis(600),
             query_every: Duration::from_millis(200),
             abort_after: Duration::from_millis(1_200),
             watermark_lag: Duration::from_millis(10_000),

@@ -85,6 +85,13 @@ pub enum Input {
         /// The ticket of the transaction.
         ticket: u64,
     },
+    /// Keeps recovery from releasing the locks of a freeze for a while, also of one that is still in flight.
+    Renew {
+        /// The ticket of the freeze.
+        ticket: u64,
+        /// Whether it will last much longer than a commit.
+        is_long: bool,
+    },
     /// Releases the locks of a freeze.
     Unfreeze {
         /// The ticket of the freeze.
@@ -312,6 +319,7 @@ impl Core for Coordinator {
                 self.begin(now, ticket, parts, BeginOptions { deadline, age, persistent }, out);
             }
             Input::Cancel { ticket } => self.cancel(now, ticket, out),
+            Input::Renew { ticket, is_long } => self.renew(ticket, is_long, out),
             Input::Unfreeze { ticket } => self.unfreeze(now, ticket, out),
             Input::Read { ticket, parts, is_costly, deadline } => {
                 self.counters.reads += 1;

@@ -79,6 +79,13 @@ pub enum RequestBody {
         /// The read.
         read: ReadId,
     },
+    /// Put off the recovery of a freeze, whose coordinator still needs its locks. There is no reply.
+    Renew {
+        /// The freeze.
+        id: TxId,
+        /// Whether it will last much longer than a commit.
+        is_long: bool,
+    },
 }
 
 /// A reply from a shard's leader.
@@ -217,6 +224,11 @@ impl Encode for Request {
                 to.u8(7);
                 read.encode(to);
             }
+            RequestBody::Renew { id, is_long } => {
+                to.u8(8);
+                id.encode(to);
+                to.bool(*is_long);
+            }
         }
     }
 }
@@ -245,6 +257,7 @@ impl Decode for Request {
                 query: from.bytes()?,
             },
             7 => RequestBody::Release { read: ReadId::decode(from)? },
+            8 => RequestBody::Renew { id: TxId::decode(from)?, is_long: from.bool()? },
             _ => return Err(DecodeError::Invalid("a request about a transaction")),
         };
         Ok(Self { from: requester, body })

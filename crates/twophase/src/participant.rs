@@ -173,6 +173,7 @@ impl Participant {
         !table.locks().conflicts_with_key(database, key, Mode::Exclusive, is_live)
             && !self.reserved.conflicts_with_key(database, key, Mode::Exclusive, |_| true)
             && self.reads.allow_write(database, key)
+            && self.queue.allows_write(database, key)
     }
 
     /// True if the participant holds no locks beyond those in the table: no reservations and no read windows.
@@ -204,6 +205,23 @@ impl Participant {
     ) -> Option<Time> {
         let holders = table.locks().conflicting_owners(database, key, mode);
         holders.filter_map(|owner| self.prepared.get(&owner).map(|held| held.since)).min()
+    }
+
+    /// Whether a long freeze blocks this access.
+    pub fn is_held_long<U>(
+        &self,
+        table: &TxnTable<U>,
+        database: DatabaseId,
+        key: Option<&[u8]>,
+        mode: Mode,
+    ) -> bool {
+        table.locks().conflicts_with_key(database, key, mode, |id| {
+            self.is_long(id) && !self.resolving.contains_key(&id)
+        })
+    }
+
+    fn is_long(&self, id: TxId) -> bool {
+        self.prepared.get(&id).is_some_and(|txn| txn.is_long)
     }
 
     /// The end of the last open read window. Leadership must not be transferred before then.
@@ -276,6 +294,7 @@ impl Participant {
                 self.handle_read(now, table, from, read, locks, query, out)
             }
             RequestBody::Release { read } => self.freed |= self.reads.release(read),
+            RequestBody::Renew { id, is_long } => self.handle_renew(now, id, is_long),
         }
     }
 

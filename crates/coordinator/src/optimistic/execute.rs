@@ -119,8 +119,9 @@ impl Coordinator {
         let ExecutionTask { id, round, state } = task;
         self.jobs.handle_execution_end(id);
         let mut txn = self.occ.txns.get_mut(&id).filter(|txn| txn.round == round);
-        if let Some(txn) = txn.as_mut().filter(|txn| !txn.is_run_timed()) {
-            txn.since = txn.since + io.env.now().since(txn.attempt.worker_since);
+        if let Some(txn) = &mut txn {
+            let took = io.env.now().since(txn.attempt.worker_since);
+            (txn.since, txn.worker_time) = (txn.since + took, txn.worker_time + took);
         }
         match (txn, state) {
             (Some(txn), ExecutionStage::Ended(workspace, execution)) => {
@@ -197,7 +198,7 @@ impl Coordinator {
             }
             Halt::Missing(needs) if coroutines(self) < COROUTINES_MAX => (Thread::Coroutine, needs),
             Halt::Missing(needs) => (txn.thread, needs),
-            Halt::TooLong => (Thread::Worker, Needs::default()),
+            Halt::TooLong => (Thread::Worker, txn.unloaded_keys(io.env)),
             Halt::Failed(error) if self.scripts.is_killed(id) => {
                 return self.fail_occ(io, raft, id, RequestError::from_resp(error));
             }
@@ -214,10 +215,7 @@ impl Coordinator {
         };
         if let Some(txn) = self.occ.txns.get_mut(&id) {
             // Decoding a large value may have taken long.
-            if std::mem::replace(&mut txn.thread, thread) != thread
-                && !txn.is_run_timed()
-                && !txn.has_script()
-            {
+            if std::mem::replace(&mut txn.thread, thread) != thread && txn.retries == 0 && !txn.has_script() {
                 txn.since = io.env.now();
             }
         }

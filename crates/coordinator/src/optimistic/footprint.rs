@@ -19,7 +19,7 @@ pub(super) struct Footprint {
 impl Footprint {
     /// That of a transaction's attempts so far.
     pub(super) fn of(txn: &OccTxn) -> Self {
-        let mut footprint = Self { has_listed: !txn.listed.is_empty(), ..Self::default() };
+        let mut footprint = Self { has_listed: !txn.whole_databases.is_empty(), ..Self::default() };
         footprint.add(&txn.steps);
         for (_, key) in txn.read_plan.keys.keys() {
             footprint.has_undeclared |= footprint.slots.insert(slot_of(key));

@@ -1,31 +1,53 @@
 //! The pessimistic fallback. An optimistic transaction whose keys keep changing would starve; one client that
-//! writes continuously is enough. After repeated conflicts it therefore takes shared locks on its keys before
-//! reading them. Its commit then takes over those locks, ahead of all waiting transactions.
+//! writes continuously is enough. After conflicts it therefore takes update locks on its keys before reading
+//! them, and renews those while it runs. Its commit then takes them over, ahead of all waiting transactions.
 //!
 //! Only liveness depends on the locks. Versions are validated as usual, so locks that time out because the
 //! transaction or its node was slow do no harm.
 
-use super::txn::{Remainder, Stage, Thread, TxnKind};
+use super::txn::{OccTxn, Remainder, Run, Stage, TxnKind};
 use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
 use base::{Duration, GroupId};
+use catalog::Feature;
 use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::lock_set;
+use shard::scripting::step::Step;
 use std::collections::BTreeMap;
 use twophase::coordinator::Input;
 use twophase::{Lock, Locks, Mode};
 
-/// A transaction locks its keys after this many consecutive conflicts.
+/// A transaction locks its keys after this many conflicts, or after one if an attempt is costly.
 const CONFLICTS_MAX: u32 = 2;
 
-/// A slower attempt on a worker doesn't count towards locking: forwarding sessions wait only for young locks,
-/// so other clients' pipelined writes would get `TRYAGAIN`. One on the engine's thread always counts. It is
-/// slow only because it has waited, mostly for the locks of others.
-const ATTEMPT_TIME_MAX: Duration = Duration::from_millis(50);
+/// An attempt that spends longer on workers is long: no forwarding session or batch waits for its locks.
+const LONG_AFTER: Duration = Duration::from_millis(50);
 
-/// How long the transaction waits for its locks.
+/// Locks are renewed for twice the longest attempt so far, plus this.
+const RENEWAL_MARGIN: Duration = Duration::from_secs(1);
+
+/// How long a batch or a page waits for its locks.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(600);
+
+impl OccTxn {
+    /// Decides what the next attempt locks.
+    fn record_conflict(&mut self) {
+        (self.conflicts, self.has_lacked_shard) = (self.conflicts + 1, false);
+        let workspace = self.attempt.workspace.as_deref();
+        // Any new key conflicts with KEYS, SCAN or DBSIZE.
+        let has_listed = workspace.is_some_and(|it| it.listed_databases().next().is_some());
+        if has_listed || self.attempt.is_large || self.is_request_on_worker() {
+            self.conflicts = self.conflicts.max(CONFLICTS_MAX);
+        }
+        // Its keys differ from one attempt to the next, so only a lock on their database covers them.
+        if let (TxnKind::Alone(_), Some(_), Some(workspace)) = (self.kind, self.lock_id, workspace) {
+            let unlocked =
+                workspace.accessed_keys().filter(|(key, _)| !self.read_plan.keys.contains_key(key));
+            self.whole_databases.extend(unlocked.map(|((database, _), _)| database));
+        }
+    }
+}
 
 impl Coordinator {
     /// Retries a transaction whose keys changed before it could commit.
@@ -33,23 +55,49 @@ impl Coordinator {
         if self.return_short_pipelines(io, id) {
             return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
         }
-        if let Some(txn) = self.occ.txns.get_mut(&id) {
-            txn.has_lacked_shard = false;
-            // Any new key conflicts with KEYS, SCAN or DBSIZE, so they lock at once.
-            let has_listed = txn
-                .attempt
-                .workspace
-                .as_ref()
-                .is_some_and(|workspace| workspace.listed_databases().next().is_some());
-            txn.conflicts = match io.env.now().since(txn.attempt.since) {
-                _ if has_listed => CONFLICTS_MAX,
-                // Another upload without locks would be costly, and as likely to conflict.
-                _ if txn.attempt.is_large && txn.thread == Thread::Engine => CONFLICTS_MAX,
-                took if txn.thread == Thread::Engine || took <= ATTEMPT_TIME_MAX => txn.conflicts + 1,
-                _ => 0,
-            };
-        }
+        self.occ.txns.entry(id).and_modify(OccTxn::record_conflict);
         self.retry_occ(io, raft, id);
+    }
+
+    /// Renews the locks of requests. Those of one that has become endless lapse.
+    pub(super) fn renew_occ_locks(&mut self, env: &Env) {
+        if !env.supports(Feature::RenewedLocks) || base::bug!(env.config().bugs.locks_are_not_renewed) {
+            return;
+        }
+        let renewal = |(id, txn): (&u64, &OccTxn)| {
+            let is_in_time = |since| env.now().since(since) < txn.longest_attempt * 2 + RENEWAL_MARGIN;
+            let renews =
+                txn.attempt.since.is_none_or(is_in_time) && !matches!(txn.kind, TxnKind::Page { .. });
+            let is_long = txn.worker_time > LONG_AFTER * txn.retries;
+            txn.lock_id
+                .filter(|_| renews && !self.scripts.is_killed(*id))
+                .map(|ticket| Input::Renew { ticket, is_long })
+        };
+        for input in Vec::from_iter(self.occ.txns.iter().filter_map(renewal)) {
+            self.step_coordinator(env, input);
+        }
+    }
+
+    /// Takes the runs out of a batch that would make it wait for a long script. Returns whether none is left.
+    pub(super) fn return_locked_runs(&mut self, io: &mut Io, raft: &MultiRaft, id: u64) -> bool {
+        let Some(txn) = self.occ.txns.get_mut(&id) else { return false };
+        let TxnKind::Batch(batch_key) = txn.kind else { return false };
+        let is_locked = |step: &Step| {
+            let database = step.request.database;
+            let leader = |key| raft.replica(raft.view().group_of(database, key));
+            step.may_write()
+                && step
+                    .keys()
+                    .into_iter()
+                    .any(|key| leader(key).is_some_and(|it| it.is_locked_long(database, key)))
+        };
+        if batch_key.is_blocking || !raft.has_long_locks(io.env) {
+            return false;
+        }
+        let locked = txn.take_runs_if(|run: &Run| run.steps.iter().any(is_locked));
+        let is_empty = txn.members.is_empty();
+        locked.into_iter().for_each(|run| self.return_run(io, run, Vec::new(), Remainder::Alone));
+        is_empty
     }
 
     /// Requests locks on the read plan's keys if the transaction has conflicted often enough. Returns whether
@@ -65,7 +113,7 @@ impl Coordinator {
             let lock = Lock { database: *database, key: Some(key.clone()), mode: Mode::Shared };
             locks.entry(raft.view().group_of(*database, key)).or_default().push(lock);
         }
-        for database in &txn.listed {
+        for database in &txn.whole_databases {
             for group in raft.view().groups_of(*database) {
                 locks.entry(group).or_default().push(Lock {
                     database: *database,
@@ -79,6 +127,12 @@ impl Coordinator {
             return false;
         }
         base::mark!("occ_locks_keys");
+        let mode = if txn.steps.iter().any(Step::may_write) { Mode::Exclusive } else { Mode::Shared };
+        for locks in locks.values_mut().filter(|_| env.supports(Feature::RenewedLocks)) {
+            locks.extend(Vec::from_iter(locks.iter().map(|lock| lock_set::update_lock(lock, mode))));
+        }
+        let timeout =
+            if matches!(txn.kind, TxnKind::Alone(_)) { env.config().request_timeout } else { LOCK_TIMEOUT };
         let (last_slots, epoch) = (raft.view().slots.last_slots(), txn.epoch());
         let part = |(group, locks)| {
             (group, lock_set::freeze_part(Locks::new(locks), last_slots.get(&group).copied(), epoch))
@@ -87,7 +141,7 @@ impl Coordinator {
         if let Some(txn) = self.occ.txns.get_mut(&id) {
             (txn.stage, txn.lock_id) = (Stage::Locking, Some(ticket));
         }
-        let (parts, deadline) = (locks.into_iter().map(part).collect(), env.now() + LOCK_TIMEOUT);
+        let (parts, deadline) = (locks.into_iter().map(part).collect(), env.now() + timeout);
         self.step_coordinator(env, Input::Freeze { ticket, parts, deadline });
         true
     }
@@ -103,6 +157,7 @@ impl Coordinator {
     pub(super) fn unlock_occ_keys(&mut self, env: &Env, id: u64) {
         if let Some(ticket) = self.occ.txns.get_mut(&id).and_then(|txn| txn.lock_id.take()) {
             self.step_coordinator(env, Input::Unfreeze { ticket });
+            self.step_coordinator(env, Input::Cancel { ticket });
         }
     }
 }

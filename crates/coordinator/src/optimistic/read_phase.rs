@@ -6,7 +6,7 @@
 
 use super::QuestionId;
 use super::local_read::{self, MISSES_MAX};
-use super::txn::{Remainder, Stage, Thread};
+use super::txn::{OccTxn, Remainder, Stage, Thread};
 use crate::coordinator::Coordinator;
 use crate::event::Event;
 use base::{DatabaseId, GroupId};
@@ -63,6 +63,21 @@ struct KeysQuery {
     bytes: usize,
 }
 
+impl OccTxn {
+    /// The keys that its steps name, and its workspace lacks. A worker would take a run to miss them.
+    pub(super) fn unloaded_keys(&self, env: &Env) -> Needs {
+        let mut needs = Needs::default();
+        for step in self.steps.iter().filter(|step| !step.keys().is_empty()) {
+            for named in named_keys(&step.request.invocation(), env.config().round_trip_bytes) {
+                if self.attempt.workspace.as_ref().is_some_and(|it| !it.has_key(named.database, named.key)) {
+                    needs.add_key((named.database, Bytes::copy_from_slice(named.key)), named.level);
+                }
+            }
+        }
+        needs
+    }
+}
+
 impl Coordinator {
     /// Creates the workspace of an attempt, and fetches the keys that are known to need it.
     pub(super) fn begin_reading(&mut self, io: &mut Io, raft: &mut MultiRaft, id: u64) {
@@ -75,7 +90,7 @@ impl Coordinator {
         let small_bytes_max =
             layout.round_trip_bytes.saturating_mul(txn.steps.len().min(FETCH_SHARES_MAX) as u32);
         layout.small_bytes_max = small_bytes_max;
-        txn.attempt.since = io.env.now();
+        txn.attempt.since = Some(io.env.now());
         txn.attempt.workspace = Some(Box::new(Workspace::new(layout, txn.seed)));
         let first_key = txn.steps.first().and_then(|step| step.keys().first().copied());
         let home = first_key.and_then(|key| raft.replica(raft.view().group_of(database, key)));

@@ -18,6 +18,10 @@ const IMMEDIATE_RETRIES: u32 = 3;
 /// A batch is split after this many retries: the smaller a read set, the rarer its conflicts.
 const BATCH_RETRIES_MAX: u32 = 4;
 
+/// A request on a worker gets this many attempts, however long they run: one without locks, one with locks on
+/// its keys, and one with a lock on its database.
+const LONG_ATTEMPTS: u32 = 3;
+
 /// The maximum backoff, in milliseconds.
 const BACKOFF_MS_MAX: u64 = 64;
 
@@ -46,19 +50,21 @@ impl Coordinator {
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         base::mark!("occ_retried");
         txn.retries += 1;
+        txn.longest_attempt = txn.longest_attempt.max(now.since(txn.attempt.since.unwrap_or(now)));
         if io.env.tracer().is_on() {
             io.env.trace(TraceKey::Optimistic(id), None, Kind::Again, txn.retries.into());
         }
         if let Some(workspace) = &txn.attempt.workspace {
             workspace.accessed_keys().for_each(|(key, level)| txn.read_plan.add_key(key, level));
-            txn.listed.extend(workspace.listed_databases());
+            txn.whole_databases.extend(workspace.listed_databases());
         }
         let is_over = match txn.kind {
             TxnKind::Batch(_) => txn.retries > BATCH_RETRIES_MAX,
             TxnKind::Alone(owner) => owner.is_gone(io),
             TxnKind::Page { locks } => !locks,
         };
-        if is_over || now.since(txn.since) >= io.env.config().request_timeout {
+        let computed = if txn.retries < LONG_ATTEMPTS { Duration::ZERO } else { txn.worker_time };
+        if is_over || now.since(txn.since) + computed >= io.env.config().request_timeout {
             let error = if is_over { RequestError::Contention } else { txn.retries_error() };
             return self.fail_occ(io, raft, id, error);
         }
@@ -87,16 +93,16 @@ impl Coordinator {
     pub(crate) fn tick_occ(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         self.tick_busy_scripts(io.env);
         self.tick_forwards(io, raft);
+        self.renew_occ_locks(io.env);
         let (now, timeout) = (io.env.now(), io.env.config().request_timeout);
         self.occ.batch_queues.tick(now, raft);
         let is_late = |txn: &OccTxn| match txn.stage {
             Stage::Committing(..) => false,
             _ if txn.is_batch() => now.since(txn.began) >= SPLIT_AFTER || now.since(txn.since) >= timeout,
             Stage::Waiting if txn.is_queued_attempt() => false,
-            Stage::Runnable | Stage::Running if !txn.is_run_timed() => false,
-            Stage::Waiting | Stage::Locking | Stage::Runnable | Stage::Running => {
-                now.since(txn.since) >= timeout
-            }
+            // Commands always end, and scripts have `script-timeout`.
+            Stage::Runnable | Stage::Running => false,
+            Stage::Waiting | Stage::Locking => now.since(txn.since) >= timeout,
             // The queries time out themselves, and name the cause.
             Stage::Fetching(_) => false,
         };

@@ -6,7 +6,7 @@ use super::read_phase::PendingReads;
 use super::receive::reply_to_run;
 use super::{OccOwner, OccTable};
 use crate::coordinator::Coordinator;
-use base::{DatabaseId, GroupId, MappingEpoch, Revision, Time, UnixMillis};
+use base::{DatabaseId, Duration, GroupId, MappingEpoch, Revision, Time, UnixMillis};
 use bytes::Bytes;
 use env::api::ClientId;
 use env::trace::TraceKey;
@@ -79,7 +79,7 @@ pub(super) struct OccTxn {
     /// The steps of all members, in order.
     pub(super) steps: Vec<Step>,
     pub(super) conditions: Conditions,
-    /// When its oldest member began to wait, plus the time that its first attempt has spent on workers.
+    /// When its oldest member began to wait, plus the time that it has spent on workers.
     pub(super) since: Time,
     /// When it was created.
     pub(super) began: Time,
@@ -90,14 +90,16 @@ pub(super) struct OccTxn {
     pub(super) has_lacked_shard: bool,
     /// The number of attempts in which a local follower lacked the leader's version.
     pub(super) misses: u32,
-    /// The number of consecutive conflicts that followed soon after their attempt began.
     pub(super) conflicts: u32,
+    pub(super) longest_attempt: Duration,
+    /// The time that all its attempts have spent on workers.
+    pub(super) worker_time: Duration,
     /// The id of the commit that holds, or is acquiring, locks on its keys.
     pub(super) lock_id: Option<u64>,
     /// The keys that earlier attempts have accessed. The next one gets them from their leaders.
     pub(super) read_plan: Needs,
-    /// The databases that they have listed.
-    pub(super) listed: BTreeSet<DatabaseId>,
+    /// The databases in which any key may matter to it.
+    pub(super) whole_databases: BTreeSet<DatabaseId>,
     pub(super) thread: Thread,
     /// Results of earlier rounds are ignored.
     pub(super) round: u32,
@@ -132,7 +134,7 @@ pub(super) enum Thread {
 #[derive(Debug, Default)]
 pub(super) struct Attempt {
     /// When it began to read.
-    pub(super) since: Time,
+    pub(super) since: Option<Time>,
     /// When it last went to a worker.
     pub(super) worker_since: Time,
     /// `None` while a worker or `paused` has it.
@@ -190,9 +192,11 @@ impl OccTxn {
             has_lacked_shard: false,
             misses: 0,
             conflicts: 0,
+            longest_attempt: Duration::ZERO,
+            worker_time: Duration::ZERO,
             lock_id: None,
             read_plan: Needs::default(),
-            listed: BTreeSet::new(),
+            whole_databases: BTreeSet::new(),
             thread: Thread::Engine,
             round: 0,
             queue_keys: Vec::new(),
@@ -213,10 +217,9 @@ impl OccTxn {
             && self.retries == 0
     }
 
-    /// Whether the time that it spends on a worker counts towards `request-timeout`. A first attempt takes as
-    /// long as it needs: commands always end, and scripts have `script-timeout`.
-    pub(super) fn is_run_timed(&self) -> bool {
-        self.retries > 0
+    /// Whether it is a client's request that is too long for the engine's thread.
+    pub(super) fn is_request_on_worker(&self) -> bool {
+        self.thread != Thread::Engine && matches!(self.kind, TxnKind::Alone(_))
     }
 
     /// The error that ends a script which isn't committing yet, if its call has taken too long. A node that
@@ -227,6 +230,7 @@ impl OccTxn {
         let is_interrupted = is_stopping && took >= config.request_timeout;
         let may_end = (is_late || is_interrupted) && !matches!(self.stage, Stage::Committing(..));
         (may_end && self.has_script()).then_some(match is_late && !env.just_resumed() {
+            true if self.conflicts > 0 => RequestError::Contention,
             true => RequestError::ScriptTimedOut,
             false => RequestError::Interrupted,
         })
@@ -377,7 +381,8 @@ impl Coordinator {
             // The next tick times it out.
             return;
         }
-        if txn.retries > 0 && self.return_settled_runs(io, raft, id) {
+        if txn.retries > 0 && self.return_settled_runs(io, raft, id) || self.return_locked_runs(io, raft, id)
+        {
             return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
         }
         if !self.lock_occ_keys(io.env, raft, id) {

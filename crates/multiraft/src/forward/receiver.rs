@@ -109,11 +109,13 @@ impl Replica {
                 let waiter = Waiter::Forwarded { session, id };
                 match body {
                     ForwardOp::Write { sequence, is_retry, .. } => {
+                        // Each unlogged rejection would stall the session for a round trip.
+                        let is_logged = is_retry || !cx.env.disk().is_full();
                         self.reject_write(
                             cx,
                             waiter,
                             RequestId { session, sequence, watermark },
-                            is_retry,
+                            is_logged,
                             rejection,
                         );
                     }

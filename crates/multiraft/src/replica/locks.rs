@@ -3,7 +3,7 @@
 //! A command that meets a lock waits. A local client's command is parked here with its connection suspended,
 //! so that later commands can't overtake it. A forwarded request waits at the head of its session, because a
 //! lock rarely lasts longer than one entry. An old lock (its coordinator died, or a shard has no quorum) must
-//! not block a session: the request is rejected, and its gateway retries it.
+//! not block a session, nor must that of a long script: the request is rejected, and its gateway retries it.
 
 use super::Replica;
 use super::participant::TxnState;
@@ -79,6 +79,12 @@ impl Replica {
     /// Whether the locks allow the leader to expire or evict a key.
     pub(crate) fn may_remove_key(&self, database: DatabaseId, key: &[u8]) -> bool {
         self.txns.lock_free || self.txns.participant.allows_write(self.machine.txns(), database, Some(key))
+    }
+
+    /// Whether this replica leads, and a long script keeps others from writing a key.
+    pub fn is_locked_long(&self, database: DatabaseId, key: &[u8]) -> bool {
+        !self.txns.lock_free
+            && self.txns.participant.is_held_long(self.machine.txns(), database, Some(key), Mode::Exclusive)
     }
 
     /// Whether a read of the applied state must wait for a lock.
@@ -215,12 +221,12 @@ impl Replica {
         }
         let (participant, table) = (&self.txns.participant, self.machine.txns());
         let mut oldest: Option<Time> = None;
-        let is_known = self.visit_write_locks(&op, &mut |database, key, mode| {
+        let is_short = self.visit_write_locks(&op, &mut |database, key, mode| {
             let since = participant.held_since(table, database, key, mode);
             oldest = [oldest, since].into_iter().flatten().min();
-            true
+            !participant.is_held_long(table, database, key, mode)
         });
-        Some(is_known && oldest.is_none_or(|since| env.now().since(since) < young_lock_age(env)))
+        Some(is_short && oldest.is_none_or(|since| env.now().since(since) < young_lock_age(env)))
     }
 }
 

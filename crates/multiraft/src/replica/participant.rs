@@ -353,9 +353,17 @@ impl MultiRaft {
     /// Hands a request to a shard's local participant.
     pub fn deliver_txn_request(&mut self, io: &mut Io, group: GroupId, request: twophase::Request) {
         self.free_memory(io);
+        if let RequestBody::Renew { is_long: true, .. } = request.body {
+            self.shared.long_locks_until = io.env.now() + ParticipantConfig::new(group).renewal_lease;
+        }
         if let Some(replica) = self.replicas.get_mut(group.0 as usize).and_then(ReplicaState::active_mut) {
             replica.handle_txn_request(&mut self.shared.context(io), request);
         }
+    }
+
+    /// Whether `Replica::is_locked_long` may hold for any key.
+    pub fn has_long_locks(&self, env: &Env) -> bool {
+        env.now() < self.shared.long_locks_until
     }
 
     /// Hands another shard's reply to a shard's local participant.

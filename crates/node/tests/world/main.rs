@@ -68,6 +68,8 @@ mod leader_placement;
 mod libraries;
 /// Operations on forks of their keys.
 mod long_operations;
+/// Long scripts beside writers.
+mod long_scripts;
 /// `ALLSHARDS` functions.
 mod map_reduce;
 /// `maxmemory`.

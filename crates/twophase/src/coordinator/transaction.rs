@@ -14,9 +14,9 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use base::{Duration, GroupId, Outbox, Time};
 use bytes::Bytes;
 
-/// The maximum age of an inherited timestamp. Shards might have garbage-collected anything older, leaving the
-/// outcome unknowable.
-const AGE_MAX_MS: u64 = 1_000;
+/// An inherited timestamp is raised to this age: shards would soon garbage-collect an older one, leaving the
+/// outcome unknowable. It still precedes all waiters, which get a new one after `wait_max`.
+const AGE_MAX_MS: u64 = 2_000;
 
 /// Options for starting a transaction.
 #[derive(Clone, Copy, Debug)]
@@ -88,7 +88,7 @@ impl Coordinator {
         };
         self.counters.begun += 1;
         let id = self.next_id(now, persistent);
-        let age = age.filter(|age| age.plus_millis(AGE_MAX_MS) > id.timestamp);
+        let age = age.map(|age| age.max(id.timestamp.minus_millis(AGE_MAX_MS)));
         let id = TxId { timestamp: age.unwrap_or(id.timestamp), ..id };
         // With a short deadline, leave most of the time for the transaction itself.
         let time = deadline.since(now);
@@ -119,6 +119,14 @@ impl Coordinator {
     pub(super) fn mark_freeze(&mut self, ticket: u64) {
         if let Some(transaction) = self.transactions.get_mut(&ticket) {
             transaction.is_freeze = true;
+        }
+    }
+
+    pub(super) fn renew(&self, ticket: u64, is_long: bool, out: &mut Outbox<Effect>) {
+        let in_flight = self.transactions.get(&ticket).map(|txn| (txn.id, &txn.participants));
+        let frozen = self.frozen.get(&ticket).map(|(id, participants)| (*id, participants));
+        if let Some((id, participants)) = in_flight.or(frozen) {
+            participants.iter().for_each(|group| self.send(group, RequestBody::Renew { id, is_long }, out));
         }
     }
 

@@ -84,6 +84,7 @@ fn request_encoding_is_stable() {
             format!("06 {READ_HEX} {LOCKS_HEX} 01000000 71"),
         ),
         (RequestBody::Release { read: READ }, format!("07 {READ_HEX}")),
+        (RequestBody::Renew { id: ID, is_long: true }, format!("08 {ID_HEX} 01")),
     ];
     for (body, golden) in cases {
         assert_golden(&Request { from, body }, &format!("{coordinator} {golden}"));

@@ -12,13 +12,13 @@
 use super::{Effect, Participant, Proposal};
 use crate::clock::HybridClock;
 use crate::ids::TxId;
-use crate::locks::{LockTable, Locks};
+use crate::locks::{LockTable, Locks, Mode};
 use crate::message::{Rejection, Requester};
 use crate::operation::{Operation, Prepare};
 use crate::table::{TxnStatus, TxnTable};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use base::{Outbox, Time};
+use base::{DatabaseId, Outbox, Time};
 
 /// Prepares that wait for locks.
 #[derive(Debug, Default)]
@@ -35,6 +35,8 @@ struct Waiting {
     until: Time,
     /// Its position in the arrival order of reads and transactions.
     arrival: u64,
+    /// Whether it takes over the locks of a long freeze. No write may pass it while it waits for a read.
+    is_successor: bool,
 }
 
 /// The admission decision for a Prepare.
@@ -66,11 +68,16 @@ impl Queue {
         self.take(id).is_some()
     }
 
-    fn push(&mut self, prepare: Prepare, from: Requester, until: Time, arrival: u64) {
-        let id = prepare.id;
-        self.wanted.insert(id, &prepare.locks);
-        self.timeouts.insert((until, id));
-        self.waiting.insert(id, Waiting { prepare, from, until, arrival });
+    /// Whether a single-shard write may pass the queue.
+    pub(super) fn allows_write(&self, database: DatabaseId, key: Option<&[u8]>) -> bool {
+        !self.wanted.conflicts_with_key(database, key, Mode::Exclusive, |id| self.waiting[&id].is_successor)
+    }
+
+    fn push(&mut self, waiting: Waiting) {
+        let id = waiting.prepare.id;
+        self.wanted.insert(id, &waiting.prepare.locks);
+        self.timeouts.insert((waiting.until, id));
+        self.waiting.insert(id, waiting);
     }
 
     fn take(&mut self, id: TxId) -> Option<Waiting> {
@@ -111,7 +118,15 @@ impl Participant {
             }
             Admission::Wait => {
                 self.counters.waited += 1;
-                self.queue.push(prepare, from, now + self.config.wait_max, arrival);
+                let is_successor =
+                    self.resolving.keys().any(|ended| ended.session == id.session && self.is_long(*ended));
+                self.queue.push(Waiting {
+                    prepare,
+                    from,
+                    until: now + self.config.wait_max,
+                    arrival,
+                    is_successor,
+                });
             }
             Admission::Reject(rejection) => self.reject(from, id, rejection, out),
         }

@@ -23,6 +23,8 @@ const FIRST_RECOVERERS: usize = 4;
 #[derive(Debug)]
 pub(super) struct PreparedTxn {
     pub(super) since: Time,
+    /// Whether it is a freeze that lasts much longer than a commit.
+    pub(super) is_long: bool,
     /// The time of the next query.
     next: Time,
     is_queried: bool,
@@ -51,6 +53,7 @@ impl Participant {
         let next = now + self.config.query_after + self.config.query_every * rounds;
         let txn = PreparedTxn {
             since: now,
+            is_long: false,
             next,
             is_queried: false,
             prepared_at: BTreeSet::new(),
@@ -58,6 +61,13 @@ impl Participant {
         };
         self.prepared.insert(id, txn);
         self.timers.insert((next, id));
+    }
+
+    pub(super) fn handle_renew(&mut self, now: Time, id: TxId, is_long: bool) {
+        let Some(txn) = self.prepared.get_mut(&id) else { return };
+        self.timers.remove(&(txn.next, id));
+        (txn.next, txn.is_long) = (now + self.config.renewal_lease, is_long);
+        self.timers.insert((txn.next, id));
     }
 
     pub(super) fn tick_recovery<U>(&mut self, now: Time, table: &TxnTable<U>, out: &mut Outbox<Effect>) {

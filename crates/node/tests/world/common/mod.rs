@@ -179,6 +179,10 @@ pub struct World {
     pub members: BTreeMap<NodeId, Member>,
     /// How long a frame takes from one node to another.
     pub link_delay: Duration,
+    /// How long a script takes on a worker.
+    pub script_time: Duration,
+    /// The results of those scripts: when each is due, and at which node.
+    running_scripts: Vec<(Time, NodeId, Input)>,
     /// The frames on their way: time of arrival, sender, receiver and bytes.
     in_transit: Vec<(Time, NodeId, NodeId, Bytes)>,
     links: BTreeSet<(NodeId, NodeId)>,
@@ -287,6 +291,8 @@ impl World {
             now: Time::from_millis(1_000),
             members: BTreeMap::new(),
             link_delay: Duration::ZERO,
+            script_time: Duration::ZERO,
+            running_scripts: Vec::new(),
             in_transit: Vec::new(),
             links: BTreeSet::new(),
             cuts: BTreeSet::new(),
@@ -636,6 +642,7 @@ impl World {
             self.members.values().filter(|member| !member.paused).filter_map(|member| member.node.as_ref());
         let next = running
             .filter_map(Node::deadline)
+            .chain(self.running_scripts.iter().map(|(at, ..)| *at))
             .chain(self.in_transit.first().map(|(at, ..)| *at))
             .min()
             .unwrap_or(end);
@@ -643,6 +650,9 @@ impl World {
             next.clamp(self.now + Duration::from_micros(1), end.max(self.now + Duration::from_micros(1)));
         for (_, from, to, bytes) in self.in_transit.extract_if(.., |(at, ..)| *at <= self.now) {
             self.members.get_mut(&to).expect("a member").inbox.push(Input::Peer { from, bytes });
+        }
+        for (_, node, done) in self.running_scripts.extract_if(.., |(at, ..)| *at <= self.now) {
+            self.members.get_mut(&node).expect("a member").inbox.push(done);
         }
         if self.now >= self.next_wall {
             self.next_wall = self.now + Duration::from_secs(1);
@@ -817,11 +827,11 @@ impl World {
             Effect::ScriptTask(mut work) => {
                 member.script_runs += 1;
                 work.run(&mut member.interpreter);
-                member
-                    .held_operations
-                    .as_mut()
-                    .unwrap_or(&mut member.inbox)
-                    .push(Input::ScriptTaskDone(work));
+                let done = Input::ScriptTaskDone(work);
+                match self.script_time {
+                    Duration::ZERO => member.held_operations.as_mut().unwrap_or(&mut member.inbox).push(done),
+                    time => self.running_scripts.push((self.now + time, id, done)),
+                }
             }
             Effect::LongOperation(mut operation) => {
                 operation.run();

@@ -1,0 +1,159 @@
+//! A long script finishes within three attempts beside writers, which wait for it.
+
+use crate::common::{Connection, World, config, converse, pipeline, request};
+use base::Duration;
+use node::Config;
+
+const STEP: Duration = Duration::from_millis(20);
+const INCREMENT: &str = "redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[2])";
+/// Uses another key after each increment of `a`.
+const FOLLOW: &str = "redis.call('SET', 'copy' .. redis.call('GET', 'a'), redis.call('GET', 'b'))";
+
+fn cluster(nodes: u64, shards: u32, script_ms: u64, delay_ms: u64) -> World {
+    let mut world = World::cluster_with(nodes, Config { shards, inline_instructions_max: 1000, ..config() });
+    (world.link_delay, world.skips_checks) = (Duration::from_millis(delay_ms), true);
+    world.run_for(Duration::from_secs(5));
+    let client = world.connect(1);
+    world.call(client, "MSET a 0 b 0");
+    world.run_for(Duration::from_secs(1));
+    world.script_time = Duration::from_millis(script_ms);
+    world
+}
+
+fn start(world: &mut World, node: u32, body: &str) -> Connection {
+    let client = world.connect(node);
+    world
+        .send(client, &request(&["EVAL", &format!("for i = 1, 9000 do end {body} return 7"), "2", "a", "b"]));
+    client
+}
+
+/// Has a client on each node repeat each of these requests without an error, until the scripts have finished.
+fn finish_beside(world: &mut World, mut scripts: Vec<Connection>, requests: &[&str]) {
+    let all = (1..=world.members.len() as u32).flat_map(|node| requests.iter().map(move |it| (node, it)));
+    let mut writers = Vec::from_iter(all.map(|(node, text)| (world.connect(node), text, true)));
+    while !scripts.is_empty() || writers.iter().any(|(.., is_idle)| !is_idle) {
+        for (writer, text, is_idle) in &mut writers {
+            let replies = world.take(*writer);
+            assert!(!replies.contains('-'), "{text}: {replies}");
+            *is_idle |= replies.ends_with("PONG\r\n");
+            if !scripts.is_empty() && std::mem::take(is_idle) {
+                world.send(*writer, &pipeline(&format!("{text}; PING")));
+            }
+        }
+        world.run_for(STEP);
+        scripts.retain(|script| {
+            let reply = world.take(*script);
+            assert!(["", ":7\r\n"].contains(&&*reply), "beside {requests:?}: {reply}");
+            reply.is_empty()
+        });
+    }
+}
+
+#[test]
+fn a_long_script_runs_once_without_a_conflict() {
+    let mut world = cluster(5, 4, 100, 1);
+    for node in 1..=5 {
+        let script = start(&mut world, node, INCREMENT);
+        world.run_for(Duration::from_secs(1));
+        assert_eq!((world.take(script), world.member(node).script_runs), (":7\r\n".into(), 1));
+    }
+}
+
+#[test]
+fn a_long_script_runs_twice_beside_writers_of_any_kind() {
+    let script = "EVAL return·redis.call('INCR',KEYS[1]) 1 a";
+    for (nodes, shards, script_ms, delay_ms) in
+        [(1, 1, 4000, 0), (3, 1, 500, 1), (3, 4, 2200, 1), (3, 4, 500, 40)]
+    {
+        for requests in [
+            &["INCR a"][..],
+            &["INCR a; INCR b"],
+            &["MSET a 1 b 1"],
+            &["INCR a", "MGET b c d"],
+            &["INCR b", script],
+        ] {
+            // A short script on its node waits for both attempts.
+            if script_ms == 4000 && requests.contains(&script) {
+                continue;
+            }
+            let mut world = cluster(nodes, shards, script_ms, delay_ms);
+            let script = start(&mut world, nodes as u32, INCREMENT);
+            finish_beside(&mut world, vec![script], requests);
+            assert_eq!(
+                world.member(nodes as u32).script_runs,
+                2,
+                "{shards} shards, {script_ms} ms: {requests:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn long_scripts_of_several_nodes_take_turns() {
+    let mut world = cluster(3, 4, 500, 1);
+    let scripts = (1..=3).map(|node| start(&mut world, node, INCREMENT)).collect();
+    finish_beside(&mut world, scripts, &["INCR a"]);
+    assert_eq!([1, 2, 3].map(|node| world.member(node).script_runs), [2; 3]);
+}
+
+#[test]
+fn a_script_whose_keys_differ_in_each_attempt_locks_its_database() {
+    let mut world = cluster(3, 1, 200, 1);
+    let script = start(&mut world, 1, FOLLOW);
+    let all_copies: String = (0..200).map(|nth| format!(" copy{nth} 1")).collect();
+    // These writers meet no lock on a key of the first attempt.
+    finish_beside(
+        &mut world,
+        vec![script],
+        &["INCR a", &format!("MSET{}", all_copies.replace(" copy0 1", ""))],
+    );
+}
+
+/// A script at a follower that holds its locks, and a client at the other follower.
+fn locking_script() -> (World, u32, Connection) {
+    let mut world = cluster(3, 1, 500, 1);
+    let node = world.leader_of("a") % 3 + 1;
+    let client = world.connect(node % 3 + 1);
+    start(&mut world, node, INCREMENT);
+    world.run_for(STEP);
+    world.script_time = Duration::from_secs(50);
+    world.call(client, "INCR a");
+    world.run_for(Duration::from_millis(600));
+    assert_eq!(world.member(node).script_runs, 2);
+    (world, node, client)
+}
+
+#[test]
+fn only_the_writers_of_a_locked_key_wait() {
+    let (mut world, node, client) = locking_script();
+    let script = "EVAL return·redis.call('INCR',KEYS[1]) 1";
+    for text in ["INCR a", &format!("{script} a")].repeat(20) {
+        let writer = world.connect(node % 3 + 1);
+        world.send(writer, &pipeline(text));
+    }
+    for (text, reply) in [(&*format!("{script} c"), ":1\r\n"), ("INCR c", ":2\r\n"), ("STRLEN a", ":1\r\n")] {
+        world.send(client, &pipeline(text));
+        world.run_for(STEP);
+        assert_eq!(world.take(client), reply, "{text}");
+    }
+}
+
+#[test]
+fn writers_resume_if_a_locking_script_is_killed_or_endless_or_loses_its_node() {
+    type End = fn(&mut World, u32);
+    let kill: End = |world, node| {
+        let admin = world.connect(node);
+        converse(world, admin, "SCRIPT KILL");
+    };
+    let ends: [End; 3] =
+        [kill, |world, node| world.kill(node), |world, _| world.run_for(Duration::from_secs(2))];
+    for (nth, end) in ends.into_iter().enumerate() {
+        let (mut world, node, client) = locking_script();
+        world.send(client, &pipeline("INCR a"));
+        world.run_for(Duration::from_millis(500));
+        assert_eq!(world.take(client), "");
+        end(&mut world, node);
+        world.run_for(Duration::from_secs(1));
+        assert_eq!(world.take(client), ":2\r\n", "case {nth}");
+    }
+}

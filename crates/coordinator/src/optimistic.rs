@@ -14,6 +14,7 @@
 //! | `batch`, `footprint` | combine the short requests that meet at a node into one transaction |
 //! | `key_queue` | orders the transactions that run alone |
 //! | `txn` | begins and ends a transaction |
+//! | `pending` | runs a batch again on its leader's writes in flight |
 //! | `read_phase`, `local_read` | fetch what the local replicas can't supply |
 //! | `execute` | runs the commands, on the engine's thread or on a worker |
 //! | `commit_phase` | validates and writes |
@@ -53,6 +54,7 @@ mod key_queue;
 mod local_read;
 mod lock_fallback;
 mod page;
+mod pending;
 mod pipeline;
 mod read_phase;
 mod receive;
@@ -168,10 +170,16 @@ impl OccOwner {
 }
 
 impl OccTable {
-    /// When the earliest backoff ends, or now if the last flush has left transactions to execute.
+    /// When a backoff ends or a batch is due, or now if the last flush has left transactions to execute.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let left_over = (!self.runnable.is_empty()).then_some(self.flush_began.0);
-        left_over.or(self.backoffs.first().map(|(at, _)| *at))
+        left_over.or(self
+            .backoffs
+            .first()
+            .map(|(at, _)| *at)
+            .into_iter()
+            .chain(self.batch_queues.deadline())
+            .min())
     }
 
     /// Allocates an id. Script tasks outside a transaction take theirs from the same sequence.

@@ -402,6 +402,11 @@ impl Env {
         self.peers.iter().filter(|(_, peer)| self.is_active(peer)).map(|(node, _)| *node)
     }
 
+    /// The round-trip times to the connected members.
+    pub fn round_trips(&self) -> impl Iterator<Item = Duration> {
+        self.peers.values().filter(|peer| peer.is_up()).filter_map(Peer::rtt)
+    }
+
     /// Whether this node counts and reports what happens to a key that all nodes have. While they are in
     /// contact, exactly one of them does. A node with a wrong clock expires no keys, and so owns none.
     pub fn owns_key(&self, key: &[u8]) -> bool {

@@ -55,6 +55,7 @@ mod long_operations;
 mod membership;
 mod participant;
 mod pause;
+mod pending;
 pub(crate) mod read;
 mod split;
 mod time;
@@ -105,6 +106,8 @@ pub struct Replica {
     /// The open batch must be fsynced before it is acknowledged.
     batch_needs_sync: bool,
     batch_end: BatchEnd,
+    /// The last write that has read the pending state, and so must not be forwarded to another leader.
+    pending_reader: Waiter,
     /// The last proposed entry that must be fsynced.
     sync_through: Index,
     /// The memory effects of pending operations.
@@ -186,6 +189,7 @@ impl Replica {
             batch_reads: Vec::new(),
             batch_needs_sync: false,
             batch_end: BatchEnd::Open,
+            pending_reader: Waiter::None,
             sync_through: Index::ZERO,
             admission: Admission::default(),
             commit_history: Default::default(),
@@ -431,7 +435,7 @@ impl Replica {
             if let Some(from) = from {
                 self.rewind_session(from);
             }
-            let request = if waiter == Waiter::None {
+            let request = if waiter == Waiter::None || waiter == self.pending_reader {
                 None
             } else if let Waiter::Participant(token) = waiter {
                 self.step_participant(cx, twophase::participant::Input::NotProposed { token });

@@ -73,6 +73,8 @@ pub struct Bugs {
     pub reads_pass_own_writes: bool,
     /// The locks of a long script lapse while it runs.
     pub locks_are_not_renewed: bool,
+    /// The pending state has only the last of the writes in flight to a key.
+    pub pending_state_skips_writes: bool,
     /// A batch of scripts may end between the commands of a pipelined EXEC.
     pub batch_ends_inside_exec: bool,
     /// The commands behind a failed one in a pipeline are executed.

@@ -38,6 +38,7 @@ pub mod indexes;
 pub mod jobs;
 pub mod mapping;
 mod participant;
+mod pending;
 mod read;
 pub mod receipts;
 mod recovery;

@@ -406,6 +406,18 @@ impl Workspace {
                 .is_some_and(|it| it.first_expiry.is_some_and(|at| at < soon && Some(at) != it.expires_at))
     }
 
+    /// The shard of all keys that the execution has accessed, if there is one.
+    pub fn only_shard(&self) -> Option<GroupId> {
+        let accessed = self.keys.iter().filter(|loaded| loaded.is_touched.get());
+        let mut groups = accessed.map(|loaded| self.layout.slots.group_of_key(&loaded.fetched.key));
+        groups.next().filter(|first| groups.all(|group| group == *first))
+    }
+
+    /// A new workspace for the same transaction.
+    pub fn without_keys(&self) -> Self {
+        Self::new(self.layout.clone(), self.seed)
+    }
+
     /// The number of mutations so far.
     pub fn write_count(&self) -> usize {
         self.execution.writes.count()

@@ -1,8 +1,9 @@
 //! Group commit for short requests. Those that meet at a node execute in sequence on one workspace, and their
 //! writes commit as one transaction (`docs/decisions/0020-batches-of-transactions.md`).
 //!
-//! Requests that probably share keys use the same *batch queue*, which has one batch in flight at a time. So
-//! they don't abort each other. A batch that must be repeated holds back only the requests on its own keys.
+//! Requests that probably share keys use the same *batch queue*, whose batches follow each other, so that
+//! they don't abort each other. A batch that must be repeated, or a small one that waits for distant nodes,
+//! holds back only the requests on its own keys.
 //!
 //! Invariant: no request fails because of another. One that can't finish in a batch ends it, and runs alone.
 //! If a batch fails before it has taken effect, each of its requests runs alone.
@@ -11,7 +12,7 @@ use super::footprint::Footprint;
 use super::txn::Run;
 use crate::coordinator::Coordinator;
 use base::{DatabaseId, Duration, GroupId, Slot, Time, slot_of};
-use env::Io;
+use env::{Env, Io};
 use multiraft::MultiRaft;
 use shard::op::args_of;
 use shard::scripting::step::{Step, StepKind};
@@ -28,6 +29,13 @@ pub(super) const SPLIT_AFTER: Duration = Duration::from_secs(1);
 /// The next batch waits only this long while some shard has no leader. At other times a slow batch is likely
 /// to commit, and the next would only conflict with it.
 const OUTAGE_WAIT_MAX: Duration = Duration::from_millis(200);
+
+/// The next batch may overlap one of up to this many steps. Larger ones mean that the processor is the limit.
+const OVERLAP_STEPS_MAX: usize = 128;
+
+/// Up to this many batches of a batch queue begin within a round trip, but none this soon after the last.
+const OVERLAPS_MAX: u32 = 4;
+const OVERLAP_AFTER_MIN: Duration = Duration::from_micros(500);
 
 /// Identifies a batch queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,14 +60,16 @@ pub(super) struct BatchQueues {
 #[derive(Debug, Default)]
 struct BatchQueue {
     waiting: VecDeque<Run>,
-    /// The batch in its first attempt, and when it began.
+    /// The batch that all others wait for, and when it began.
     in_flight: Option<(u64, Time)>,
-    repeated: Vec<RepeatedBatch>,
+    /// When the next may overlap it.
+    overlap_at: Option<Time>,
+    overlapped: Vec<OverlappedBatch>,
 }
 
-/// A batch after its first attempt.
+/// A batch that only the requests on its own keys wait for.
 #[derive(Debug)]
-struct RepeatedBatch {
+struct OverlappedBatch {
     id: u64,
     since: Time,
     /// The runs that wait for it, oldest first.
@@ -69,11 +79,17 @@ struct RepeatedBatch {
 }
 
 impl BatchQueue {
+    /// The batch in flight, and when the waiting runs may overlap it.
+    fn next_overlap(&self) -> Option<(u64, Time)> {
+        let has_room = self.overlapped.len() < 2 * OVERLAPS_MAX as usize;
+        Some((self.in_flight?.0, self.overlap_at.filter(|_| has_room && !self.waiting.is_empty())?))
+    }
+
     /// Takes the runs for the next batch.
     fn take_runs(&mut self) -> Vec<Run> {
         let (mut runs, mut steps) = (Vec::new(), 0);
         while let Some(run) = self.waiting.pop_front_if(|_| steps < STEPS_MAX) {
-            if let Some(batch) = self.repeated.iter_mut().find(|it| it.footprint.overlaps(&run.steps)) {
+            if let Some(batch) = self.overlapped.iter_mut().find(|it| it.footprint.overlaps(&run.steps)) {
                 batch.footprint.add(&run.steps);
                 batch.held.push(run);
             } else {
@@ -87,7 +103,7 @@ impl BatchQueue {
     /// Stops waiting for some batches, chosen by their id and start. Returns whether there were any.
     fn release(&mut self, is_over: impl Fn(u64, Time) -> bool) -> bool {
         let mut has_released = self.in_flight.take_if(|(id, since)| is_over(*id, *since)).is_some();
-        for batch in self.repeated.extract_if(.., |it| is_over(it.id, it.since)) {
+        for batch in self.overlapped.extract_if(.., |it| is_over(it.id, it.since)) {
             batch.held.into_iter().rev().for_each(|run| self.waiting.push_front(run));
             has_released = true;
         }
@@ -129,13 +145,24 @@ impl BatchQueues {
         runs.into_iter().rev().for_each(|run| queue.waiting.push_front(run));
     }
 
-    /// Records that a batch's first attempt has failed.
-    pub(super) fn record_retry(&mut self, key: BatchKey, id: u64, footprint: Footprint) {
+    /// Lets the requests outside a batch's footprint pass it.
+    pub(super) fn overlap(&mut self, key: BatchKey, id: u64, footprint: Footprint) {
         if let Some(queue) = self.all.get_mut(&key)
             && let Some((id, since)) = queue.in_flight.take_if(|(of, _)| *of == id)
         {
-            queue.repeated.push(RepeatedBatch { id, since, held: Vec::new(), footprint });
+            queue.overlapped.push(OverlappedBatch { id, since, held: Vec::new(), footprint });
             self.is_due = true;
+        }
+    }
+
+    /// Records that a batch of `steps` steps has begun to commit, so that all its keys are known.
+    pub(super) fn record_commit(&mut self, env: &Env, key: BatchKey, id: u64, steps: usize) {
+        if let Some(queue) =
+            self.all.get_mut(&key).filter(|_| key.home.is_some() && steps <= OVERLAP_STEPS_MAX)
+            && queue.in_flight.is_some_and(|(of, _)| of == id)
+        {
+            let nearest = env.round_trips().min().unwrap_or_default();
+            queue.overlap_at = Some(env.now() + (nearest / OVERLAPS_MAX).max(OVERLAP_AFTER_MIN));
         }
     }
 
@@ -156,12 +183,28 @@ impl BatchQueues {
         }
     }
 
+    /// When a batch may next be overlapped.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.all.values().filter_map(|queue| Some(queue.next_overlap()?.1)).min()
+    }
+
     pub(super) fn is_due(&self) -> bool {
         self.is_due
     }
 }
 
 impl Coordinator {
+    /// Lets waiting runs pass the batches whose commit takes a while.
+    pub(super) fn overlap_batches(&mut self, now: Time) {
+        let next =
+            self.occ.batch_queues.all.iter().filter_map(|(key, queue)| Some((*key, queue.next_overlap()?)));
+        for (key, (id, _)) in Vec::from_iter(next.filter(|(_, (_, at))| *at <= now)) {
+            base::mark!("batches_overlap");
+            let footprint = self.occ.txns.get(&id).map(Footprint::of).unwrap_or_default();
+            self.occ.batch_queues.overlap(key, id, footprint);
+        }
+    }
+
     /// Starts a batch in every batch queue that has requests and none in flight.
     pub(super) fn start_batches(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         if !std::mem::take(&mut self.occ.batch_queues.is_due) {
@@ -173,9 +216,10 @@ impl Coordinator {
             if !runs.is_empty() {
                 self.occ.last_id += 1;
                 queue.in_flight = Some((self.occ.last_id, io.env.now()));
+                queue.overlap_at = None;
                 batches.push((self.occ.last_id, *key, runs));
             }
-            queue.in_flight.is_some() || !queue.repeated.is_empty()
+            queue.in_flight.is_some() || !queue.overlapped.is_empty()
         });
         for (id, key, runs) in batches {
             self.start_batch(io, raft, id, key, runs);

@@ -1,17 +1,18 @@
 //! The validation and write phase of an optimistic transaction: one commit checks the versions that were
 //! read, and applies the write set.
 
-use super::txn::{OccTxn, Origin, Remainder, Stage};
+use super::txn::{OccTxn, Origin, Remainder, Stage, TxnKind};
 use crate::commit::CommitOwner;
 use crate::coordinator::Coordinator;
 use base::GroupId;
 use bytes::Bytes;
 use env::Io;
+use env::request::Waiter;
 use env::wire::run::encode_results;
 use multiraft::MultiRaft;
 use shard::errors::RequestError;
 use shard::lock_set::CommitCondition;
-use shard::op::Transaction;
+use shard::op::{Op, Transaction};
 use shard::scripting::step::StepResult;
 use shard::workspace::{SubTransaction, write_set_too_large};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +40,7 @@ impl Coordinator {
         let is_valid = is_valid || base::bug!(io.env.config().bugs.peeks_skip_validation);
         let has_writes = workspace.write_count() > 0 || workspace.has_deferred_commands();
         let receipt = txn.conditions.receipt.filter(|_| results.len() == txn.steps.len());
-        let needs_validation = has_writes || !is_valid || receipt.is_some();
+        let needs_validation = has_writes || !is_valid || receipt.is_some() || txn.attempt.has_read_pending;
         let condition = if workspace.has_deferred_commands() {
             CommitCondition::NoErrors
         } else {
@@ -71,6 +72,12 @@ impl Coordinator {
         add_receipts(txn, &results, &remainder, &mut parts);
         txn.attempt.is_large =
             io.env.unsplit_bytes_max().is_some_and(|max| parts.values().any(|part| logged_bytes(part) > max));
+        if txn.attempt.has_read_pending && (txn.attempt.is_large || parts.len() > 1) {
+            return self.handle_occ_conflict(io, raft, id);
+        }
+        if let TxnKind::Batch(key) = txn.kind {
+            self.occ.batch_queues.record_commit(io.env, key, id, txn.steps.len());
+        }
         txn.round += 1;
         txn.stage = Stage::Committing(results, remainder);
         let (since, owner) = (txn.since, CommitOwner::Occ(id, txn.round));
@@ -79,6 +86,13 @@ impl Coordinator {
             parts.iter().map(|(group, part)| (*group, Transaction { epoch, ..part.transaction() })).collect();
         let Some(workspace) = &txn.attempt.workspace else { return };
         shard::op::expect_ranges(&mut parts, workspace.slots());
+        // Even without writes it goes through the log: no reply may leave before what it has read commits.
+        if txn.attempt.has_read_pending
+            && let Some((group, part)) = parts.pop_first()
+        {
+            let waiter = Waiter::Commit { id: self.begin_commit(io.env, owner, 1), client: None, since };
+            return raft.write_after_pending(io, group, waiter, &Op::Transaction(part));
+        }
         if let Some(lock_id) = txn.lock_id {
             return self.commit_under_locks(io, raft, owner, since, (lock_id, condition), parts);
         }
@@ -165,6 +179,6 @@ fn log_checkpoint_late(io: &mut Io, raft: &mut MultiRaft, txn: &OccTxn) {
     let workspace =
         txn.attempt.workspace.as_ref().filter(|_| base::bug!(io.env.config().bugs.cursor_in_own_entry));
     for (group, part) in workspace.into_iter().flat_map(|workspace| workspace.checkpoint_part()) {
-        raft.write(io, group, env::request::Waiter::Jobs, &shard::op::Op::Transaction(part.transaction()));
+        raft.write(io, group, Waiter::Jobs, &Op::Transaction(part.transaction()));
     }
 }

@@ -63,10 +63,11 @@ impl Coordinator {
             );
         }
         let (runner, never_killed) = (&mut self.scripts.runner, &self.scripts.default_limits.killed);
-        let (workspace, execution) = raft.lend_replicas(io.env, |replicas| {
+        let (workspace, mut execution) = raft.lend_replicas(io.env, |replicas| {
             runner.execute(workspace, &mut txn.steps, &context, &Place::Engine(replicas), never_killed)
         });
         txn.attempt.workspace = Some(workspace);
+        self.rerun_on_pending_state(io, raft, id, &context, &mut execution);
         self.handle_execution(io, raft, id, execution);
     }
 

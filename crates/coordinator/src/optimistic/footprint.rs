@@ -1,5 +1,5 @@
-//! Estimates which requests would conflict with a batch that is being repeated. It goes by slots, so that a
-//! hash tag covers the keys that a script derives from its declared ones. Only speed depends on it.
+//! Estimates which requests would conflict with a batch in flight. It goes by slots, so that a hash tag
+//! covers the keys that a script derives from its declared ones. Only speed depends on it.
 
 use super::txn::OccTxn;
 use base::{Slot, slot_of};
@@ -17,12 +17,16 @@ pub(super) struct Footprint {
 }
 
 impl Footprint {
-    /// That of a transaction's attempts so far.
+    /// That of a transaction's current attempt.
     pub(super) fn of(txn: &OccTxn) -> Self {
-        let mut footprint = Self { has_listed: !txn.whole_databases.is_empty(), ..Self::default() };
+        let Some(workspace) = &txn.attempt.workspace else {
+            return Self { has_listed: true, ..Self::default() };
+        };
+        let mut footprint =
+            Self { has_listed: workspace.listed_databases().next().is_some(), ..Self::default() };
         footprint.add(&txn.steps);
-        for (_, key) in txn.read_plan.keys.keys() {
-            footprint.has_undeclared |= footprint.slots.insert(slot_of(key));
+        for ((_, key), _) in workspace.accessed_keys() {
+            footprint.has_undeclared |= footprint.slots.insert(slot_of(&key));
         }
         footprint
     }

@@ -69,7 +69,7 @@ impl Coordinator {
             return self.fail_occ(io, raft, id, error);
         }
         if let (TxnKind::Batch(key), 1) = (txn.kind, txn.retries) {
-            self.occ.batch_queues.record_retry(key, id, Footprint::of(txn));
+            self.occ.batch_queues.overlap(key, id, Footprint::of(txn));
         }
         let backoffs = txn.retries.checked_sub(IMMEDIATE_RETRIES);
         self.end_occ_attempt(io.env, raft, id);
@@ -83,6 +83,7 @@ impl Coordinator {
     pub fn begin_occ_flush(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         self.occ.flush_began = (io.env.now(), self.scripts.runner.spent());
         self.handle_run_replies(io, raft);
+        self.overlap_batches(io.env.now());
         while let Some((at, id)) = self.occ.backoffs.first().copied().filter(|(at, _)| *at <= io.env.now()) {
             self.occ.backoffs.remove(&(at, id));
             self.begin_occ_attempt(io, raft, id);

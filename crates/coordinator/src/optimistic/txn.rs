@@ -154,6 +154,8 @@ pub(super) struct Attempt {
     pub(super) queried_keys: usize,
     /// Whether its commit is about large enough to be uploaded, which takes several rounds.
     pub(super) is_large: bool,
+    /// Whether it has read values that its leader has only proposed.
+    pub(super) has_read_pending: bool,
 }
 
 #[derive(Debug)]

@@ -231,7 +231,7 @@ impl Replica {
 }
 
 fn young_lock_age(env: &Env) -> Duration {
-    let farthest = env.peers().values().filter(|peer| peer.is_up()).filter_map(|peer| peer.rtt()).max();
+    let farthest = env.round_trips().max();
     // The session's other requests must not time out meanwhile.
     YOUNG_LOCK_AGE + (farthest.unwrap_or_default() * LOCK_ROUND_TRIPS).min(env.config().request_timeout / 5)
 }

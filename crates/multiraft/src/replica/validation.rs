@@ -32,7 +32,7 @@ impl Replica {
     }
 
     /// Whether an operation that isn't applied yet may change a key that was read.
-    fn may_change(&self, is_read: IsRead<'_>) -> bool {
+    pub(super) fn may_change(&self, is_read: IsRead<'_>) -> bool {
         let has_change = |mut batch: BatchReader<'_>| loop {
             match batch.next() {
                 Ok(Some((_, op))) if !changes(&op, is_read) => {}

@@ -80,6 +80,8 @@ mod migration;
 mod monitoring;
 /// One-phase commit on a single node.
 mod one_phase;
+/// Scripts that read their leader's writes in flight.
+mod pending_state;
 /// The order of pipelined commands.
 mod pipelines;
 /// Pub/sub.

@@ -161,3 +161,32 @@ fn a_pipeline_with_a_script_keeps_its_pace_beside_writers_of_its_other_key() {
         );
     }
 }
+
+/// Has each client repeat its requests for five seconds, in which `#` is its number. Returns each one's mean
+/// latency in round trips.
+fn latencies(world: &mut World, clients: &[(u32, &str)]) -> Vec<f64> {
+    const ROUNDS: usize = 250;
+    let mut clients = Vec::from_iter(clients.iter().map(|(node, text)| (world.connect(*node), *text, 0)));
+    for step in 0..ROUNDS * 10 {
+        for (nth, (client, text, sent)) in clients.iter_mut().enumerate() {
+            let replies = world.take(*client);
+            assert!(!replies.contains('-'), "{text}: {replies}");
+            if step == nth || replies.ends_with("end\r\n") {
+                send(world, *client, 1, &text.replace('#', &nth.to_string()));
+                *sent += 1;
+            }
+        }
+        world.run_for(ROUND_TRIP / 10);
+    }
+    clients.iter().map(|(.., sent)| ROUNDS as f64 / f64::from(*sent)).collect()
+}
+
+#[test]
+fn a_writer_of_one_key_slows_no_script() {
+    let (mut world, _) = distant(1);
+    let leader = world.leader_of("a");
+    let clients =
+        [vec![(leader, "INCR s9"); 3], vec![(leader % 3 + 1, "INCR s9")], vec![(leader, SCRIPT); 20]];
+    let all = latencies(&mut world, &clients.concat());
+    assert!(all[4..].iter().all(|script| *script <= 1.5 * all[0]), "{all:.2?}");
+}

@@ -238,7 +238,10 @@ fn has_more_work(writes: &WriteSet<'_>, bytes_max: u64) -> bool {
 }
 
 /// The distinct keys that an operation locks in a wanted mode. `None` if it locks a whole database.
-fn keys_of<'a>(op: &Op<'a>, is_wanted: impl Fn(Mode) -> bool) -> Option<Vec<(DatabaseId, &'a [u8])>> {
+pub(super) fn keys_of<'a>(
+    op: &Op<'a>,
+    is_wanted: impl Fn(Mode) -> bool,
+) -> Option<Vec<(DatabaseId, &'a [u8])>> {
     let mut keys = Vec::new();
     let names_all = visit_locks(op, &mut |database, key, mode| {
         keys.extend(key.filter(|_| is_wanted(mode)).map(|key| (database, key)));

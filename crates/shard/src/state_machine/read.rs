@@ -127,14 +127,7 @@ impl StateMachine {
         }
         let State::Shard(keyspace) = &mut self.state else { return None };
         let FetchKey { database, key, .. } = wanted;
-        // A field expires without a change of the version.
-        let has_expiring_field = keyspace
-            .first_field_expiry(database, key)
-            .is_some_and(|at| at < now.plus(FIELD_EXPIRY_MARGIN_MS));
-        if has_expiring_field || self.time > now.plus(TIME_LEAD_MS_MAX) {
-            return None;
-        }
-        let fetched = read_set::fetch_key(&mut keyspace.database(database, now), &wanted, true);
+        let fetched = peek_key(keyspace, self.time, wanted, now)?;
         let is_ambiguous = !self.txns.allows(database, Some(key), Mode::Shared)
             && self.txns.undos().any(|undo| undo.may_restore(database, key, fetched.version));
         (!is_ambiguous).then_some(fetched)
@@ -149,6 +142,21 @@ impl StateMachine {
             push_version(keyspace, if lasts { version } else { version.without_watch() }, self.in_entry, to);
         }
     }
+}
+
+/// Reads a key at `now` from a shard whose time is `time`, unless its version wouldn't validate that.
+pub(super) fn peek_key(
+    keyspace: &mut Keyspace,
+    time: UnixMillis,
+    wanted: FetchKey<'_>,
+    now: UnixMillis,
+) -> Option<FetchedKey> {
+    // A field expires without a change of the version.
+    let has_expiring_field = keyspace
+        .first_field_expiry(wanted.database, wanted.key)
+        .is_some_and(|at| at < now.plus(FIELD_EXPIRY_MARGIN_MS));
+    (!has_expiring_field && time <= now.plus(TIME_LEAD_MS_MAX))
+        .then(|| read_set::fetch_key(&mut keyspace.database(wanted.database, now), &wanted, true))
 }
 
 /// Appends a key's version for WATCH as a little-endian number. `in_entry`: more operations of the last entry

@@ -6,7 +6,7 @@
 use super::{ApplyResult, StateMachine};
 use crate::op::RequestId;
 use bytes::Bytes;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// The deduplication state of one gateway's current incarnation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,6 +21,11 @@ pub(super) struct Session {
 pub(super) enum Admission {
     Run,
     Skip(ApplyResult<'static>),
+}
+
+/// Whether a request must wait for an earlier one that is neither applied nor abandoned by its gateway.
+fn follows_gap(last: u64, from: RequestId) -> bool {
+    from.sequence > last.max(from.watermark.saturating_sub(1)) + 1
 }
 
 impl StateMachine {
@@ -46,12 +51,24 @@ impl StateMachine {
             let cached = session.replies.iter().find(|(sequence, _)| *sequence == from.sequence);
             return Admission::Skip(ApplyResult::Duplicate(cached.map(|(_, reply)| reply.clone())));
         }
-        // All sequences in between must have been abandoned by the gateway, or must be applied first.
-        if from.sequence > session.last.max(from.watermark.saturating_sub(1)) + 1 {
+        if follows_gap(session.last, from) {
             base::mark!("request_after_a_gap");
             return Admission::Skip(ApplyResult::OutOfOrder);
         }
         Admission::Run
+    }
+
+    /// Whether `deduplicate` will let each of these requests run, if they are applied next. In doubt, false.
+    pub(super) fn admits_all(&self, mut requests: impl Iterator<Item = RequestId>) -> bool {
+        let mut newest = BTreeMap::new();
+        requests.all(|from| {
+            let (node, incarnation) = (from.session.node, from.session.incarnation);
+            let applied = self.sessions.get(&node).map(|it| (it.incarnation, it.last));
+            let before = newest.insert(node, (incarnation, from.sequence)).or(applied);
+            before.is_some_and(|(known, last)| {
+                known == incarnation && from.sequence > last && !follows_gap(last, from)
+            })
+        })
     }
 
     /// Rejects an operation, and caches the error so that a retry is rejected too.

@@ -1,0 +1,73 @@
+//! Lets a batch of scripts read what this leader has proposed, and propose its writes right behind that
+//! (`docs/decisions/0056-pending-state.md`).
+//!
+//! Invariant: such writes are proposed here and now, or dropped. Under another leader, the same revision
+//! would mean another value.
+
+use super::linked::HEADROOM_BYTES;
+use super::validation::IsRead;
+use crate::groups::MultiRaft;
+use crate::submit::local_leader;
+use base::{GroupId, Index, Payload, UnixMillis};
+use env::Io;
+use env::request::{Outcome, Waiter};
+use shard::errors::RequestError;
+use shard::lock_set::DatabaseKey;
+use shard::op::Op;
+use shard::workspace::read_set::FetchedKey;
+
+/// With more bytes in flight than this, nothing is replayed.
+const REPLAY_BYTES_MAX: usize = 1 << 20;
+
+impl MultiRaft {
+    /// Whether this node leads a shard, and one of its operations in flight may change a key that was read.
+    pub fn has_pending_change(&self, group: GroupId, is_read: IsRead<'_>) -> bool {
+        self.replica(group).is_some_and(|it| it.is_shard() && it.is_serving() && it.may_change(is_read))
+    }
+
+    /// Proposes the open batch, and returns those keys that the entries in flight may write, as they will be
+    /// afterwards. `None` if that is in doubt.
+    pub fn peek_pending(
+        &mut self,
+        io: &mut Io,
+        group: GroupId,
+        keys: &[DatabaseKey],
+        now: UnixMillis,
+    ) -> Option<Vec<FetchedKey>> {
+        self.preserve_order(io, group);
+        let can_peek = self.can_peek(io.env, group);
+        let replica = local_leader(&mut self.replicas, &self.forwarders, group)
+            .filter(|it| can_peek && it.raft.accepts(HEADROOM_BYTES) && !it.misses_batch_end())?;
+        replica.propose(&mut self.shared.context(io));
+        self.shared.dirty.push(group);
+        let batch = |index| match &replica.raft.log().get(Index(index))?.payload {
+            Payload::Command(batch) => Some(&batch[..]),
+            _ => None,
+        };
+        let entries: Vec<&[u8]> = (replica.machine.applied().0 + 1..=replica.raft.last_index().0)
+            .map(batch)
+            .collect::<Option<_>>()?;
+        if entries.iter().map(|entry| entry.len()).sum::<usize>() > REPLAY_BYTES_MAX {
+            return None;
+        }
+        let keys = keys.iter().map(|(database, key)| (*database, &key[..])).collect();
+        replica.machine.peek_pending(&entries, &keys, now, io.env.config().inline_work_bytes_max)
+    }
+
+    /// Proposes a small write that rests on what `peek_pending` has just returned, or rejects it.
+    pub fn write_after_pending(&mut self, io: &mut Io, group: GroupId, waiter: Waiter, op: &Op<'_>) {
+        let cx = &mut self.shared.context(io);
+        let replica = local_leader(&mut self.replicas, &self.forwarders, group);
+        let Some(replica) = replica.filter(|it| !it.blocks_write(op) && !cx.env.disk().is_full()) else {
+            return cx.complete(group, waiter, Outcome::Rejected(RequestError::Contention));
+        };
+        if cx.shared.needs_admission(cx.env)
+            && let Err(rejection) = replica.admit(cx, op)
+        {
+            return cx.complete(group, waiter, Outcome::Rejected(rejection));
+        }
+        replica.pending_reader = waiter;
+        replica.write(cx, waiter, op);
+        replica.propose(cx);
+    }
+}

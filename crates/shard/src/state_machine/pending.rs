@@ -1,0 +1,143 @@
+//! The pending state: the values that some keys will have once a leader's entries in flight are applied
+//! (`docs/decisions/0056-pending-state.md`). The operations that they depend on are replayed on a fork.
+//!
+//! Invariant: a replay gives exactly what `apply` will, or nothing. Versions can't catch a wrong one.
+
+use super::StateMachine;
+use super::execute::{Attached, run_command, run_transaction};
+use super::fork::keys_of;
+use super::read::peek_key;
+use crate::lock_set::visit_locks;
+use crate::op::{BatchReader, FetchKey, FetchLevel, Op, RequestId, seed_of};
+use crate::workspace::read_set::FetchedKey;
+use base::codec::Decode;
+use base::{DatabaseId, Revision, UnixMillis};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use twophase::{Mode, Operation};
+
+type Keys<'a> = BTreeSet<(DatabaseId, &'a [u8])>;
+
+/// An operation in flight, with what its entry determines.
+struct PendingOp<'a> {
+    op: Op<'a>,
+    from: Option<RequestId>,
+    revision: Revision,
+    time: UnixMillis,
+    seed: u64,
+}
+
+impl StateMachine {
+    /// Those of the `wanted` keys that the next `entries` may write, as they will be afterwards. `None` if
+    /// that is in doubt, or takes more than `work_max` for one operation.
+    pub fn peek_pending<'a>(
+        &mut self,
+        entries: &[&'a [u8]],
+        wanted: &Keys<'a>,
+        now: UnixMillis,
+        work_max: u64,
+    ) -> Option<Vec<FetchedKey>> {
+        let ops = self.decode_pending(entries)?;
+        let (mut keys, mut written, mut needed) = (wanted.clone(), Keys::new(), Vec::new());
+        for pending in ops.iter().rev() {
+            let is_skipped = base::bug!(self.bugs.pending_state_skips_writes) && !needed.is_empty();
+            if may_write(&pending.op, &keys) && !is_skipped {
+                keys.extend(keys_of(&pending.op, |_| true)?);
+                written.extend(keys_of(&pending.op, |mode| mode == Mode::Exclusive)?);
+                needed.push(pending);
+            }
+        }
+        let is_certain = self.available.is_none()
+            && self.admits_all(ops.iter().filter_map(|it| it.from))
+            && keys.iter().all(|(database, key)| self.txns.allows(*database, Some(key), Mode::Exclusive))
+            && !ops.iter().any(|it| may_interfere(&it.op, &keys))
+            && needed
+                .iter()
+                .all(|it| self.rejection_of(&it.op).is_none() && !self.is_long_write(&it.op, work_max));
+        let mut fork = self.keyspace().filter(|_| is_certain)?.fork(keys, self.revision());
+        for &PendingOp { ref op, revision, time, seed, .. } in needed.into_iter().rev() {
+            fork.set_revision(revision);
+            let reply = &mut Vec::new();
+            match op {
+                Op::Command(command) => _ = run_command(&mut fork, None, command, false, time, seed, reply),
+                Op::Wakeup { invocation, .. } => {
+                    _ = run_command(&mut fork, None, invocation, true, time, seed, reply)
+                }
+                // Receipts and checkpoints depend on state that a fork lacks. So do the watches of missing
+                // keys, which other keys may share.
+                Op::Transaction(txn)
+                    if txn.receipts.is_empty()
+                        && txn.checkpoint.is_none()
+                        && txn.watched.iter().all(|it| it.version == it.version.without_watch()) =>
+                {
+                    run_transaction(&mut fork, Attached::default(), txn, true, time, seed, reply);
+                }
+                _ => return None,
+            }
+        }
+        let time = ops.last()?.time;
+        let peek = |&(database, key)| {
+            peek_key(&mut fork, time, FetchKey { database, key, level: FetchLevel::Value }, now)
+        };
+        wanted.intersection(&written).map(peek).collect()
+    }
+
+    fn decode_pending<'a>(&self, entries: &[&'a [u8]]) -> Option<Vec<PendingOp<'a>>> {
+        let (mut ops, mut index, mut time) = (Vec::new(), self.applied, self.time);
+        for entry in entries {
+            let (mut batch, first) = (BatchReader::new(entry).ok()?, ops.len());
+            (index, time) = (index.next(), time.max(batch.time));
+            while let Some((from, op)) = batch.next().ok()? {
+                let seed = seed_of(batch.seed, (ops.len() - first) as u64);
+                ops.push(PendingOp { op, from, revision: self.revision_at(index), time, seed });
+            }
+        }
+        Some(ops)
+    }
+}
+
+fn may_write<'a>(op: &Op<'a>, keys: &Keys<'a>) -> bool {
+    !visit_locks(op, &mut |database, key, mode| {
+        mode == Mode::Shared || key.is_some_and(|key| !keys.contains(&(database, key)))
+    })
+}
+
+/// Whether an operation may change or lock these keys, or alter what others do to them, in a way that isn't
+/// replayed. A Resolve concerns only keys that are locked.
+fn may_interfere(op: &Op<'_>, keys: &Keys<'_>) -> bool {
+    match op {
+        Op::Command(_) | Op::Wakeup { .. } | Op::Transaction(_) => false,
+        Op::Tick | Op::Reject(_) | Op::Digest(_) | Op::Settle(_) => false,
+        Op::Expire(expired) => expired.iter().any(|key| keys.contains(key)),
+        Op::Evict(evicted) => evicted.iter().any(|it| keys.contains(&(it.database, it.key))),
+        Op::Txn(operation) => match Operation::from_bytes(Bytes::copy_from_slice(operation)) {
+            Ok(Operation::Prepare(prepare)) => {
+                // The locks of an uploaded part aren't in its Prepare.
+                crate::lock_set::decode(&prepare.operations).is_none()
+                    || prepare.locks.iter().any(|lock| {
+                        lock.key.as_deref().is_none_or(|key| keys.contains(&(lock.database, key)))
+                    })
+            }
+            Ok(
+                Operation::TryAbort { .. } | Operation::Resolve { .. } | Operation::AdvanceWatermarks { .. },
+            ) => false,
+            Err(_) => true,
+        },
+        Op::Accumulator(_)
+        | Op::Catalog(_)
+        | Op::Crdt(_)
+        | Op::Drop(_)
+        | Op::Evaluate(_)
+        | Op::Fence { .. }
+        | Op::FenceMapping(..)
+        | Op::Fetch(..)
+        | Op::Jobs(_)
+        | Op::RaiseRevisions(_)
+        | Op::Scan { .. }
+        | Op::Search(_)
+        | Op::Split(_)
+        | Op::Time(_)
+        | Op::Upload(_)
+        | Op::Watch(_) => true,
+    }
+}

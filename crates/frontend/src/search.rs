@@ -1,7 +1,7 @@
 //! The `FT` commands at their gateway (`docs/decisions/0053-search.md`).
 //!
 //! `definitions` changes the catalog, and `rounds` runs the commands that ask the shards, for `driver`. This
-//! file finds a command's index, and checks its user.
+//! file finds a command's index, and checks its user. `shared_cut` combines pipelined searches.
 
 use crate::catalog_sync::INDEX_UNCONFIRMED;
 use crate::connection::reply::CommandResult;
@@ -22,6 +22,7 @@ use std::sync::Arc;
 mod definitions;
 mod driver;
 mod rounds;
+mod shared_cut;
 
 pub(crate) use definitions::INDEXES_REMAIN;
 pub(crate) use driver::Searches;

@@ -57,6 +57,8 @@ impl Frontend<'_> {
             (is_open || is_first && opens) && self.exec_joins_pipeline(connection)
         } else if spec.scope == Scope::Script && self.env.config().pipeline_order != PipelineOrder::Strict {
             (is_open || is_first && has_more) && self.joins_pipeline(connection, spec, args, None)
+        } else if is_ordered && self.join_shared_cut(connection, spec, args, has_more && !has_pending) {
+            return Path::Direct;
         } else {
             let waits = has_pending && self.must_wait_for_pipeline(connection, spec, args);
             return if waits { Path::Wait } else { Path::Direct };

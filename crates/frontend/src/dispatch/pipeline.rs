@@ -61,6 +61,7 @@ impl Frontend<'_> {
     /// Submits the open pipeline, if there is one.
     #[inline]
     pub(crate) fn submit_pipeline(&mut self, connection: ConnectionId) {
+        self.take_shared_cut();
         let Some(first) = self.state.pipeline.first_ticket() else { return };
         let pipeline = std::mem::take(&mut self.state.pipeline);
         if let Some(client) = self.connections.get(connection) {

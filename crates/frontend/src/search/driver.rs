@@ -2,10 +2,13 @@
 
 use super::Prepared;
 use super::rounds::{Action, Ready, Search, Searcher, error_reply};
+use super::shared_cut::SharedCuts;
+use crate::connection::Batch;
 use crate::frontend::Frontend;
 use base::GroupId;
 use bytes::Bytes;
 use catalog::state::indexes::{IndexChange, unknown_index};
+use coordinator::split::next_reply;
 use env::request::ConnectionId;
 use search::shown;
 use shard::errors::RequestError;
@@ -14,12 +17,22 @@ use std::collections::BTreeMap;
 
 /// The commands in progress.
 #[derive(Debug, Default)]
-pub(crate) struct Searches(BTreeMap<u64, Search>);
+pub(crate) struct Searches {
+    active: BTreeMap<u64, Search>,
+    pub(super) cuts: SharedCuts,
+}
 
 impl Frontend<'_> {
     pub(super) fn begin_search(&mut self, connection: ConnectionId, prepared: Prepared) {
         let id = self.state.next_operation_id();
-        self.with_searcher(|it| it.new_search(id, connection, prepared).and_then(|search| it.begin(search)));
+        let Some(search) = self.searcher().new_search(id, connection, prepared) else { return };
+        match self.connections.get(connection).filter(|client| client.batch() == Some(Batch::Searches)) {
+            Some(client) => {
+                client.continue_in_batch(Batch::Searches);
+                self.state.searches.cuts.collect(search);
+            }
+            None => self.with_searcher(|it| it.begin(search)),
+        }
     }
 
     /// Continues a search whose cut is its place in a transaction, given each shard's reply to its pin.
@@ -39,25 +52,39 @@ impl Frontend<'_> {
         });
     }
 
-    pub(crate) fn handle_search_cut(&mut self, id: u64, cut: Result<BTreeMap<GroupId, Bytes>, RequestError>) {
-        self.with_searcher(|it| it.handle_cut(id, cut));
+    pub(crate) fn handle_search_cut(
+        &mut self,
+        id: u64,
+        mut cut: Result<BTreeMap<GroupId, Bytes>, RequestError>,
+    ) {
+        for id in self.state.searches.cuts.take_searches(id) {
+            let own = cut.as_mut().map(take_replies).map_err(|error| error.clone());
+            self.with_searcher(|it| it.handle_cut(id, own));
+        }
     }
 
     /// Handles one shard's reply, or the output of a task.
     pub fn handle_search_part(&mut self, id: u64, group: GroupId, reply: Result<Bytes, RequestError>) {
+        if self.state.searches.cuts.is_in_flight(id) {
+            // The outcome of a transaction begins with a flag.
+            return self.handle_search_cut(id, reply.map(|it| [(group, it.slice(it.len().min(1)..))].into()));
+        }
         self.with_searcher(|it| it.handle_part(id, group, reply));
     }
 
     pub(crate) fn tick_searches(&mut self) {
-        for id in Vec::from_iter(self.state.searches.0.keys().copied()) {
+        for id in Vec::from_iter(self.state.searches.active.keys().copied()) {
             self.with_searcher(|it| it.tick(id));
         }
     }
 
-    fn with_searcher(&mut self, act: impl FnOnce(&mut Searcher<'_>) -> Ready) {
+    pub(super) fn searcher(&mut self) -> Searcher<'_> {
         let Self { state, connections, env, raft, coordinator, .. } = self;
-        let mut searcher = Searcher { active: &mut state.searches.0, connections, env, raft, coordinator };
-        if let Some((search, action)) = act(&mut searcher) {
+        Searcher { active: &mut state.searches.active, connections, env, raft, coordinator }
+    }
+
+    pub(super) fn with_searcher(&mut self, act: impl FnOnce(&mut Searcher<'_>) -> Ready) {
+        if let Some((search, action)) = act(&mut self.searcher()) {
             self.act_for_search(search, action);
         }
     }
@@ -80,5 +107,17 @@ impl Frontend<'_> {
         };
         self.record_slow_reply(ticket, ticket.since(), spec, &args_of(args));
         self.connections.reply(ticket, &reply);
+        self.with_searcher(|it| it.release_next(&search, reply.starts_with(b"-")));
     }
+}
+
+/// Takes the first of each shard's replies.
+fn take_replies(parts: &mut BTreeMap<GroupId, Bytes>) -> BTreeMap<GroupId, Bytes> {
+    let take = |(group, all): (&GroupId, &mut Bytes)| {
+        let (first, rest) = next_reply(all);
+        let first = Bytes::copy_from_slice(first);
+        *all = all.slice_ref(rest);
+        (*group, first)
+    };
+    parts.iter_mut().map(take).collect()
 }

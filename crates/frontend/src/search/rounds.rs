@@ -20,7 +20,6 @@ use catalog::state::databases::is_consistent;
 use command::id;
 use coordinator::Coordinator;
 use coordinator::commit::CommitOwner;
-use coordinator::split::next_reply;
 use env::request::{ConnectionId, ReplyTicket, Waiter};
 use env::{Env, Io, ReplySink};
 use multiraft::MultiRaft;
@@ -55,7 +54,7 @@ pub(super) struct Searcher<'a> {
 
 #[derive(Debug)]
 pub(super) struct Search {
-    id: u64,
+    pub(super) id: u64,
     pub(super) ticket: ReplyTicket,
     protocol: Protocol,
     pub(super) prepared: Prepared,
@@ -64,11 +63,23 @@ pub(super) struct Search {
     /// A search in a transaction can't start again: its moment has passed.
     is_in_transaction: bool,
     has_deleted: bool,
+    order: Order,
     round: Round,
     pins: BTreeMap<GroupId, Pin>,
     waiting: usize,
     replies: BTreeMap<GroupId, Bytes>,
     failure: Option<RequestError>,
+}
+
+/// A search's place among those that share a cut.
+#[derive(Debug, Default)]
+struct Order {
+    next: Option<u64>,
+    /// The one before it has no reply yet.
+    is_behind: bool,
+    /// That one has left the cut for a newer one, and this one must too.
+    is_stale: bool,
+    has_restarted: bool,
 }
 
 #[derive(Debug)]
@@ -86,6 +97,8 @@ enum Round {
     },
     /// The reply is computed on another thread.
     Running(Cancellation),
+    /// Its reply waits for that of the search before it.
+    Held(Bytes),
 }
 
 /// What the front end must do for a search that has left the `Searcher`.
@@ -104,6 +117,11 @@ type Next = Option<Action>;
 pub(super) type Ready = Option<(Search, Action)>;
 
 impl Search {
+    /// Puts it behind another search of its connection.
+    pub(super) fn follow(&mut self, earlier: &mut Self) {
+        (earlier.order.next, self.order.is_behind) = (Some(self.id), true);
+    }
+
     fn waiter(&self, group: GroupId, since: Time) -> Waiter {
         Waiter::Search { id: self.id, group, since }
     }
@@ -116,6 +134,23 @@ impl Search {
 impl Searcher<'_> {
     pub(super) fn begin(&mut self, mut search: Search) -> Ready {
         let next = self.start(&mut search);
+        self.proceed(search, next)
+    }
+
+    /// Begins searches with one cut, which has this id.
+    pub(super) fn begin_together(&mut self, id: u64, mut searches: Vec<Search>) {
+        self.take_cut(id, &mut searches);
+        self.active.extend(searches.into_iter().map(|search| (search.id, search)));
+    }
+
+    /// Lets the search behind one that has ended reply, or start again.
+    pub(super) fn release_next(&mut self, ended: &Search, has_failed: bool) -> Ready {
+        let mut search = self.active.remove(&ended.order.next?)?;
+        search.order.is_behind = false;
+        search.order.is_stale = ended.order.has_restarted || ended.order.is_stale;
+        // As for any pipelined command, the timeout counts from the connection's last progress.
+        search.since = if has_failed { ended.since } else { self.env.now() };
+        let next = if let Round::Held(reply) = &search.round { reply_with(reply.clone()) } else { None };
         self.proceed(search, next)
     }
 
@@ -132,10 +167,7 @@ impl Searcher<'_> {
     ) -> Ready {
         let mut search = self.active.remove(&id)?;
         match parts {
-            Ok(parts) => {
-                search.replies =
-                    parts.iter().map(|(group, it)| (*group, it.slice_ref(next_reply(it).0))).collect()
-            }
+            Ok(replies) => search.replies = replies,
             Err(error) => search.failure = Some(error),
         }
         self.end_round(search)
@@ -172,6 +204,7 @@ impl Searcher<'_> {
         let client = self.connections.of(search.ticket);
         let is_abandoned = client.is_none_or(|client| client.is_input_closed() && age > ABANDONED_AFTER);
         let next = match search.round {
+            _ if search.order.is_behind => None,
             _ if is_late || request.is_some() && is_abandoned => reply_with(Bytes::from_static(TIMED_OUT)),
             Round::Paused { is_building: true } => self.ask_all(&mut search, Subject::Status),
             Round::Paused { .. } => self.restart(&mut search),
@@ -197,6 +230,7 @@ impl Searcher<'_> {
             since: ticket.since(),
             is_in_transaction: false,
             has_deleted: false,
+            order: Order::default(),
             round: Round::Cut,
             pins: BTreeMap::new(),
             waiting: 0,
@@ -205,7 +239,17 @@ impl Searcher<'_> {
         })
     }
 
-    fn proceed(&mut self, search: Search, next: Next) -> Ready {
+    fn proceed(&mut self, mut search: Search, next: Next) -> Ready {
+        let next = match next {
+            Some(Action::Reply(reply)) if search.order.is_behind => {
+                search.round = Round::Held(reply);
+                None
+            }
+            Some(Action::Reply(reply)) if search.order.is_stale && !reply.starts_with(b"-") => {
+                self.restart(&mut search)
+            }
+            next => next,
+        };
         let Some(action) = next else {
             self.active.insert(search.id, search);
             return None;
@@ -233,12 +277,20 @@ impl Searcher<'_> {
                 base::mark!("search_forks_under_leases");
                 self.compute(search, Work::Whole(request, search.protocol, forks.into()))
             }
-            None => self.take_cut(search),
+            None => {
+                self.take_cut(search.id, std::slice::from_mut(search));
+                None
+            }
         }
     }
 
     /// Starts again, by the present definition. A drop keeps its own: the name may cover other keys by now.
     fn restart(&mut self, search: &mut Search) -> Next {
+        search.begin_round(Round::Paused { is_building: false }, 0);
+        if search.order.is_behind {
+            return None;
+        }
+        (search.order.is_stale, search.order.has_restarted) = (false, true);
         if search.prepared.spec.id == id::FT_DROPINDEX {
             if self.raft.index_definition(search.prepared.definition.id).is_none() {
                 let has_deleted = std::mem::take(&mut search.has_deleted);
@@ -251,30 +303,29 @@ impl Searcher<'_> {
         self.start(search)
     }
 
-    fn take_cut(&mut self, search: &mut Search) -> Next {
-        let (database, args) = (search.prepared.database(), search.prepared.pin_args());
-        let (groups, pin) = (self.raft.view().groups_of(database), search.prepared.pin(&args));
-        search.begin_round(Round::Cut, groups.len());
+    fn take_cut(&mut self, id: u64, searches: &mut [Search]) {
+        let (database, since) = (searches[0].prepared.database(), searches[0].since);
+        let groups = self.raft.view().groups_of(database);
+        searches.iter_mut().for_each(|search| search.begin_round(Round::Cut, groups.len()));
+        let args = Vec::from_iter(searches.iter().map(|search| search.prepared.pin_args()));
+        let commands = searches.iter().zip(&args).map(|(search, args)| search.prepared.pin(args)).collect();
+        let part = Transaction { commands, ..Transaction::default() };
         let is_atomic = groups.len() > 1 || is_consistent(database) && self.raft.view().slots.has_splits();
-        let is_atomic = is_atomic && !base::bug!(self.env.config().bugs.search_skips_cut);
+        let is_atomic =
+            is_atomic && (searches.len() > 1 || !base::bug!(self.env.config().bugs.search_skips_cut));
+        let io = &mut Io::new(self.env, self.connections);
         if !is_atomic {
-            groups.into_iter().for_each(|group| {
-                self.raft.read_op(
-                    &mut Io::new(self.env, self.connections),
-                    group,
-                    search.waiter(group, search.since),
-                    &Op::Command(pin.clone()),
-                )
-            });
-            return None;
+            let op =
+                if let [pin] = &part.commands[..] { Op::Command(pin.clone()) } else { Op::Transaction(part) };
+            return groups
+                .into_iter()
+                .for_each(|group| self.raft.read_op(io, group, Waiter::Search { id, group, since }, &op));
         }
         base::mark!("search_takes_a_cut");
-        let part = Transaction { commands: vec![pin], ..Transaction::default() };
         let mut parts = groups.into_iter().map(|group| (group, part.clone())).collect();
         expect_ranges(&mut parts, &self.raft.view().slots);
-        let (io, owner) = (&mut Io::new(self.env, self.connections), CommitOwner::Search { id: search.id });
-        self.coordinator.commit_two_phase(io, self.raft, owner, search.since, CommitCondition::Always, parts);
-        None
+        let owner = CommitOwner::Search { id };
+        self.coordinator.commit_two_phase(io, self.raft, owner, since, CommitCondition::Always, parts);
     }
 
     /// Asks every shard, and tells it where this node takes it to end.
@@ -330,6 +381,7 @@ impl Searcher<'_> {
             (None, Round::Running(_)) => {
                 reply_with(replies.pop_first().map(|(_, reply)| reply).unwrap_or_default())
             }
+            (None, Round::Held(_)) => None,
             (None, Round::Cut) => {
                 let pin = |(group, reply): (&GroupId, &Bytes)| {
                     pin_of(search.prepared.token, reply).map(|pin| (*group, pin)).ok_or(reply.clone())

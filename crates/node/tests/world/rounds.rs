@@ -190,3 +190,22 @@ fn a_writer_of_one_key_slows_no_script() {
     let all = latencies(&mut world, &clients.concat());
     assert!(all[4..].iter().all(|script| *script <= 1.5 * all[0]), "{all:.2?}");
 }
+
+#[test]
+fn searches_through_a_follower_share_three_rounds() {
+    for shards in [1, 4] {
+        let (mut world, [_, client]) = distant(shards);
+        rounds(&mut world, client, 1, "FT.CREATE i SCHEMA t TEXT");
+        rounds(&mut world, client, 10, "HSET d# t word#");
+        world.run_for(Duration::from_secs(1));
+        assert_eq!(rounds(&mut world, client, 10, "FT.SEARCH i word#"), 3, "{shards} shards");
+        let search = |nth| format!("FT.SEARCH i word{nth} NOCONTENT");
+        world.send(
+            client,
+            &pipeline(&[search(1), search(2), "DEL d1".into(), search(1), search(3)].join("; ")),
+        );
+        world.run_for(Duration::from_secs(1));
+        let replies = world.take(client).replace("\r\n", " ");
+        assert_eq!(replies, "*2 :1 $2 d1 *2 :1 $2 d2 :1 *1 :0 *2 :1 $2 d3 ");
+    }
+}

@@ -21,6 +21,8 @@ pub(crate) enum Batch {
     Pipeline,
     /// Reads, each on one shard.
     Reads,
+    /// Searches that share a cut.
+    Searches,
     /// Commands on shards that have no other member, and so commit in the order of this node's WAL.
     Alone,
     /// Commands on the local group.

@@ -1,0 +1,86 @@
+//! Consecutive searches of a connection share one cut, and take their other rounds at the same time.
+//!
+//! Invariant: none shows an older state than the one before it. So each reply waits for the earlier ones, and
+//! if a search starts again, so do those behind it, one after the other.
+
+use super::rounds::Search;
+use crate::connection::Batch;
+use crate::frontend::Frontend;
+use catalog::state::databases::is_consistent;
+use command::spec::Group;
+use command::{Scope, Spec};
+use env::request::ConnectionId;
+use std::collections::BTreeMap;
+
+/// The most searches in one cut. All their replies may be held at once.
+const SEARCHES_MAX: usize = 32;
+
+/// The cuts of several searches.
+#[derive(Debug, Default)]
+pub(super) struct SharedCuts {
+    /// The searches of the connection whose input is being parsed.
+    open: Vec<Search>,
+    /// The searches of each cut that is being taken.
+    in_flight: BTreeMap<u64, Vec<u64>>,
+}
+
+impl SharedCuts {
+    pub(super) fn collect(&mut self, mut search: Search) {
+        if let Some(last) = self.open.last_mut() {
+            search.follow(last);
+        }
+        self.open.push(search);
+    }
+
+    pub(super) fn is_in_flight(&self, id: u64) -> bool {
+        self.in_flight.contains_key(&id)
+    }
+
+    /// The searches of a cut. One that isn't shared has the id of its search.
+    pub(super) fn take_searches(&mut self, id: u64) -> Vec<u64> {
+        self.in_flight.remove(&id).unwrap_or_else(|| vec![id])
+    }
+}
+
+impl Frontend<'_> {
+    /// Has a search share the cut of those before it, or open one if it `may_open`. Returns whether it will.
+    pub(crate) fn join_shared_cut(
+        &mut self,
+        connection: ConnectionId,
+        spec: &Spec,
+        args: &[&[u8]],
+        may_open: bool,
+    ) -> bool {
+        let is_search = spec.group == Group::Search && spec.scope == Scope::Cluster;
+        let Some(index) = self.connections.at(connection).filter(|_| is_search).map(|it| it.database())
+        else {
+            return false;
+        };
+        let has_room = match self.state.searches.cuts.open.len() {
+            // The leader of all shards needs no round.
+            0 => may_open && !self.raft.view().shards.iter().all(|group| self.raft.is_serving(*group)),
+            count => count < SEARCHES_MAX,
+        };
+        let joins = has_room
+            && self.raft.database(index).is_some_and(is_consistent)
+            && self.knows_index(index, spec, args);
+        if let Some(client) = self.connections.get(connection).filter(|_| joins) {
+            client.join_batch(Batch::Searches);
+        }
+        joins
+    }
+
+    /// Begins the searches that were collected.
+    #[inline]
+    pub(crate) fn take_shared_cut(&mut self) {
+        let mut searches = std::mem::take(&mut self.state.searches.cuts.open);
+        if searches.len() > 1 {
+            base::mark!("searches_share_a_cut");
+            let id = self.state.next_operation_id();
+            self.state.searches.cuts.in_flight.insert(id, searches.iter().map(|it| it.id).collect());
+            self.searcher().begin_together(id, searches);
+        } else if let Some(only) = searches.pop() {
+            self.with_searcher(|it| it.begin(only));
+        }
+    }
+}

@@ -30,6 +30,7 @@ use twophase::coordinator::{Effect, Input};
 use twophase::{CoordinatorConfig, Part, PendingTxn};
 
 pub(crate) mod batch;
+pub(crate) mod contention;
 mod freeze;
 mod local_apply_wait;
 mod messages;
@@ -41,6 +42,7 @@ mod upload;
 pub(crate) struct Commits {
     coordinator: twophase::Coordinator,
     batches: Batches,
+    contended: contention::ContendedKeys,
     config: CoordinatorConfig,
     effects: Outbox<Effect>,
     pending: BTreeMap<u64, Commit>,
@@ -137,6 +139,7 @@ impl Commits {
         Self {
             coordinator: twophase::Coordinator::new(config.clone()),
             batches: Batches::default(),
+            contended: Default::default(),
             config,
             effects: Outbox::new(),
             pending: BTreeMap::new(),

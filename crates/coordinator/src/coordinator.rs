@@ -63,7 +63,7 @@ impl Coordinator {
     pub fn tick(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         self.tick_shard_handshakes(io.env, raft);
         self.tick_occ(io, raft);
-        self.tick_txn_batches(io.env);
+        self.tick_txn_batches(io.env, raft);
         self.tick_map_reduce(io, raft);
         self.wake_jobs();
     }

@@ -12,70 +12,33 @@ use super::{CommitKind, CommitOwner, CommitResult};
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
 use crate::split::Split;
-use base::{Duration, GroupId, Time};
+use base::{GroupId, Time};
 use bytes::Bytes;
 use catalog::acl::permissions::Access;
 use command::{Scope, Spec};
-use env::linger::Linger;
 use env::request::{ReplyTicket, Waiter};
 use env::{Env, Io};
 use multiraft::{MultiRaft, Parts};
+use schedule::{Class, Quorums};
 use shard::errors::RequestError;
 use shard::lock_set::{CommitCondition, read_part, write_part};
 use shard::op::{Invocation, Op, Transaction, begin_transaction, decode_op, encode_invocation};
-use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use twophase::coordinator::Input;
 
+mod schedule;
+
+pub(super) use schedule::Batches;
+
 /// A batch is full at this many command bytes, and a larger transaction is never batched: others would wait
 /// for its locks.
 const BYTES_MAX: usize = 128 << 10;
 
-/// The longest time that an open batch waits for earlier ones.
-const LINGER_MAX: Duration = Duration::from_millis(10);
-
-/// A batch in flight for this long is cancelled and split, unless it turns out to have committed.
-const SPLIT_AFTER: Duration = Duration::from_millis(100);
-
-/// Where commits are slow, a batch gets this many times their usual latency instead, up to ten times as long.
-/// Under load, splitting would only multiply the work.
-const SPLIT_LATENCIES: u32 = 5;
-
 /// Pipelines that need more quorums than this share batches whichever they need. In a large cluster, hardly
 /// two would need the same.
 const PIPELINE_QUORUMS_MAX: usize = 2;
-
-/// The quorums that a transaction needs, sorted. Each is identified by the first group with that set of voter
-/// nodes.
-type Quorums = SmallVec<[GroupId; 2]>;
-
-/// A coordinator's open and in-flight batches.
-#[derive(Debug, Default)]
-pub(super) struct Batches {
-    /// Batches not yet sent, oldest first.
-    open: Vec<OpenBatch>,
-    /// When each in-flight batch was sent, by commit id.
-    in_flight: BTreeMap<u64, Time>,
-    /// Holds the next batch open for the clients that the last one answered.
-    linger: Linger,
-    /// The number of the most recently opened batch.
-    last_number: u64,
-    /// Batching is off until this time after a split: the cause would probably stall the next batch too.
-    disabled_until: Time,
-    /// The moving average of the time from a transaction's arrival to its commit.
-    latency: Duration,
-}
-
-#[derive(Debug)]
-struct OpenBatch {
-    number: u64,
-    quorums: Quorums,
-    since: Time,
-    bytes: usize,
-    members: Vec<BatchedTxn>,
-}
 
 /// A member of a batch.
 #[derive(Debug)]
@@ -130,7 +93,7 @@ impl Coordinator {
         };
         let mut member = BatchedTxn::new(owner, since, parts.len(), 2 * bytes);
         parts.iter().for_each(|(group, part)| member.commands.add(*group, &part.commands));
-        self.commits.batches.add(io.env.now(), quorums, member);
+        self.commits.batches.add(io.env.now(), Class::of(quorums), member);
     }
 
     /// Commits a multi-key command that is split by shard, in a batch if possible. Returns the batch's number
@@ -156,7 +119,7 @@ impl Coordinator {
         };
         let mut member = BatchedTxn::new(owner, since, split.groups().count(), 2 * bytes);
         split.parts(invocation).for_each(|(group, part)| member.commands.add(group, &[part]));
-        Some(self.commits.batches.add(io.env.now(), quorums, member))
+        Some(self.commits.batches.add(io.env.now(), Class::of(quorums), member))
     }
 
     /// Commits a connection's consecutive requests as one transaction, in a batch if they write to several
@@ -171,13 +134,19 @@ impl Coordinator {
     ) {
         (pipeline.since, pipeline.user) = (since, user);
         if pipeline.has_optimistic() {
-            let pieces = if self.can_mix(io.env, raft, &pipeline) {
-                vec![pipeline]
-            } else {
-                pipeline.divide_by_kind()
-            };
-            let pieces = pieces.into_iter().map(|piece| BatchedTxn::of_pipeline(piece, since));
-            return self.commit_next(io, raft, pieces.collect(), since);
+            let can_mix = self.can_mix(io.env, raft, &pipeline);
+            return self.commit_pieces(
+                io,
+                raft,
+                if can_mix { vec![pipeline] } else { pipeline.divide_by_kind() },
+            );
+        }
+        let contended = self.commits.contended.find_in(io.env.now(), &pipeline);
+        if let Some(contended) = &contended {
+            match <[Pipeline; 1]>::try_from(pipeline.divide_at(contended)) {
+                Ok([whole]) => pipeline = whole,
+                Err(pieces) => return self.commit_pieces(io, raft, pieces),
+            }
         }
         let bytes = pipeline.commands.bytes.len();
         let may_batch = pipeline.only_shard().is_none() && !pipeline.is_read_only();
@@ -189,7 +158,17 @@ impl Coordinator {
         if quorums.len() > PIPELINE_QUORUMS_MAX {
             quorums.clear();
         }
-        self.commits.batches.add(io.env.now(), quorums, member);
+        self.commits.batches.add(io.env.now(), Class { quorums, is_contended: contended.is_some() }, member);
+    }
+
+    fn commit_pieces(&mut self, io: &mut Io, raft: &mut MultiRaft, pieces: Vec<Pipeline>) {
+        let since = pieces[0].since;
+        self.commit_next(
+            io,
+            raft,
+            pieces.into_iter().map(|it| BatchedTxn::of_pipeline(it, since)).collect(),
+            since,
+        );
     }
 
     /// Whether a cross-shard command that arrived at `since` would join batch `number` if it were dispatched
@@ -207,8 +186,7 @@ impl Coordinator {
         let groups = spec.keys(args).into_iter().map(|key| raft.view().slots.group_of_key(key));
         Split::is_unconditional_write(spec, args)
             && (self.quorums_for_batch(env, raft, groups, bytes_of(args), since))
-                .and_then(|quorums| batches.find_open(&quorums))
-                .is_some_and(|pos| batches.open[pos].number == number)
+                .is_some_and(|quorums| batches.find_open(&Class::of(quorums)) == Some(number))
     }
 
     /// The quorums of `groups`, or `None` if a transaction on them with `bytes` of arguments must not be
@@ -222,11 +200,7 @@ impl Coordinator {
         since: Time,
     ) -> Option<Quorums> {
         let now = env.now();
-        // A batch has the deadline of its oldest member.
-        if now < self.commits.batches.disabled_until
-            || now.since(since) > self.commits.batches.split_after()
-            || bytes > BYTES_MAX
-        {
+        if !self.commits.batches.accepts(now, since) || bytes > BYTES_MAX {
             return None;
         }
         let mut quorums = Quorums::new();
@@ -243,16 +217,10 @@ impl Coordinator {
     /// Sends the open batches if they are due.
     pub fn flush_txn_batches(&mut self, io: &mut Io, raft: &mut MultiRaft) {
         let now = io.env.now();
-        let batches = &mut self.commits.batches;
-        batches.linger.poll(now, batches.open_len());
-        if batches.deadline().is_none_or(|at| at > now) {
-            return;
-        }
-        batches.linger.cancel();
-        for open in std::mem::take(&mut batches.open) {
-            let id = self.begin_batch_commit(io, raft, open.members, VecDeque::new());
+        for (is_contended, members) in self.commits.batches.take_due(now) {
+            let id = self.begin_batch_commit(io, raft, members, VecDeque::new());
             if self.commits.pending.contains_key(&id) {
-                self.commits.batches.in_flight.insert(id, now);
+                self.commits.batches.record_sent(now, id, is_contended);
             }
         }
     }
@@ -295,12 +263,10 @@ impl Coordinator {
     }
 
     /// Forces stalled batches to an outcome: most of their members may be unaffected by the cause.
-    pub(crate) fn tick_txn_batches(&mut self, env: &Env) {
-        let (now, split_after) = (env.now(), self.commits.batches.split_after());
-        while let Some(first) = self.commits.batches.in_flight.first_entry()
-            && now.since(*first.get()) >= split_after
-        {
-            let (ticket, _) = first.remove_entry();
+    pub(crate) fn tick_txn_batches(&mut self, env: &Env, raft: &MultiRaft) {
+        self.commits.contended.expire(env.now());
+        self.commits.batches.adapt(env, raft.view().shards.len());
+        for ticket in self.commits.batches.take_stalled(env.now()) {
             let owner = self.commits.pending.get(&ticket).map(|commit| &commit.owner);
             if matches!(owner, Some(CommitOwner::Batch { members, .. }) if members.len() > 1) {
                 self.step_coordinator(env, Input::Cancel { ticket });
@@ -325,8 +291,7 @@ impl Coordinator {
             return self.split_txn_batch(io, raft, members);
         }
         if result.is_ok() {
-            let average = &mut self.commits.batches.latency;
-            *average = (*average * 7 + io.env.now().since(members[0].since).min(SPLIT_AFTER * 4)) / 8;
+            self.commits.batches.record_latency(io.env.now().since(members[0].since));
         }
         let is_stopped = result.as_ref().is_err_and(|error| stops_pipeline(&error.to_resp()));
         let since = if is_stopped { members[0].since } else { io.env.now() };
@@ -394,7 +359,7 @@ impl Coordinator {
     /// Retries each member alone. Members of one connection run in sequence.
     fn split_txn_batch(&mut self, io: &mut Io, raft: &mut MultiRaft, members: Vec<BatchedTxn>) {
         base::mark!("txn_batch_split");
-        self.commits.batches.disabled_until = io.env.now() + SPLIT_AFTER * 10;
+        self.commits.batches.record_split(io.env.now());
         let mut by_client = BTreeMap::<_, VecDeque<BatchedTxn>>::new();
         for member in members {
             by_client.entry(self.client_of_owner(&member.owner)).or_default().push_back(member);
@@ -403,62 +368,6 @@ impl Coordinator {
             let first = queued.pop_front();
             self.begin_batch_commit(io, raft, first.into_iter().collect(), queued);
         }
-    }
-}
-
-impl Batches {
-    /// When the open batches must be sent.
-    pub(super) fn deadline(&self) -> Option<Time> {
-        let first = self.open.first()?;
-        let latest = first.since + LINGER_MAX;
-        Some(match self.linger.deadline() {
-            _ if first.bytes >= BYTES_MAX => first.since,
-            _ if !self.in_flight.is_empty() => latest,
-            Some(until) => until.min(latest),
-            None => first.since,
-        })
-    }
-
-    fn split_after(&self) -> Duration {
-        (self.latency * SPLIT_LATENCIES).clamp(SPLIT_AFTER, SPLIT_AFTER * 10)
-    }
-
-    /// The number of transactions in open batches.
-    fn open_len(&self) -> usize {
-        self.open.iter().map(|open| open.members.len()).sum()
-    }
-
-    /// Records that commit `id` ended and answered `answered` clients. Ignores commits that aren't in-flight
-    /// batches.
-    fn record_completion(&mut self, now: Time, id: u64, answered: usize) {
-        if let Some(sent_at) = self.in_flight.remove(&id) {
-            let answered = if self.in_flight.is_empty() { answered } else { 0 };
-            self.linger.handle_round(now, now.since(sent_at), answered, self.open_len());
-        }
-    }
-
-    /// The open batch, if any, that accepts a transaction with these quorums.
-    fn find_open(&self, quorums: &Quorums) -> Option<usize> {
-        self.open.iter().position(|open| open.quorums == *quorums && open.bytes < BYTES_MAX)
-    }
-
-    /// Adds a transaction, and returns the number of its batch.
-    fn add(&mut self, now: Time, quorums: Quorums, member: BatchedTxn) -> u64 {
-        let pos = self.find_open(&quorums).unwrap_or_else(|| {
-            self.last_number += 1;
-            self.open.push(OpenBatch {
-                number: self.last_number,
-                quorums,
-                since: now,
-                bytes: 0,
-                members: Vec::new(),
-            });
-            self.open.len() - 1
-        });
-        let open = &mut self.open[pos];
-        open.bytes += member.commands().bytes.len();
-        open.members.push(member);
-        open.number
     }
 }
 
@@ -484,7 +393,7 @@ impl BatchedTxn {
         &self.owner
     }
 
-    fn pipeline(&self) -> Option<&Pipeline> {
+    pub(super) fn pipeline(&self) -> Option<&Pipeline> {
         if let CommitOwner::Pipeline(pipeline) = &self.owner { Some(pipeline) } else { None }
     }
 

@@ -153,6 +153,7 @@ impl Coordinator {
             TxnMessage::Reply { to: Requester::Coordinator(session), reply }
                 if session == io.env.session() =>
             {
+                self.record_contention(now, &reply);
                 if matches!(reply, Reply { body: ReplyBody::Watermark { .. }, .. }) {
                     self.commits.awaiting_handshake.remove(&reply.from);
                 }

@@ -31,6 +31,10 @@ pub const BYTES_MAX: usize = 1 << 20;
 /// a pause.
 pub const COMMANDS_MAX: usize = 4096;
 
+/// A pipeline is full beyond this many shards. Each participant of a transaction logs the list of all, and
+/// later asks each of them whether it may forget the outcome.
+pub(super) const SHARDS_MAX: usize = 128;
+
 /// A pipeline is full at this many commands that may return data, such as reads and pops. Every replica
 /// computes their replies, and they travel in one message.
 const RETURNING_MAX: usize = 512;
@@ -102,6 +106,7 @@ impl Pipeline {
     #[inline]
     pub fn is_full(&self) -> bool {
         self.command_count >= COMMANDS_MAX
+            || self.shards.len() > SHARDS_MAX
             || self.returning >= RETURNING_MAX
             || self.commands.bytes.len() + self.message_bytes >= BYTES_MAX
     }

@@ -9,6 +9,7 @@ use super::step_queue::Requests;
 use super::txn::{Remainder, Run};
 use crate::commit::CommitOwner;
 use crate::commit::batch::BatchedTxn;
+use crate::commit::contention::CONTENDED_ROUNDS;
 use crate::commit::pipeline::{Pipeline, error_behind, stops_pipeline};
 use crate::coordinator::Coordinator;
 use crate::event::{Committed, Event};
@@ -21,10 +22,6 @@ use shard::errors::RequestError;
 use shard::scripting::step::{Step, StepResult};
 use shard::workspace::OwnedInvocation;
 use std::collections::VecDeque;
-
-/// Under contention, an optimistic transaction takes about this many rounds. A pipeline of fewer pieces is
-/// faster if it is divided.
-const CONTENDED_ROUNDS: usize = 8;
 
 /// After a pipeline had to be divided, its gateway divides such short ones from the start for this long.
 pub(super) const DIVIDE_FOR: Duration = Duration::from_secs(1);

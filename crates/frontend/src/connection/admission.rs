@@ -23,6 +23,8 @@ const RESERVED_SHARE: u64 = 4;
 /// The cost of a script or an EXEC, and the most of any command. A small command costs 1.
 const SCRIPT_COST: u64 = 8;
 const COST_MAX: u64 = 64;
+/// With many shards, few writes share a log entry and its messages. Their cost grows with each this many.
+const SHARDS_PER_COST: u64 = 64;
 /// A connection that has had no reply for this long waits for something else than load, such as a lock.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -217,6 +219,9 @@ impl Frontend<'_> {
         let spec = client.current;
         let base = if spec.scope == Scope::Script || spec.id == id::EXEC { SCRIPT_COST } else { 1 };
         let cost = (base + args.len() as u64 / 4 + bytes as u64 / 1024).min(COST_MAX);
+        let is_replicated = !spec.is_readonly() && !spec.is_publish() && !self.env.peers().is_empty();
+        let shards = if is_replicated { self.raft.view().shards.len() as u64 } else { 0 };
+        let cost = cost * (shards / SHARDS_PER_COST).max(1);
         turn.cost_left = turn.cost_left.saturating_sub(cost);
         let has_leader =
             |group| self.raft.leader_state(group).is_none_or(|hint| hint.missing_since.is_none());

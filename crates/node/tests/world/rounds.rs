@@ -209,3 +209,17 @@ fn searches_through_a_follower_share_three_rounds() {
         assert_eq!(replies, "*2 :1 $2 d1 *2 :1 $2 d2 :1 *1 :0 *2 :1 $2 d3 ");
     }
 }
+
+#[test]
+fn pipelines_on_a_contended_key_are_no_slower_than_their_commands() {
+    let (mut world, _) = distant(8);
+    let mut mean = |text: &str| {
+        let clients = Vec::from_iter((0..30).map(|nth| (1 + nth % 3, text)));
+        latencies(&mut world, &clients).iter().sum::<f64>() / 30.0
+    };
+    let (pair, one_by_one) = ("INCR visits; SET own# 1", mean("INCR visits") + mean("SET own# 1"));
+    // The gateways first have to meet the contention.
+    let [first, later, long] = [pair, pair, &[pair; 10].join("; ")].map(mean);
+    let context = format!("{first:.2}, {later:.2} and {long:.2} against {one_by_one:.2}");
+    assert!(first < 1.25 * one_by_one && later < 1.05 * one_by_one && long < 4.0 * one_by_one, "{context}");
+}

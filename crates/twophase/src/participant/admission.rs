@@ -118,6 +118,7 @@ impl Participant {
             }
             Admission::Wait => {
                 self.counters.waited += 1;
+                self.send_status(from, id, 0, TxnStatus::Waiting, out);
                 let is_successor =
                     self.resolving.keys().any(|ended| ended.session == id.session && self.is_long(*ended));
                 self.queue.push(Waiting {

@@ -2,6 +2,7 @@
 //! atomicity, so no request may fail or starve because of another.
 
 use super::{Pipeline, Request};
+use crate::commit::contention::CONTENDED_ROUNDS;
 use command::Flags;
 use shard::errors::RequestError;
 
@@ -34,6 +35,27 @@ impl Pipeline {
             }
             piece
         })
+    }
+
+    /// Divides it so that its `contended` parts are in pieces on one shard each. It stays whole if a request
+    /// rules that out, or the pieces would be too many.
+    pub(in crate::commit) fn divide_at(self, contended: &[bool]) -> Vec<Self> {
+        let parts = Vec::from_iter(self.commands.parts().map(|(group, _)| group).zip(contended));
+        let (mut rest, mut pieces, mut piece, mut last_shard) = (&parts[..], Vec::new(), 0, None);
+        for request in &self.requests {
+            let own = rest.split_off(..request.parts).unwrap_or_default();
+            let is_on = |shard| own.iter().all(|(group, _)| *group == shard);
+            let shard = own.iter().find(|(_, is_contended)| **is_contended).map(|(group, _)| *group);
+            if !own.is_empty() && !last_shard.flatten().is_some_and(is_on) {
+                piece += usize::from(last_shard.replace(shard).is_some_and(|last| last != shard));
+            }
+            if !shard.is_none_or(is_on) || piece + 1 == CONTENDED_ROUNDS {
+                return vec![self];
+            }
+            pieces.push(piece);
+        }
+        base::mark!("contended_pipeline_divided");
+        self.partition(|position, _| pieces[position])
     }
 
     /// Takes the requests of the first `count` parts, and the messages that follow them.

@@ -1,0 +1,180 @@
+//! Decides which batch a transaction joins, when a batch is sent, and when it counts as stalled.
+
+use super::{BYTES_MAX, BatchedTxn};
+use crate::commit::pipeline::SHARDS_MAX;
+use base::{Duration, GroupId, Time};
+use env::Env;
+use env::linger::Linger;
+use smallvec::SmallVec;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The longest time that an open batch waits for earlier ones.
+const LINGER_MAX: Duration = Duration::from_millis(10);
+
+/// A batch in flight for this long is cancelled and split, unless it turns out to have committed.
+const SPLIT_AFTER: Duration = Duration::from_millis(100);
+
+/// Where commits are slow, a batch gets this many times their usual latency instead, up to `SPLIT_AFTER_MAX`.
+/// Under load, splitting would only multiply the work.
+const SPLIT_LATENCIES: u32 = 5;
+const SPLIT_AFTER_MAX: Duration = Duration::from_secs(1);
+
+/// In a cluster of more than `SHARDS_MAX` shards, a batch is full at this many. Its members would hardly
+/// share any.
+const SPARSE_SHARDS_MAX: usize = 16;
+
+/// The quorums that a transaction needs, sorted. Each is identified by the first group with that set of voter
+/// nodes.
+pub(super) type Quorums = SmallVec<[GroupId; 2]>;
+
+/// What the members of a batch have in common.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Class {
+    pub(super) quorums: Quorums,
+    /// Whether they have contended keys. Such a batch stays open until the last one has ended: it would only
+    /// wait for that one's locks.
+    pub(super) is_contended: bool,
+}
+
+/// A coordinator's open and in-flight batches.
+#[derive(Debug, Default)]
+pub(in crate::commit) struct Batches {
+    /// Batches not yet sent, by number.
+    open: BTreeMap<u64, OpenBatch>,
+    /// When each in-flight batch was sent, and whether it is contended, by commit id.
+    in_flight: BTreeMap<u64, (Time, bool)>,
+    /// Holds the next batch open for the clients that the last one answered.
+    linger: Linger,
+    /// The number of the most recently opened batch.
+    last_number: u64,
+    /// Batching is off until this time after a split: the cause would probably stall the next batch too.
+    disabled_until: Time,
+    /// The moving average of the time from a transaction's arrival to its commit.
+    latency: Duration,
+    /// The round trip to the farthest node.
+    round_trip: Duration,
+    has_many_shards: bool,
+}
+
+#[derive(Debug)]
+struct OpenBatch {
+    class: Class,
+    since: Time,
+    bytes: usize,
+    /// Kept only in a cluster with many.
+    shards: BTreeSet<GroupId>,
+    members: Vec<BatchedTxn>,
+}
+
+impl Class {
+    pub(super) fn of(quorums: Quorums) -> Self {
+        Self { quorums, is_contended: false }
+    }
+}
+
+impl OpenBatch {
+    fn is_full(&self) -> bool {
+        self.bytes >= BYTES_MAX
+            || self.shards.len() >= SPARSE_SHARDS_MAX && !self.class.is_contended
+            || self.shards.len() > SHARDS_MAX
+    }
+}
+
+impl Batches {
+    /// Follows the cluster's size and distances.
+    pub(super) fn adapt(&mut self, env: &Env, shards: usize) {
+        self.round_trip = env.round_trips().max().unwrap_or_default();
+        self.has_many_shards = shards > SHARDS_MAX && !env.peers().is_empty();
+    }
+
+    /// Whether a transaction that has arrived at `since` may be batched. A batch has the deadline of its
+    /// oldest member.
+    pub(super) fn accepts(&self, now: Time, since: Time) -> bool {
+        now >= self.disabled_until && now.since(since) <= self.split_after()
+    }
+
+    /// The number of the open batch, if any, that accepts a transaction of this class.
+    pub(super) fn find_open(&self, class: &Class) -> Option<u64> {
+        self.open.iter().rfind(|(_, open)| open.class == *class && !open.is_full()).map(|(number, _)| *number)
+    }
+
+    /// Adds a transaction, and returns the number of its batch.
+    pub(super) fn add(&mut self, now: Time, class: Class, member: BatchedTxn) -> u64 {
+        let number = self.find_open(&class).unwrap_or(self.last_number + 1);
+        self.last_number = self.last_number.max(number);
+        let empty = OpenBatch { class, since: now, bytes: 0, shards: BTreeSet::new(), members: Vec::new() };
+        let open = self.open.entry(number).or_insert(empty);
+        open.bytes += member.commands().bytes.len();
+        open.shards.extend(member.groups().take_while(|_| self.has_many_shards));
+        open.members.push(member);
+        number
+    }
+
+    /// When the open batches must be sent.
+    pub(in crate::commit) fn deadline(&self) -> Option<Time> {
+        let first = self.open.values().find(|open| !open.class.is_contended || !self.is_contended())?;
+        let latest = first.since + LINGER_MAX;
+        Some(match self.linger.deadline() {
+            _ if first.is_full() => first.since,
+            _ if !self.in_flight.is_empty() => latest,
+            Some(until) => until.min(latest),
+            None => first.since,
+        })
+    }
+
+    /// Takes the members of each batch that is due, and whether they are contended.
+    pub(super) fn take_due(&mut self, now: Time) -> Vec<(bool, Vec<BatchedTxn>)> {
+        self.linger.poll(now, self.open_len());
+        if self.deadline().is_none_or(|at| at > now) {
+            return Vec::new();
+        }
+        self.linger.cancel();
+        let is_contended = self.is_contended();
+        let due = self.open.extract_if(.., |_, open| !open.class.is_contended || !is_contended);
+        due.map(|(_, open)| (open.class.is_contended, open.members)).collect()
+    }
+
+    pub(super) fn record_sent(&mut self, now: Time, id: u64, is_contended: bool) {
+        self.in_flight.insert(id, (now, is_contended));
+    }
+
+    /// Takes the commit ids of the batches that have been in flight for too long.
+    pub(super) fn take_stalled(&mut self, now: Time) -> Vec<u64> {
+        let usual = self.split_after();
+        let stalled = self.in_flight.extract_if(.., |_, (sent_at, is_contended)| {
+            now.since(*sent_at) >= if *is_contended { SPLIT_AFTER_MAX } else { usual }
+        });
+        stalled.map(|(id, _)| id).collect()
+    }
+
+    /// Records that commit `id` ended and answered `answered` clients. Ignores commits that aren't in-flight
+    /// batches.
+    pub(super) fn record_completion(&mut self, now: Time, id: u64, answered: usize) {
+        if let Some((sent_at, _)) = self.in_flight.remove(&id) {
+            let answered = if self.in_flight.is_empty() { answered } else { 0 };
+            self.linger.handle_round(now, now.since(sent_at), answered, self.open_len());
+        }
+    }
+
+    pub(super) fn record_latency(&mut self, latency: Duration) {
+        self.latency = (self.latency * 7 + latency.min(SPLIT_AFTER * 4)) / 8;
+    }
+
+    pub(super) fn record_split(&mut self, now: Time) {
+        self.disabled_until = now + SPLIT_AFTER_MAX;
+    }
+
+    fn is_contended(&self) -> bool {
+        self.in_flight.values().any(|(_, is_contended)| *is_contended)
+    }
+
+    fn split_after(&self) -> Duration {
+        // A commit takes two round trips, and may wait for two others.
+        (self.latency.max(self.round_trip * 6) * SPLIT_LATENCIES).clamp(SPLIT_AFTER, SPLIT_AFTER_MAX)
+    }
+
+    /// The number of transactions in open batches.
+    fn open_len(&self) -> usize {
+        self.open.values().map(|open| open.members.len()).sum()
+    }
+}

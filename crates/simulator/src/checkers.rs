@@ -39,6 +39,7 @@ pub mod linearizability;
 pub mod locks;
 /// Terms, commit indexes and applied indexes never decrease.
 pub mod logs;
+pub mod long_scripts;
 /// What backups and exports must hold.
 mod moments;
 /// A rate limiter, sessions, carts, presence and a bitmap work in an available database.
@@ -123,6 +124,7 @@ pub fn check_history(history: &History) -> Vec<Violation> {
         exports::check,
         attached::check,
         users::check,
+        long_scripts::check,
         progress::check,
     ];
     all.iter().flat_map(|check| check(history)).collect()

@@ -20,6 +20,7 @@ pub mod gathers;
 pub mod jobs;
 /// Jobs over a database.
 pub mod keyspace_jobs;
+pub mod long_scripts;
 /// Everyday patterns in an available database.
 pub mod patterns;
 /// Pipelines across shards.
@@ -503,6 +504,8 @@ pub struct History {
     pub exports: Vec<exports::Export>,
     /// The ACL users.
     pub users: users::Users,
+    /// The long scripts, and the writers beside them.
+    pub long_scripts: long_scripts::LongScripts,
     /// The stream of an attached Redis, and the export that it must match.
     pub replication: Option<exports::Replication>,
     /// Whether a woken client may wait for locks without a bound: between regions, beside scripts that lock a

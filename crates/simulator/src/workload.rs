@@ -32,6 +32,7 @@ pub mod leases;
 pub mod list_append;
 /// Locks without a TTL.
 pub mod locks;
+pub mod long_scripts;
 /// Everyday patterns in an available database.
 pub mod patterns;
 /// Pipelines across shards.

@@ -63,7 +63,7 @@ use bytes::Bytes;
 use connections::Connections;
 use hosts::Host;
 use links::Links;
-use node::api::{ArchiveRequest, ClientId, Config, Input, JoinReply, JoinRequest, LongOperation};
+use node::api::{ArchiveRequest, ClientId, Config, Input, JoinReply, JoinRequest};
 use queue::Queue;
 use std::collections::{BTreeMap, VecDeque};
 use trace::Trace;
@@ -190,8 +190,8 @@ enum Event {
     JoinReply { host: usize, token: u64, reply: JoinReply },
     /// A disk completes a batch.
     DiskDone { host: usize, incarnation: u64, batch: u64 },
-    /// A long operation has run.
-    LongOperationDone { host: usize, incarnation: u64, operation: Box<LongOperation> },
+    /// A long operation or script ends.
+    WorkDone { host: usize, incarnation: u64, result: Box<Input> },
     /// A request reaches the backup's store.
     Archive { host: usize, incarnation: u64, request: Box<ArchiveRequest> },
     /// A process reads its wall clock.
@@ -443,9 +443,9 @@ impl<P: Program> World<P> {
             }
             Event::JoinReply { host, token, reply } => self.handle_join_reply(host, token, reply),
             Event::DiskDone { host, incarnation, batch } => self.handle_disk_done(host, incarnation, batch),
-            Event::LongOperationDone { host, incarnation, operation } => {
+            Event::WorkDone { host, incarnation, result } => {
                 if self.process(host, incarnation).is_some() {
-                    self.inject(host, Input::LongOperationDone(operation));
+                    self.inject(host, *result);
                 }
             }
             Event::Archive { host, incarnation, request } => self.handle_archive(host, incarnation, *request),

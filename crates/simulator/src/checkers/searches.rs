@@ -6,8 +6,9 @@
 
 use super::Violation;
 use crate::history::History;
-use crate::history::searches::{Search, Searches, WRITERS, Write};
+use crate::history::searches::{Found, Search, Searches, WRITERS, Write};
 use crate::world::MILLI;
+use std::collections::BTreeMap;
 
 /// Checks every search.
 pub fn check(history: &History) -> Vec<Violation> {
@@ -19,8 +20,11 @@ pub fn check(history: &History) -> Vec<Violation> {
             known[found.version] = known[found.version].min(search.returned);
         }
     }
+    let mut last_found = BTreeMap::new();
     let violation = |search: &Search| {
-        let of_writers = (0..WRITERS).try_for_each(|writer| check_writer(search, writer, writes, &known));
+        let before = last_found.insert(search.client, search.found.clone()).unwrap_or_default();
+        let of_writers =
+            (0..WRITERS).try_for_each(|writer| check_writer(search, &before, writer, writes, &known));
         let error = of_writers.and_then(|()| check_statistics(search)).err()?;
         let (called, returned) = (search.called / MILLI, search.returned / MILLI);
         Some(Violation::new("searches", format!("the search from {called} to {returned} ms {error}")))
@@ -28,7 +32,14 @@ pub fn check(history: &History) -> Vec<Violation> {
     reads.iter().filter_map(violation).collect()
 }
 
-fn check_writer(search: &Search, writer: usize, writes: &[Write], known: &[u64]) -> Result<(), String> {
+/// `before` is what its client's previous search has found, which may be of the same pipeline.
+fn check_writer(
+    search: &Search,
+    before: &[Found],
+    writer: usize,
+    writes: &[Write],
+    known: &[u64],
+) -> Result<(), String> {
     let own = search.found.iter().filter(|found| found.writer == writer);
     let mut seen: Vec<(usize, usize)> = own.map(|found| (found.document, found.version)).collect();
     seen.sort_unstable();
@@ -45,7 +56,8 @@ fn check_writer(search: &Search, writer: usize, writes: &[Write], known: &[u64])
     }
     let replaces = |(later, write): &(usize, &Write)| {
         let is_later = version.is_none_or(|version| known[version] < write.called);
-        write.writer == writer && is_later && known[*later] < search.called
+        let is_known = || known[*later] < search.called || before.iter().any(|it| it.version == *later);
+        write.writer == writer && is_later && is_known()
     };
     match writes.iter().enumerate().find(replaces) {
         Some((later, _)) => Err(format!("found version {version:?}, which {later} had replaced")),
@@ -89,7 +101,14 @@ mod tests {
                     score: None,
                 };
                 let found = versions.iter().enumerate().map(found).collect();
-                Search { called: *called, returned: called + 1, follows: None, total: versions.len(), found }
+                Search {
+                    client: 0,
+                    called: *called,
+                    returned: called + 1,
+                    follows: None,
+                    total: versions.len(),
+                    found,
+                }
             };
             let searches = Searches {
                 defined_at: 0,
@@ -106,5 +125,6 @@ mod tests {
         assert_eq!(violations(&[(6, &[0, 0])]), 1, "a replaced one");
         assert_eq!(violations(&[(7, &[2, 2])]), 1, "an aborted one");
         assert_eq!(violations(&[(8, &[3, 3]), (10, &[1, 1])]), 1, "older than an earlier search's");
+        assert_eq!(violations(&[(8, &[3, 3]), (8, &[1, 1])]), 1, "the same in one pipeline");
     }
 }

@@ -36,6 +36,8 @@ pub struct Write {
 /// A search for all documents.
 #[derive(Clone, Debug, Default)]
 pub struct Search {
+    /// Its worker.
+    pub client: usize,
     /// When it was sent.
     pub called: u64,
     /// When its reply arrived.

@@ -28,7 +28,7 @@ impl Pipelines {
     /// Adds a write of set `key` to the newest pipeline.
     fn put_write(&mut self, key: usize, history: &mut History, out: &mut Submission) {
         let id = self.begin_command(Some(key), history, out);
-        codec::put(&mut out.bytes, &[b"SADD", KEYS[key], member(id).as_bytes()]);
+        put(b"SADD", KEYS[key], id, out);
         self.commands.push((id, id));
     }
 
@@ -36,7 +36,7 @@ impl Pipelines {
     fn put_read(&mut self, write: CommandId, history: &mut History, out: &mut Submission) {
         let Some(key) = history.pipelines.sent[write.0].writes[write.1] else { return };
         let id = self.begin_command(None, history, out);
-        codec::put(&mut out.bytes, &[b"SISMEMBER", KEYS[key], member(write).as_bytes()]);
+        put(b"SISMEMBER", KEYS[key], write, out);
         self.commands.push((id, write));
     }
 
@@ -67,7 +67,8 @@ impl PoolWorkload for Pipelines {
         let is_writer = worker < WRITERS;
         // Some pipelines stay on one shard.
         let keys = if out.rng.chance(1, 4) { 1 } else { KEYS.len() as u64 };
-        for _ in 0..if is_writer { out.rng.between(2, 6) } else { 1 } {
+        let length_max = if out.rng.chance(1, 10) { 24 } else { 6 };
+        for _ in 0..if is_writer { out.rng.between(2, length_max) } else { 1 } {
             if is_writer && out.rng.chance(3, 4) {
                 self.put_write(out.rng.below(keys) as usize, history, out);
             } else if let Some(write) = self.recent_command(history, out) {
@@ -140,6 +141,13 @@ impl PoolWorkload for Pipelines {
     fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
 }
 
-fn member((number, position): CommandId) -> String {
-    format!("{number}.{position}")
+/// Adds a command on the member that stands for a write, or a script that calls it.
+fn put(name: &[u8], key: &[u8], (number, position): CommandId, out: &mut Submission) {
+    let member = format!("{number}.{position}").into_bytes();
+    if number.is_multiple_of(3) && out.rng.chance(1, 2) {
+        let script = b"return redis.call(ARGV[1], KEYS[1], ARGV[2])";
+        codec::put(&mut out.bytes, &[b"EVAL", script, b"1", key, name, &member]);
+    } else {
+        codec::put(&mut out.bytes, &[name, key, &member]);
+    }
 }

@@ -110,8 +110,10 @@ impl PoolWorkload for Searches {
                 self.define(worker, now, out)
             }
             None => {
-                let query = random_query(out);
-                self.put(&search(query), (worker, Purpose::Search(query), now), out);
+                for _ in 0..if out.rng.chance(1, 3) { 3 } else { 1 } {
+                    let query = random_query(out);
+                    self.put(&search(query), (worker, Purpose::Search(query), now), out);
+                }
             }
         }
     }
@@ -130,7 +132,7 @@ impl PoolWorkload for Searches {
 
     fn handle_reply(&mut self, command: usize, frame: Frame, now: u64, history: &mut History) -> Handled {
         let (worker, purpose, called) = self.sent[command];
-        let empty = Search { called, returned: now, ..Search::default() };
+        let empty = Search { client: worker, called, returned: now, ..Search::default() };
         match (purpose, frame) {
             (Purpose::Other, _) => Ok(false),
             (Purpose::Define, frame)

@@ -3,7 +3,7 @@
 use super::pool::PoolWorkload;
 use super::{
     accounts, available, backups, batches, commands, gathers, jobs, keyspace_jobs, leases, list_append,
-    locks, patterns, pipelines, queues, searches, subscribers, swaps, users,
+    locks, long_scripts, patterns, pipelines, queues, searches, subscribers, swaps, users,
 };
 
 /// The workloads that run in addition to the base clients.
@@ -59,6 +59,8 @@ pub struct WorkloadSet {
     pub attached: bool,
     /// ACL users.
     pub users: bool,
+    /// Long scripts beside writers of their keys.
+    pub long_scripts: bool,
 }
 
 impl WorkloadSet {
@@ -91,6 +93,7 @@ impl WorkloadSet {
             &mut set.searches,
             &mut set.swaps,
             &mut set.users,
+            &mut set.long_scripts,
         ];
         (0..count).for_each(|_| *others.swap_remove(rng.below(others.len() as u64) as usize) = true);
         Self { available: set.available || set.batches || set.patterns, ..set }
@@ -98,7 +101,7 @@ impl WorkloadSet {
 
     /// The enabled workloads, each with the cluster version that its commands and guarantees need.
     pub(super) fn workloads(self, hosts: usize) -> impl Iterator<Item = (Box<dyn PoolWorkload>, u32)> {
-        let kinds: [(bool, Box<dyn PoolWorkload>, u32); 19] = [
+        let kinds: [(bool, Box<dyn PoolWorkload>, u32); 20] = [
             (self.queues, Box::new(queues::Queues { cross_shard: self.cross_shard_queues }), 8),
             (self.accounts, Box::new(accounts::Accounts::default()), 8),
             (self.cross_shard_accounts, Box::new(accounts::Accounts::cross_shard()), 8),
@@ -118,6 +121,7 @@ impl WorkloadSet {
             (self.swaps, Box::new(swaps::Swaps::default()), 26),
             (self.commands, Box::new(commands::Commands::new(self)), 26),
             (self.users, Box::new(users::Users::default()), 8),
+            (self.long_scripts, Box::new(long_scripts::LongScripts), 26),
         ];
         kinds.into_iter().filter_map(|(enabled, kind, version)| enabled.then_some((kind, version)))
     }

@@ -8,11 +8,13 @@ use super::formation::Survey;
 use super::grey_faults::GreyState;
 use super::{AvailableDigest, Event, MILLI, Probe, Program, SECOND, Settings, World};
 use crate::checkers::Violation;
+use crate::workload::long_scripts;
 use base::{GroupId, Index, NodeId, Outbox, ReplicaId, Rng, UnixMillis};
 use node::api::{
     Addresses, ClientId, Config, Effect, Input, Level, LongOperation, MigrateOutcome, PeerAddress,
     SystemStats,
 };
+use shard::scripting::ScriptTask;
 use std::collections::{BTreeMap, VecDeque};
 use storage::{DiskCompletion, DiskRequest, OpenError, Options, Recovery, Store};
 
@@ -426,10 +428,7 @@ impl<P: Program> World<P> {
                 Effect::Migrate { id, .. } => {
                     self.inject(host, Input::Migrated { id, outcome: MigrateOutcome::Unreachable });
                 }
-                Effect::ScriptTask(mut work) => {
-                    work.run(&mut self.interpreter);
-                    self.inject(host, Input::ScriptTaskDone(work));
-                }
+                Effect::ScriptTask(task) => self.start_script_task(host, task),
                 Effect::LongOperation(operation) => self.start_long_operation(host, operation),
                 Effect::Archive(request) => self.send_to_archive(host, request),
                 Effect::Log(level, text) => self.log_node_line(host, level, &text),
@@ -440,6 +439,22 @@ impl<P: Program> World<P> {
         }
     }
 
+    /// Only the workload of long scripts takes time.
+    fn start_script_task(&mut self, host: usize, mut task: Box<ScriptTask>) {
+        let Some(incarnation) = self.hosts[host].process.as_ref().map(|it| it.incarnation) else { return };
+        let is_long = long_scripts::is_run_by(&task);
+        task.run(&mut self.interpreter);
+        if !is_long {
+            return self.inject(host, Input::ScriptTaskDone(task));
+        }
+        if self.workload.history.healthy_since.is_some() {
+            *self.workload.history.long_scripts.runs.entry((host, task.trace_id().0)).or_default() += 1;
+        }
+        let result = Box::new(Input::ScriptTaskDone(task));
+        self.queue
+            .schedule(self.now + long_scripts::SCRIPT_TIME, Event::WorkDone { host, incarnation, result });
+    }
+
     /// Most take a moment, and a few long enough for an election or a snapshot to fall between.
     fn start_long_operation(&mut self, host: usize, mut operation: Box<LongOperation>) {
         let Some(process) = &self.hosts[host].process else { return };
@@ -447,7 +462,8 @@ impl<P: Program> World<P> {
         let takes_max = if rng.chance(1, 2_000) { 400 * MILLI } else { MILLI / 2 };
         let (done, incarnation) = (self.now + rng.below(takes_max), process.incarnation);
         operation.run();
-        self.queue.schedule(done, Event::LongOperationDone { host, incarnation, operation });
+        let result = Box::new(Input::LongOperationDone(operation));
+        self.queue.schedule(done, Event::WorkDone { host, incarnation, result });
     }
 
     fn log_node_line(&mut self, host: usize, level: Level, text: &str) {

@@ -304,6 +304,18 @@ fn batch_that_ends_inside_an_exec_is_detected() {
 
 #[test]
 #[ignore = "second tier"]
+fn starved_long_script_is_detected() {
+    LOCKS_NOT_RENEWED.assert_detected_as(|violation| violation.checker == "starvation");
+}
+
+#[test]
+#[ignore = "second tier"]
+fn wrong_pending_state_is_detected() {
+    PENDING_WRITE_SKIPPED.assert_detected();
+}
+
+#[test]
+#[ignore = "second tier"]
 fn read_that_passes_its_own_write_is_detected() {
     READ_PASSES_OWN_WRITE.assert_detected();
 }

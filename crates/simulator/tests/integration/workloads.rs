@@ -68,6 +68,7 @@ cases! {
     maxmemory with commands: |it| it.rounds.len() - 1,
     attached with commands: |it| it.rounds.len() - 1,
     users: |it| it.users.exist.iter().flatten().count(),
+    long_scripts: |it| it.long_scripts.values.len(),
     swaps: |it| it.swaps.len(),
 }
 

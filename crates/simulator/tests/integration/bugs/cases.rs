@@ -11,7 +11,8 @@ use simulator::workload::WorkloadSet;
 use simulator::world::{SECOND, Settings, World};
 
 /// The checkers of safety properties. Other violations, such as a late reply, don't prove a bug.
-const SAFETY_CHECKERS: [&str; 41] = [
+const SAFETY_CHECKERS: [&str; 42] = [
+    "starvation",
     "attached",
     "past",
     "commands",
@@ -86,6 +87,7 @@ pub const BASE_ONLY: WorkloadSet = WorkloadSet {
     exports: false,
     attached: false,
     users: false,
+    long_scripts: false,
 };
 
 /// With cross-shard account transfers.
@@ -478,6 +480,18 @@ pub const EXEC_CUT_BY_BATCH: Case = Case {
     workloads: WorkloadSet { commands: true, ..BASE_ONLY },
 };
 
+pub const LOCKS_NOT_RENEWED: Case = Case {
+    faults: Random(Style::FallingLeaders),
+    bug: |settings| settings.config.bugs.locks_are_not_renewed = true,
+    workloads: WorkloadSet { long_scripts: true, ..BASE_ONLY },
+};
+
+pub const PENDING_WRITE_SKIPPED: Case = Case {
+    faults: Random(Style::FallingLeaders),
+    bug: |settings| settings.config.bugs.pending_state_skips_writes = true,
+    workloads: WorkloadSet { commands: true, ..BASE_ONLY },
+};
+
 pub const READ_PASSES_OWN_WRITE: Case = Case {
     faults: Random(Style::FallingLeaders),
     bug: |settings| {
@@ -708,6 +722,8 @@ pub const ALL: &[(&str, Case)] = &[
     ("stale-report", STALE_REPORT),
     ("pipeline-reordered", PIPELINE_REORDERED),
     ("pipeline-continued", PIPELINE_CONTINUED),
+    ("locks-not-renewed", LOCKS_NOT_RENEWED),
+    ("pending-write-skipped", PENDING_WRITE_SKIPPED),
     ("exec-cut-by-batch", EXEC_CUT_BY_BATCH),
     ("read-passes-own-write", READ_PASSES_OWN_WRITE),
     ("cursor-in-own-entry", CURSOR_IN_OWN_ENTRY),

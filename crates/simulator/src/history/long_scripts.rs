@@ -1,0 +1,12 @@
+//! What the workload of long scripts records.
+
+use std::collections::BTreeMap;
+
+/// The increments of its counter, and the runs of its scripts.
+#[derive(Clone, Debug, Default)]
+pub struct LongScripts {
+    /// The value that each increment has returned.
+    pub values: Vec<i64>,
+    /// How often each call has run on a worker of the healthy cluster, by host and transaction.
+    pub runs: BTreeMap<(usize, u64), u32>,
+}

@@ -1,0 +1,81 @@
+//! Long scripts, plain commands and transactions all increment one counter, and return its new value.
+
+use super::MILLI;
+use super::pool::{PoolWorkload, Submission};
+use crate::history::History;
+use resp::{ErrorKind, Frame};
+use shard::scripting::{ExecutionStage, ScriptTask, Work};
+
+/// How long the script takes on a worker.
+pub const SCRIPT_TIME: u64 = 500 * MILLI;
+
+/// It needs too much memory for the engine's thread.
+const SCRIPT: &str = "local _ = string.rep(string.rep('x', 5000), 1000) \
+                      redis.call('INCR', KEYS[2]) return redis.call('INCR', KEYS[1])";
+
+const COUNTER: &str = "long:counter";
+const OTHER: &str = "long:other";
+/// The id of a command whose reply has no value.
+const QUEUED: usize = 0;
+const INCREMENT: usize = 1;
+
+/// The workload of long scripts. The first two workers run them.
+#[derive(Debug, Default)]
+pub struct LongScripts;
+
+/// Whether a task begins a run of the script.
+pub fn is_run_by(task: &ScriptTask) -> bool {
+    let Work::Execute(task) = &task.work else { return false };
+    let ExecutionStage::New { steps, .. } = &task.state else { return false };
+    steps.iter().any(|step| step.request.args.get(1).is_some_and(|source| source == SCRIPT))
+}
+
+impl PoolWorkload for LongScripts {
+    fn workers(&self) -> usize {
+        5
+    }
+
+    fn next(&mut self, worker: usize, _: u64, _: &mut History, out: &mut Submission) {
+        let commands: &[&[&str]] = match worker {
+            0 | 1 => &[&["EVAL", SCRIPT, "2", COUNTER, OTHER]],
+            2 => &[&["INCR", COUNTER]],
+            3 => &[&["EVAL", "return redis.call('INCR', KEYS[1])", "1", COUNTER]],
+            _ => &[&["MULTI"], &["INCR", COUNTER], &["INCR", OTHER], &["EXEC"]],
+        };
+        commands.iter().for_each(|command| resp::push_command(&mut out.bytes, command));
+        out.commands.extend(commands[1..].iter().map(|_| QUEUED).chain([INCREMENT]));
+        let is_long = worker < 2;
+        out.block_time = if is_long { 3 * SCRIPT_TIME } else { 0 };
+        out.think_time = out.rng.between(1, if is_long { 2_000 } else { 60 }) * MILLI;
+    }
+
+    fn next_final(&mut self, _: usize, _: u64, _: &mut History, _: &mut Submission) {}
+
+    fn final_reads_done(&self, _: &History) -> bool {
+        true
+    }
+
+    fn handle_reply(
+        &mut self,
+        command: usize,
+        frame: Frame,
+        _: u64,
+        history: &mut History,
+    ) -> Result<bool, String> {
+        match frame.elements().and_then(|replies| replies.first()).unwrap_or(&frame) {
+            _ if command == QUEUED || frame.error_kind().is_some_and(ErrorKind::is_transient) => Ok(false),
+            _ if frame.error().is_some_and(|error| error.starts_with("EXECABORT")) => Ok(false),
+            Frame::Integer(value) => {
+                history.long_scripts.values.push(*value);
+                Ok(true)
+            }
+            _ => Err(format!("an increment got {}", crate::commands::render(&frame))),
+        }
+    }
+
+    fn handle_no_reply(&mut self, _: usize, _: bool, _: u64, _: &mut History) {}
+
+    fn handle_disconnect(&mut self, _: usize) {}
+
+    fn handle_undelivered(&mut self, _: Frame, _: &mut History) {}
+}

@@ -271,7 +271,9 @@ impl Replica {
             Ok(Op::Command(command)) => shows_time(command.spec),
             _ => true,
         };
-        let Some(time) = self.shard_time(cx, query_shows_time) else {
+        // An earlier read of its client may be waiting for a new bound, and must not be overtaken.
+        let is_behind = !self.batch_reads.is_empty() || self.inflight.iter().any(|it| !it.reads.is_empty());
+        let Some(time) = self.shard_time(cx, || is_behind || query_shows_time()) else {
             // An entry in the open batch or in flight raises the time's upper bound.
             if self.is_idle() {
                 self.write(cx, Waiter::None, &Op::Tick);

@@ -34,7 +34,7 @@ fn finish_beside(world: &mut World, mut scripts: Vec<Connection>, requests: &[&s
     while !scripts.is_empty() || writers.iter().any(|(.., is_idle)| !is_idle) {
         for (writer, text, is_idle) in &mut writers {
             let replies = world.take(*writer);
-            assert!(!replies.contains('-'), "{text}: {replies}");
+            assert!(!replies.lines().any(|line| line.starts_with('-')), "{text}: {replies}");
             *is_idle |= replies.ends_with("PONG\r\n");
             if !scripts.is_empty() && std::mem::take(is_idle) {
                 world.send(*writer, &pipeline(&format!("{text}; PING")));
@@ -107,6 +107,7 @@ fn a_script_whose_keys_differ_in_each_attempt_locks_its_database() {
         vec![script],
         &["INCR a", &format!("MSET{}", all_copies.replace(" copy0 1", ""))],
     );
+    assert_eq!(world.member(1).script_runs, 6, "each attempt takes a run to find its undeclared key");
 }
 
 /// A script at a follower that holds its locks, and a client at the other follower.

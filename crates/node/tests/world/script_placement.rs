@@ -293,7 +293,8 @@ fn a_repeated_batch_holds_back_only_the_scripts_that_may_share_its_keys() {
     for (declared, later, overtakes) in
         [("hot", "cold", true), ("hot", "{hot}a", false), ("a", "cold", false)]
     {
-        let mut hot = HotKey::new(config());
+        // Long writes aren't replayed, so the first script loses a conflict.
+        let mut hot = HotKey::new(Config { inline_work_bytes_max: 0, ..config() });
         let [first, second] = [(); 2].map(|()| hot.world.connect(hot.leader));
         hot.world.send(first, &request(&["EVAL", UPDATE_HOT, "1", declared]));
         hot.round();

@@ -44,12 +44,13 @@ fn script_timeout_ends_it_without_effect() {
 }
 
 #[test]
-fn repeated_attempts_count_against_the_request_timeout() {
+fn a_script_that_outlasts_its_locks_gives_up_after_three_attempts() {
     let mut world = World::single();
     let (client, other) = start(&mut world);
-    for _ in 0..4 {
-        world.run_for(Duration::from_secs(3));
+    for seconds in [1, 5, 13] {
+        world.run_for(Duration::from_secs(seconds));
         assert!(world.call(other, "INCR n").starts_with(':'));
+        assert_eq!(world.take(client), "");
         let held = world.member(1).held_operations.replace(Vec::new());
         held.into_iter().flatten().for_each(|input| world.inject(1, input));
     }

@@ -14,6 +14,7 @@ use coroutine::{Coroutine, Progress};
 use execute::{Execution, Place};
 use host::{ScriptContext, ScriptHost};
 use script::{Interpreter, Library, Sha};
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -93,8 +94,8 @@ pub enum ExecutionStage {
         steps: Vec<Step>,
         /// The time, the databases and the node's state.
         context: Arc<ScriptContext>,
-        /// Whether it pauses for what it needs. Otherwise it guesses, and must be run again.
-        pauses: bool,
+        /// How often it pauses for what it needs. After that it guesses, and must be run again.
+        pauses: u32,
     },
     /// To be continued with what it has needed.
     Resumed(PausedExecution, Supplies),
@@ -149,14 +150,14 @@ impl ScriptTask {
 impl ExecutionStage {
     fn advance(self, runner: &mut ScriptRunner, killed: &Arc<AtomicBool>) -> Self {
         let progress = match self {
-            ExecutionStage::New { workspace, mut steps, context, pauses: false } => Ok(Progress::Returned(
+            ExecutionStage::New { workspace, mut steps, context, pauses: 0 } => Ok(Progress::Returned(
                 runner.execute(workspace, &mut steps, &context, &Place::Worker, killed),
             )),
-            ExecutionStage::New { workspace, mut steps, context, pauses: true } => {
+            ExecutionStage::New { workspace, mut steps, context, pauses } => {
                 let killed = Arc::clone(killed);
                 // It needs its own Lua state, because the worker runs other scripts while it waits.
                 Coroutine::start(STACK_BYTES, move |yielder| {
-                    let place = Place::Coroutine(Rc::new(yielder));
+                    let place = Place::Coroutine(Rc::new(yielder), Rc::new(Cell::new(pauses)));
                     ScriptRunner::default().execute(workspace, &mut steps, &context, &place, &killed)
                 })
             }

@@ -559,6 +559,7 @@ impl Workload {
                         + history.lists
                         + if history.pipelines.sent.is_empty() { 0 } else { pipelines::KEYS.len() }
                         + history.searches.keys_max
+                        + history.long_scripts.keys_max
                         + 3 * history.locks
                         + if history.jobs.calls.is_empty() { 0 } else { jobs::QUEUES };
                     let keys_max = (others + FAMILY_KEYS * history.families.len() + 4 + QUEUES) as i64;

@@ -25,8 +25,12 @@ use std::sync::Arc;
 /// After this many executions, an attempt runs again only if the last has doubled the number of its keys.
 const EXECUTIONS_MAX: u32 = 3;
 
-/// The maximum number of transactions that may pause. Each has a stack and a Lua state.
+/// The maximum number of transactions that may pause, without a limit or with one. Each has a
+/// stack and a Lua state.
 const COROUTINES_MAX: usize = 64;
+
+/// A long script pauses for this many missing keys or answers, which is cheaper than another run.
+const FIRST_PAUSES: u32 = 8;
 
 /// TIME in scripts runs at most this many microseconds ahead of the clock, to stay unique.
 const TIME_LEAD_MICROS_MAX: u64 = 1_000_000;
@@ -47,12 +51,18 @@ impl Coordinator {
             return self.finish_occ(io, raft, id, Vec::new(), Remainder::Again);
         }
         let Some(context) = self.begin_execution(io.env, raft, id) else { return };
+        let has_room = self.occ.txns.len() <= COROUTINES_MAX;
         let Some(txn) = self.occ.txns.get_mut(&id) else { return };
         let Some(workspace) = txn.attempt.workspace.take() else { return };
         if txn.thread != Thread::Engine {
             txn.stage = Stage::Running;
             txn.attempt.worker_since = io.env.now();
-            let (steps, pauses) = (txn.steps.clone(), txn.thread == Thread::Coroutine);
+            let steps = txn.steps.clone();
+            let pauses = match txn.thread {
+                Thread::Coroutine => u32::MAX,
+                _ if has_room && txn.is_request_on_worker() && txn.has_script() => FIRST_PAUSES,
+                _ => 0,
+            };
             return self.scripts.submit(
                 io.env,
                 ExecutionTask {

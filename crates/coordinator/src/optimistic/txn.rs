@@ -126,7 +126,7 @@ pub(super) enum TxnKind {
 pub(super) enum Thread {
     Engine,
     Worker,
-    /// On a worker, pausing for what it lacks.
+    /// On a worker, pausing for all that it lacks.
     Coroutine,
 }
 

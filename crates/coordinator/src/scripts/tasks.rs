@@ -107,7 +107,7 @@ impl Coordinator {
             ExecutionTask {
                 id,
                 round: 0,
-                state: ExecutionStage::New { workspace, steps, context, pauses: false },
+                state: ExecutionStage::New { workspace, steps, context, pauses: 0 },
             },
         );
         Some(id)

@@ -107,7 +107,7 @@ fn a_script_whose_keys_differ_in_each_attempt_locks_its_database() {
         vec![script],
         &["INCR a", &format!("MSET{}", all_copies.replace(" copy0 1", ""))],
     );
-    assert_eq!(world.member(1).script_runs, 6, "each attempt takes a run to find its undeclared key");
+    assert_eq!(world.member(1).script_runs, 6, "three attempts, each of which pauses for a key");
 }
 
 /// A script at a follower that holds its locks, and a client at the other follower.

@@ -15,6 +15,7 @@ use crate::workspace::{Halt, OwnedInvocation, Workspace};
 use bytes::Bytes;
 use coroutine::Yielder;
 use script::{Limits, Outcome, StopReason};
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,8 +39,8 @@ pub enum Place {
     Engine(Rc<dyn Replicas>),
     /// On a worker. They guess.
     Worker,
-    /// In a coroutine. They pause.
-    Coroutine(Rc<Yielder<Supplies, Needs>>),
+    /// In a coroutine. They pause this many more times, and then guess.
+    Coroutine(Rc<Yielder<Supplies, Needs>>, Rc<Cell<u32>>),
 }
 
 /// The outcome of an execution.
@@ -222,7 +223,7 @@ impl Place {
     pub(super) fn replicas(&self) -> Option<&dyn Replicas> {
         match self {
             Place::Engine(replicas) => Some(&**replicas),
-            Place::Worker | Place::Coroutine(_) => None,
+            Place::Worker | Place::Coroutine(..) => None,
         }
     }
 
@@ -240,9 +241,11 @@ impl Place {
                 Err(Halt::Missing(needs)) => needs,
                 other => return other,
             };
-            if let Place::Coroutine(yielder) = self
+            if let Place::Coroutine(yielder, pauses_left) = self
+                && pauses_left.get() > 0
                 && !workspace.is_spoiled()
             {
+                pauses_left.update(|left| left - 1);
                 widen(&mut needs);
                 workspace.supply(yielder.pause(needs).ok_or_else(|| failed(StopReason::Killed))?)?;
                 if workspace.is_spoiled() {

@@ -144,7 +144,7 @@ impl ScriptHost {
             emitted_bytes: None,
             missing: Needs::default(),
             speculative_calls: 0,
-            read_ahead: matches!(place, Place::Coroutine(_)).then(|| ReadAhead::new(&script.call.arguments)),
+            read_ahead: matches!(place, Place::Coroutine(..)).then(|| ReadAhead::new(&script.call.arguments)),
             halt: None,
         }
     }

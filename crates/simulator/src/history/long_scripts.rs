@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 pub struct LongScripts {
     /// The value that each increment has returned.
     pub values: Vec<i64>,
+    /// The most keys that it has written.
+    pub keys_max: usize,
     /// How often each call has run on a worker of the healthy cluster, by host and transaction.
     pub runs: BTreeMap<(usize, u64), u32>,
 }

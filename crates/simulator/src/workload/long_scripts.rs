@@ -13,6 +13,8 @@ pub const SCRIPT_TIME: u64 = 500 * MILLI;
 const SCRIPT: &str = "local _ = string.rep(string.rep('x', 5000), 1000) \
                       redis.call('INCR', KEYS[2]) return redis.call('INCR', KEYS[1])";
 
+/// Its keys.
+pub const KEYS: [&[u8]; 2] = [COUNTER.as_bytes(), OTHER.as_bytes()];
 const COUNTER: &str = "long:counter";
 const OTHER: &str = "long:other";
 /// The id of a command whose reply has no value.
@@ -35,7 +37,8 @@ impl PoolWorkload for LongScripts {
         5
     }
 
-    fn next(&mut self, worker: usize, _: u64, _: &mut History, out: &mut Submission) {
+    fn next(&mut self, worker: usize, _: u64, history: &mut History, out: &mut Submission) {
+        history.long_scripts.keys_max = KEYS.len();
         let commands: &[&[&str]] = match worker {
             0 | 1 => &[&["EVAL", SCRIPT, "2", COUNTER, OTHER]],
             2 => &[&["INCR", COUNTER]],
